@@ -9,8 +9,8 @@
 #include <algorithm>
 #include <array>
 
-#include "bench/clients/link.h"
-#include "bench/clients/queue_wire.h"
+#include "bench/link.h"
+#include "bench/queue_wire.h"
 
 namespace quorate::bench {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/measure/bare.h"
+#include "bench/bare.h"
 
 #include <arpa/inet.h>
 #include <fcntl.h>

@@ -15,12 +15,12 @@
 #include "base/hash.h"
 #include "base/histogram.h"
 #include "base/prng.h"
-#include "bench/clients/closed_loop.h"
-#include "bench/clients/http.h"
-#include "bench/clients/link.h"
+#include "bench/closed_loop.h"
+#include "bench/http.h"
+#include "bench/link.h"
 #include "bench/host.h"
 #include "bench/kv.h"
-#include "bench/measure/zipf.h"
+#include "bench/zipf.h"
 #include "bench/peers.h"
 
 namespace quorate::bench {

@@ -13,11 +13,11 @@
 
 #include "base/hash.h"
 #include "base/histogram.h"
-#include "bench/clients/closed_loop.h"
-#include "bench/clients/link.h"
-#include "bench/measure/zipf.h"
+#include "bench/closed_loop.h"
+#include "bench/link.h"
+#include "bench/zipf.h"
 #include "bench/peers.h"
-#include "cache/region.h"
+#include "coherence/region.h"
 #include "clients/cpp/http_client.h"
 #include "quorate/database.h"
 

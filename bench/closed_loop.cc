@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/clients/closed_loop.h"
+#include "bench/closed_loop.h"
 
 #include <liburing.h>
 #include <sys/epoll.h>
@@ -15,7 +15,7 @@
 #include <string>
 
 #include "base/function.h"
-#include "bench/clients/link.h"
+#include "bench/link.h"
 
 namespace quorate::bench {
 namespace {

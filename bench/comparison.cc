@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/measure/comparison.h"
+#include "bench/comparison.h"
 
 #include <algorithm>
 #include <cmath>

@@ -8,7 +8,7 @@
 #include <string>
 #include <vector>
 
-#include "bench/measure/report.h"
+#include "bench/report.h"
 
 namespace quorate::bench {
 

@@ -13,7 +13,7 @@
 
 #include "base/hash.h"
 #include "bench/core_bench.h"
-#include "bench/measure/bare.h"
+#include "bench/bare.h"
 #include "service/kv/commands.h"
 #include "service/kv/state.h"
 

@@ -2,7 +2,7 @@
 // bench core: see core.cc.
 #pragma once
 
-#include "bench/measure/report.h"
+#include "bench/report.h"
 
 namespace quorate::bench {
 

@@ -6,7 +6,7 @@
 #include <string>
 
 #include "bench/load.h"
-#include "bench/measure/report.h"
+#include "bench/report.h"
 
 namespace quorate::bench {
 

@@ -11,10 +11,10 @@
 #include <thread>
 
 #include "bench/core_bench.h"
-#include "bench/measure/bare.h"
+#include "bench/bare.h"
 #include "bench/peers.h"
 #include "service/kv/commands.h"
-#include "service/meta/commands.h"
+#include "meta/commands.h"
 
 namespace quorate::bench {
 namespace {

@@ -21,7 +21,7 @@
 
 #include "bench/kv.h"
 #include "bench/load.h"
-#include "bench/measure/bare.h"
+#include "bench/bare.h"
 #include "service/kv/api.h"
 
 namespace quorate::bench {

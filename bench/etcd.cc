@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/clients/etcd.h"
+#include "bench/etcd.h"
 
 #include <cstdlib>
 #include <string>
 #include <string_view>
 
-#include "bench/clients/closed_loop.h"
+#include "bench/closed_loop.h"
 
 namespace quorate::bench {
 namespace {

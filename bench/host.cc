@@ -15,7 +15,7 @@
 #include <fstream>
 
 #include "service/kv/state.h"
-#include "service/meta/state.h"
+#include "meta/state.h"
 
 namespace quorate::bench {
 namespace {

@@ -17,7 +17,7 @@
 #include "os/disk.h"
 #include "os/loop.h"
 #include "os/net.h"
-#include "service/registry.h"
+#include "state/registry.h"
 
 namespace quorate::bench {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/clients/http.h"
+#include "bench/http.h"
 
 #include <sys/socket.h>
 #include <unistd.h>
@@ -7,7 +7,7 @@
 #include <array>
 #include <cstdlib>
 
-#include "bench/clients/link.h"
+#include "bench/link.h"
 
 namespace quorate::bench {
 namespace {

@@ -8,7 +8,7 @@
 #include <string_view>
 #include <vector>
 
-#include "bench/clients/closed_loop.h"
+#include "bench/closed_loop.h"
 
 namespace quorate::bench {
 

@@ -16,11 +16,11 @@
 #include <optional>
 #include <vector>
 
-#include "bench/clients/etcd.h"
-#include "bench/clients/puts.h"
-#include "bench/clients/sessions.h"
+#include "bench/etcd.h"
+#include "bench/puts.h"
+#include "bench/sessions.h"
 #include "bench/host.h"
-#include "bench/measure/bare.h"
+#include "bench/bare.h"
 #include "bench/peers.h"
 
 namespace quorate::bench {

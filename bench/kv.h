@@ -7,7 +7,7 @@
 #include <functional>
 #include <string>
 
-#include "bench/measure/report.h"
+#include "bench/report.h"
 
 namespace quorate::bench {
 

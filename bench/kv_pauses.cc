@@ -22,7 +22,7 @@
 #include <utility>
 #include <vector>
 
-#include "bench/clients/prober.h"
+#include "bench/prober.h"
 #include "bench/peers.h"
 #include "os/clock.h"
 

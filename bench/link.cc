@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/clients/link.h"
+#include "bench/link.h"
 
 #include <arpa/inet.h>
 #include <netinet/tcp.h>

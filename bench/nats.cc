@@ -11,8 +11,8 @@
 #include <array>
 #include <charconv>
 
-#include "bench/clients/link.h"
-#include "bench/clients/queue_wire.h"
+#include "bench/link.h"
+#include "bench/queue_wire.h"
 
 namespace quorate::bench {
 namespace {

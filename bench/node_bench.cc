@@ -23,7 +23,7 @@
 #include "node/node.h"
 #include "service/kv/commands.h"
 #include "service/kv/state.h"
-#include "service/meta/state.h"
+#include "meta/state.h"
 
 namespace quorate::bench {
 namespace {

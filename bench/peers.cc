@@ -18,9 +18,9 @@
 #include <thread>
 
 #include "base/hash.h"
-#include "bench/clients/etcd.h"
-#include "bench/clients/http.h"
-#include "bench/clients/link.h"
+#include "bench/etcd.h"
+#include "bench/http.h"
+#include "bench/link.h"
 #include "bench/host.h"
 
 namespace quorate::bench {

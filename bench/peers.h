@@ -11,7 +11,7 @@
 #include <string>
 #include <vector>
 
-#include "bench/clients/queue_wire.h"
+#include "bench/queue_wire.h"
 
 namespace quorate::bench {
 

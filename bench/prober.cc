@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/clients/prober.h"
+#include "bench/prober.h"
 
 #include <poll.h>
 #include <sys/socket.h>
@@ -9,7 +9,7 @@
 #include <array>
 #include <deque>
 
-#include "bench/clients/link.h"
+#include "bench/link.h"
 
 namespace quorate::bench {
 namespace {

@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/time.h"
-#include "bench/clients/standstills.h"
+#include "bench/standstills.h"
 #include "os/clock.h"
 
 namespace quorate::bench {

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/clients/puts.h"
+#include "bench/puts.h"
 
 #include <algorithm>
 #include <string>
 #include <string_view>
 
 #include "base/hash.h"
-#include "bench/clients/closed_loop.h"
-#include "bench/clients/link.h"
+#include "bench/closed_loop.h"
+#include "bench/link.h"
 
 namespace quorate::bench {
 namespace {

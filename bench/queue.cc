@@ -14,7 +14,7 @@
 #include <vector>
 
 #include "base/hash.h"
-#include "bench/clients/queue_load.h"
+#include "bench/queue_load.h"
 #include "bench/kv.h"
 #include "bench/peers.h"
 

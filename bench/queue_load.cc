@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/clients/queue_load.h"
+#include "bench/queue_load.h"
 
 #include <sys/epoll.h>
 #include <sys/socket.h>
@@ -13,7 +13,7 @@
 #include <memory>
 #include <utility>
 
-#include "bench/clients/link.h"
+#include "bench/link.h"
 
 namespace quorate::bench {
 namespace {

@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "base/histogram.h"
-#include "bench/clients/queue_wire.h"
+#include "bench/queue_wire.h"
 
 namespace quorate::bench {
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/clients/queue_wire.h"
+#include "bench/queue_wire.h"
 
 #include <algorithm>
 #include <array>
 #include <charconv>
 #include <cstdlib>
 
-#include "bench/clients/link.h"
+#include "bench/link.h"
 
 namespace quorate::bench {
 namespace {

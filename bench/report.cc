@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/measure/report.h"
+#include "bench/report.h"
 
 #include <sys/utsname.h>
 #include <unistd.h>

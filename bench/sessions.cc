@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/clients/sessions.h"
+#include "bench/sessions.h"
 
 #include <sys/epoll.h>
 #include <sys/resource.h>
@@ -14,9 +14,9 @@
 
 #include "base/hash.h"
 #include "base/prng.h"
-#include "bench/clients/link.h"
-#include "bench/clients/prober.h"
-#include "bench/clients/standstills.h"
+#include "bench/link.h"
+#include "bench/prober.h"
+#include "bench/standstills.h"
 #include "os/clock.h"
 
 namespace quorate::bench {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/clients/standstills.h"
+#include "bench/standstills.h"
 
 #include <pthread.h>
 #include <sched.h>

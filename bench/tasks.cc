@@ -17,7 +17,7 @@
 #include <utility>
 #include <vector>
 
-#include "bench/clients/http.h"
+#include "bench/http.h"
 #include "bench/kv.h"
 #include "bench/peers.h"
 

@@ -295,9 +295,9 @@ class Tidy(unittest.TestCase):
             ("src/node/node.cc", "int a;  // as ServiceId::kLock", False),
             ("src/node/node_test.cc", '#include "service/lock/state.h"', False),
             ("src/edge/http/lock/bind.cc", '#include "service/lock/state.h"', False),
-            ("src/service/all/services.cc", '#include "service/lock/state.h"', False),
-            ("src/edge/resp/session/client.cc", '#include "service/kv/api.h"', False),
-            ("src/edge/resp/session/client.cc", '#include "service/lock/state.h"', True),
+            ("src/server/all_services.cc", '#include "service/lock/state.h"', False),
+            ("src/service/kv/edge/resp/client.cc", '#include "service/kv/api.h"', False),
+            ("src/service/kv/edge/resp/client.cc", '#include "service/lock/state.h"', True),
         ]
         for path, code, is_found in rows:
             with self.subTest(path + ": " + code), tempfile.TemporaryDirectory() as root:

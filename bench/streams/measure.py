@@ -71,7 +71,7 @@ ON AuctionBids.starttime = MaxBids.starttime AND AuctionBids.endtime = MaxBids.e
 
 
 class Report:
-    """The same form as that of the other benches: bench/measure/report.h."""
+    """The same form as that of the other benches: bench/report.h."""
 
     def __init__(self, only):
         self.only = only

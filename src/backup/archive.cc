@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/backup/archive.h"
+#include "backup/archive.h"
 
 #include <algorithm>
 #include <array>
@@ -7,7 +7,7 @@
 #include <cstdio>
 #include <filesystem>
 
-#include "cli/backup/cluster_copy.h"
+#include "backup/cluster_copy.h"
 #include "cli/requests.h"
 
 namespace quorate::cli {

@@ -20,8 +20,8 @@
 #include <vector>
 
 #include "base/status.h"
-#include "cli/backup/backup_file.h"
-#include "cli/backup/settings_copy.h"
+#include "backup/backup_file.h"
+#include "backup/settings_copy.h"
 
 namespace quorate::cli {
 

@@ -6,10 +6,10 @@
 #include <csignal>
 #include <filesystem>
 
-#include "cli/backup/cluster_copy.h"
-#include "cli/backup/follower.h"
-#include "cli/backup/plan.h"
-#include "cli/backup/restore.h"
+#include "backup/cluster_copy.h"
+#include "backup/follower.h"
+#include "backup/plan.h"
+#include "backup/restore.h"
 #include "cli/commands.h"
 #include "cli/requests.h"
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/backup/backup_file.h"
+#include "backup/backup_file.h"
 
 #include <fcntl.h>
 #include <sys/stat.h>

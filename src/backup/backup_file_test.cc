@@ -9,7 +9,7 @@
 #include <fstream>
 #include <iterator>
 
-#include "cli/backup/backup_file.h"
+#include "backup/backup_file.h"
 
 namespace quorate::cli {
 namespace {

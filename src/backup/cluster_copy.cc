@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/backup/cluster_copy.h"
+#include "backup/cluster_copy.h"
 
 #include <algorithm>
 #include <boost/json/serialize.hpp>
 
-#include "cli/backup/moment.h"
+#include "backup/moment.h"
 #include "cli/requests.h"
 
 namespace quorate::cli {

@@ -9,9 +9,9 @@
 #include <string>
 #include <vector>
 
-#include "cli/backup/backup_file.h"
-#include "cli/backup/queue_copy.h"
-#include "cli/backup/settings_copy.h"
+#include "backup/backup_file.h"
+#include "backup/queue_copy.h"
+#include "backup/settings_copy.h"
 #include "cli/session.h"
 
 namespace quorate::cli {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/backup/follower.h"
+#include "backup/follower.h"
 
 #include <sys/file.h>
 
@@ -9,7 +9,7 @@
 #include <thread>
 
 #include "base/assert.h"
-#include "cli/backup/moment.h"
+#include "backup/moment.h"
 #include "cli/requests.h"
 
 namespace quorate::cli {

@@ -17,8 +17,8 @@
 #include <set>
 #include <string>
 
-#include "cli/backup/archive.h"
-#include "cli/backup/cluster_copy.h"
+#include "backup/archive.h"
+#include "backup/cluster_copy.h"
 #include "cli/session.h"
 
 namespace quorate::cli {

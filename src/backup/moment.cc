@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/backup/moment.h"
+#include "backup/moment.h"
 
 #include <array>
 #include <charconv>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of the formats of "--at", and of how times are shown.
-#include "cli/backup/moment.h"
+#include "backup/moment.h"
 
 #include <gtest/gtest.h>
 

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/backup/plan.h"
+#include "backup/plan.h"
 
 #include <algorithm>
 #include <filesystem>
 #include <utility>
 
-#include "cli/backup/cluster_copy.h"
+#include "backup/cluster_copy.h"
 #include "cli/requests.h"
 
 namespace quorate::cli {

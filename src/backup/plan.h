@@ -13,8 +13,8 @@
 #include <vector>
 
 #include "base/status.h"
-#include "cli/backup/archive.h"
-#include "cli/backup/moment.h"
+#include "backup/archive.h"
+#include "backup/moment.h"
 
 namespace quorate::cli {
 

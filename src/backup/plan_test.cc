@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of restoring from an archive whose files are written by hand, cut, damaged or missing.
-#include "cli/backup/plan.h"
+#include "backup/plan.h"
 
 #include <gtest/gtest.h>
 #include <unistd.h>

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/backup/queue_copy.h"
+#include "backup/queue_copy.h"
 
 #include <algorithm>
 #include <boost/json/serialize.hpp>
 #include <utility>
 
 #include "base/text.h"
-#include "cli/backup/cluster_copy.h"
+#include "backup/cluster_copy.h"
 #include "cli/requests.h"
 
 namespace quorate::cli {

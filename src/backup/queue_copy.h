@@ -12,7 +12,7 @@
 #include <optional>
 #include <string>
 
-#include "cli/backup/backup_file.h"
+#include "backup/backup_file.h"
 #include "cli/session.h"
 
 namespace quorate::cli {

@@ -5,9 +5,9 @@
 
 #include "base/limits.h"
 #include "base/text.h"
-#include "cli/backup/cluster_copy.h"
-#include "cli/backup/moment.h"
-#include "cli/backup/queue_copy.h"
+#include "backup/cluster_copy.h"
+#include "backup/moment.h"
+#include "backup/queue_copy.h"
 #include "cli/requests.h"
 #include "cli/table.h"
 

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/backup/restore.h"
+#include "backup/restore.h"
 
 #include <algorithm>
 #include <boost/json/serialize.hpp>
 
 #include "base/limits.h"
 #include "base/text.h"
-#include "cli/backup/cluster_copy.h"
-#include "cli/backup/plan.h"
-#include "cli/backup/queue_copy.h"
-#include "cli/backup/settings_copy.h"
-#include "cli/kv/upload.h"
+#include "backup/cluster_copy.h"
+#include "backup/plan.h"
+#include "backup/queue_copy.h"
+#include "backup/settings_copy.h"
+#include "service/kv/edge/cli_upload.h"
 #include "cli/requests.h"
 
 namespace quorate::cli {

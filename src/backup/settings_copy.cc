@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/backup/settings_copy.h"
+#include "backup/settings_copy.h"
 
 #include <boost/json/serialize.hpp>
 
 #include "base/text.h"
-#include "cli/backup/cluster_copy.h"
+#include "backup/cluster_copy.h"
 #include "cli/requests.h"
 
 namespace quorate::cli {

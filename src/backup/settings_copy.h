@@ -15,7 +15,7 @@
 #include <string>
 #include <vector>
 
-#include "cli/backup/backup_file.h"
+#include "backup/backup_file.h"
 #include "cli/session.h"
 
 namespace quorate::cli {

@@ -9,7 +9,7 @@
 #include "base/text.h"
 #include "cli/commands.h"
 #include "cli/requests.h"
-#include "service/all/services.h"
+#include "verb/service_info.h"
 
 namespace quorate::cli {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/verbs/verb_commands.h"
+#include "cli/verb_commands.h"
 
 #include <algorithm>
 #include <array>
@@ -15,8 +15,8 @@
 #include "cli/requests.h"
 #include "cli/table.h"
 #include "cli/wrap.h"
-#include "service/all/services.h"
-#include "service/verb/schema.h"
+#include "verb/service_info.h"
+#include "verb/schema.h"
 
 namespace quorate::cli {
 

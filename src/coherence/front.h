@@ -7,10 +7,10 @@
 #include <string>
 
 #include "base/function.h"
-#include "cache/home_store.h"
-#include "cache/lines.h"
-#include "cache/stats.h"
-#include "service/proposer.h"
+#include "coherence/home_store.h"
+#include "coherence/lines.h"
+#include "coherence/stats.h"
+#include "state/proposer.h"
 
 namespace quorate::cache {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cache/holder.h"
+#include "coherence/holder.h"
 
 #include <algorithm>
 

@@ -26,9 +26,9 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "cache/line.h"
-#include "cache/messages.h"
-#include "cache/region.h"
+#include "coherence/line.h"
+#include "coherence/messages.h"
+#include "coherence/region.h"
 
 namespace quorate::cache {
 

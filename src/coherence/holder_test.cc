@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The transition table of a holder's lines, cell by cell, and what the table cannot say.
-#include "cache/holder.h"
+#include "coherence/holder.h"
 
 #include <gtest/gtest.h>
 

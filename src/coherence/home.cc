@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cache/home.h"
+#include "coherence/home.h"
 
 #include <algorithm>
 #include <bit>

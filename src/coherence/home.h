@@ -22,10 +22,10 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "cache/leadership.h"
-#include "cache/lines.h"
-#include "cache/messages.h"
-#include "cache/stats.h"
+#include "coherence/leadership.h"
+#include "coherence/lines.h"
+#include "coherence/messages.h"
+#include "coherence/stats.h"
 
 namespace quorate::cache {
 

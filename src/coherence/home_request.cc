@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cache/home_request.h"
+#include "coherence/home_request.h"
 
 #include "base/codec.h"
 #include "base/limits.h"

@@ -14,8 +14,8 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
-#include "cache/stats.h"
-#include "service/batch.h"
+#include "coherence/stats.h"
+#include "state/batch.h"
 
 namespace quorate::cache {
 

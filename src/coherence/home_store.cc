@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cache/home_store.h"
+#include "coherence/home_store.h"
 
 #include <utility>
 

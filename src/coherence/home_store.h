@@ -24,10 +24,10 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "cache/home_request.h"
-#include "cache/line.h"
-#include "cache/lines.h"
-#include "cache/region.h"
+#include "coherence/home_request.h"
+#include "coherence/line.h"
+#include "coherence/lines.h"
+#include "coherence/region.h"
 
 namespace quorate::cache {
 

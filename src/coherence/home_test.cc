@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The transition table of a home's lines, row by row, and the rules that span lines and groups.
-#include "cache/home.h"
+#include "coherence/home.h"
 
 #include <gtest/gtest.h>
 

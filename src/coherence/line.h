@@ -8,7 +8,7 @@
 #include <string>
 
 #include "base/time.h"
-#include "cache/messages.h"
+#include "coherence/messages.h"
 
 namespace quorate::cache {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cache/messages.h"
+#include "coherence/messages.h"
 
 #include <type_traits>
 

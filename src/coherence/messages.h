@@ -18,7 +18,7 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
-#include "cache/lines.h"
+#include "coherence/lines.h"
 
 namespace quorate::cache {
 

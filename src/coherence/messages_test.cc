@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cache/messages.h"
+#include "coherence/messages.h"
 
 #include <gtest/gtest.h>
 
 #include "base/prng.h"
-#include "cache/state.h"
+#include "coherence/state.h"
 
 namespace quorate::cache {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cache/region.h"
+#include "coherence/region.h"
 
 #include <algorithm>
 

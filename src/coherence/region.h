@@ -22,8 +22,8 @@
 #include <utility>
 #include <vector>
 
-#include "cache/line.h"
-#include "cache/stats.h"
+#include "coherence/line.h"
+#include "coherence/stats.h"
 
 namespace quorate::cache {
 

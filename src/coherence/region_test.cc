@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Measures the eviction of a region on a trace: keys drawn by Zipf's law, with scans in between,
 // like those of a report or a backup.
-#include "cache/region.h"
+#include "coherence/region.h"
 
 #include <gtest/gtest.h>
 

@@ -10,9 +10,9 @@
 
 #include "base/assert.h"
 #include "base/time.h"
-#include "cache/lines.h"
-#include "service/batch.h"
-#include "service/machine.h"
+#include "coherence/lines.h"
+#include "state/batch.h"
+#include "state/machine.h"
 
 namespace quorate::cache {
 

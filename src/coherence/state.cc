@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cache/state.h"
+#include "coherence/state.h"
 
 #include "base/codec.h"
 

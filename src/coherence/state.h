@@ -18,8 +18,8 @@
 
 #include "base/status.h"
 #include "base/time.h"
-#include "service/machine.h"
-#include "service/registry.h"
+#include "state/machine.h"
+#include "state/registry.h"
 
 namespace quorate::cache {
 

@@ -8,9 +8,9 @@
 #include <map>
 #include <string>
 
-#include "cache/holder.h"
-#include "cache/home.h"
-#include "cache/home_store.h"
+#include "coherence/holder.h"
+#include "coherence/home.h"
+#include "coherence/home_store.h"
 
 namespace quorate::cache {
 namespace {

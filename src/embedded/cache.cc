@@ -4,7 +4,7 @@
 #include <future>
 #include <utility>
 
-#include "clients/cpp/embedded/host.h"
+#include "embedded/host.h"
 #include "service/cache/caches.h"
 #include "service/cache/peek.h"
 

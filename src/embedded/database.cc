@@ -9,7 +9,7 @@
 #include <chrono>
 #include <thread>
 
-#include "clients/cpp/embedded/host.h"
+#include "embedded/host.h"
 #include "server/admin.h"
 #include "service/lock/api.h"
 #include "service/lock/state.h"

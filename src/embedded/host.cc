@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/embedded/host.h"
+#include "embedded/host.h"
 
-#include "edge/all/services.h"
+#include "server/all_edges.h"
 #include "os/signals.h"
 
 namespace quorate {

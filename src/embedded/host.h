@@ -14,9 +14,9 @@
 #include <thread>
 #include <utility>
 
-#include "cache/exclusion.h"
-#include "clients/cpp/embedded/watches.h"
-#include "edge/resp/session/table.h"
+#include "coherence/exclusion.h"
+#include "embedded/watches.h"
+#include "service/kv/edge/resp/table.h"
 #include "os/clock.h"
 #include "quorate/database.h"
 #include "server/assembly.h"

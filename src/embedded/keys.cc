@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // The calls of a Database on keys that are named: each posts a typed call of the store to the
 // node's thread, and the blocking form waits for its callback.
-#include "clients/cpp/embedded/host.h"
-#include "clients/cpp/embedded/options.h"
+#include "embedded/host.h"
+#include "embedded/options.h"
 
 namespace quorate {
 

@@ -9,11 +9,11 @@
 #include <random>
 #include <thread>
 
-#include "clients/cpp/locks/barrier.h"
-#include "clients/cpp/locks/state.h"
+#include "clients/cpp/remote/lock_barrier.h"
+#include "clients/cpp/remote/lock_state.h"
 #include "quorate/database.h"
 #include "service/lock/api.h"
-#include "service/sessions.h"
+#include "state/sessions.h"
 
 namespace quorate {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/embedded/options.h"
+#include "embedded/options.h"
 
 namespace quorate {
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The calls of a Database on keys that are not named: pages, indexes, watches; and its keyspaces.
-#include "clients/cpp/embedded/host.h"
-#include "clients/cpp/embedded/options.h"
+#include "embedded/host.h"
+#include "embedded/options.h"
 
 namespace quorate {
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/embedded/watches.h"
+#include "embedded/watches.h"
 
 #include <algorithm>
 #include <atomic>
 #include <utility>
 
 #include "base/limits.h"
-#include "clients/cpp/wire/changes.h"
+#include "clients/cpp/remote/changes.h"
 
 namespace quorate {
 

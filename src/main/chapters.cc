@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/tour/chapters.h"
+#include "main/chapters.h"
 
 namespace quorate::cli {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/tour/failover.h"
+#include "main/failover.h"
 
 #include <algorithm>
 #include <boost/json/array.hpp>

@@ -7,7 +7,7 @@
 
 #include "base/status.h"
 #include "base/time.h"
-#include "cli/tour/local_cluster.h"
+#include "main/local_cluster.h"
 
 namespace quorate::cli {
 

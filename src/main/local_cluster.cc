@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/tour/local_cluster.h"
+#include "main/local_cluster.h"
 
 #include <arpa/inet.h>
 #include <fcntl.h>

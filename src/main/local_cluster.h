@@ -10,7 +10,7 @@
 #include <string>
 #include <vector>
 
-#include "cli/tour/process.h"
+#include "main/process.h"
 
 namespace quorate::cli {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/tour/process.h"
+#include "main/process.h"
 
 #include <fcntl.h>
 #include <poll.h>

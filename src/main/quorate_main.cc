@@ -11,19 +11,19 @@
 #include <vector>
 
 #include "base/text.h"
-#include "cli/cache/cache_commands.h"
+#include "service/cache/edge/cli.h"
 #include "cli/commands.h"
 #include "cli/completion.h"
-#include "cli/exec/exec_commands.h"
-#include "cli/stream/stream_commands.h"
-#include "cli/task/task_commands.h"
-#include "cli/test/options.h"
-#include "cli/test/test_command.h"
-#include "cli/tour/tour_commands.h"
-#include "cli/verbs/verb_commands.h"
+#include "engine/worker/exec_commands.h"
+#include "service/stream/edge/cli.h"
+#include "service/task/edge/cli.h"
+#include "engine/worker/options.h"
+#include "engine/worker/test_command.h"
+#include "main/tour.h"
+#include "cli/verb_commands.h"
 #include "server/commands.h"
 #include "server/version.h"
-#include "service/all/services.h"
+#include "verb/service_info.h"
 
 #ifdef QUORATE_BENCH
 #include "bench/bench.h"

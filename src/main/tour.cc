@@ -10,11 +10,11 @@
 
 #include "cli/commands.h"
 #include "cli/requests.h"
-#include "cli/tour/chapters.h"
-#include "cli/tour/failover.h"
-#include "cli/tour/local_cluster.h"
-#include "cli/tour/process.h"
-#include "cli/tour/tour_commands.h"
+#include "main/chapters.h"
+#include "main/failover.h"
+#include "main/local_cluster.h"
+#include "main/process.h"
+#include "main/tour.h"
 
 extern char** environ;
 

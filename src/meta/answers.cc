@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/meta/answers.h"
+#include "meta/answers.h"
 
-#include "service/meta/format.h"
-#include "service/registry.h"
+#include "meta/format.h"
+#include "state/registry.h"
 
 namespace quorate::service::meta {
 

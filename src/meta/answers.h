@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "service/meta/types.h"
+#include "meta/types.h"
 
 namespace quorate::service::meta {
 

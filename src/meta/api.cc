@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/meta/api.h"
+#include "meta/api.h"
 
 #include <utility>
 

@@ -7,9 +7,9 @@
 #pragma once
 
 #include "base/function.h"
-#include "service/meta/answers.h"
-#include "service/meta/commands.h"
-#include "service/proposer.h"
+#include "meta/answers.h"
+#include "meta/commands.h"
+#include "state/proposer.h"
 
 namespace quorate::service::meta {
 

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests that requests reach the machine unchanged, and that every failure is returned as a Status.
-#include "service/meta/api.h"
+#include "meta/api.h"
 
 #include <gtest/gtest.h>
 
-#include "service/meta/state.h"
+#include "meta/state.h"
 
 namespace quorate::service::meta {
 namespace {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/meta/commands.h"
+#include "meta/commands.h"
 
-#include "service/meta/format.h"
+#include "meta/format.h"
 
 namespace quorate::service::meta {
 

@@ -2,7 +2,7 @@
 // The commands of the meta group, and their bytes; queries and answers are in answers.h.
 //
 // The numbers in the log are the positions in the variant: append only. Format: docs/formats/
-// meta.md; every struct names its fields once (service/verb/rules.h).
+// meta.md; every struct names its fields once (verb/rules.h).
 #pragma once
 
 #include <string>
@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "service/meta/types.h"
+#include "meta/types.h"
 
 namespace quorate::service::meta {
 

@@ -7,10 +7,10 @@
 
 #include "base/limits.h"
 #include "base/prng.h"
-#include "service/meta/answers.h"
-#include "service/meta/commands.h"
-#include "service/meta/format.h"
-#include "service/meta/state.h"
+#include "meta/answers.h"
+#include "meta/commands.h"
+#include "meta/format.h"
+#include "meta/state.h"
 
 namespace quorate::service::meta {
 namespace {

@@ -10,8 +10,8 @@
 #include <set>
 
 #include "base/prng.h"
-#include "service/meta/plan.h"
-#include "service/meta/state.h"
+#include "meta/plan.h"
+#include "meta/state.h"
 
 namespace quorate::service::meta {
 namespace {

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // Format: the bytes of the meta group. They are those of all declared structs
-// (service/verb/bytes.h) behind one byte for the version of the format.
+// (verb/bytes.h) behind one byte for the version of the format.
 #pragma once
 
 #include <string>
 #include <string_view>
 
-#include "service/verb/bytes.h"
+#include "verb/bytes.h"
 
 namespace quorate::service::meta {
 

@@ -6,9 +6,9 @@
 
 #include "base/limits.h"
 #include "base/prng.h"
-#include "service/meta/image_testing.h"
-#include "service/meta/state.h"
-#include "service/registry.h"
+#include "meta/image_testing.h"
+#include "meta/state.h"
+#include "state/registry.h"
 
 namespace quorate::service::meta {
 namespace {

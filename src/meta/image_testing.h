@@ -6,7 +6,7 @@
 #include <string_view>
 
 #include "base/prng.h"
-#include "service/meta/state.h"
+#include "meta/state.h"
 
 namespace quorate::service::meta {
 

@@ -5,7 +5,7 @@
 #include <string>
 #include <utility>
 
-#include "service/meta/topology.h"
+#include "meta/topology.h"
 
 namespace quorate::service::meta {
 

@@ -3,7 +3,7 @@
 // highest score decides nearly always. If that gets stuck, a shortest path of moves through other
 // groups makes room. By the theory of flows such a path exists whenever the quotas can be met at
 // all, and quotas() only makes quotas that can be met.
-#include "service/meta/placement.h"
+#include "meta/placement.h"
 
 #include <algorithm>
 #include <tuple>
@@ -11,7 +11,7 @@
 
 #include "base/assert.h"
 #include "base/prng.h"
-#include "service/meta/flow.h"
+#include "meta/flow.h"
 
 namespace quorate::service::meta {
 namespace {

@@ -19,7 +19,7 @@
 #include <vector>
 
 #include "base/ids.h"
-#include "service/meta/types.h"
+#include "meta/types.h"
 
 namespace quorate::service::meta {
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Placement in figures: how many replicas and leaders move, and how even the result is.
-#include "service/meta/placement.h"
+#include "meta/placement.h"
 
 #include <gtest/gtest.h>
 

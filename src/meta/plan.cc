@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/meta/plan.h"
+#include "meta/plan.h"
 
 #include <algorithm>
 #include <map>

@@ -24,7 +24,7 @@
 #include <vector>
 
 #include "base/ids.h"
-#include "service/meta/types.h"
+#include "meta/types.h"
 
 namespace quorate::service::meta {
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The planner by table, and by every combination of small groups against the rules of plan.h.
-#include "service/meta/plan.h"
+#include "meta/plan.h"
 
 #include <gtest/gtest.h>
 

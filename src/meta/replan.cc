@@ -5,9 +5,9 @@
 
 #include "base/hash.h"
 #include "base/limits.h"
-#include "service/meta/node_rules.h"
-#include "service/meta/placement.h"
-#include "service/meta/topology.h"
+#include "meta/node_rules.h"
+#include "meta/placement.h"
+#include "meta/topology.h"
 
 namespace quorate::service::meta {
 namespace {

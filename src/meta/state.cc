@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/meta/state.h"
+#include "meta/state.h"
 
 #include <algorithm>
 #include <utility>
@@ -7,7 +7,7 @@
 
 #include "base/hash.h"
 #include "base/limits.h"
-#include "service/meta/format.h"
+#include "meta/format.h"
 
 namespace quorate::service::meta {
 namespace {

@@ -11,12 +11,12 @@
 #include <string>
 #include <string_view>
 
-#include "service/machine.h"
-#include "service/meta/answers.h"
-#include "service/meta/commands.h"
-#include "service/meta/topology.h"
-#include "service/registry.h"
-#include "service/table.h"
+#include "state/machine.h"
+#include "meta/answers.h"
+#include "meta/commands.h"
+#include "meta/topology.h"
+#include "state/registry.h"
+#include "state/table.h"
 
 namespace quorate::service::meta {
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The machine as a story (testdata/*.txt).
-#include "service/meta/state.h"
+#include "meta/state.h"
 
 #include <gtest/gtest.h>
 
@@ -9,7 +9,7 @@
 #include <sstream>
 
 #include "base/hash.h"
-#include "service/meta/image_testing.h"
+#include "meta/image_testing.h"
 #include "testing/transcript.h"
 
 namespace quorate::service::meta {

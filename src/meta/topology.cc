@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/meta/topology.h"
+#include "meta/topology.h"
 
 #include <algorithm>
 #include <string>
@@ -7,7 +7,7 @@
 
 #include "base/hash.h"
 #include "base/limits.h"
-#include "service/meta/node_rules.h"
+#include "meta/node_rules.h"
 
 namespace quorate::service::meta {
 namespace {

@@ -14,9 +14,9 @@
 #include <vector>
 
 #include "base/status.h"
-#include "service/meta/answers.h"
-#include "service/meta/commands.h"
-#include "service/meta/types.h"
+#include "meta/answers.h"
+#include "meta/commands.h"
+#include "meta/types.h"
 
 namespace quorate::service::meta {
 

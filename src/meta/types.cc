@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/meta/types.h"
+#include "meta/types.h"
 
 #include <algorithm>
 

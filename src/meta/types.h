@@ -17,8 +17,8 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "service/machine.h"
-#include "service/verb/rules.h"
+#include "state/machine.h"
+#include "verb/rules.h"
 
 namespace quorate::service::meta {
 

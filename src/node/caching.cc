@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/caching/caching.h"
+#include "node/caching.h"
 
 #include <type_traits>
 #include <utility>

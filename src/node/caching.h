@@ -21,14 +21,14 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "cache/exclusion.h"
-#include "cache/front.h"
-#include "cache/holder.h"
-#include "cache/home.h"
-#include "cache/messages.h"
-#include "node/caching/home_calls.h"
-#include "node/caching/ports.h"
-#include "service/proposer.h"
+#include "coherence/exclusion.h"
+#include "coherence/front.h"
+#include "coherence/holder.h"
+#include "coherence/home.h"
+#include "coherence/messages.h"
+#include "node/home_calls.h"
+#include "node/ports.h"
+#include "state/proposer.h"
 
 namespace quorate::node {
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of what Caching does with time and messages; its two machines have tests of their own.
-#include "node/caching/caching.h"
+#include "node/caching.h"
 
 #include <gtest/gtest.h>
 

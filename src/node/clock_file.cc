@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/accord/clock_file.h"
+#include "node/clock_file.h"
 
 #include <memory>
 #include <string>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/accord/cluster_clock.h"
+#include "node/cluster_clock.h"
 
 #include <algorithm>
 #include <vector>

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/accord/cluster_clock.h"
+#include "node/cluster_clock.h"
 
 #include <gtest/gtest.h>
 
 #include <initializer_list>
 #include <string>
 
-#include "node/accord/group_time.h"
+#include "node/group_time.h"
 
 namespace quorate::node {
 namespace {

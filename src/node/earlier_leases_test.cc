@@ -4,7 +4,7 @@
 
 #include <optional>
 
-#include "cache/state.h"
+#include "coherence/state.h"
 #include "node/one_node_test.h"
 #include "service/lock/api.h"
 #include "service/lock/state.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/pacing/entrance.h"
+#include "node/entrance.h"
 
 #include <algorithm>
 #include <string_view>

@@ -20,11 +20,11 @@
 #include "base/function.h"
 #include "base/ids.h"
 #include "base/time.h"
-#include "cache/rules.h"
+#include "coherence/rules.h"
 #include "env/clock.h"
 #include "env/timer.h"
-#include "node/pacing/heavy_commands.h"
-#include "service/proposer.h"
+#include "node/heavy_commands.h"
+#include "state/proposer.h"
 
 namespace quorate::node {
 

@@ -7,7 +7,7 @@
 
 #include "base/codec.h"
 #include "base/limits.h"
-#include "service/sessions.h"
+#include "state/sessions.h"
 
 namespace quorate::node {
 namespace {

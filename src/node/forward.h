@@ -45,9 +45,9 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
-#include "node/pacing/entrance.h"
-#include "service/batch.h"
-#include "service/proposer.h"
+#include "node/entrance.h"
+#include "state/batch.h"
+#include "state/proposer.h"
 
 namespace quorate::node {
 
@@ -56,7 +56,7 @@ enum class ForwardKind : uint8_t {
   kQuery = 2,
   kHeartbeat = 3,
   kFetch = 5,   // a linearizable query whose answer the sender may keep: it is behind a cache::Fill
-  kLook = 6,    // the same of a value that lives in the leader's memory (cache/home_request.h)
+  kLook = 6,    // the same of a value that lives in the leader's memory (coherence/home_request.h)
   kChange = 7,  // of such a value
 };
 

@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "base/prng.h"
-#include "service/sessions.h"
+#include "state/sessions.h"
 
 namespace quorate::node {
 namespace {

@@ -29,7 +29,7 @@
 #include "base/mutant.h"
 #include "node/node.h"
 #include "raft/config_change.h"
-#include "service/meta/placement.h"
+#include "meta/placement.h"
 
 namespace quorate::node {
 namespace {

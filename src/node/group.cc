@@ -7,7 +7,7 @@
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
-#include "node/caching/caching.h"
+#include "node/caching.h"
 
 namespace quorate::node {
 namespace {

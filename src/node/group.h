@@ -21,9 +21,9 @@
 
 #include "base/ids.h"
 #include "base/status.h"
-#include "node/accord/group_time.h"
-#include "node/accord/state_check.h"
-#include "node/caching/handover.h"
+#include "node/group_time.h"
+#include "node/state_check.h"
+#include "node/handover.h"
 #include "node/options.h"
 #include "node/proposals.h"
 #include "node/reads.h"
@@ -31,9 +31,9 @@
 #include "node/snapshots.h"
 #include "node/views.h"
 #include "raft/node.h"
-#include "service/group_machine.h"
-#include "service/leases.h"
-#include "service/proposer.h"
+#include "state/group_machine.h"
+#include "state/leases.h"
+#include "state/proposer.h"
 
 namespace quorate::node {
 

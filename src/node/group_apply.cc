@@ -11,8 +11,8 @@
 #include <utility>
 
 #include "base/mutant.h"
-#include "cache/state.h"
-#include "node/caching/caching.h"
+#include "coherence/state.h"
+#include "node/caching.h"
 #include "node/group.h"
 
 namespace quorate::node {

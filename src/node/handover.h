@@ -14,7 +14,7 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "cache/home_store.h"
+#include "coherence/home_store.h"
 
 namespace quorate::node {
 

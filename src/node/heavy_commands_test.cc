@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/pacing/heavy_commands.h"
+#include "node/heavy_commands.h"
 
 #include <gtest/gtest.h>
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/caching/home_calls.h"
+#include "node/home_calls.h"
 
 #include <set>
 #include <string_view>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// HomeCalls: requests to the values that live in this node's memory (cache/home_store.h), while
+// HomeCalls: requests to the values that live in this node's memory (coherence/home_store.h), while
 // they cannot be answered yet. The node must be certain that it leads the group, the leases of
 // earlier leaders must be over, and a change waits until no other node serves the old value.
 //
@@ -23,12 +23,12 @@
 #include "base/function.h"
 #include "base/ids.h"
 #include "base/time.h"
-#include "cache/home.h"
-#include "cache/home_request.h"
-#include "cache/home_store.h"
-#include "cache/messages.h"
-#include "node/caching/ports.h"
-#include "service/proposer.h"
+#include "coherence/home.h"
+#include "coherence/home_request.h"
+#include "coherence/home_store.h"
+#include "coherence/messages.h"
+#include "node/ports.h"
+#include "state/proposer.h"
 
 namespace quorate::node {
 

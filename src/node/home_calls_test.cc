@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Requests to values in a leader's memory, beside the lines that other nodes hold of them.
-#include "node/caching/home_calls.h"
+#include "node/home_calls.h"
 
 #include <gtest/gtest.h>
 

@@ -6,7 +6,7 @@
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/prng.h"
-#include "node/caching/caching.h"
+#include "node/caching.h"
 #include "raft/config_change.h"
 
 namespace quorate::node {

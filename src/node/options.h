@@ -8,8 +8,8 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "cache/exclusion.h"
-#include "cache/rules.h"
+#include "coherence/exclusion.h"
+#include "coherence/rules.h"
 #include "raft/types.h"
 #include "wal/wal.h"
 

@@ -6,7 +6,7 @@
 //
 //   as any node             peers and routes from the map; create and destroy replicas; announce
 //                           itself (ActivateNode) after joining; report changed addresses
-//   as a group's leader     one step at a time towards the goal (service/meta/plan.h); report
+//   as a group's leader     one step at a time towards the goal (meta/plan.h); report
 //                           settled configurations and the own term to the meta group
 //   as group 0's leader     found the cluster (Bootstrap); report nodes that are silent for long
 //
@@ -35,10 +35,10 @@
 #include "env/clock.h"
 #include "env/timer.h"
 #include "node/node.h"
-#include "service/meta/api.h"
-#include "service/meta/commands.h"
-#include "service/meta/plan.h"
-#include "service/meta/state.h"
+#include "meta/api.h"
+#include "meta/commands.h"
+#include "meta/plan.h"
+#include "meta/state.h"
 
 namespace quorate::node {
 

@@ -15,7 +15,7 @@
 
 #include "node/placement.h"
 #include "service/kv/api.h"
-#include "service/registry.h"
+#include "state/registry.h"
 #include "sim/world/disk.h"
 #include "sim/world/net.h"
 #include "sim/world/process.h"

@@ -6,13 +6,13 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "cache/leadership.h"
-#include "cache/messages.h"
-#include "service/proposer.h"
+#include "coherence/leadership.h"
+#include "coherence/messages.h"
+#include "state/proposer.h"
 
 namespace quorate::node {
 
-// A request to the values that live in the memory of a group's leader (cache/home_request.h).
+// A request to the values that live in the memory of a group's leader (coherence/home_request.h).
 struct HomeCall {
   GroupId group;
   std::string body;

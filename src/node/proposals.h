@@ -24,8 +24,8 @@
 #include "base/ids.h"
 #include "base/limits.h"
 #include "base/time.h"
-#include "service/batch.h"
-#include "service/proposer.h"
+#include "state/batch.h"
+#include "state/proposer.h"
 
 namespace quorate::node {
 

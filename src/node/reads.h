@@ -14,7 +14,7 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "service/proposer.h"
+#include "state/proposer.h"
 
 namespace quorate::node {
 

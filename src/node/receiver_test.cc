@@ -7,10 +7,10 @@
 #include "base/crc.h"
 #include "node/one_node_test.h"
 #include "node/placement.h"
-#include "service/group_machine.h"
-#include "service/meta/commands.h"
-#include "service/meta/state.h"
-#include "service/sessions.h"
+#include "state/group_machine.h"
+#include "meta/commands.h"
+#include "meta/state.h"
+#include "state/sessions.h"
 
 namespace quorate::node {
 namespace {

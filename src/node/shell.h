@@ -9,14 +9,14 @@
 #include "base/status.h"
 #include "base/time.h"
 #include "env/timer.h"
-#include "node/accord/cluster_clock.h"
+#include "node/cluster_clock.h"
 #include "node/counters.h"
 #include "node/options.h"
 #include "node/reads.h"
 #include "raft/message.h"
 #include "raft/ready.h"
-#include "service/batch.h"
-#include "service/proposer.h"
+#include "state/batch.h"
+#include "state/proposer.h"
 #include "wal/snapshot_store.h"
 #include "wal/wal.h"
 
@@ -79,7 +79,7 @@ class Shell {
   // See rounds.h.
   [[nodiscard]] virtual uint64_t join_round() = 0;
   virtual void leave_round(uint64_t round) = 0;
-  // The format level (service/machine.h) that all members of a group know, as far as they reported.
+  // The format level (state/machine.h) that all members of a group know, as far as they reported.
   [[nodiscard]] virtual uint8_t level_of(const raft::Config& members) const = 0;
   // The group applies nothing more, because it cannot read a committed entry.
   virtual void on_halted(GroupId group, const std::string& why) = 0;

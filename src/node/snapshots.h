@@ -16,7 +16,7 @@
 
 #include "base/ids.h"
 #include "raft/ready.h"
-#include "service/machine.h"
+#include "state/machine.h"
 #include "wal/snapshot_store.h"
 
 namespace quorate::node {

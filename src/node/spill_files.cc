@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/spill/spill_files.h"
+#include "node/spill_files.h"
 
 #include <algorithm>
 #include <utility>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// SpillFiles: the files that hold the spilled data of a node's machines (service/spill/spill.h).
+// SpillFiles: the files that hold the spilled data of a node's machines (state/spill.h).
 //
 //   spill/<area>-<file>    <file> has that part of the address space, with holes where no data is
 //
@@ -13,7 +13,7 @@
 
 #include "base/status.h"
 #include "env/disk.h"
-#include "service/spill/disk.h"
+#include "state/spill_disk.h"
 
 namespace quorate::node {
 

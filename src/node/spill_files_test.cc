@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A spill on a simulated disk: files come and go, a restart begins without them, and damage ends
 // the process.
-#include "node/spill/spill_files.h"
+#include "node/spill_files.h"
 
 #include <gtest/gtest.h>
 
@@ -10,7 +10,7 @@
 #include <utility>
 #include <vector>
 
-#include "service/spill/spill.h"
+#include "state/spill.h"
 #include "sim/world/disk.h"
 #include "sim/world/world.h"
 

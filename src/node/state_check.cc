@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/accord/state_check.h"
+#include "node/state_check.h"
 
 #include "base/codec.h"
 

@@ -3,7 +3,7 @@
 #include <algorithm>
 
 #include "base/mutant.h"
-#include "node/caching/caching.h"
+#include "node/caching.h"
 #include "node/node.h"
 
 namespace quorate::node {

@@ -29,7 +29,7 @@ enum class ItemKind : uint8_t {
   kFounding = 5,   // whether the sender has seen its cluster live: boolean u8; group 0
   kRemoved = 6,    // the receiver was removed from the cluster, for good; empty; group 0
   kState = 7,      // what the leader's machine is, for its followers (node/state_check.h)
-  kCache = 8,      // leases and invalidations of cached answers (cache/messages.h); group 0
+  kCache = 8,      // leases and invalidations of cached answers (coherence/messages.h); group 0
 };
 
 inline constexpr uint8_t kFrameVersion = 1;

@@ -7,7 +7,7 @@
 //
 // An incarnation is a number that a node has once per process start. If it changes, the peer has
 // lost the contents of its memory, even if no heartbeat was missed in between. The level shows
-// which commands the peer's release understands (service/machine.h).
+// which commands the peer's release understands (state/machine.h).
 //
 // Pure: time enters as data.
 #pragma once

@@ -7,9 +7,9 @@
 #include "os/probe.h"
 #include "server/access/certificates.h"
 #include "server/console/transfer.h"
-#include "server/services/cache_metrics.h"
+#include "server/cache_metrics.h"
 #include "server/version.h"
-#include "service/meta/state.h"
+#include "meta/state.h"
 
 namespace quorate::server {
 

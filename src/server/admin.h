@@ -14,9 +14,9 @@
 #include "os/net.h"
 #include "server/config.h"
 #include "server/console/lag_watch.h"
-#include "server/services/services.h"
-#include "service/meta/answers.h"
-#include "service/meta/commands.h"
+#include "server/services.h"
+#include "meta/answers.h"
+#include "meta/commands.h"
 
 namespace quorate::server {
 

@@ -1,21 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/all/services.h"
+#include "server/all_edges.h"
 
 #include <vector>
 
-#include "edge/http/cache/bind_cache.h"
-#include "edge/http/lock/bind_lock.h"
-#include "edge/http/queue/bind_queue.h"
-#include "edge/http/stream/bind_stream.h"
-#include "edge/http/task/bind_task.h"
-#include "edge/http/verbs/bind_verbs.h"
-#include "edge/resp/cache/cache_families.h"
-#include "edge/resp/families.h"
-#include "edge/resp/kv/kv_families.h"
-#include "edge/resp/lock/lock_families.h"
-#include "edge/resp/queue/queue_families.h"
-#include "edge/resp/task/task_families.h"
-#include "edge/resp/verbs/verb_rows.h"
+#include "service/cache/edge/http.h"
+#include "service/lock/edge/http.h"
+#include "service/queue/edge/http.h"
+#include "service/stream/edge/http.h"
+#include "service/task/edge/http.h"
+#include "edge/http/bind_verbs.h"
+#include "service/cache/edge/resp.h"
+#include "service/kv/edge/resp/families.h"
+#include "service/kv/edge/resp/kv_families.h"
+#include "service/lock/edge/resp.h"
+#include "service/queue/edge/resp.h"
+#include "service/task/edge/resp.h"
+#include "service/kv/edge/resp/verb_rows.h"
 
 namespace quorate::edge {
 namespace {

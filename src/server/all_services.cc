@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/all/services.h"
+#include "verb/service_info.h"
 
 #include <algorithm>
 
 #include "base/assert.h"
-#include "service/all/describe.h"
-#include "service/meta/state.h"
+#include "verb/describe.h"
+#include "meta/state.h"
 
 namespace quorate::service {
 

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of the list of services.
-#include "service/all/services.h"
+#include "verb/service_info.h"
 
 #include <gtest/gtest.h>
 
 #include <set>
 #include <string>
 
-#include "service/meta/types.h"
+#include "meta/types.h"
 
 namespace quorate::service {
 namespace {

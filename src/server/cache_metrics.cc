@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/services/cache_metrics.h"
+#include "server/cache_metrics.h"
 
-#include "server/services/figures.h"
+#include "server/figures.h"
 
 namespace quorate::server {
 

@@ -3,7 +3,7 @@
 #pragma once
 
 #include "base/metrics.h"
-#include "cache/front.h"
+#include "coherence/front.h"
 
 namespace quorate::server {
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/services/cache_usages.h"
+#include "server/cache_usages.h"
 
 #include <algorithm>
 #include <memory>
 #include <utility>
 
 #include "base/codec.h"
-#include "service/verb/bytes.h"
+#include "verb/bytes.h"
 
 namespace quorate::server {
 namespace {

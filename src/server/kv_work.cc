@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/pacing/kv_work.h"
+#include "server/kv_work.h"
 
 #include <algorithm>
 #include <variant>
 
 #include "base/limits.h"
-#include "node/pacing/heavy_commands.h"
+#include "node/heavy_commands.h"
 #include "service/kv/commands.h"
 #include "service/kv/state.h"
-#include "service/verb/to_bytes.h"
+#include "verb/to_bytes.h"
 
 namespace quorate::server {
 namespace {

@@ -7,7 +7,7 @@
 #include <string_view>
 
 #include "base/time.h"
-#include "service/machine.h"
+#include "state/machine.h"
 
 namespace quorate::server {
 

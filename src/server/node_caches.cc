@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/cache/node_caches.h"
+#include "server/node_caches.h"
 
 #include <utility>
 
-#include "server/services/cache_usages.h"
+#include "server/cache_usages.h"
 
 namespace quorate::server {
 

@@ -7,8 +7,8 @@
 #include <vector>
 
 #include "node/node.h"
-#include "server/cache/redis_backing.h"
-#include "server/services/key_groups.h"
+#include "service/cache/edge/redis_backing.h"
+#include "server/key_groups.h"
 #include "service/cache/caches.h"
 
 namespace quorate::server {

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/pacing/paced_proposer.h"
+#include "server/paced_proposer.h"
 
 #include <algorithm>
 #include <string>
 #include <utility>
 
-#include "server/pacing/kv_work.h"
+#include "server/kv_work.h"
 #include "service/cache/kv_rule.h"
 
 namespace quorate::server {

@@ -11,8 +11,8 @@
 
 #include "env/clock.h"
 #include "env/timer.h"
-#include "node/pacing/heavy_commands.h"
-#include "service/proposer.h"
+#include "node/heavy_commands.h"
+#include "state/proposer.h"
 
 namespace quorate::server {
 

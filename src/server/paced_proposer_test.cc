@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/pacing/paced_proposer.h"
+#include "server/paced_proposer.h"
 
 #include <gtest/gtest.h>
 

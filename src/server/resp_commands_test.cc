@@ -11,7 +11,7 @@
 //   waits
 #include <gtest/gtest.h>
 
-#include "edge/resp/rig_test.h"
+#include "server/resp_rig_test.h"
 #include "testing/transcript.h"
 
 namespace quorate::edge::resp {

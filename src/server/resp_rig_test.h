@@ -9,16 +9,16 @@
 #include <string>
 #include <vector>
 
-#include "edge/all/services.h"
-#include "edge/resp/face.h"
-#include "edge/resp/wire/testing.h"
+#include "server/all_edges.h"
+#include "service/kv/edge/resp/face.h"
+#include "edge/resp/testing.h"
 #include "edge/testing.h"
 #include "service/cache/caches.h"
 #include "service/kv/founded_test.h"
 #include "service/kv/state.h"
 #include "service/lock/api.h"
 #include "service/lock/state.h"
-#include "service/meta/state.h"
+#include "meta/state.h"
 #include "service/queue/state.h"
 #include "service/task/state.h"
 

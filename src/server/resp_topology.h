@@ -5,7 +5,7 @@
 
 #include <string>
 
-#include "edge/resp/session/topology.h"
+#include "service/kv/edge/resp/topology.h"
 #include "node/node.h"
 #include "node/placement.h"
 

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/services/services.h"
+#include "server/services.h"
 
 #include <map>
 #include <string>
 #include <string_view>
 #include <utility>
 
-#include "server/services/figures.h"
-#include "service/verb/quiet_sink.h"
+#include "server/figures.h"
+#include "verb/quiet_sink.h"
 
 namespace quorate::server {
 namespace {

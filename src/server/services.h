@@ -12,8 +12,8 @@
 #include "env/clock.h"
 #include "env/timer.h"
 #include "node/node.h"
-#include "server/services/wait_timer.h"
-#include "service/all/services.h"
+#include "server/wait_timer.h"
+#include "verb/service_info.h"
 
 namespace quorate::server {
 

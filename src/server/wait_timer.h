@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// WaitTimer: the timer for an object that is polled (service/verb/polled.h), such as the clients
+// WaitTimer: the timer for an object that is polled (verb/polled.h), such as the clients
 // that wait for a service. It only fires when there is something to do, so a node without waiting
 // clients is not woken at all.
 #pragma once
 
 #include "env/clock.h"
 #include "env/timer.h"
-#include "service/verb/polled.h"
+#include "verb/polled.h"
 
 namespace quorate::server {
 

@@ -9,7 +9,7 @@
 
 #include "service/kv/api.h"
 #include "service/lock/api.h"
-#include "service/sessions.h"
+#include "state/sessions.h"
 #include "sim/workloads/lock_door.h"
 #include "sim/workloads/registers.h"
 #include "sim/workloads/services.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "sim/check/observer.h"
+#include "sim/observer.h"
 
 #include <algorithm>
 

@@ -22,7 +22,7 @@
 #include <string>
 #include <vector>
 
-#include "sim/check/promises.h"
+#include "sim/promises.h"
 #include "sim/world/cluster.h"
 
 namespace quorate::sim {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "sim/check/promises.h"
+#include "sim/promises.h"
 
 #include "rpc/frame.h"
 

@@ -5,10 +5,10 @@
 #include <iterator>
 #include <sstream>
 
-#include "sim/cached/unlogged.h"
-#include "sim/cached/written_back.h"
-#include "sim/check/observer.h"
-#include "sim/fleet/fleet.h"
+#include "sim/workloads/unlogged.h"
+#include "sim/workloads/written_back.h"
+#include "sim/observer.h"
+#include "sim/workloads/fleet.h"
 #include "sim/workloads/documents.h"
 #include "sim/workloads/jobs.h"
 #include "sim/workloads/locks.h"

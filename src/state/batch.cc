@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/batch.h"
+#include "state/batch.h"
 
 #include <algorithm>
 #include <cstring>

@@ -18,7 +18,7 @@
 
 #include "base/codec.h"
 #include "base/ids.h"
-#include "service/machine.h"
+#include "state/machine.h"
 
 namespace quorate::service {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/decimal.h"
+#include "state/decimal.h"
 
 #include <algorithm>
 #include <charconv>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/due.h"
+#include "state/due.h"
 
 #include <cstring>
 

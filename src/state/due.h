@@ -14,8 +14,8 @@
 #include <string_view>
 
 #include "base/time.h"
-#include "service/entries.h"
-#include "service/ordered_index.h"
+#include "state/entries.h"
+#include "state/ordered_index.h"
 
 namespace quorate::service {
 

@@ -9,7 +9,7 @@
 #include <string_view>
 
 #include "base/assert.h"
-#include "service/slab.h"
+#include "state/slab.h"
 
 namespace quorate::service {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/group_machine.h"
+#include "state/group_machine.h"
 
 #include <algorithm>
 #include <cstring>

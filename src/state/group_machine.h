@@ -21,10 +21,10 @@
 #include <vector>
 
 #include "base/status.h"
-#include "service/batch.h"
-#include "service/machine.h"
-#include "service/registry.h"
-#include "service/sessions.h"
+#include "state/batch.h"
+#include "state/machine.h"
+#include "state/registry.h"
+#include "state/sessions.h"
 
 namespace quorate::service {
 

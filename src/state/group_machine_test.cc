@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of batches and of the group's image.
-#include "service/group_machine.h"
+#include "state/group_machine.h"
 
 #include <gtest/gtest.h>
 
@@ -11,7 +11,7 @@
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "base/prng.h"
-#include "service/journal_test.h"
+#include "state/journal_test.h"
 
 namespace quorate::service {
 namespace {

@@ -20,7 +20,7 @@
 #include <vector>
 
 #include "base/hash.h"
-#include "service/entries.h"
+#include "state/entries.h"
 
 namespace quorate::service {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/hash_index.h"
+#include "state/hash_index.h"
 
 #include <gtest/gtest.h>
 

@@ -12,10 +12,10 @@
 
 #include "base/limits.h"
 #include "base/prng.h"
-#include "service/batch.h"
-#include "service/group_machine.h"
-#include "service/registry.h"
-#include "service/table.h"
+#include "state/batch.h"
+#include "state/group_machine.h"
+#include "state/registry.h"
+#include "state/table.h"
 
 namespace quorate::service {
 

@@ -17,7 +17,7 @@
 #include <utility>
 
 #include "base/time.h"
-#include "service/machine.h"
+#include "state/machine.h"
 
 namespace quorate::service {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/leases.h"
+#include "state/leases.h"
 
 #include <gtest/gtest.h>
 

@@ -8,10 +8,10 @@
 #include <string_view>
 #include <vector>
 
-#include "service/batch.h"
-#include "service/group_machine.h"
-#include "service/proposer.h"
-#include "service/registry.h"
+#include "state/batch.h"
+#include "state/group_machine.h"
+#include "state/proposer.h"
+#include "state/registry.h"
 
 namespace quorate::service {
 

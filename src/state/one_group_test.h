@@ -11,9 +11,9 @@
 #include <vector>
 
 #include "base/function.h"
-#include "service/group_machine.h"
-#include "service/proposer.h"
-#include "service/registry.h"
+#include "state/group_machine.h"
+#include "state/proposer.h"
+#include "state/registry.h"
 
 namespace quorate::service {
 

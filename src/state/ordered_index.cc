@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/ordered_index.h"
+#include "state/ordered_index.h"
 
 #include <algorithm>
 #include <bit>

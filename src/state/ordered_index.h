@@ -23,7 +23,7 @@
 #include <optional>
 #include <string_view>
 
-#include "service/entries.h"
+#include "state/entries.h"
 
 namespace quorate::service {
 

@@ -12,8 +12,8 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
-#include "service/batch.h"
-#include "service/machine.h"
+#include "state/batch.h"
+#include "state/machine.h"
 
 namespace quorate::service {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/registry.h"
+#include "state/registry.h"
 
 #include <algorithm>
 #include <array>

@@ -21,7 +21,7 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/status.h"
-#include "service/machine.h"
+#include "state/machine.h"
 
 namespace quorate::service {
 

@@ -10,8 +10,8 @@
 #include <string_view>
 #include <utility>
 
-#include "service/machine.h"
-#include "service/registry.h"
+#include "state/machine.h"
+#include "state/registry.h"
 
 namespace quorate::service {
 

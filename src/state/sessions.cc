@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/sessions.h"
+#include "state/sessions.h"
 
 #include <algorithm>
 #include <cstring>
@@ -9,7 +9,7 @@
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/mutant.h"
-#include "service/registry.h"
+#include "state/registry.h"
 
 namespace quorate::service {
 namespace {

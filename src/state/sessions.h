@@ -49,10 +49,10 @@
 
 #include "base/status.h"
 #include "base/time.h"
-#include "service/batch.h"
-#include "service/due.h"
-#include "service/machine.h"
-#include "service/table.h"
+#include "state/batch.h"
+#include "state/due.h"
+#include "state/machine.h"
+#include "state/table.h"
 
 namespace quorate::service {
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of the dedup gate: a command that comes again, by its session or by its key.
-#include "service/sessions.h"
+#include "state/sessions.h"
 
 #include <gtest/gtest.h>
 
@@ -8,7 +8,7 @@
 
 #include "base/limits.h"
 #include "base/prng.h"
-#include "service/journal_test.h"
+#include "state/journal_test.h"
 
 namespace quorate::service {
 namespace {

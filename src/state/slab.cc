@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/slab.h"
+#include "state/slab.h"
 
 #include <bit>
 #include <cstring>

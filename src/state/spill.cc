@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/spill/spill.h"
+#include "state/spill.h"
 
 #include <algorithm>
 #include <utility>

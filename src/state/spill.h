@@ -27,7 +27,7 @@
 #include <string_view>
 #include <vector>
 
-#include "service/spill/disk.h"
+#include "state/spill_disk.h"
 
 namespace quorate::service {
 

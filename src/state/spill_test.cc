@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of a spill whose files are strings, compared with a map of its items.
-#include "service/spill/spill.h"
+#include "state/spill.h"
 
 #include <gtest/gtest.h>
 
@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/prng.h"
-#include "service/spill/string_disk_test.h"
+#include "state/string_disk_test.h"
 
 namespace quorate::service {
 namespace {

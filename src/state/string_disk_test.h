@@ -14,7 +14,7 @@
 #include <vector>
 
 #include "base/function.h"
-#include "service/spill/disk.h"
+#include "state/spill_disk.h"
 
 namespace quorate::service {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/table.h"
+#include "state/table.h"
 
 #include <algorithm>
 #include <utility>

@@ -28,10 +28,10 @@
 
 #include "base/codec.h"
 #include "base/status.h"
-#include "service/entries.h"
-#include "service/hash_index.h"
-#include "service/machine.h"
-#include "service/ordered_index.h"
+#include "state/entries.h"
+#include "state/hash_index.h"
+#include "state/machine.h"
+#include "state/ordered_index.h"
 
 namespace quorate::service {
 

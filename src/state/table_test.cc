@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of the table and its parts, which are compared with a std::map.
-#include "service/table.h"
+#include "state/table.h"
 
 #include <gtest/gtest.h>
 
@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "base/prng.h"
-#include "service/due.h"
+#include "state/due.h"
 
 namespace quorate::service {
 namespace {

@@ -14,8 +14,8 @@
 #include <variant>
 #include <vector>
 
-#include "service/verb/api.h"
-#include "service/verb/form.h"
+#include "verb/api.h"
+#include "verb/form.h"
 
 namespace quorate::service {
 

@@ -25,13 +25,13 @@
 
 #include "base/assert.h"
 #include "base/hash.h"
-#include "service/proposer.h"
-#include "service/registry.h"
-#include "service/verb/bytes.h"
-#include "service/verb/call.h"
-#include "service/verb/check.h"
-#include "service/verb/permit.h"
-#include "service/verb/waiters.h"
+#include "state/proposer.h"
+#include "state/registry.h"
+#include "verb/bytes.h"
+#include "verb/call.h"
+#include "verb/check.h"
+#include "verb/permit.h"
+#include "verb/waiters.h"
 
 namespace quorate::service {
 
@@ -325,4 +325,4 @@ using ApiOf = typename ApiChoice<M>::Type;
 
 }  // namespace quorate::service
 
-#include "service/verb/long_calls.h"  // IWYU pragma: export
+#include "verb/long_calls.h"  // IWYU pragma: export

@@ -38,9 +38,9 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
-#include "service/registry.h"
-#include "service/verb/rules.h"
-#include "service/verb/to_bytes.h"  // IWYU pragma: export
+#include "state/registry.h"
+#include "verb/rules.h"
+#include "verb/to_bytes.h"  // IWYU pragma: export
 
 namespace quorate::service {
 

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // How a verb grows: what an older release understands of a newer one, and what it does not.
-#include "service/verb/bytes.h"
+#include "verb/bytes.h"
 
 #include <gtest/gtest.h>
 
-#include "service/verb/check.h"
-#include "service/verb/declared_test.h"
-#include "service/verb/machine_verbs.h"
-#include "service/verb/records_test.h"
+#include "verb/check.h"
+#include "verb/declared_test.h"
+#include "verb/machine_verbs.h"
+#include "verb/records_test.h"
 
 namespace quorate::service {
 namespace {

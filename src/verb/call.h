@@ -23,9 +23,9 @@
 
 #include "base/caller.h"
 #include "base/time.h"
-#include "service/batch.h"
-#include "service/proposer.h"
-#include "service/verb/fence.h"
+#include "state/batch.h"
+#include "state/proposer.h"
+#include "verb/fence.h"
 
 namespace quorate::service {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/verb/check.h"
+#include "verb/check.h"
 
 #include <array>
 

@@ -17,7 +17,7 @@
 #include <variant>
 
 #include "base/limits.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service {
 

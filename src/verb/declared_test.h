@@ -12,8 +12,8 @@
 #include <vector>
 
 #include "base/prng.h"
-#include "service/machine.h"
-#include "service/verb/bytes.h"
+#include "state/machine.h"
+#include "verb/bytes.h"
 
 namespace quorate::service {
 

@@ -7,7 +7,7 @@
 #include <memory>
 #include <variant>
 
-#include "service/all/services.h"
+#include "verb/service_info.h"
 
 namespace quorate::service {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/verb/fence.h"
+#include "verb/fence.h"
 
 #include <algorithm>
 

@@ -27,7 +27,7 @@
 #include "base/limits.h"
 #include "base/status.h"
 #include "base/time.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service {
 

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/verb/fence.h"
+#include "verb/fence.h"
 
 #include <gtest/gtest.h>
 
 #include <string>
 
 #include "base/limits.h"
-#include "service/verb/bytes.h"
-#include "service/verb/check.h"
+#include "verb/bytes.h"
+#include "verb/check.h"
 
 namespace quorate::service {
 namespace {

@@ -18,8 +18,8 @@
 
 #include "base/function.h"
 #include "base/status.h"
-#include "service/verb/check.h"
-#include "service/verb/rules.h"
+#include "verb/check.h"
+#include "verb/rules.h"
 
 namespace quorate::service {
 

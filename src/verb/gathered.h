@@ -14,7 +14,7 @@
 
 #include "base/function.h"
 #include "base/limits.h"
-#include "service/proposer.h"
+#include "state/proposer.h"
 
 namespace quorate::service {
 

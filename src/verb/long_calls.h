@@ -8,8 +8,8 @@
 #include <utility>
 #include <vector>
 
-#include "service/verb/api.h"
-#include "service/verb/gathered.h"
+#include "verb/api.h"
+#include "verb/gathered.h"
 
 namespace quorate::service {
 

@@ -18,10 +18,10 @@
 #include <variant>
 #include <vector>
 
-#include "service/machine.h"
-#include "service/registry.h"
-#include "service/restart_test.h"
-#include "service/verb/bytes.h"
+#include "state/machine.h"
+#include "state/registry.h"
+#include "state/restart_test.h"
+#include "verb/bytes.h"
 #include "testing/transcript.h"
 
 namespace quorate::service {

@@ -6,8 +6,8 @@
 #include <string>
 #include <string_view>
 
-#include "service/verb/bytes.h"
-#include "service/verb/check.h"
+#include "verb/bytes.h"
+#include "verb/check.h"
 
 namespace quorate::service {
 

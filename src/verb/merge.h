@@ -9,7 +9,7 @@
 #include <string_view>
 #include <vector>
 
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/verb/permit.h"
+#include "verb/permit.h"
 
 #include "base/text.h"
 

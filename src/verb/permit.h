@@ -10,9 +10,9 @@
 
 #include "base/caller.h"
 #include "base/status.h"
-#include "service/machine.h"
-#include "service/verb/fence.h"
-#include "service/verb/rules.h"
+#include "state/machine.h"
+#include "verb/fence.h"
+#include "verb/rules.h"
 
 namespace quorate::service {
 

@@ -4,7 +4,7 @@
 
 #include <string_view>
 
-#include "service/verb/form.h"
+#include "verb/form.h"
 
 namespace quorate::service {
 

@@ -14,7 +14,7 @@
 #include <string_view>
 #include <vector>
 
-#include "service/verb/declared_test.h"
+#include "verb/declared_test.h"
 
 namespace quorate::service {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/verb/schema.h"
+#include "verb/schema.h"
 
 #include <algorithm>
 

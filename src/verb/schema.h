@@ -7,8 +7,8 @@
 #include <string_view>
 #include <vector>
 
-#include "service/verb/any_api.h"
-#include "service/verb/rules.h"
+#include "verb/any_api.h"
+#include "verb/rules.h"
 
 namespace quorate::service {
 

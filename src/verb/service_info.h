@@ -9,12 +9,12 @@
 #include <vector>
 
 #include "base/metrics.h"
-#include "service/all/live.h"
-#include "service/proposer.h"
-#include "service/registry.h"
-#include "service/spill/disk.h"
-#include "service/verb/any_api.h"
-#include "service/verb/polled.h"
+#include "verb/live.h"
+#include "state/proposer.h"
+#include "state/registry.h"
+#include "state/spill_disk.h"
+#include "verb/any_api.h"
+#include "verb/polled.h"
 
 namespace quorate::cache {
 class Front;

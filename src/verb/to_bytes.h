@@ -10,8 +10,8 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
-#include "service/registry.h"
-#include "service/verb/rules.h"
+#include "state/registry.h"
+#include "verb/rules.h"
 
 namespace quorate::service {
 

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/verb/waiters.h"
+#include "verb/waiters.h"
 
 #include <algorithm>
 #include <vector>
 
 #include "base/assert.h"
-#include "service/registry.h"
+#include "state/registry.h"
 
 namespace quorate::service {
 namespace {

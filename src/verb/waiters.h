@@ -27,8 +27,8 @@
 #include "base/function.h"
 #include "base/ids.h"
 #include "base/time.h"
-#include "service/proposer.h"
-#include "service/verb/polled.h"
+#include "state/proposer.h"
+#include "verb/polled.h"
 
 namespace quorate::service {
 

@@ -19,10 +19,10 @@
 #include "base/caller.h"
 #include "base/limits.h"
 #include "base/time.h"
-#include "service/due.h"
-#include "service/machine.h"
-#include "service/verb/bytes.h"
-#include "service/verb/rules.h"
+#include "state/due.h"
+#include "state/machine.h"
+#include "verb/bytes.h"
+#include "verb/rules.h"
 
 namespace quorate::service {
 

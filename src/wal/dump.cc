@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/wal_dump/dump.h"
+#include "wal/dump.h"
 
 #include <algorithm>
 #include <filesystem>

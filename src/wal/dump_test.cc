@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Compares the dump of golden files with a golden text, so that a change of the format, or of its
 // display, shows here. QUORATE_REWRITE=1 rewrites the expected output.
-#include "tools/wal_dump/dump.h"
+#include "wal/dump.h"
 
 #include <gtest/gtest.h>
 

@@ -6,7 +6,7 @@
 #include <iostream>
 #include <string_view>
 
-#include "tools/wal_dump/dump.h"
+#include "wal/dump.h"
 
 namespace {
 

@@ -12,7 +12,7 @@ import re
 from tidy.tree import Finding
 
 # Its enumeration ServiceId numbers all services.
-NUMBERS = "src/service/machine.h"
+NUMBERS = "src/state/machine.h"
 # A path with the name of a service or its plural is part of it. So are paths with these words.
 OTHER_WORDS = {
     "kv": {"key", "keyspaces"},
@@ -21,7 +21,7 @@ OTHER_WORDS = {
     "stream": {"jobs"},
 }
 # The places that connect all services, one for each layer.
-LISTS = ("src/service/all/", "src/edge/all/", "src/server/assembly.", "src/server/quorate_main.cc",
+LISTS = ("src/service/all/", "src/edge/all/", "src/server/assembly.", "src/main/quorate_main.cc",
          "src/sim/workloads/")
 # (service, place): why the code there needs this service and no other.
 FOUNDATIONS = {

@@ -2,7 +2,7 @@
 // The barrier in the keys of a cluster in other processes.
 #include <cstdlib>
 
-#include "clients/cpp/locks/barrier.h"
+#include "clients/cpp/remote/lock_barrier.h"
 #include "quorate/client.h"
 #include "quorate/locks.h"
 

@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "base/hash.h"
-#include "clients/cpp/wire/request.h"
+#include "clients/cpp/remote/request.h"
 #include "quorate/client.h"
 
 namespace quorate::wire {

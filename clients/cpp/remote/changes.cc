@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/wire/changes.h"
+#include "clients/cpp/remote/changes.h"
 
 #include <utility>
 

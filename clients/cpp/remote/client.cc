@@ -2,8 +2,8 @@
 // Converts the calls of a client to commands, and its options to those of the core.
 #include "quorate/client.h"
 
-#include "clients/cpp/wire/calls.h"
-#include "clients/cpp/wire/core.h"
+#include "clients/cpp/remote/calls.h"
+#include "clients/cpp/remote/core.h"
 
 namespace quorate {
 namespace {

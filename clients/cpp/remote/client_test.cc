@@ -16,7 +16,7 @@
 #include <mutex>
 #include <thread>
 
-#include "clients/cpp/wire/cluster_test.h"
+#include "clients/cpp/remote/cluster_test.h"
 
 namespace quorate {
 namespace {

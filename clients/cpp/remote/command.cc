@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/wire/command.h"
+#include "clients/cpp/remote/command.h"
 
-#include "clients/cpp/wire/calls.h"
+#include "clients/cpp/remote/calls.h"
 
 namespace quorate::wire {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/wire/core.h"
+#include "clients/cpp/remote/core.h"
 
 #include <algorithm>
 #include <boost/asio/post.hpp>

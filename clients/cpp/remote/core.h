@@ -18,8 +18,8 @@
 #include <thread>
 #include <vector>
 
-#include "clients/cpp/wire/link.h"
-#include "clients/cpp/wire/router.h"
+#include "clients/cpp/remote/link.h"
+#include "clients/cpp/remote/router.h"
 #include "quorate/client.h"
 
 namespace quorate {

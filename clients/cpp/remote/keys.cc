@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // The calls that are KV commands (docs/guide/redis.md): with versions and conditions, of many keys,
 // in pages, by indexes.
-#include "clients/cpp/wire/calls.h"
-#include "clients/cpp/wire/command.h"
-#include "clients/cpp/wire/core.h"
+#include "clients/cpp/remote/calls.h"
+#include "clients/cpp/remote/command.h"
+#include "clients/cpp/remote/core.h"
 
 namespace quorate {
 namespace {

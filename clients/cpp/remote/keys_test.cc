@@ -6,7 +6,7 @@
 #include <boost/asio/write.hpp>
 #include <thread>
 
-#include "clients/cpp/wire/cluster_test.h"
+#include "clients/cpp/remote/cluster_test.h"
 
 namespace quorate {
 namespace {

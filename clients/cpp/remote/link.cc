@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/wire/link.h"
+#include "clients/cpp/remote/link.h"
 
 #include <algorithm>
 #include <boost/asio/connect.hpp>

@@ -17,7 +17,7 @@
 #include <string>
 #include <vector>
 
-#include "clients/cpp/wire/request.h"
+#include "clients/cpp/remote/request.h"
 
 namespace quorate::wire {
 

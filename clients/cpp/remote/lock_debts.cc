@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/locks/debts.h"
+#include "clients/cpp/remote/lock_debts.h"
 
 #include <algorithm>
 #include <utility>

@@ -10,8 +10,8 @@
 #include <mutex>
 #include <variant>
 
-#include "clients/cpp/locks/door.h"
-#include "clients/cpp/locks/grants.h"
+#include "clients/cpp/remote/lock_door.h"
+#include "clients/cpp/remote/lock_grants.h"
 
 namespace quorate {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/locks/door.h"
+#include "clients/cpp/remote/lock_door.h"
 
 #include <algorithm>
 #include <thread>

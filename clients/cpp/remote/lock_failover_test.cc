@@ -17,7 +17,7 @@
 #include <utility>
 
 #include "clients/cpp/http_client.h"
-#include "clients/cpp/wire/cluster_test.h"
+#include "clients/cpp/remote/cluster_test.h"
 #include "quorate/client.h"
 #include "quorate/database.h"
 #include "quorate/locks.h"

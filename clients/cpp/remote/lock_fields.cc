@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/locks/fields.h"
+#include "clients/cpp/remote/lock_fields.h"
 
 #include <boost/json/array.hpp>
 

@@ -6,7 +6,7 @@
 #include <string>
 #include <string_view>
 
-#include "clients/cpp/locks/door.h"
+#include "clients/cpp/remote/lock_door.h"
 #include "quorate/locks.h"
 
 namespace quorate::locks {

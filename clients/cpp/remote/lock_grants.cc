@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/locks/grants.h"
+#include "clients/cpp/remote/lock_grants.h"
 
 #include <algorithm>
 

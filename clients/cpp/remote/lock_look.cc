@@ -5,7 +5,7 @@
 #include <thread>
 #include <utility>
 
-#include "clients/cpp/locks/state.h"
+#include "clients/cpp/remote/lock_state.h"
 
 namespace quorate {
 namespace {

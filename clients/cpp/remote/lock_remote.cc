@@ -14,8 +14,8 @@
 #include "base/text.h"
 #include "clients/cpp/http_client.h"
 #include "clients/cpp/json_bytes.h"
-#include "clients/cpp/locks/fields.h"
-#include "clients/cpp/locks/state.h"
+#include "clients/cpp/remote/lock_fields.h"
+#include "clients/cpp/remote/lock_state.h"
 #include "clients/cpp/other_nodes.h"
 
 namespace quorate {

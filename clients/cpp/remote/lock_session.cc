@@ -2,7 +2,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "clients/cpp/locks/state.h"
+#include "clients/cpp/remote/lock_state.h"
 
 namespace quorate {
 namespace {

@@ -12,9 +12,9 @@
 #include <thread>
 
 #include "clients/cpp/lease_clock.h"
-#include "clients/cpp/locks/debts.h"
-#include "clients/cpp/locks/door.h"
-#include "clients/cpp/locks/grants.h"
+#include "clients/cpp/remote/lock_debts.h"
+#include "clients/cpp/remote/lock_door.h"
+#include "clients/cpp/remote/lock_grants.h"
 #include "quorate/locks.h"
 
 namespace quorate {

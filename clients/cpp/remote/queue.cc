@@ -4,9 +4,9 @@
 #include <algorithm>
 #include <deque>
 
-#include "clients/cpp/wire/calls.h"
-#include "clients/cpp/wire/command.h"
-#include "clients/cpp/wire/core.h"
+#include "clients/cpp/remote/calls.h"
+#include "clients/cpp/remote/command.h"
+#include "clients/cpp/remote/core.h"
 
 namespace quorate {
 

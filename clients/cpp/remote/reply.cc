@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/wire/reply.h"
+#include "clients/cpp/remote/reply.h"
 
 #include <optional>
 

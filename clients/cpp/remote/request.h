@@ -9,7 +9,7 @@
 #include <string>
 
 #include "base/function.h"
-#include "clients/cpp/wire/reply.h"
+#include "clients/cpp/remote/reply.h"
 
 namespace quorate::wire {
 

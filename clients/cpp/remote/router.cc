@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/wire/router.h"
+#include "clients/cpp/remote/router.h"
 
 #include <algorithm>
 

@@ -9,7 +9,7 @@
 #include <utility>
 #include <vector>
 
-#include "clients/cpp/wire/reply.h"
+#include "clients/cpp/remote/reply.h"
 
 namespace quorate::wire {
 

@@ -4,9 +4,9 @@
 
 #include <mutex>
 
-#include "clients/cpp/wire/calls.h"
-#include "clients/cpp/wire/changes.h"
-#include "clients/cpp/wire/core.h"
+#include "clients/cpp/remote/calls.h"
+#include "clients/cpp/remote/changes.h"
+#include "clients/cpp/remote/core.h"
 
 namespace quorate {
 

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // The part of a Connection that checks the sender of a request, and not its contents.
-#include "edge/http/wire/connection.h"
-#include "edge/http/wire/credentials.h"
-#include "edge/http/wire/live_exchange.h"
-#include "edge/http/wire/shared.h"
+#include "edge/http/connection.h"
+#include "edge/http/credentials.h"
+#include "edge/http/live_exchange.h"
+#include "edge/http/shared.h"
 
 namespace quorate::edge::http {
 

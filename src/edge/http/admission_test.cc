@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of the limits for request bodies before the sender is known, and while others send as well.
-#include "edge/http/wire/server_fixture_test.h"
+#include "edge/http/server_fixture_test.h"
 
 namespace quorate::edge::http {
 namespace {

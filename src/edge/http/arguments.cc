@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/fields/arguments.h"
+#include "edge/http/arguments.h"
 
 #include <algorithm>
 #include <array>
@@ -11,8 +11,8 @@
 
 #include "base/limits.h"
 #include "base/text.h"
-#include "service/sessions.h"
-#include "service/verb/check.h"
+#include "state/sessions.h"
+#include "verb/check.h"
 
 namespace quorate::edge::http {
 namespace {

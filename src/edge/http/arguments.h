@@ -16,11 +16,11 @@
 
 #include "base/status.h"
 #include "base/time.h"
-#include "edge/http/wire/json.h"
-#include "edge/http/wire/message.h"
-#include "edge/http/wire/router.h"
-#include "service/proposer.h"
-#include "service/verb/fence.h"
+#include "edge/http/json.h"
+#include "edge/http/message.h"
+#include "edge/http/router.h"
+#include "state/proposer.h"
+#include "verb/fence.h"
 
 namespace quorate::edge::http {
 

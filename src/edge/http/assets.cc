@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/console/assets.h"
+#include "edge/http/assets.h"
 
 // web/dist/assets.inc has a line ASSET(number, "name") for each file; `npm run build` writes it.
 #define ASSET(number, name)                               \

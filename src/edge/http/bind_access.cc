@@ -6,9 +6,9 @@
 #include <string>
 
 #include "base/caller.h"
-#include "edge/http/fields/routes.h"
-#include "edge/http/wire/json.h"
-#include "service/all/services.h"
+#include "edge/http/routes.h"
+#include "edge/http/json.h"
+#include "verb/service_info.h"
 
 namespace quorate::edge::http {
 namespace {

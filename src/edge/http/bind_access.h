@@ -14,9 +14,9 @@
 #include "base/function.h"
 #include "base/status.h"
 #include "base/time.h"
-#include "edge/http/wire/router.h"
-#include "service/meta/types.h"
-#include "service/proposer.h"
+#include "edge/http/router.h"
+#include "meta/types.h"
+#include "state/proposer.h"
 
 namespace quorate::edge::http {
 

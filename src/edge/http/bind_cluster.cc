@@ -7,8 +7,8 @@
 #include <utility>
 
 #include "base/limits.h"
-#include "edge/http/fields/routes.h"
-#include "edge/http/wire/json.h"
+#include "edge/http/routes.h"
+#include "edge/http/json.h"
 
 namespace quorate::edge::http {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/console/bind_page.h"
+#include "edge/http/bind_page.h"
 
 #include <algorithm>
 #include <fstream>
@@ -11,8 +11,8 @@
 #include <utility>
 
 #include "base/hash.h"
-#include "edge/http/console/assets.h"
-#include "edge/http/wire/encoding.h"
+#include "edge/http/assets.h"
+#include "edge/http/encoding.h"
 
 namespace quorate::edge::http {
 namespace {

@@ -9,7 +9,7 @@
 
 #include <string>
 
-#include "edge/http/wire/router.h"
+#include "edge/http/router.h"
 
 namespace quorate::edge::http {
 

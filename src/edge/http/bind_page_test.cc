@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // The page's files over HTTP: what is compiled in, its codings, and what a browser may keep.
-#include "edge/http/console/bind_page.h"
+#include "edge/http/bind_page.h"
 
 #include <gtest/gtest.h>
 
 #include <algorithm>
 
-#include "edge/http/console/assets.h"
-#include "edge/http/wire/encoding.h"
-#include "edge/http/wire/exchange.h"
+#include "edge/http/assets.h"
+#include "edge/http/encoding.h"
+#include "edge/http/exchange.h"
 
 namespace quorate::edge::http {
 namespace {

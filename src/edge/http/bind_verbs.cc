@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/verbs/bind_verbs.h"
+#include "edge/http/bind_verbs.h"
 
 #include <memory>
 #include <string>
@@ -7,10 +7,10 @@
 #include <vector>
 
 #include "base/assert.h"
-#include "edge/http/fields/arguments.h"
-#include "edge/http/verbs/json_sink.h"
-#include "edge/http/verbs/json_source.h"
-#include "service/verb/schema.h"
+#include "edge/http/arguments.h"
+#include "edge/http/json_sink.h"
+#include "edge/http/json_source.h"
+#include "verb/schema.h"
 
 namespace quorate::edge::http {
 

@@ -13,9 +13,9 @@
 
 #include <string_view>
 
-#include "edge/http/wire/router.h"
+#include "edge/http/router.h"
 #include "env/clock.h"
-#include "service/verb/any_api.h"
+#include "verb/any_api.h"
 
 namespace quorate::edge::http {
 

@@ -6,7 +6,7 @@
 
 #include "edge/http/bind_cluster.h"
 #include "edge/http/docs_page.h"
-#include "edge/http/fields/arguments.h"
+#include "edge/http/arguments.h"
 #include "edge/http/testing.h"
 
 namespace quorate::edge::http {

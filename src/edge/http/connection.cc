@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // Requests: parsing, dispatching, timeouts. The responses are in output.cc.
-#include "edge/http/wire/connection.h"
+#include "edge/http/connection.h"
 
 #include <algorithm>
 #include <set>
 
 #include "base/assert.h"
-#include "edge/http/wire/encoding.h"
-#include "edge/http/wire/live_exchange.h"
-#include "edge/http/wire/shared.h"
+#include "edge/http/encoding.h"
+#include "edge/http/live_exchange.h"
+#include "edge/http/shared.h"
 
 namespace quorate::edge::http {
 namespace {

@@ -14,8 +14,8 @@
 #include <string>
 
 #include "edge/connection.h"
-#include "edge/http/wire/exchange.h"
-#include "edge/http/wire/server.h"
+#include "edge/http/exchange.h"
+#include "edge/http/server.h"
 
 namespace quorate::edge::http {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/wire/credentials.h"
+#include "edge/http/credentials.h"
 
 #include <gtest/gtest.h>
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/wire/encoding.h"
+#include "edge/http/encoding.h"
 
 #include <gtest/gtest.h>
 

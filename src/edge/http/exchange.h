@@ -5,7 +5,7 @@
 
 #include <memory>
 
-#include "edge/http/wire/message.h"
+#include "edge/http/message.h"
 
 namespace quorate::edge::http {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/wire/hosts.h"
+#include "edge/http/hosts.h"
 
 #include <algorithm>
 #include <boost/asio/ip/address.hpp>

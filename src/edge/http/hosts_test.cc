@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/wire/hosts.h"
+#include "edge/http/hosts.h"
 
 #include <gtest/gtest.h>
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/wire/json.h"
+#include "edge/http/json.h"
 
 #include "base/text.h"
 

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/verbs/json_sink.h"
+#include "edge/http/json_sink.h"
 
 #include <algorithm>
 #include <string>
 
 #include "base/text.h"
-#include "edge/http/fields/arguments.h"
+#include "edge/http/arguments.h"
 
 namespace quorate::edge::http {
 

@@ -6,8 +6,8 @@
 #include <string_view>
 
 #include "base/time.h"
-#include "edge/http/wire/json.h"
-#include "service/verb/form.h"
+#include "edge/http/json.h"
+#include "verb/form.h"
 
 namespace quorate::edge::http {
 

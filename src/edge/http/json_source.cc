@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/verbs/json_source.h"
+#include "edge/http/json_source.h"
 
 #include <algorithm>
 #include <boost/json/array.hpp>

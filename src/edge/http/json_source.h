@@ -10,8 +10,8 @@
 #include <string_view>
 #include <vector>
 
-#include "edge/http/fields/arguments.h"
-#include "service/verb/form.h"
+#include "edge/http/arguments.h"
+#include "verb/form.h"
 
 namespace quorate::edge::http {
 

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/wire/live_exchange.h"
+#include "edge/http/live_exchange.h"
 
 #include "base/assert.h"
 #include "base/limits.h"
-#include "edge/http/wire/credentials.h"
-#include "edge/http/wire/encoding.h"
+#include "edge/http/credentials.h"
+#include "edge/http/encoding.h"
 
 namespace quorate::edge::http {
 namespace {

@@ -5,8 +5,8 @@
 
 #include <memory>
 
-#include "edge/http/wire/connection.h"
-#include "edge/http/wire/encoding.h"
+#include "edge/http/connection.h"
+#include "edge/http/encoding.h"
 
 namespace quorate::edge::http {
 

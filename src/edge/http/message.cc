@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/wire/message.h"
+#include "edge/http/message.h"
 
 #include <algorithm>
 
 #include "base/assert.h"
 #include "base/text.h"
-#include "edge/http/wire/exchange.h"
-#include "edge/http/wire/json.h"
+#include "edge/http/exchange.h"
+#include "edge/http/json.h"
 
 namespace quorate::edge::http {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/wire/router.h"
+#include "edge/http/router.h"
 
 #include <algorithm>
 

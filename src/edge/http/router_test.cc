@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The pure parts of the HTTP edge: routing, percent-encoding, JSON text, base64, error bodies.
-#include "edge/http/wire/router.h"
+#include "edge/http/router.h"
 
 #include <gtest/gtest.h>
 
@@ -8,7 +8,7 @@
 
 #include "base/prng.h"
 #include "base/text.h"
-#include "edge/http/wire/json.h"
+#include "edge/http/json.h"
 
 namespace quorate::edge::http {
 namespace {

@@ -4,8 +4,8 @@
 
 #include <cstddef>
 
-#include "edge/http/fields/arguments.h"
-#include "edge/http/wire/router.h"
+#include "edge/http/arguments.h"
+#include "edge/http/router.h"
 
 namespace quorate::edge::http {
 

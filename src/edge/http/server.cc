@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/wire/server.h"
+#include "edge/http/server.h"
 
 #include <algorithm>
 #include <boost/asio/post.hpp>
 #include <ctime>
 #include <utility>
 
-#include "edge/http/wire/connection.h"
-#include "edge/http/wire/shared.h"
+#include "edge/http/connection.h"
+#include "edge/http/shared.h"
 
 namespace quorate::edge::http {
 namespace {

@@ -27,8 +27,8 @@
 #include "base/time.h"
 #include "edge/byte_budget.h"
 #include "edge/gate.h"
-#include "edge/http/wire/hosts.h"
-#include "edge/http/wire/router.h"
+#include "edge/http/hosts.h"
+#include "edge/http/router.h"
 #include "edge/listener.h"
 #include "env/clock.h"
 

@@ -14,7 +14,7 @@
 #include <future>
 #include <thread>
 
-#include "edge/http/wire/server.h"
+#include "edge/http/server.h"
 
 namespace quorate::edge::http {
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of refused requests and closed connections, with their error texts.
-#include "edge/http/wire/server_fixture_test.h"
+#include "edge/http/server_fixture_test.h"
 
 namespace quorate::edge::http {
 namespace {

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of the server with well-behaved clients, and with clients that disconnect.
-#include "edge/http/wire/server.h"
+#include "edge/http/server.h"
 
 #include <algorithm>
 
 #include "base/prng.h"
-#include "edge/http/wire/encoding.h"
-#include "edge/http/wire/server_fixture_test.h"
+#include "edge/http/encoding.h"
+#include "edge/http/server_fixture_test.h"
 
 namespace quorate::edge::http {
 namespace {

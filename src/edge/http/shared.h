@@ -8,7 +8,7 @@
 #include <unordered_map>
 
 #include "edge/connections.h"
-#include "edge/http/wire/server.h"
+#include "edge/http/server.h"
 
 namespace quorate::edge::http {
 

@@ -5,10 +5,10 @@
 
 #include <span>
 
-#include "edge/http/fields/routes.h"
+#include "edge/http/routes.h"
 #include "env/clock.h"
 #include "env/timer.h"
-#include "service/verb/any_api.h"
+#include "verb/any_api.h"
 
 namespace quorate::edge::http {
 

@@ -8,8 +8,8 @@
 #include <string>
 
 #include "base/limits.h"
-#include "edge/http/wire/exchange.h"
-#include "edge/http/wire/router.h"
+#include "edge/http/exchange.h"
+#include "edge/http/router.h"
 
 namespace quorate::edge::http {
 

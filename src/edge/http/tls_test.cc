@@ -15,7 +15,7 @@
 #include <filesystem>
 #include <thread>
 
-#include "edge/http/wire/server.h"
+#include "edge/http/server.h"
 
 namespace quorate::edge::http {
 namespace {

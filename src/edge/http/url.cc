@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/wire/url.h"
+#include "edge/http/url.h"
 
 #include "base/text.h"
 

@@ -18,9 +18,9 @@
 
 #include "base/histogram.h"
 #include "edge/connection.h"
-#include "edge/resp/wire/parser.h"
-#include "edge/resp/wire/reply.h"
-#include "edge/resp/wire/server.h"
+#include "edge/resp/parser.h"
+#include "edge/resp/reply.h"
+#include "edge/resp/server.h"
 
 namespace quorate::edge::resp {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/wire/parser.h"
+#include "edge/resp/parser.h"
 
 #include <algorithm>
 #include <charconv>

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of the parser with commands that are cut at any byte, and with arbitrary bytes.
-#include "edge/resp/wire/parser.h"
+#include "edge/resp/parser.h"
 
 #include <gtest/gtest.h>
 
 #include <memory>
 
 #include "base/prng.h"
-#include "edge/resp/wire/reply.h"
+#include "edge/resp/reply.h"
 
 namespace quorate::edge::resp {
 namespace {

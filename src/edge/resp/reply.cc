@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/wire/reply.h"
+#include "edge/resp/reply.h"
 
 #include <algorithm>
 #include <charconv>

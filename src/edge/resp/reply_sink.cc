@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/verbs/reply_sink.h"
+#include "edge/resp/reply_sink.h"
 
 #include <string>
 #include <utility>
 
-#include "service/verb/quiet_sink.h"
+#include "verb/quiet_sink.h"
 
 namespace quorate::edge::resp {
 

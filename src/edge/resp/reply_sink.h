@@ -8,8 +8,8 @@
 #include <string_view>
 #include <vector>
 
-#include "edge/resp/wire/reply.h"
-#include "service/verb/any_api.h"
+#include "edge/resp/reply.h"
+#include "verb/any_api.h"
 
 namespace quorate::edge::resp {
 

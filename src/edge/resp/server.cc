@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/wire/server.h"
+#include "edge/resp/server.h"
 
 #include <algorithm>
 
 #include "base/assert.h"
-#include "edge/resp/wire/connection.h"
-#include "edge/resp/wire/shared.h"
+#include "edge/resp/connection.h"
+#include "edge/resp/shared.h"
 
 namespace quorate::edge::resp {
 namespace {

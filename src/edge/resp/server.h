@@ -25,7 +25,7 @@
 #include "base/time.h"
 #include "edge/byte_budget.h"
 #include "edge/listener.h"
-#include "edge/resp/wire/session.h"
+#include "edge/resp/session.h"
 #include "env/clock.h"
 
 namespace quorate::edge::resp {

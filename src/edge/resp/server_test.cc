@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // Connections: the order of replies, back-pressure, time-outs, limits and ends.
-#include "edge/resp/wire/server.h"
+#include "edge/resp/server.h"
 
 #include <gtest/gtest.h>
 
 #include <map>
 
-#include "edge/resp/wire/connection.h"
-#include "edge/resp/wire/testing.h"
+#include "edge/resp/connection.h"
+#include "edge/resp/testing.h"
 
 namespace quorate::edge::resp {
 namespace {

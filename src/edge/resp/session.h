@@ -7,7 +7,7 @@
 #include <memory>
 
 #include "base/function.h"
-#include "edge/resp/wire/parser.h"
+#include "edge/resp/parser.h"
 
 namespace quorate::edge::resp {
 

@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "edge/connections.h"
-#include "edge/resp/wire/server.h"
+#include "edge/resp/server.h"
 
 namespace quorate::edge::resp {
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/verbs/words_source.h"
+#include "edge/resp/words_source.h"
 
 #include <algorithm>
 #include <string>
 
 #include "base/limits.h"
 #include "base/text.h"
-#include "edge/resp/session/command.h"
+#include "service/kv/edge/resp/command.h"
 
 namespace quorate::edge::resp {
 

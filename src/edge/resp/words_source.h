@@ -12,8 +12,8 @@
 #include <string_view>
 #include <vector>
 
-#include "edge/resp/wire/parser.h"
-#include "service/verb/schema.h"
+#include "edge/resp/parser.h"
+#include "verb/schema.h"
 
 namespace quorate::edge::resp {
 

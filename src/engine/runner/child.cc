@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/exec/child.h"
+#include "engine/runner/child.h"
 
 #include <dirent.h>
 #include <fcntl.h>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/exec/command_task.h"
+#include "engine/runner/command_task.h"
 
 #include <algorithm>
 

@@ -4,7 +4,7 @@
 
 #include <vector>
 
-#include "engine/runner/exec/task.h"
+#include "engine/runner/task.h"
 #include "engine/runner/plan/pattern.h"
 
 namespace quorate::runner {

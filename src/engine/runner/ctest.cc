@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/find/ctest.h"
+#include "engine/runner/ctest.h"
 
 #include <algorithm>
 #include <boost/json/parse.hpp>
@@ -7,7 +7,7 @@
 #include <filesystem>
 #include <set>
 
-#include "engine/runner/exec/fields.h"
+#include "engine/runner/fields.h"
 #include "engine/runner/plan/pattern.h"
 
 namespace quorate::runner {

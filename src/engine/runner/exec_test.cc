@@ -9,9 +9,9 @@
 
 #include <sstream>
 
-#include "engine/runner/exec/gtest_output.h"
-#include "engine/runner/exec/gtest_report.h"
-#include "engine/runner/exec/machine.h"
+#include "engine/runner/gtest_output.h"
+#include "engine/runner/gtest_report.h"
+#include "engine/runner/machine.h"
 
 namespace quorate::runner {
 namespace {

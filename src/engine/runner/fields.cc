@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/exec/fields.h"
+#include "engine/runner/fields.h"
 
 #include <boost/json/array.hpp>
 #include <cmath>

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <gtest/gtest.h>
 
-#include "engine/runner/find/ctest.h"
-#include "engine/runner/find/programs.h"
+#include "engine/runner/ctest.h"
+#include "engine/runner/programs.h"
 
 namespace quorate::runner {
 namespace {

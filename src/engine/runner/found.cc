@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/find/found.h"
+#include "engine/runner/found.h"
 
 #include <poll.h>
 #include <unistd.h>
@@ -9,7 +9,7 @@
 #include <fstream>
 #include <iterator>
 
-#include "engine/runner/exec/child.h"
+#include "engine/runner/child.h"
 
 namespace quorate::runner {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/exec/gtest_output.h"
+#include "engine/runner/gtest_output.h"
 
 #include <array>
 #include <charconv>

@@ -15,7 +15,7 @@
 #include <string_view>
 #include <vector>
 
-#include "engine/runner/exec/output.h"
+#include "engine/runner/output.h"
 #include "engine/runner/plan/test.h"
 
 namespace quorate::runner {

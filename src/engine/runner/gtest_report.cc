@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/exec/gtest_report.h"
+#include "engine/runner/gtest_report.h"
 
 #include <boost/json/parse.hpp>
 #include <cstdlib>
 
-#include "engine/runner/exec/fields.h"
+#include "engine/runner/fields.h"
 
 namespace quorate::runner {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/exec/machine.h"
+#include "engine/runner/machine.h"
 
 #include <poll.h>
 
@@ -10,8 +10,8 @@
 #include <utility>
 #include <vector>
 
-#include "engine/runner/exec/command_task.h"
-#include "engine/runner/exec/program_task.h"
+#include "engine/runner/command_task.h"
+#include "engine/runner/program_task.h"
 
 namespace quorate::runner {
 namespace {

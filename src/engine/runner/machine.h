@@ -12,9 +12,9 @@
 #include <optional>
 #include <string>
 
-#include "engine/runner/exec/pytest_task.h"
-#include "engine/runner/exec/signals.h"
-#include "engine/runner/exec/task.h"
+#include "engine/runner/pytest_task.h"
+#include "engine/runner/signals.h"
+#include "engine/runner/task.h"
 #include "engine/runner/plan/work.h"
 
 namespace quorate::runner {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/exec/output.h"
+#include "engine/runner/output.h"
 
 #include <algorithm>
 

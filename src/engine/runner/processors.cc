@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/exec/processors.h"
+#include "engine/runner/processors.h"
 
 #include <sched.h>
 

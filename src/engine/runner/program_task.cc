@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/exec/program_task.h"
+#include "engine/runner/program_task.h"
 
 #include <algorithm>
 #include <cstdio>
 #include <fstream>
 #include <iterator>
 
-#include "engine/runner/exec/gtest_report.h"
+#include "engine/runner/gtest_report.h"
 
 namespace quorate::runner {
 namespace {

@@ -6,8 +6,8 @@
 #include <string>
 #include <vector>
 
-#include "engine/runner/exec/gtest_output.h"
-#include "engine/runner/exec/task.h"
+#include "engine/runner/gtest_output.h"
+#include "engine/runner/task.h"
 
 namespace quorate::runner {
 

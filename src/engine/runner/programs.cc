@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/find/programs.h"
+#include "engine/runner/programs.h"
 
 #include <algorithm>
 #include <boost/json/parse.hpp>
 #include <filesystem>
 
-#include "engine/runner/exec/fields.h"
+#include "engine/runner/fields.h"
 
 namespace quorate::runner {
 

@@ -6,7 +6,7 @@
 #include <string_view>
 #include <vector>
 
-#include "engine/runner/find/found.h"
+#include "engine/runner/found.h"
 
 namespace quorate::runner {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/exec/pytest_task.h"
+#include "engine/runner/pytest_task.h"
 
 #include <fcntl.h>
 #include <unistd.h>
@@ -9,7 +9,7 @@
 #include <cerrno>
 #include <functional>
 
-#include "engine/runner/exec/fields.h"
+#include "engine/runner/fields.h"
 
 namespace quorate::runner {
 

@@ -11,7 +11,7 @@
 #include <memory>
 #include <string>
 
-#include "engine/runner/exec/task.h"
+#include "engine/runner/task.h"
 
 namespace quorate::runner {
 

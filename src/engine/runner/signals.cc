@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/exec/signals.h"
+#include "engine/runner/signals.h"
 
 #include <sys/signalfd.h>
 #include <unistd.h>

@@ -9,7 +9,7 @@
 #include <csignal>
 #include <vector>
 
-#include "engine/runner/exec/child.h"
+#include "engine/runner/child.h"
 
 namespace quorate::runner {
 

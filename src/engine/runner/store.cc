@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/store/store.h"
+#include "engine/runner/store.h"
 
 #include <fcntl.h>
 #include <sys/stat.h>
@@ -13,10 +13,10 @@
 #include <iterator>
 
 #include "base/text.h"
-#include "engine/runner/exec/child.h"
-#include "engine/runner/exec/fields.h"
-#include "engine/runner/report/result.h"
-#include "engine/runner/report/words.h"
+#include "engine/runner/child.h"
+#include "engine/runner/fields.h"
+#include "engine/runner/plan/result.h"
+#include "engine/runner/plan/words.h"
 
 namespace quorate::runner {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/store/store.h"
+#include "engine/runner/store.h"
 
 #include <gtest/gtest.h>
 

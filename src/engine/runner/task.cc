@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/exec/task.h"
+#include "engine/runner/task.h"
 
 namespace quorate::runner {
 

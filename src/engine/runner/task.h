@@ -10,8 +10,8 @@
 #include <string_view>
 #include <vector>
 
-#include "engine/runner/exec/child.h"
-#include "engine/runner/exec/output.h"
+#include "engine/runner/child.h"
+#include "engine/runner/output.h"
 #include "engine/runner/plan/work.h"
 
 namespace quorate::runner {

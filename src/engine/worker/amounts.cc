@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/exec/amounts.h"
+#include "engine/worker/amounts.h"
 
 #include <algorithm>
 #include <utility>

@@ -9,7 +9,7 @@
 
 #include "base/status.h"
 #include "cli/arguments.h"
-#include "engine/tasks/calls.h"
+#include "engine/worker/calls.h"
 
 namespace quorate::cli {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/test/audit.h"
+#include "engine/worker/audit.h"
 
 #include <algorithm>
 #include <iostream>
@@ -7,9 +7,9 @@
 #include <set>
 
 #include "base/text.h"
-#include "cli/test/fleet_drive.h"
-#include "engine/runner/report/words.h"
-#include "engine/tasks/live_output.h"
+#include "engine/worker/fleet_drive.h"
+#include "engine/runner/plan/words.h"
+#include "engine/worker/live_output.h"
 
 namespace quorate::cli {
 namespace {

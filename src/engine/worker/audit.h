@@ -6,10 +6,10 @@
 #include <string>
 #include <vector>
 
-#include "cli/test/drive.h"
-#include "cli/test/options.h"
-#include "engine/runner/store/store.h"
-#include "engine/tasks/calls.h"
+#include "engine/worker/drive.h"
+#include "engine/worker/options.h"
+#include "engine/runner/store.h"
+#include "engine/worker/calls.h"
 
 namespace quorate::cli {
 

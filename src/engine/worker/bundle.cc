@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/tasks/bundle.h"
+#include "engine/worker/bundle.h"
 
 #include <fcntl.h>
 #include <openssl/evp.h>
@@ -14,9 +14,9 @@
 
 #include "base/text.h"
 #include "clients/cpp/json_bytes.h"
-#include "engine/runner/exec/child.h"
-#include "engine/runner/exec/fields.h"
-#include "engine/tasks/reading.h"
+#include "engine/runner/child.h"
+#include "engine/runner/fields.h"
+#include "engine/worker/reading.h"
 
 namespace quorate::tasks {
 

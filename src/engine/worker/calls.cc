@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/tasks/calls.h"
+#include "engine/worker/calls.h"
 
 #include <algorithm>
 #include <boost/json/array.hpp>
@@ -8,8 +8,8 @@
 
 #include "base/text.h"
 #include "clients/cpp/json_bytes.h"
-#include "engine/runner/exec/fields.h"
-#include "engine/tasks/reading.h"
+#include "engine/runner/fields.h"
+#include "engine/worker/reading.h"
 
 namespace quorate::tasks {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/test/display.h"
+#include "engine/worker/display.h"
 
 namespace quorate::cli {
 namespace {

@@ -5,8 +5,8 @@
 #include <string>
 #include <vector>
 
-#include "cli/test/terminal.h"
-#include "engine/runner/report/screen.h"
+#include "engine/worker/terminal.h"
+#include "engine/runner/plan/screen.h"
 
 namespace quorate::cli {
 

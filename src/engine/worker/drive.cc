@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/test/drive.h"
+#include "engine/worker/drive.h"
 
 #include <unistd.h>
 
@@ -7,9 +7,9 @@
 #include <csignal>
 #include <utility>
 
-#include "cli/test/display.h"
-#include "engine/runner/exec/machine.h"
-#include "engine/runner/report/words.h"
+#include "engine/worker/display.h"
+#include "engine/runner/machine.h"
+#include "engine/runner/plan/words.h"
 
 namespace quorate::cli {
 namespace {

@@ -7,7 +7,7 @@
 #include <string>
 #include <vector>
 
-#include "cli/test/terminal.h"
+#include "engine/worker/terminal.h"
 #include "engine/runner/plan/run.h"
 
 namespace quorate::cli {

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/tasks/environment.h"
+#include "engine/worker/environment.h"
 
 #include <algorithm>
 
 #include "base/text.h"
-#include "engine/runner/exec/child.h"
+#include "engine/runner/child.h"
 
 namespace quorate::tasks {
 namespace {

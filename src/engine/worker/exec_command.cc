@@ -14,13 +14,13 @@
 #include <thread>
 
 #include "base/text.h"
-#include "cli/exec/amounts.h"
-#include "cli/exec/exec_commands.h"
-#include "cli/exec/given_input.h"
-#include "engine/runner/exec/machine.h"
-#include "engine/tasks/environment.h"
-#include "engine/tasks/live_output.h"
-#include "engine/tasks/payload.h"
+#include "engine/worker/amounts.h"
+#include "engine/worker/exec_commands.h"
+#include "engine/worker/given_input.h"
+#include "engine/runner/machine.h"
+#include "engine/worker/environment.h"
+#include "engine/worker/live_output.h"
+#include "engine/worker/payload.h"
 
 namespace quorate::cli {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/tasks/file_sender.h"
+#include "engine/worker/file_sender.h"
 
 #include <fcntl.h>
 #include <unistd.h>
@@ -9,7 +9,7 @@
 #include <sstream>
 #include <utility>
 
-#include "engine/runner/exec/child.h"
+#include "engine/runner/child.h"
 
 namespace quorate::tasks {
 namespace {

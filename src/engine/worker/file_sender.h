@@ -13,8 +13,8 @@
 #include <utility>
 #include <vector>
 
-#include "engine/tasks/bundle.h"
-#include "engine/tasks/keyed_stream.h"
+#include "engine/worker/bundle.h"
+#include "engine/worker/keyed_stream.h"
 
 namespace quorate::tasks {
 

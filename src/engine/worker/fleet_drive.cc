@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/test/fleet_drive.h"
+#include "engine/worker/fleet_drive.h"
 
 #include <sys/eventfd.h>
 #include <unistd.h>
@@ -16,16 +16,16 @@
 #include <utility>
 
 #include "cli/session.h"
-#include "cli/test/display.h"
-#include "cli/test/fleet_plan.h"
-#include "cli/test/pytest_lister.h"
-#include "cli/test/run_follower.h"
-#include "cli/test/sources.h"
-#include "engine/runner/report/words.h"
-#include "engine/tasks/environment.h"
-#include "engine/tasks/file_sender.h"
-#include "engine/tasks/payload.h"
-#include "engine/tasks/project_files.h"
+#include "engine/worker/display.h"
+#include "engine/worker/fleet_plan.h"
+#include "engine/worker/pytest_lister.h"
+#include "engine/worker/run_follower.h"
+#include "engine/worker/sources.h"
+#include "engine/runner/plan/words.h"
+#include "engine/worker/environment.h"
+#include "engine/worker/file_sender.h"
+#include "engine/worker/payload.h"
+#include "engine/worker/project_files.h"
 
 namespace quorate::cli {
 namespace {

@@ -9,12 +9,12 @@
 #include <optional>
 #include <string>
 
-#include "cli/test/drive.h"
-#include "cli/test/options.h"
-#include "engine/runner/find/found.h"
+#include "engine/worker/drive.h"
+#include "engine/worker/options.h"
+#include "engine/runner/found.h"
 #include "engine/runner/plan/tracker.h"
-#include "engine/runner/store/store.h"
-#include "engine/tasks/calls.h"
+#include "engine/runner/store.h"
+#include "engine/worker/calls.h"
 
 namespace quorate::cli {
 

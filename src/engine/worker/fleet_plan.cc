@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/test/fleet_plan.h"
+#include "engine/worker/fleet_plan.h"
 
 #include <algorithm>
 #include <map>
 #include <numeric>
 #include <set>
 
-#include "engine/tasks/payload.h"
+#include "engine/worker/payload.h"
 
 namespace quorate::cli {
 namespace {

@@ -10,9 +10,9 @@
 #include <utility>
 #include <vector>
 
-#include "cli/test/options.h"
-#include "engine/runner/find/found.h"
-#include "engine/tasks/calls.h"
+#include "engine/worker/options.h"
+#include "engine/runner/found.h"
+#include "engine/worker/calls.h"
 
 namespace quorate::cli {
 

@@ -2,9 +2,9 @@
 // How tests become tasks of a cluster, and how the audit judges a run.
 #include <gtest/gtest.h>
 
-#include "cli/test/audit.h"
-#include "cli/test/fleet_plan.h"
-#include "engine/tasks/payload.h"
+#include "engine/worker/audit.h"
+#include "engine/worker/fleet_plan.h"
+#include "engine/worker/payload.h"
 
 namespace quorate::cli {
 namespace {

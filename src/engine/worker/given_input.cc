@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/exec/given_input.h"
+#include "engine/worker/given_input.h"
 
 #include <sys/ioctl.h>
 #include <sys/stat.h>

@@ -9,7 +9,7 @@
 #include <string>
 
 #include "base/status.h"
-#include "engine/runner/exec/child.h"
+#include "engine/runner/child.h"
 
 namespace quorate::worker {
 

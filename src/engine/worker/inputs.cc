@@ -10,7 +10,7 @@
 #include <filesystem>
 #include <utility>
 
-#include "engine/runner/exec/machine.h"
+#include "engine/runner/machine.h"
 #include "engine/worker/oldest.h"
 #include "engine/worker/view.h"
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Inputs: the files that clients have sent for their runs (engine/tasks/bundle.h).
+// Inputs: the files that clients have sent for their runs (engine/worker/bundle.h).
 //
 // Contents are kept by their SHA-256 for later runs. Each run has a copy of its own, since tests
 // write into their folders, and processes see it at the path that it has on the client's machine.
@@ -17,8 +17,8 @@
 
 #include "base/status.h"
 #include "base/time.h"
-#include "engine/runner/exec/child.h"
-#include "engine/tasks/bundle.h"
+#include "engine/runner/child.h"
+#include "engine/worker/bundle.h"
 
 namespace quorate::worker {
 

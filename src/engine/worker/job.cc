@@ -5,8 +5,8 @@
 #include <map>
 #include <utility>
 
-#include "engine/tasks/packed.h"
-#include "engine/tasks/texts.h"
+#include "engine/worker/packed.h"
+#include "engine/worker/texts.h"
 
 namespace quorate::worker {
 

@@ -17,8 +17,8 @@
 #include <vector>
 
 #include "engine/runner/plan/run.h"
-#include "engine/tasks/calls.h"
-#include "engine/tasks/payload.h"
+#include "engine/worker/calls.h"
+#include "engine/worker/payload.h"
 
 namespace quorate::worker {
 

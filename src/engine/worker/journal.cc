@@ -12,7 +12,7 @@
 #include <fstream>
 #include <iterator>
 
-#include "engine/tasks/reading.h"
+#include "engine/worker/reading.h"
 
 namespace quorate::worker {
 

@@ -17,8 +17,8 @@
 #include <vector>
 
 #include "base/status.h"
-#include "engine/runner/exec/child.h"
-#include "engine/tasks/calls.h"
+#include "engine/runner/child.h"
+#include "engine/worker/calls.h"
 
 namespace quorate::worker {
 

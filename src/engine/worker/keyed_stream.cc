@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/tasks/keyed_stream.h"
+#include "engine/worker/keyed_stream.h"
 
 #include <netdb.h>
 #include <netinet/in.h>

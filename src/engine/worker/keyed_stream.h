@@ -28,7 +28,7 @@
 #include <string_view>
 
 #include "base/status.h"
-#include "engine/runner/exec/child.h"
+#include "engine/runner/child.h"
 
 namespace quorate::tasks {
 

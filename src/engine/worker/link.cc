@@ -9,7 +9,7 @@
 #include <optional>
 #include <utility>
 
-#include "engine/runner/exec/machine.h"
+#include "engine/runner/machine.h"
 
 namespace quorate::worker {
 

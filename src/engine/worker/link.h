@@ -18,7 +18,7 @@
 #include <thread>
 #include <vector>
 
-#include "engine/tasks/calls.h"
+#include "engine/worker/calls.h"
 #include "engine/worker/journal.h"
 
 namespace quorate::worker {

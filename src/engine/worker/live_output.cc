@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/tasks/live_output.h"
+#include "engine/worker/live_output.h"
 
 #include <algorithm>
 
 #include "base/text.h"
-#include "engine/tasks/keyed_stream.h"
+#include "engine/worker/keyed_stream.h"
 
 namespace quorate::tasks {
 namespace {

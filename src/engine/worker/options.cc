@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/test/options.h"
+#include "engine/worker/options.h"
 
 #include <algorithm>
 #include <iterator>
 #include <optional>
 
 #include "base/text.h"
-#include "engine/runner/exec/processors.h"
+#include "engine/runner/processors.h"
 
 namespace quorate::cli {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/test/options.h"
+#include "engine/worker/options.h"
 
 #include <gtest/gtest.h>
 

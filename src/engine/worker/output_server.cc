@@ -12,7 +12,7 @@
 #include <cstring>
 
 #include "base/text.h"
-#include "engine/runner/exec/machine.h"
+#include "engine/runner/machine.h"
 #include "engine/runner/plan/tracker.h"
 
 namespace quorate::worker {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // OutputServer: serves the whole output of tasks to their clients, also while they run, and takes
-// the files that the clients send. engine/tasks/keyed_stream.h has the requests.
+// the files that the clients send. engine/worker/keyed_stream.h has the requests.
 //
 // It is a server for few clients: one thread for each.
 #pragma once
@@ -12,7 +12,7 @@
 #include <thread>
 
 #include "base/status.h"
-#include "engine/tasks/keyed_stream.h"
+#include "engine/worker/keyed_stream.h"
 #include "engine/worker/inputs.h"
 #include "engine/worker/outputs.h"
 #include "engine/worker/sessions.h"

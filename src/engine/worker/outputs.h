@@ -16,7 +16,7 @@
 #include <string>
 #include <string_view>
 
-#include "engine/runner/exec/child.h"
+#include "engine/runner/child.h"
 
 namespace quorate::worker {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/tasks/packed.h"
+#include "engine/worker/packed.h"
 
 #include <zlib.h>
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/test/past.h"
+#include "engine/worker/past.h"
 
 #include <algorithm>
 #include <iostream>
 
 #include "base/text.h"
-#include "cli/test/fleet_drive.h"
-#include "engine/runner/report/words.h"
+#include "engine/worker/fleet_drive.h"
+#include "engine/runner/plan/words.h"
 
 namespace quorate::cli {
 namespace {

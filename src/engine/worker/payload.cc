@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/tasks/payload.h"
+#include "engine/worker/payload.h"
 
 #include <boost/json/array.hpp>
 #include <boost/json/parse.hpp>
 #include <boost/json/serialize.hpp>
 
 #include "clients/cpp/json_bytes.h"
-#include "engine/runner/exec/fields.h"
+#include "engine/runner/fields.h"
 
 namespace quorate::tasks {
 

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/tasks/project_files.h"
+#include "engine/worker/project_files.h"
 
 #include <algorithm>
 #include <filesystem>
 #include <set>
 
-#include "engine/runner/find/found.h"
+#include "engine/runner/found.h"
 
 namespace quorate::tasks {
 namespace {

@@ -5,7 +5,7 @@
 #include <string>
 #include <vector>
 
-#include "engine/tasks/bundle.h"
+#include "engine/worker/bundle.h"
 
 namespace quorate::tasks {
 

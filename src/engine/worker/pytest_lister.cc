@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/test/pytest_lister.h"
+#include "engine/worker/pytest_lister.h"
 
 #include <algorithm>
 #include <iterator>
 #include <map>
 #include <set>
 
-#include "cli/test/sources.h"
+#include "engine/worker/sources.h"
 
 namespace quorate::cli {
 

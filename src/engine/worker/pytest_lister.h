@@ -7,9 +7,9 @@
 #include <utility>
 #include <vector>
 
-#include "cli/test/fleet_plan.h"
-#include "engine/runner/exec/machine.h"
-#include "engine/runner/store/store.h"
+#include "engine/worker/fleet_plan.h"
+#include "engine/runner/machine.h"
+#include "engine/runner/store.h"
 
 namespace quorate::cli {
 

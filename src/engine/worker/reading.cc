@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/tasks/reading.h"
+#include "engine/worker/reading.h"
 
 #include <algorithm>
 #include <boost/json/array.hpp>
 
 #include "base/text.h"
 #include "clients/cpp/json_bytes.h"
-#include "engine/runner/exec/fields.h"
-#include "engine/tasks/packed.h"
+#include "engine/runner/fields.h"
+#include "engine/worker/packed.h"
 
 namespace quorate::tasks {
 

@@ -6,8 +6,8 @@
 #include <boost/json/object.hpp>
 #include <string_view>
 
-#include "engine/tasks/calls.h"
-#include "engine/tasks/texts.h"
+#include "engine/worker/calls.h"
+#include "engine/worker/texts.h"
 
 namespace quorate::tasks {
 

@@ -5,9 +5,9 @@
 #include <boost/json/serialize.hpp>
 
 #include "clients/cpp/json_bytes.h"
-#include "engine/runner/exec/fields.h"
-#include "engine/tasks/packed.h"
-#include "engine/tasks/payload.h"
+#include "engine/runner/fields.h"
+#include "engine/worker/packed.h"
+#include "engine/worker/payload.h"
 
 namespace quorate::tasks {
 

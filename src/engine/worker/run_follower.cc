@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/test/run_follower.h"
+#include "engine/worker/run_follower.h"
 
 #include <unistd.h>
 
@@ -7,8 +7,8 @@
 #include <iterator>
 #include <utility>
 
-#include "engine/runner/exec/machine.h"
-#include "engine/tasks/payload.h"
+#include "engine/runner/machine.h"
+#include "engine/worker/payload.h"
 
 namespace quorate::cli {
 

@@ -12,8 +12,8 @@
 #include <utility>
 #include <vector>
 
-#include "engine/tasks/calls.h"
-#include "engine/tasks/file_sender.h"
+#include "engine/worker/calls.h"
+#include "engine/worker/file_sender.h"
 
 namespace quorate::cli {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/test/sources.h"
+#include "engine/worker/sources.h"
 
 #include <algorithm>
 #include <filesystem>
@@ -7,10 +7,10 @@
 #include <map>
 #include <set>
 
-#include "engine/runner/find/ctest.h"
-#include "engine/runner/find/programs.h"
+#include "engine/runner/ctest.h"
+#include "engine/runner/programs.h"
 #include "engine/runner/plan/select.h"
-#include "engine/runner/pytest/plugin.h"
+#include "engine/runner/plugin.h"
 
 namespace quorate::cli {
 namespace {

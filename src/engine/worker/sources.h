@@ -5,11 +5,11 @@
 #include <string>
 #include <vector>
 
-#include "cli/test/options.h"
-#include "engine/runner/exec/pytest_task.h"
-#include "engine/runner/find/found.h"
+#include "engine/worker/options.h"
+#include "engine/runner/pytest_task.h"
+#include "engine/runner/found.h"
 #include "engine/runner/plan/run.h"
-#include "engine/runner/store/store.h"
+#include "engine/runner/store.h"
 
 namespace quorate::cli {
 

@@ -12,13 +12,13 @@
 #include <thread>
 
 #include "base/prng.h"
-#include "engine/runner/exec/signals.h"
-#include "engine/tasks/file_sender.h"
-#include "engine/tasks/live_output.h"
-#include "engine/tasks/packed.h"
-#include "engine/tasks/payload.h"
-#include "engine/tasks/project_files.h"
-#include "engine/tasks/reading.h"
+#include "engine/runner/signals.h"
+#include "engine/worker/file_sender.h"
+#include "engine/worker/live_output.h"
+#include "engine/worker/packed.h"
+#include "engine/worker/payload.h"
+#include "engine/worker/project_files.h"
+#include "engine/worker/reading.h"
 
 namespace quorate::tasks {
 namespace {

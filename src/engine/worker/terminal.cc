@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/test/terminal.h"
+#include "engine/worker/terminal.h"
 
 #include <sys/ioctl.h>
 #include <unistd.h>

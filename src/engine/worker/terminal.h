@@ -6,7 +6,7 @@
 #include <string>
 #include <string_view>
 
-#include "engine/runner/report/screen.h"
+#include "engine/runner/plan/screen.h"
 
 namespace quorate::cli {
 

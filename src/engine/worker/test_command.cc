@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/test/test_command.h"
+#include "engine/worker/test_command.h"
 
 #include <unistd.h>
 
@@ -11,14 +11,14 @@
 #include <iostream>
 
 #include "base/text.h"
-#include "cli/test/audit.h"
-#include "cli/test/drive.h"
-#include "cli/test/fleet_drive.h"
-#include "cli/test/options.h"
-#include "cli/test/past.h"
-#include "cli/test/sources.h"
-#include "engine/runner/report/result.h"
-#include "engine/runner/report/screen.h"
+#include "engine/worker/audit.h"
+#include "engine/worker/drive.h"
+#include "engine/worker/fleet_drive.h"
+#include "engine/worker/options.h"
+#include "engine/worker/past.h"
+#include "engine/worker/sources.h"
+#include "engine/runner/plan/result.h"
+#include "engine/runner/plan/screen.h"
 
 namespace quorate::cli {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/tasks/texts.h"
+#include "engine/worker/texts.h"
 
 #include <algorithm>
 #include <array>

@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "engine/runner/exec/child.h"
+#include "engine/runner/child.h"
 
 namespace quorate::worker {
 

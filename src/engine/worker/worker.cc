@@ -12,8 +12,8 @@
 #include <set>
 #include <utility>
 
-#include "engine/runner/exec/machine.h"
-#include "engine/runner/pytest/plugin.h"
+#include "engine/runner/machine.h"
+#include "engine/runner/plugin.h"
 #include "engine/worker/guard.h"
 #include "engine/worker/job.h"
 #include "engine/worker/link.h"

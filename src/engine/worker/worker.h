@@ -15,7 +15,7 @@
 #include <string>
 
 #include "engine/runner/plan/resources.h"
-#include "engine/tasks/calls.h"
+#include "engine/worker/calls.h"
 
 namespace quorate::worker {
 

@@ -11,11 +11,11 @@
 #include <filesystem>
 #include <mutex>
 
-#include "cli/exec/amounts.h"
-#include "cli/exec/exec_commands.h"
-#include "engine/runner/exec/child.h"
-#include "engine/runner/exec/processors.h"
-#include "engine/runner/find/ctest.h"
+#include "engine/worker/amounts.h"
+#include "engine/worker/exec_commands.h"
+#include "engine/runner/child.h"
+#include "engine/runner/processors.h"
+#include "engine/runner/ctest.h"
 #include "engine/worker/worker.h"
 
 namespace quorate::cli {

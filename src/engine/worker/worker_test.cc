@@ -8,8 +8,8 @@
 #include <filesystem>
 #include <fstream>
 
-#include "engine/tasks/bundle.h"
-#include "engine/tasks/packed.h"
+#include "engine/worker/bundle.h"
+#include "engine/worker/packed.h"
 #include "engine/worker/inputs.h"
 #include "engine/worker/job.h"
 #include "engine/worker/journal.h"

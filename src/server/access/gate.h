@@ -20,7 +20,7 @@
 #include "node/placement.h"
 #include "server/access/audit.h"
 #include "server/access/password_worker.h"
-#include "service/meta/types.h"
+#include "meta/types.h"
 
 namespace quorate::server {
 

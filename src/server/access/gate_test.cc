@@ -4,7 +4,7 @@
 
 #include <gtest/gtest.h>
 
-#include "service/meta/state.h"
+#include "meta/state.h"
 
 namespace quorate::server {
 namespace {

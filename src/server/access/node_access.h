@@ -10,7 +10,7 @@
 #include "node/placement.h"
 #include "server/access/audit.h"
 #include "server/access/password_worker.h"
-#include "service/meta/api.h"
+#include "meta/api.h"
 
 namespace quorate::server {
 

@@ -7,13 +7,13 @@
 #include <vector>
 
 #include "base/codec.h"
-#include "edge/http/fields/arguments.h"
-#include "edge/http/wire/json.h"
+#include "edge/http/arguments.h"
+#include "edge/http/json.h"
 #include "server/console/sample.h"
 #include "service/lock/api.h"
 #include "service/lock/state.h"
-#include "service/verb/check.h"
-#include "service/verb/permit.h"
+#include "verb/check.h"
+#include "verb/permit.h"
 
 namespace quorate::server {
 

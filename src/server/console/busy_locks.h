@@ -12,11 +12,11 @@
 #include <string_view>
 
 #include "edge/http/admin.h"
-#include "edge/http/wire/router.h"
+#include "edge/http/router.h"
 #include "node/node.h"
 #include "service/lock/api.h"
 #include "service/lock/state.h"
-#include "service/verb/any_api.h"
+#include "verb/any_api.h"
 
 namespace quorate::server {
 

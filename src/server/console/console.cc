@@ -6,7 +6,7 @@
 
 #include "server/console/services.h"
 #include "server/console/transfer.h"
-#include "server/services/cache_usages.h"
+#include "server/cache_usages.h"
 
 namespace quorate::server {
 

@@ -15,7 +15,7 @@
 #include <vector>
 
 #include "edge/http/admin.h"
-#include "edge/http/wire/router.h"
+#include "edge/http/router.h"
 #include "env/timer.h"
 #include "server/console/busy_locks.h"
 #include "server/console/cluster_view.h"

@@ -14,7 +14,7 @@
 #include "base/codec.h"
 #include "base/ids.h"
 #include "base/time.h"
-#include "service/machine.h"
+#include "state/machine.h"
 
 namespace quorate::server {
 

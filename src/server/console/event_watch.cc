@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/text.h"
-#include "service/all/services.h"
+#include "verb/service_info.h"
 
 namespace quorate::server {
 

@@ -19,7 +19,7 @@
 #include "base/time.h"
 #include "edge/http/admin.h"
 #include "server/console/event.h"
-#include "service/all/live.h"
+#include "verb/live.h"
 
 namespace quorate::server {
 
@@ -27,7 +27,7 @@ class EventWatch {
  public:
   // One service in one group.
   using Place = std::pair<GroupId, service::ServiceId>;
-  // A total changes whenever there are other incidents (service/all/live.h).
+  // A total changes whenever there are other incidents (verb/live.h).
   using Totals = std::map<Place, uint64_t>;
   struct Look {
     const edge::http::ClusterStatus& status;

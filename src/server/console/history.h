@@ -10,8 +10,8 @@
 #include <utility>
 #include <vector>
 
-#include "edge/http/wire/json.h"
-#include "service/machine.h"
+#include "edge/http/json.h"
+#include "state/machine.h"
 
 namespace quorate::server {
 

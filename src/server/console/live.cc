@@ -4,8 +4,8 @@
 #include <algorithm>
 #include <utility>
 
-#include "edge/http/fields/arguments.h"
-#include "edge/http/wire/json.h"
+#include "edge/http/arguments.h"
+#include "edge/http/json.h"
 #include "server/console/services.h"
 
 namespace quorate::server {

@@ -5,8 +5,8 @@
 #include <iterator>
 #include <span>
 
-#include "service/all/services.h"
-#include "service/verb/schema.h"
+#include "verb/service_info.h"
+#include "verb/schema.h"
 
 namespace quorate::server {
 namespace {

@@ -14,7 +14,7 @@
 #include "base/status.h"
 #include "base/time.h"
 #include "server/console/event.h"
-#include "service/machine.h"
+#include "state/machine.h"
 
 namespace quorate::server {
 
@@ -53,7 +53,7 @@ struct NodeSample {
 inline constexpr uint8_t kAsksForSample = 1;
 inline constexpr uint8_t kAsksForLocks = 2;     // busy_locks.h
 inline constexpr uint8_t kAsksForTransfer = 3;  // transfer.h
-// 4: server/services/cache_usages.h
+// 4: server/cache_usages.h
 
 struct SampleQuestion {
   Stamp started;       // of the process whose events are known

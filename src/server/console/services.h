@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The live data of all services (service/all/live.h) in the groups that this node leads.
+// The live data of all services (verb/live.h) in the groups that this node leads.
 #pragma once
 
 #include <map>
@@ -10,7 +10,7 @@
 
 #include "node/node.h"
 #include "server/console/event_watch.h"
-#include "service/all/services.h"
+#include "verb/service_info.h"
 
 namespace quorate::server {
 

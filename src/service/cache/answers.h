@@ -9,8 +9,8 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "cache/stats.h"
-#include "service/verb/rules.h"
+#include "coherence/stats.h"
+#include "verb/rules.h"
 
 namespace quorate::service::cache {
 

@@ -8,7 +8,7 @@
 #include "base/limits.h"
 #include "service/cache/redis_address.h"
 #include "service/kv/commands.h"
-#include "service/value/hash_value.h"
+#include "service/kv/hash_value.h"
 
 namespace quorate::service::cache {
 namespace {

@@ -29,7 +29,7 @@
 #include "service/cache/verbs.h"
 #include "service/kv/api.h"
 #include "service/kv/keyspaces.h"
-#include "service/verb/api.h"
+#include "verb/api.h"
 
 namespace quorate::service::cache {
 

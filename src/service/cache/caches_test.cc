@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "service/kv/cluster_test.h"
-#include "service/value/hash_value.h"
+#include "service/kv/hash_value.h"
 
 namespace quorate::service::cache {
 namespace {

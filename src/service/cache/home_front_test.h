@@ -8,9 +8,9 @@
 #include <string>
 #include <utility>
 
-#include "cache/front.h"
-#include "cache/home_request.h"
-#include "cache/home_store.h"
+#include "coherence/front.h"
+#include "coherence/home_request.h"
+#include "coherence/home_store.h"
 #include "service/cache/backing.h"
 #include "service/kv/cluster_test.h"
 

@@ -4,7 +4,7 @@
 #include <utility>
 #include <vector>
 
-#include "cache/home_store.h"
+#include "coherence/home_store.h"
 
 namespace quorate::service::cache {
 namespace {

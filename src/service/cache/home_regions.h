@@ -16,13 +16,13 @@
 #include <string>
 #include <string_view>
 
-#include "cache/front.h"
-#include "cache/home_request.h"
+#include "coherence/front.h"
+#include "coherence/home_request.h"
 #include "service/cache/backing.h"
 #include "service/cache/regions.h"
 #include "service/cache/verbs.h"
 #include "service/kv/api.h"
-#include "service/verb/call.h"
+#include "verb/call.h"
 
 namespace quorate::service::cache {
 

@@ -8,7 +8,7 @@
 #include "service/cache/caches.h"
 #include "service/cache/home_front_test.h"
 #include "service/cache/redis_address.h"
-#include "service/sessions.h"
+#include "state/sessions.h"
 
 namespace quorate::service::cache {
 namespace {

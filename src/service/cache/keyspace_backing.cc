@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "base/mutant.h"
-#include "cache/home_request.h"
+#include "coherence/home_request.h"
 
 namespace quorate::service::cache {
 namespace {

@@ -5,8 +5,8 @@
 
 #include <string_view>
 
-#include "cache/home_store.h"
-#include "cache/rules.h"
+#include "coherence/home_store.h"
+#include "coherence/rules.h"
 #include "service/kv/queries.h"
 
 namespace quorate::service::cache {

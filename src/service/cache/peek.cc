@@ -3,7 +3,7 @@
 
 #include <variant>
 
-#include "cache/home_request.h"
+#include "coherence/home_request.h"
 #include "service/cache/kv_rule.h"
 #include "service/kv/answers.h"
 #include "service/kv/commands.h"

@@ -6,7 +6,7 @@
 #include <string>
 #include <string_view>
 
-#include "cache/front.h"
+#include "coherence/front.h"
 #include "service/cache/regions.h"
 
 namespace quorate::service::cache {

@@ -9,8 +9,8 @@
 // A GetMany is as many single reads. All on one loop; both parts must outlive it.
 #pragma once
 
-#include "cache/front.h"
-#include "service/proposer.h"
+#include "coherence/front.h"
+#include "state/proposer.h"
 
 namespace quorate::service::cache {
 

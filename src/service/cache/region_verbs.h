@@ -10,7 +10,7 @@
 #include "base/limits.h"
 #include "service/cache/answers.h"
 #include "service/cache/value_verbs.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::cache {
 

@@ -6,8 +6,8 @@
 #include <utility>
 
 #include "service/cache/redis_address.h"
-#include "service/meta/state.h"
-#include "service/verb/bytes.h"
+#include "meta/state.h"
+#include "verb/bytes.h"
 
 namespace quorate::service::cache {
 namespace {

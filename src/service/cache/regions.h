@@ -12,12 +12,12 @@
 #include <unordered_map>
 
 #include "base/function.h"
-#include "cache/front.h"
+#include "coherence/front.h"
 #include "service/cache/verbs.h"
 #include "service/kv/keyspaces.h"
-#include "service/meta/api.h"
-#include "service/proposer.h"
-#include "service/verb/bytes.h"
+#include "meta/api.h"
+#include "state/proposer.h"
+#include "verb/bytes.h"
 
 namespace quorate::service::cache {
 

@@ -6,11 +6,11 @@
 #include <cstddef>
 #include <memory>
 
-#include "cache/front.h"
-#include "cache/home_store.h"
+#include "coherence/front.h"
+#include "coherence/home_store.h"
 #include "service/cache/home_regions.h"
 #include "service/cache/regions.h"
-#include "service/verb/polled.h"
+#include "verb/polled.h"
 
 namespace quorate::service::cache {
 

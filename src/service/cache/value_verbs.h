@@ -8,7 +8,7 @@
 
 #include "base/limits.h"
 #include "service/cache/answers.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::cache {
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The verbs of the cache service. HTTP routes, Redis commands and flags of the command line follow
-// from their declarations (service/verb/rules.h says how).
+// from their declarations (verb/rules.h says how).
 //
 // A region is a keyspace that every node reads through its own memory. Its values are keys of that
 // keyspace, so rights over keys are asked for them, and every other way to write a key is seen.

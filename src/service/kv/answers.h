@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The answers of the key-value machine; their bytes follow from their declarations
-// (service/verb/bytes.h).
+// (verb/bytes.h).
 //
 // Inside the machine, the views of an answer point into its table; after decoding, into the given
 // bytes.

@@ -11,7 +11,7 @@
 
 #include "base/assert.h"
 #include "base/limits.h"
-#include "service/verb/gathered.h"
+#include "verb/gathered.h"
 
 namespace quorate::service::kv {
 namespace {

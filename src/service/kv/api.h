@@ -22,11 +22,11 @@
 #include "base/caller.h"
 #include "base/function.h"
 #include "base/hash.h"
-#include "service/batch.h"
+#include "state/batch.h"
 #include "service/kv/answers.h"
 #include "service/kv/commands.h"
 #include "service/kv/state.h"
-#include "service/proposer.h"
+#include "state/proposer.h"
 
 namespace quorate::service::kv {
 

@@ -9,12 +9,12 @@
 #include <string>
 #include <vector>
 
-#include "service/group_machine.h"
+#include "state/group_machine.h"
 #include "service/kv/founded_test.h"
 #include "service/kv/state.h"
-#include "service/meta/state.h"
-#include "service/proposer.h"
-#include "service/registry.h"
+#include "meta/state.h"
+#include "state/proposer.h"
+#include "state/registry.h"
 
 namespace quorate::service::kv {
 

@@ -7,11 +7,11 @@
 
 #include "base/codec.h"
 #include "base/limits.h"
-#include "service/decimal.h"
-#include "service/value/json_field.h"
-#include "service/value/ordered.h"
-#include "service/verb/bytes.h"
-#include "service/verb/machine_verbs.h"
+#include "state/decimal.h"
+#include "service/kv/json_field.h"
+#include "service/kv/ordered.h"
+#include "verb/bytes.h"
+#include "verb/machine_verbs.h"
 
 namespace quorate::service::kv {
 namespace {

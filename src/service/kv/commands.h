@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands of the key-value machine. Bytes, limits and rights follow from their declarations
-// (service/verb/rules.h says how); HTTP and Redis clients reach them by functions of their own.
+// (verb/rules.h says how); HTTP and Redis clients reach them by functions of their own.
 //
 // The position in the variant below is in the bytes, so alternatives are only ever added at the
 // end. Everything decoded is a view of the bytes given. decode_... also checks the limits, so the
@@ -19,9 +19,9 @@
 #include "service/kv/batch_verbs.h"
 #include "service/kv/key_verbs.h"
 #include "service/kv/queries.h"
-#include "service/verb/check.h"
-#include "service/verb/fence.h"
-#include "service/verb/permit.h"
+#include "verb/check.h"
+#include "verb/fence.h"
+#include "verb/permit.h"
 
 namespace quorate::service::kv {
 

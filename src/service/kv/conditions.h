@@ -8,7 +8,7 @@
 
 #include "base/caller.h"
 #include "base/time.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::kv {
 

@@ -8,8 +8,8 @@
 #include "base/assert.h"
 #include "base/hash.h"
 #include "service/kv/commands.h"
-#include "service/machines_test.h"
-#include "service/meta/state.h"
+#include "state/machines_test.h"
+#include "meta/state.h"
 
 namespace quorate::service::kv {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/value/hash_value.h"
+#include "service/kv/hash_value.h"
 
 #include <algorithm>
 #include <bit>

@@ -6,8 +6,8 @@
 #include <utility>
 
 #include "base/assert.h"
-#include "service/value/packed.h"
-#include "service/verb/fields.h"
+#include "service/kv/packed.h"
+#include "verb/fields.h"
 
 namespace quorate::service::kv {
 namespace {

@@ -30,7 +30,7 @@
 #include "base/limits.h"
 #include "service/kv/answers.h"
 #include "service/kv/commands.h"
-#include "service/slab.h"
+#include "state/slab.h"
 
 namespace quorate::service::kv {
 

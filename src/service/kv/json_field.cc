@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/value/json_field.h"
+#include "service/kv/json_field.h"
 
 #include <utility>
 

@@ -10,7 +10,7 @@
 #include "base/time.h"
 #include "service/kv/conditions.h"
 #include "service/kv/queries.h"
-#include "service/value/hash_value.h"
+#include "service/kv/hash_value.h"
 
 namespace quorate::service::kv {
 
@@ -172,7 +172,7 @@ struct Copy {
   bool operator==(const Copy&) const = default;
 };
 
-// Adds to a number with a fraction (service/decimal.h); an absent key counts as 0, an end stays.
+// Adds to a number with a fraction (state/decimal.h); an absent key counts as 0, an end stays.
 struct AddDecimal {
   using Answer = Found;
   static constexpr Verb kVerb = {"add_decimal", "Add to a number with a fraction.",

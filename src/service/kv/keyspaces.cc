@@ -6,7 +6,7 @@
 
 #include "base/codec.h"
 #include "base/limits.h"
-#include "service/meta/state.h"
+#include "meta/state.h"
 
 namespace quorate::service::kv {
 namespace {

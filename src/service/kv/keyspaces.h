@@ -25,7 +25,7 @@
 #include "base/limits.h"
 #include "base/time.h"
 #include "service/kv/api.h"
-#include "service/meta/api.h"
+#include "meta/api.h"
 
 namespace quorate::service::kv {
 

@@ -9,9 +9,9 @@
 #include <vector>
 
 #include "base/prng.h"
-#include "service/group_machine.h"
+#include "state/group_machine.h"
 #include "service/kv/state.h"
-#include "service/table.h"
+#include "state/table.h"
 
 namespace quorate::service::kv {
 namespace {

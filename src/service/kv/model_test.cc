@@ -12,10 +12,10 @@
 
 #include "base/mutant.h"
 #include "base/prng.h"
-#include "service/group_machine.h"
+#include "state/group_machine.h"
 #include "service/kv/state.h"
-#include "service/value/json_field.h"
-#include "service/value/ordered.h"
+#include "service/kv/json_field.h"
+#include "service/kv/ordered.h"
 
 namespace quorate::service::kv {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/value/ordered.h"
+#include "service/kv/ordered.h"
 
 #include <algorithm>
 #include <charconv>

@@ -17,7 +17,7 @@
 #include <string>
 #include <string_view>
 
-#include "service/value/json_field.h"
+#include "service/kv/json_field.h"
 
 namespace quorate::service {
 

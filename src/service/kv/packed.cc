@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/value/packed.h"
+#include "service/kv/packed.h"
 
 #include <algorithm>
 #include <array>

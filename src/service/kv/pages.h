@@ -10,8 +10,8 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "service/value/ordered.h"
-#include "service/verb/rules.h"
+#include "service/kv/ordered.h"
+#include "verb/rules.h"
 
 namespace quorate::service::kv {
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The queries of the key-value machine, and the rules of the fields that they share with the
-// commands (service/verb/rules.h says how verbs are declared).
+// commands (verb/rules.h says how verbs are declared).
 #pragma once
 
 #include <algorithm>
@@ -17,7 +17,7 @@
 #include "base/limits.h"
 #include "base/status.h"
 #include "service/kv/answers.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::kv {
 
@@ -166,7 +166,7 @@ struct Trail {
 };
 
 // The keys of an index whose place p (value in order, key) is begin <= p < end, in that order.
-// Bounds are encoded by service/value/ordered.h, and may be incremented by prefix_end().
+// Bounds are encoded by service/kv/ordered.h, and may be incremented by prefix_end().
 struct Find {
   using Answer = Hits;
   static constexpr Verb kVerb = {"find", "Find keys by their values.", rights::kRead};
@@ -222,7 +222,7 @@ struct Indexes {
   bool operator==(const Indexes&) const = default;
 };
 
-// The fields of a hash (service/value/hash_value.h); a missing key is a hash without fields.
+// The fields of a hash (service/kv/hash_value.h); a missing key is a hash without fields.
 // Precondition_failed (kWrongKind) if the value is no hash. Too_large if the answer has more than
 // the largest hash: a short query may name a large field thousands of times.
 struct HashRead {

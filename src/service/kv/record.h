@@ -5,16 +5,16 @@
 //                                                                3 index
 //   key       = flags u8, modified varint, modified - created varint, version varint,
 //               [end stamp, if flag 1], [value bytes varint, if flag 2], value; packed if flag 2
-//               (service/value/packed.h)
+//               (service/kv/packed.h)
 //   bucket    = end stamp, filled at stamp, micro-tokens varint, remainder varint
 //   space     = fate u8 (0 lives, 1 is being removed, 2 removed; 4 more if the last two are there),
 //               revision varint, greatest keys varint, greatest bytes varint, [revision of the
 //               compression varint, least bytes of a packed value varint]; its name is "quota"
-//   fence     = the mark of a lock (service/verb/fence.h), of kind 2; its name is 0x00, the mark's
+//   fence     = the mark of a lock (verb/fence.h), of kind 2; its name is 0x00, the mark's
 //   index     = number varint, stage u8, unique u8, path bytes, cursor bytes; its name is 0x00, the
 //               name of the index
 //   entry     = no bytes; its name is 0x01, number of the index u16 big-endian, value in order
-//               (service/value/ordered.h), key
+//               (service/kv/ordered.h), key
 //
 // A varint is prefix-free, so the keys of one keyspace are adjacent, in the order of their names.
 #pragma once

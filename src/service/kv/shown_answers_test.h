@@ -8,7 +8,7 @@
 
 #include "base/time.h"
 #include "service/kv/answers.h"
-#include "service/value/ordered.h"
+#include "service/kv/ordered.h"
 
 namespace quorate::service::kv {
 

@@ -30,16 +30,16 @@
 #include <vector>
 
 #include "base/status.h"
-#include "service/due.h"
+#include "state/due.h"
 #include "service/kv/answers.h"
 #include "service/kv/commands.h"
 #include "service/kv/history.h"
 #include "service/kv/record.h"
-#include "service/machine.h"
-#include "service/registry.h"
-#include "service/table.h"
-#include "service/value/hash_value.h"
-#include "service/verb/machine_verbs.h"
+#include "state/machine.h"
+#include "state/registry.h"
+#include "state/table.h"
+#include "service/kv/hash_value.h"
+#include "verb/machine_verbs.h"
 
 namespace quorate::service::kv {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Hashes: each is a single value whose bytes show that it is a hash (service/value/hash_value.h).
+// Hashes: each is a single value whose bytes show that it is a hash (service/kv/hash_value.h).
 // So expiry, copies, watches, quotas, backups and conditions work as for any other value. A change
 // of a field is decided here and rewrites the whole value.
 #include <charconv>
@@ -7,9 +7,9 @@
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/prng.h"
-#include "service/decimal.h"
+#include "state/decimal.h"
 #include "service/kv/state.h"
-#include "service/value/glob.h"
+#include "base/glob.h"
 
 namespace quorate::service::kv {
 namespace {

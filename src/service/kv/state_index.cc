@@ -13,8 +13,8 @@
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "service/kv/state.h"
-#include "service/value/json_field.h"
-#include "service/value/ordered.h"
+#include "service/kv/json_field.h"
+#include "service/kv/ordered.h"
 
 namespace quorate::service::kv {
 namespace {

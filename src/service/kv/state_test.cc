@@ -12,9 +12,9 @@
 #include <string>
 
 #include "service/kv/shown_answers_test.h"
-#include "service/restart_test.h"
-#include "service/value/json_field.h"
-#include "service/value/ordered.h"
+#include "state/restart_test.h"
+#include "service/kv/json_field.h"
+#include "service/kv/ordered.h"
 #include "testing/transcript.h"
 
 namespace quorate::service::kv {

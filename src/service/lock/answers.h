@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The answers of the lock service. Their bytes follow from fields() (service/verb/rules.h).
+// The answers of the lock service. Their bytes follow from fields() (verb/rules.h).
 //
 // Inside the machine the views of an answer point into it; decoded, into the bytes given.
 #pragma once

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Api: the typed interface to the locks of a cluster. It is the same as for every service
-// (service/verb/api.h), except for three verbs:
+// (verb/api.h), except for three verbs:
 //
 //   Acquire, Upgrade   `done` is called when the wait is over, unless `background` is set
 //   Renew              goes as a heartbeat, without an entry in the log
@@ -29,8 +29,8 @@
 #include "service/lock/answers.h"
 #include "service/lock/commands.h"
 #include "service/lock/state.h"
-#include "service/proposer.h"
-#include "service/verb/api.h"
+#include "state/proposer.h"
+#include "verb/api.h"
 
 namespace quorate::service::lock {
 

@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "base/limits.h"
-#include "service/one_group_test.h"
+#include "state/one_group_test.h"
 
 namespace quorate::service::lock {
 namespace {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands of the lock service: those of owner_verbs.h and hold_verbs.h, and what only the
 // program itself proposes. Bytes, limits and rights follow from the declarations
-// (service/verb/rules.h says how). Decoded texts are views of the bytes given.
+// (verb/rules.h says how). Decoded texts are views of the bytes given.
 #pragma once
 
 #include <cstdint>

@@ -13,8 +13,8 @@
 #include "base/prng.h"
 #include "service/lock/answers.h"
 #include "service/lock/state.h"
-#include "service/verb/declared_test.h"
-#include "service/verb/records_test.h"
+#include "verb/declared_test.h"
+#include "verb/records_test.h"
 
 namespace quorate::service::lock {
 namespace {

@@ -47,9 +47,9 @@
 #include "base/time.h"
 #include "service/lock/knot.h"
 #include "service/lock/state.h"
-#include "service/proposer.h"
-#include "service/verb/form.h"
-#include "service/verb/polled.h"
+#include "state/proposer.h"
+#include "verb/form.h"
+#include "verb/polled.h"
 
 namespace quorate::service::lock {
 

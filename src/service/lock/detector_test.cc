@@ -13,9 +13,9 @@
 
 #include "base/hash.h"
 #include "base/limits.h"
-#include "service/group_machine.h"
+#include "state/group_machine.h"
 #include "service/lock/knot.h"
-#include "service/registry.h"
+#include "state/registry.h"
 
 namespace quorate::service::lock {
 namespace {

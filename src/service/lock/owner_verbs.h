@@ -17,8 +17,8 @@
 #include "base/ids.h"
 #include "base/limits.h"
 #include "base/time.h"
-#include "service/verb/fence.h"
-#include "service/verb/rules.h"
+#include "verb/fence.h"
+#include "verb/rules.h"
 
 namespace quorate::service::lock {
 

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/verb/permit.h"
+#include "verb/permit.h"
 
 #include <gtest/gtest.h>
 
 #include "service/lock/answers.h"
-#include "service/machine.h"
+#include "state/machine.h"
 
 namespace quorate::service::lock {
 namespace {

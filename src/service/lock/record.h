@@ -25,7 +25,7 @@
 #include "base/assert.h"
 #include "base/limits.h"
 #include "service/lock/book.h"
-#include "service/verb/fields.h"
+#include "verb/fields.h"
 
 namespace quorate::service::lock {
 

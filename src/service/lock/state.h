@@ -24,15 +24,15 @@
 #include <vector>
 
 #include "base/status.h"
-#include "service/due.h"
+#include "state/due.h"
 #include "service/lock/answers.h"
 #include "service/lock/book.h"
 #include "service/lock/commands.h"
 #include "service/lock/wait_graph.h"
-#include "service/machine.h"
-#include "service/registry.h"
-#include "service/table.h"
-#include "service/verb/machine_verbs.h"
+#include "state/machine.h"
+#include "state/registry.h"
+#include "state/table.h"
+#include "verb/machine_verbs.h"
 
 namespace quorate::service::lock {
 

@@ -11,7 +11,7 @@
 #include <string>
 
 #include "service/lock/record.h"
-#include "service/verb/machine_script_test.h"
+#include "verb/machine_script_test.h"
 
 namespace quorate::service::lock {
 namespace {

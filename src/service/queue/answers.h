@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The answers of the queue service. Their bytes and their JSON follow from fields()
-// (service/verb/rules.h).
+// (verb/rules.h).
 //
 // Inside the machine the views of an answer point into it; decoded, into the bytes given.
 #pragma once
@@ -14,7 +14,7 @@
 #include "base/time.h"
 #include "service/queue/counts.h"
 #include "service/queue/message.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::queue {
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The api over one group that answers at once, or not at all.
-#include "service/verb/api.h"
+#include "verb/api.h"
 
 #include <gtest/gtest.h>
 #include <malloc.h>
@@ -10,7 +10,7 @@
 #include <utility>
 #include <vector>
 
-#include "service/one_group_test.h"
+#include "state/one_group_test.h"
 #include "service/queue/state.h"
 
 namespace quorate::service::queue {

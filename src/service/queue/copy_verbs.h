@@ -17,7 +17,7 @@
 #include "base/limits.h"
 #include "service/queue/answers.h"
 #include "service/queue/message_verbs.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::queue {
 

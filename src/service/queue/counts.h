@@ -5,7 +5,7 @@
 #include <cstdint>
 
 #include "base/time.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::queue {
 

@@ -11,7 +11,7 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::queue {
 

@@ -13,8 +13,8 @@
 #include "base/limits.h"
 #include "base/text.h"
 #include "service/queue/answers.h"
-#include "service/verb/fence.h"
-#include "service/verb/rules.h"
+#include "verb/fence.h"
+#include "verb/rules.h"
 
 namespace quorate::service::queue {
 

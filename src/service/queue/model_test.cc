@@ -9,7 +9,7 @@
 
 #include "base/prng.h"
 #include "service/queue/state.h"
-#include "service/spill/string_disk_test.h"
+#include "state/string_disk_test.h"
 
 namespace quorate::service::queue {
 namespace {

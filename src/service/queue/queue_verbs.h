@@ -13,8 +13,8 @@
 #include "base/limits.h"
 #include "service/queue/answers.h"
 #include "service/queue/message_verbs.h"
-#include "service/verb/merge.h"
-#include "service/verb/rules.h"
+#include "verb/merge.h"
+#include "verb/rules.h"
 
 namespace quorate::service::queue {
 

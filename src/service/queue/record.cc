@@ -2,7 +2,7 @@
 #include "service/queue/record.h"
 
 #include "base/limits.h"
-#include "service/verb/bytes.h"
+#include "verb/bytes.h"
 
 namespace quorate::service::queue {
 namespace {

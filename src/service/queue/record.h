@@ -28,10 +28,10 @@
 #include <vector>
 
 #include "base/assert.h"
-#include "service/machine.h"
+#include "state/machine.h"
 #include "service/queue/answers.h"
-#include "service/spill/spill.h"
-#include "service/verb/bytes.h"
+#include "state/spill.h"
+#include "verb/bytes.h"
 
 namespace quorate::service::queue {
 

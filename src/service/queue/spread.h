@@ -28,9 +28,9 @@
 
 #include "base/limits.h"
 #include "service/queue/partition_verbs.h"
-#include "service/verb/bytes.h"
-#include "service/verb/call.h"
-#include "service/verb/waiters.h"
+#include "verb/bytes.h"
+#include "verb/call.h"
+#include "verb/waiters.h"
 
 namespace quorate::service::queue {
 

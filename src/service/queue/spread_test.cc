@@ -12,9 +12,9 @@
 #include <utility>
 #include <vector>
 
-#include "service/group_machine.h"
+#include "state/group_machine.h"
 #include "service/queue/state.h"
-#include "service/verb/api.h"
+#include "verb/api.h"
 
 namespace quorate::service::queue {
 namespace {

@@ -25,17 +25,17 @@
 #include <vector>
 
 #include "base/status.h"
-#include "service/due.h"
-#include "service/machine.h"
+#include "state/due.h"
+#include "state/machine.h"
 #include "service/queue/answers.h"
 #include "service/queue/book.h"
 #include "service/queue/record.h"
 #include "service/queue/spread.h"
 #include "service/queue/verbs.h"
-#include "service/registry.h"
-#include "service/spill/spill.h"
-#include "service/table.h"
-#include "service/verb/machine_verbs.h"
+#include "state/registry.h"
+#include "state/spill.h"
+#include "state/table.h"
+#include "verb/machine_verbs.h"
 
 namespace quorate::service::queue {
 
@@ -45,7 +45,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   static constexpr ServiceName kName = {"queue", "queues", "Queues",
                                         "send messages between programs"};
   using Fenced = queue::Fenced;
-  // The calls about a queue with partitions go there (service/verb/call.h).
+  // The calls about a queue with partitions go there (verb/call.h).
   template <class Api>
   using Spread = queue::Spread<Api>;
   using Misplaced = Repartitioned;

@@ -8,7 +8,7 @@
 #include <optional>
 #include <string>
 
-#include "service/verb/machine_script_test.h"
+#include "verb/machine_script_test.h"
 
 namespace quorate::service::queue {
 namespace {

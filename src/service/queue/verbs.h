@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The verbs of the queue service. Bytes, limits, rights, HTTP routes, Redis commands and flags of
-// the command line follow from their declarations (service/verb/rules.h says how).
+// the command line follow from their declarations (verb/rules.h says how).
 //
 // Decoded texts are views of the bytes given. A queue is there from the first message that is sent
 // to it, or from Configure on.

@@ -11,9 +11,9 @@
 #include "base/limits.h"
 #include "base/prng.h"
 #include "service/queue/state.h"
-#include "service/verb/declared_test.h"
-#include "service/verb/permit.h"
-#include "service/verb/records_test.h"
+#include "verb/declared_test.h"
+#include "verb/permit.h"
+#include "verb/records_test.h"
 
 namespace quorate::service::queue {
 namespace {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The answers of the stream service. Their encoding and their JSON are derived from fields()
-// (service/verb/rules.h).
+// (verb/rules.h).
 //
 // Inside the machine, the views of an answer point into it; after decoding, into the given bytes.
 #pragma once
@@ -16,8 +16,8 @@
 #include "service/stream/course.h"
 #include "service/stream/names.h"
 #include "service/stream/report.h"
-#include "service/verb/rules.h"
-#include "service/verb/workers.h"
+#include "verb/rules.h"
+#include "verb/workers.h"
 
 namespace quorate::service::stream {
 

@@ -10,7 +10,7 @@
 #include "base/time.h"
 #include "service/stream/limits.h"
 #include "service/stream/names.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::stream {
 

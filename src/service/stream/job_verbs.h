@@ -12,9 +12,9 @@
 #include "base/limits.h"
 #include "service/stream/answers.h"
 #include "service/stream/limits.h"
-#include "service/verb/merge.h"
-#include "service/verb/rules.h"
-#include "service/verb/workers.h"
+#include "verb/merge.h"
+#include "verb/rules.h"
+#include "verb/workers.h"
 
 namespace quorate::service::stream {
 

@@ -6,7 +6,7 @@
 #include <cstdint>
 #include <string_view>
 
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::stream {
 

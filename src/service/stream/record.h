@@ -18,7 +18,7 @@
 #include <string_view>
 
 #include "service/stream/answers.h"
-#include "service/verb/bytes.h"
+#include "verb/bytes.h"
 
 namespace quorate::service::stream {
 

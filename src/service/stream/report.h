@@ -16,7 +16,7 @@
 
 #include "base/time.h"
 #include "service/stream/limits.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::stream {
 

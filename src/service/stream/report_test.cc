@@ -5,8 +5,8 @@
 #include <gtest/gtest.h>
 
 #include "service/stream/state.h"
-#include "service/verb/check.h"
-#include "service/verb/declared_test.h"
+#include "verb/check.h"
+#include "verb/declared_test.h"
 
 namespace quorate::service::stream {
 namespace {

@@ -21,14 +21,14 @@
 #include <vector>
 
 #include "base/status.h"
-#include "service/due.h"
-#include "service/machine.h"
-#include "service/registry.h"
+#include "state/due.h"
+#include "state/machine.h"
+#include "state/registry.h"
 #include "service/stream/limits.h"
 #include "service/stream/record.h"
 #include "service/stream/verbs.h"
-#include "service/table.h"
-#include "service/verb/machine_verbs.h"
+#include "state/table.h"
+#include "verb/machine_verbs.h"
 
 namespace quorate::service::stream {
 

@@ -10,9 +10,9 @@
 
 #include "base/prng.h"
 #include "service/stream/state.h"
-#include "service/verb/declared_test.h"
-#include "service/verb/permit.h"
-#include "service/verb/records_test.h"
+#include "verb/declared_test.h"
+#include "verb/permit.h"
+#include "verb/records_test.h"
 
 namespace quorate::service::stream {
 namespace {

@@ -20,7 +20,7 @@
 #include "service/stream/job_verbs.h"
 #include "service/stream/limits.h"
 #include "service/stream/report.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::stream {
 

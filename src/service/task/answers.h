@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The answers of the task service. Their encoding and their JSON are derived from fields()
-// (service/verb/rules.h).
+// (verb/rules.h).
 //
 // Inside the machine, the views of an answer point into it; after decoding, into the given bytes.
 #pragma once
@@ -15,7 +15,7 @@
 #include "service/task/names.h"
 #include "service/task/run_answers.h"
 #include "service/task/worker_answers.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::task {
 

@@ -14,7 +14,7 @@
 #include <vector>
 
 #include "service/task/record.h"
-#include "service/verb/bytes.h"
+#include "verb/bytes.h"
 
 namespace quorate::service::task {
 

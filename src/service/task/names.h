@@ -9,7 +9,7 @@
 
 #include "base/ids.h"
 #include "base/status.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::task {
 

@@ -13,8 +13,8 @@
 #include "base/limits.h"
 #include "service/task/answers.h"
 #include "service/task/run_verbs.h"
-#include "service/verb/merge.h"
-#include "service/verb/rules.h"
+#include "verb/merge.h"
+#include "verb/rules.h"
 
 namespace quorate::service::task {
 

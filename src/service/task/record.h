@@ -22,7 +22,7 @@
 
 #include "service/task/answers.h"
 #include "service/task/run_verbs.h"
-#include "service/verb/bytes.h"
+#include "verb/bytes.h"
 
 namespace quorate::service::task {
 

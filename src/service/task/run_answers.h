@@ -9,7 +9,7 @@
 #include "base/time.h"
 #include "service/task/names.h"
 #include "service/task/worker_answers.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::task {
 

@@ -17,8 +17,8 @@
 #include "base/limits.h"
 #include "service/task/answers.h"
 #include "service/task/limits.h"
-#include "service/verb/rules.h"
-#include "service/verb/workers.h"
+#include "verb/rules.h"
+#include "verb/workers.h"
 
 namespace quorate::service::task {
 

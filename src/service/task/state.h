@@ -24,14 +24,14 @@
 #include <vector>
 
 #include "base/status.h"
-#include "service/due.h"
-#include "service/machine.h"
-#include "service/registry.h"
-#include "service/table.h"
+#include "state/due.h"
+#include "state/machine.h"
+#include "state/registry.h"
+#include "state/table.h"
 #include "service/task/book.h"
 #include "service/task/record.h"
 #include "service/task/verbs.h"
-#include "service/verb/machine_verbs.h"
+#include "verb/machine_verbs.h"
 
 namespace quorate::service::task {
 

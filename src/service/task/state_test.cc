@@ -12,7 +12,7 @@
 #include <string>
 #include <vector>
 
-#include "service/verb/machine_script_test.h"
+#include "verb/machine_script_test.h"
 
 namespace quorate::service::task {
 namespace {

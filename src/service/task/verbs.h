@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The verbs of the task service. Bytes, limits, rights, HTTP routes, Redis commands and flags of
-// the command line follow from their declarations (service/verb/rules.h says how).
+// the command line follow from their declarations (verb/rules.h says how).
 //
 //   client                 task machine of the pool's group                 worker
 //     submit(run, tasks) ---->                                        <---- register

@@ -10,10 +10,10 @@
 
 #include "base/prng.h"
 #include "service/task/state.h"
-#include "service/verb/check.h"
-#include "service/verb/declared_test.h"
-#include "service/verb/permit.h"
-#include "service/verb/records_test.h"
+#include "verb/check.h"
+#include "verb/declared_test.h"
+#include "verb/permit.h"
+#include "verb/records_test.h"
 
 namespace quorate::service::task {
 namespace {

@@ -10,8 +10,8 @@
 #include "base/time.h"
 #include "service/task/limits.h"
 #include "service/task/names.h"
-#include "service/verb/rules.h"
-#include "service/verb/workers.h"
+#include "verb/rules.h"
+#include "verb/workers.h"
 
 namespace quorate::service::task {
 

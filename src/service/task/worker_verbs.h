@@ -29,7 +29,7 @@
 #include "service/task/answers.h"
 #include "service/task/limits.h"
 #include "service/task/run_verbs.h"
-#include "service/verb/rules.h"
+#include "verb/rules.h"
 
 namespace quorate::service::task {
 

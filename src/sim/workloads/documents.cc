@@ -4,8 +4,8 @@
 #include <algorithm>
 #include <memory>
 
-#include "service/value/json_field.h"
-#include "service/value/ordered.h"
+#include "service/kv/json_field.h"
+#include "service/kv/ordered.h"
 
 namespace quorate::sim {
 namespace {

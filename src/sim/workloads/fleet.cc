@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // People: they submit runs, cancel some, and follow all of them to their ends. The workers are in
 // workers.cc.
-#include "sim/fleet/fleet.h"
+#include "sim/workloads/fleet.h"
 
 #include <algorithm>
 #include <utility>

@@ -3,7 +3,7 @@
 
 #include <algorithm>
 
-#include "service/sessions.h"
+#include "state/sessions.h"
 #include "sim/world/register_machine.h"
 
 namespace quorate::sim {

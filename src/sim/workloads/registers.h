@@ -19,7 +19,7 @@
 #include <tuple>
 #include <vector>
 
-#include "sim/history/linearizable.h"
+#include "sim/world/linearizable.h"
 #include "sim/world/cluster.h"
 #include "sim/world/workload.h"
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "sim/workloads/services.h"
 
-#include "cache/state.h"
+#include "coherence/state.h"
 #include "service/cache/caches.h"
 #include "service/cache/kv_rule.h"
 #include "service/kv/state.h"
 #include "service/lock/state.h"
-#include "service/meta/state.h"
+#include "meta/state.h"
 #include "service/queue/state.h"
 #include "service/stream/state.h"
 #include "service/task/state.h"

@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "service/value/ordered.h"
+#include "service/kv/ordered.h"
 
 namespace quorate::sim {
 namespace {

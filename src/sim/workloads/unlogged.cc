@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "sim/cached/unlogged.h"
+#include "sim/workloads/unlogged.h"
 
 #include <algorithm>
 #include <cstdlib>
 #include <utility>
 
-#include "cache/home_request.h"
-#include "cache/home_store.h"
+#include "coherence/home_request.h"
+#include "coherence/home_store.h"
 #include "node/node.h"
 
 namespace quorate::sim {

@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "sim/fleet/fleet.h"
+#include "sim/workloads/fleet.h"
 
 namespace quorate::sim {
 namespace {

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "sim/cached/written_back.h"
+#include "sim/workloads/written_back.h"
 
 #include <algorithm>
 #include <cstdlib>
 
-#include "cache/home_request.h"
-#include "service/meta/api.h"
+#include "coherence/home_request.h"
+#include "meta/api.h"
 
 namespace quorate::sim {
 namespace {

@@ -4,7 +4,7 @@
 #include <algorithm>
 
 #include "raft/config_change.h"
-#include "service/meta/state.h"
+#include "meta/state.h"
 #include "sim/world/register_machine.h"
 
 namespace quorate::sim {

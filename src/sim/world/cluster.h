@@ -19,8 +19,8 @@
 
 #include "node/node.h"
 #include "node/placement.h"
-#include "node/spill/spill_files.h"
-#include "service/registry.h"
+#include "node/spill_files.h"
+#include "state/registry.h"
 #include "sim/world/disk.h"
 #include "sim/world/door.h"
 #include "sim/world/net.h"

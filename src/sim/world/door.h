@@ -6,10 +6,10 @@
 #include <memory>
 #include <span>
 
-#include "cache/rules.h"
+#include "coherence/rules.h"
 #include "node/node.h"
-#include "service/registry.h"
-#include "service/spill/disk.h"
+#include "state/registry.h"
+#include "state/spill_disk.h"
 #include "sim/world/plan.h"
 #include "sim/world/world.h"
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "sim/history/linearizable.h"
+#include "sim/world/linearizable.h"
 
 #include <algorithm>
 #include <bitset>
@@ -7,7 +7,7 @@
 #include <unordered_map>
 
 #include "base/prng.h"
-#include "sim/history/times.h"
+#include "sim/world/times.h"
 
 namespace quorate::sim {
 namespace {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Histories that some order explains, and histories that none does.
-#include "sim/history/linearizable.h"
+#include "sim/world/linearizable.h"
 
 #include <gtest/gtest.h>
 

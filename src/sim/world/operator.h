@@ -18,7 +18,7 @@
 
 #include <vector>
 
-#include "service/meta/commands.h"
+#include "meta/commands.h"
 #include "sim/world/cluster.h"
 #include "sim/world/plan.h"
 

@@ -2,7 +2,7 @@
 #include "sim/world/register_machine.h"
 
 #include "base/codec.h"
-#include "service/registry.h"
+#include "state/registry.h"
 
 namespace quorate::sim {
 namespace {

@@ -13,10 +13,10 @@
 #include <string_view>
 
 #include "base/status.h"
-#include "cache/rules.h"
-#include "service/machine.h"
-#include "service/table.h"
-#include "sim/history/linearizable.h"
+#include "coherence/rules.h"
+#include "state/machine.h"
+#include "state/table.h"
+#include "sim/world/linearizable.h"
 
 namespace quorate::sim {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "sim/history/times.h"
+#include "sim/world/times.h"
 
 #include <cstdio>
 

@@ -2,7 +2,7 @@
 // VerbDoor: the Api of a machine with declared verbs, and the clients that wait at it.
 #pragma once
 
-#include "service/verb/api.h"
+#include "verb/api.h"
 #include "sim/world/door.h"
 
 namespace quorate::sim {

@@ -21,7 +21,7 @@
 #include "base/ids.h"
 #include "base/prng.h"
 #include "base/time.h"
-#include "sim/history/times.h"
+#include "sim/world/times.h"
 
 namespace quorate::sim {
 

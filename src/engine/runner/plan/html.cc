@@ -3,8 +3,8 @@
 #include <array>
 #include <set>
 
-#include "engine/runner/report/result.h"
-#include "engine/runner/report/words.h"
+#include "engine/runner/plan/result.h"
+#include "engine/runner/plan/words.h"
 
 namespace quorate::runner {
 namespace {

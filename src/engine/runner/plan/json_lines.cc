@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "base/text.h"
-#include "engine/runner/report/result.h"
-#include "engine/runner/report/words.h"
+#include "engine/runner/plan/result.h"
+#include "engine/runner/plan/words.h"
 
 namespace quorate::runner {
 namespace {

@@ -2,8 +2,8 @@
 #include <algorithm>
 
 #include "base/text.h"
-#include "engine/runner/report/result.h"
-#include "engine/runner/report/words.h"
+#include "engine/runner/plan/result.h"
+#include "engine/runner/plan/words.h"
 
 namespace quorate::runner {
 namespace {

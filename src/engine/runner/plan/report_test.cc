@@ -3,9 +3,9 @@
 
 #include "engine/runner/plan/run.h"
 #include "engine/runner/plan/tracker.h"
-#include "engine/runner/report/result.h"
-#include "engine/runner/report/screen.h"
-#include "engine/runner/report/words.h"
+#include "engine/runner/plan/result.h"
+#include "engine/runner/plan/screen.h"
+#include "engine/runner/plan/words.h"
 
 namespace quorate::runner {
 namespace {

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/report/screen.h"
+#include "engine/runner/plan/screen.h"
 
 #include <algorithm>
 #include <map>
 
-#include "engine/runner/report/words.h"
+#include "engine/runner/plan/words.h"
 
 namespace quorate::runner {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/report/words.h"
+#include "engine/runner/plan/words.h"
 
 #include <algorithm>
 

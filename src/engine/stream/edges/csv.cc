@@ -3,7 +3,7 @@
 
 #include <algorithm>
 
-#include "engine/stream/parse/field_name.h"
+#include "engine/stream/edges/field_name.h"
 
 namespace quorate::stream {
 

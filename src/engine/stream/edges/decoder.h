@@ -13,8 +13,8 @@
 
 #include "engine/stream/kernel/engine.h"
 #include "engine/stream/kernel/input.h"
-#include "engine/stream/parse/json_fields.h"
-#include "engine/stream/parse/json_rows.h"
+#include "engine/stream/edges/json_fields.h"
+#include "engine/stream/edges/json_rows.h"
 
 namespace quorate::stream {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/stream/parse/field_name.h"
+#include "engine/stream/edges/field_name.h"
 
 #include <algorithm>
 

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/stream/parse/json_fields.h"
+#include "engine/stream/edges/json_fields.h"
 
 #include <algorithm>
 
-#include "engine/stream/parse/field_name.h"
-#include "engine/stream/parse/json_scanner.h"
+#include "engine/stream/edges/field_name.h"
+#include "engine/stream/edges/json_scanner.h"
 
 namespace quorate::stream {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/stream/parse/json_rows.h"
+#include "engine/stream/edges/json_rows.h"
 
 #include <chrono>
 #include <limits>

@@ -18,8 +18,8 @@
 
 #include "engine/stream/kernel/input.h"
 #include "engine/stream/kernel/plan.h"
-#include "engine/stream/parse/field_name.h"
-#include "engine/stream/parse/json_scanner.h"
+#include "engine/stream/edges/field_name.h"
+#include "engine/stream/edges/json_scanner.h"
 
 namespace quorate::stream {
 

@@ -7,7 +7,7 @@
 #include <string_view>
 #include <vector>
 
-#include "engine/stream/s3/bucket.h"
+#include "engine/stream/worker/s3_bucket.h"
 
 namespace quorate::stream {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/stream/flink/gateway.h"
+#include "engine/stream/worker/flink_gateway.h"
 
 #include <algorithm>
 #include <boost/json/object.hpp>
@@ -8,7 +8,7 @@
 #include <chrono>
 #include <thread>
 
-#include "engine/stream/flink/words.h"
+#include "engine/stream/worker/flink_words.h"
 
 namespace quorate::stream::flink {
 

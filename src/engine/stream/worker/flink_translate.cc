@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/stream/flink/translate.h"
+#include "engine/stream/worker/flink_translate.h"
 
 #include <algorithm>
 #include <map>
@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "engine/stream/edges/options.h"
-#include "engine/stream/flink/words.h"
+#include "engine/stream/worker/flink_words.h"
 
 namespace quorate::stream::flink {
 namespace {

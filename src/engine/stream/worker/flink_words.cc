@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/stream/flink/words.h"
+#include "engine/stream/worker/flink_words.h"
 
 #include <algorithm>
 #include <cctype>

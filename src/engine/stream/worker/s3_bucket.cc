@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/stream/s3/bucket.h"
+#include "engine/stream/worker/s3_bucket.h"
 
 #include <algorithm>
 #include <cstdlib>

@@ -12,7 +12,7 @@
 
 #include "base/status.h"
 #include "clients/cpp/http_client.h"
-#include "engine/stream/s3/signature.h"
+#include "engine/stream/worker/s3_signature.h"
 
 namespace quorate::stream::s3 {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/stream/s3/signature.h"
+#include "engine/stream/worker/s3_signature.h"
 
 #include <openssl/evp.h>
 #include <openssl/hmac.h>

@@ -9,11 +9,11 @@
 
 #include "base/limits.h"
 #include "base/text.h"
-#include "cli/cache/cache_commands.h"
-#include "cli/keyspaces.h"
+#include "service/cache/edge/cli.h"
+#include "service/kv/edge/cli_keyspace_list.h"
 #include "cli/requests.h"
 #include "cli/table.h"
-#include "cli/verbs/verb_commands.h"
+#include "cli/verb_commands.h"
 
 namespace quorate::cli {
 

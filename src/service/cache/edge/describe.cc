@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cache/front.h"
-#include "cache/state.h"
-#include "service/all/describe.h"
+#include "coherence/front.h"
+#include "coherence/state.h"
+#include "verb/describe.h"
 #include "service/cache/caches.h"
 
 namespace quorate::service {

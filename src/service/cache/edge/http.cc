@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/cache/bind_cache.h"
+#include "service/cache/edge/http.h"
 
 #include <memory>
 #include <string>
 #include <utility>
 
-#include "edge/http/fields/arguments.h"
-#include "edge/http/verbs/bind_verbs.h"
-#include "edge/http/verbs/json_source.h"
+#include "edge/http/arguments.h"
+#include "edge/http/bind_verbs.h"
+#include "edge/http/json_source.h"
 #include "service/cache/caches.h"
 
 namespace quorate::edge::http {

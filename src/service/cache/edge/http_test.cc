@@ -4,9 +4,9 @@
 
 #include <string>
 
-#include "edge/http/cache/bind_cache.h"
+#include "service/cache/edge/http.h"
 #include "edge/http/testing.h"
-#include "edge/http/verbs/bind_verbs.h"
+#include "edge/http/bind_verbs.h"
 #include "edge/testing.h"
 #include "service/cache/caches.h"
 #include "service/kv/cluster_test.h"

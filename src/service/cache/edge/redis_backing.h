@@ -10,7 +10,7 @@
 #include <memory>
 #include <string>
 
-#include "server/cache/redis_link.h"
+#include "service/cache/edge/redis_link.h"
 #include "service/cache/backing.h"
 
 namespace quorate::server {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/cache/redis_link.h"
+#include "service/cache/edge/redis_link.h"
 
 #include <boost/asio/buffer.hpp>
 #include <boost/asio/connect.hpp>

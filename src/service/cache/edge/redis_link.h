@@ -21,7 +21,7 @@
 #include "base/time.h"
 #include "env/clock.h"
 #include "env/timer.h"
-#include "server/cache/redis_reply.h"
+#include "service/cache/edge/redis_reply.h"
 #include "service/cache/redis_address.h"
 
 namespace quorate::server {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/cache/redis_reply.h"
+#include "service/cache/edge/redis_reply.h"
 
 #include <optional>
 

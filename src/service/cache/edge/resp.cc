@@ -6,11 +6,11 @@
 #include <vector>
 
 #include "base/text.h"
-#include "edge/resp/cache/cache_families.h"
-#include "edge/resp/session/place.h"
-#include "edge/resp/verbs/reply_sink.h"
-#include "edge/resp/verbs/verb_rows.h"
-#include "edge/resp/verbs/words_source.h"
+#include "service/cache/edge/resp.h"
+#include "service/kv/edge/resp/place.h"
+#include "edge/resp/reply_sink.h"
+#include "service/kv/edge/resp/verb_rows.h"
+#include "edge/resp/words_source.h"
 #include "service/cache/caches.h"
 
 namespace quorate::edge::resp {

@@ -2,7 +2,7 @@
 // quorate kv: the table of its commands.
 #include "base/limits.h"
 #include "cli/commands.h"
-#include "cli/kv/kv_commands.h"
+#include "service/kv/edge/cli.h"
 
 namespace quorate::cli {
 namespace {

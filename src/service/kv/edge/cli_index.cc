@@ -3,7 +3,7 @@
 #include <boost/json/array.hpp>
 #include <utility>
 
-#include "cli/kv/kv_commands.h"
+#include "service/kv/edge/cli.h"
 #include "cli/requests.h"
 
 namespace quorate::cli {

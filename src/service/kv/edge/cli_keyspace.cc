@@ -5,7 +5,7 @@
 
 #include "base/text.h"
 #include "cli/commands.h"
-#include "cli/keyspaces.h"
+#include "service/kv/edge/cli_keyspace_list.h"
 #include "cli/requests.h"
 #include "cli/table.h"
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/keyspaces.h"
+#include "service/kv/edge/cli_keyspace_list.h"
 
 #include "base/text.h"
 #include "cli/requests.h"

@@ -7,7 +7,7 @@
 
 #include "base/limits.h"
 #include "cli/files.h"
-#include "cli/kv/kv_commands.h"
+#include "service/kv/edge/cli.h"
 #include "cli/requests.h"
 #include "cli/table.h"
 

@@ -5,8 +5,8 @@
 #include <boost/json/serialize.hpp>
 
 #include "cli/files.h"
-#include "cli/kv/kv_commands.h"
-#include "cli/kv/upload.h"
+#include "service/kv/edge/cli.h"
+#include "service/kv/edge/cli_upload.h"
 #include "cli/requests.h"
 
 namespace quorate::cli {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/kv/upload.h"
+#include "service/kv/edge/cli_upload.h"
 
 #include <algorithm>
 #include <boost/json/serialize.hpp>

@@ -4,7 +4,7 @@
 #include <boost/json/serialize.hpp>
 
 #include "base/text.h"
-#include "cli/kv/kv_commands.h"
+#include "service/kv/edge/cli.h"
 #include "cli/requests.h"
 
 namespace quorate::cli {

@@ -2,10 +2,10 @@
 #include <map>
 #include <string>
 
-#include "service/all/describe.h"
+#include "verb/describe.h"
 #include "service/kv/keyspaces.h"
 #include "service/kv/state.h"
-#include "service/meta/state.h"
+#include "meta/state.h"
 
 namespace quorate::service {
 namespace {

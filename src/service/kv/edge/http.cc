@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/kv/bind_kv.h"
+#include "service/kv/edge/http.h"
 
 #include <memory>
 
-#include "edge/http/fields/arguments.h"
-#include "edge/http/kv/kv_rows.h"
+#include "edge/http/arguments.h"
+#include "service/kv/edge/http_rows.h"
 
 namespace quorate::edge::http {
 namespace {

@@ -7,7 +7,7 @@
 // Quorate-Index, Quorate-Node, Quorate-Staleness-Ms.
 #pragma once
 
-#include "edge/http/wire/router.h"
+#include "edge/http/router.h"
 #include "env/clock.h"
 #include "env/timer.h"
 #include "service/kv/api.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/kv/kv_arguments.h"
+#include "service/kv/edge/http_arguments.h"
 
 #include <array>
 #include <boost/json/array.hpp>
@@ -7,8 +7,8 @@
 
 #include "base/limits.h"
 #include "base/text.h"
-#include "edge/http/fields/arguments.h"
-#include "service/value/hash_value.h"
+#include "edge/http/arguments.h"
+#include "service/kv/hash_value.h"
 
 namespace quorate::edge::http {
 

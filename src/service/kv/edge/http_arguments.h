@@ -10,9 +10,9 @@
 
 #include "base/status.h"
 #include "base/time.h"
-#include "edge/http/fields/arguments.h"
-#include "edge/http/wire/json.h"
-#include "edge/http/wire/message.h"
+#include "edge/http/arguments.h"
+#include "edge/http/json.h"
+#include "edge/http/message.h"
 #include "service/kv/api.h"
 
 namespace quorate::edge::http {

@@ -2,8 +2,8 @@
 // The rows for backups: the contents of a group, page by page, and all of its changes.
 #include "base/limits.h"
 #include "base/text.h"
-#include "edge/http/fields/arguments.h"
-#include "edge/http/kv/kv_rows.h"
+#include "edge/http/arguments.h"
+#include "service/kv/edge/http_rows.h"
 
 namespace quorate::edge::http {
 

@@ -2,8 +2,8 @@
 // Rows of secondary indexes.
 #include <boost/json/serialize.hpp>
 
-#include "edge/http/fields/arguments.h"
-#include "edge/http/kv/kv_rows.h"
+#include "edge/http/arguments.h"
+#include "service/kv/edge/http_rows.h"
 
 namespace quorate::edge::http {
 

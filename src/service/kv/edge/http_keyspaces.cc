@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/kv/bind_keyspaces.h"
+#include "service/kv/edge/http_keyspaces.h"
 
 #include <algorithm>
 #include <memory>
 #include <optional>
 
-#include "edge/http/fields/routes.h"
-#include "edge/http/kv/kv_arguments.h"
-#include "edge/http/wire/json.h"
+#include "edge/http/routes.h"
+#include "service/kv/edge/http_arguments.h"
+#include "edge/http/json.h"
 
 namespace quorate::edge::http {
 

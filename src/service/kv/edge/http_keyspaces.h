@@ -2,7 +2,7 @@
 // Keyspaces over HTTP: /v1/keyspaces and /v1/keyspaces/{name}.
 #pragma once
 
-#include "edge/http/wire/router.h"
+#include "edge/http/router.h"
 #include "service/kv/api.h"
 #include "service/kv/keyspaces.h"
 

@@ -3,8 +3,8 @@
 #include <boost/json/array.hpp>
 
 #include "base/limits.h"
-#include "edge/http/fields/arguments.h"
-#include "edge/http/kv/kv_rows.h"
+#include "edge/http/arguments.h"
+#include "service/kv/edge/http_rows.h"
 
 namespace quorate::edge::http {
 

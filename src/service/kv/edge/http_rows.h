@@ -4,8 +4,8 @@
 
 #include <memory>
 
-#include "edge/http/kv/kv_arguments.h"
-#include "edge/http/kv/kv_watch.h"
+#include "service/kv/edge/http_arguments.h"
+#include "service/kv/edge/http_watch.h"
 #include "env/clock.h"
 #include "service/kv/api.h"
 

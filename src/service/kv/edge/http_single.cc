@@ -2,9 +2,9 @@
 // The rows of one key.
 #include <charconv>
 
-#include "edge/http/fields/arguments.h"
-#include "edge/http/kv/kv_rows.h"
-#include "service/value/hash_value.h"
+#include "edge/http/arguments.h"
+#include "service/kv/edge/http_rows.h"
+#include "service/kv/hash_value.h"
 
 namespace quorate::edge::http {
 

@@ -3,9 +3,9 @@
 #include <boost/json.hpp>
 
 #include "base/text.h"
-#include "edge/http/fields/arguments.h"
-#include "edge/http/kv/kv_testing.h"
-#include "service/value/hash_value.h"
+#include "edge/http/arguments.h"
+#include "service/kv/edge/http_testing.h"
+#include "service/kv/hash_value.h"
 
 namespace quorate::edge::http {
 namespace {

@@ -10,8 +10,8 @@
 #include <utility>
 #include <vector>
 
-#include "edge/http/kv/bind_keyspaces.h"
-#include "edge/http/kv/bind_kv.h"
+#include "service/kv/edge/http_keyspaces.h"
+#include "service/kv/edge/http.h"
 #include "edge/http/testing.h"
 #include "edge/testing.h"
 #include "service/kv/founded_test.h"

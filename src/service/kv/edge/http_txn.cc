@@ -2,8 +2,8 @@
 // The row of transactions: JSON to compares and operations, and their answers back.
 #include <boost/json/array.hpp>
 
-#include "edge/http/fields/arguments.h"
-#include "edge/http/kv/kv_rows.h"
+#include "edge/http/arguments.h"
+#include "service/kv/edge/http_rows.h"
 
 namespace quorate::edge::http {
 

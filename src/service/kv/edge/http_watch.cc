@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/kv/kv_watch.h"
+#include "service/kv/edge/http_watch.h"
 
 #include <algorithm>
 
 #include "base/limits.h"
 #include "base/text.h"
 #include "edge/byte_budget.h"
-#include "edge/http/fields/arguments.h"
-#include "edge/http/kv/kv_arguments.h"
-#include "edge/http/wire/json.h"
+#include "edge/http/arguments.h"
+#include "service/kv/edge/http_arguments.h"
+#include "edge/http/json.h"
 
 namespace quorate::edge::http {
 

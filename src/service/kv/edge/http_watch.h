@@ -15,7 +15,7 @@
 #include <string_view>
 #include <vector>
 
-#include "edge/http/wire/message.h"
+#include "edge/http/message.h"
 #include "env/clock.h"
 #include "env/timer.h"
 #include "service/kv/watches.h"

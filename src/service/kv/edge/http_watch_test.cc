@@ -2,7 +2,7 @@
 // Tests of transactions, ranges and watches over HTTP.
 #include <boost/json.hpp>
 
-#include "edge/http/kv/kv_testing.h"
+#include "service/kv/edge/http_testing.h"
 
 namespace quorate::edge::http {
 namespace {

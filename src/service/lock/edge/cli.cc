@@ -5,8 +5,8 @@
 
 #include "base/limits.h"
 #include "cli/commands.h"
-#include "cli/lock/lock_commands.h"
-#include "cli/verbs/verb_commands.h"
+#include "service/lock/edge/cli.h"
+#include "cli/verb_commands.h"
 
 namespace quorate::cli {
 namespace {

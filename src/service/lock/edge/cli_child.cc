@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/lock/child.h"
+#include "service/lock/edge/cli_child.h"
 
 #include <dirent.h>
 #include <sys/prctl.h>

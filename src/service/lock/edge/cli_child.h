@@ -13,7 +13,7 @@
 #include <string>
 #include <vector>
 
-#include "cli/lock/signals.h"
+#include "service/lock/edge/cli_signals.h"
 
 namespace quorate::cli {
 

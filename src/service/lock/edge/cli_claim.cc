@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/lock/claim.h"
+#include "service/lock/edge/cli_claim.h"
 
 #include <algorithm>
 #include <boost/json/serialize.hpp>
 #include <thread>
 #include <utility>
 
-#include "cli/lock/lock_commands.h"
+#include "service/lock/edge/cli.h"
 #include "cli/requests.h"
 
 namespace quorate::cli {

@@ -7,7 +7,7 @@
 #include <boost/json/serialize.hpp>
 #include <thread>
 
-#include "cli/lock/lock_commands.h"
+#include "service/lock/edge/cli.h"
 #include "cli/requests.h"
 #include "cli/table.h"
 #include "clients/cpp/lease_clock.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/lock/keeper.h"
+#include "service/lock/edge/cli_keeper.h"
 
 #include <utility>
 

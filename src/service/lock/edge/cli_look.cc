@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/text.h"
-#include "cli/lock/lock_commands.h"
+#include "service/lock/edge/cli.h"
 #include "cli/requests.h"
 #include "cli/table.h"
 

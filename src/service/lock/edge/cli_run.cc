@@ -16,11 +16,11 @@
 #include <memory>
 #include <thread>
 
-#include "cli/lock/child.h"
-#include "cli/lock/claim.h"
-#include "cli/lock/keeper.h"
-#include "cli/lock/lock_commands.h"
-#include "cli/lock/signals.h"
+#include "service/lock/edge/cli_child.h"
+#include "service/lock/edge/cli_claim.h"
+#include "service/lock/edge/cli_keeper.h"
+#include "service/lock/edge/cli.h"
+#include "service/lock/edge/cli_signals.h"
 #include "cli/requests.h"
 #include "cli/table.h"
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "cli/lock/signals.h"
+#include "service/lock/edge/cli_signals.h"
 
 #include <gtest/gtest.h>
 #include <unistd.h>

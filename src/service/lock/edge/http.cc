@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/lock/bind_lock.h"
+#include "service/lock/edge/http.h"
 
 #include <memory>
 #include <utility>
 
-#include "edge/http/fields/arguments.h"
-#include "edge/http/lock/lock_watch.h"
-#include "edge/http/verbs/bind_verbs.h"
-#include "edge/http/verbs/json_source.h"
+#include "edge/http/arguments.h"
+#include "service/lock/edge/http_watch.h"
+#include "edge/http/bind_verbs.h"
+#include "edge/http/json_source.h"
 #include "service/lock/state.h"
 
 namespace quorate::edge::http {

@@ -3,7 +3,7 @@
 // the path, the watch, and the two calls of older lock services, POST /lock and POST /unlock.
 #pragma once
 
-#include "edge/http/verbs/special_routes.h"
+#include "edge/http/special_routes.h"
 
 namespace quorate::edge::http {
 

@@ -3,8 +3,8 @@
 #include <boost/json.hpp>
 
 #include "base/text.h"
-#include "edge/http/lock/lock_testing.h"
-#include "edge/http/lock/lock_watch.h"
+#include "service/lock/edge/http_testing.h"
+#include "service/lock/edge/http_watch.h"
 
 namespace quorate::edge::http {
 namespace {

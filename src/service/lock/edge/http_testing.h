@@ -12,13 +12,13 @@
 #include <utility>
 #include <vector>
 
-#include "edge/http/lock/bind_lock.h"
+#include "service/lock/edge/http.h"
 #include "edge/http/testing.h"
-#include "edge/http/verbs/bind_verbs.h"
+#include "edge/http/bind_verbs.h"
 #include "edge/testing.h"
 #include "service/lock/api.h"
 #include "service/lock/state.h"
-#include "service/machines_test.h"
+#include "state/machines_test.h"
 
 namespace quorate::edge::http {
 

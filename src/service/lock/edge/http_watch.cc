@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/lock/lock_watch.h"
+#include "service/lock/edge/http_watch.h"
 
 #include <map>
 #include <utility>
 
 #include "base/hash.h"
 #include "base/limits.h"
-#include "edge/http/fields/arguments.h"
-#include "edge/http/verbs/json_sink.h"
-#include "edge/http/verbs/json_source.h"
-#include "service/verb/permit.h"
+#include "edge/http/arguments.h"
+#include "edge/http/json_sink.h"
+#include "edge/http/json_source.h"
+#include "verb/permit.h"
 
 namespace quorate::edge::http {
 

@@ -13,7 +13,7 @@
 
 #include "base/limits.h"
 #include "edge/byte_budget.h"
-#include "edge/http/wire/message.h"
+#include "edge/http/message.h"
 #include "env/clock.h"
 #include "env/timer.h"
 #include "service/lock/api.h"

@@ -3,11 +3,11 @@
 // null, as with SET NX; what a client did wrong, a deadlock and a lost lease are errors.
 #include "base/limits.h"
 #include "base/text.h"
-#include "edge/resp/lock/lock_families.h"
-#include "edge/resp/lock/lock_words.h"
-#include "edge/resp/session/place.h"
-#include "edge/resp/verbs/verb_rows.h"
-#include "edge/resp/verbs/words_source.h"
+#include "service/lock/edge/resp.h"
+#include "service/lock/edge/resp_words.h"
+#include "service/kv/edge/resp/place.h"
+#include "service/kv/edge/resp/verb_rows.h"
+#include "edge/resp/words_source.h"
 #include "service/lock/api.h"
 
 namespace quorate::edge::resp {

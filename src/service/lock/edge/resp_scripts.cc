@@ -5,9 +5,9 @@
 
 #include "base/limits.h"
 #include "base/text.h"
-#include "edge/resp/lock/lock_families.h"
-#include "edge/resp/session/expiry.h"
-#include "edge/resp/session/place.h"
+#include "service/lock/edge/resp.h"
+#include "service/kv/edge/resp/expiry.h"
+#include "service/kv/edge/resp/place.h"
 
 namespace quorate::edge::resp {
 namespace {

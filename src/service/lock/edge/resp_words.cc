@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/lock/lock_words.h"
+#include "service/lock/edge/resp_words.h"
 
 #include "base/text.h"
 

@@ -5,7 +5,7 @@
 
 #include <optional>
 
-#include "edge/resp/session/command.h"
+#include "service/kv/edge/resp/command.h"
 #include "service/lock/answers.h"
 #include "service/lock/commands.h"
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate queue: the commands that read files or print tables. The others are generic (cli/verbs).
 #include "cli/commands.h"
-#include "cli/queue/queue_commands.h"
-#include "cli/verbs/verb_commands.h"
+#include "service/queue/edge/cli.h"
+#include "cli/verb_commands.h"
 
 namespace quorate::cli {
 namespace {

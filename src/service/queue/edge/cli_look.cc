@@ -5,7 +5,7 @@
 #include <boost/json/serialize.hpp>
 #include <vector>
 
-#include "cli/queue/queue_commands.h"
+#include "service/queue/edge/cli.h"
 #include "cli/table.h"
 
 namespace quorate::cli {

@@ -6,7 +6,7 @@
 
 #include "base/limits.h"
 #include "base/text.h"
-#include "cli/queue/queue_commands.h"
+#include "service/queue/edge/cli.h"
 #include "cli/table.h"
 
 namespace quorate::cli {

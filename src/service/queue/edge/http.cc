@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/queue/bind_queue.h"
+#include "service/queue/edge/http.h"
 
 #include <memory>
 #include <utility>
 
-#include "edge/http/fields/arguments.h"
-#include "edge/http/verbs/bind_verbs.h"
-#include "edge/http/verbs/json_sink.h"
-#include "edge/http/verbs/json_source.h"
+#include "edge/http/arguments.h"
+#include "edge/http/bind_verbs.h"
+#include "edge/http/json_sink.h"
+#include "edge/http/json_source.h"
 #include "service/queue/state.h"
 
 namespace quorate::edge::http {

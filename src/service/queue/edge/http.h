@@ -4,7 +4,7 @@
 // /queue/consume/{queue}.
 #pragma once
 
-#include "edge/http/verbs/special_routes.h"
+#include "edge/http/special_routes.h"
 
 namespace quorate::edge::http {
 

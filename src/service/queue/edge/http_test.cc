@@ -8,11 +8,11 @@
 #include <utility>
 
 #include "base/text.h"
-#include "edge/http/queue/bind_queue.h"
+#include "service/queue/edge/http.h"
 #include "edge/http/testing.h"
-#include "edge/http/verbs/bind_verbs.h"
+#include "edge/http/bind_verbs.h"
 #include "edge/testing.h"
-#include "service/one_group_test.h"
+#include "state/one_group_test.h"
 #include "service/queue/state.h"
 
 namespace quorate::edge::http {

@@ -3,11 +3,11 @@
 #include <string>
 #include <vector>
 
-#include "edge/resp/queue/queue_families.h"
-#include "edge/resp/session/place.h"
-#include "edge/resp/verbs/reply_sink.h"
-#include "edge/resp/verbs/verb_rows.h"
-#include "edge/resp/verbs/words_source.h"
+#include "service/queue/edge/resp.h"
+#include "service/kv/edge/resp/place.h"
+#include "edge/resp/reply_sink.h"
+#include "service/kv/edge/resp/verb_rows.h"
+#include "edge/resp/words_source.h"
 #include "service/queue/state.h"
 
 namespace quorate::edge::resp {

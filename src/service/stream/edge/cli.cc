@@ -16,9 +16,9 @@
 #include "cli/commands.h"
 #include "cli/files.h"
 #include "cli/requests.h"
-#include "cli/stream/stream_commands.h"
+#include "service/stream/edge/cli.h"
 #include "cli/table.h"
-#include "cli/verbs/verb_commands.h"
+#include "cli/verb_commands.h"
 
 namespace quorate::cli {
 

@@ -5,7 +5,7 @@
 
 #include "base/text.h"
 #include "cli/requests.h"
-#include "cli/stream/stream_commands.h"
+#include "service/stream/edge/cli.h"
 #include "cli/table.h"
 
 namespace quorate::cli {

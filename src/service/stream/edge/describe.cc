@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/text.h"
-#include "service/all/describe.h"
+#include "verb/describe.h"
 #include "service/stream/state.h"
 
 namespace quorate::service {

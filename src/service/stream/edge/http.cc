@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/stream/bind_stream.h"
+#include "service/stream/edge/http.h"
 
 #include <cstdio>
 #include <string>
 
 #include "base/hash.h"
-#include "edge/http/fields/arguments.h"
-#include "edge/http/stream/form.h"
-#include "edge/http/verbs/bind_verbs.h"
-#include "edge/http/verbs/json_sink.h"
-#include "edge/http/verbs/json_source.h"
+#include "edge/http/arguments.h"
+#include "service/stream/edge/http_form.h"
+#include "edge/http/bind_verbs.h"
+#include "edge/http/json_sink.h"
+#include "edge/http/json_source.h"
 #include "service/stream/state.h"
 
 namespace quorate::edge::http {

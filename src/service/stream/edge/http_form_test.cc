@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/stream/form.h"
+#include "service/stream/edge/http_form.h"
 
 #include <gtest/gtest.h>
 

@@ -6,7 +6,7 @@
 #include "base/text.h"
 #include "cli/requests.h"
 #include "cli/table.h"
-#include "cli/task/task_commands.h"
+#include "service/task/edge/cli.h"
 
 namespace quorate::cli {
 

@@ -10,7 +10,7 @@
 #include "cli/files.h"
 #include "cli/requests.h"
 #include "cli/table.h"
-#include "cli/task/task_commands.h"
+#include "service/task/edge/cli.h"
 
 namespace quorate::cli {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/all/describe.h"
+#include "verb/describe.h"
 #include "service/task/state.h"
 
 namespace quorate::service {

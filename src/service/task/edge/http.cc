@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/task/bind_task.h"
+#include "service/task/edge/http.h"
 
 #include <boost/json/array.hpp>
 #include <deque>
@@ -7,9 +7,9 @@
 #include <vector>
 
 #include "base/hash.h"
-#include "edge/http/fields/arguments.h"
-#include "edge/http/task/run_stream.h"
-#include "edge/http/verbs/bind_verbs.h"
+#include "edge/http/arguments.h"
+#include "service/task/edge/http_run_stream.h"
+#include "edge/http/bind_verbs.h"
 
 namespace quorate::edge::http {
 

@@ -3,7 +3,7 @@
 // streams of events, and four paths of older test coordinators.
 #pragma once
 
-#include "edge/http/verbs/special_routes.h"
+#include "edge/http/special_routes.h"
 
 namespace quorate::edge::http {
 

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/http/task/run_stream.h"
+#include "service/task/edge/http_run_stream.h"
 
 #include <string>
 #include <utility>
 
-#include "edge/http/fields/arguments.h"
-#include "edge/http/verbs/json_sink.h"
-#include "service/verb/form.h"
-#include "service/verb/permit.h"
+#include "edge/http/arguments.h"
+#include "edge/http/json_sink.h"
+#include "verb/form.h"
+#include "verb/permit.h"
 
 namespace quorate::edge::http {
 

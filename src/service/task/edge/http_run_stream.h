@@ -6,11 +6,11 @@
 
 #include <memory>
 
-#include "edge/http/wire/message.h"
+#include "edge/http/message.h"
 #include "env/clock.h"
 #include "env/timer.h"
 #include "service/task/state.h"
-#include "service/verb/api.h"
+#include "verb/api.h"
 
 namespace quorate::edge::http {
 

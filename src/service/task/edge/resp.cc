@@ -5,10 +5,10 @@
 #include <utility>
 #include <vector>
 
-#include "edge/resp/session/place.h"
-#include "edge/resp/task/task_families.h"
-#include "edge/resp/verbs/verb_rows.h"
-#include "edge/resp/verbs/words_source.h"
+#include "service/kv/edge/resp/place.h"
+#include "service/task/edge/resp.h"
+#include "service/kv/edge/resp/verb_rows.h"
+#include "edge/resp/words_source.h"
 #include "service/task/state.h"
 
 namespace quorate::edge::resp {

@@ -4,7 +4,7 @@
 
 #include <span>
 
-#include "edge/resp/session/command.h"
+#include "service/kv/edge/resp/command.h"
 
 namespace quorate::edge::resp {
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/session/client.h"
+#include "service/kv/edge/resp/client.h"
 
 #include <algorithm>
 
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/text.h"
-#include "service/sessions.h"
+#include "state/sessions.h"
 
 namespace quorate::edge::resp {
 namespace {

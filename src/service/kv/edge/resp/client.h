@@ -26,9 +26,9 @@
 #include <vector>
 
 #include "base/hash.h"
-#include "edge/resp/session/context.h"
-#include "edge/resp/wire/connection.h"
-#include "edge/resp/wire/session.h"
+#include "service/kv/edge/resp/context.h"
+#include "edge/resp/connection.h"
+#include "edge/resp/session.h"
 
 namespace quorate::edge::resp {
 

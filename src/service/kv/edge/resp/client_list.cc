@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/client_list.h"
+#include "service/kv/edge/resp/client_list.h"
 
 #include <algorithm>
 #include <optional>
 
-#include "edge/resp/session/client.h"
+#include "service/kv/edge/resp/client.h"
 
 namespace quorate::edge::resp {
 namespace {

@@ -2,7 +2,7 @@
 // CLIENT LIST, CLIENT INFO and CLIENT KILL: the connections of this node.
 #pragma once
 
-#include "edge/resp/session/command.h"
+#include "service/kv/edge/resp/command.h"
 
 namespace quorate::edge::resp {
 

@@ -4,10 +4,10 @@
 #include <algorithm>
 #include <cstdio>
 
-#include "edge/resp/families.h"
-#include "edge/resp/help.h"
-#include "edge/resp/session/place.h"
-#include "edge/resp/walk.h"
+#include "service/kv/edge/resp/families.h"
+#include "service/kv/edge/resp/help.h"
+#include "service/kv/edge/resp/place.h"
+#include "service/kv/edge/resp/walk.h"
 
 namespace quorate::edge::resp {
 

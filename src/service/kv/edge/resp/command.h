@@ -18,10 +18,10 @@
 #include <vector>
 
 #include "base/time.h"
-#include "edge/resp/wire/connection.h"
-#include "edge/resp/wire/parser.h"
-#include "edge/resp/wire/reply.h"
-#include "edge/resp/wire/session.h"
+#include "edge/resp/connection.h"
+#include "edge/resp/parser.h"
+#include "edge/resp/reply.h"
+#include "edge/resp/session.h"
 #include "service/kv/answers.h"
 #include "service/kv/commands.h"
 
@@ -142,7 +142,7 @@ struct Part {
 void tell_part(const Part& part, std::span<const service::kv::OpAnswer> answers, Stamp now,
                Reply& reply);
 
-// MULTI, EXEC and related commands; the other families are in edge/resp/families.h.
+// MULTI, EXEC and related commands; the other families are in service/kv/edge/resp/families.h.
 [[nodiscard]] std::span<const Row> transaction_rows();
 
 // ---- texts and words that several families need -------------------------------------------------

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/command_docs.h"
+#include "service/kv/edge/resp/command_docs.h"
 
 #include <algorithm>
 #include <initializer_list>
 
-#include "edge/resp/help.h"
-#include "edge/resp/session/client.h"
-#include "service/value/glob.h"
+#include "service/kv/edge/resp/help.h"
+#include "service/kv/edge/resp/client.h"
+#include "base/glob.h"
 
 namespace quorate::edge::resp {
 namespace {

@@ -3,7 +3,7 @@
 // that help people type.
 #pragma once
 
-#include "edge/resp/session/command.h"
+#include "service/kv/edge/resp/command.h"
 
 namespace quorate::edge::resp {
 

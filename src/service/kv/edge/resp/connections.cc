@@ -4,10 +4,10 @@
 #include <optional>
 
 #include "base/limits.h"
-#include "edge/resp/client_list.h"
-#include "edge/resp/families.h"
-#include "edge/resp/help.h"
-#include "edge/resp/session/place.h"
+#include "service/kv/edge/resp/client_list.h"
+#include "service/kv/edge/resp/families.h"
+#include "service/kv/edge/resp/help.h"
+#include "service/kv/edge/resp/place.h"
 
 namespace quorate::edge::resp {
 namespace {

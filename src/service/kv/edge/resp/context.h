@@ -8,17 +8,17 @@
 
 #include "base/prng.h"
 #include "edge/gate.h"
-#include "edge/resp/session/cursors.h"
-#include "edge/resp/session/figures.h"
-#include "edge/resp/session/scripts.h"
-#include "edge/resp/session/table.h"
-#include "edge/resp/session/topology.h"
-#include "edge/resp/session/watching.h"
-#include "edge/resp/wire/server.h"
+#include "service/kv/edge/resp/cursors.h"
+#include "service/kv/edge/resp/figures.h"
+#include "service/kv/edge/resp/scripts.h"
+#include "service/kv/edge/resp/table.h"
+#include "service/kv/edge/resp/topology.h"
+#include "service/kv/edge/resp/watching.h"
+#include "edge/resp/server.h"
 #include "env/clock.h"
 #include "service/kv/api.h"
 #include "service/kv/keyspaces.h"
-#include "service/verb/any_api.h"
+#include "verb/any_api.h"
 
 namespace quorate::edge::resp {
 

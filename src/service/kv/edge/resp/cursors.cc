@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/session/cursors.h"
+#include "service/kv/edge/resp/cursors.h"
 
 namespace quorate::edge::resp {
 

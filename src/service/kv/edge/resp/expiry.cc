@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/session/expiry.h"
+#include "service/kv/edge/resp/expiry.h"
 
 #include "base/limits.h"
-#include "edge/resp/session/command.h"
+#include "service/kv/edge/resp/command.h"
 
 namespace quorate::edge::resp {
 

@@ -6,7 +6,7 @@
 #include <string>
 #include <string_view>
 
-#include "edge/resp/wire/parser.h"
+#include "edge/resp/parser.h"
 #include "service/kv/commands.h"
 
 namespace quorate::edge::resp {

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/face.h"
+#include "service/kv/edge/resp/face.h"
 
 #include "base/prng.h"
 
-#include "edge/resp/session/client.h"
+#include "service/kv/edge/resp/client.h"
 
 namespace quorate::edge::resp {
 

@@ -7,9 +7,9 @@
 #include <memory>
 #include <string>
 
-#include "edge/resp/kv/kv_watch.h"
-#include "edge/resp/session/context.h"
-#include "edge/resp/wire/server.h"
+#include "service/kv/edge/resp/kv_watch.h"
+#include "service/kv/edge/resp/context.h"
+#include "edge/resp/server.h"
 
 namespace quorate::edge::resp {
 

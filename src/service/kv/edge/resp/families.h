@@ -7,7 +7,7 @@
 #include <string>
 
 #include "base/ids.h"
-#include "edge/resp/session/command.h"
+#include "service/kv/edge/resp/command.h"
 
 namespace quorate::edge::resp {
 

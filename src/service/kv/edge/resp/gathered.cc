@@ -3,8 +3,8 @@
 #include <algorithm>
 
 #include "base/assert.h"
-#include "edge/resp/session/client.h"
-#include "edge/resp/session/large_values.h"
+#include "service/kv/edge/resp/client.h"
+#include "service/kv/edge/resp/large_values.h"
 
 namespace quorate::edge::resp {
 

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands on hashes.
 #include "base/limits.h"
-#include "edge/resp/families.h"
-#include "edge/resp/session/client.h"
-#include "edge/resp/session/command.h"
-#include "service/decimal.h"
+#include "service/kv/edge/resp/families.h"
+#include "service/kv/edge/resp/client.h"
+#include "service/kv/edge/resp/command.h"
+#include "state/decimal.h"
 
 namespace quorate::edge::resp {
 namespace {

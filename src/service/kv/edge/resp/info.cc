@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/info.h"
+#include "service/kv/edge/resp/info.h"
 
 #include <algorithm>
 #include <functional>
 
-#include "edge/resp/families.h"
-#include "edge/resp/help.h"
-#include "edge/resp/session/client.h"
+#include "service/kv/edge/resp/families.h"
+#include "service/kv/edge/resp/help.h"
+#include "service/kv/edge/resp/client.h"
 
 namespace quorate::edge::resp {
 namespace {

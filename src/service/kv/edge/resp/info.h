@@ -2,7 +2,7 @@
 // INFO: what a node says of itself, in the sections and fields that Redis's clients and tools read.
 #pragma once
 
-#include "edge/resp/session/command.h"
+#include "service/kv/edge/resp/command.h"
 
 namespace quorate::edge::resp {
 

@@ -5,9 +5,9 @@
 
 #include "base/assert.h"
 #include "base/limits.h"
-#include "edge/resp/session/client.h"
-#include "edge/resp/session/large_values.h"
-#include "service/value/hash_value.h"
+#include "service/kv/edge/resp/client.h"
+#include "service/kv/edge/resp/large_values.h"
+#include "service/kv/hash_value.h"
 
 namespace quorate::edge::resp {
 namespace {

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands on keys with any type of value: existence and expiry.
-#include "edge/resp/families.h"
-#include "edge/resp/help.h"
-#include "edge/resp/session/command.h"
-#include "edge/resp/session/expiry.h"
-#include "service/value/hash_value.h"
+#include "service/kv/edge/resp/families.h"
+#include "service/kv/edge/resp/help.h"
+#include "service/kv/edge/resp/command.h"
+#include "service/kv/edge/resp/expiry.h"
+#include "service/kv/hash_value.h"
 
 namespace quorate::edge::resp {
 namespace {

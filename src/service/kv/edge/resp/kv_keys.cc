@@ -3,8 +3,8 @@
 // condition; and batches whose keys may live in several groups.
 #include "base/limits.h"
 #include "base/text.h"
-#include "edge/resp/kv/kv_families.h"
-#include "edge/resp/kv/kv_words.h"
+#include "service/kv/edge/resp/kv_families.h"
+#include "service/kv/edge/resp/kv_words.h"
 
 namespace quorate::edge::resp {
 namespace {

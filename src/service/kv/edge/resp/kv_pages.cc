@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // KV commands that give keys in pages, by name or by an index, and those that declare indexes.
 #include "base/limits.h"
-#include "edge/resp/kv/kv_families.h"
-#include "edge/resp/kv/kv_words.h"
+#include "service/kv/edge/resp/kv_families.h"
+#include "service/kv/edge/resp/kv_words.h"
 
 namespace quorate::edge::resp {
 namespace {

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // KV.TXN and KV.LIMIT: what is decided in one step of the log, with nothing in between.
 #include "base/text.h"
-#include "edge/resp/kv/kv_families.h"
-#include "edge/resp/kv/kv_words.h"
-#include "edge/resp/kv/txn_words.h"
+#include "service/kv/edge/resp/kv_families.h"
+#include "service/kv/edge/resp/kv_words.h"
+#include "service/kv/edge/resp/txn_words.h"
 
 namespace quorate::edge::resp {
 namespace {

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/kv/kv_watch.h"
+#include "service/kv/edge/resp/kv_watch.h"
 
 #include <algorithm>
 
 #include "base/limits.h"
-#include "edge/resp/kv/kv_families.h"
-#include "edge/resp/kv/kv_words.h"
+#include "service/kv/edge/resp/kv_families.h"
+#include "service/kv/edge/resp/kv_words.h"
 
 namespace quorate::edge::resp {
 

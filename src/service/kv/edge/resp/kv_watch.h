@@ -15,8 +15,8 @@
 #include <string_view>
 #include <vector>
 
-#include "edge/resp/session/client.h"
-#include "edge/resp/session/watching.h"
+#include "service/kv/edge/resp/client.h"
+#include "service/kv/edge/resp/watching.h"
 #include "env/clock.h"
 #include "env/timer.h"
 #include "service/kv/watches.h"

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/kv/kv_words.h"
+#include "service/kv/edge/resp/kv_words.h"
 
 #include "base/text.h"
-#include "edge/resp/session/expiry.h"
-#include "service/value/hash_value.h"
+#include "service/kv/edge/resp/expiry.h"
+#include "service/kv/hash_value.h"
 
 namespace quorate::edge::resp {
 

@@ -9,8 +9,8 @@
 #include <string>
 #include <string_view>
 
-#include "edge/resp/session/command.h"
-#include "edge/resp/session/place.h"
+#include "service/kv/edge/resp/command.h"
+#include "service/kv/edge/resp/place.h"
 #include "service/kv/api.h"
 
 namespace quorate::edge::resp {

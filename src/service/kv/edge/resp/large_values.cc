@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/session/large_values.h"
+#include "service/kv/edge/resp/large_values.h"
 
 #include "base/limits.h"
-#include "edge/resp/session/client.h"
+#include "service/kv/edge/resp/client.h"
 
 namespace quorate::edge::resp {
 

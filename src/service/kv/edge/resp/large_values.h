@@ -6,7 +6,7 @@
 #include <cstddef>
 #include <optional>
 
-#include "edge/resp/session/command.h"
+#include "service/kv/edge/resp/command.h"
 #include "service/kv/api.h"
 
 namespace quorate::edge::resp {

@@ -6,7 +6,7 @@
 #include <string_view>
 #include <utility>
 
-#include "edge/resp/session/client.h"
+#include "service/kv/edge/resp/client.h"
 
 namespace quorate::edge::resp {
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/session/scripts.h"
+#include "service/kv/edge/resp/scripts.h"
 
 #include <openssl/evp.h>
 
 #include <algorithm>
 #include <array>
 
-#include "edge/resp/session/command.h"
+#include "service/kv/edge/resp/command.h"
 
 namespace quorate::edge::resp {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/session/table.h"
+#include "service/kv/edge/resp/table.h"
 
 #include <algorithm>
 #include <utility>

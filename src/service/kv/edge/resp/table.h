@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "base/metrics.h"
-#include "edge/resp/session/command.h"
+#include "service/kv/edge/resp/command.h"
 
 namespace quorate::edge::resp {
 

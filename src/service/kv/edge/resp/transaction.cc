@@ -5,7 +5,7 @@
 
 #include "base/assert.h"
 #include "base/limits.h"
-#include "edge/resp/session/client.h"
+#include "service/kv/edge/resp/client.h"
 
 namespace quorate::edge::resp {
 

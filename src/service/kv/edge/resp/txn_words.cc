@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/kv/txn_words.h"
+#include "service/kv/edge/resp/txn_words.h"
 
 #include "base/prng.h"
 #include "base/text.h"
-#include "edge/resp/kv/kv_words.h"
+#include "service/kv/edge/resp/kv_words.h"
 
 namespace quorate::edge::resp {
 

@@ -6,8 +6,8 @@
 #include <string>
 #include <vector>
 
-#include "edge/resp/session/command.h"
-#include "edge/resp/session/table.h"
+#include "service/kv/edge/resp/command.h"
+#include "service/kv/edge/resp/table.h"
 
 namespace quorate::edge::resp {
 

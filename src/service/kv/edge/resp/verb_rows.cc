@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/verbs/verb_rows.h"
+#include "service/kv/edge/resp/verb_rows.h"
 
 #include <algorithm>
 #include <deque>
@@ -10,11 +10,11 @@
 #include <utility>
 
 #include "base/assert.h"
-#include "edge/resp/session/place.h"
-#include "edge/resp/verbs/reply_sink.h"
-#include "edge/resp/verbs/words_source.h"
-#include "service/all/services.h"
-#include "service/verb/schema.h"
+#include "service/kv/edge/resp/place.h"
+#include "edge/resp/reply_sink.h"
+#include "edge/resp/words_source.h"
+#include "verb/service_info.h"
+#include "verb/schema.h"
 
 namespace quorate::edge::resp {
 

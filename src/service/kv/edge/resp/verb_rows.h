@@ -7,11 +7,11 @@
 #include <span>
 #include <vector>
 
-#include "edge/resp/session/client.h"
-#include "edge/resp/session/command.h"
-#include "edge/resp/session/table.h"
-#include "service/verb/api.h"
-#include "service/verb/schema.h"
+#include "service/kv/edge/resp/client.h"
+#include "service/kv/edge/resp/command.h"
+#include "service/kv/edge/resp/table.h"
+#include "verb/api.h"
+#include "verb/schema.h"
 
 namespace quorate::edge::resp {
 

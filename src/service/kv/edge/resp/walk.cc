@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/walk.h"
+#include "service/kv/edge/resp/walk.h"
 
 #include <algorithm>
 

@@ -6,11 +6,11 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/limits.h"
-#include "edge/resp/families.h"
-#include "edge/resp/session/place.h"
-#include "edge/resp/walk.h"
-#include "service/value/glob.h"
-#include "service/value/hash_value.h"
+#include "service/kv/edge/resp/families.h"
+#include "service/kv/edge/resp/place.h"
+#include "service/kv/edge/resp/walk.h"
+#include "base/glob.h"
+#include "service/kv/hash_value.h"
 
 namespace quorate::edge::resp {
 namespace {

@@ -7,7 +7,7 @@
 #include <string_view>
 
 #include "base/status.h"
-#include "edge/resp/wire/connection.h"
+#include "edge/resp/connection.h"
 
 namespace quorate::edge::resp {
 
