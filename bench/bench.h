@@ -4,7 +4,6 @@
 
 namespace quorate::bench {
 
-// argv[0] is "bench".
 [[nodiscard]] int bench_main(int argc, char** argv);
 
 }  // namespace quorate::bench

@@ -16,12 +16,12 @@
 #include "base/histogram.h"
 #include "base/prng.h"
 #include "bench/closed_loop.h"
-#include "bench/http.h"
-#include "bench/link.h"
 #include "bench/host.h"
+#include "bench/http.h"
 #include "bench/kv.h"
-#include "bench/zipf.h"
+#include "bench/link.h"
 #include "bench/peers.h"
+#include "bench/zipf.h"
 
 namespace quorate::bench {
 namespace {

@@ -15,10 +15,10 @@
 #include "base/histogram.h"
 #include "bench/closed_loop.h"
 #include "bench/link.h"
-#include "bench/zipf.h"
 #include "bench/peers.h"
-#include "coherence/region.h"
+#include "bench/zipf.h"
 #include "clients/cpp/http_client.h"
+#include "coherence/region.h"
 #include "quorate/database.h"
 
 namespace quorate::bench {
@@ -30,7 +30,7 @@ constexpr size_t kRatedEntries = 1'000;
 // The eviction policy alone, without a node around it.
 class Policy {
  public:
-  explicit Policy(cache::Eviction eviction)
+  explicit Policy(coherence::Eviction eviction)
       : region_({.entries_max = kRatedEntries, .eviction = eviction}) {}
 
   bool read(uint64_t key) {
@@ -38,11 +38,11 @@ class Policy {
       region_.was_read(found->second);
       return true;
     }
-    cache::Line& line = lines_[key];
-    line.id = cache::LineId(key);
+    coherence::Line& line = lines_[key];
+    line.id = coherence::LineId(key);
     line.region = &region_;
     region_.added(line);
-    while (cache::Line* const victim = region_.victim()) {
+    while (coherence::Line* const victim = region_.victim()) {
       region_.removing(*victim);
       lines_.erase(victim->id.value());
     }
@@ -51,13 +51,13 @@ class Policy {
 
  private:
   cache::Region region_;
-  std::unordered_map<uint64_t, cache::Line> lines_;
+  std::unordered_map<uint64_t, coherence::Line> lines_;
 };
 
 // This load reads keys that other nodes lead. The policy sees the same reads.
 class Reads final : public Conversation {
  public:
-  Reads(const QuorateStore& store, uint16_t port, cache::Eviction eviction, std::string prefix)
+  Reads(const QuorateStore& store, uint16_t port, coherence::Eviction eviction, std::string prefix)
       : leaders_(store.ports_by_slot()),
         port_(port),
         prefix_(std::move(prefix)),
@@ -137,8 +137,8 @@ Counted counts_of(uint16_t port) {
 void measure_hit_rates(Report& report, const QuorateStore& store, uint16_t port, bool quick) {
   const uint64_t requests = quick ? 30'000 : 400'000;
   for (const auto& [eviction, name, id] :
-       {std::tuple(cache::Eviction::kLru, "lru", "cache_hit_rate_lru"),
-        std::tuple(cache::Eviction::kS3Fifo, "s3-fifo", "cache_hit_rate")}) {
+       {std::tuple(coherence::Eviction::kLru, "lru", "cache_hit_rate_lru"),
+        std::tuple(coherence::Eviction::kS3Fifo, "s3-fifo", "cache_hit_rate")}) {
     Setting setting(name);
     (void)closed_loop_per_second({port}, 1, 1, setting);
     Reads load(store, port, eviction, std::string(name) + "-");

@@ -181,9 +181,9 @@ std::unique_ptr<Traffic> open_traffic(const std::vector<int>& descriptors) {
   return std::make_unique<EpollTraffic>(descriptors);
 }
 
-class Clients {
+class ClosedLoop {
  public:
-  Clients(const std::vector<uint16_t>& ports, uint32_t clients, Conversation& conversation)
+  ClosedLoop(const std::vector<uint16_t>& ports, uint32_t clients, Conversation& conversation)
       : conversation_(conversation), answers_(clients) {
     for (size_t n = 0; n < clients; ++n) {
       descriptors_.push_back(connect_to(ports[n % ports.size()]));
@@ -191,15 +191,15 @@ class Clients {
     }
     traffic_ = open_traffic(descriptors_);
   }
-  ~Clients() {
+  ~ClosedLoop() {
     traffic_.reset();
     for (const int descriptor : descriptors_) {
       shutdown(descriptor, SHUT_RDWR);  // the kernel may still receive, which keeps it open
       close(descriptor);
     }
   }
-  Clients(const Clients&) = delete;
-  Clients& operator=(const Clients&) = delete;
+  ClosedLoop(const ClosedLoop&) = delete;
+  ClosedLoop& operator=(const ClosedLoop&) = delete;
 
   // False if one of them failed.
   bool run(uint64_t operations) {
@@ -245,7 +245,7 @@ class Clients {
 
 double closed_loop_per_second(const std::vector<uint16_t>& ports, uint32_t clients,
                               uint64_t operations, Conversation& conversation) {
-  Clients load(ports, clients, conversation);
+  ClosedLoop load(ports, clients, conversation);
   const auto begun = std::chrono::steady_clock::now();
   if (!load.run(operations)) {
     return 0;

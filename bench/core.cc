@@ -12,8 +12,8 @@
 #include <vector>
 
 #include "base/hash.h"
-#include "bench/core_bench.h"
 #include "bench/bare.h"
+#include "bench/core_bench.h"
 #include "service/kv/commands.h"
 #include "service/kv/state.h"
 

@@ -10,11 +10,11 @@
 #include <functional>
 #include <thread>
 
-#include "bench/core_bench.h"
 #include "bench/bare.h"
+#include "bench/core_bench.h"
 #include "bench/peers.h"
-#include "service/kv/commands.h"
 #include "meta/commands.h"
+#include "service/kv/commands.h"
 
 namespace quorate::bench {
 namespace {

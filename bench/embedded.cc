@@ -19,9 +19,9 @@
 #include <functional>
 #include <limits>
 
+#include "bench/bare.h"
 #include "bench/kv.h"
 #include "bench/load.h"
-#include "bench/bare.h"
 #include "service/kv/api.h"
 
 namespace quorate::bench {
@@ -170,7 +170,7 @@ class EmbeddedBench {
 
 constexpr uint16_t kPort = 17'460;
 constexpr uint32_t kLeader = 2;
-constexpr size_t kKeys = 10'000;
+constexpr size_t kEmbeddedKeys = 10'000;
 constexpr size_t kKeysAtOnce = 500;
 constexpr size_t kRuns = 5'000;
 // One read is shorter than a look at the clock.
@@ -195,9 +195,9 @@ class FollowerReads {
         other_(options_of(directory, 3)),
         host_(options_of(directory, 1)),
         api_(*host_.node) {
-    for (size_t number = 0; number < kKeys; ++number) {
+    for (size_t number = 0; number < kEmbeddedKeys; ++number) {
       char key[32];
-      std::snprintf(key, sizeof(key), "key:%012zu", number * 7'919 % kKeys);
+      std::snprintf(key, sizeof(key), "key:%012zu", number * 7'919 % kEmbeddedKeys);
       keys_.emplace_back(key);
     }
   }
@@ -224,7 +224,7 @@ class FollowerReads {
   [[nodiscard]] std::string note() const {
     char text[120];
     std::snprintf(text, sizeof(text), "%zu keys, 3 nodes; %.2f%% answered by this one at once",
-                  kKeys, 100.0 * static_cast<double>(here_) / (kRuns * kReadsOfRun));
+                  kEmbeddedKeys, 100.0 * static_cast<double>(here_) / (kRuns * kReadsOfRun));
     return text;
   }
 
@@ -245,7 +245,7 @@ class FollowerReads {
 
   [[nodiscard]] bool store() {
     const std::string value(100, 'v');
-    for (size_t begin = 0; begin < kKeys; begin += kKeysAtOnce) {
+    for (size_t begin = 0; begin < kEmbeddedKeys; begin += kKeysAtOnce) {
       for (size_t at = begin; at < begin + kKeysAtOnce; ++at) {
         api_.write(kv::Put{.key = keys_[at], .value = value}, {},
                    [this](const Status& status, const kv::Written&, const service::Origin&) {
@@ -267,7 +267,7 @@ class FollowerReads {
                  found += status.ok() ? 1 : 0;
                });
     }
-    return found == kKeys;
+    return found == kEmbeddedKeys;
   }
 
   void run(service::ReadMode mode) {
@@ -276,7 +276,7 @@ class FollowerReads {
     in_run_ = true;
     const Time::time_point begin = Time::now();
     for (size_t read = first; read < first + kReadsOfRun; ++read) {
-      api_.get({.key = keys_[read % kKeys]}, options,
+      api_.get({.key = keys_[read % kEmbeddedKeys]}, options,
                [this](const Status& status, const kv::Found&, const service::Origin& origin) {
                  answered_ += status.ok() ? 1 : 0;
                  here_ += in_run_ && origin.node == NodeId(1) ? 1 : 0;

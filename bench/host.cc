@@ -14,8 +14,8 @@
 #include <filesystem>
 #include <fstream>
 
-#include "service/kv/state.h"
 #include "meta/state.h"
+#include "service/kv/state.h"
 
 namespace quorate::bench {
 namespace {
@@ -34,8 +34,7 @@ T must(Result<T> result) {
 }
 
 std::vector<std::string> arguments_of(const HostOptions& options) {
-  return {"bench",
-          "node",
+  return {"node",
           std::to_string(options.id),
           std::to_string(options.members),
           std::to_string(options.groups),
@@ -163,7 +162,7 @@ void Child::start() {
       _exit(1);
     }
     std::vector<std::string> texts = arguments_of(options_);
-    std::vector<char*> pointers = {const_cast<char*>("quorate")};
+    std::vector<char*> pointers = {const_cast<char*>("quorate-bench")};
     for (std::string& text : texts) {
       pointers.push_back(text.data());
     }

@@ -16,12 +16,12 @@
 #include <optional>
 #include <vector>
 
+#include "bench/bare.h"
 #include "bench/etcd.h"
+#include "bench/host.h"
+#include "bench/peers.h"
 #include "bench/puts.h"
 #include "bench/sessions.h"
-#include "bench/host.h"
-#include "bench/bare.h"
-#include "bench/peers.h"
 
 namespace quorate::bench {
 namespace {

@@ -22,8 +22,8 @@
 #include <utility>
 #include <vector>
 
-#include "bench/prober.h"
 #include "bench/peers.h"
+#include "bench/prober.h"
 #include "os/clock.h"
 
 namespace quorate::bench {

@@ -23,7 +23,7 @@ namespace kv = service::kv;
 
 constexpr size_t kKeysOfState = 1'000'000;
 constexpr size_t kKeyBytes = 16;
-constexpr size_t kValueBytes = 100;
+constexpr size_t kStateValueBytes = 100;
 constexpr Stamp kBegin = Stamp::from_millis(1'000'000'000);
 
 // Steps records how long each of many steps took, and the longest of them in this thread's own
@@ -70,7 +70,7 @@ class StateBench {
       : report_(report),
         arguments_(arguments),
         ending_(arguments.quick ? 300'000 : kKeysOfState),
-        value_(kValueBytes, 'v') {}
+        value_(kStateValueBytes, 'v') {}
 
   void run() {
     memory_and_snapshot();
@@ -99,8 +99,8 @@ class StateBench {
       put(state, number, {});
     }
     const auto held = static_cast<double>(state.memory_bytes() - state.history().memory_bytes());
-    const double above =
-        held / static_cast<double>(kKeysOfState) - static_cast<double>(kKeyBytes + kValueBytes);
+    const double above = held / static_cast<double>(kKeysOfState) -
+                         static_cast<double>(kKeyBytes + kStateValueBytes);
     if (arguments_.wants("kv_overhead")) {
       report_.add({"kv_overhead", "memory of a key above key and value, 100 B values", above, "B",
                    60, Better::kLower, std::to_string(kKeysOfState) + " keys"});

@@ -11,10 +11,10 @@
 #include <string>
 #include <vector>
 
-#include "bench/etcd.h"
-#include "bench/lock_load.h"
-#include "bench/kv.h"
 #include "bench/bare.h"
+#include "bench/etcd.h"
+#include "bench/kv.h"
+#include "bench/lock_load.h"
 #include "bench/peers.h"
 
 namespace quorate::bench {

@@ -20,10 +20,10 @@
 #include <vector>
 
 #include "base/prng.h"
+#include "meta/state.h"
 #include "node/node.h"
 #include "service/kv/commands.h"
 #include "service/kv/state.h"
-#include "meta/state.h"
 
 namespace quorate::bench {
 namespace {

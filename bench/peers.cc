@@ -19,9 +19,9 @@
 
 #include "base/hash.h"
 #include "bench/etcd.h"
+#include "bench/host.h"
 #include "bench/http.h"
 #include "bench/link.h"
-#include "bench/host.h"
 
 namespace quorate::bench {
 namespace {
@@ -118,6 +118,13 @@ std::string find_program(const std::string& name) {
     path.pop_back();
   }
   return path;
+}
+
+std::string quorate_program() {
+  std::error_code ignored;
+  const std::string beside =
+      std::filesystem::read_symlink("/proc/self/exe", ignored).replace_filename("quorate");
+  return access(beside.c_str(), X_OK) == 0 ? beside : find_program("quorate");
 }
 
 std::string output_of(const std::string& command) {
@@ -237,7 +244,7 @@ std::unique_ptr<Program> QuorateStore::program(uint32_t node) const {
     members += (n == 1 ? "" : ",") + std::to_string(n) + "=" + address(base_ + 200 + n);
   }
   const std::string own = directory_ + "/" + std::to_string(node);
-  std::vector<std::string> words = {"/proc/self/exe",  "server",
+  std::vector<std::string> words = {quorate_program(), "server",
                                     "--node",          std::to_string(node),
                                     "--data",          own,
                                     "--resp-listen",   address(base_ + node),

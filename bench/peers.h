@@ -33,6 +33,8 @@ class Program {
 
 // The full path, or nothing.
 [[nodiscard]] std::string find_program(const std::string& name);
+// The program that is measured: the `quorate` beside this one, or else that on the PATH.
+[[nodiscard]] std::string quorate_program();
 // Standard output; nothing if it failed.
 [[nodiscard]] std::string output_of(const std::string& command);
 

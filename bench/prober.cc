@@ -14,7 +14,7 @@
 namespace quorate::bench {
 namespace {
 
-constexpr size_t kBatch = 1'000;
+constexpr size_t kProbeBatch = 1'000;
 constexpr size_t kProbeValueBytes = 100;
 // A probe without an answer by then has failed.
 constexpr Duration kProbePatience = Duration::seconds(10);
@@ -198,8 +198,8 @@ bool store_many(uint16_t port, size_t begin, size_t end,
   const int descriptor = connect_to(port);
   Lines answers(descriptor);
   bool well = descriptor >= 0;
-  for (size_t first = begin; first < end && well; first += kBatch) {
-    const size_t last = std::min(end, first + kBatch);
+  for (size_t first = begin; first < end && well; first += kProbeBatch) {
+    const size_t last = std::min(end, first + kProbeBatch);
     std::string commands;
     for (size_t number = first; number < last; ++number) {
       commands += command(number);

@@ -14,9 +14,9 @@
 #include <vector>
 
 #include "base/hash.h"
-#include "bench/queue_load.h"
 #include "bench/kv.h"
 #include "bench/peers.h"
+#include "bench/queue_load.h"
 
 namespace quorate::bench {
 namespace {

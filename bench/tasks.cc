@@ -48,7 +48,7 @@ std::string tasks_body(uint64_t count) {
 
 // Runs this program without its output, and returns its exit code.
 int run_quorate(std::vector<std::string> words) {
-  words.insert(words.begin(), "/proc/self/exe");
+  words.insert(words.begin(), quorate_program());
   std::vector<char*> arguments;
   for (std::string& word : words) {
     arguments.push_back(word.data());
@@ -126,7 +126,7 @@ class TaskBench {
           (nodes.empty() ? "127.0.0.1:" : ",127.0.0.1:") + std::to_string(kTaskPorts + 100 + node);
     }
     (void)leader();  // waits until the cluster has settled
-    const Program worker({"/proc/self/exe", "worker", "--name", "bench", "--node", nodes, "--dir",
+    const Program worker({quorate_program(), "worker", "--name", "bench", "--node", nodes, "--dir",
                           directory_ + "/worker"},
                          directory_ + "/worker.log");
     bool has_failed = false;

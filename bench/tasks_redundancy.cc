@@ -14,9 +14,9 @@
 #include <utility>
 #include <vector>
 
+#include "bench/comparison.h"
 #include "bench/http.h"
 #include "bench/kv.h"
-#include "bench/comparison.h"
 #include "bench/peers.h"
 
 namespace quorate::bench {

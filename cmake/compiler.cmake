@@ -8,11 +8,16 @@ if(NOT CMAKE_BUILD_TYPE)
 endif()
 
 set(QUORATE_SANITIZE "" CACHE STRING "address or thread")
+option(QUORATE_JOIN "compile the sources of a folder as one" ON)
+# Cold code is code in which no request spends its time: commands, set-up, tests. The compiler
+# needs about half as long for it with these options.
+set(QUORATE_COLD $<$<CONFIG:Release>:-Og> $<$<CONFIG:Release>:-g0>)
 option(QUORATE_COVERAGE "instrument for gcov" OFF)
 option(QUORATE_MUTANTS "build the deliberate bugs of the mutation table (never ship this)" OFF)
 
 add_compile_options(-Wall -Wextra -Werror -Wshadow -Wnon-virtual-dtor -Woverloaded-virtual
-                    -Wold-style-cast -Wcast-qual -Wcast-align=strict -fno-omit-frame-pointer)
+                    -Wold-style-cast -Wcast-qual -Wcast-align=strict -Winvalid-pch
+                    -fno-omit-frame-pointer)
 # GCC 12 reports these on correct std::string and std::optional code; the sanitizers watch instead.
 add_compile_options(-Wno-restrict -Wno-maybe-uninitialized -Wno-stringop-overflow
                     -Wno-stringop-overread -Wno-array-bounds)
@@ -20,7 +25,8 @@ if(QUORATE_SANITIZE STREQUAL "address")
   add_compile_options(-fsanitize=address,undefined -fno-sanitize-recover=undefined)
   add_link_options(-fsanitize=address,undefined)
 elseif(QUORATE_SANITIZE STREQUAL "thread")
-  add_compile_options(-fsanitize=thread)
+  # Asio has fences, which the thread sanitizer does not follow; its locks say the same.
+  add_compile_options(-fsanitize=thread -Wno-tsan)
   add_link_options(-fsanitize=thread)
 endif()
 if(QUORATE_COVERAGE)
@@ -46,6 +52,16 @@ if(QUORATE_MOLD)
   add_link_options(-fuse-ld=mold)
 endif()
 
-find_package(Threads REQUIRED)
-find_package(GTest REQUIRED)
-include(GoogleTest)
+include_directories(src include .)
+add_compile_definitions(QUORATE_VERSION="${PROJECT_VERSION}")
+add_link_options(-Wl,--as-needed)
+
+# Sets `out` to a generated source that includes the other arguments. It names them by relative
+# paths, so that ccache finds the result in every clone.
+function(quorate_joined_source out name)
+  list(TRANSFORM ARGN REPLACE ".+" "#include \"\\0\"\n")
+  list(JOIN ARGN "" text)
+  set(${out} ${CMAKE_BINARY_DIR}/joined/${name}.cc)
+  file(CONFIGURE OUTPUT ${${out}} CONTENT "${text}\n")
+  return(PROPAGATE ${out})
+endfunction()

@@ -80,7 +80,7 @@ struct LockState {
   uint64_t holders = 0;
   uint64_t waiters = 0;
   std::string owner = {};  // the first of the holders
-  uint64_t token = 0;  // the greatest of theirs
+  uint64_t token = 0;      // the greatest of theirs
   [[nodiscard]] bool is_free() const { return holders == 0 && waiters == 0; }
   bool operator==(const LockState&) const = default;
 };

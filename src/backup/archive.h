@@ -19,9 +19,9 @@
 #include <string>
 #include <vector>
 
-#include "base/status.h"
 #include "backup/backup_file.h"
 #include "backup/settings_copy.h"
+#include "base/status.h"
 
 namespace quorate::cli {
 

@@ -1,4 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "backup/backup.h"
+
 // quorate backup: saves a cluster to a file, or also every change of a key to an archive, while the
 // cluster serves; and restores it.
 #include <algorithm>

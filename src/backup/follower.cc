@@ -8,8 +8,8 @@
 #include <filesystem>
 #include <thread>
 
-#include "base/assert.h"
 #include "backup/moment.h"
+#include "base/assert.h"
 #include "cli/requests.h"
 
 namespace quorate::cli {

@@ -12,9 +12,9 @@
 #include <utility>
 #include <vector>
 
-#include "base/status.h"
 #include "backup/archive.h"
 #include "backup/moment.h"
+#include "base/status.h"
 
 namespace quorate::cli {
 

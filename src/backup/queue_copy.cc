@@ -5,8 +5,8 @@
 #include <boost/json/serialize.hpp>
 #include <utility>
 
-#include "base/text.h"
 #include "backup/cluster_copy.h"
+#include "base/text.h"
 #include "cli/requests.h"
 
 namespace quorate::cli {

@@ -3,11 +3,11 @@
 #include <boost/json/serialize.hpp>
 #include <utility>
 
-#include "base/limits.h"
-#include "base/text.h"
 #include "backup/cluster_copy.h"
 #include "backup/moment.h"
 #include "backup/queue_copy.h"
+#include "base/limits.h"
+#include "base/text.h"
 #include "cli/requests.h"
 #include "cli/table.h"
 

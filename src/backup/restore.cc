@@ -4,14 +4,14 @@
 #include <algorithm>
 #include <boost/json/serialize.hpp>
 
-#include "base/limits.h"
-#include "base/text.h"
 #include "backup/cluster_copy.h"
 #include "backup/plan.h"
 #include "backup/queue_copy.h"
 #include "backup/settings_copy.h"
-#include "service/kv/edge/cli_upload.h"
+#include "base/limits.h"
+#include "base/text.h"
 #include "cli/requests.h"
+#include "service/kv/edge/cli_upload.h"
 
 namespace quorate::cli {
 namespace {

@@ -3,8 +3,8 @@
 
 #include <boost/json/serialize.hpp>
 
-#include "base/text.h"
 #include "backup/cluster_copy.h"
+#include "base/text.h"
 #include "cli/requests.h"
 
 namespace quorate::cli {

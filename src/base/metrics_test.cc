@@ -116,8 +116,8 @@ TEST(metrics, the_text_is_exactly_this) {
 
 TEST(metrics, a_histogram_is_cumulative_and_in_seconds) {
   Metrics metrics;
-  Histogram& histogram = metrics.histogram("quorate_kv_put_seconds", "Time of a put.",
-                                           Unit::kNanos, {{"group", "1"}});
+  Histogram& histogram =
+      metrics.histogram("quorate_kv_put_seconds", "Time of a put.", Unit::kNanos, {{"group", "1"}});
   histogram.record(Duration::micros(9));
   histogram.record(Duration::millis(1'500));
   std::string text;
@@ -140,11 +140,13 @@ TEST(metrics, every_line_matches_the_grammar_of_the_format) {
   metrics.histogram("d_seconds", "D.", Unit::kNanos, {{"k", "v"}}).record(100);
   std::string text;
   metrics.write(text);
-  const std::regex comment("# (HELP [a-zA-Z_][a-zA-Z0-9_]* .*|"
-                           "TYPE [a-zA-Z_][a-zA-Z0-9_]* (counter|gauge|histogram))");
-  const std::regex sample("[a-zA-Z_][a-zA-Z0-9_]*"
-                          "(\\{[a-z]+=\"([^\"\\\\]|\\\\.)*\"(,[a-z]+=\"([^\"\\\\]|\\\\.)*\")*\\})?"
-                          " -?[0-9]+(\\.[0-9]+)?");
+  const std::regex comment(
+      "# (HELP [a-zA-Z_][a-zA-Z0-9_]* .*|"
+      "TYPE [a-zA-Z_][a-zA-Z0-9_]* (counter|gauge|histogram))");
+  const std::regex sample(
+      "[a-zA-Z_][a-zA-Z0-9_]*"
+      "(\\{[a-z]+=\"([^\"\\\\]|\\\\.)*\"(,[a-z]+=\"([^\"\\\\]|\\\\.)*\")*\\})?"
+      " -?[0-9]+(\\.[0-9]+)?");
   std::istringstream lines(text);
   for (std::string line; std::getline(lines, line);) {
     EXPECT_TRUE(std::regex_match(line, comment) || std::regex_match(line, sample)) << line;

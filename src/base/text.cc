@@ -233,4 +233,24 @@ std::string_view closest(std::string_view word, const std::vector<std::string_vi
   return best;
 }
 
+bool is_word(std::string_view argument, std::string_view lower_word) {
+  return argument.size() == lower_word.size() &&
+         std::equal(argument.begin(), argument.end(), lower_word.begin(),
+                    [](char left, char right) { return lower_case_of(left) == right; });
+}
+
+std::string lower_case(std::string_view text) {
+  std::string lowered(text);
+  std::transform(lowered.begin(), lowered.end(), lowered.begin(), lower_case_of);
+  return lowered;
+}
+
+std::string upper_case(std::string_view text) {
+  std::string raised(text);
+  std::transform(raised.begin(), raised.end(), raised.begin(), [](char c) {
+    return c >= 'a' && c <= 'z' ? static_cast<char>(c - ('a' - 'A')) : c;
+  });
+  return raised;
+}
+
 }  // namespace quorate

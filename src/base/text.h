@@ -46,6 +46,15 @@ template <std::integral Number>
   return error == std::errc() && end == text.data() + text.size();
 }
 
+// These four know only ASCII.
+[[nodiscard]] constexpr char lower_case_of(char c) {
+  return c >= 'A' && c <= 'Z' ? static_cast<char>(c + ('a' - 'A')) : c;
+}
+[[nodiscard]] std::string lower_case(std::string_view text);
+[[nodiscard]] std::string upper_case(std::string_view text);
+// Compares without regard to case. `lower_word` must be in lower case.
+[[nodiscard]] bool is_word(std::string_view argument, std::string_view lower_word);
+
 // The known word with the smallest edit distance to `word`, if it is close enough; otherwise empty.
 [[nodiscard]] std::string_view closest(std::string_view word,
                                        const std::vector<std::string_view>& known);

@@ -9,7 +9,7 @@
 #include "base/text.h"
 #include "cli/commands.h"
 #include "cli/requests.h"
-#include "verb/service_info.h"
+#include "meta/types.h"
 
 namespace quorate::cli {
 namespace {
@@ -21,8 +21,8 @@ using client::Answer;
 const std::string& known_services() {
   static const std::string kNames = [] {
     std::string names;
-    for (const service::ServiceInfo& service : service::all_services()) {
-      names.append(names.empty() ? "" : ", ").append(service.name.one);
+    for (const std::string_view name : service::kClientServices) {
+      names.append(names.empty() ? "" : ", ").append(name);
     }
     return names;
   }();
@@ -50,12 +50,7 @@ Result<json::array> rights_of(std::string_view role) {
 Result<std::string> service_of(std::string_view role, std::string_view rest) {
   const size_t colon = rest.find(':');
   const std::string name(rest.substr(0, colon == std::string_view::npos ? 0 : colon));
-  const auto services = service::all_services();
-  const bool is_known =
-      name.empty() || std::any_of(services.begin(), services.end(), [&name](const auto& service) {
-        return service.name.one == name;
-      });
-  if (is_known) {
+  if (name.empty() || std::ranges::count(service::kClientServices, name) != 0) {
     return name;
   }
   return Status(Code::kInvalidArgument, "--grant: '" + name + "' is none of " + known_services() +

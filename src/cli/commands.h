@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The groups of commands that talk to a running cluster; main dispatches to them.
+// The commands that concern the cluster as a whole, and no single service.
 #pragma once
 
 #include <string>
@@ -9,25 +9,11 @@
 
 namespace quorate::cli {
 
-[[nodiscard]] Exit kv_main(const std::vector<std::string>& words, Io& io);
-[[nodiscard]] Exit lock_main(const std::vector<std::string>& words, Io& io);
-[[nodiscard]] Exit queue_main(const std::vector<std::string>& words, Io& io);
-[[nodiscard]] Exit backup_main(const std::vector<std::string>& words, Io& io);
-[[nodiscard]] Exit restore_main(const std::vector<std::string>& words, Io& io);
-[[nodiscard]] Exit keyspace_main(const std::vector<std::string>& words, Io& io);
 [[nodiscard]] Exit cluster_main(const std::vector<std::string>& words, Io& io);
-// Does not return if the stream engine is there.
-[[nodiscard]] Exit stream_main(const std::vector<std::string>& words, Io& io);
-[[nodiscard]] Exit tour_main(const std::vector<std::string>& words, Io& io);
 [[nodiscard]] Exit top_main(const std::vector<std::string>& words, Io& io);
 [[nodiscard]] Exit user_main(const std::vector<std::string>& words, Io& io);
 [[nodiscard]] Exit token_main(const std::vector<std::string>& words, Io& io);
 
-[[nodiscard]] std::span<const Command> kv_commands();
-[[nodiscard]] std::span<const Command> lock_commands();
-[[nodiscard]] std::span<const Command> queue_commands();
-[[nodiscard]] std::span<const Command> keyspace_commands();
-[[nodiscard]] std::span<const Command> backup_commands();
 [[nodiscard]] std::span<const Command> cluster_commands();
 [[nodiscard]] std::span<const Command> user_commands();
 [[nodiscard]] std::span<const Command> token_commands();

@@ -12,7 +12,7 @@ constexpr std::string_view kUsage =
     "  quorate completion zsh > \"${fpath[1]}/_quorate\"\n";
 
 // In single quotes, a shell only interprets the single quote itself.
-std::string quoted(std::string_view text) {
+std::string shell_quoted(std::string_view text) {
   std::string out = "'";
   for (const char c : text) {
     out += c == '\'' ? std::string("'\\''") : std::string(1, c);
@@ -51,10 +51,10 @@ std::string flag_branches(std::span<const CompletionWord> words, Show show) {
   for (const CompletionWord& word : words) {
     const std::string name(word.name);
     for (const Command& command : word.commands) {
-      branches += branch(quoted(name + " " + std::string(command.name)),
+      branches += branch(shell_quoted(name + " " + std::string(command.name)),
                          show(completion_flags(command.flags)));
     }
-    branches += branch(quoted(name + " ") + "*", show(word.flags));
+    branches += branch(shell_quoted(name + " ") + "*", show(word.flags));
   }
   return branches;
 }
@@ -75,7 +75,7 @@ std::string bash_words(const Items& items) {
   for (const CompletionItem& item : items) {
     names.append(names.empty() ? "" : " ").append(item.name);
   }
-  return names.empty() ? "" : "words=" + quoted(names);
+  return names.empty() ? "" : "words=" + shell_quoted(names);
 }
 
 std::string bash_script(std::span<const CompletionWord> words) {
@@ -113,7 +113,7 @@ std::string zsh_items(const Items& items) {
   std::string list;
   for (const CompletionItem& item : items) {
     list.append(list.empty() ? "" : " ");
-    list.append(quoted(item.name + (item.summary.empty() ? "" : ":" + item.summary)));
+    list.append(shell_quoted(item.name + (item.summary.empty() ? "" : ":" + item.summary)));
   }
   return list.empty() ? "" : "items=(" + list + ")";
 }

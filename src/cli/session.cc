@@ -11,6 +11,7 @@
 #include "base/text.h"
 #include "cli/files.h"
 #include "cli/requests.h"
+#include "cli/verb_commands.h"
 #include "cli/wrap.h"
 #include "clients/cpp/other_nodes.h"
 
@@ -198,7 +199,7 @@ Exit run_found(std::string_view group, const Command& command,
   }
   options->on_retry = notice_of(*options, io);
   Session session(std::move(*arguments), *options, see, io);
-  return command.run(session);
+  return command.verb != nullptr ? run_verb(*command.verb, session) : command.run(session);
 }
 
 // Advice for errors that new users often meet.

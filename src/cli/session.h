@@ -90,6 +90,8 @@ class Session {
   Io& io_;
 };
 
+struct VerbCommand;
+
 struct Command {
   std::string_view name;
   std::string_view usage;    // after the name: "KEY [VALUE|-]"
@@ -99,6 +101,7 @@ struct Command {
   size_t words_min = 0;
   size_t words_max = 0;
   Exit (*run)(Session& session) = nullptr;
+  const VerbCommand* verb = nullptr;  // instead of `run`: a declared verb (verb_commands.h)
 };
 
 // Finds, parses and runs the command; also handles "help" and --help.

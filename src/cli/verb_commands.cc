@@ -15,14 +15,26 @@
 #include "cli/requests.h"
 #include "cli/table.h"
 #include "cli/wrap.h"
-#include "verb/service_info.h"
 #include "verb/schema.h"
+#include "verb/service_info.h"
 
 namespace quorate::cli {
 
 namespace json = boost::json;
 using service::FieldInfo;
 using service::FieldType;
+
+struct VerbCommand {
+  std::string_view service;
+  const service::VerbInfo* verb = nullptr;
+  service::HttpRoute route = {};
+  std::vector<FieldInfo> fields = {};
+  std::string name = {};
+  std::string usage = {};
+  std::string help = {};
+  std::deque<std::string> texts = {};  // of the flags
+  std::vector<Flag> flags = {};
+};
 
 namespace {
 
@@ -40,19 +52,6 @@ std::string_view name_of(const service::Verb& verb) {
                                          [name](const auto& word) { return word.first == name; });
   return found == std::end(kShellWords) ? name : found->second;
 }
-
-// The table lives as long as the process, and is never changed.
-struct VerbCommand {
-  std::string_view service;
-  const service::VerbInfo* verb = nullptr;
-  service::HttpRoute route = {};
-  std::vector<FieldInfo> fields = {};
-  std::string name = {};
-  std::string usage = {};
-  std::string help = {};
-  std::deque<std::string> texts = {};  // of the flags
-  std::vector<Flag> flags = {};
-};
 
 std::string flag_of(const FieldInfo& field) {
   std::string name = "--" + std::string(field.name);
@@ -134,27 +133,6 @@ bool takes_structs(const std::vector<FieldInfo>& fields) {
   return std::any_of(fields.begin(), fields.end(), [](const FieldInfo& field) {
     return !field.items.empty() && !field.items.front().name.empty();
   });
-}
-
-const std::deque<VerbCommand>& all_commands() {
-  static const std::deque<VerbCommand> kCommands = [] {
-    std::deque<VerbCommand> commands;
-    for (const service::ServiceInfo& service : service::all_services()) {
-      for (const service::VerbInfo& verb : service.verbs()) {
-        std::vector<FieldInfo> fields = service::fields_of(verb);
-        if (!service::has_word(verb.verb) || takes_structs(fields)) {
-          continue;
-        }
-        VerbCommand& command = commands.emplace_back(VerbCommand{service.name.one, &verb});
-        command.route = service::http_route_of(service.name, verb);
-        command.fields = std::move(fields);
-        command.name = name_of(verb.verb);
-        describe(command);
-      }
-    }
-    return commands;
-  }();
-  return kCommands;
 }
 
 // ---- from the command line to a request ---------------------------------------------------------
@@ -277,6 +255,8 @@ bool tell_undone(const service::Verb& verb, const json::object& answer, Session&
   return !undone.empty();
 }
 
+}  // namespace
+
 Exit run_verb(const VerbCommand& command, Session& session) {
   client::Call call;
   if (const Status status = read_call(command, session, call); !status.ok()) {
@@ -292,37 +272,29 @@ Exit run_verb(const VerbCommand& command, Session& session) {
   return exit == Exit::kDone && has_undone ? Exit::kRefused : exit;
 }
 
-// A row of a table of commands has a plain function, which does not know its row.
-constexpr size_t kVerbsMax = 256;
-template <size_t kAt>
-Exit run_at(Session& session) {
-  return run_verb(all_commands()[kAt], session);
-}
-template <size_t... kAt>
-constexpr auto runs(std::index_sequence<kAt...>) {
-  return std::array<Exit (*)(Session&), sizeof...(kAt)>{run_at<kAt>...};
-}
-constexpr auto kRuns = runs(std::make_index_sequence<kVerbsMax>());
-
-}  // namespace
-
-std::vector<Command> verb_commands(std::string_view service, std::span<const Command> exceptions) {
+std::vector<Command> verb_commands(const service::ServiceInfo& service,
+                                   std::span<const Command> exceptions) {
+  static std::deque<VerbCommand> kept;
   std::vector<Command> commands(exceptions.begin(), exceptions.end());
-  for (size_t at = 0; at < all_commands().size(); ++at) {
-    const VerbCommand& verb = all_commands()[at];
-    const bool is_there =
-        std::any_of(commands.begin(), commands.end(),
-                    [&verb](const Command& row) { return row.name == verb.name; });
-    if (verb.service != service || is_there) {
+  for (const service::VerbInfo& info : service.verbs()) {
+    const std::string_view name = name_of(info.verb);
+    std::vector<FieldInfo> fields = service::fields_of(info);
+    if (!service::has_word(info.verb) || takes_structs(fields) ||
+        std::ranges::count(commands, name, &Command::name) != 0) {
       continue;
     }
-    ASSERT(at < kVerbsMax);
-    const auto words = static_cast<size_t>(
-        std::count_if(verb.fields.begin(), verb.fields.end(),
-                      [](const FieldInfo& field) { return field.is_required; }));
+    const auto words =
+        static_cast<size_t>(std::ranges::count(fields, true, &FieldInfo::is_required));
+    VerbCommand& verb =
+        kept.emplace_back(VerbCommand{.service = service.name.one,
+                                      .verb = &info,
+                                      .route = service::http_route_of(service.name, info),
+                                      .fields = std::move(fields),
+                                      .name = std::string(name)});
+    describe(verb);
     const bool is_open = verb.usage.ends_with("...");
-    commands.push_back({verb.name, verb.usage, verb.verb->verb.text, verb.help, verb.flags, words,
-                        is_open ? words + limits::kBatchItemsMax : words, kRuns[at]});
+    commands.push_back({verb.name, verb.usage, info.verb.text, verb.help, verb.flags, words,
+                        is_open ? words + limits::kBatchItemsMax : words, nullptr, &verb});
   }
   return commands;
 }

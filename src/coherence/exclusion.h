@@ -3,7 +3,7 @@
 // node alone has one thread and no Exclusion.
 #pragma once
 
-namespace quorate::cache {
+namespace quorate::coherence {
 
 class Exclusion {
  public:
@@ -32,4 +32,4 @@ class Exclusive {
   Exclusion* const exclusion_;
 };
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

@@ -12,7 +12,7 @@
 #include "coherence/stats.h"
 #include "state/proposer.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 
 // A linearizable query whose answer this node may cache.
 struct Read {
@@ -43,4 +43,4 @@ class Front {
   [[nodiscard]] virtual NodeStats stats() const = 0;
 };
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

@@ -6,7 +6,7 @@
 #include "base/assert.h"
 #include "base/mutant.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 namespace {
 
 // A lease of which no line is read is renewed so many times yet: ten seconds, usually.
@@ -305,4 +305,4 @@ void Holder::make_room(Region& region) {
   }
 }
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

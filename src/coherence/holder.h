@@ -30,7 +30,7 @@
 #include "coherence/messages.h"
 #include "coherence/region.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 
 class Holder {
  public:
@@ -136,4 +136,4 @@ class Holder {
   RequestId next_request_ = 1;
 };
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

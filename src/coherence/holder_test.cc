@@ -7,7 +7,7 @@
 #include <optional>
 #include <string>
 
-namespace quorate::cache {
+namespace quorate::coherence {
 namespace {
 
 constexpr NodeId kHome(9);
@@ -267,4 +267,4 @@ TEST(holder, renews_the_leases_of_lines_that_are_read) {
 }
 
 }  // namespace
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

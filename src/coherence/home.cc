@@ -8,7 +8,7 @@
 #include "base/assert.h"
 #include "base/mutant.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 namespace {
 
 constexpr uint64_t bit_of(size_t place) { return uint64_t{1} << place; }
@@ -356,4 +356,4 @@ HomeStats Home::stats() const {
   return stats;
 }
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

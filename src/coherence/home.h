@@ -27,7 +27,7 @@
 #include "coherence/messages.h"
 #include "coherence/stats.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 
 class Home {
  public:
@@ -148,4 +148,4 @@ class Home {
   HomeStats stats_;
 };
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

@@ -4,7 +4,7 @@
 #include "base/codec.h"
 #include "base/limits.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 namespace {
 
 constexpr uint64_t kTtlMicrosMax = uint64_t{100} * 365 * 86'400 * 1'000'000;
@@ -91,4 +91,4 @@ Result<HomeAnswer> decode_home_answer(std::string_view bytes) {
   return answer;
 }
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

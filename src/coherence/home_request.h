@@ -17,7 +17,7 @@
 #include "coherence/stats.h"
 #include "state/batch.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 
 // Numbers begin with the term of the home. At 50,000 writes per second those of one term last for
 // eight months.
@@ -86,4 +86,4 @@ void encode(const HomeAnswer& answer, std::string& out);
 [[nodiscard]] Result<HomeRequest> decode_home_request(std::string_view bytes);
 [[nodiscard]] Result<HomeAnswer> decode_home_answer(std::string_view bytes);
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

@@ -8,7 +8,7 @@
 #include "base/limits.h"
 #include "base/mutant.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 namespace {
 
 using Known = HomeAnswer::State;
@@ -444,4 +444,4 @@ void HomeStore::add_stats(std::map<uint32_t, RegionStats>& stats) const {
   }
 }
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

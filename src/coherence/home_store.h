@@ -29,7 +29,7 @@
 #include "coherence/lines.h"
 #include "coherence/region.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 
 // The line on which the answer to a read of the key depends.
 [[nodiscard]] LineId line_of_key(uint32_t region, std::string_view key);
@@ -157,4 +157,4 @@ class HomeStore {
   std::vector<Unsaved> orphans_;
 };
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

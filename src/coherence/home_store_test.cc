@@ -7,7 +7,7 @@
 
 #include "base/prng.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 namespace {
 
 constexpr GroupId kHomeGroup(3);
@@ -281,4 +281,4 @@ TEST(HomeRequestBytes, come_back_as_they_were) {
 }
 
 }  // namespace
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

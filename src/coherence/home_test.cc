@@ -8,7 +8,7 @@
 #include <string>
 #include <vector>
 
-namespace quorate::cache {
+namespace quorate::coherence {
 namespace {
 
 constexpr GroupId kLed(1);
@@ -258,4 +258,4 @@ TEST_F(HomeTest, a_node_beyond_those_that_can_be_remembered_keeps_nothing) {
 }
 
 }  // namespace
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

@@ -4,7 +4,7 @@
 
 #include "base/ids.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 
 class Leadership {
  public:
@@ -14,4 +14,4 @@ class Leadership {
   [[nodiscard]] virtual bool is_certain(GroupId group) = 0;
 };
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

@@ -10,7 +10,7 @@
 #include "base/time.h"
 #include "coherence/messages.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 
 // Under whose lease a line stands: an index into the holder's scopes, and which use of it.
 struct ScopeRef {
@@ -65,4 +65,4 @@ class LineQueue {
   size_t bytes_ = 0;
 };
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

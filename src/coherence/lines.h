@@ -10,7 +10,7 @@
 #include "base/ids.h"
 #include "base/time.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 
 // Identifies the data on which an answer depends, a key for instance, by its hash. Two subjects
 // with the same hash share a line, which only causes unnecessary invalidations.
@@ -32,4 +32,4 @@ struct Keepable {
   Duration left = kForever;  // after this time it changes by itself
 };
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

@@ -5,7 +5,7 @@
 
 #include "base/codec.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 namespace {
 
 constexpr uint8_t kVersion = 1;
@@ -129,4 +129,4 @@ Result<Fill> take_fill(std::string_view& bytes) {
   return fill;
 }
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

@@ -20,7 +20,7 @@
 #include "base/time.h"
 #include "coherence/lines.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 
 // `sent` is by the holder's own monotonic clock, and comes back unchanged.
 struct Renew {
@@ -69,4 +69,4 @@ void encode(const Fill& fill, std::string& out);
 // Takes the fill from the front of the bytes; what is left is the answer.
 [[nodiscard]] Result<Fill> take_fill(std::string_view& bytes);
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

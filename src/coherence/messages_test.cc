@@ -6,7 +6,7 @@
 #include "base/prng.h"
 #include "coherence/state.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 namespace {
 
 const Message kMessages[] = {
@@ -85,4 +85,4 @@ TEST(cache_state, keeps_the_longest_lease_through_an_image) {
 }
 
 }  // namespace
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

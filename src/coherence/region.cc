@@ -3,7 +3,7 @@
 
 #include <algorithm>
 
-namespace quorate::cache {
+namespace quorate::coherence {
 namespace {
 
 constexpr uint8_t kSmall = 1;
@@ -114,4 +114,4 @@ RegionStats Region::stats() const {
   return stats;
 }
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

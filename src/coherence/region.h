@@ -25,7 +25,7 @@
 #include "coherence/line.h"
 #include "coherence/stats.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 
 class Region {
  public:
@@ -70,4 +70,4 @@ class Region {
   uint64_t gone_count_ = 0;
 };
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

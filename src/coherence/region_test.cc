@@ -12,7 +12,7 @@
 
 #include "base/prng.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 namespace {
 
 // Uses a region in the same way as the holder.
@@ -148,4 +148,4 @@ TEST(region, one_that_becomes_lru_gives_up_every_line_that_is_not_read) {
 }
 
 }  // namespace
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

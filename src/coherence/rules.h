@@ -14,7 +14,7 @@
 #include "state/batch.h"
 #include "state/machine.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 
 struct Rule {
   // Adds what the command may change, whatever is applied before it. Bytes that are no command
@@ -63,4 +63,4 @@ class Rules {
   bool is_empty_ = true;
 };
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

@@ -3,7 +3,7 @@
 
 #include "base/codec.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 namespace {
 
 static_assert(service::Machine<State>);
@@ -67,4 +67,4 @@ Status State::restore_end() {
   return Status::success();
 }
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

@@ -21,10 +21,13 @@
 #include "state/machine.h"
 #include "state/registry.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 
 class State {
  public:
+  // The number under which groups host this machine.
+  static constexpr service::ServiceId kService = service::ServiceId::kCache;
+
   struct Command {
     Duration lease;
   };
@@ -64,4 +67,4 @@ class State {
   std::string restored_;
 };
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

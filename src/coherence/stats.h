@@ -8,7 +8,7 @@
 
 #include "base/time.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 
 enum class Eviction : uint8_t { kS3Fifo = 0, kLru = 1 };
 
@@ -54,4 +54,4 @@ struct NodeStats {
   uint64_t lost_writes = 0;  // not saved before this node stopped leading their group, or after
 };
 
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

@@ -12,7 +12,7 @@
 #include "coherence/home.h"
 #include "coherence/home_store.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 namespace {
 
 constexpr GroupId kWalked(1);
@@ -174,4 +174,4 @@ TEST(walk, of_a_key_that_no_log_has) {
 }
 
 }  // namespace
-}  // namespace quorate::cache
+}  // namespace quorate::coherence

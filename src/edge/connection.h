@@ -108,7 +108,6 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void consume(size_t size) { input_begin_ += size; }
   // True if the last read filled the buffer: there is probably more.
   [[nodiscard]] bool was_filled() const { return filled_; }
-  [[nodiscard]] bool input_ended() const { return input_ended_; }
   // The share of the request that was just taken, whose handler keeps its memory.
   [[nodiscard]] ByteShare take_input_share() { return std::move(input_share_); }
 

@@ -19,8 +19,8 @@
 namespace quorate::edge {
 
 struct ListenOptions {
-  std::string address = "127.0.0.1";   // numeric, or "localhost"
-  uint16_t port = 0;                   // 0: any free one
+  std::string address = "127.0.0.1";  // numeric, or "localhost"
+  uint16_t port = 0;                  // 0: any free one
   TlsFiles tls;
 };
 

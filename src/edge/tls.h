@@ -14,9 +14,9 @@ class context;
 namespace quorate::edge {
 
 struct TlsFiles {
-  std::string certificate;        // PEM, with its chain
-  std::string key;                // PEM
-  std::string client_authority;   // PEM; if set, a client must show a certificate signed by it
+  std::string certificate;       // PEM, with its chain
+  std::string key;               // PEM
+  std::string client_authority;  // PEM; if set, a client must show a certificate signed by it
 
   [[nodiscard]] bool enabled() const { return !certificate.empty(); }
 };

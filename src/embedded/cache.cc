@@ -22,7 +22,7 @@ struct Cache::State {
   std::shared_ptr<Host> host;
   std::string name;
   cached::Region region;
-  cache::Front& memory;
+  coherence::Front& memory;
 
   // Calls the verb on the node's thread; `take(answer)` makes the result there, while the views of
   // the answer are valid.

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "embedded/host.h"
 
-#include "server/all_edges.h"
 #include "os/signals.h"
+#include "server/all_edges.h"
 
 namespace quorate {
 

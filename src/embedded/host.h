@@ -16,11 +16,11 @@
 
 #include "coherence/exclusion.h"
 #include "embedded/watches.h"
-#include "service/kv/edge/resp/table.h"
 #include "os/clock.h"
 #include "quorate/database.h"
 #include "server/assembly.h"
 #include "server/log.h"
+#include "service/kv/edge/resp/table.h"
 
 namespace quorate {
 
@@ -51,7 +51,7 @@ class Host {
   void run(bool http, std::promise<Status> opened);
 
   // Protects the node's cached lines; no call holds it for longer than a look-up.
-  class LineLock final : public cache::Exclusion {
+  class LineLock final : public coherence::Exclusion {
    public:
     void begin() override { mutex_.lock(); }
     void end() override { mutex_.unlock(); }

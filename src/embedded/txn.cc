@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // A transaction of a Database, by the words and the answers of KV.TXN, so that it may do whatever
 // one of a Client may (docs/decisions/redis.md).
-#include "embedded/host.h"
-#include "embedded/options.h"
 #include "clients/cpp/remote/command.h"
 #include "clients/cpp/remote/reply.h"
+#include "embedded/host.h"
+#include "embedded/options.h"
 #include "service/kv/edge/resp/txn_words.h"
 
 namespace quorate {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// main of the only binary: finds the command and runs it.
+// main of the program `quorate`: finds the command and runs it.
 #include <algorithm>
 #include <deque>
 #include <functional>
@@ -10,24 +10,25 @@
 #include <utility>
 #include <vector>
 
+#include "backup/backup.h"
 #include "base/text.h"
-#include "service/cache/edge/cli.h"
 #include "cli/commands.h"
 #include "cli/completion.h"
+#include "cli/programs.h"
+#include "cli/verb_commands.h"
 #include "engine/worker/exec_commands.h"
-#include "service/stream/edge/cli.h"
-#include "service/task/edge/cli.h"
 #include "engine/worker/options.h"
 #include "engine/worker/test_command.h"
 #include "main/tour.h"
-#include "cli/verb_commands.h"
+#include "server/all_services.h"
 #include "server/commands.h"
 #include "server/version.h"
-#include "verb/service_info.h"
-
-#ifdef QUORATE_BENCH
-#include "bench/bench.h"
-#endif
+#include "service/cache/edge/cli.h"
+#include "service/kv/edge/cli.h"
+#include "service/lock/edge/cli.h"
+#include "service/queue/edge/cli.h"
+#include "service/stream/edge/cli.h"
+#include "service/task/edge/cli.h"
 
 namespace {
 
@@ -101,22 +102,10 @@ int run_completion(const Words& words) {
   return static_cast<int>(quorate::cli::completion_main(known, words, io));
 }
 
-#ifdef QUORATE_BENCH
-int run_bench(const Words& words) {
-  std::string name = "bench";
-  std::vector<char*> pointers = {name.data()};
-  for (const std::string& word : words) {
-    pointers.push_back(const_cast<char*>(word.c_str()));
-  }
-  pointers.push_back(nullptr);
-  return quorate::bench::bench_main(static_cast<int>(words.size()) + 1, pointers.data());
+quorate::cli::Exit run_bench(const Words& words, quorate::cli::Io& io) {
+  return quorate::cli::hand_over_to({"quorate-bench", "the bench program", "./dev build bench"},
+                                    words, io);
 }
-#else
-int run_bench(const Words&) {
-  std::cerr << "quorate: this binary was built without benches\n";
-  return 2;
-}
-#endif
 
 int run_version(const Words&) {
   std::cout << "quorate " << quorate::server::kVersion << "\n";
@@ -176,8 +165,7 @@ std::vector<Topic> service_topics() {
       continue;
     }
     static std::deque<std::vector<cli::Command>> commands;  // of the process
-    const std::vector<cli::Command>& own =
-        commands.emplace_back(cli::verb_commands(service.name.one, {}));
+    const std::vector<cli::Command>& own = commands.emplace_back(cli::verb_commands(service, {}));
     all.push_back({service.name.one, service.name.about,
                    [&service, &own](const Words& words) {
                      cli::Io io = cli::standard_io();
@@ -217,7 +205,7 @@ std::vector<Topic> node_topics() {
            {{"--after", "the chain of what came before"}, {"--with", "a chain that it must have"}}},
           {"bench",
            "measure this machine",
-           run_bench,
+           run_client<run_bench>,
            {},
            {{"core"}, {"kv"}, {"embedded"}, {"lock"}, {"queue"}, {"cache"}, {"tasks"}},
            {{"--quick", "end within 40 seconds"},

@@ -1,4 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "main/tour.h"
+
 // quorate tour: shows each service by commands that really run, and what survives when a node is
 // killed. It ends with 0 only if each command did what the text says.
 #include <poll.h>
@@ -14,7 +16,6 @@
 #include "main/failover.h"
 #include "main/local_cluster.h"
 #include "main/process.h"
-#include "main/tour.h"
 
 extern char** environ;
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The row of "quorate tour", for completions; tour_main (commands.h) runs it.
+// quorate tour: shows each service on a cluster of its own.
 #pragma once
 
 #include <span>
@@ -7,6 +7,8 @@
 #include "cli/session.h"
 
 namespace quorate::cli {
+
+[[nodiscard]] Exit tour_main(const std::vector<std::string>& words, Io& io);
 
 [[nodiscard]] std::span<const Flag> tour_flags();
 

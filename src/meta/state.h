@@ -11,10 +11,10 @@
 #include <string>
 #include <string_view>
 
-#include "state/machine.h"
 #include "meta/answers.h"
 #include "meta/commands.h"
 #include "meta/topology.h"
+#include "state/machine.h"
 #include "state/registry.h"
 #include "state/table.h"
 

@@ -11,6 +11,7 @@
 
 #include <array>
 #include <cstdint>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -270,4 +271,7 @@ inline constexpr std::array<std::string_view, 3> kNamesOf<meta::PrincipalKind> =
 template <>
 inline constexpr std::array<std::string_view, 8> kNamesOf<ServiceId> = {
     "node", "kv", "lock", "queue", "cache", "task", "stream", "meta"};
+// The names of the services that clients use, and that a grant can name.
+inline constexpr std::span<const std::string_view> kClientServices =
+    std::span(kNamesOf<ServiceId>).subspan(1, kNamesOf<ServiceId>.size() - 2);
 }  // namespace quorate::service

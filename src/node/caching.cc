@@ -6,6 +6,7 @@
 
 #include "base/limits.h"
 #include "base/prng.h"
+#include "coherence/state.h"
 
 namespace quorate::node {
 
@@ -18,15 +19,15 @@ Caching::Caching(CachingPorts& ports, service::Proposer& proposer, const Setting
              .patience = settings.heartbeat,
              .first_number = mix64(settings.incarnation)}),
       calls_(ports, home_, settings.self,
-             [this](GroupId group, const cache::Keepable& answer, NodeId reader) {
-               return may_keep(reader) ? fill(group, answer, reader) : cache::Fill();
+             [this](GroupId group, const coherence::Keepable& answer, NodeId reader) {
+               return may_keep(reader) ? fill(group, answer, reader) : coherence::Fill();
              }) {}
 
 // ---- reads --------------------------------------------------------------------------------------
 
-void Caching::read(const cache::Read& read, service::Done done) {
+void Caching::read(const coherence::Read& read, service::Done done) {
   if (reads_state(read.query.group)) {
-    if (read.query.service == service::ServiceId::kCache) {
+    if (read.query.service == coherence::State::kService) {
       return read_home(read.query, std::move(done));
     }
     ++home_reads_;
@@ -48,15 +49,15 @@ void Caching::read(const cache::Read& read, service::Done done) {
          service::Origin{group, {}, {}, settings_.self});
     return;
   }
-  const cache::Holder::ReaderId id = next_reader_++;
+  const coherence::Holder::ReaderId id = next_reader_++;
   readers_.emplace(
       id, Reader{read, std::string(read.query.body), now + read.query.timeout, std::move(done)});
   ask(id);
 }
 
-bool Caching::hit(const cache::Read& read, std::string& answer) {
-  const cache::Exclusive held(settings_.exclusion);
-  const cache::Line* const line =
+bool Caching::hit(const coherence::Read& read, std::string& answer) {
+  const coherence::Exclusive held(settings_.exclusion);
+  const coherence::Line* const line =
       holder_.find({read.query.group, read.line, read.region, read.query.body}, ports_.now());
   if (line != nullptr) {
     answer = line->answer;
@@ -71,8 +72,8 @@ void Caching::read_home(const service::Query& query, service::Done done) {
   }
   ports_.fetch(query, [done = std::move(done)](const Status& status, std::string_view answer,
                                                const service::Origin& origin) mutable {
-    const Result<cache::Fill> fill =
-        status.ok() ? cache::take_fill(answer) : Result<cache::Fill>(status);
+    const Result<coherence::Fill> fill =
+        status.ok() ? coherence::take_fill(answer) : Result<coherence::Fill>(status);
     done(fill.status(), fill.ok() ? answer : std::string_view(), origin);
   });
 }
@@ -88,14 +89,14 @@ void Caching::change(const service::Query& request, service::Done done) {
                   : refuse(request.group, std::move(done));
 }
 
-void Caching::ask(cache::Holder::ReaderId id) {
+void Caching::ask(coherence::Holder::ReaderId id) {
   const Reader& reader = readers_.at(id);
   service::Query query = reader.read.query;
   query.body = reader.body;
   const Instant now = ports_.now();
-  cache::Holder::Miss miss;
+  coherence::Holder::Miss miss;
   {
-    const cache::Exclusive held(settings_.exclusion);
+    const coherence::Exclusive held(settings_.exclusion);
     miss = holder_.miss({query.group, reader.read.line, reader.read.region, query.body}, id, now);
   }
   if (!miss.is_new) {
@@ -112,23 +113,24 @@ void Caching::ask(cache::Holder::ReaderId id) {
                });
 }
 
-void Caching::on_fetched(cache::Holder::RequestId request, const Status& status,
+void Caching::on_fetched(coherence::Holder::RequestId request, const Status& status,
                          std::string_view answer, const service::Origin& origin) {
-  const Result<cache::Fill> fill =
-      status.ok() ? cache::take_fill(answer) : Result<cache::Fill>(status);
+  const Result<coherence::Fill> fill =
+      status.ok() ? coherence::take_fill(answer) : Result<coherence::Fill>(status);
   const Status outcome = fill.status();
-  cache::Holder::Filled filled;
+  coherence::Holder::Filled filled;
   {
-    const cache::Exclusive held(settings_.exclusion);
+    const coherence::Exclusive held(settings_.exclusion);
     filled = fill.ok() ? holder_.filled(request, origin.node, *fill, answer, ports_.now())
                        : holder_.failed(request);
   }
-  const auto tell = [&](cache::Holder::ReaderId id, const Status& said, std::string_view found) {
+  const auto tell = [&](coherence::Holder::ReaderId id, const Status& said,
+                        std::string_view found) {
     auto reader = readers_.extract(id);
     reader.mapped().done(said, found, origin);
   };
   const Instant now = ports_.now();
-  for (const cache::Holder::ReaderId id : filled.again) {
+  for (const coherence::Holder::ReaderId id : filled.again) {
     if (readers_.at(id).deadline > now) {
       ask(id);
     } else {
@@ -136,19 +138,19 @@ void Caching::on_fetched(cache::Holder::RequestId request, const Status& status,
            {});
     }
   }
-  for (const cache::Holder::ReaderId id : filled.served) {
+  for (const coherence::Holder::ReaderId id : filled.served) {
     tell(id, outcome, outcome.ok() ? answer : std::string_view());
   }
 }
 
 // ---- what others keep ---------------------------------------------------------------------------
 
-cache::Fill Caching::fill(GroupId group, const cache::Keepable& answer, NodeId reader) {
+coherence::Fill Caching::fill(GroupId group, const coherence::Keepable& answer, NodeId reader) {
   const Instant now = ports_.now();
-  cache::Fill fill;
+  coherence::Fill fill;
   // First the lease, which may begin another session.
   if (!home_.is_leased(reader, now)) {
-    const std::optional<cache::Grant> grant = home_.renew(reader, {}, now, ports_);
+    const std::optional<coherence::Grant> grant = home_.renew(reader, {}, now, ports_);
     fill.lease = grant.has_value() ? grant->lease : Duration();
   }
   const std::optional<uint64_t> session = home_.keep(group, answer.line, reader, now);
@@ -165,7 +167,7 @@ service::Done Caching::without_keeping(service::Done done) {
   return [done = std::move(done)](const Status& status, std::string_view answer,
                                   const service::Origin& origin) mutable {
     std::string filled;
-    cache::encode(cache::Fill(), filled);
+    coherence::encode(coherence::Fill(), filled);
     filled.append(answer);
     done(status, filled, origin);
   };
@@ -190,7 +192,7 @@ void Caching::restart(GroupId group, Term term, Instant now) {
 void Caching::hand_on(HomeCall call) {
   service::Query query;
   query.group = call.group;
-  query.service = service::ServiceId::kCache;
+  query.service = coherence::State::kService;
   query.body = call.body;
   query.timeout = call.deadline - ports_.now();
   if (call.changes) {
@@ -217,30 +219,30 @@ void Caching::advance() {
 // ---- messages -----------------------------------------------------------------------------------
 
 bool Caching::on_message(NodeId from, std::string_view bytes) {
-  const Result<cache::Message> message = cache::decode_message(bytes);
+  const Result<coherence::Message> message = coherence::decode_message(bytes);
   if (message.ok()) {
     handle(from, *message);
   }
   return message.ok();
 }
 
-void Caching::handle(NodeId from, const cache::Message& message) {
-  if (const auto* const renew = std::get_if<cache::Renew>(&message)) {
-    const std::optional<cache::Grant> grant = home_.renew(from, *renew, ports_.now(), ports_);
+void Caching::handle(NodeId from, const coherence::Message& message) {
+  if (const auto* const renew = std::get_if<coherence::Renew>(&message)) {
+    const std::optional<coherence::Grant> grant = home_.renew(from, *renew, ports_.now(), ports_);
     if (grant.has_value()) {
       send(from, *grant);
     }
-  } else if (const auto* const grant = std::get_if<cache::Grant>(&message)) {
-    const cache::Exclusive held(settings_.exclusion);
+  } else if (const auto* const grant = std::get_if<coherence::Grant>(&message)) {
+    const coherence::Exclusive held(settings_.exclusion);
     holder_.granted(from, *grant);
-  } else if (const auto* const invalidation = std::get_if<cache::Invalidation>(&message)) {
+  } else if (const auto* const invalidation = std::get_if<coherence::Invalidation>(&message)) {
     {
-      const cache::Exclusive held(settings_.exclusion);
+      const coherence::Exclusive held(settings_.exclusion);
       holder_.invalidate(from, *invalidation);
     }
     ++acknowledgements_;
-    send(from, cache::Acknowledgement{invalidation->number, invalidation->group});
-  } else if (const auto* const answer = std::get_if<cache::Acknowledgement>(&message)) {
+    send(from, coherence::Acknowledgement{invalidation->number, invalidation->group});
+  } else if (const auto* const answer = std::get_if<coherence::Acknowledgement>(&message)) {
     home_.acknowledged(from, *answer);
     ports_.go_on(answer->group);
     calls_.advance(answer->group);
@@ -249,7 +251,7 @@ void Caching::handle(NodeId from, const cache::Message& message) {
 }
 
 // A node that keeps answers of groups that it leads is its own home.
-void Caching::send(NodeId to, const cache::Message& message) {
+void Caching::send(NodeId to, const coherence::Message& message) {
   to == settings_.self ? handle(to, message) : ports_.send(to, message);
 }
 
@@ -257,24 +259,24 @@ void Caching::renew_leases() {
   const Instant now = ports_.now();
   std::vector<NodeId> homes;
   {
-    const cache::Exclusive held(settings_.exclusion);
+    const coherence::Exclusive held(settings_.exclusion);
     homes = holder_.take_renewals(now);
   }
   for (const NodeId home : homes) {
-    send(home, cache::Renew{now});
+    send(home, coherence::Renew{now});
   }
 }
 
 void Caching::send_out() {
-  for (const cache::Home::Sending& sending : home_.take_sendings()) {
+  for (const coherence::Home::Sending& sending : home_.take_sendings()) {
     send(sending.to, sending.invalidation);
   }
 }
 
-cache::NodeStats Caching::stats() const {
-  cache::NodeStats stats;
+coherence::NodeStats Caching::stats() const {
+  coherence::NodeStats stats;
   {
-    const cache::Exclusive held(settings_.exclusion);
+    const coherence::Exclusive held(settings_.exclusion);
     stats.regions = holder_.stats(ports_.now());
   }
   calls_.store().add_stats(stats.regions);

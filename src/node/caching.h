@@ -32,7 +32,7 @@
 
 namespace quorate::node {
 
-class Caching final : public cache::Front {
+class Caching final : public coherence::Front {
  public:
   struct Settings {
     NodeId self;
@@ -42,7 +42,7 @@ class Caching final : public cache::Front {
     bool is_on;  // else nothing is kept, here or for others
     // If not null, other threads call hit(). Then the node also caches answers of groups that it
     // leads.
-    cache::Exclusion* exclusion = nullptr;
+    coherence::Exclusion* exclusion = nullptr;
   };
 
   Caching(CachingPorts& ports, service::Proposer& proposer, const Settings& settings);
@@ -50,33 +50,34 @@ class Caching final : public cache::Front {
   Caching(const Caching&) = delete;
   Caching& operator=(const Caching&) = delete;
 
-  // ---- cache::Front ---------------------------------------------------------------------------
-  void read(const cache::Read& read, service::Done done) override;
-  [[nodiscard]] bool hit(const cache::Read& read, std::string& answer) override;
+  // ---- coherence::Front -----------------------------------------------------------------------
+  void read(const coherence::Read& read, service::Done done) override;
+  [[nodiscard]] bool hit(const coherence::Read& read, std::string& answer) override;
   void change(const service::Query& request, service::Done done) override;
-  [[nodiscard]] cache::HomeStore& store() override { return calls_.store(); }
+  [[nodiscard]] coherence::HomeStore& store() override { return calls_.store(); }
   void on_unsaved(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
-  void set_region(uint32_t region, const cache::RegionOptions& options) override {
-    const cache::Exclusive held(settings_.exclusion);
+  void set_region(uint32_t region, const coherence::RegionOptions& options) override {
+    const coherence::Exclusive held(settings_.exclusion);
     holder_.set_region(region, options);
   }
-  [[nodiscard]] bool holds(cache::LineId line) const override {
-    const cache::Exclusive held(settings_.exclusion);
+  [[nodiscard]] bool holds(coherence::LineId line) const override {
+    const coherence::Exclusive held(settings_.exclusion);
     return holder_.holds(line, ports_.now());
   }
-  [[nodiscard]] cache::NodeStats stats() const override;
+  [[nodiscard]] coherence::NodeStats stats() const override;
 
   // ---- for the node ---------------------------------------------------------------------------
   [[nodiscard]] bool is_on() const { return settings_.is_on; }
   [[nodiscard]] Duration lease() const { return settings_.lease; }
-  [[nodiscard]] cache::Home& home() { return home_; }
+  [[nodiscard]] coherence::Home& home() { return home_; }
   // True if `reader` may cache answers of groups that this node leads.
   [[nodiscard]] bool may_keep(NodeId reader) const {
     return settings_.is_on && (reader != settings_.self || settings_.exclusion != nullptr);
   }
   // Says for how long the reader may cache an answer from committed state that it is about to
   // receive. Before: this node leads the group for certain, and its home watches the group.
-  [[nodiscard]] cache::Fill fill(GroupId group, const cache::Keepable& answer, NodeId reader);
+  [[nodiscard]] coherence::Fill fill(GroupId group, const coherence::Keepable& answer,
+                                     NodeId reader);
   // For a read that another leader will answer: neither this node nor the one that asked may cache
   // the answer that is passed on.
   [[nodiscard]] static service::Done without_keeping(service::Done done);
@@ -97,7 +98,7 @@ class Caching final : public cache::Front {
  private:
   // A caller that waits for an answer, with everything needed to ask again.
   struct Reader {
-    cache::Read read;
+    coherence::Read read;
     std::string body;
     Instant deadline;
     service::Done done;
@@ -107,25 +108,25 @@ class Caching final : public cache::Front {
   [[nodiscard]] bool reads_state(GroupId group) const {
     return !settings_.is_on || (settings_.exclusion == nullptr && ports_.leads(group));
   }
-  void handle(NodeId from, const cache::Message& message);
-  void send(NodeId to, const cache::Message& message);
+  void handle(NodeId from, const coherence::Message& message);
+  void send(NodeId to, const coherence::Message& message);
   void tell_unsaved();
   void hand_on(HomeCall call);
   void read_home(const service::Query& query, service::Done done);
   void refuse(GroupId group, service::Done done);
-  void ask(cache::Holder::ReaderId id);
-  void on_fetched(cache::Holder::RequestId request, const Status& status, std::string_view answer,
-                  const service::Origin& origin);
+  void ask(coherence::Holder::ReaderId id);
+  void on_fetched(coherence::Holder::RequestId request, const Status& status,
+                  std::string_view answer, const service::Origin& origin);
 
   CachingPorts& ports_;
   service::Proposer& proposer_;
   const Settings settings_;
-  cache::Holder holder_;
-  cache::Home home_;
+  coherence::Holder holder_;
+  coherence::Home home_;
   HomeCalls calls_;
   UniqueFunction<void()> wake_;
-  std::unordered_map<cache::Holder::ReaderId, Reader> readers_;
-  cache::Holder::ReaderId next_reader_ = 1;
+  std::unordered_map<coherence::Holder::ReaderId, Reader> readers_;
+  coherence::Holder::ReaderId next_reader_ = 1;
   uint64_t home_reads_ = 0;
   uint64_t acknowledgements_ = 0;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);

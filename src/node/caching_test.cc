@@ -11,7 +11,7 @@
 namespace quorate::node {
 namespace {
 
-using cache::HomeRequest;
+using coherence::HomeRequest;
 using Verb = HomeRequest::Verb;
 
 constexpr GroupId kGroup(2);
@@ -21,7 +21,7 @@ constexpr NodeId kOther(2);
 class FrontPorts final : public CachingPorts {
  public:
   bool is_certain(GroupId) override { return true; }
-  void send(NodeId, const cache::Message& message) override { sent.push_back(message); }
+  void send(NodeId, const coherence::Message& message) override { sent.push_back(message); }
   void fetch(const service::Query&, service::Done done) override {
     fetched.push_back(std::move(done));
   }
@@ -35,7 +35,7 @@ class FrontPorts final : public CachingPorts {
 
   bool is_leader = true;
   Instant clock = Instant() + Duration::seconds(10);
-  std::vector<cache::Message> sent;
+  std::vector<coherence::Message> sent;
   std::vector<service::Done> fetched;
 };
 
@@ -59,11 +59,11 @@ class CachingTest : public testing::Test {
                   .deadline = ports.clock + Duration::seconds(1),
                   .keeper = kOther,
                   .done = [](const Status&, std::string_view, const service::Origin&) {}};
-    cache::encode(request, call.body);
+    coherence::encode(request, call.body);
     caching.take(std::move(call));
   }
   void read(Duration timeout) {
-    cache::Read read;
+    coherence::Read read;
     read.query.group = kGroup;
     read.query.body = "question";
     read.query.timeout = timeout;
@@ -95,9 +95,10 @@ TEST_F(CachingTest, a_write_that_waited_for_a_holder_is_announced_to_be_saved) {
   take({.verb = Verb::kPut, .region = 1, .key = "k", .value = "2", .unsaved_of = "region"});
   EXPECT_EQ(announced, 0) << "the other node holds the old value";
   ASSERT_EQ(ports.sent.size(), 1u);
-  const auto& invalidation = std::get<cache::Invalidation>(ports.sent.front());
+  const auto& invalidation = std::get<coherence::Invalidation>(ports.sent.front());
   std::string bytes;
-  cache::encode(cache::Message(cache::Acknowledgement{invalidation.number, kGroup}), bytes);
+  coherence::encode(coherence::Message(coherence::Acknowledgement{invalidation.number, kGroup}),
+                    bytes);
   EXPECT_TRUE(caching.on_message(kOther, bytes));
   EXPECT_EQ(announced, 1);
 }
@@ -111,7 +112,7 @@ TEST_F(CachingTest, a_reader_without_time_left_gets_no_answer_to_an_earlier_ques
   ASSERT_EQ(ports.fetched.size(), 1u) << "they share a request";
   ports.clock = ports.clock + Duration::millis(200);
   std::string answer;
-  cache::encode(cache::Fill(), answer);
+  coherence::encode(coherence::Fill(), answer);
   answer += "old";
   ports.fetched.front()(Status(), answer, service::Origin{kGroup, {}, {}, kOther});
   EXPECT_EQ(said, "timeout old ");

@@ -18,13 +18,13 @@ class EarlierLeases : public OneNode {
  protected:
   EarlierLeases() {
     options_.groups = 1;
-    registry_.add(ServiceId::kCache, [] { return service::host<cache::State>(); });
+    registry_.add(ServiceId::kCache, [] { return service::host<coherence::State>(); });
     registry_.add(ServiceId::kLock, [] { return service::host<service::lock::State>(); });
-    const cache::Rule rule = {
+    const coherence::Rule rule = {
         .add_touched = [](std::string_view,
-                          cache::TouchedLines& lines) { lines.everything = true; },
+                          coherence::TouchedLines& lines) { lines.everything = true; },
         .keepable = [](const service::Hosted&, std::string_view,
-                       Stamp) { return std::optional<cache::Keepable>(); }};
+                       Stamp) { return std::optional<coherence::Keepable>(); }};
     options_.cached.add(ServiceId::kKv, rule);
     options_.cached.add(ServiceId::kLock, rule);
   }
@@ -35,7 +35,7 @@ class EarlierLeases : public OneNode {
   }
   // Writes to the log that nodes may cache answers for this long.
   void grant(Duration lease) {
-    const std::string body = cache::State::encode_command({lease});
+    const std::string body = coherence::State::encode_command({lease});
     service::Command command;
     command.group = kGroup;
     command.service = ServiceId::kCache;

@@ -17,8 +17,8 @@ constexpr Duration kTimeToEnd = Duration::seconds(2);
 
 }  // namespace
 
-cache::TouchedLines Entrance::touched_by(const service::Command& command) const {
-  cache::TouchedLines touched{.everything = rules_.empty()};
+coherence::TouchedLines Entrance::touched_by(const service::Command& command) const {
+  coherence::TouchedLines touched{.everything = rules_.empty()};
   rules_.add_touched(command.service, command.body, touched);
   return touched;
 }

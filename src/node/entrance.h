@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Entrance: paces the large commands that this node proposes as a leader.
 //
-// Every node paces the commands of its own clients (server/pacing), so a leader may receive a large
-// one from each node at the same time. All replicas would write them to their logs in one go, and
-// every other write would wait for all of them. So large commands enter one after the other, with
-// pauses, in which the others have their turn (heavy_commands.h).
+// Every node paces the commands of its own clients (paced_proposer.h), so a leader may receive a
+// large one from each node at the same time. All replicas would write them to their logs in one go,
+// and every other write would wait for all of them. So large commands enter one after the other,
+// with pauses, in which the others have their turn (heavy_commands.h).
 //
 //   client of this node ---\                        /--> small: at once
 //                           >--> this node leads --+
@@ -34,7 +34,7 @@ class Entrance {
   using Enter = UniqueFunction<void(service::Done done)>;
 
   // All must outlive it.
-  Entrance(const cache::Rules& rules, const env::Clock& clock, env::Timer& timer)
+  Entrance(const coherence::Rules& rules, const env::Clock& clock, env::Timer& timer)
       : rules_(rules), clock_(clock), timer_(timer) {}
   ~Entrance() { timer_.cancel(timer_id_); }
   Entrance(const Entrance&) = delete;
@@ -47,10 +47,10 @@ class Entrance {
   void add(const service::Command& command, service::Done done, Enter enter);
 
  private:
-  [[nodiscard]] cache::TouchedLines touched_by(const service::Command& command) const;
+  [[nodiscard]] coherence::TouchedLines touched_by(const service::Command& command) const;
   void poll();
 
-  const cache::Rules& rules_;
+  const coherence::Rules& rules_;
   const env::Clock& clock_;
   env::Timer& timer_;
   // Commands under way hold it, too: their outcomes may come later than its end.

@@ -55,7 +55,8 @@ enum class ForwardKind : uint8_t {
   kCommand = 1,
   kQuery = 2,
   kHeartbeat = 3,
-  kFetch = 5,   // a linearizable query whose answer the sender may keep: it is behind a cache::Fill
+  kFetch =
+      5,  // a linearizable query whose answer the sender may keep: it is behind a coherence::Fill
   kLook = 6,    // the same of a value that lives in the leader's memory (coherence/home_request.h)
   kChange = 7,  // of such a value
 };

@@ -27,9 +27,9 @@
 
 #include "base/hash.h"
 #include "base/mutant.h"
+#include "meta/placement.h"
 #include "node/node.h"
 #include "raft/config_change.h"
-#include "meta/placement.h"
 
 namespace quorate::node {
 namespace {

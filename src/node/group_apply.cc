@@ -376,7 +376,7 @@ bool Group::know_earlier_leaders() {
   }
   kept_.is_known = true;
   const auto* const state =
-      service::typed<cache::State>(machine_->service(service::ServiceId::kCache));
+      service::typed<coherence::State>(machine_->service(coherence::State::kService));
   if (state != nullptr && state->lease() > Duration()) {
     shell_.caching().home().begin(id_, kept_.leads_since + state->lease());
     kept_.unwatched = applied_;
@@ -404,7 +404,7 @@ bool Group::may_pass(Passage& passage, std::string_view payload, Instant now) {
 
 void Group::passed(Passage& passage, const Result<Index>& index) {
   if (passage.is_open) {
-    cache::Home& home = shell_.caching().home();
+    coherence::Home& home = shell_.caching().home();
     index.ok() ? home.proposed(id_, passage.ticket, *index) : home.withdraw(id_, passage.ticket);
     passage = Passage();
   }
@@ -424,17 +424,17 @@ bool Group::may_be_kept(Instant now) {
     return false;
   }
   const auto* const state =
-      service::typed<cache::State>(machine_->service(service::ServiceId::kCache));
+      service::typed<coherence::State>(machine_->service(coherence::State::kService));
   if (state == nullptr) {
     return false;
   }
   if (state->lease() < caching.lease()) {
     if (now - kept_.marked_at >= kMarkPatience || kept_.marked_at == Instant()) {
       kept_.marked_at = now;
-      const std::string mark = cache::State::encode_command({caching.lease()});
+      const std::string mark = coherence::State::encode_command({caching.lease()});
       service::Command command;
       command.group = id_;
-      command.service = service::ServiceId::kCache;
+      command.service = coherence::State::kService;
       command.body = mark;
       propose(
           command, [](const Status&, std::string_view, const service::Origin&) {},
@@ -451,17 +451,17 @@ bool Group::may_be_kept(Instant now) {
 
 void Group::write_fill(const WaitingRead& read, std::string& answer) {
   const Instant now = shell_.clock.now();
-  cache::Fill fill;
+  coherence::Fill fill;
   const service::Hosted* const machine = machine_->service(read.service);
   if (shell_.caching().may_keep(read.keeper) && machine != nullptr &&
       raft_.lease_read(now).has_value()) {
-    const std::optional<cache::Keepable> keepable =
+    const std::optional<coherence::Keepable> keepable =
         shell_.options.cached.keepable(read.service, *machine, read.body, time_at(now));
     if (keepable.has_value() && may_be_kept(now)) {
       fill = shell_.caching().fill(id_, *keepable, read.keeper);
     }
   }
-  cache::encode(fill, answer);
+  coherence::encode(fill, answer);
 }
 
 // ---- handing over -------------------------------------------------------------------------------
@@ -487,7 +487,7 @@ Status Group::transfer_at_once(NodeId target) {
 }
 
 void Group::tend_handover(Instant now) {
-  cache::HomeStore& store = shell_.caching().store();
+  coherence::HomeStore& store = shell_.caching().store();
   if (const NodeId heir = handover_.tick(store, id_, now); !heir.none()) {
     (void)transfer_at_once(heir);
   }

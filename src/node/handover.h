@@ -27,7 +27,7 @@ class Handover {
   enum class Step : uint8_t { kReady, kSaving, kRefused };
 
   // `heir` is to lead the group, which this node leads now.
-  [[nodiscard]] Step begin(cache::HomeStore& store, GroupId group, NodeId heir, Instant now) {
+  [[nodiscard]] Step begin(coherence::HomeStore& store, GroupId group, NodeId heir, Instant now) {
     if (store.unsaved(group) == 0) {
       return Step::kReady;
     }
@@ -44,7 +44,7 @@ class Handover {
   }
 
   // Returns the heir once everything is saved.
-  [[nodiscard]] NodeId tick(const cache::HomeStore& store, GroupId group, Instant now) {
+  [[nodiscard]] NodeId tick(const coherence::HomeStore& store, GroupId group, Instant now) {
     if (is_saving() && store.unsaved(group) == 0) {
       return std::exchange(heir_, NodeId());
     }

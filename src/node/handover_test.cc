@@ -20,19 +20,19 @@ class HandoverTest : public testing::Test {
     write();
   }
   void write() {
-    const cache::HomeRequest put{
-        .verb = cache::HomeRequest::Verb::kPut, .region = 7, .key = "k", .unsaved_of = "later"};
+    const coherence::HomeRequest put{
+        .verb = coherence::HomeRequest::Verb::kPut, .region = 7, .key = "k", .unsaved_of = "later"};
     ASSERT_TRUE(store.apply(kMoved, put, Stamp::from_millis(1'000)).is_done);
   }
   void save() {
-    for (const cache::HomeStore::Unsaved& unsaved : store.take_unsaved(7, Stamp::never(), 10)) {
+    for (const coherence::HomeStore::Unsaved& unsaved : store.take_unsaved(7, Stamp::never(), 10)) {
       store.saved(unsaved, true);
     }
   }
   Step begin() { return handover.begin(store, kMoved, kHeir, now); }
   NodeId tick() { return handover.tick(store, kMoved, now); }
 
-  cache::HomeStore store;
+  coherence::HomeStore store;
   Handover handover;
   Instant now = Instant() + Duration::seconds(100);
 };

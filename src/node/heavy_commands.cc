@@ -16,11 +16,11 @@ const Status kFull(Code::kResourceExhausted, "too many large commands wait at th
 const Status kLate(Code::kTimeout,
                    "other large commands were before this one for too long; nothing changed");
 
-bool share_a_line(const cache::TouchedLines& one, const cache::TouchedLines& other) {
+bool share_a_line(const coherence::TouchedLines& one, const coherence::TouchedLines& other) {
   if (one.everything || other.everything) {
     return !one.none() && !other.none();
   }
-  return std::any_of(one.lines.begin(), one.lines.end(), [&other](cache::LineId line) {
+  return std::any_of(one.lines.begin(), one.lines.end(), [&other](coherence::LineId line) {
     return std::find(other.lines.begin(), other.lines.end(), line) != other.lines.end();
   });
 }
@@ -31,7 +31,7 @@ Duration time_for(uint64_t work) {
 
 }  // namespace
 
-bool HeavyCommands::holds(GroupId group, const cache::TouchedLines& touched) const {
+bool HeavyCommands::holds(GroupId group, const coherence::TouchedLines& touched) const {
   return std::any_of(waiting_.begin(), waiting_.end(), [&](const Command& command) {
     return command.group == group && share_a_line(command.touched, touched);
   });

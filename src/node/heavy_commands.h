@@ -51,10 +51,10 @@ class HeavyCommands {
 
   struct Command {
     GroupId group = {};
-    cache::TouchedLines touched = {};  // the keys that it may change
-    uint64_t work = 0;                 // the bytes that each replica writes and copies
-    uint64_t size = 0;                 // the memory that it needs while it waits
-    Instant latest = {};               // it is refused if it cannot be sent before
+    coherence::TouchedLines touched = {};  // the keys that it may change
+    uint64_t work = 0;                     // the bytes that each replica writes and copies
+    uint64_t size = 0;                     // the memory that it needs while it waits
+    Instant latest = {};                   // it is refused if it cannot be sent before
     // Called once: with success to send it under this number, else with the reason why it ends.
     UniqueFunction<void(const Status&, uint64_t number)> go = {};
   };
@@ -63,7 +63,7 @@ class HeavyCommands {
   [[nodiscard]] std::optional<uint64_t> start(uint64_t work, Instant now);
   [[nodiscard]] bool is_idle() const { return waiting_.empty(); }
   // True if a command that waits may change one of these keys.
-  [[nodiscard]] bool holds(GroupId group, const cache::TouchedLines& touched) const;
+  [[nodiscard]] bool holds(GroupId group, const coherence::TouchedLines& touched) const;
   // The command waits until poll() lets it go, or is refused at once.
   void add(Command command);
   // Lets commands go that may be sent now, and ends those that have waited for too long.

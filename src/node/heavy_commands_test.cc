@@ -14,7 +14,7 @@ class Heavy : public ::testing::Test {
  protected:
   void add(const std::string& name, uint64_t work, uint64_t key, uint64_t size = 10) {
     commands_.add({.group = GroupId(1),
-                   .touched = {.lines = {cache::LineId(key)}},
+                   .touched = {.lines = {coherence::LineId(key)}},
                    .work = work,
                    .size = size,
                    .latest = now_ + Duration::seconds(10),
@@ -96,12 +96,13 @@ TEST_F(Heavy, a_pause_may_be_half_as_long) {
 TEST_F(Heavy, commands_on_the_same_key_keep_their_order) {
   add("a", 8 * kMebibyte, 1);
   EXPECT_EQ(after({}), "a ");
-  EXPECT_FALSE(commands_.holds(GroupId(1), {.lines = {cache::LineId(1)}})) << "it is on its way";
+  EXPECT_FALSE(commands_.holds(GroupId(1), {.lines = {coherence::LineId(1)}}))
+      << "it is on its way";
   add("b", 8 * kMebibyte, 2);
-  EXPECT_TRUE(commands_.holds(GroupId(1), {.lines = {cache::LineId(2)}}));
+  EXPECT_TRUE(commands_.holds(GroupId(1), {.lines = {coherence::LineId(2)}}));
   EXPECT_TRUE(commands_.holds(GroupId(1), {.everything = true}));
-  EXPECT_FALSE(commands_.holds(GroupId(1), {.lines = {cache::LineId(3)}}));
-  EXPECT_FALSE(commands_.holds(GroupId(2), {.lines = {cache::LineId(2)}}));
+  EXPECT_FALSE(commands_.holds(GroupId(1), {.lines = {coherence::LineId(3)}}));
+  EXPECT_FALSE(commands_.holds(GroupId(2), {.lines = {coherence::LineId(2)}}));
   add("small", 5, 2);
   EXPECT_EQ(after({}), "");
   commands_.ended(last_, now_);

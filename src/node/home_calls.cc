@@ -12,9 +12,9 @@
 namespace quorate::node {
 namespace {
 
-using cache::HomeAnswer;
-using cache::HomeRequest;
-using cache::HomeStore;
+using coherence::HomeAnswer;
+using coherence::HomeRequest;
+using coherence::HomeStore;
 
 }  // namespace
 
@@ -28,7 +28,7 @@ void HomeCalls::take(HomeCall call) {
   }
   Queue one;
   Waiting& waiting = one.emplace_back(Waiting{.call = std::move(call)});
-  const Result<HomeRequest> request = cache::decode_home_request(waiting.call.body);
+  const Result<HomeRequest> request = coherence::decode_home_request(waiting.call.body);
   if (!request.ok()) {
     waiting.call.done(request.status(), {}, origin);
     return;
@@ -115,7 +115,7 @@ bool HomeCalls::may_serve(GroupId id, Group& group, Instant now) {
     return false;
   }
   if (!std::exchange(group.is_serving, true)) {
-    store_.begin(id, cache::first_number_of(group.term));
+    store_.begin(id, coherence::first_number_of(group.term));
   }
   return true;
 }
@@ -176,18 +176,18 @@ void HomeCalls::look(GroupId id, Waiting& waiting) {
   const HomeAnswer found = store_.get(id, request, wall);
   const bool is_known =
       found.state == HomeAnswer::State::kValue || found.state == HomeAnswer::State::kAbsent;
-  cache::Fill fill;
+  coherence::Fill fill;
   if (is_known && ports_.may_be_kept(id)) {
     const Duration left =
-        found.expires == Stamp::never() ? cache::Keepable::kForever : found.expires - wall;
-    fill = make_fill_(id, {cache::line_of_key(request.region, request.key), left},
+        found.expires == Stamp::never() ? coherence::Keepable::kForever : found.expires - wall;
+    fill = make_fill_(id, {coherence::line_of_key(request.region, request.key), left},
                       waiting.call.keeper);
   }
   if (fill.keep) {
     store_.was_given(id, request);
   }
-  cache::encode(fill, waiting.answer);
-  cache::encode(found, waiting.answer);
+  coherence::encode(fill, waiting.answer);
+  coherence::encode(found, waiting.answer);
 }
 
 bool HomeCalls::try_change(GroupId id, Waiting& waiting, Instant now) {
@@ -204,14 +204,14 @@ bool HomeCalls::try_change(GroupId id, Waiting& waiting, Instant now) {
       waiting.ticket =
           request.verb == HomeRequest::Verb::kSweep
               ? home_.begin_write(id, {.everything = true}, now)
-              : home_.begin_write(id, {.lines = {cache::line_of_key(request.region, request.key)}},
-                                  now);
+              : home_.begin_write(
+                    id, {.lines = {coherence::line_of_key(request.region, request.key)}}, now);
     }
     if (!home_.may_propose(id, waiting.ticket, now)) {
       return false;
     }
   }
-  cache::encode(store_.apply(id, request, wall), waiting.answer);
+  coherence::encode(store_.apply(id, request, wall), waiting.answer);
   return true;
 }
 

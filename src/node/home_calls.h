@@ -35,9 +35,10 @@ namespace quorate::node {
 class HomeCalls {
  public:
   // Says for how long the reader may cache an answer that it is about to receive.
-  using MakeFill = UniqueFunction<cache::Fill(GroupId, const cache::Keepable&, NodeId reader)>;
+  using MakeFill =
+      UniqueFunction<coherence::Fill(GroupId, const coherence::Keepable&, NodeId reader)>;
 
-  HomeCalls(CachingPorts& ports, cache::Home& home, NodeId self, MakeFill make_fill)
+  HomeCalls(CachingPorts& ports, coherence::Home& home, NodeId self, MakeFill make_fill)
       : ports_(ports), home_(home), self_(self), make_fill_(std::move(make_fill)) {}
 
   // Before: this node leads the group.
@@ -48,15 +49,15 @@ class HomeCalls {
   // Returns the waiting requests.
   [[nodiscard]] std::vector<HomeCall> restart(GroupId group, Term term);
   [[nodiscard]] bool empty() const { return count_ == 0; }
-  [[nodiscard]] cache::HomeStore& store() { return store_; }
-  [[nodiscard]] const cache::HomeStore& store() const { return store_; }
+  [[nodiscard]] coherence::HomeStore& store() { return store_; }
+  [[nodiscard]] const coherence::HomeStore& store() const { return store_; }
 
  private:
   struct Waiting {
     HomeCall call;
-    cache::HomeRequest request = {};  // views the call's body
-    bool is_open = false;             // the ticket was asked for
-    cache::Home::Ticket ticket = 0;
+    coherence::HomeRequest request = {};  // views the call's body
+    bool is_open = false;                 // the ticket was asked for
+    coherence::Home::Ticket ticket = 0;
     Status status = {};  // of the response, once there is one
     std::string answer = {};
   };
@@ -83,10 +84,10 @@ class HomeCalls {
   void look(GroupId id, Waiting& waiting);
 
   CachingPorts& ports_;
-  cache::Home& home_;
+  coherence::Home& home_;
   const NodeId self_;
   MakeFill make_fill_;
-  cache::HomeStore store_;
+  coherence::HomeStore store_;
   std::map<GroupId, Group> groups_;
   size_t count_ = 0;
 };

@@ -10,8 +10,8 @@
 namespace quorate::node {
 namespace {
 
-using cache::HomeAnswer;
-using cache::HomeRequest;
+using coherence::HomeAnswer;
+using coherence::HomeRequest;
 using Verb = HomeRequest::Verb;
 
 constexpr GroupId kLed(2);
@@ -21,7 +21,7 @@ constexpr NodeId kReaderNode(2);
 class Ports final : public CachingPorts {
  public:
   bool is_certain(GroupId) override { return certain; }
-  void send(NodeId, const cache::Message&) override {}
+  void send(NodeId, const coherence::Message&) override {}
   void fetch(const service::Query&, service::Done) override {}
   void change(const service::Query&, service::Done) override {}
   void go_on(GroupId) override {}
@@ -54,15 +54,15 @@ class HomeCallsTest : public testing::Test {
                   .deadline = ports.clock + timeout,
                   .keeper = kReaderNode,
                   .done = {}};
-    cache::encode(request, call.body);
+    coherence::encode(request, call.body);
     call.done = [this, reads = !request.changes()](const Status& status, std::string_view answer,
                                                    const service::Origin&) {
       if (!status.ok()) {
         said += std::string(row_of(status.code()).name) + " ";
         return;
       }
-      const bool is_kept = reads && cache::take_fill(answer)->keep;
-      const HomeAnswer found = *cache::decode_home_answer(answer);
+      const bool is_kept = reads && coherence::take_fill(answer)->keep;
+      const HomeAnswer found = *coherence::decode_home_answer(answer);
       number = found.number;
       said += reads ? std::string(found.value) + (is_kept ? "+ " : "- ")
                     : (found.is_done ? "done " : "refused ");
@@ -74,7 +74,7 @@ class HomeCallsTest : public testing::Test {
     say({.verb = Verb::kPut, .region = 1, .key = "k", .value = value});
   }
   void acknowledge() {
-    for (const cache::Home::Sending& sending : home.take_sendings()) {
+    for (const coherence::Home::Sending& sending : home.take_sendings()) {
       home.acknowledged(sending.to, {sending.invalidation.number, sending.invalidation.group});
     }
     calls.advance(kLed);
@@ -82,12 +82,12 @@ class HomeCallsTest : public testing::Test {
   std::string heard() { return std::exchange(said, {}); }
 
   Ports ports;
-  cache::Home home{{}};
+  coherence::Home home{{}};
   HomeCalls calls{ports, home, kHomeNode,
-                  [this](GroupId group, const cache::Keepable& answer, NodeId reader) {
+                  [this](GroupId group, const coherence::Keepable& answer, NodeId reader) {
                     (void)home.renew(reader, {}, ports.clock, ports);
                     const auto session = home.keep(group, answer.line, reader, ports.clock);
-                    return cache::Fill{.keep = session.has_value()};
+                    return coherence::Fill{.keep = session.has_value()};
                   }};
   std::string said;
   uint64_t number = 0;
@@ -122,7 +122,7 @@ TEST_F(HomeCallsTest, a_holder_that_does_not_answer_is_waited_for_until_its_leas
 
 TEST_F(HomeCallsTest, a_new_request_costs_the_same_however_many_wait) {
   constexpr size_t kWaiting = 1'000;
-  const cache::RegionOptions room{.entries_max = 1, .bytes_max = 1'000};
+  const coherence::RegionOptions room{.entries_max = 1, .bytes_max = 1'000};
   for (size_t at = 0; at <= kWaiting; ++at) {
     const std::string key = "k" + std::to_string(at);
     say({.verb = Verb::kPut, .region = 1, .key = key, .unsaved_of = "later", .room = room});

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Node: all groups of one process on one loop.
 //
-// One turn of the loop (core.md calls it gather, step, collect, send, sync, apply, answer):
+// One turn of the loop (gather, step, collect, send, sync, apply, answer):
 //
 //   frames, proposals, disk completions, timers       mark groups dirty
 //   turn():  work() of each dirty group               step raft, collect Readys
@@ -39,21 +39,21 @@
 #include "env/disk.h"
 #include "env/net.h"
 #include "env/timer.h"
+#include "meta/commands.h"
 #include "node/clock_file.h"
-#include "node/ports.h"
 #include "node/counters.h"
+#include "node/entrance.h"
 #include "node/forward.h"
 #include "node/group.h"
 #include "node/identity.h"
 #include "node/options.h"
-#include "node/entrance.h"
+#include "node/ports.h"
 #include "node/rounds.h"
 #include "node/shell.h"
 #include "node/views.h"
 #include "rpc/calls.h"
 #include "rpc/heartbeat.h"
 #include "rpc/outbox.h"
-#include "meta/commands.h"
 #include "state/proposer.h"
 #include "state/registry.h"
 #include "wal/snapshot_store.h"
@@ -137,7 +137,7 @@ class Node final : public service::Proposer,
   [[nodiscard]] const Identity& identity() const { return identity_; }
   [[nodiscard]] const Counters& counters() const { return Shell::counters; }
   // Reads that go through this node's cache.
-  [[nodiscard]] cache::Front& cache() const;
+  [[nodiscard]] coherence::Front& cache() const;
   // The clock with which this node stamps entries. Expiry times that clients see or set refer to
   // it.
   [[nodiscard]] const env::Clock& clock() const { return Shell::clock; }
@@ -331,8 +331,8 @@ class Node final : public service::Proposer,
   std::map<const void*, UniqueFunction<void()>> size_listeners_;
   std::vector<GroupId> applied_;  // told to the listeners after the turn
   std::vector<NodeId> peers_;
-  std::vector<NodeId> linked_;  // of whom the net has said that there is a link
-  std::vector<NodeId> former_;  // removed from the cluster
+  std::vector<NodeId> linked_;    // of whom the net has said that there is a link
+  std::vector<NodeId> former_;    // removed from the cluster
   std::vector<rpc::Item> items_;  // scratch: of the frame at hand
   rpc::Outbox outbox_;
   rpc::Outbox words_;  // leave first, where much waits to

@@ -12,16 +12,16 @@
 #include <vector>
 
 #include "base/codec.h"
+#include "meta/state.h"
 #include "node/node.h"
 #include "rpc/frame.h"
-#include "state/group_machine.h"
 #include "service/kv/api.h"
-#include "meta/state.h"
-#include "state/registry.h"
 #include "sim/world/disk.h"
 #include "sim/world/net.h"
 #include "sim/world/process.h"
 #include "sim/world/world.h"
+#include "state/group_machine.h"
+#include "state/registry.h"
 
 namespace quorate::node {
 

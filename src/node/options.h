@@ -57,10 +57,10 @@ struct Options {
   size_t crowd = 128;
   size_t block = 64;
   // The rules for answers that other nodes may cache. None: caching is off.
-  cache::Rules cached;
+  coherence::Rules cached;
   // If not null, other threads of the program read this node's memory. Then it also caches the
   // answers of groups that it leads.
-  cache::Exclusion* shared_cache = nullptr;
+  coherence::Exclusion* shared_cache = nullptr;
   Duration tick = Duration::millis(5);
   uint64_t seed = 1;
   // Names the run of the machine's monotonic clock: the same until it reboots. 0: not known.

@@ -34,11 +34,11 @@
 #include "base/time.h"
 #include "env/clock.h"
 #include "env/timer.h"
-#include "node/node.h"
 #include "meta/api.h"
 #include "meta/commands.h"
 #include "meta/plan.h"
 #include "meta/state.h"
+#include "node/node.h"
 
 namespace quorate::node {
 

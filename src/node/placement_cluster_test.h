@@ -15,11 +15,11 @@
 
 #include "node/placement.h"
 #include "service/kv/api.h"
-#include "state/registry.h"
 #include "sim/world/disk.h"
 #include "sim/world/net.h"
 #include "sim/world/process.h"
 #include "sim/world/world.h"
+#include "state/registry.h"
 
 namespace quorate::node {
 

@@ -16,16 +16,16 @@ namespace quorate::node {
 struct HomeCall {
   GroupId group;
   std::string body;
-  bool changes = false;  // else the answer stands behind a cache::Fill
+  bool changes = false;  // else the answer stands behind a coherence::Fill
   Instant deadline;
   NodeId keeper;  // of a read: the node that may keep the answer
   service::Done done;
 };
 
-class CachingPorts : public cache::Leadership {
+class CachingPorts : public coherence::Leadership {
  public:
-  virtual void send(NodeId peer, const cache::Message& message) = 0;
-  // A query that the group's leader answers, behind a cache::Fill.
+  virtual void send(NodeId peer, const coherence::Message& message) = 0;
+  // A query that the group's leader answers, behind a coherence::Fill.
   virtual void fetch(const service::Query& query, service::Done done) = 0;
   // A change that the leader makes in its memory, not through the log.
   virtual void change(const service::Query& request, service::Done done) = 0;

@@ -10,7 +10,7 @@ namespace {
 const Status kDisplaced(Code::kUnavailable, "another leader's entry took this one's place");
 const Status kCutOff(Code::kUnknownOutcome, "another leader cut this entry off, and lost office");
 const Status kJumped(Code::kUnknownOutcome, "a snapshot replaced the log before the answer came");
-const Status kLate(Code::kUnknownOutcome, "no answer from the group in time");
+const Status kProposedLate(Code::kUnknownOutcome, "no answer from the group in time");
 const Status kLateUnstarted(Code::kTimeout, "the group took no proposal in time");
 const Status kGone(Code::kUnknownOutcome, "the replica was shut down before the answer came");
 
@@ -208,7 +208,7 @@ void Proposals::jumped_over(Index index) {
 void Proposals::sweep(Instant now) {
   for (size_t i = 0; i < flights_.size(); ++i) {
     if (flights_[i].earliest <= now) {
-      sweep(flights_[i], now, kLate);
+      sweep(flights_[i], now, kProposedLate);
     }
   }
   // The open batch waits only while there is no leader here to propose it; nothing was started, but

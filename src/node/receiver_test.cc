@@ -5,11 +5,11 @@
 #include <algorithm>
 
 #include "base/crc.h"
+#include "meta/commands.h"
+#include "meta/state.h"
 #include "node/one_node_test.h"
 #include "node/placement.h"
 #include "state/group_machine.h"
-#include "meta/commands.h"
-#include "meta/state.h"
 #include "state/sessions.h"
 
 namespace quorate::node {

@@ -10,9 +10,9 @@
 #include <utility>
 #include <vector>
 
-#include "state/spill.h"
 #include "sim/world/disk.h"
 #include "sim/world/world.h"
+#include "state/spill.h"
 
 namespace quorate::node {
 namespace {

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/mutant.h"
+#include "coherence/state.h"
 #include "node/caching.h"
 #include "node/node.h"
 
@@ -511,13 +512,13 @@ class Node::Ports final : public CachingPorts {
     }
     return here->raft().lease_read(now()).has_value();
   }
-  void send(NodeId peer, const cache::Message& message) override {
+  void send(NodeId peer, const coherence::Message& message) override {
     node_.lane_to(peer).add(peer, GroupId(), rpc::ItemKind::kCache,
-                            [&message](std::string& out) { cache::encode(message, out); });
+                            [&message](std::string& out) { coherence::encode(message, out); });
     node_.schedule_turn();
   }
   void fetch(const service::Query& query, service::Done done) override {
-    const bool is_at_home = query.service == service::ServiceId::kCache;
+    const bool is_at_home = query.service == coherence::State::kService;
     node_.forward_read(is_at_home ? ForwardKind::kLook : ForwardKind::kFetch, query,
                        std::move(done));
   }
@@ -556,11 +557,11 @@ std::unique_ptr<Caching> Node::make_caching(uint64_t incarnation) {
       Caching::Settings{options_.id, options_.raft.lease, options_.raft.heartbeat_interval,
                         incarnation,
                         options_.raft.lease_reads && !options_.cached.empty() &&
-                            world_.registry.has(service::ServiceId::kCache),
+                            world_.registry.has(coherence::State::kService),
                         options_.shared_cache});
 }
 
-cache::Front& Node::cache() const { return *caching_; }
+coherence::Front& Node::cache() const { return *caching_; }
 
 bool Node::serve_at_home(Forwarded& request) {
   if (!group(request.group)->leads() || !caching_->is_on()) {

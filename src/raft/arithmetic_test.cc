@@ -26,9 +26,12 @@ TEST(quorum, a_majority_has_reached_the_middle_value) {
     uint64_t reached;
   };
   const Row rows[] = {
-      {{}, UINT64_MAX},     {{7}, 7},           {{7, 0}, 0},       {{7, 9}, 7},
-      {{1, 2, 3}, 2},       {{3, 3, 0}, 3},     {{0, 0, 9}, 0},    {{5, 4, 3, 2}, 3},
-      {{9, 9, 1, 1}, 1},    {{1, 2, 3, 4, 5}, 3}, {{9, 9, 9, 0, 0}, 9},
+      {{}, UINT64_MAX},     {{7}, 7},
+      {{7, 0}, 0},          {{7, 9}, 7},
+      {{1, 2, 3}, 2},       {{3, 3, 0}, 3},
+      {{0, 0, 9}, 0},       {{5, 4, 3, 2}, 3},
+      {{9, 9, 1, 1}, 1},    {{1, 2, 3, 4, 5}, 3},
+      {{9, 9, 9, 0, 0}, 9},
   };
   for (const Row& row : rows) {
     std::vector<uint64_t> values = row.values;
@@ -43,8 +46,12 @@ TEST(quorum, a_joint_configuration_has_reached_what_both_halves_have) {
     uint64_t reached;  // node n has reached 10 * n
   };
   const Row rows[] = {
-      {{1, 2, 3}, {}, 20},        {{1, 2, 3}, {1, 2, 3}, 20}, {{4, 5, 6}, {1, 2, 3}, 20},
-      {{1, 2, 3}, {4, 5, 6}, 20}, {{9}, {1}, 10},             {{1, 5, 9}, {2, 6, 8}, 50},
+      {{1, 2, 3}, {}, 20},
+      {{1, 2, 3}, {1, 2, 3}, 20},
+      {{4, 5, 6}, {1, 2, 3}, 20},
+      {{1, 2, 3}, {4, 5, 6}, 20},
+      {{9}, {1}, 10},
+      {{1, 5, 9}, {2, 6, 8}, 50},
   };
   for (const Row& row : rows) {
     Config config;
@@ -85,8 +92,7 @@ TEST(quorum, any_two_quorums_of_neighbouring_configurations_meet) {
     for (uint32_t a = 0; a < (1u << n); ++a) {
       for (uint32_t b = 0; b < (1u << (n + 1)); ++b) {
         const auto size = [](uint32_t set) { return static_cast<size_t>(std::popcount(set)); };
-        if (tally_of(n, size(a), 0) == Tally::kWon &&
-            tally_of(n + 1, size(b), 0) == Tally::kWon) {
+        if (tally_of(n, size(a), 0) == Tally::kWon && tally_of(n + 1, size(b), 0) == Tally::kWon) {
           ASSERT_NE(a & b, 0u);
         }
       }
@@ -203,8 +209,7 @@ Config make(const std::vector<uint32_t>& voters, const std::vector<uint32_t>& ou
             const std::vector<uint32_t>& learners = {},
             const std::vector<uint32_t>& learners_next = {},
             const std::vector<uint32_t>& witnesses = {}) {
-  return {nodes(voters), nodes(outgoing), nodes(learners), nodes(learners_next),
-          nodes(witnesses)};
+  return {nodes(voters), nodes(outgoing), nodes(learners), nodes(learners_next), nodes(witnesses)};
 }
 
 void check_rows(const std::vector<ConfigRow>& rows) {
@@ -226,23 +231,42 @@ TEST(config_change, what_a_change_makes_of_a_configuration) {
       {"promoted", make({1}, {}, {2}), {{change(kVoter, 2)}}, Code::kOk, make({1, 2})},
       {"demoted", make({1, 2}), {{change(kLearner, 2)}}, Code::kOk, make({1}, {}, {2})},
       {"learner gone", make({1}, {}, {2}), {{change(kGone, 2)}}, Code::kOk, make({1})},
-      {"a witness", make({1, 2}), {{change(kWitness, 3)}}, Code::kOk,
+      {"a witness",
+       make({1, 2}),
+       {{change(kWitness, 3)}},
+       Code::kOk,
        make({1, 2, 3}, {}, {}, {}, {3})},
-      {"a witness gone", make({1, 2, 3}, {}, {}, {}, {3}), {{change(kGone, 3)}}, Code::kOk,
+      {"a witness gone",
+       make({1, 2, 3}, {}, {}, {}, {3}),
+       {{change(kGone, 3)}},
+       Code::kOk,
        make({1, 2})},
-      {"two at once are joint", make({1, 2, 3}), {{change(kVoter, 4), change(kVoter, 5)}},
-       Code::kOk, make({1, 2, 3, 4, 5}, {1, 2, 3})},
-      {"a swap is joint", make({1, 2, 3}), {{change(kVoter, 4), change(kGone, 1)}}, Code::kOk,
+      {"two at once are joint",
+       make({1, 2, 3}),
+       {{change(kVoter, 4), change(kVoter, 5)}},
+       Code::kOk,
+       make({1, 2, 3, 4, 5}, {1, 2, 3})},
+      {"a swap is joint",
+       make({1, 2, 3}),
+       {{change(kVoter, 4), change(kGone, 1)}},
+       Code::kOk,
        make({2, 3, 4}, {1, 2, 3})},
       {"joint on request", make({1}), {{change(kVoter, 2)}, true}, Code::kOk, make({1, 2}, {1})},
-      {"a demotion waits for the end of joint", make({1, 2, 3}),
-       {{change(kLearner, 3), change(kVoter, 4)}}, Code::kOk,
+      {"a demotion waits for the end of joint",
+       make({1, 2, 3}),
+       {{change(kLearner, 3), change(kVoter, 4)}},
+       Code::kOk,
        make({1, 2, 4}, {1, 2, 3}, {}, {3})},
-      {"a witness keeps its vote in the old half", make({1, 2, 3}, {}, {}, {}, {3}),
-       {{change(kGone, 3), change(kVoter, 4)}}, Code::kOk,
+      {"a witness keeps its vote in the old half",
+       make({1, 2, 3}, {}, {}, {}, {3}),
+       {{change(kGone, 3), change(kVoter, 4)}},
+       Code::kOk,
        make({1, 2, 4}, {1, 2, 3}, {}, {}, {3})},
       {"leaving", make({1, 2, 4}, {1, 2, 3}, {}, {3}), {}, Code::kOk, make({1, 2, 4}, {}, {3})},
-      {"leaving forgets old witnesses", make({1, 2, 4}, {1, 2, 3}, {}, {}, {3}), {}, Code::kOk,
+      {"leaving forgets old witnesses",
+       make({1, 2, 4}, {1, 2, 3}, {}, {}, {3}),
+       {},
+       Code::kOk,
        make({1, 2, 4})},
       {"founding", make({}), {{change(kVoter, 1), change(kVoter, 2)}}, Code::kOk, make({1, 2})},
   });
@@ -256,10 +280,16 @@ TEST(config_change, what_makes_no_sense_is_refused) {
       {"a learner again", make({1}, {}, {2}), {{change(kLearner, 2)}}, Code::kAlreadyExists, {}},
       {"a stranger gone", make({1}), {{change(kGone, 9)}}, Code::kNotFound, {}},
       {"the last voter", make({1}), {{change(kGone, 1)}}, Code::kInvalidArgument, {}},
-      {"only witnesses", make({1}), {{change(kWitness, 2), change(kGone, 1)}},
-       Code::kInvalidArgument, {}},
-      {"twice the same", make({1}), {{change(kVoter, 2), change(kGone, 2)}},
-       Code::kInvalidArgument, {}},
+      {"only witnesses",
+       make({1}),
+       {{change(kWitness, 2), change(kGone, 1)}},
+       Code::kInvalidArgument,
+       {}},
+      {"twice the same",
+       make({1}),
+       {{change(kVoter, 2), change(kGone, 2)}},
+       Code::kInvalidArgument,
+       {}},
       {"voter to witness", make({1, 2}), {{change(kWitness, 2)}}, Code::kInvalidArgument, {}},
       {"witness to voter", witnessed, {{change(kVoter, 3)}}, Code::kInvalidArgument, {}},
       {"witness to learner", witnessed, {{change(kLearner, 3)}}, Code::kInvalidArgument, {}},

@@ -38,9 +38,9 @@ class Rounds {
 
 struct PendingRead {
   uint64_t context = 0;
-  NodeId from;          // zero: asked here
+  NodeId from;  // zero: asked here
   Index index;
-  uint64_t round = 0;   // zero: waits for the next round to begin
+  uint64_t round = 0;  // zero: waits for the next round to begin
 };
 
 // In order of arrival, which is the order of indexes and rounds.

@@ -4,12 +4,12 @@
 #include <algorithm>
 #include <utility>
 
+#include "meta/state.h"
 #include "os/probe.h"
 #include "server/access/certificates.h"
-#include "server/console/transfer.h"
 #include "server/cache_metrics.h"
+#include "server/console/transfer.h"
 #include "server/version.h"
-#include "meta/state.h"
 
 namespace quorate::server {
 

@@ -7,6 +7,8 @@
 #include "base/metrics.h"
 #include "edge/http/admin.h"
 #include "env/clock.h"
+#include "meta/answers.h"
+#include "meta/commands.h"
 #include "node/node.h"
 #include "node/placement.h"
 #include "os/disk.h"
@@ -15,8 +17,6 @@
 #include "server/config.h"
 #include "server/console/lag_watch.h"
 #include "server/services.h"
-#include "meta/answers.h"
-#include "meta/commands.h"
 
 namespace quorate::server {
 

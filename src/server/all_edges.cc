@@ -3,19 +3,20 @@
 
 #include <vector>
 
-#include "service/cache/edge/http.h"
-#include "service/lock/edge/http.h"
-#include "service/queue/edge/http.h"
-#include "service/stream/edge/http.h"
-#include "service/task/edge/http.h"
 #include "edge/http/bind_verbs.h"
+#include "server/all_services.h"
+#include "service/cache/edge/http.h"
 #include "service/cache/edge/resp.h"
 #include "service/kv/edge/resp/families.h"
 #include "service/kv/edge/resp/kv_families.h"
-#include "service/lock/edge/resp.h"
-#include "service/queue/edge/resp.h"
-#include "service/task/edge/resp.h"
 #include "service/kv/edge/resp/verb_rows.h"
+#include "service/lock/edge/http.h"
+#include "service/lock/edge/resp.h"
+#include "service/queue/edge/http.h"
+#include "service/queue/edge/resp.h"
+#include "service/stream/edge/http.h"
+#include "service/task/edge/http.h"
+#include "service/task/edge/resp.h"
 
 namespace quorate::edge {
 namespace {
@@ -59,7 +60,7 @@ resp::Table::Families all_commands() {
         special.push_back(service.commands());
       }
     }
-    static const std::vector<resp::Row> kVerbs = resp::verb_rows(special);
+    static const std::vector<resp::Row> kVerbs = resp::verb_rows(service::all_services(), special);
     families.push_back(kVerbs);
     families.insert(families.end(), special.begin(), special.end());
     return families;

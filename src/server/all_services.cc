@@ -1,11 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "verb/service_info.h"
+#include "server/all_services.h"
 
 #include <algorithm>
 
 #include "base/assert.h"
-#include "verb/describe.h"
 #include "meta/state.h"
+#include "service/cache/edge/describe.h"
+#include "service/kv/edge/describe.h"
+#include "service/lock/edge/describe.h"
+#include "service/queue/edge/describe.h"
+#include "service/stream/edge/describe.h"
+#include "service/task/edge/describe.h"
 
 namespace quorate::service {
 

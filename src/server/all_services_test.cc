@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of the list of services.
-#include "verb/service_info.h"
+#include "server/all_services.h"
 
 #include <gtest/gtest.h>
 
@@ -25,6 +25,7 @@ TEST(services, each_has_a_number_and_names_of_its_own) {
     ASSERT_LT(number, kNamesOf<ServiceId>.size()) << "the catalogue and grants need the name";
     EXPECT_EQ(kNamesOf<ServiceId>[number], service.name.one);
   }
+  EXPECT_EQ(ids.size(), kClientServices.size());
   EXPECT_FALSE(ids.contains(ServiceId::kNode));
   EXPECT_FALSE(ids.contains(ServiceId::kMeta)) << "it is no service for clients";
 }

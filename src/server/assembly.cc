@@ -10,13 +10,10 @@
 
 #include "base/hash.h"
 #include "base/prng.h"
-#include "server/all_edges.h"
 #include "edge/http/bind_access.h"
 #include "edge/http/bind_cluster.h"
 #include "edge/http/bind_page.h"
 #include "edge/http/docs_page.h"
-#include "service/kv/edge/http_keyspaces.h"
-#include "service/kv/edge/http.h"
 #include "os/heap.h"
 #include "os/probe.h"
 #include "server/access/audit.h"
@@ -25,13 +22,16 @@
 #include "server/access/password_worker.h"
 #include "server/access/root_token.h"
 #include "server/admin.h"
-#include "server/node_caches.h"
+#include "server/all_edges.h"
+#include "server/all_services.h"
 #include "server/console/console.h"
+#include "server/node_caches.h"
 #include "server/paced_proposer.h"
 #include "server/resp_topology.h"
 #include "server/version.h"
-#include "verb/service_info.h"
 #include "service/cache/kv_rule.h"
+#include "service/kv/edge/http.h"
+#include "service/kv/edge/http_keyspaces.h"
 
 namespace quorate::server {
 namespace {

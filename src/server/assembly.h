@@ -18,7 +18,6 @@
 #include "base/status.h"
 #include "edge/http/router.h"
 #include "edge/http/server.h"
-#include "service/kv/edge/resp/face.h"
 #include "node/node.h"
 #include "node/placement.h"
 #include "node/spill_files.h"
@@ -27,10 +26,11 @@
 #include "os/loop.h"
 #include "os/net.h"
 #include "server/config.h"
-#include "server/log.h"
 #include "server/key_groups.h"
+#include "server/log.h"
 #include "server/services.h"
 #include "service/kv/api.h"
+#include "service/kv/edge/resp/face.h"
 #include "service/kv/keyspaces.h"
 #include "state/registry.h"
 
@@ -56,7 +56,7 @@ class Assembly {
     // If true, run() returns when the node has failed or was removed from the cluster. Otherwise
     // the process stays, and reports why it does not serve.
     bool ends_by_itself = false;
-    cache::Exclusion* shared_cache = nullptr;  // see node::Options
+    coherence::Exclusion* shared_cache = nullptr;  // see node::Options
   };
 
   // `log` must outlive it.
@@ -84,7 +84,7 @@ class Assembly {
   [[nodiscard]] service::kv::Keyspaces& keyspaces() { return *keyspaces_; }
   [[nodiscard]] Services& services() { return *services_; }
   // hit() on any thread, if the options have a shared cache.
-  [[nodiscard]] cache::Front& cache_memory() { return node_->cache(); }
+  [[nodiscard]] coherence::Front& cache_memory() { return node_->cache(); }
   [[nodiscard]] NodeAdmin& admin() { return *admin_; }
   [[nodiscard]] const Config& config() const { return config_; }
   // The ports in use; they differ from the configuration where that says 0.

@@ -5,9 +5,9 @@
 
 namespace quorate::server {
 
-void collect_cache(const cache::Front& front, Metrics& metrics) {
-  const cache::NodeStats stats = front.stats();
-  cache::RegionStats sum;
+void collect_cache(const coherence::Front& front, Metrics& metrics) {
+  const coherence::NodeStats stats = front.stats();
+  coherence::RegionStats sum;
   for (const auto& [number, region] : stats.regions) {
     sum.entries += region.entries;
     sum.bytes += region.bytes;

@@ -7,6 +7,6 @@
 
 namespace quorate::server {
 
-void collect_cache(const cache::Front& front, Metrics& metrics);
+void collect_cache(const coherence::Front& front, Metrics& metrics);
 
 }  // namespace quorate::server

@@ -20,10 +20,10 @@
 namespace quorate::server {
 
 struct Setting {
-  std::string name;                  // with its section: "http.listen"
-  std::vector<std::string> values;   // one, unless it is a list
+  std::string name;                 // with its section: "http.listen"
+  std::vector<std::string> values;  // one, unless it is a list
   bool list = false;
-  std::string origin;                // for errors: "quorate.conf:12", "--http-listen"
+  std::string origin;  // for errors: "quorate.conf:12", "--http-listen"
 };
 
 struct FileProblem {

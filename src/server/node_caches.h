@@ -7,9 +7,9 @@
 #include <vector>
 
 #include "node/node.h"
-#include "service/cache/edge/redis_backing.h"
 #include "server/key_groups.h"
 #include "service/cache/caches.h"
+#include "service/cache/edge/redis_backing.h"
 
 namespace quorate::server {
 

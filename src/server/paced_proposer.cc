@@ -19,8 +19,8 @@ constexpr Duration kPollInterval = Duration::millis(1);
 constexpr Duration kTimeToEnd = Duration::seconds(3);
 
 // Only the callers of keys may send a command before the last one has an outcome.
-cache::TouchedLines touched_by(const service::Command& command) {
-  cache::TouchedLines touched;
+coherence::TouchedLines touched_by(const service::Command& command) {
+  coherence::TouchedLines touched;
   if (command.service == service::ServiceId::kKv) {
     service::cache::kv_rule().add_touched(command.body, touched);
   }
@@ -36,7 +36,7 @@ void PacedProposer::propose(const service::Command& command, service::Done done)
     node_.propose(command, std::move(done));
     return;
   }
-  cache::TouchedLines touched = touched_by(command);
+  coherence::TouchedLines touched = touched_by(command);
   if (!is_heavy && !writes_->holds(command.group, touched)) {
     node_.propose(command, std::move(done));
     return;

@@ -9,16 +9,16 @@
 #include <string>
 #include <vector>
 
-#include "server/all_edges.h"
-#include "service/kv/edge/resp/face.h"
 #include "edge/resp/testing.h"
 #include "edge/testing.h"
+#include "meta/state.h"
+#include "server/all_edges.h"
 #include "service/cache/caches.h"
+#include "service/kv/edge/resp/face.h"
 #include "service/kv/founded_test.h"
 #include "service/kv/state.h"
 #include "service/lock/api.h"
 #include "service/lock/state.h"
-#include "meta/state.h"
 #include "service/queue/state.h"
 #include "service/task/state.h"
 

@@ -5,9 +5,9 @@
 
 #include <string>
 
-#include "service/kv/edge/resp/topology.h"
 #include "node/node.h"
 #include "node/placement.h"
+#include "service/kv/edge/resp/topology.h"
 
 namespace quorate::server {
 

@@ -6,6 +6,7 @@
 #include <string_view>
 #include <utility>
 
+#include "server/all_services.h"
 #include "server/figures.h"
 #include "verb/quiet_sink.h"
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Services: the services of a node whose verbs are declared (service/all): their APIs, the clients
-// that wait, what runs beside their machines, and their metrics.
+// Services: the services of a node whose verbs are declared (all_services.h): their APIs, the
+// clients that wait, what runs beside their machines, and their metrics.
 #pragma once
 
 #include <map>

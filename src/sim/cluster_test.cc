@@ -9,13 +9,13 @@
 
 #include "service/kv/api.h"
 #include "service/lock/api.h"
-#include "state/sessions.h"
 #include "sim/workloads/lock_door.h"
 #include "sim/workloads/registers.h"
 #include "sim/workloads/services.h"
 #include "sim/workloads/store_door.h"
 #include "sim/world/nemesis.h"
 #include "sim/world/register_machine.h"
+#include "state/sessions.h"
 
 namespace quorate::sim {
 namespace {

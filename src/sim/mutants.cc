@@ -192,8 +192,6 @@ Hunt hunt(const std::vector<Plan>& plans, const Plan& plan, const MutantRow& row
 
 }  // namespace
 
-std::span<const MutantRow> mutant_table() { return kTable; }
-
 size_t run_mutants(const std::vector<Plan>& plans, std::string_view only, size_t jobs) {
   size_t hunted = 0;
   size_t survivors = 0;

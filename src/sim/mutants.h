@@ -19,8 +19,6 @@ struct MutantRow {
   std::string_view mistake;
 };
 
-[[nodiscard]] std::span<const MutantRow> mutant_table();
-
 // Runs the table and prints it; the number of survivors. Each seed that catches a mutant is run
 // again without it, and counts only if it passes then.
 [[nodiscard]] size_t run_mutants(const std::vector<Plan>& plans, std::string_view only,

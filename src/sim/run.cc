@@ -5,17 +5,17 @@
 #include <iterator>
 #include <sstream>
 
-#include "sim/workloads/unlogged.h"
-#include "sim/workloads/written_back.h"
 #include "sim/observer.h"
-#include "sim/workloads/fleet.h"
 #include "sim/workloads/documents.h"
+#include "sim/workloads/fleet.h"
 #include "sim/workloads/jobs.h"
 #include "sim/workloads/locks.h"
 #include "sim/workloads/queues.h"
 #include "sim/workloads/registers.h"
 #include "sim/workloads/services.h"
 #include "sim/workloads/store.h"
+#include "sim/workloads/unlogged.h"
+#include "sim/workloads/written_back.h"
 #include "sim/world/nemesis.h"
 
 namespace quorate::sim {

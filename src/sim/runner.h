@@ -17,12 +17,12 @@ namespace quorate::sim {
 
 struct RunnerOptions {
   uint64_t first = 1;
-  uint64_t seeds = 0;          // zero, the gate: as many as hold each plan to what it must reach
-  std::string plan;            // empty: all
-  std::string mutant;          // the deliberate bug to run with; empty: none
+  uint64_t seeds = 0;  // zero, the gate: as many as hold each plan to what it must reach
+  std::string plan;    // empty: all
+  std::string mutant;  // the deliberate bug to run with; empty: none
   size_t jobs = 2;
   bool stop_at_failure = false;
-  bool quiet = false;          // print nothing
+  bool quiet = false;         // print nothing
   uint64_t seconds_max = 20;  // of processor time, then it is killed: a loop without end
 };
 
@@ -36,7 +36,7 @@ struct Totals {
   uint64_t faults = 0;
   double simulated_hours = 0;
   double wall_seconds = 0;
-  std::vector<std::string> unreached;    // "plan: counter"
+  std::vector<std::string> unreached;  // "plan: counter"
   std::string first_failure;
   uint64_t first_failure_seed = 0;
 };

@@ -67,8 +67,8 @@ class Due {
 
   Entries entries_;
   OrderedIndex order_;
-  std::string key_;               // in the making; kept for its capacity
-  Stamp next_ = Stamp::never();   // asked for at every turn of the loop
+  std::string key_;              // in the making; kept for its capacity
+  Stamp next_ = Stamp::never();  // asked for at every turn of the loop
 };
 
 }  // namespace quorate::service

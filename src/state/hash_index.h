@@ -65,8 +65,8 @@ class HashIndex {
 
   struct alignas(64) Bucket {
     uint32_t refs[kSlots];
-    uint8_t tags[kSlots];   // 0: the slot is free; used slots come first
-    uint32_t overflow;      // number of the next bucket of the chain plus one
+    uint8_t tags[kSlots];  // 0: the slot is free; used slots come first
+    uint32_t overflow;     // number of the next bucket of the chain plus one
   };
   static_assert(sizeof(Bucket) == 64);
 
@@ -114,7 +114,7 @@ class HashIndex {
   Buckets buckets_;
   Buckets overflow_;
   std::vector<uint32_t> overflow_free_;
-  std::vector<Ref> moving_;    // of the split at hand; kept for its capacity
+  std::vector<Ref> moving_;  // of the split at hand; kept for its capacity
   size_t bucket_count_ = 0;
   size_t overflow_count_ = 0;
   size_t size_ = 0;

@@ -42,8 +42,7 @@ void Leases::hear(ServiceId service, std::string_view subject, Instant now,
   }
 }
 
-Duration Leases::silence_of(ServiceId service, std::string_view subject,
-                            Instant now) const {
+Duration Leases::silence_of(ServiceId service, std::string_view subject, Instant now) const {
   const auto found = heard_.find(std::pair(service, subject));
   const Instant since = MUTANT(lease_without_grace) ? Instant() : since_;
   return now - (found == heard_.end() ? since : std::max(since, found->second));

@@ -32,11 +32,9 @@ class Leases {
   // was suspended.
   void listen(Instant now);
   // Forgets those that are not there any more, once they may be as many as those that are.
-  void hear(ServiceId service, std::string_view subject, Instant now,
-            const IsThere& is_there);
+  void hear(ServiceId service, std::string_view subject, Instant now, const IsThere& is_there);
 
-  [[nodiscard]] Duration silence_of(ServiceId service, std::string_view subject,
-                                    Instant now) const;
+  [[nodiscard]] Duration silence_of(ServiceId service, std::string_view subject, Instant now) const;
   [[nodiscard]] size_t size() const { return heard_.size(); }
 
  private:
@@ -55,7 +53,7 @@ class Leases {
 
   std::map<Key, Instant, Order> heard_;
   size_t forget_at_ = kForgetFrom;
-  Instant since_;            // silence is counted from here, at most
+  Instant since_;  // silence is counted from here, at most
   Instant listened_at_;
 };
 

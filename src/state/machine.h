@@ -37,6 +37,8 @@ enum class ServiceId : uint8_t {
   kMeta = 7,  // members, groups, placement, catalogue; in group 0 only
 };
 inline constexpr size_t kServicesMax = 16;
+// The service that hands out the tokens of fences. To write under a fence needs a right there.
+inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 
 // The format level of this release: the set of commands that it understands, as one number. A
 // release that adds a service, a verb, a field or a larger limit raises it by one, and a command

@@ -10,8 +10,8 @@
 namespace quorate::service {
 namespace {
 
-constexpr size_t kFineBytesMax = 1024;   // classes in steps of 8 up to here
-constexpr size_t kFineWidth = 11;        // bits of kFineBytesMax
+constexpr size_t kFineBytesMax = 1024;  // classes in steps of 8 up to here
+constexpr size_t kFineWidth = 11;       // bits of kFineBytesMax
 constexpr size_t kFineClasses = kFineBytesMax / 8;
 constexpr size_t kStepsPerDoubling = 16;
 constexpr size_t kLargeRounding = 1024;

@@ -110,12 +110,12 @@ class Slab {
   static constexpr size_t kClasses = 1 + 128 + 3 * 16;
 
   struct Chunk {
-    char* base = nullptr;             // null: the number is free for reuse
+    char* base = nullptr;  // null: the number is free for reuse
     uint16_t size_class = 0;
-    uint16_t free_head = kNoOffset;   // chain of freed blocks, by their offset in units
-    uint16_t fresh = 0;               // offset of the first block that was never used, in units
-    uint16_t live = 0;                // blocks in use
-    uint32_t previous = kNoChunk;     // chunks of the class that have room, doubly linked
+    uint16_t free_head = kNoOffset;  // chain of freed blocks, by their offset in units
+    uint16_t fresh = 0;              // offset of the first block that was never used, in units
+    uint16_t live = 0;               // blocks in use
+    uint32_t previous = kNoChunk;    // chunks of the class that have room, doubly linked
     uint32_t next = kNoChunk;
   };
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// SpillDisk: the files that hold the spilled data (spill.h) of all machines of a node; node/spill
-// implements it.
+// SpillDisk: the files that hold the spilled data (spill.h) of all machines of a node;
+// spill_files.h implements it.
 //
 // These files are only for the present process. So nothing is synced, and the files of an earlier
 // process are removed at the start.

@@ -1,3 +1,1 @@
-quorate_folder(NAME testing DEPS base LINK GTest::gtest)
-set_source_files_properties(tree.cc PROPERTIES
-                            COMPILE_DEFINITIONS QUORATE_TREE="${CMAKE_SOURCE_DIR}")
+target_compile_definitions(testing PRIVATE QUORATE_TREE="${CMAKE_SOURCE_DIR}")

@@ -230,7 +230,10 @@ TEST(line, times_have_units) {
     const char* word;
     int64_t micros;
   };
-  const Row rows[] = {{"7us", 7}, {"150ms", 150'000}, {"10s", 10'000'000}, {"2m", 120'000'000},
+  const Row rows[] = {{"7us", 7},
+                      {"150ms", 150'000},
+                      {"10s", 10'000'000},
+                      {"2m", 120'000'000},
                       {"1h", 3'600'000'000}};
   for (const Row& row : rows) EXPECT_EQ(parse_duration_micros(row.word), row.micros);
   for (const char* word : {"", "10", "s", "-1s", "1d", "9223372036854775807s"}) {

@@ -13,10 +13,10 @@
 namespace quorate::testing {
 
 struct Block {
-  std::vector<std::string> prelude;   // comments and empty lines before the input
-  std::vector<std::string> input;     // as it stands, comments between the lines included
+  std::vector<std::string> prelude;  // comments and empty lines before the input
+  std::vector<std::string> input;    // as it stands, comments between the lines included
   std::vector<std::string> expected;
-  int input_line = 0;                 // number in the file of the first input line
+  int input_line = 0;  // number in the file of the first input line
 };
 
 struct Transcript {

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The descriptions of the services, each in the file of its name: the parts of ServiceInfo that
-// follow from a machine and its verbs, and the live data that a service adds. The code of all verbs
-// is compiled there, so that a change of one service does not compile the others.
+// Describe: the parts of a ServiceInfo that follow from a machine and its verbs. Only the service
+// itself includes this file, because it compiles the code of all verbs.
 #pragma once
 
 #include <memory>
@@ -10,13 +9,6 @@
 #include "verb/service_info.h"
 
 namespace quorate::service {
-
-[[nodiscard]] ServiceInfo describe_kv();
-[[nodiscard]] ServiceInfo describe_lock();
-[[nodiscard]] ServiceInfo describe_cache();
-[[nodiscard]] ServiceInfo describe_queue();
-[[nodiscard]] ServiceInfo describe_stream();
-[[nodiscard]] ServiceInfo describe_task();
 
 template <class M>
 [[nodiscard]] typename M::Stats::Answer stats_of(const Hosted& machine, Stamp now) {

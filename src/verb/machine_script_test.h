@@ -21,8 +21,8 @@
 #include "state/machine.h"
 #include "state/registry.h"
 #include "state/restart_test.h"
-#include "verb/bytes.h"
 #include "testing/transcript.h"
+#include "verb/bytes.h"
 
 namespace quorate::service {
 

@@ -17,7 +17,7 @@ Status permit_fence(const Caller* caller, const Fence& fence) {
   if (caller == nullptr || fence.none()) {
     return Status::success();
   }
-  const Caller::Place place{static_cast<uint8_t>(ServiceId::kLock), fence.domain.value()};
+  const Caller::Place place{static_cast<uint8_t>(kFenceIssuer), fence.domain.value()};
   return caller->may(rights::kWrite, place, fence.lock)
              ? Status::success()
              : Status(Code::kPermissionDenied, caller->name() + " may not fence by this lock");

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Services: the one list of all services. Servers, protocols, the command line and the console loop
-// over it, and name no service.
+// ServiceInfo: all that generic code needs to know of a service. Each service describes itself in
+// its folder `edge`, and server/all_services.h has the list of them.
 #pragma once
 
 #include <memory>
@@ -9,16 +9,16 @@
 #include <vector>
 
 #include "base/metrics.h"
-#include "verb/live.h"
 #include "state/proposer.h"
 #include "state/registry.h"
 #include "state/spill_disk.h"
 #include "verb/any_api.h"
+#include "verb/live.h"
 #include "verb/polled.h"
 
-namespace quorate::cache {
+namespace quorate::coherence {
 class Front;
-}  // namespace quorate::cache
+}  // namespace quorate::coherence
 
 namespace quorate::service {
 
@@ -54,19 +54,12 @@ struct ServiceInfo {
     return LiveView();
   };
   // The same for a service whose data is in the memory of each node, whichever groups it leads.
-  LiveView (*live_in_memory)(const quorate::cache::Front& memory) = nullptr;
+  LiveView (*live_in_memory)(const coherence::Front& memory) = nullptr;
   // Lists the incidents of a machine, which is not cheap.
   std::vector<Incident> (*incidents)(const Hosted& machine, Stamp now) = [](const Hosted&, Stamp) {
     return std::vector<Incident>();
   };
   IncidentText incident_text = {};
 };
-
-[[nodiscard]] std::span<const ServiceInfo> all_services();
-// Before: it is in the list.
-[[nodiscard]] const ServiceInfo& info_of(ServiceId id);
-
-// Adds a factory for the machine of each of them, and for that of the meta group.
-void add_all(Registry& registry, SpillDisk* disk = nullptr);
 
 }  // namespace quorate::service

@@ -184,8 +184,8 @@ Waiters::Next Waiters::settle(uint64_t id, Outcome outcome, Index index) {
   const GroupId group = waiting->wait.group;
   const std::shared_ptr<Choice> choice = waiting->choice;
   release(*waiting);
-  const bool had_failed = std::exchange(groups_[group].passes,
-                                        outcome == Outcome::kFailed ? kPassesMax : 0) != 0;
+  const bool had_failed =
+      std::exchange(groups_[group].passes, outcome == Outcome::kFailed ? kPassesMax : 0) != 0;
   if (choice != nullptr && goes_on(*waiting, outcome)) {
     forget_if_unused(group, waiting->wait.subject);
     attempt(choice->waits[choice->attempted++]);

@@ -9,12 +9,13 @@
 #include <fstream>
 #include <sstream>
 
+#include "testing/tree.h"
 #include "wal/segments.h"
 
 namespace quorate::wal {
 namespace {
 
-const std::string kGolden = QUORATE_GOLDEN;
+const std::string kGolden = testing::in_tree(QUORATE_TESTDATA "/golden_v1");
 
 std::string read_file(const std::string& path) {
   std::ifstream in(path, std::ios::binary);
@@ -24,7 +25,7 @@ std::string read_file(const std::string& path) {
 }
 
 void expect_file(const std::string& name, const std::string& text) {
-  const std::string path = std::string(QUORATE_TESTDATA) + "/" + name;
+  const std::string path = testing::in_tree(QUORATE_TESTDATA "/dump/" + name);
   if (std::getenv("QUORATE_REWRITE") != nullptr) {
     std::ofstream(path, std::ios::binary) << text;
   }

@@ -54,7 +54,7 @@ class Replay {
   void apply_records(RebuiltGroup& group, const Item& item, const BatchScan& scan);
 
   std::vector<uint8_t> kinds_kept_;
-  bool verify_ = true;           // the batch at hand has a bad payload
+  bool verify_ = true;  // the batch at hand has a bad payload
   uint64_t begin_ = 1;
   std::map<GroupId, RebuiltGroup> groups_;
 };

@@ -1,15 +1,17 @@
 # Inside this tree; a program of its own says find_package(quorate) and links quorate::quorate.
 set(examples embedded sessions feature_flags rate_limits box_office remote ledger locks
              remote_locks barrier worker)
-if(TARGET quorate_embedded)
+if(TARGET quorate-archive)
   foreach(example IN LISTS examples)
     add_executable(example-${example} ${example}.cc)
-    target_link_libraries(example-${example} PRIVATE quorate_embedded quorate_wire_client)
+    target_link_libraries(example-${example} PRIVATE quorate-archive)
+    target_compile_options(example-${example} PRIVATE ${QUORATE_COLD})
+    target_precompile_headers(example-${example} REUSE_FROM precompiled_standard)
+    add_dependencies(tests example-${example})
     add_test(NAME examples.${example}
              COMMAND example-${example} ${CMAKE_CURRENT_BINARY_DIR}/data-${example})
     set_tests_properties(examples.${example} PROPERTIES TIMEOUT 120)
   endforeach()
-  find_package(Python3 3.9 REQUIRED COMPONENTS Interpreter)
   add_test(NAME examples.guide
            COMMAND Python3::Interpreter ${CMAKE_CURRENT_SOURCE_DIR}/guide_test.py
                    ${CMAKE_CXX_COMPILER} ${CMAKE_SOURCE_DIR}

@@ -9,7 +9,6 @@ function(must)
 endfunction()
 
 file(REMOVE_RECURSE ${WORK})
-must(${CMAKE_COMMAND} --build ${BUILD} --target quorate-archive)
 must(${CMAKE_COMMAND} --install ${BUILD} --prefix ${WORK}/prefix --component embedded)
 file(GLOB_RECURSE headers_of_tests ${WORK}/prefix/include/*_test.h ${WORK}/prefix/include/*testing.h)
 if(headers_of_tests)

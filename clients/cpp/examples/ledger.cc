@@ -54,8 +54,8 @@ Task<int64_t> clerk(Ledger& ledger, int number) {
 Task<int64_t> listener(quorate::Watch& watch) {
   for (int64_t number = 1;; ++number) {
     const Result<quorate::Change> change = co_await watch.next();
-    if (!change.ok() || (change->kind == quorate::Change::Kind::kPut &&
-                         change->value != std::to_string(number))) {
+    if (!change.ok() ||
+        (change->kind == quorate::Change::Kind::kPut && change->value != std::to_string(number))) {
       std::cerr << "instead of move " << number << ": "
                 << (change.ok() ? change->value : change.status().to_string()) << "\n";
       std::exit(1);

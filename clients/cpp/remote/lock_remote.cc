@@ -14,9 +14,9 @@
 #include "base/text.h"
 #include "clients/cpp/http_client.h"
 #include "clients/cpp/json_bytes.h"
+#include "clients/cpp/other_nodes.h"
 #include "clients/cpp/remote/lock_fields.h"
 #include "clients/cpp/remote/lock_state.h"
-#include "clients/cpp/other_nodes.h"
 
 namespace quorate {
 

@@ -1,1 +1,9 @@
-quorate_folder(NAME http DEPS base env edge http_wire http_fields service service_all meta json)
+# The console is compiled in as it stands in web/dist, so that a build needs no Node.js. The
+# assembler reads these files, and ccache cannot store such a source, so it is compiled by itself.
+set(dist ${CMAKE_SOURCE_DIR}/web/dist)
+file(GLOB assets CONFIGURE_DEPENDS ${dist}/*)
+configure_file(${path}/assets.cc.in gen/assets.cc COPYONLY)
+set_source_files_properties(${CMAKE_BINARY_DIR}/gen/assets.cc PROPERTIES
+                            OBJECT_DEPENDS "${assets}" SKIP_PRECOMPILE_HEADERS ON
+                            COMPILE_OPTIONS "-Wa,-I${dist};-I${dist}")
+target_sources(edge_http PRIVATE ${CMAKE_BINARY_DIR}/gen/assets.cc)

@@ -19,7 +19,7 @@ namespace {
 
 namespace json = boost::json;
 
-Status wrong(std::string_view name, std::string_view expected) {
+Status wrong_field(std::string_view name, std::string_view expected) {
   return Status(Code::kInvalidArgument,
                 "'" + std::string(name) + "' must be " + std::string(expected));
 }
@@ -146,7 +146,7 @@ Result<uint64_t> parse_number(std::string_view text, std::string_view name) {
   uint64_t value = 0;
   const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), value);
   if (text.empty() || error != std::errc() || end != text.data() + text.size()) {
-    return wrong(name, "a whole number, not negative");
+    return wrong_field(name, "a whole number, not negative");
   }
   return value;
 }
@@ -158,7 +158,7 @@ Result<Duration> parse_duration(std::string_view text, std::string_view name) {
   const Result<uint64_t> count =
       parse_number(text.substr(0, text.size() - row->suffix.size()), name);
   if (!count.ok() || *count > kDurationMillisMax / static_cast<uint64_t>(row->millis)) {
-    return wrong(name, "a duration such as 1500ms, 30s, 10m, 2h, 7d or a number of seconds");
+    return wrong_field(name, "a duration such as 1500ms, 30s, 10m, 2h, 7d or a number of seconds");
   }
   return Duration::millis(static_cast<int64_t>(*count) * row->millis);
 }
@@ -170,7 +170,7 @@ Result<bool> parse_flag(std::string_view text, std::string_view name) {
   if (text == "false" || text == "0") {
     return false;
   }
-  return wrong(name, "true or false");
+  return wrong_field(name, "true or false");
 }
 
 std::optional<std::string_view> argument(const Request& request, std::string_view name,
@@ -249,7 +249,7 @@ Result<std::optional<std::string>> text_field(const json::object& object, std::s
     return std::optional<std::string>();
   }
   if (!value->is_string()) {
-    return wrong(name, "a string");
+    return wrong_field(name, "a string");
   }
   return std::optional<std::string>(std::string(value->get_string()));
 }
@@ -265,7 +265,7 @@ Result<std::optional<uint64_t>> number_field(const json::object& object, std::st
   if (value->is_int64() && value->get_int64() >= 0) {
     return std::optional<uint64_t>(static_cast<uint64_t>(value->get_int64()));
   }
-  return wrong(name, "a whole number, not negative");
+  return wrong_field(name, "a whole number, not negative");
 }
 
 Result<std::optional<bool>> flag_field(const json::object& object, std::string_view name) {
@@ -274,7 +274,7 @@ Result<std::optional<bool>> flag_field(const json::object& object, std::string_v
     return std::optional<bool>();
   }
   if (!value->is_bool()) {
-    return wrong(name, "true or false");
+    return wrong_field(name, "true or false");
   }
   return std::optional<bool>(value->get_bool());
 }
@@ -287,7 +287,7 @@ Result<std::optional<Duration>> duration_field(const json::object& object, std::
   if (value->is_double()) {
     const double millis = value->get_double() * 1'000;
     if (millis < 0 || millis > static_cast<double>(kDurationMillisMax)) {
-      return wrong(name, "a duration");
+      return wrong_field(name, "a duration");
     }
     return std::optional<Duration>(Duration::millis(std::llround(millis)));
   }
@@ -314,7 +314,7 @@ Result<Duration> read_timeout(const Request& request) {
   const Result<Duration> timeout = parse_duration(*text, "timeout");
   RETURN_IF_ERROR(timeout);
   if (*timeout == Duration() || *timeout > kTimeoutMost) {
-    return wrong("timeout", "more than nothing and at most 300s");
+    return wrong_field("timeout", "more than nothing and at most 300s");
   }
   return timeout;
 }
@@ -336,7 +336,7 @@ Result<CallOptions> read_call_options(const Request& request) {
   CallOptions options = {.timeout = *timeout, .caller = request.caller.get()};
   if (const auto key = request.header("Idempotency-Key")) {
     if (key->empty() || key->size() > kIdempotencyKeyBytesMax) {
-      return wrong("Idempotency-Key", "from 1 to 256 characters");
+      return wrong_field("Idempotency-Key", "from 1 to 256 characters");
     }
     options.key = key_of(request, *key);
     if (const auto age = request.header("Idempotency-Age")) {
@@ -362,14 +362,14 @@ Result<service::Fence> read_fence(const Request& request) {
   }
   const size_t split = text->rfind('=');
   if (split == std::string_view::npos) {
-    return wrong("fence", "LOCK=TOKEN");
+    return wrong_field("fence", "LOCK=TOKEN");
   }
   const Result<uint64_t> token = parse_number(text->substr(split + 1), "fence");
   const Result<uint64_t> number = domain ? parse_number(*domain, "fence_domain") : uint64_t{0};
   RETURN_IF_ERROR(token);
   RETURN_IF_ERROR(number);
   if (*number > UINT32_MAX) {
-    return wrong("fence_domain", "a smaller number");
+    return wrong_field("fence_domain", "a smaller number");
   }
   fence = {service::DomainId(static_cast<uint32_t>(*number)), text->substr(0, split),
            Token(*token)};
@@ -386,7 +386,7 @@ Result<service::ReadMode> read_mode(const Request& request) {
         std::find_if(kConsistencies.begin(), kConsistencies.end(),
                      [&name](const ConsistencyRow& row) { return row.name == *name; });
     if (found == kConsistencies.end()) {
-      return wrong("consistency", "linearizable, follower, bounded or eventual");
+      return wrong_field("consistency", "linearizable, follower, bounded or eventual");
     }
     mode.consistency = found->value;
   }
@@ -451,7 +451,7 @@ Result<std::optional<std::string_view>> bytes_field(const json::object& object,
   }
   std::optional<std::string> bytes = base64_decode(**coded);
   if (!bytes) {
-    return wrong(coded_name, "base64");
+    return wrong_field(coded_name, "base64");
   }
   arena.push_back(std::move(*bytes));
   return std::optional<std::string_view>(arena.back());

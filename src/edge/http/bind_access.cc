@@ -6,9 +6,8 @@
 #include <string>
 
 #include "base/caller.h"
-#include "edge/http/routes.h"
 #include "edge/http/json.h"
-#include "verb/service_info.h"
+#include "edge/http/routes.h"
 
 namespace quorate::edge::http {
 namespace {
@@ -31,11 +30,11 @@ Result<service::ServiceId> read_service(const std::string& name) {
     return service::ServiceId::kNode;
   }
   std::string known;
-  for (const service::ServiceInfo& service : service::all_services()) {
-    if (service.name.one == name) {
-      return service.id;
+  for (const std::string_view& each : service::kClientServices) {
+    if (each == name) {
+      return static_cast<service::ServiceId>(&each - service::kNamesOf<service::ServiceId>.data());
     }
-    known.append(known.empty() ? "" : ", ").append(service.name.one);
+    known.append(known.empty() ? "" : ", ").append(each);
   }
   return wrong("'service' must be one of " + known + ", or be left out");
 }
@@ -74,6 +73,9 @@ Result<meta::Grant> read_grant(const json::value& value) {
   grant.rights = read(read_rights(object));
   grant.service = read(read_service(service));
   RETURN_IF_ERROR(read.status());
+  if (service.empty() && !grant.scope.empty() && grant.scope != "*") {
+    return wrong("a grant with a 'scope' must also name its 'service'");
+  }
   return grant;
 }
 
@@ -99,7 +101,8 @@ Result<AccessAdmin::Grants> read_grants(const json::object& object) {
 void write_grant(const meta::Grant& grant, JsonWriter& json) {
   json.begin_object();
   if (grant.service != service::ServiceId::kNode) {
-    json.field("service", service::info_of(grant.service).name.one);
+    json.field("service",
+               service::kNamesOf<service::ServiceId>[static_cast<size_t>(grant.service)]);
   }
   if (!grant.scope.empty()) {
     json.field("scope", grant.scope);
@@ -247,8 +250,8 @@ Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder
       json.field("administers", request.caller->administers());
     }
     json.key("services").begin_array();
-    for (const service::ServiceInfo& service : service::all_services()) {
-      json.text(service.name.one);
+    for (const std::string_view name : service::kClientServices) {
+      json.text(name);
     }
     json.end_array();
     if (!asked.empty()) {

@@ -7,8 +7,8 @@
 #include <utility>
 
 #include "base/limits.h"
-#include "edge/http/routes.h"
 #include "edge/http/json.h"
+#include "edge/http/routes.h"
 
 namespace quorate::edge::http {
 namespace {

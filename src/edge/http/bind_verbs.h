@@ -7,8 +7,8 @@
 // A GET or DELETE has its fields in the query string, where scopes always stand. What belongs to
 // the kind of the verb is the same everywhere: timeout; Idempotency-Key and fence of commands;
 // consistency and bound of queries; wait, a field of the body, of those that may wait. What does
-// not fit this convention is a function in the folder of the service (edge/http/queue, say), which
-// may use all parts of this.
+// not fit this convention is a function in the folder of the service (service/queue/edge, say),
+// which may use all parts of this.
 #pragma once
 
 #include <string_view>

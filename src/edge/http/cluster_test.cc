@@ -4,9 +4,9 @@
 
 #include <boost/json.hpp>
 
+#include "edge/http/arguments.h"
 #include "edge/http/bind_cluster.h"
 #include "edge/http/docs_page.h"
-#include "edge/http/arguments.h"
 #include "edge/http/testing.h"
 
 namespace quorate::edge::http {

@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "base/text.h"
 #include "edge/http/json.h"
 
 namespace quorate::edge::http {
@@ -28,14 +29,6 @@ std::string plain_pattern(std::string_view pattern) {
     text.erase(at, 3);
   }
   return text;
-}
-
-std::string lower(std::string_view text) {
-  std::string out(text);
-  for (char& c : out) {
-    c = c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c;
-  }
-  return out;
 }
 
 bool is_json(std::string_view example) {
@@ -216,7 +209,7 @@ void write_content(const Content& content, JsonWriter& json) {
 }
 
 void write_operation(const RouteText& text, JsonWriter& json) {
-  json.key(lower(name_of(text.method))).begin_object();
+  json.key(lower_case(name_of(text.method))).begin_object();
   json.field("summary", text.summary).key("tags").begin_array().text(text.group).end_array();
   write_parameters(text, json);
   if (text.body != Body::kNone) {
@@ -313,7 +306,7 @@ constexpr std::string_view kTryHere =
 // The part of a link after the #: letters, digits, and a hyphen for everything in between.
 std::string anchor_of(std::string_view text) {
   std::string anchor;
-  for (const char c : lower(text)) {
+  for (const char c : lower_case(text)) {
     const bool plain = (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9');
     if (plain || (!anchor.empty() && anchor.back() != '-')) {
       anchor += plain ? c : '-';

@@ -11,11 +11,9 @@
 namespace quorate::edge::http {
 namespace {
 
-char lower(char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c; }
-
 bool same_name(std::string_view a, std::string_view b) {
   return a.size() == b.size() && std::equal(a.begin(), a.end(), b.begin(), [](char x, char y) {
-           return lower(x) == lower(y);
+           return lower_case_of(x) == lower_case_of(y);
          });
 }
 
@@ -107,9 +105,7 @@ void Responder::fail(const Status& status, std::string_view details) const {
   exchange_->send(error_response(status, details));
 }
 
-void Responder::on_gone(UniqueFunction<void()> gone) const {
-  exchange_->on_gone(std::move(gone));
-}
+void Responder::on_gone(UniqueFunction<void()> gone) const { exchange_->on_gone(std::move(gone)); }
 
 std::shared_ptr<BodyStream> Responder::stream(Response response,
                                               UniqueFunction<void()> gone) const {

@@ -6,7 +6,6 @@
 
 #include "base/limits.h"
 #include "base/text.h"
-#include "service/kv/edge/resp/command.h"
 
 namespace quorate::edge::resp {
 

@@ -4,8 +4,8 @@
 
 #include <vector>
 
-#include "engine/runner/task.h"
 #include "engine/runner/plan/pattern.h"
+#include "engine/runner/task.h"
 
 namespace quorate::runner {
 

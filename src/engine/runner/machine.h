@@ -12,10 +12,10 @@
 #include <optional>
 #include <string>
 
+#include "engine/runner/plan/work.h"
 #include "engine/runner/pytest_task.h"
 #include "engine/runner/signals.h"
 #include "engine/runner/task.h"
-#include "engine/runner/plan/work.h"
 
 namespace quorate::runner {
 

@@ -7,8 +7,8 @@
 #include <set>
 
 #include "base/text.h"
-#include "engine/worker/fleet_drive.h"
 #include "engine/runner/plan/words.h"
+#include "engine/worker/fleet_drive.h"
 #include "engine/worker/live_output.h"
 
 namespace quorate::cli {

@@ -6,10 +6,10 @@
 #include <string>
 #include <vector>
 
-#include "engine/worker/drive.h"
-#include "engine/worker/options.h"
 #include "engine/runner/store.h"
 #include "engine/worker/calls.h"
+#include "engine/worker/drive.h"
+#include "engine/worker/options.h"
 
 namespace quorate::cli {
 

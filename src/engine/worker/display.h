@@ -5,8 +5,8 @@
 #include <string>
 #include <vector>
 
-#include "engine/worker/terminal.h"
 #include "engine/runner/plan/screen.h"
+#include "engine/worker/terminal.h"
 
 namespace quorate::cli {
 

@@ -7,9 +7,9 @@
 #include <csignal>
 #include <utility>
 
-#include "engine/worker/display.h"
 #include "engine/runner/machine.h"
 #include "engine/runner/plan/words.h"
+#include "engine/worker/display.h"
 
 namespace quorate::cli {
 namespace {

@@ -7,8 +7,8 @@
 #include <string>
 #include <vector>
 
-#include "engine/worker/terminal.h"
 #include "engine/runner/plan/run.h"
+#include "engine/worker/terminal.h"
 
 namespace quorate::cli {
 

@@ -14,13 +14,14 @@
 #include <thread>
 
 #include "base/text.h"
+#include "engine/runner/machine.h"
 #include "engine/worker/amounts.h"
+#include "engine/worker/environment.h"
 #include "engine/worker/exec_commands.h"
 #include "engine/worker/given_input.h"
-#include "engine/runner/machine.h"
-#include "engine/worker/environment.h"
 #include "engine/worker/live_output.h"
 #include "engine/worker/payload.h"
+#include "engine/worker/terminal.h"
 
 namespace quorate::cli {
 namespace {
@@ -31,8 +32,8 @@ using runner::TaskNews;
 constexpr int kTimedOut = 124;  // as timeout(1) says it
 constexpr int kNotRun = 125;    // the command did not run, or nobody knows how it ended
 constexpr int kBySignal = 128;
-constexpr Duration kKeep = Duration::seconds(600);  // the run, after its end
-constexpr Duration kWait = Duration::seconds(5);
+constexpr Duration kKeepCommand = Duration::seconds(600);  // the run, after its end
+constexpr Duration kWaitForCommand = Duration::seconds(5);
 constexpr Duration kOutageMost = Duration::seconds(60);  // of the cluster
 // After this time without a worker, the command says what it waits for.
 constexpr Duration kSilence = Duration::seconds(1);
@@ -40,10 +41,10 @@ constexpr Duration kGlance = Duration::millis(10);
 // A command that ends so soon needs no news but that of its end.
 constexpr Duration kShort = Duration::millis(30);
 // The cluster cancels the command if its client has been gone for so long.
-constexpr Duration kAbsenceMost = Duration::seconds(300);
-constexpr Duration kRenewal = Duration::seconds(60);
+constexpr Duration kClusterAbsenceMost = Duration::seconds(300);
+constexpr Duration kRenewCommand = Duration::seconds(60);
 // A cluster that does not respond for so long is not told that the command is cancelled.
-constexpr Duration kCancelPatience = Duration::seconds(1);
+constexpr Duration kCancelCommandPatience = Duration::seconds(1);
 
 constexpr Flag kExecFlags[] = {
     {"--needs", "NAME=N,...", "what the command needs, such as cpu=2,memory=4g,gpu=1"},
@@ -76,17 +77,6 @@ struct Remote {
 };
 
 // Writes to a standard stream of this process. Returns false if the reader has gone.
-bool write_all(int descriptor, std::string_view bytes) {
-  while (!bytes.empty()) {
-    const ssize_t count = write(descriptor, bytes.data(), bytes.size());
-    if (count < 0 && errno != EINTR && errno != EAGAIN) {
-      return false;
-    }
-    bytes.remove_prefix(static_cast<size_t>(std::max<ssize_t>(count, 0)));
-  }
-  return true;
-}
-
 // Waits for signals beside the conversation about the command. The first one cancels the command;
 // the second one ends this process at once.
 class Watcher {
@@ -114,7 +104,7 @@ class Watcher {
 
  private:
   void cancel(client::Options options) {
-    options.timeout = kCancelPatience;
+    options.timeout = kCancelCommandPatience;
     const Status status = tasks::Calls(options).cancel(run_, "interrupted");
     if (!status.ok() && status.code() != Code::kNotFound) {
       constexpr std::string_view kWhy =
@@ -127,7 +117,7 @@ class Watcher {
   void watch(const client::Options& options) {
     tasks::Calls calls(options);
     const Instant began = Machine::now();
-    const timespec pause = {kRenewal.millis() / 1'000, 0};
+    const timespec pause = {kRenewCommand.millis() / 1'000, 0};
     while (!ends_) {
       const int number = sigtimedwait(&awaited_, nullptr, &pause);
       if (ends_) {
@@ -140,7 +130,7 @@ class Watcher {
         signal_ = number;
         cancel(options);
       } else if (run_.time_limit != Duration()) {
-        (void)calls.limit(run_, Machine::now() - began + kAbsenceMost).ok();
+        (void)calls.limit(run_, Machine::now() - began + kClusterAbsenceMost).ok();
       }
     }
   }
@@ -186,7 +176,8 @@ class Conversation {
       const bool is_running = newest_.state == TaskNews::State::kRunning;
       const bool is_reading = is_running && (attempt_ != newest_.attempt || can_read());
       const bool is_first = !std::exchange(has_asked_, true);
-      const Duration pause = is_running ? kWait : std::min(has_said_ ? kWait : kSilence, left());
+      const Duration pause =
+          is_running ? kWaitForCommand : std::min(has_said_ ? kWaitForCommand : kSilence, left());
       const Result<tasks::RunEvents> events =
           is_first ? calls_.ends(remote_.run, after, kShort)
                    : calls_.events(remote_.run, after, is_reading ? kGlance : pause);
@@ -254,7 +245,7 @@ class Conversation {
   [[nodiscard]] Duration left() const {
     return remote_.wait && newest_.attempt.empty()
                ? std::max(Duration(), began_ + *remote_.wait - Machine::now())
-               : kAbsenceMost;
+               : kClusterAbsenceMost;
   }
 
   void say_what_is_missing() {
@@ -354,8 +345,8 @@ Result<Remote> remote_of(const Arguments& arguments) {
   remote.key = client::new_idempotency_key();
   remote.run.name = "exec-" + remote.key.substr(0, 16);
   remote.run.pool = arguments.value("--pool").value_or("default");
-  remote.run.keep = kKeep;
-  remote.run.time_limit = kAbsenceMost;
+  remote.run.keep = kKeepCommand;
+  remote.run.time_limit = kClusterAbsenceMost;
   tasks::Shared shared;
   std::error_code error;
   const std::string here = std::filesystem::current_path(error).string();

@@ -16,16 +16,16 @@
 #include <utility>
 
 #include "cli/session.h"
+#include "engine/runner/plan/words.h"
 #include "engine/worker/display.h"
+#include "engine/worker/environment.h"
+#include "engine/worker/file_sender.h"
 #include "engine/worker/fleet_plan.h"
+#include "engine/worker/payload.h"
+#include "engine/worker/project_files.h"
 #include "engine/worker/pytest_lister.h"
 #include "engine/worker/run_follower.h"
 #include "engine/worker/sources.h"
-#include "engine/runner/plan/words.h"
-#include "engine/worker/environment.h"
-#include "engine/worker/file_sender.h"
-#include "engine/worker/payload.h"
-#include "engine/worker/project_files.h"
 
 namespace quorate::cli {
 namespace {

@@ -9,12 +9,12 @@
 #include <optional>
 #include <string>
 
-#include "engine/worker/drive.h"
-#include "engine/worker/options.h"
 #include "engine/runner/found.h"
 #include "engine/runner/plan/tracker.h"
 #include "engine/runner/store.h"
 #include "engine/worker/calls.h"
+#include "engine/worker/drive.h"
+#include "engine/worker/options.h"
 
 namespace quorate::cli {
 

@@ -10,9 +10,9 @@
 #include <utility>
 #include <vector>
 
-#include "engine/worker/options.h"
 #include "engine/runner/found.h"
 #include "engine/worker/calls.h"
+#include "engine/worker/options.h"
 
 namespace quorate::cli {
 

@@ -12,8 +12,8 @@
 #include <thread>
 
 #include "base/status.h"
-#include "engine/worker/keyed_stream.h"
 #include "engine/worker/inputs.h"
+#include "engine/worker/keyed_stream.h"
 #include "engine/worker/outputs.h"
 #include "engine/worker/sessions.h"
 

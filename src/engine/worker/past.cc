@@ -5,8 +5,8 @@
 #include <iostream>
 
 #include "base/text.h"
-#include "engine/worker/fleet_drive.h"
 #include "engine/runner/plan/words.h"
+#include "engine/worker/fleet_drive.h"
 
 namespace quorate::cli {
 namespace {

@@ -5,9 +5,9 @@
 #include <string>
 #include <vector>
 
+#include "engine/runner/store.h"
 #include "engine/worker/drive.h"
 #include "engine/worker/options.h"
-#include "engine/runner/store.h"
 
 namespace quorate::cli {
 

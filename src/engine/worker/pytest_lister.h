@@ -7,9 +7,9 @@
 #include <utility>
 #include <vector>
 
-#include "engine/worker/fleet_plan.h"
 #include "engine/runner/machine.h"
 #include "engine/runner/store.h"
+#include "engine/worker/fleet_plan.h"
 
 namespace quorate::cli {
 

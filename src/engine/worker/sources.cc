@@ -8,9 +8,9 @@
 #include <set>
 
 #include "engine/runner/ctest.h"
-#include "engine/runner/programs.h"
 #include "engine/runner/plan/select.h"
 #include "engine/runner/plugin.h"
+#include "engine/runner/programs.h"
 
 namespace quorate::cli {
 namespace {

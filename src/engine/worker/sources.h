@@ -5,11 +5,11 @@
 #include <string>
 #include <vector>
 
-#include "engine/worker/options.h"
-#include "engine/runner/pytest_task.h"
 #include "engine/runner/found.h"
 #include "engine/runner/plan/run.h"
+#include "engine/runner/pytest_task.h"
 #include "engine/runner/store.h"
+#include "engine/worker/options.h"
 
 namespace quorate::cli {
 

@@ -15,17 +15,18 @@ namespace {
 constexpr std::string_view kFrameBegin = "\x1b[?2026h";
 constexpr std::string_view kFrameEnd = "\x1b[?2026l";
 
-void write_all(int descriptor, std::string_view bytes) {
+}  // namespace
+
+bool write_all(int descriptor, std::string_view bytes) {
   while (!bytes.empty()) {
     const ssize_t count = write(descriptor, bytes.data(), bytes.size());
     if (count < 0 && errno != EINTR && errno != EAGAIN) {
-      return;  // nobody reads any more; the exit code still tells the result
+      return false;
     }
     bytes.remove_prefix(static_cast<size_t>(std::max<ssize_t>(count, 0)));
   }
+  return true;
 }
-
-}  // namespace
 
 Terminal::Terminal(int descriptor) : descriptor_(descriptor) {}
 

@@ -10,6 +10,9 @@
 
 namespace quorate::cli {
 
+// Returns false if nobody reads any more.
+bool write_all(int descriptor, std::string_view bytes);
+
 class Terminal {
  public:
   explicit Terminal(int descriptor);

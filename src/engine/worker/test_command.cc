@@ -11,14 +11,14 @@
 #include <iostream>
 
 #include "base/text.h"
+#include "engine/runner/plan/result.h"
+#include "engine/runner/plan/screen.h"
 #include "engine/worker/audit.h"
 #include "engine/worker/drive.h"
 #include "engine/worker/fleet_drive.h"
 #include "engine/worker/options.h"
 #include "engine/worker/past.h"
 #include "engine/worker/sources.h"
-#include "engine/runner/plan/result.h"
-#include "engine/runner/plan/screen.h"
 
 namespace quorate::cli {
 namespace {

@@ -5,7 +5,7 @@
 // task does can harm a node. Its parts:
 //   Link     talks to the cluster
 //   Job      decides what a lease means: which processes run, and what their ends say
-//   Machine  runs the processes (engine/runner/exec)
+//   Machine  runs the processes (engine/runner)
 //   Outputs  keeps what they write, and OutputServer serves it
 //   Guard    ends them all if the worker is killed
 #pragma once

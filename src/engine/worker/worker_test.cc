@@ -9,11 +9,11 @@
 #include <fstream>
 
 #include "engine/worker/bundle.h"
-#include "engine/worker/packed.h"
 #include "engine/worker/inputs.h"
 #include "engine/worker/job.h"
 #include "engine/worker/journal.h"
 #include "engine/worker/outputs.h"
+#include "engine/worker/packed.h"
 
 namespace quorate::worker {
 namespace {

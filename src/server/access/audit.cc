@@ -72,7 +72,7 @@ uint64_t number_of(std::string_view body) {
 
 // The end of a file.
 struct End {
-  uint64_t bytes = 0;  // without a line that a power cut has left unfinished
+  uint64_t bytes = 0;   // without a line that a power cut has left unfinished
   uint64_t number = 0;  // of its last line; 0: there is none
   std::string chain{kAuditStart};
 };
@@ -96,12 +96,11 @@ Result<End> read_end(int file, const std::string& path) {
   tail.resize(last == std::string::npos ? 0 : last);
   const size_t before = tail.rfind('\n');
   Line line;
-  const bool read = take_apart(
-      std::string_view(tail).substr(before == std::string::npos ? 0 : before + 1), line);
+  const bool read =
+      take_apart(std::string_view(tail).substr(before == std::string::npos ? 0 : before + 1), line);
   const uint64_t number = read ? number_of(line.body) : 0;
   if (number == 0) {
-    return Status(Code::kCorrupted,
-                  path + ": its last line is none of an audit log; move it away");
+    return Status(Code::kCorrupted, path + ": its last line is none of an audit log; move it away");
   }
   return End{begin + last + 1, number, std::string(line.chain)};
 }
@@ -212,8 +211,8 @@ void Audit::append(const AuditEvent& event) {
 void Audit::begin_new_file() {
   make_durable();
   const std::string path = directory_ + "/audit.log";
-  const std::string kept = directory_ + "/" + std::string(kKeptName) + std::to_string(next_ - 1) +
-                           std::string(kKeptEnd);
+  const std::string kept =
+      directory_ + "/" + std::string(kKeptName) + std::to_string(next_ - 1) + std::string(kKeptEnd);
   if (::rename(path.c_str(), kept.c_str()) != 0) {
     return;  // goes on in the old one
   }

@@ -17,10 +17,10 @@
 
 #include "edge/gate.h"
 #include "env/clock.h"
+#include "meta/types.h"
 #include "node/placement.h"
 #include "server/access/audit.h"
 #include "server/access/password_worker.h"
-#include "meta/types.h"
 
 namespace quorate::server {
 

@@ -7,10 +7,10 @@
 
 #include "edge/http/bind_access.h"
 #include "env/clock.h"
+#include "meta/api.h"
 #include "node/placement.h"
 #include "server/access/audit.h"
 #include "server/access/password_worker.h"
-#include "meta/api.h"
 
 namespace quorate::server {
 

@@ -19,8 +19,8 @@ TEST(secrets, a_password_fits_its_own_hash_only) {
 
 TEST(secrets, a_hash_that_cannot_be_read_fits_nothing) {
   for (const std::string_view hash :
-       {"", "scrypt", "scrypt$14$8$1$AA==$AA==", "scrypt$99$8$1$AAAA$AAAA", "md5$1$1$1$AA==$AA==",
-        "scrypt$14$8$1$!$!", "scrypt$-1$8$1$AA==$AA=="}) {
+       {"", "scrypt", "scrypt$14$8$1$AA==$AA==", "scrypt$99$8$1$AAAA$AAAA",
+        "md5$1$1$1$AA==$AA==", "scrypt$14$8$1$!$!", "scrypt$-1$8$1$AA==$AA=="}) {
     EXPECT_FALSE(password_matches("x", hash)) << hash;
   }
 }

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "server/all_services.h"
 #include "server/console/services.h"
 
 namespace quorate::server {

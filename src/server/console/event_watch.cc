@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/text.h"
-#include "verb/service_info.h"
+#include "server/all_services.h"
 
 namespace quorate::server {
 

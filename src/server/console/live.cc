@@ -6,6 +6,7 @@
 
 #include "edge/http/arguments.h"
 #include "edge/http/json.h"
+#include "server/all_services.h"
 #include "server/console/services.h"
 
 namespace quorate::server {

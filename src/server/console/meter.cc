@@ -5,7 +5,7 @@
 #include <iterator>
 #include <span>
 
-#include "verb/service_info.h"
+#include "server/all_services.h"
 #include "verb/schema.h"
 
 namespace quorate::server {

@@ -3,6 +3,8 @@
 
 #include <utility>
 
+#include "server/all_services.h"
+
 namespace quorate::server {
 namespace {
 

@@ -26,8 +26,7 @@ inline constexpr size_t kBackingKinds = 3;
 
 namespace quorate::service {
 template <>
-inline constexpr std::array<std::string_view, 2> kNamesOf<quorate::cache::Eviction> = {"s3-fifo",
-                                                                                       "lru"};
+inline constexpr std::array<std::string_view, 2> kNamesOf<coherence::Eviction> = {"s3-fifo", "lru"};
 template <>
 inline constexpr std::array<std::string_view, cache::kBackingKinds> kNamesOf<cache::BackingKind> = {
     "keyspace", "none", "redis"};
@@ -178,7 +177,7 @@ struct RegionSettings {
   std::string_view region = {};
   uint64_t entries_max = 0;
   uint64_t bytes_max = 0;
-  quorate::cache::Eviction eviction = quorate::cache::Eviction::kS3Fifo;
+  coherence::Eviction eviction = coherence::Eviction::kS3Fifo;
   Duration ttl = {};
   BackingKind backing = BackingKind::kKeyspace;
   std::string_view redis = {};  // with its password
@@ -209,7 +208,7 @@ struct SettingsPage {
 struct RegionInfo {
   uint64_t entries_max = 0;  // of each node
   uint64_t bytes_max = 0;
-  quorate::cache::Eviction eviction = quorate::cache::Eviction::kS3Fifo;
+  coherence::Eviction eviction = coherence::Eviction::kS3Fifo;
   Duration ttl = {};
   BackingKind backing = BackingKind::kKeyspace;
   std::string_view redis = {};  // host, port and number of the database

@@ -287,7 +287,7 @@ void Caches::look(uint64_t id, const std::shared_ptr<Loading>& loading) {
 }
 
 void Caches::load_at_home(uint64_t id, const std::shared_ptr<Loading>& loading) {
-  using quorate::cache::HomeAnswer;
+  using coherence::HomeAnswer;
   homes_.get(
       loading->place, [this, id, loading, alive = waiters_.alive()](
                           const Status& status, const HomeAnswer& found, const Origin& origin) {
@@ -424,13 +424,13 @@ uint64_t Caches::run(const Drop& verb, const Region&, const CallOptions&, Done<D
   return 0;
 }
 
-Usage usage_of(const quorate::cache::Front& front, kv::KeyspaceId region) {
-  const quorate::cache::NodeStats stats = front.stats();
+Usage usage_of(const coherence::Front& front, kv::KeyspaceId region) {
+  const coherence::NodeStats stats = front.stats();
   const auto found = stats.regions.find(region.value());
   if (found == stats.regions.end()) {
     return {};
   }
-  const quorate::cache::RegionStats& counts = found->second;
+  const coherence::RegionStats& counts = found->second;
   return {.entries = counts.entries,
           .bytes = counts.bytes,
           .hits = counts.hits,

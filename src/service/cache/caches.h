@@ -36,7 +36,7 @@ namespace quorate::service::cache {
 class Caches;
 
 // The verbs in the form that generic code needs. The group's log has those of
-// quorate::cache::State.
+// coherence::State.
 struct Verbs {
   using Command = cache::Command;
   using Query = cache::Query;
@@ -48,7 +48,7 @@ struct Verbs {
 };
 
 // The memory that a node uses for a region, and its activity.
-[[nodiscard]] Usage usage_of(const quorate::cache::Front& front, kv::KeyspaceId region);
+[[nodiscard]] Usage usage_of(const coherence::Front& front, kv::KeyspaceId region);
 
 class Caches final : public AnyCalls {
  public:
@@ -63,7 +63,7 @@ class Caches final : public AnyCalls {
 
   // Sets the memory of this node; it must outlive this. Without one, every read goes to the
   // cluster.
-  void set_front(quorate::cache::Front& front) {
+  void set_front(coherence::Front& front) {
     front_ = &front;
     reader_.set_front(front);
     regions_.set_front(front);
@@ -217,7 +217,7 @@ class Caches final : public AnyCalls {
               const Origin& origin);
 
   Waiters waiters_;
-  quorate::cache::Front* front_ = nullptr;
+  coherence::Front* front_ = nullptr;
   Reader reader_;
   kv::Api keys_;
   kv::Keyspaces keyspaces_;

@@ -13,8 +13,8 @@
 namespace quorate::service::cache {
 namespace {
 
-using quorate::cache::HomeAnswer;
-using quorate::cache::HomeRequest;
+using coherence::HomeAnswer;
+using coherence::HomeRequest;
 
 bool has_value(const HomeAnswer& answer) { return answer.state == HomeAnswer::State::kValue; }
 

@@ -16,7 +16,7 @@
 
 namespace quorate::service::cache {
 
-class HomeFront final : public quorate::cache::Front {
+class HomeFront final : public coherence::Front {
  public:
   explicit HomeFront(kv::Cluster& cluster) : cluster_(cluster) { elect(); }
 
@@ -24,18 +24,18 @@ class HomeFront final : public quorate::cache::Front {
   void elect() {
     ++term_;
     for (uint32_t group = 1; group <= kv::kGroups; ++group) {
-      store_.begin(GroupId(group), quorate::cache::first_number_of(Term(term_)));
+      store_.begin(GroupId(group), coherence::first_number_of(Term(term_)));
     }
     tell_unsaved();
   }
 
-  void read(const quorate::cache::Read& read, Done done) override {
+  void read(const coherence::Read& read, Done done) override {
     if (read.query.service != ServiceId::kCache) {
       return cluster_.query(read.query, std::move(done));
     }
-    const auto request = quorate::cache::decode_home_request(read.query.body);
+    const auto request = coherence::decode_home_request(read.query.body);
     std::string answer;
-    quorate::cache::encode(store_.get(read.query.group, *request, cluster_.now), answer);
+    coherence::encode(store_.get(read.query.group, *request, cluster_.now), answer);
     done(Status(), answer, {});
   }
   void change(const service::Query& request, Done done) override {
@@ -47,14 +47,14 @@ class HomeFront final : public quorate::cache::Front {
     for (size_t left = waiting_.size(); left > 0; --left) {
       Waiting each = std::move(waiting_.front());
       waiting_.pop_front();
-      const auto request = quorate::cache::decode_home_request(each.body);
+      const auto request = coherence::decode_home_request(each.body);
       if (store_.check(each.group, *request, cluster_.now) ==
-          quorate::cache::HomeStore::Readiness::kBusy) {
+          coherence::HomeStore::Readiness::kBusy) {
         waiting_.push_back(std::move(each));
         continue;
       }
       std::string answer;
-      quorate::cache::encode(store_.apply(each.group, *request, cluster_.now), answer);
+      coherence::encode(store_.apply(each.group, *request, cluster_.now), answer);
       tell_unsaved();
       each.done(Status(), answer, {});
       left = waiting_.size() + 1;
@@ -62,12 +62,12 @@ class HomeFront final : public quorate::cache::Front {
   }
   [[nodiscard]] size_t waiting() const { return waiting_.size(); }
 
-  bool hit(const quorate::cache::Read&, std::string&) override { return false; }
-  quorate::cache::HomeStore& store() override { return store_; }
+  bool hit(const coherence::Read&, std::string&) override { return false; }
+  coherence::HomeStore& store() override { return store_; }
   void on_unsaved(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
-  void set_region(uint32_t, const quorate::cache::RegionOptions&) override {}
-  bool holds(quorate::cache::LineId) const override { return false; }
-  quorate::cache::NodeStats stats() const override { return {}; }
+  void set_region(uint32_t, const coherence::RegionOptions&) override {}
+  bool holds(coherence::LineId) const override { return false; }
+  coherence::NodeStats stats() const override { return {}; }
 
  private:
   struct Waiting {
@@ -83,7 +83,7 @@ class HomeFront final : public quorate::cache::Front {
   }
 
   kv::Cluster& cluster_;
-  quorate::cache::HomeStore store_;
+  coherence::HomeStore store_;
   std::deque<Waiting> waiting_;
   UniqueFunction<void()> wake_;
   uint64_t term_ = 0;

@@ -9,8 +9,8 @@
 namespace quorate::service::cache {
 namespace {
 
-using quorate::cache::HomeAnswer;
-using quorate::cache::HomeRequest;
+using coherence::HomeAnswer;
+using coherence::HomeRequest;
 using Known = HomeAnswer::State;
 using Step = HomeRequest::Verb;
 
@@ -49,7 +49,7 @@ void HomeRegions::ask(const PlaceRef& place, HomeRequest request, Done done) {
   request.key = place->key;
   request.room = {settings.entries_max, settings.bytes_max, settings.eviction};
   std::string body;
-  quorate::cache::encode(request, body);
+  coherence::encode(request, body);
   service::Query query;
   query.group = place->group;
   query.service = ServiceId::kCache;
@@ -63,13 +63,13 @@ void HomeRegions::ask(const PlaceRef& place, HomeRequest request, Done done) {
   auto decode = [done = std::move(done)](const Status& status, std::string_view bytes,
                                          const Origin& origin) mutable {
     const Result<HomeAnswer> answer =
-        status.ok() ? quorate::cache::decode_home_answer(bytes) : Result<HomeAnswer>(status);
+        status.ok() ? coherence::decode_home_answer(bytes) : Result<HomeAnswer>(status);
     done(answer.status(), answer.ok() ? *answer : HomeAnswer(), origin);
   };
   if (request.changes()) {
     front_->change(query, std::move(decode));
   } else {
-    front_->read({query, quorate::cache::line_of_key(request.region, request.key), request.region},
+    front_->read({query, coherence::line_of_key(request.region, request.key), request.region},
                  std::move(decode));
   }
 }

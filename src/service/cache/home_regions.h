@@ -28,8 +28,8 @@ namespace quorate::service::cache {
 
 class HomeRegions {
  public:
-  using HomeAnswer = quorate::cache::HomeAnswer;
-  using HomeRequest = quorate::cache::HomeRequest;
+  using HomeAnswer = coherence::HomeAnswer;
+  using HomeRequest = coherence::HomeRequest;
   // `answer` is what the home said; of a read its state is kValue if there is a value.
   using Done = UniqueFunction<void(const Status&, const HomeAnswer& answer, const Origin&)>;
 
@@ -47,7 +47,7 @@ class HomeRegions {
   HomeRegions(const HomeRegions&) = delete;
   HomeRegions& operator=(const HomeRegions&) = delete;
 
-  void set_front(quorate::cache::Front& front) { front_ = &front; }
+  void set_front(coherence::Front& front) { front_ = &front; }
   void set_backing(BackingKind kind, Backing& backing) {
     backings_[static_cast<size_t>(kind)] = &backing;
   }
@@ -89,7 +89,7 @@ class HomeRegions {
   void keep(const PlaceRef& place, const Write& write, uint64_t claim, Done done);
 
   kv::Api& keys_;
-  quorate::cache::Front* front_ = nullptr;
+  coherence::Front* front_ = nullptr;
   std::array<Backing*, kBackingKinds> backings_ = {};
   // A node that ends answers what is still open, when this object has ended already.
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);

@@ -17,7 +17,7 @@ Fence fence_for(uint64_t number) {
   if (MUTANT(cache_stores_take_late_writes)) {
     return {};
   }
-  return {.lock = kWriteBackFence, .token = Token(quorate::cache::term_of_number(number).value())};
+  return {.lock = kWriteBackFence, .token = Token(coherence::term_of_number(number).value())};
 }
 
 }  // namespace

@@ -9,8 +9,8 @@
 namespace quorate::service::cache {
 namespace {
 
-using quorate::cache::Keepable;
-using quorate::cache::TouchedLines;
+using coherence::Keepable;
+using coherence::TouchedLines;
 
 // Adds the keys that a command may write to.
 class TouchedKeys {
@@ -97,6 +97,6 @@ std::optional<Keepable> keepable(const Hosted& machine, std::string_view bytes, 
 
 }  // namespace
 
-quorate::cache::Rule kv_rule() { return {add_touched, keepable}; }
+coherence::Rule kv_rule() { return {add_touched, keepable}; }
 
 }  // namespace quorate::service::cache

@@ -12,10 +12,10 @@
 namespace quorate::service::cache {
 
 // The line on which the answer to a Get of the key depends.
-[[nodiscard]] inline quorate::cache::LineId line_of(kv::KeyspaceId keyspace, std::string_view key) {
-  return quorate::cache::line_of_key(keyspace.value(), key);
+[[nodiscard]] inline coherence::LineId line_of(kv::KeyspaceId keyspace, std::string_view key) {
+  return coherence::line_of_key(keyspace.value(), key);
 }
 
-[[nodiscard]] quorate::cache::Rule kv_rule();
+[[nodiscard]] coherence::Rule kv_rule();
 
 }  // namespace quorate::service::cache

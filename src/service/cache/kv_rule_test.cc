@@ -17,8 +17,8 @@
 namespace quorate::service::cache {
 namespace {
 
-using quorate::cache::LineId;
-using quorate::cache::TouchedLines;
+using coherence::LineId;
+using coherence::TouchedLines;
 
 constexpr kv::KeyspaceId kSpace(3);
 
@@ -87,15 +87,15 @@ TEST(kv_rule, keeps_a_get_until_its_key_ends) {
     const auto keepable = kv_rule().keepable(*machine, bytes, now + Duration::seconds(1));
     return keepable.has_value() ? keepable->left.millis() : -1;
   };
-  EXPECT_EQ(left(kv::Get{.key = "a"}), quorate::cache::Keepable::kForever.millis());
+  EXPECT_EQ(left(kv::Get{.key = "a"}), coherence::Keepable::kForever.millis());
   EXPECT_EQ(left(kv::Get{.key = "b"}), 4'000);
-  EXPECT_EQ(left(kv::Get{.key = "c"}), quorate::cache::Keepable::kForever.millis());
-  EXPECT_EQ(left(kv::Get{.key = "none"}), quorate::cache::Keepable::kForever.millis());
+  EXPECT_EQ(left(kv::Get{.key = "c"}), coherence::Keepable::kForever.millis());
+  EXPECT_EQ(left(kv::Get{.key = "none"}), coherence::Keepable::kForever.millis());
   EXPECT_EQ(left(kv::Scan{}), -1);
 }
 
 // A cluster of one group, whose front remembers what came through it.
-class Cluster final : public Proposer, public quorate::cache::Front {
+class Cluster final : public Proposer, public coherence::Front {
  public:
   void propose(const service::Command& command, Done done) override {
     std::string answer;
@@ -111,23 +111,23 @@ class Cluster final : public Proposer, public quorate::cache::Front {
   [[nodiscard]] uint32_t groups() const override { return 1; }
   [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return GroupId(1); }
 
-  void read(const quorate::cache::Read& read, Done done) override {
+  void read(const coherence::Read& read, Done done) override {
     through_front.push_back(read.line);
     query(read.query, std::move(done));
   }
-  [[nodiscard]] bool hit(const quorate::cache::Read&, std::string&) override { return false; }
+  [[nodiscard]] bool hit(const coherence::Read&, std::string&) override { return false; }
   void change(const service::Query&, Done) override {}
-  [[nodiscard]] quorate::cache::HomeStore& store() override { return store_; }
+  [[nodiscard]] coherence::HomeStore& store() override { return store_; }
   void on_unsaved(UniqueFunction<void()>) override {}
-  void set_region(uint32_t, const quorate::cache::RegionOptions&) override {}
+  void set_region(uint32_t, const coherence::RegionOptions&) override {}
   [[nodiscard]] bool holds(LineId) const override { return false; }
-  [[nodiscard]] quorate::cache::NodeStats stats() const override { return {}; }
+  [[nodiscard]] coherence::NodeStats stats() const override { return {}; }
 
   std::unique_ptr<Hosted> machine = host<kv::State>();
   std::vector<LineId> through_front;
 
  private:
-  quorate::cache::HomeStore store_;
+  coherence::HomeStore store_;
   uint64_t index_ = 0;
 };
 

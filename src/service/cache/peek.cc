@@ -11,11 +11,11 @@
 namespace quorate::service::cache {
 namespace {
 
-using quorate::cache::HomeAnswer;
+using coherence::HomeAnswer;
 
 // Cuts the encoded answer down to the value in it.
 Peeked value_at_home(std::string& answer) {
-  const Result<HomeAnswer> found = quorate::cache::decode_home_answer(answer);
+  const Result<HomeAnswer> found = coherence::decode_home_answer(answer);
   if (!found.ok()) {
     return Peeked::kNothing;
   }
@@ -39,19 +39,19 @@ Peeked value_of_key(std::string& answer) {
 
 }  // namespace
 
-Peeked peek(quorate::cache::Front& front, const Region& region, std::string_view key,
+Peeked peek(coherence::Front& front, const Region& region, std::string_view key,
             std::string& scratch, std::string& value) {
   const bool is_at_home = region.settings.is_at_home();
   const uint32_t number = region.keyspace.value();
   scratch.clear();
   if (is_at_home) {
-    quorate::cache::encode(quorate::cache::HomeRequest{.region = number, .key = key}, scratch);
+    coherence::encode(coherence::HomeRequest{.region = number, .key = key}, scratch);
   } else {
     kv::encode(kv::Get{region.keyspace, key}, scratch);
   }
-  quorate::cache::Read read;
+  coherence::Read read;
   read.query.body = scratch;
-  read.line = quorate::cache::line_of_key(number, key);
+  read.line = coherence::line_of_key(number, key);
   read.region = number;
   if (!front.hit(read, value)) {
     return Peeked::kNothing;

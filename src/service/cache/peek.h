@@ -18,7 +18,7 @@ enum class Peeked : uint8_t {
 };
 
 // `scratch` is room for the request, so that a hit need not allocate any.
-[[nodiscard]] Peeked peek(quorate::cache::Front& front, const Region& region, std::string_view key,
+[[nodiscard]] Peeked peek(coherence::Front& front, const Region& region, std::string_view key,
                           std::string& scratch, std::string& value);
 
 }  // namespace quorate::service::cache

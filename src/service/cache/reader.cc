@@ -14,7 +14,7 @@
 namespace quorate::service::cache {
 namespace {
 
-quorate::cache::Read read_of(const service::Query& query, const kv::Get& get) {
+coherence::Read read_of(const service::Query& query, const kv::Get& get) {
   return {query, line_of(get.keyspace, get.key), get.keyspace.value()};
 }
 
@@ -22,7 +22,7 @@ quorate::cache::Read read_of(const service::Query& query, const kv::Get& get) {
 class Gathering final : public ManyReads, public std::enable_shared_from_this<Gathering> {
  public:
   // Before: `keys` is as many as the query in `body` has.
-  Gathering(quorate::cache::Front& front, const service::Query& query, size_t keys, Done done)
+  Gathering(coherence::Front& front, const service::Query& query, size_t keys, Done done)
       : ManyReads(keys), front_(front), query_(query), body_(query.body), done_(std::move(done)) {
     const Result<kv::Query> decoded = kv::decode_query(body_);
     many_ = std::get<kv::GetMany>(*decoded);
@@ -62,7 +62,7 @@ class Gathering final : public ManyReads, public std::enable_shared_from_this<Ga
     done_(Status(), whole, origin_);
   }
 
-  quorate::cache::Front& front_;
+  coherence::Front& front_;
   service::Query query_;
   const std::string body_;  // which the keys view
   kv::GetMany many_;

@@ -3,7 +3,7 @@
 // of this node. Every api and protocol that is built on it reads through the cache, and needs to
 // know nothing about it:
 //
-//   kv::Api --Get--> Reader --> cache::Front      from memory, or the group's leader
+//   kv::Api --Get--> Reader --> coherence::Front      from memory, or the group's leader
 //           --rest-> Reader --> Proposer          as without it
 //
 // A GetMany is as many single reads. All on one loop; both parts must outlive it.
@@ -19,7 +19,7 @@ class Reader final : public Proposer {
   explicit Reader(Proposer& cluster) : cluster_(cluster) {}
 
   // Without one, every read goes to the cluster.
-  void set_front(quorate::cache::Front& front) { front_ = &front; }
+  void set_front(coherence::Front& front) { front_ = &front; }
 
   void propose(const service::Command& command, Done done) override {
     cluster_.propose(command, std::move(done));
@@ -40,7 +40,7 @@ class Reader final : public Proposer {
 
  private:
   Proposer& cluster_;
-  quorate::cache::Front* front_ = nullptr;
+  coherence::Front* front_ = nullptr;
 };
 
 }  // namespace quorate::service::cache

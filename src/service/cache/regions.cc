@@ -5,8 +5,8 @@
 #include <memory>
 #include <utility>
 
-#include "service/cache/redis_address.h"
 #include "meta/state.h"
+#include "service/cache/redis_address.h"
 #include "verb/bytes.h"
 
 namespace quorate::service::cache {

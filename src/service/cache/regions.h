@@ -13,9 +13,9 @@
 
 #include "base/function.h"
 #include "coherence/front.h"
+#include "meta/api.h"
 #include "service/cache/verbs.h"
 #include "service/kv/keyspaces.h"
-#include "meta/api.h"
 #include "state/proposer.h"
 #include "verb/bytes.h"
 
@@ -23,9 +23,9 @@ namespace quorate::service::cache {
 
 // The settings of a region in the catalogue.
 struct Settings {
-  uint64_t entries_max = quorate::cache::RegionOptions().entries_max;
-  uint64_t bytes_max = quorate::cache::RegionOptions().bytes_max;
-  quorate::cache::Eviction eviction = quorate::cache::Eviction::kS3Fifo;
+  uint64_t entries_max = coherence::RegionOptions().entries_max;
+  uint64_t bytes_max = coherence::RegionOptions().bytes_max;
+  coherence::Eviction eviction = coherence::Eviction::kS3Fifo;
   Duration ttl = {};  // zero: for ever
   BackingKind backing = BackingKind::kKeyspace;
   std::string redis = {};    // the address of the server
@@ -67,7 +67,7 @@ class Regions {
       : cluster_(cluster), keyspaces_(keyspaces), meta_(cluster) {}
 
   // Sets the memory that receives the settings.
-  void set_front(quorate::cache::Front& front) { front_ = &front; }
+  void set_front(coherence::Front& front) { front_ = &front; }
 
   // Calls `found` at once if this node knows the keyspace. Returns not_found if there is none.
   void find(std::string_view name, Found found);
@@ -97,7 +97,7 @@ class Regions {
   void write_settings(const Wishes& wishes, Configured done);
 
   Proposer& cluster_;
-  quorate::cache::Front* front_ = nullptr;
+  coherence::Front* front_ = nullptr;
   kv::Keyspaces& keyspaces_;
   meta::Api meta_;
   // The regions according to the catalogue at index known_at_.

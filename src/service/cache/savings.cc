@@ -15,7 +15,7 @@ constexpr int kOrphanTries = 3;
 
 }  // namespace
 
-void Savings::set_front(quorate::cache::Front& front) {
+void Savings::set_front(coherence::Front& front) {
   front_ = &front;
   front.on_unsaved([this] {
     const bool is_asleep = next_ == Instant::never();

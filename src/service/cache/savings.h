@@ -21,7 +21,7 @@ class Savings final : public Polled {
   Savings(const Savings&) = delete;
   Savings& operator=(const Savings&) = delete;
 
-  void set_front(quorate::cache::Front& front);
+  void set_front(coherence::Front& front);
   // This node is about to stop: everything is saved at once from now on.
   void hurry();
   [[nodiscard]] bool is_done() const {
@@ -32,7 +32,7 @@ class Savings final : public Polled {
   void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
 
  private:
-  using Unsaved = quorate::cache::HomeStore::Unsaved;
+  using Unsaved = coherence::HomeStore::Unsaved;
 
   void save_region(const Region& region);
   void save_orphan(const Unsaved& write, int tries_left);
@@ -40,7 +40,7 @@ class Savings final : public Polled {
 
   Regions& regions_;
   HomeRegions& homes_;
-  quorate::cache::Front* front_ = nullptr;
+  coherence::Front* front_ = nullptr;
   UniqueFunction<void()> wake_;
   Instant next_ = Instant::never();
   size_t in_flight_ = 0;

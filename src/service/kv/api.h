@@ -22,10 +22,10 @@
 #include "base/caller.h"
 #include "base/function.h"
 #include "base/hash.h"
-#include "state/batch.h"
 #include "service/kv/answers.h"
 #include "service/kv/commands.h"
 #include "service/kv/state.h"
+#include "state/batch.h"
 #include "state/proposer.h"
 
 namespace quorate::service::kv {

@@ -9,10 +9,10 @@
 #include <string>
 #include <vector>
 
-#include "state/group_machine.h"
+#include "meta/state.h"
 #include "service/kv/founded_test.h"
 #include "service/kv/state.h"
-#include "meta/state.h"
+#include "state/group_machine.h"
 #include "state/proposer.h"
 #include "state/registry.h"
 

@@ -7,9 +7,9 @@
 
 #include "base/codec.h"
 #include "base/limits.h"
-#include "state/decimal.h"
 #include "service/kv/json_field.h"
 #include "service/kv/ordered.h"
+#include "state/decimal.h"
 #include "verb/bytes.h"
 #include "verb/machine_verbs.h"
 

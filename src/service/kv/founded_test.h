@@ -7,9 +7,9 @@
 
 #include "base/assert.h"
 #include "base/hash.h"
+#include "meta/state.h"
 #include "service/kv/commands.h"
 #include "state/machines_test.h"
-#include "meta/state.h"
 
 namespace quorate::service::kv {
 

@@ -9,8 +9,8 @@
 
 #include "base/time.h"
 #include "service/kv/conditions.h"
-#include "service/kv/queries.h"
 #include "service/kv/hash_value.h"
+#include "service/kv/queries.h"
 
 namespace quorate::service::kv {
 

@@ -24,8 +24,8 @@
 #include "base/function.h"
 #include "base/limits.h"
 #include "base/time.h"
-#include "service/kv/api.h"
 #include "meta/api.h"
+#include "service/kv/api.h"
 
 namespace quorate::service::kv {
 

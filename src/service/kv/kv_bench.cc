@@ -9,8 +9,8 @@
 #include <vector>
 
 #include "base/prng.h"
-#include "state/group_machine.h"
 #include "service/kv/state.h"
+#include "state/group_machine.h"
 #include "state/table.h"
 
 namespace quorate::service::kv {

@@ -12,10 +12,10 @@
 
 #include "base/mutant.h"
 #include "base/prng.h"
-#include "state/group_machine.h"
-#include "service/kv/state.h"
 #include "service/kv/json_field.h"
 #include "service/kv/ordered.h"
+#include "service/kv/state.h"
+#include "state/group_machine.h"
 
 namespace quorate::service::kv {
 namespace {

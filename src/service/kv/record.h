@@ -175,10 +175,10 @@ struct KeyRecord {
 }
 
 struct Bucket {
-  Stamp end;                   // full by then, so the record says nothing more
+  Stamp end;  // full by then, so the record says nothing more
   Stamp filled_at;
   uint64_t micro_tokens = 0;
-  uint64_t remainder = 0;      // of the refill, in parts of (1 / period) micro-tokens
+  uint64_t remainder = 0;  // of the refill, in parts of (1 / period) micro-tokens
 };
 
 [[nodiscard]] inline std::string encode_bucket(const Bucket& bucket) {

@@ -10,9 +10,9 @@
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
-#include "state/decimal.h"
 #include "service/kv/hash_value.h"
 #include "service/kv/packed.h"
+#include "state/decimal.h"
 
 namespace quorate::service::kv {
 namespace {

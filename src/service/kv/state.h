@@ -30,15 +30,15 @@
 #include <vector>
 
 #include "base/status.h"
-#include "state/due.h"
 #include "service/kv/answers.h"
 #include "service/kv/commands.h"
+#include "service/kv/hash_value.h"
 #include "service/kv/history.h"
 #include "service/kv/record.h"
+#include "state/due.h"
 #include "state/machine.h"
 #include "state/registry.h"
 #include "state/table.h"
-#include "service/kv/hash_value.h"
 #include "verb/machine_verbs.h"
 
 namespace quorate::service::kv {

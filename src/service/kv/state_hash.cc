@@ -5,11 +5,11 @@
 #include <charconv>
 
 #include "base/assert.h"
+#include "base/glob.h"
 #include "base/limits.h"
 #include "base/prng.h"
-#include "state/decimal.h"
 #include "service/kv/state.h"
-#include "base/glob.h"
+#include "state/decimal.h"
 
 namespace quorate::service::kv {
 namespace {

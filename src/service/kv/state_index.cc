@@ -12,9 +12,9 @@
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
-#include "service/kv/state.h"
 #include "service/kv/json_field.h"
 #include "service/kv/ordered.h"
+#include "service/kv/state.h"
 
 namespace quorate::service::kv {
 namespace {

@@ -11,10 +11,10 @@
 #include <memory>
 #include <string>
 
-#include "service/kv/shown_answers_test.h"
-#include "state/restart_test.h"
 #include "service/kv/json_field.h"
 #include "service/kv/ordered.h"
+#include "service/kv/shown_answers_test.h"
+#include "state/restart_test.h"
 #include "testing/transcript.h"
 
 namespace quorate::service::kv {

@@ -13,8 +13,8 @@
 
 #include "base/hash.h"
 #include "base/limits.h"
-#include "state/group_machine.h"
 #include "service/lock/knot.h"
+#include "state/group_machine.h"
 #include "state/registry.h"
 
 namespace quorate::service::lock {

@@ -24,11 +24,11 @@
 #include <vector>
 
 #include "base/status.h"
-#include "state/due.h"
 #include "service/lock/answers.h"
 #include "service/lock/book.h"
 #include "service/lock/commands.h"
 #include "service/lock/wait_graph.h"
+#include "state/due.h"
 #include "state/machine.h"
 #include "state/registry.h"
 #include "state/table.h"

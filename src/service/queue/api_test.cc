@@ -10,8 +10,8 @@
 #include <utility>
 #include <vector>
 
-#include "state/one_group_test.h"
 #include "service/queue/state.h"
+#include "state/one_group_test.h"
 
 namespace quorate::service::queue {
 namespace {

@@ -28,8 +28,8 @@
 #include <vector>
 
 #include "base/assert.h"
-#include "state/machine.h"
 #include "service/queue/answers.h"
+#include "state/machine.h"
 #include "state/spill.h"
 #include "verb/bytes.h"
 

@@ -12,8 +12,8 @@
 #include <utility>
 #include <vector>
 
-#include "state/group_machine.h"
 #include "service/queue/state.h"
+#include "state/group_machine.h"
 #include "verb/api.h"
 
 namespace quorate::service::queue {

@@ -25,13 +25,13 @@
 #include <vector>
 
 #include "base/status.h"
-#include "state/due.h"
-#include "state/machine.h"
 #include "service/queue/answers.h"
 #include "service/queue/book.h"
 #include "service/queue/record.h"
 #include "service/queue/spread.h"
 #include "service/queue/verbs.h"
+#include "state/due.h"
+#include "state/machine.h"
 #include "state/registry.h"
 #include "state/spill.h"
 #include "state/table.h"

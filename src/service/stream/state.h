@@ -21,12 +21,12 @@
 #include <vector>
 
 #include "base/status.h"
-#include "state/due.h"
-#include "state/machine.h"
-#include "state/registry.h"
 #include "service/stream/limits.h"
 #include "service/stream/record.h"
 #include "service/stream/verbs.h"
+#include "state/due.h"
+#include "state/machine.h"
+#include "state/registry.h"
 #include "state/table.h"
 #include "verb/machine_verbs.h"
 

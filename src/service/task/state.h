@@ -24,13 +24,13 @@
 #include <vector>
 
 #include "base/status.h"
+#include "service/task/book.h"
+#include "service/task/record.h"
+#include "service/task/verbs.h"
 #include "state/due.h"
 #include "state/machine.h"
 #include "state/registry.h"
 #include "state/table.h"
-#include "service/task/book.h"
-#include "service/task/record.h"
-#include "service/task/verbs.h"
 #include "verb/machine_verbs.h"
 
 namespace quorate::service::task {

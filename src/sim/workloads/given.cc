@@ -35,9 +35,9 @@ bool Given::was_entered(const Acquire& asked, const Acquire::Item& item, Token t
     return false;
   }
   const Tokens& tokens = found->second;
-  const auto own = std::find_if(
-      std::make_reverse_iterator(tokens.lower_bound(token)), tokens.rend(),
-      [&](const auto& entry) { return entry.second.owner == asked.who.owner; });
+  const auto own =
+      std::find_if(std::make_reverse_iterator(tokens.lower_bound(token)), tokens.rend(),
+                   [&](const auto& entry) { return entry.second.owner == asked.who.owner; });
   return own != tokens.rend() && has_still(tokens, std::prev(own.base()));
 }
 

@@ -12,7 +12,7 @@ namespace {
 namespace stream = service::stream;
 using stream::Outcome;
 
-constexpr std::string_view kPools[] = {"near", "far"};
+constexpr std::string_view kJobPools[] = {"near", "far"};
 constexpr uint64_t kSteadyNames = 4;
 constexpr uint64_t kFailuresPerJobMax = 2;
 // Requests that are under way are repeated: the answer may never come.
@@ -32,7 +32,7 @@ Jobs::Jobs(Cluster& cluster)
 
 void Jobs::start() {
   for (size_t i = 0; i < workers_.size(); ++i) {
-    workers_[i].pool = kPools[i % std::size(kPools)];
+    workers_[i].pool = kJobPools[i % std::size(kJobPools)];
     begin(workers_[i]);
   }
   if (!workers_.empty()) {
@@ -66,7 +66,7 @@ void Jobs::submit() {
   Job& job = jobs_[number];
   job.name = prng_.chance(2, 3) ? "steady-" + std::to_string(prng_.below(kSteadyNames))
                                 : "brief-" + std::to_string(number);
-  job.pool = kPools[prng_.below(std::size(kPools))];
+  job.pool = kJobPools[prng_.below(std::size(kJobPools))];
   job.length = 1 + prng_.below(12);
   job.is_slow = prng_.chance(1, 5);
   job.is_hopeless = prng_.chance(1, 8);

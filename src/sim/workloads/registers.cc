@@ -3,8 +3,8 @@
 
 #include <algorithm>
 
-#include "state/sessions.h"
 #include "sim/world/register_machine.h"
+#include "state/sessions.h"
 
 namespace quorate::sim {
 namespace {

@@ -19,8 +19,8 @@
 #include <tuple>
 #include <vector>
 
-#include "sim/world/linearizable.h"
 #include "sim/world/cluster.h"
+#include "sim/world/linearizable.h"
 #include "sim/world/workload.h"
 
 namespace quorate::sim {

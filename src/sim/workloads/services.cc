@@ -2,11 +2,11 @@
 #include "sim/workloads/services.h"
 
 #include "coherence/state.h"
+#include "meta/state.h"
 #include "service/cache/caches.h"
 #include "service/cache/kv_rule.h"
 #include "service/kv/state.h"
 #include "service/lock/state.h"
-#include "meta/state.h"
 #include "service/queue/state.h"
 #include "service/stream/state.h"
 #include "service/task/state.h"
@@ -45,7 +45,8 @@ constexpr SimulatedService kSimulated[] = {
     {.is_used = [](const Plan& plan) { return plan.cached_percent + plan.write_back_clients != 0; },
      .add =
          [](const Plan&, service::SpillDisk&, service::Registry& registry) {
-           registry.add(service::ServiceId::kCache, [] { return service::host<cache::State>(); });
+           registry.add(service::ServiceId::kCache,
+                        [] { return service::host<coherence::State>(); });
          }},
     {.is_used = [](const Plan& plan) { return plan.lock_clients + plan.document_clients != 0; },
      .add = add_machine<service::lock::State>,
@@ -76,7 +77,7 @@ constexpr SimulatedService kSimulated[] = {
          },
      .open = open_door<VerbDoor<service::cache::Verbs>>,
      .cached =
-         [](cache::Rules& rules) {
+         [](coherence::Rules& rules) {
            rules.add(service::ServiceId::kKv, service::cache::kv_rule());
          }},
 };

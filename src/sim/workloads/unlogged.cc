@@ -12,8 +12,8 @@
 namespace quorate::sim {
 namespace {
 
-using cache::HomeAnswer;
-using cache::HomeRequest;
+using coherence::HomeAnswer;
+using coherence::HomeRequest;
 
 constexpr uint32_t kUnloggedRegion = 9;
 constexpr Duration kUnloggedPatience = Duration::seconds(2);
@@ -82,7 +82,7 @@ void Unlogged::write(Client& client, node::Node& node) {
   const std::string key = key_of(client);
   const std::string value = std::to_string(++client.written);
   std::string body;
-  cache::encode(
+  coherence::encode(
       HomeRequest{
           .verb = HomeRequest::Verb::kPut, .region = kUnloggedRegion, .key = key, .value = value},
       body);
@@ -107,9 +107,9 @@ void Unlogged::read(Client& client, node::Node& node) {
   Client& owner = clients_[prng_.below(clients_.size())];
   const std::string key = key_of(owner);
   std::string body;
-  cache::encode(HomeRequest{.region = kUnloggedRegion, .key = key}, body);
-  cache::Read question;
-  question.line = cache::line_of_key(kUnloggedRegion, key);
+  coherence::encode(HomeRequest{.region = kUnloggedRegion, .key = key}, body);
+  coherence::Read question;
+  question.line = coherence::line_of_key(kUnloggedRegion, key);
   question.region = kUnloggedRegion;
   question.query.group = GroupId(1 + owner.number % static_cast<uint32_t>(cluster_.plan().groups));
   question.query.service = service::ServiceId::kCache;
@@ -120,7 +120,7 @@ void Unlogged::read(Client& client, node::Node& node) {
                                   acknowledged = owner.acknowledged](const Status& status,
                                                                      std::string_view answer) {
         const Result<HomeAnswer> found =
-            status.ok() ? cache::decode_home_answer(answer) : Result<HomeAnswer>(status);
+            status.ok() ? coherence::decode_home_answer(answer) : Result<HomeAnswer>(status);
         if (found.ok()) {
           const bool has_value = found->state == HomeAnswer::State::kValue;
           judge(owner, epoch, floor, acknowledged,

@@ -113,7 +113,7 @@ void WrittenBack::write(Client& client, CacheDoor& door) {
                     }
                     if (written.ok()) {
                       world_.count("saved_later_written");
-                      client.floors[cache::term_of_number(written->version)] = client.written;
+                      client.floors[coherence::term_of_number(written->version)] = client.written;
                     } else if (row_of(written.status().code()).retry != Retry::kSafe) {
                       client = Client{client.number, client.step, client.epoch + 1};
                     }
@@ -132,7 +132,7 @@ void WrittenBack::read(Client& client, CacheDoor& door) {
           return;
         }
         if (entry.ok()) {
-          const Term term = cache::term_of_number(entry->version);
+          const Term term = coherence::term_of_number(entry->version);
           const uint64_t seen = std::strtoull(std::string(entry->value).c_str(), nullptr, 10);
           judge(owner, floors, term, seen);
           if (owner.epoch == epoch) {

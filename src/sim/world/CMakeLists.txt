@@ -1,5 +1,5 @@
 # The plans are built in, so that the binary is all that a replay needs.
-file(GLOB plans CONFIGURE_DEPENDS ../plans/*.plan)
+file(GLOB plans CONFIGURE_DEPENDS src/sim/plans/*.plan)
 set(rows "")
 foreach(plan IN LISTS plans)
   set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${plan})
@@ -25,5 +25,4 @@ std::span<const EmbeddedPlan> embedded_plans() { return kPlans; }
 }  // namespace quorate::sim
 ]] @ONLY)
 
-quorate_folder(NAME sim_world DEPS base cache env service meta service_verb raft wal node node_spill sim_history)
-target_sources(quorate_sim_world PRIVATE ${CMAKE_CURRENT_BINARY_DIR}/gen/plans.cc)
+target_sources(sim_world PRIVATE ${CMAKE_BINARY_DIR}/gen/plans.cc)

@@ -3,8 +3,8 @@
 
 #include <algorithm>
 
-#include "raft/config_change.h"
 #include "meta/state.h"
+#include "raft/config_change.h"
 #include "sim/world/register_machine.h"
 
 namespace quorate::sim {
@@ -380,7 +380,7 @@ void Cluster::harvest(const node::Node& node) {
     complaint_ = "node " + std::to_string(node.id().value()) +
                  " had another state than its leader, and no disk was taken back";
   }
-  const cache::NodeStats cached = node.cache().stats();
+  const coherence::NodeStats cached = node.cache().stats();
   for (const auto& [number, region] : cached.regions) {
     world_.count("cache_hit", region.hits);
     world_.count("cache_evicted", region.evictions);

@@ -20,13 +20,13 @@
 #include "node/node.h"
 #include "node/placement.h"
 #include "node/spill_files.h"
-#include "state/registry.h"
 #include "sim/world/disk.h"
 #include "sim/world/door.h"
 #include "sim/world/net.h"
 #include "sim/world/plan.h"
 #include "sim/world/process.h"
 #include "sim/world/world.h"
+#include "state/registry.h"
 
 namespace quorate::sim {
 

@@ -8,10 +8,10 @@
 
 #include "coherence/rules.h"
 #include "node/node.h"
-#include "state/registry.h"
-#include "state/spill_disk.h"
 #include "sim/world/plan.h"
 #include "sim/world/world.h"
+#include "state/registry.h"
+#include "state/spill_disk.h"
 
 namespace quorate::sim {
 
@@ -30,7 +30,7 @@ struct SimulatedService {
   // Null: clients do not reach it through a door. The node outlives the door.
   std::unique_ptr<Door> (*open)(node::Node& node) = nullptr;
   // Null: no node caches its answers.
-  void (*cached)(cache::Rules& rules) = nullptr;
+  void (*cached)(coherence::Rules& rules) = nullptr;
 };
 using SimulatedServices = std::span<const SimulatedService>;
 

@@ -14,9 +14,9 @@
 
 #include "base/status.h"
 #include "coherence/rules.h"
+#include "sim/world/linearizable.h"
 #include "state/machine.h"
 #include "state/table.h"
-#include "sim/world/linearizable.h"
 
 namespace quorate::sim {
 
@@ -43,8 +43,8 @@ struct RegisterAnswer {
 [[nodiscard]] Result<RegisterAnswer> decode_register_answer(std::string_view bytes);
 
 // A line for each register.
-[[nodiscard]] inline cache::LineId line_of(uint32_t key) { return cache::LineId(key + 1); }
-[[nodiscard]] cache::Rule register_rule();
+[[nodiscard]] inline coherence::LineId line_of(uint32_t key) { return coherence::LineId(key + 1); }
+[[nodiscard]] coherence::Rule register_rule();
 
 class RegisterMachine {
  public:

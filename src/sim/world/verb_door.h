@@ -2,8 +2,8 @@
 // VerbDoor: the Api of a machine with declared verbs, and the clients that wait at it.
 #pragma once
 
-#include "verb/api.h"
 #include "sim/world/door.h"
+#include "verb/api.h"
 
 namespace quorate::sim {
 

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <gtest/gtest.h>
 
-#include "engine/runner/plan/run.h"
-#include "engine/runner/plan/tracker.h"
 #include "engine/runner/plan/result.h"
+#include "engine/runner/plan/run.h"
 #include "engine/runner/plan/screen.h"
+#include "engine/runner/plan/tracker.h"
 #include "engine/runner/plan/words.h"
 
 namespace quorate::runner {

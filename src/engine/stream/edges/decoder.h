@@ -11,10 +11,10 @@
 #include <string_view>
 #include <vector>
 
-#include "engine/stream/kernel/engine.h"
-#include "engine/stream/kernel/input.h"
 #include "engine/stream/edges/json_fields.h"
 #include "engine/stream/edges/json_rows.h"
+#include "engine/stream/kernel/engine.h"
+#include "engine/stream/kernel/input.h"
 
 namespace quorate::stream {
 

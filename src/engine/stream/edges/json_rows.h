@@ -16,10 +16,10 @@
 #include <string_view>
 #include <vector>
 
-#include "engine/stream/kernel/input.h"
-#include "engine/stream/kernel/plan.h"
 #include "engine/stream/edges/field_name.h"
 #include "engine/stream/edges/json_scanner.h"
+#include "engine/stream/kernel/input.h"
+#include "engine/stream/kernel/plan.h"
 
 namespace quorate::stream {
 

@@ -8,10 +8,10 @@
 #include <thread>
 
 #include "base/text.h"
-#include "engine/stream/worker/flink_gateway.h"
-#include "engine/stream/worker/flink_translate.h"
 #include "engine/stream/kernel/engine.h"
 #include "engine/stream/worker/cluster_checkpoints.h"
+#include "engine/stream/worker/flink_gateway.h"
+#include "engine/stream/worker/flink_translate.h"
 
 namespace quorate::stream {
 namespace {

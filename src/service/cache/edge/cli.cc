@@ -1,5 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate cache: the commands that print values or tables. The others are generic (cli/verbs).
+// quorate cache: the commands that print values or tables. The others are generic
+// (verb_commands.h).
+#include "service/cache/edge/cli.h"
+
 #include <array>
 #include <boost/json/array.hpp>
 #include <boost/json/serialize.hpp>
@@ -9,11 +12,11 @@
 
 #include "base/limits.h"
 #include "base/text.h"
-#include "service/cache/edge/cli.h"
-#include "service/kv/edge/cli_keyspace_list.h"
 #include "cli/requests.h"
 #include "cli/table.h"
 #include "cli/verb_commands.h"
+#include "service/cache/edge/describe.h"
+#include "service/kv/edge/cli_keyspace_list.h"
 
 namespace quorate::cli {
 
@@ -309,7 +312,7 @@ constexpr std::string_view kIntro =
 
 std::span<const Command> cache_commands() {
   static const std::vector<Command> kAll = [] {
-    std::vector<Command> commands = verb_commands("cache", kCommands);
+    std::vector<Command> commands = verb_commands(service::describe_cache(), kCommands);
     std::erase_if(commands, [](const Command& command) { return command.name == "settings"; });
     return commands;  // backups use that one; `ls` and `info` are for people
   }();

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "service/cache/edge/describe.h"
+
 #include "coherence/front.h"
 #include "coherence/state.h"
-#include "verb/describe.h"
 #include "service/cache/caches.h"
+#include "verb/describe.h"
 
 namespace quorate::service {
 
@@ -10,10 +12,10 @@ namespace quorate::service {
 // nothing to report.
 ServiceInfo describe_cache() {
   ServiceInfo info = describe_verbs<cache::Verbs>();
-  info.make = make_machine<quorate::cache::State>;
-  info.live_in_memory = [](const quorate::cache::Front& memory) -> LiveView {
-    const quorate::cache::NodeStats node = memory.stats();
-    quorate::cache::RegionStats sum;
+  info.make = make_machine<coherence::State>;
+  info.live_in_memory = [](const coherence::Front& memory) -> LiveView {
+    const coherence::NodeStats node = memory.stats();
+    coherence::RegionStats sum;
     for (const auto& [region, stats] : node.regions) {
       sum.entries += stats.entries;
       sum.hits += stats.hits;

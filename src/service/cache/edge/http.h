@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Cached values over HTTP that are no JSON: GET, PUT and DELETE of /v1/caches/{region}/{key}, and
 // the two calls of older caches, GET /cache/{key} and POST /cache. All other verbs are generic
-// (edge/http/verbs).
+// (bind_verbs.h).
 #pragma once
 
 #include "edge/http/special_routes.h"

@@ -4,11 +4,11 @@
 
 #include <string>
 
-#include "service/cache/edge/http.h"
-#include "edge/http/testing.h"
 #include "edge/http/bind_verbs.h"
+#include "edge/http/testing.h"
 #include "edge/testing.h"
 #include "service/cache/caches.h"
+#include "service/cache/edge/http.h"
 #include "service/kv/cluster_test.h"
 
 namespace quorate::edge::http {

@@ -10,8 +10,8 @@
 #include <memory>
 #include <string>
 
-#include "service/cache/edge/redis_link.h"
 #include "service/cache/backing.h"
+#include "service/cache/edge/redis_link.h"
 
 namespace quorate::server {
 

@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 // CACHE commands on keys. They flow in a pipeline as those of Redis do, so they name their keys to
-// the session; the generic commands of edge/resp/verbs would hold it.
+// the session; the generic commands of verb_rows.h would hold it.
+#include "service/cache/edge/resp.h"
+
 #include <concepts>
 #include <string_view>
 #include <vector>
 
 #include "base/text.h"
-#include "service/cache/edge/resp.h"
-#include "service/kv/edge/resp/place.h"
 #include "edge/resp/reply_sink.h"
-#include "service/kv/edge/resp/verb_rows.h"
 #include "edge/resp/words_source.h"
 #include "service/cache/caches.h"
+#include "service/kv/edge/resp/place.h"
+#include "service/kv/edge/resp/verb_rows.h"
 
 namespace quorate::edge::resp {
 namespace {

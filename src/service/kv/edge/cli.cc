@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate kv: the table of its commands.
+#include "service/kv/edge/cli.h"
 #include "base/limits.h"
 #include "cli/commands.h"
-#include "service/kv/edge/cli.h"
 
 namespace quorate::cli {
 namespace {

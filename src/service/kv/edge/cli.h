@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands of "quorate kv", one function per row of its table. Internal to the folder.
+// The commands of "quorate kv".
 #pragma once
 
 #include "cli/requests.h"
@@ -7,7 +7,12 @@
 
 namespace quorate::cli {
 
-// One key; kv_single.cc.
+[[nodiscard]] std::span<const Command> kv_commands();
+[[nodiscard]] Exit kv_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] std::span<const Command> keyspace_commands();
+[[nodiscard]] Exit keyspace_main(const std::vector<std::string>& words, Io& io);
+
+// One key; cli_single.cc.
 [[nodiscard]] Exit kv_put(Session& session);
 [[nodiscard]] Exit kv_cas(Session& session);
 [[nodiscard]] Exit kv_get(Session& session);
@@ -21,7 +26,7 @@ namespace quorate::cli {
 [[nodiscard]] Exit kv_set_range(Session& session);
 [[nodiscard]] Exit kv_rate_limit(Session& session);
 
-// Many keys; kv_many.cc.
+// Many keys; cli_many.cc.
 [[nodiscard]] Exit kv_put_many(Session& session);
 [[nodiscard]] Exit kv_get_many(Session& session);
 [[nodiscard]] Exit kv_exists(Session& session);
@@ -36,17 +41,17 @@ namespace quorate::cli {
 [[nodiscard]] Exit print_pages(Session& session, const std::string& path, boost::json::object query,
                                uint64_t limit);
 
-// Indexes; kv_index.cc.
+// Indexes; cli_index.cc.
 [[nodiscard]] Exit kv_create_index(Session& session);
 [[nodiscard]] Exit kv_drop_index(Session& session);
 [[nodiscard]] Exit kv_indexes(Session& session);
 [[nodiscard]] Exit kv_find(Session& session);
 
-// Whole keyspaces; kv_transfer.cc.
+// Whole keyspaces; cli_transfer.cc.
 [[nodiscard]] Exit kv_export(Session& session);
 [[nodiscard]] Exit kv_import(Session& session);
 
-// kv_watch.cc.
+// cli_watch.cc.
 [[nodiscard]] Exit kv_txn(Session& session);
 [[nodiscard]] Exit kv_watch(Session& session);
 

@@ -3,8 +3,8 @@
 #include <boost/json/array.hpp>
 #include <utility>
 
-#include "service/kv/edge/cli.h"
 #include "cli/requests.h"
+#include "service/kv/edge/cli.h"
 
 namespace quorate::cli {
 

@@ -5,9 +5,9 @@
 
 #include "base/text.h"
 #include "cli/commands.h"
-#include "service/kv/edge/cli_keyspace_list.h"
 #include "cli/requests.h"
 #include "cli/table.h"
+#include "service/kv/edge/cli_keyspace_list.h"
 
 namespace quorate::cli {
 namespace {

@@ -7,9 +7,9 @@
 
 #include "base/limits.h"
 #include "cli/files.h"
-#include "service/kv/edge/cli.h"
 #include "cli/requests.h"
 #include "cli/table.h"
+#include "service/kv/edge/cli.h"
 
 namespace quorate::cli {
 

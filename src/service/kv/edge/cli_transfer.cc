@@ -5,9 +5,9 @@
 #include <boost/json/serialize.hpp>
 
 #include "cli/files.h"
+#include "cli/requests.h"
 #include "service/kv/edge/cli.h"
 #include "service/kv/edge/cli_upload.h"
-#include "cli/requests.h"
 
 namespace quorate::cli {
 

@@ -4,8 +4,8 @@
 #include <boost/json/serialize.hpp>
 
 #include "base/text.h"
-#include "service/kv/edge/cli.h"
 #include "cli/requests.h"
+#include "service/kv/edge/cli.h"
 
 namespace quorate::cli {
 

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "service/kv/edge/describe.h"
+
 #include <map>
 #include <string>
 
-#include "verb/describe.h"
+#include "meta/state.h"
 #include "service/kv/keyspaces.h"
 #include "service/kv/state.h"
-#include "meta/state.h"
+#include "verb/describe.h"
 
 namespace quorate::service {
 namespace {

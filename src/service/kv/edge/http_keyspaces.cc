@@ -5,9 +5,9 @@
 #include <memory>
 #include <optional>
 
+#include "edge/http/json.h"
 #include "edge/http/routes.h"
 #include "service/kv/edge/http_arguments.h"
-#include "edge/http/json.h"
 
 namespace quorate::edge::http {
 

@@ -4,10 +4,10 @@
 
 #include <memory>
 
-#include "service/kv/edge/http_arguments.h"
-#include "service/kv/edge/http_watch.h"
 #include "env/clock.h"
 #include "service/kv/api.h"
+#include "service/kv/edge/http_arguments.h"
+#include "service/kv/edge/http_watch.h"
 
 namespace quorate::edge::http {
 

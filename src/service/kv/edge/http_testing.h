@@ -10,10 +10,10 @@
 #include <utility>
 #include <vector>
 
-#include "service/kv/edge/http_keyspaces.h"
-#include "service/kv/edge/http.h"
 #include "edge/http/testing.h"
 #include "edge/testing.h"
+#include "service/kv/edge/http.h"
+#include "service/kv/edge/http_keyspaces.h"
 #include "service/kv/founded_test.h"
 #include "service/kv/state.h"
 

@@ -7,8 +7,8 @@
 #include "base/text.h"
 #include "edge/byte_budget.h"
 #include "edge/http/arguments.h"
-#include "service/kv/edge/http_arguments.h"
 #include "edge/http/json.h"
+#include "service/kv/edge/http_arguments.h"
 
 namespace quorate::edge::http {
 

@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate lock: the commands that run programs, print tables or say who has a lock. The others are
-// generic (cli/verbs).
+// generic (verb_commands.h).
+#include "service/lock/edge/cli.h"
+
 #include <algorithm>
 
 #include "base/limits.h"
 #include "cli/commands.h"
-#include "service/lock/edge/cli.h"
 #include "cli/verb_commands.h"
+#include "service/lock/edge/describe.h"
 
 namespace quorate::cli {
 namespace {
@@ -106,7 +108,7 @@ bool is_command(const std::string& word) {
 }  // namespace
 
 std::span<const Command> lock_commands() {
-  static const std::vector<Command> kAll = verb_commands("lock", kCommands);
+  static const std::vector<Command> kAll = verb_commands(service::describe_lock(), kCommands);
   return kAll;
 }
 

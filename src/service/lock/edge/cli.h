@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands of "quorate lock", one function per row of its table. Internal to the folder.
+// The commands of "quorate lock".
 #pragma once
 
 #include <boost/json/object.hpp>
@@ -12,22 +12,25 @@
 
 namespace quorate::cli {
 
+[[nodiscard]] std::span<const Command> lock_commands();
+[[nodiscard]] Exit lock_main(const std::vector<std::string>& words, Io& io);
+
 // Before a wait that a node gave up begins again.
 inline constexpr std::chrono::milliseconds kPauseBetweenWaits(50);
 
-// lock_look.cc
+// cli_look.cc
 [[nodiscard]] Exit lock_list(Session& session);
 [[nodiscard]] Exit lock_info(Session& session);
 [[nodiscard]] Exit lock_owner(Session& session);
 [[nodiscard]] Exit lock_watch(Session& session);
 
-// lock_hold.cc
+// cli_hold.cc
 [[nodiscard]] Exit lock_acquire(Session& session);
 [[nodiscard]] Exit lock_upgrade(Session& session);
 [[nodiscard]] Exit lock_downgrade(Session& session);
 [[nodiscard]] Exit lock_release(Session& session);
 
-// lock_run.cc
+// cli_run.cc
 [[nodiscard]] Exit lock_run(Session& session);
 
 // "/v1/locks/NAME/VERB", with --domain.

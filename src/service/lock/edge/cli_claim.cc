@@ -6,8 +6,8 @@
 #include <thread>
 #include <utility>
 
-#include "service/lock/edge/cli.h"
 #include "cli/requests.h"
+#include "service/lock/edge/cli.h"
 
 namespace quorate::cli {
 

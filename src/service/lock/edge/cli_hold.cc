@@ -7,10 +7,10 @@
 #include <boost/json/serialize.hpp>
 #include <thread>
 
-#include "service/lock/edge/cli.h"
 #include "cli/requests.h"
 #include "cli/table.h"
 #include "clients/cpp/lease_clock.h"
+#include "service/lock/edge/cli.h"
 
 namespace quorate::cli {
 

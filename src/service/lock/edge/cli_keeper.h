@@ -46,7 +46,7 @@ class Keeper {
   mutable std::atomic<bool> lost_ = false;
   std::mutex mutex_;
   std::condition_variable wake_;
-  bool ends_ = false;        // guarded by mutex_, as the next
+  bool ends_ = false;  // guarded by mutex_, as the next
   Holds holds_;
   uint64_t broken_seen_ = 0;  // the thread's own
   std::thread thread_;

@@ -7,9 +7,9 @@
 #include <vector>
 
 #include "base/text.h"
-#include "service/lock/edge/cli.h"
 #include "cli/requests.h"
 #include "cli/table.h"
+#include "service/lock/edge/cli.h"
 
 namespace quorate::cli {
 

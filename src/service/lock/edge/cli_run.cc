@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate lock NAME... -- CMD: a command that runs only while it holds a lock, or several.
 //
-// The command has an owner of its own, which a thread keeps alive (keeper.h) and which is closed at
-// the end in any case. If its lease expires, or another client takes the lock from it, the command
-// gets SIGTERM, and after a grace period SIGKILL. An owner that was named may also belong to
-// another process, for example to a command around this one. Then only the locks that were acquired
-// here are released.
+// The command has an owner of its own, which a thread keeps alive (cli_keeper.h) and which is
+// closed at the end in any case. If its lease expires, or another client takes the lock from it,
+// the command gets SIGTERM, and after a grace period SIGKILL. An owner that was named may also
+// belong to another process, for example to a command around this one. Then only the locks that
+// were acquired here are released.
 #include <algorithm>
 #include <boost/json/serialize.hpp>
 #include <cerrno>
@@ -16,13 +16,13 @@
 #include <memory>
 #include <thread>
 
+#include "cli/requests.h"
+#include "cli/table.h"
+#include "service/lock/edge/cli.h"
 #include "service/lock/edge/cli_child.h"
 #include "service/lock/edge/cli_claim.h"
 #include "service/lock/edge/cli_keeper.h"
-#include "service/lock/edge/cli.h"
 #include "service/lock/edge/cli_signals.h"
-#include "cli/requests.h"
-#include "cli/table.h"
 
 namespace quorate::cli {
 

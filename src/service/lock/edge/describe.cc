@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "verb/describe.h"
+#include "service/lock/edge/describe.h"
+
 #include "service/lock/api.h"
 #include "service/lock/detector.h"
 #include "service/lock/state.h"
+#include "verb/describe.h"
 
 namespace quorate::service {
 

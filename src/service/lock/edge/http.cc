@@ -5,9 +5,9 @@
 #include <utility>
 
 #include "edge/http/arguments.h"
-#include "service/lock/edge/http_watch.h"
 #include "edge/http/bind_verbs.h"
 #include "edge/http/json_source.h"
+#include "service/lock/edge/http_watch.h"
 #include "service/lock/state.h"
 
 namespace quorate::edge::http {

@@ -12,11 +12,11 @@
 #include <utility>
 #include <vector>
 
-#include "service/lock/edge/http.h"
-#include "edge/http/testing.h"
 #include "edge/http/bind_verbs.h"
+#include "edge/http/testing.h"
 #include "edge/testing.h"
 #include "service/lock/api.h"
+#include "service/lock/edge/http.h"
 #include "service/lock/state.h"
 #include "state/machines_test.h"
 

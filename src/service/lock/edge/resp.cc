@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// LOCK commands that do not fit the convention of edge/resp/verbs. A lock that is not free is a
+// LOCK commands that do not fit the convention of verb_rows.h. A lock that is not free is a
 // null, as with SET NX; what a client did wrong, a deadlock and a lost lease are errors.
+#include "service/lock/edge/resp.h"
 #include "base/limits.h"
 #include "base/text.h"
-#include "service/lock/edge/resp.h"
-#include "service/lock/edge/resp_words.h"
+#include "edge/resp/words_source.h"
 #include "service/kv/edge/resp/place.h"
 #include "service/kv/edge/resp/verb_rows.h"
-#include "edge/resp/words_source.h"
 #include "service/lock/api.h"
+#include "service/lock/edge/resp_words.h"
 
 namespace quorate::edge::resp {
 namespace {

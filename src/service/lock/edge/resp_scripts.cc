@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// EVAL, EVALSHA and SCRIPT, for the scripts of lock libraries: see session/scripts.h.
+// EVAL, EVALSHA and SCRIPT, for the scripts of lock libraries: see resp/scripts.h.
 
 #include <algorithm>
 
 #include "base/limits.h"
 #include "base/text.h"
-#include "service/lock/edge/resp.h"
 #include "service/kv/edge/resp/expiry.h"
 #include "service/kv/edge/resp/place.h"
+#include "service/lock/edge/resp.h"
 
 namespace quorate::edge::resp {
 namespace {

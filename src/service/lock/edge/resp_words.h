@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// LockWords: what stands in a LOCK command that does not fit the convention of edge/resp/verbs, and
+// LockWords: what stands in a LOCK command that does not fit the convention of verb_rows.h, and
 // the replies that have maps within maps. Internal to the folder.
 #pragma once
 

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate queue: the commands that read files or print tables. The others are generic (cli/verbs).
-#include "cli/commands.h"
+// quorate queue: the commands that read files or print tables. The others are generic
+// (verb_commands.h).
 #include "service/queue/edge/cli.h"
+#include "cli/commands.h"
 #include "cli/verb_commands.h"
+#include "service/queue/edge/describe.h"
 
 namespace quorate::cli {
 namespace {
@@ -83,7 +85,7 @@ constexpr std::string_view kIntro =
 }  // namespace
 
 std::span<const Command> queue_commands() {
-  static const std::vector<Command> kAll = verb_commands("queue", kCommands);
+  static const std::vector<Command> kAll = verb_commands(service::describe_queue(), kCommands);
   return kAll;
 }
 

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands of "quorate queue" that are not generic, one function per row. Internal to the
-// folder.
+// The commands of "quorate queue".
 #pragma once
 
 #include <string_view>
@@ -10,12 +9,15 @@
 
 namespace quorate::cli {
 
-// queue_messages.cc
+[[nodiscard]] std::span<const Command> queue_commands();
+[[nodiscard]] Exit queue_main(const std::vector<std::string>& words, Io& io);
+
+// cli_messages.cc
 [[nodiscard]] Exit queue_produce(Session& session);
 [[nodiscard]] Exit queue_consume(Session& session);
 [[nodiscard]] Exit queue_peek(Session& session);
 
-// queue_look.cc
+// cli_look.cc
 [[nodiscard]] Exit queue_list(Session& session);
 [[nodiscard]] Exit queue_info(Session& session);
 [[nodiscard]] Exit queue_partitions(Session& session);

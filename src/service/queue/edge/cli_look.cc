@@ -5,8 +5,8 @@
 #include <boost/json/serialize.hpp>
 #include <vector>
 
-#include "service/queue/edge/cli.h"
 #include "cli/table.h"
+#include "service/queue/edge/cli.h"
 
 namespace quorate::cli {
 

@@ -6,8 +6,8 @@
 
 #include "base/limits.h"
 #include "base/text.h"
-#include "service/queue/edge/cli.h"
 #include "cli/table.h"
+#include "service/queue/edge/cli.h"
 
 namespace quorate::cli {
 

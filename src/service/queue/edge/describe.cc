@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "verb/describe.h"
+#include "service/queue/edge/describe.h"
+
 #include "service/queue/state.h"
+#include "verb/describe.h"
 
 namespace quorate::service {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The routes of queues that the generic ones (edge/http/verbs) do not cover: a raw body as one
+// The routes of queues that the generic ones (bind_verbs.h) do not cover: a raw body as one
 // message, and the two calls of older queue services, POST /queue/produce/{queue} and GET
 // /queue/consume/{queue}.
 #pragma once

@@ -8,12 +8,12 @@
 #include <utility>
 
 #include "base/text.h"
-#include "service/queue/edge/http.h"
-#include "edge/http/testing.h"
 #include "edge/http/bind_verbs.h"
+#include "edge/http/testing.h"
 #include "edge/testing.h"
-#include "state/one_group_test.h"
+#include "service/queue/edge/http.h"
 #include "service/queue/state.h"
+#include "state/one_group_test.h"
 
 namespace quorate::edge::http {
 namespace {

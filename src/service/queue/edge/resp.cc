@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// QUEUE commands that do not fit the convention of edge/resp/verbs: lists of structs as words.
+// QUEUE commands that do not fit the convention of verb_rows.h: lists of structs as words.
+#include "service/queue/edge/resp.h"
+
 #include <string>
 #include <vector>
 
-#include "service/queue/edge/resp.h"
-#include "service/kv/edge/resp/place.h"
 #include "edge/resp/reply_sink.h"
-#include "service/kv/edge/resp/verb_rows.h"
 #include "edge/resp/words_source.h"
+#include "service/kv/edge/resp/place.h"
+#include "service/kv/edge/resp/verb_rows.h"
 #include "service/queue/state.h"
 
 namespace quorate::edge::resp {

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate stream: manages jobs of the cluster by the generic commands (cli/verbs), and runs SQL on
-// this machine. For SQL it starts quorate-stream, a separate program, so that the server does not
-// need the library that runs SQL.
+// quorate stream: manages jobs of the cluster by the generic commands (verb_commands.h), and runs
+// SQL on this machine. For SQL it starts quorate-stream, a separate program, so that the server
+// does not need the library that runs SQL.
+#include "service/stream/edge/cli.h"
+
 #include <spawn.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -15,10 +17,11 @@
 #include "base/text.h"
 #include "cli/commands.h"
 #include "cli/files.h"
+#include "cli/programs.h"
 #include "cli/requests.h"
-#include "service/stream/edge/cli.h"
 #include "cli/table.h"
 #include "cli/verb_commands.h"
+#include "service/stream/edge/describe.h"
 
 namespace quorate::cli {
 
@@ -31,35 +34,7 @@ constexpr std::string_view kEngineCommands[] = {"run",   "explain", "validate",
 // These verbs are for workers and for `export`: programs use them through the APIs.
 constexpr std::string_view kNotForPeople[] = {"take", "complete", "end", "leave", "beat", "state"};
 
-constexpr std::string_view kEngine = "quorate-stream";
-
-// The engine is beside this program, or on the PATH.
-std::string engine_beside() {
-  std::error_code ignored;
-  return std::filesystem::read_symlink("/proc/self/exe", ignored).replace_filename(kEngine);
-}
-
-// The form that exec and posix_spawn want. Valid as long as `words`.
-std::vector<char*> pointers_to(std::vector<std::string>& words) {
-  std::vector<char*> pointers;
-  for (std::string& word : words) {
-    pointers.push_back(word.data());
-  }
-  pointers.push_back(nullptr);
-  return pointers;
-}
-
-// Does not return if the engine is installed.
-Exit run_engine(std::vector<std::string> words, Io& io) {
-  words.insert(words.begin(), std::string(kEngine));
-  const std::vector<char*> arguments = pointers_to(words);
-  const std::string beside = engine_beside();
-  ::execv(beside.c_str(), arguments.data());
-  ::execvp(arguments.front(), arguments.data());
-  io.error("quorate: the stream engine is not installed: there is no " + beside +
-           ", and none on the PATH.\nTo build it, in a clone of Quorate: ./dev build stream\n");
-  return Exit::kUsage;
-}
+constexpr OtherProgram kEngine = {"quorate-stream", "the stream engine", "./dev build stream"};
 
 struct Script {
   std::string name;
@@ -70,7 +45,7 @@ struct Script {
 // or if there is no engine on this machine.
 bool are_right(const std::vector<Script>& scripts) {
   const File input(std::tmpfile());
-  std::vector<std::string> words = {std::string(kEngine), "check-scripts"};
+  std::vector<std::string> words = {std::string(kEngine.name), "check-scripts"};
   for (const Script& script : scripts) {
     words.insert(words.end(), {script.name, std::to_string(script.text.size())});
     if (input == nullptr ||
@@ -86,7 +61,7 @@ bool are_right(const std::vector<Script>& scripts) {
   ::posix_spawn_file_actions_init(&actions);
   ::posix_spawn_file_actions_adddup2(&actions, ::fileno(input.get()), STDIN_FILENO);
   pid_t process = 0;
-  const bool has_begun = ::posix_spawn(&process, engine_beside().c_str(), &actions, nullptr,
+  const bool has_begun = ::posix_spawn(&process, path_beside(kEngine).c_str(), &actions, nullptr,
                                        arguments.data(), environ) == 0 ||
                          ::posix_spawnp(&process, arguments.front(), &actions, nullptr,
                                         arguments.data(), environ) == 0;
@@ -258,7 +233,7 @@ const Command kCommands[] = {
 
 std::span<const Command> stream_commands() {
   static const std::vector<Command> kAll = [] {
-    std::vector<Command> commands = verb_commands("stream", kCommands);
+    std::vector<Command> commands = verb_commands(service::describe_stream(), kCommands);
     std::erase_if(commands, [](const Command& command) {
       return std::find(std::begin(kNotForPeople), std::end(kNotForPeople), command.name) !=
              std::end(kNotForPeople);
@@ -277,9 +252,10 @@ Exit stream_main(const std::vector<std::string>& words, Io& io) {
   const bool is_for_engine =
       words.size() > command && std::find(std::begin(kEngineCommands), std::end(kEngineCommands),
                                           words[command]) != std::end(kEngineCommands);
-  return is_for_engine ? run_engine(asks_help ? std::vector<std::string>{"help"} : words, io)
-                       : run_command("stream", "SQL over events as they arrive.", stream_commands(),
-                                     words, io);
+  return is_for_engine
+             ? hand_over_to(kEngine, asks_help ? std::vector<std::string>{"help"} : words, io)
+             : run_command("stream", "SQL over events as they arrive.", stream_commands(), words,
+                           io);
 }
 
 }  // namespace quorate::cli

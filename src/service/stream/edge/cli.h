@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands of "quorate stream", for completions; stream_main (commands.h) runs them.
+// The commands of "quorate stream".
 #pragma once
 
 #include <span>
@@ -7,6 +7,9 @@
 #include "cli/session.h"
 
 namespace quorate::cli {
+
+// Does not return if the stream engine is there.
+[[nodiscard]] Exit stream_main(const std::vector<std::string>& words, Io& io);
 
 [[nodiscard]] std::span<const Command> stream_commands();
 

@@ -5,8 +5,8 @@
 
 #include "base/text.h"
 #include "cli/requests.h"
-#include "service/stream/edge/cli.h"
 #include "cli/table.h"
+#include "service/stream/edge/cli.h"
 
 namespace quorate::cli {
 

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "service/stream/edge/describe.h"
+
 #include <algorithm>
 #include <string>
 #include <utility>
 
 #include "base/text.h"
-#include "verb/describe.h"
 #include "service/stream/state.h"
+#include "verb/describe.h"
 
 namespace quorate::service {
 namespace {

@@ -6,10 +6,10 @@
 
 #include "base/hash.h"
 #include "edge/http/arguments.h"
-#include "service/stream/edge/http_form.h"
 #include "edge/http/bind_verbs.h"
 #include "edge/http/json_sink.h"
 #include "edge/http/json_source.h"
+#include "service/stream/edge/http_form.h"
 #include "service/stream/state.h"
 
 namespace quorate::edge::http {

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate runs: whole runs.
+#include "service/task/edge/cli.h"
+
 #include <boost/json/array.hpp>
 #include <vector>
 
 #include "base/text.h"
 #include "cli/requests.h"
 #include "cli/table.h"
-#include "service/task/edge/cli.h"
 
 namespace quorate::cli {
 

@@ -23,7 +23,7 @@ inline constexpr Flag kPoolFlag = {"--pool", "POOL", "the workers that share the
 // take over the wait within --timeout.
 inline constexpr Duration kRunWait = Duration::seconds(5);
 
-// run_task.cc: the tasks of one run.
+// cli_run_task.cc: the tasks of one run.
 [[nodiscard]] Exit run_submit(Session& session);
 [[nodiscard]] Exit run_results(Session& session);
 [[nodiscard]] Exit run_follow(Session& session);

@@ -8,8 +8,8 @@
 
 #include "base/hash.h"
 #include "edge/http/arguments.h"
-#include "service/task/edge/http_run_stream.h"
 #include "edge/http/bind_verbs.h"
+#include "service/task/edge/http_run_stream.h"
 
 namespace quorate::edge::http {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The routes of runs and workers that the generic ones (edge/http/verbs) do not cover: runs as
+// The routes of runs and workers that the generic ones (bind_verbs.h) do not cover: runs as
 // streams of events, and four paths of older test coordinators.
 #pragma once
 

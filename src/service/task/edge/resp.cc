@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // TASK commands whose verbs have lists of structs. A Redis client says one task, or one result, per
 // command, and pipelines many of them.
+#include "service/task/edge/resp.h"
+
 #include <string_view>
 #include <utility>
 #include <vector>
 
-#include "service/kv/edge/resp/place.h"
-#include "service/task/edge/resp.h"
-#include "service/kv/edge/resp/verb_rows.h"
 #include "edge/resp/words_source.h"
+#include "service/kv/edge/resp/place.h"
+#include "service/kv/edge/resp/verb_rows.h"
 #include "service/task/state.h"
 
 namespace quorate::edge::resp {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands for tasks that edge/resp/verbs does not make.
+// The commands for tasks that verb_rows.h does not make.
 #pragma once
 
 #include <span>

@@ -2,12 +2,12 @@
 // The commands about the server: CONFIG, COMMAND, TIME, INFO, WAIT, and unsupported ones.
 #include <algorithm>
 
+#include "base/glob.h"
+#include "service/kv/edge/resp/client.h"
 #include "service/kv/edge/resp/command_docs.h"
 #include "service/kv/edge/resp/families.h"
 #include "service/kv/edge/resp/help.h"
 #include "service/kv/edge/resp/info.h"
-#include "service/kv/edge/resp/client.h"
-#include "base/glob.h"
 
 namespace quorate::edge::resp {
 namespace {

@@ -26,9 +26,9 @@
 #include <vector>
 
 #include "base/hash.h"
-#include "service/kv/edge/resp/context.h"
 #include "edge/resp/connection.h"
 #include "edge/resp/session.h"
+#include "service/kv/edge/resp/context.h"
 
 namespace quorate::edge::resp {
 
@@ -85,7 +85,6 @@ class Client final : public Session {
   [[nodiscard]] service::kv::ReadOptions read_options() const {  // likewise
     return {.mode = mode_, .caller = caller()};
   }
-  [[nodiscard]] service::CommandKey command_key() const { return once_; }  // likewise
   // Answers with the error in a command.
   Taken refuse(std::string_view error);
 

@@ -17,6 +17,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/text.h"
 #include "base/time.h"
 #include "edge/resp/connection.h"
 #include "edge/resp/parser.h"
@@ -114,6 +115,8 @@ struct Action {
   std::span<const Row> subcommands = {};
 };
 
+struct VerbCommand;
+
 struct Row {
   std::string_view name;  // lower case
   int arity;              // with the name; negative: at least so many
@@ -125,6 +128,7 @@ struct Row {
   std::string_view since;  // the version of Redis that brought it
   std::string_view summary;
   Action action = {};
+  const VerbCommand* verb = nullptr;  // of a row that verb_rows() has made
 };
 
 // One of several commands that run together: its operations are in their common list.
@@ -155,10 +159,6 @@ inline constexpr char kTransactionsBusy[] =
     "BUSY too many unfinished transactions wait at this node; try again later";
 inline constexpr char kCrossSlot[] = "CROSSSLOT Keys in request don't hash to the same slot";
 
-// `lower` must be in lower case.
-[[nodiscard]] bool is_word(std::string_view argument, std::string_view lower);
-[[nodiscard]] std::string lower_case(std::string_view text);
-[[nodiscard]] std::string upper_case(std::string_view text);
 // True for "inf" and similar words, which Redis reads as a number and refuses with another error.
 [[nodiscard]] bool is_infinite(std::string_view argument);
 // Writes a refusal or an environment error. If Redis has no text for it, that of the code table is

@@ -4,9 +4,9 @@
 #include <algorithm>
 #include <initializer_list>
 
-#include "service/kv/edge/resp/help.h"
-#include "service/kv/edge/resp/client.h"
 #include "base/glob.h"
+#include "service/kv/edge/resp/client.h"
+#include "service/kv/edge/resp/help.h"
 
 namespace quorate::edge::resp {
 namespace {

@@ -8,15 +8,15 @@
 
 #include "base/prng.h"
 #include "edge/gate.h"
+#include "edge/resp/server.h"
+#include "env/clock.h"
+#include "service/kv/api.h"
 #include "service/kv/edge/resp/cursors.h"
 #include "service/kv/edge/resp/figures.h"
 #include "service/kv/edge/resp/scripts.h"
 #include "service/kv/edge/resp/table.h"
 #include "service/kv/edge/resp/topology.h"
 #include "service/kv/edge/resp/watching.h"
-#include "edge/resp/server.h"
-#include "env/clock.h"
-#include "service/kv/api.h"
 #include "service/kv/keyspaces.h"
 #include "verb/any_api.h"
 

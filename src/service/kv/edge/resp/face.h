@@ -7,9 +7,9 @@
 #include <memory>
 #include <string>
 
-#include "service/kv/edge/resp/kv_watch.h"
-#include "service/kv/edge/resp/context.h"
 #include "edge/resp/server.h"
+#include "service/kv/edge/resp/context.h"
+#include "service/kv/edge/resp/kv_watch.h"
 
 namespace quorate::edge::resp {
 
@@ -24,7 +24,7 @@ class Face {
     service::kv::Keyspaces& keyspaces;
     std::span<const service::AnyApi> services;  // all whose verbs are declared
     Topology& topology;
-    Table::Families commands;  // edge/all has them
+    Table::Families commands;  // all_edges.h has them
     Metrics* metrics;
   };
   struct Options {

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands on hashes.
 #include "base/limits.h"
-#include "service/kv/edge/resp/families.h"
 #include "service/kv/edge/resp/client.h"
 #include "service/kv/edge/resp/command.h"
+#include "service/kv/edge/resp/families.h"
 #include "state/decimal.h"
 
 namespace quorate::edge::resp {
@@ -153,7 +153,7 @@ std::string build_write(Arguments arguments, Task& task) {
 }
 
 template <Form::Tell tell>
-std::string build_put(Arguments arguments, Task& task) {
+std::string build_put_fields(Arguments arguments, Task& task) {
   if (arguments.size() % 2 != 0) {
     return "ERR wrong number of arguments for '" + lower_case(arguments[0]) + "' command";
   }
@@ -239,9 +239,9 @@ constexpr auto kValue = &kv::Hashed::Entry::value;
 
 constexpr Row kHashCommands[] = {
     {"hset", -4, kStore | kFast, 1, 1, 1, "hash", "2.0.0",
-     "Sets fields of a hash and counts the new ones.", build_put<tell_number>},
+     "Sets fields of a hash and counts the new ones.", build_put_fields<tell_number>},
     {"hmset", -4, kStore | kFast, 1, 1, 1, "hash", "2.0.0", "Sets fields of a hash.",
-     build_put<tell_done>},
+     build_put_fields<tell_done>},
     {"hsetnx", 4, kStore | kFast, 1, 1, 1, "hash", "2.0.0",
      "Sets a field of a hash if there is none.", build_write<Write::kPutIfAbsent, tell_number>},
     {"hget", 3, kLook | kFast, 1, 1, 1, "hash", "2.0.0", "Gives the value of a field.",

@@ -4,9 +4,9 @@
 #include <algorithm>
 #include <functional>
 
+#include "service/kv/edge/resp/client.h"
 #include "service/kv/edge/resp/families.h"
 #include "service/kv/edge/resp/help.h"
-#include "service/kv/edge/resp/client.h"
 
 namespace quorate::edge::resp {
 namespace {

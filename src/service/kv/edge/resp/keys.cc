@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands on keys with any type of value: existence and expiry.
-#include "service/kv/edge/resp/families.h"
-#include "service/kv/edge/resp/help.h"
 #include "service/kv/edge/resp/command.h"
 #include "service/kv/edge/resp/expiry.h"
+#include "service/kv/edge/resp/families.h"
+#include "service/kv/edge/resp/help.h"
 #include "service/kv/hash_value.h"
 
 namespace quorate::edge::resp {

@@ -103,7 +103,7 @@ void tell_how_many_touched(const Told& told, Reply& reply) {
 constexpr uint32_t kAnyCondition = KvWords::kAbsent | KvWords::kCondition;
 
 // KV.PUT key value [options]
-std::string build_put(Arguments arguments, Task& task) {
+std::string build_kv_put(Arguments arguments, Task& task) {
   KvWords words;
   std::string error =
       words.read(arguments, 3, KvWords::kLifetime | kAnyCondition | KvWords::kPrevious);
@@ -117,7 +117,7 @@ std::string build_put(Arguments arguments, Task& task) {
 }
 
 // KV.GET key [NOVALUE]
-std::string build_get(Arguments arguments, Task& task) {
+std::string build_kv_get(Arguments arguments, Task& task) {
   KvWords words;
   std::string error = words.read(arguments, 2, KvWords::kBare);
   task.ops.emplace_back(kv::Get{.key = arguments[1], .with_value = !words.is_bare});
@@ -126,7 +126,7 @@ std::string build_get(Arguments arguments, Task& task) {
 }
 
 // KV.DEL key [options]
-std::string build_delete(Arguments arguments, Task& task) {
+std::string build_kv_delete(Arguments arguments, Task& task) {
   KvWords words;
   std::string error = words.read(arguments, 2, KvWords::kCondition | KvWords::kPrevious);
   task.ops.emplace_back(kv::Delete{
@@ -226,11 +226,11 @@ constexpr uint32_t kManyKeys = kSpread | kNoMulti;
 constexpr Row kKvCommands[] = {
     {"kv.put", -3, kStoreFast, 1, 1, 1, kGroup, kSince,
      "Sets a key: EX PX EXAT PXAT KEEPTTL, one of NX XX IFVERSION IFREVISION IFVALUE, GET.",
-     build_put},
+     build_kv_put},
     {"kv.get", -2, kReadOnly | kFast, 1, 1, 1, kGroup, kSince,
-     "Gives a key with its version and revisions: NOVALUE.", build_get},
+     "Gives a key with its version and revisions: NOVALUE.", build_kv_get},
     {"kv.del", -2, kWrite | kFast, 1, 1, 1, kGroup, kSince,
-     "Deletes a key: one of XX IFVERSION IFREVISION IFVALUE, GET.", build_delete},
+     "Deletes a key: one of XX IFVERSION IFREVISION IFVALUE, GET.", build_kv_delete},
     {"kv.incr", -3, kStoreFast, 1, 1, 1, kGroup, kSince,
      "Adds to an integer, and tells its version: EX PX EXAT PXAT.", build_increment},
     {"kv.mput", -4, kWrite | kDenyOom | kManyKeys, 0, 0, 0, kGroup, kSince,

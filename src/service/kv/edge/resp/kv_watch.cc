@@ -216,7 +216,7 @@ void KvWatches::pump() {
 namespace {
 
 // KV.WATCH [PREFIX key] [AFTER cursor]
-void start_watch(Client& client, Arguments arguments, Ticket ticket) {
+void start_kv_watch(Client& client, Arguments arguments, Ticket ticket) {
   KvWords words;
   std::string error = words.read(arguments, 1, KvWords::kAfter);
   if (client.watch_id != 0) {
@@ -235,16 +235,16 @@ void start_watch(Client& client, Arguments arguments, Ticket ticket) {
   client.connection().finish(ticket, [&](Reply& reply) { reply.error(error); });
 }
 
-void run_unwatch(Client& client, Arguments, Reply& reply) {
+void run_kv_unwatch(Client& client, Arguments, Reply& reply) {
   client.end_watch();
   reply.ok();
 }
 
 constexpr Row kKvWatchCommands[] = {
     {"kv.watch", -1, kReadOnly, 0, 0, 0, "kv", "0.1.0",
-     "Tells changes of keys as they happen: PREFIX, AFTER.", start_watch},
+     "Tells changes of keys as they happen: PREFIX, AFTER.", start_kv_watch},
     {"kv.unwatch", 1, kNoMulti | kWhileWatching, 0, 0, 0, "kv", "0.1.0", "Ends the watch.",
-     run_unwatch},
+     run_kv_unwatch},
 };
 
 }  // namespace

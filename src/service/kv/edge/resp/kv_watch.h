@@ -15,10 +15,10 @@
 #include <string_view>
 #include <vector>
 
-#include "service/kv/edge/resp/client.h"
-#include "service/kv/edge/resp/watching.h"
 #include "env/clock.h"
 #include "env/timer.h"
+#include "service/kv/edge/resp/client.h"
+#include "service/kv/edge/resp/watching.h"
 #include "service/kv/watches.h"
 
 namespace quorate::edge::resp {

@@ -9,9 +9,9 @@
 #include <string>
 #include <string_view>
 
+#include "service/kv/api.h"
 #include "service/kv/edge/resp/command.h"
 #include "service/kv/edge/resp/place.h"
-#include "service/kv/api.h"
 
 namespace quorate::edge::resp {
 

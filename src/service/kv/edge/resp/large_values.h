@@ -6,8 +6,8 @@
 #include <cstddef>
 #include <optional>
 
-#include "service/kv/edge/resp/command.h"
 #include "service/kv/api.h"
+#include "service/kv/edge/resp/command.h"
 
 namespace quorate::edge::resp {
 
@@ -17,7 +17,7 @@ namespace quorate::edge::resp {
 [[nodiscard]] bool grows_value(const service::kv::Txn::Op& op);
 // True for a small command that copies a large value.
 [[nodiscard]] bool copies_much(service::kv::Api& kv, const service::kv::Txn::Op& op);
-// True if the node may let the operations wait for those of other clients (server/pacing).
+// True if the node may let the operations wait for those of other clients (paced_proposer.h).
 [[nodiscard]] bool writes_much(service::kv::Api& kv, const Ops& ops);
 
 }  // namespace quorate::edge::resp

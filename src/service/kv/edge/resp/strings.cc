@@ -3,12 +3,12 @@
 #include <algorithm>
 
 #include "base/limits.h"
-#include "service/kv/edge/resp/families.h"
 #include "service/kv/edge/resp/client.h"
 #include "service/kv/edge/resp/command.h"
 #include "service/kv/edge/resp/expiry.h"
-#include "state/decimal.h"
+#include "service/kv/edge/resp/families.h"
 #include "service/kv/hash_value.h"
+#include "state/decimal.h"
 
 namespace quorate::edge::resp {
 namespace {

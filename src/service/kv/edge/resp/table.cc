@@ -9,8 +9,6 @@ namespace {
 
 constexpr size_t kNameBytesMax = 32;
 
-char lower(char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c + ('a' - 'A')) : c; }
-
 bool fits(int arity, size_t arguments) {
   return arity >= 0 ? arguments == static_cast<size_t>(arity)
                     : arguments >= static_cast<size_t>(-arity);
@@ -29,26 +27,6 @@ std::string unknown(Arguments arguments) {
 }
 
 }  // namespace
-
-bool is_word(std::string_view argument, std::string_view lower_word) {
-  return argument.size() == lower_word.size() &&
-         std::equal(argument.begin(), argument.end(), lower_word.begin(),
-                    [](char left, char right) { return lower(left) == right; });
-}
-
-std::string lower_case(std::string_view text) {
-  std::string lowered(text);
-  std::transform(lowered.begin(), lowered.end(), lowered.begin(), lower);
-  return lowered;
-}
-
-std::string upper_case(std::string_view text) {
-  std::string raised(text);
-  std::transform(raised.begin(), raised.end(), raised.begin(), [](char c) {
-    return c >= 'a' && c <= 'z' ? static_cast<char>(c - ('a' - 'A')) : c;
-  });
-  return raised;
-}
 
 bool is_infinite(std::string_view argument) {
   if (!argument.empty() && (argument[0] == '+' || argument[0] == '-')) {
@@ -118,7 +96,7 @@ Table::Entry* Table::find(std::string_view name) {
   if (name.size() > kNameBytesMax) {
     return nullptr;
   }
-  std::transform(name.begin(), name.end(), lowered, lower);
+  std::transform(name.begin(), name.end(), lowered, lower_case_of);
   const auto found = by_name_.find(std::string_view(lowered, name.size()));
   return found == by_name_.end() ? nullptr : found->second;
 }

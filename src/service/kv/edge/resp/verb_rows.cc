@@ -5,29 +5,22 @@
 #include <deque>
 #include <memory>
 #include <string>
-#include <unordered_map>
 #include <unordered_set>
 #include <utility>
 
 #include "base/assert.h"
-#include "service/kv/edge/resp/place.h"
 #include "edge/resp/reply_sink.h"
 #include "edge/resp/words_source.h"
-#include "verb/service_info.h"
+#include "service/kv/edge/resp/place.h"
 #include "verb/schema.h"
+#include "verb/service_info.h"
 
 namespace quorate::edge::resp {
 
 using service::FieldInfo;
 using service::VerbInfo;
 
-namespace {
-
-constexpr std::string_view kSinceRedis = "7.0.15";
-constexpr service::Rule kWaitRule = {.text = "Milliseconds to wait if there is nothing."};
-
-// A verb as a command; the table lives as long as the process, and is never changed.
-struct Command {
+struct VerbCommand {
   service::ServiceId service;
   std::string_view family;  // "queue"
   const VerbInfo* verb;
@@ -35,6 +28,11 @@ struct Command {
   std::string name;  // "queue.extend"
   std::string summary;
 };
+
+namespace {
+
+constexpr std::string_view kSinceRedis = "7.0.15";
+constexpr service::Rule kWaitRule = {.text = "Milliseconds to wait if there is nothing."};
 
 std::string summary_of(const VerbInfo& verb, const std::vector<FieldInfo>& fields) {
   std::string options;
@@ -46,43 +44,22 @@ std::string summary_of(const VerbInfo& verb, const std::vector<FieldInfo>& field
   return std::string(verb.verb.text) + (options.empty() ? "" : options + ".");
 }
 
-const std::deque<Command>& verb_commands() {
-  static const std::deque<Command> kCommands = [] {
-    std::deque<Command> commands;
-    for (const service::ServiceInfo& service : service::all_services()) {
-      for (const VerbInfo& verb : service.verbs()) {
-        if (!service::has_word(verb.verb)) {
-          continue;
-        }
-        std::vector<FieldInfo> fields = service::fields_of(verb);
-        if (verb.may_wait) {
-          fields.push_back(
-              {.name = "wait", .type = service::FieldType::kDuration, .rule = &kWaitRule});
-        }
-        std::string summary = summary_of(verb, fields);
-        std::string name =
-            std::string(service.name.one).append(".").append(service::word_of(verb.verb));
-        commands.push_back({service.id, service.name.one, &verb, std::move(fields), std::move(name),
-                            std::move(summary)});
-      }
-    }
-    return commands;
-  }();
-  return kCommands;
+VerbCommand make_command(const service::ServiceInfo& service, const VerbInfo& verb) {
+  std::vector<FieldInfo> fields = service::fields_of(verb);
+  if (verb.may_wait) {
+    fields.push_back({.name = "wait", .type = service::FieldType::kDuration, .rule = &kWaitRule});
+  }
+  std::string summary = summary_of(verb, fields);
+  std::string name = std::string(service.name.one).append(".").append(service::word_of(verb.verb));
+  return {service.id,        service.name.one, &verb,
+          std::move(fields), std::move(name),  std::move(summary)};
 }
 
-const Command& command_of(std::string_view name) {
-  static const std::unordered_map<std::string_view, const Command*> kByName = [] {
-    std::unordered_map<std::string_view, const Command*> by_name;
-    for (const Command& command : verb_commands()) {
-      by_name.emplace(command.name, &command);
-    }
-    return by_name;
-  }();
-  return *kByName.at(lower_case(name));
+const VerbCommand& command_of(Client& client, std::string_view name) {
+  return *client.context().table.find(name)->row->verb;
 }
 
-const service::AnyApi& api_of(Client& client, const Command& command) {
+const service::AnyApi& api_of(Client& client, const VerbCommand& command) {
   const std::span<const service::AnyApi> services = client.context().services;
   const auto found = std::find_if(services.begin(), services.end(), [&](const auto& api) {
     return api.service() == command.service;
@@ -105,7 +82,7 @@ void answer(const Place& place, const VerbInfo& verb, const Result<service::Prin
 }
 
 Session::Taken flow_verb(Client& client, Arguments arguments) {
-  const Command& command = command_of(arguments[0]);
+  const VerbCommand& command = command_of(client, arguments[0]);
   const std::optional<Ticket> ticket = begin_write_of(client, arguments[1]);
   if (!ticket.has_value()) {
     return Session::Taken::kLater;
@@ -121,7 +98,7 @@ Session::Taken flow_verb(Client& client, Arguments arguments) {
 }
 
 void start_verb(Client& client, Arguments arguments, Ticket ticket) {
-  const Command& command = command_of(arguments[0]);
+  const VerbCommand& command = command_of(client, arguments[0]);
   const VerbInfo& verb = *command.verb;
   const service::AnyApi& api = api_of(client, command);
   const Place place = place_of(client, ticket);
@@ -149,7 +126,7 @@ void start_verb(Client& client, Arguments arguments, Ticket ticket) {
   }
 }
 
-Row row_of(const Command& command) {
+Row row_of(const VerbCommand& command) {
   const auto required = std::count_if(command.fields.begin(), command.fields.end(),
                                       [](const FieldInfo& field) { return field.is_required; });
   const bool is_open =
@@ -178,11 +155,12 @@ Row row_of(const Command& command) {
           command.family,
           kSinceRedis,
           command.summary,
-          is_alone ? Action(start_verb) : Action(flow_verb)};
+          is_alone ? Action(start_verb) : Action(flow_verb),
+          &command};
 }
 
 // A list of structs cannot be said in words, but by a row of its own.
-bool has_words(const Command& command) {
+bool has_words(const VerbCommand& command) {
   return std::none_of(command.fields.begin(), command.fields.end(), [](const FieldInfo& field) {
     return field.type == service::FieldType::kList && !field.items.empty() &&
            !field.items.front().name.empty();
@@ -191,7 +169,9 @@ bool has_words(const Command& command) {
 
 }  // namespace
 
-std::vector<Row> verb_rows(Table::Families exceptions) {
+std::vector<Row> verb_rows(std::span<const service::ServiceInfo> services,
+                           Table::Families exceptions) {
+  static std::deque<VerbCommand> kept;
   std::unordered_set<std::string_view> names;
   for (const std::span<const Row> rows : exceptions) {
     for (const Row& row : rows) {
@@ -199,9 +179,15 @@ std::vector<Row> verb_rows(Table::Families exceptions) {
     }
   }
   std::vector<Row> rows;
-  for (const Command& command : verb_commands()) {
-    if (!names.contains(command.name) && has_words(command)) {
-      rows.push_back(row_of(command));
+  for (const service::ServiceInfo& service : services) {
+    for (const VerbInfo& verb : service.verbs()) {
+      if (!service::has_word(verb.verb)) {
+        continue;
+      }
+      VerbCommand command = make_command(service, verb);
+      if (!names.contains(command.name) && has_words(command)) {
+        rows.push_back(row_of(kept.emplace_back(std::move(command))));
+      }
     }
   }
   return rows;

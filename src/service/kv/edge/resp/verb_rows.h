@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The Redis commands of every service whose verbs are declared: SERVICE.VERB, with required fields
 // by position and the others by name. What does not fit this convention is a row in the folder of
-// the service (edge/resp/queue, say), which takes the place of the generic one.
+// the service (service/queue/edge, say), which takes the place of the generic one.
 #pragma once
 
 #include <span>
@@ -12,11 +12,14 @@
 #include "service/kv/edge/resp/table.h"
 #include "verb/api.h"
 #include "verb/schema.h"
+#include "verb/service_info.h"
 
 namespace quorate::edge::resp {
 
-// Without those whose names are among the exceptions.
-[[nodiscard]] std::vector<Row> verb_rows(Table::Families exceptions);
+// Leaves out those whose names are among the exceptions. The rows refer to memory that is never
+// freed, so call this once.
+[[nodiscard]] std::vector<Row> verb_rows(std::span<const service::ServiceInfo> services,
+                                         Table::Families exceptions);
 
 // The options of the present command, from ONCE and FENCE.
 [[nodiscard]] service::CallOptions call_options(const Client& client);

@@ -5,11 +5,11 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "base/glob.h"
 #include "base/limits.h"
 #include "service/kv/edge/resp/families.h"
 #include "service/kv/edge/resp/place.h"
 #include "service/kv/edge/resp/walk.h"
-#include "base/glob.h"
 #include "service/kv/hash_value.h"
 
 namespace quorate::edge::resp {

@@ -1,0 +1,173 @@
+# Makes the targets of each folder of the layer table. The names of its files say what they are. In
+# src/service/queue, for example:
+#
+#   *_test.cc    the program service_queue_test, whose cases ctest knows as service_queue.*
+#   X_main.cc    the program quorate-X
+#   X_bench.cc   the program quorate-X-bench
+#   cli*.cc      the objects service_queue_cli, which are cold: see QUORATE_COLD
+#   other *.cc   the objects service_queue
+#
+# A folder needs a CMakeLists.txt only for what it has besides.
+include(GoogleTest)
+add_custom_target(tests)
+add_custom_target(benches)
+add_custom_target(headers)
+
+# Moves the entries of the list `from` that match the pattern to the list `to`.
+macro(quorate_take to from pattern)
+  set(${to} ${${from}})
+  list(FILTER ${to} INCLUDE REGEX "${pattern}")
+  list(FILTER ${from} EXCLUDE REGEX "${pattern}")
+endmacro()
+
+# Gives a target its sources. With QUORATE_JOIN they are compiled as one: the compiler then reads
+# each header and instantiates each template once, which halves its work.
+function(quorate_compile target precompiled)
+  if(QUORATE_JOIN)
+    list(TRANSFORM ARGN REPLACE "^src/" "")
+    quorate_joined_source(ARGN ${target} ${ARGN})
+  endif()
+  target_sources(${target} PRIVATE ${ARGN})
+  target_precompile_headers(${target} REUSE_FROM precompiled_${precompiled})
+endfunction()
+
+# Links a program with the objects of its layer and of all that the layer needs. Each object has
+# copies of the inline functions that it uses, and the linker keeps the first copy. So the cold
+# objects come last, and the program's own after them.
+function(quorate_link program layer)
+  quorate_needs(${layer} ${ARGN})
+  set(hot "")
+  set(cold "")
+  foreach(folder IN LISTS folders)
+    list(APPEND hot ${hot_objects_of_${folder}})
+    list(APPEND cold ${cold_objects_of_${folder}})
+  endforeach()
+  list(APPEND hot ${cold})
+  list(TRANSFORM hot REPLACE ".+" "$<TARGET_OBJECTS:\\0>")
+  target_sources(${program} PRIVATE ${hot})
+  target_link_libraries(${program} PRIVATE ${libraries} Threads::Threads)
+endfunction()
+
+# The headers of all other libraries are in the system's folders.
+function(quorate_find_headers target)
+  if(duckdb IN_LIST libraries_of_row_${row})
+    target_link_libraries(${target} PRIVATE duckdb)
+  endif()
+endfunction()
+
+function(quorate_add_objects target temperature precompiled)
+  if(ARGN)
+    add_library(${target} OBJECT EXCLUDE_FROM_ALL)
+    quorate_compile(${target} ${precompiled} ${ARGN})
+    quorate_find_headers(${target})
+    if(temperature STREQUAL cold)
+      target_compile_options(${target} PRIVATE ${QUORATE_COLD})
+    endif()
+    set(${temperature}_objects_of_${folder} ${${temperature}_objects_of_${folder}} ${target}
+        PARENT_SCOPE)
+  endif()
+endfunction()
+
+function(quorate_add_program source)
+  get_filename_component(name ${source} NAME_WE)
+  string(REGEX REPLACE "^quorate_main$|_main$" "" name ${name})
+  string(REPLACE "_" "-" name "quorate_${name}")
+  string(REGEX REPLACE "-$" "" name ${name})
+  add_executable(${name})
+  quorate_compile(${name} ${precompiled_of_${folder}} ${source})
+  quorate_link(${name} ${layer})
+  if(cold IN_LIST kind_of_row_${row})
+    target_compile_options(${name} PRIVATE ${QUORATE_COLD})
+  endif()
+  if(name MATCHES "bench$")
+    add_dependencies(benches ${name})
+  else()
+    add_dependencies(tests ${name})
+  endif()
+endfunction()
+
+function(quorate_add_tests)
+  if(ARGN)
+    add_library(${name}_cases OBJECT EXCLUDE_FROM_ALL)
+    quorate_compile(${name}_cases test ${ARGN})
+    target_compile_options(${name}_cases PRIVATE ${QUORATE_COLD})
+    target_compile_definitions(${name}_cases PRIVATE QUORATE_TESTDATA="${path}/testdata")
+    add_executable(${name}_test)
+    quorate_link(${name}_test ${layer} testing ${tests_of_row_${row}})
+    target_link_libraries(${name}_test PRIVATE ${name}_cases -lgtest_main -lgtest)
+    set_target_properties(${name}_test PROPERTIES RUNTIME_OUTPUT_DIRECTORY tests)
+    gtest_discover_tests(${name}_test TEST_PREFIX ${name}. DISCOVERY_TIMEOUT 60
+                         PROPERTIES TIMEOUT 600)
+    add_dependencies(tests ${name}_test)
+  endif()
+endfunction()
+
+# A source includes its own header first, so the preset `alone` shows that this header compiles by
+# itself. Each other header gets a source for that.
+function(quorate_check_headers)
+  set(sources "")
+  foreach(header IN LISTS ARGN)
+    string(REGEX REPLACE "\\.h$" ".cc" own_source ${header})
+    if(NOT own_source IN_LIST QUORATE_FILES)
+      quorate_joined_source(source headers/${header} ${header})
+      list(APPEND sources ${source})
+    endif()
+  endforeach()
+  if(sources)
+    add_library(${name}_headers OBJECT EXCLUDE_FROM_ALL ${sources})
+    quorate_find_headers(${name}_headers)
+    add_dependencies(headers ${name}_headers)
+  endif()
+endfunction()
+
+macro(quorate_enter_folder)
+  set(layer ${layer_of_${folder}})
+  set(row ${row_of_${layer}})
+  set(path ${path_of_${folder}})
+  string(REPLACE "/" "_" name ${folder})
+  set(sources ${QUORATE_FILES})
+  list(FILTER sources INCLUDE REGEX "^${path}/[^/]+$")
+  quorate_take(headers sources "\\.h$")
+  quorate_take(tests sources "_test\\.cc$")
+  quorate_take(programs sources "_(main|bench)\\.cc$")
+endmacro()
+
+# The examples are programs of their own, see their CMakeLists.txt.
+list(REMOVE_ITEM QUORATE_FOLDERS clients/cpp/examples)
+if(NOT TARGET duckdb)
+  list(FILTER QUORATE_FOLDERS EXCLUDE REGEX "^engine/stream")
+endif()
+
+foreach(folder IN LISTS QUORATE_FOLDERS)
+  quorate_enter_folder()
+  quorate_needs(${layer})
+  set(precompiled standard)
+  foreach(library IN ITEMS json asio)
+    if(library IN_LIST libraries)
+      set(precompiled ${library})
+    endif()
+  endforeach()
+  set(precompiled_of_${folder} ${precompiled})
+  if(cold IN_LIST kind_of_row_${row})
+    quorate_add_objects(${name} cold ${precompiled} ${sources})
+  else()
+    quorate_take(commands sources "/edge/cli[^/]*$")
+    quorate_add_objects(${name} hot ${precompiled} ${sources})
+    quorate_add_objects(${name}_cli cold ${precompiled} ${commands})
+  endif()
+  if(NOT QUORATE_JOIN)
+    quorate_check_headers(${headers})
+  endif()
+endforeach()
+
+foreach(folder IN LISTS QUORATE_FOLDERS)
+  quorate_enter_folder()
+  quorate_add_tests(${tests})
+  foreach(program IN LISTS programs)
+    quorate_add_program(${program})
+  endforeach()
+  if(EXISTS ${CMAKE_SOURCE_DIR}/${path}/CMakeLists.txt)
+    include(${path}/CMakeLists.txt)
+  endif()
+endforeach()
+add_subdirectory(clients/cpp/examples)

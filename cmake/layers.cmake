@@ -1,0 +1,98 @@
+# Reads the layer table of ARCHITECTURE.md, which is the only list of folders and dependencies.
+# tools/tidy compares each #include with the same table.
+#
+# A layer is a folder that a row names, together with its subfolders that no row names. This file
+# sets:
+#   QUORATE_FOLDERS                  all folders with C++ files, in the order of their rows
+#   path_of_FOLDER                   its directory: "node" is src/node, "bench" is bench
+#   layer_of_FOLDER                  the layer that it belongs to
+#   row_of_LAYER                     the number of its row
+#   {includes,tests,libraries,kind}_of_row_N   the cells of a row, as lists
+set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ARCHITECTURE.md)
+file(READ ARCHITECTURE.md page)
+string(REGEX MATCH "\\| folders \\| may include[^\n]*\n[^\n]*\n((\\|[^\n]*\n)+)" _ "${page}")
+string(REGEX REPLACE "[` ]" "" rows "${CMAKE_MATCH_1}")
+string(REGEX MATCHALL "[^\n]+" rows "${rows}")
+set(last_row -1)
+foreach(row IN LISTS rows)
+  math(EXPR last_row "${last_row} + 1")
+  string(REPLACE "|" ";" cells "${row}")
+  list(POP_FRONT cells _)
+  foreach(column IN ITEMS folders includes tests libraries kind)
+    list(POP_FRONT cells cell)
+    string(REPLACE "," ";" ${column}_of_row_${last_row} "${cell}")
+  endforeach()
+  foreach(name IN LISTS folders_of_row_${last_row})
+    set("row_named_${name}" ${last_row})
+  endforeach()
+endforeach()
+
+# Sets `out` to the folder, or to its nearest parent, that has a row.
+function(quorate_find_layer out folder)
+  set(layer ${folder})
+  while(layer)
+    string(REGEX REPLACE "^service/[a-z]+" "service/*" pattern ${layer})
+    foreach(name IN ITEMS ${layer} ${pattern})
+      if(DEFINED "row_named_${name}")
+        set(variable "row_named_${name}")
+        set(${out} ${layer} PARENT_SCOPE)
+        set(row_of_${layer} ${${variable}} PARENT_SCOPE)
+        return()
+      endif()
+    endforeach()
+    get_filename_component(layer ${layer} DIRECTORY)
+  endwhile()
+  message(FATAL_ERROR "The layer table of ARCHITECTURE.md has no row for ${folder}.")
+endfunction()
+
+file(GLOB_RECURSE QUORATE_FILES CONFIGURE_DEPENDS RELATIVE ${CMAKE_SOURCE_DIR}
+     src/*.cc src/*.h bench/*.cc bench/*.h clients/cpp/*.cc clients/cpp/*.h include/*.h)
+list(TRANSFORM QUORATE_FILES REPLACE "/[^/]+$" "" OUTPUT_VARIABLE paths)
+list(REMOVE_DUPLICATES paths)
+set(QUORATE_FOLDERS "")
+set(QUORATE_LAYERS "")
+foreach(path IN LISTS paths)
+  string(REGEX REPLACE "^src/" "" folder ${path})
+  set(path_of_${folder} ${path})
+  quorate_find_layer(layer ${folder})
+  set(layer_of_${folder} ${layer})
+  list(APPEND QUORATE_LAYERS ${layer})
+  list(APPEND QUORATE_FOLDERS "${row_of_${layer}}:${folder}")
+endforeach()
+list(REMOVE_DUPLICATES QUORATE_LAYERS)
+list(SORT QUORATE_FOLDERS COMPARE NATURAL)
+list(TRANSFORM QUORATE_FOLDERS REPLACE "^[0-9]+:" "")
+
+# Sets `folders` and `libraries` to all that a program of this layer must link: what the layer may
+# include, what those may include, and so on. Further arguments name more layers.
+function(quorate_needs layer)
+  set(found "")
+  set(libraries "")
+  set(left base ${layer} ${ARGN})
+  while(left)
+    list(POP_FRONT left name)
+    string(REPLACE "*" "[a-z]+" pattern ${name})
+    set(layers ${QUORATE_LAYERS})
+    list(FILTER layers INCLUDE REGEX "^${pattern}$")
+    if(NOT layers)
+      message(FATAL_ERROR "The layer table of ARCHITECTURE.md names ${name}, which is no layer.")
+    endif()
+    list(REMOVE_ITEM layers ${found})
+    foreach(each IN LISTS layers)
+      get_filename_component(parent ${each} DIRECTORY)
+      list(TRANSFORM includes_of_row_${row_of_${each}} REPLACE "^\\.\\.$" "${parent}"
+           OUTPUT_VARIABLE included)
+      list(APPEND found ${each})
+      list(APPEND left ${included})
+      list(APPEND libraries ${libraries_of_row_${row_of_${each}}})
+    endforeach()
+  endwhile()
+  set(folders "")
+  foreach(folder IN LISTS QUORATE_FOLDERS)
+    if(layer_of_${folder} IN_LIST found)
+      list(APPEND folders ${folder})
+    endif()
+  endforeach()
+  list(REMOVE_DUPLICATES libraries)
+  return(PROPAGATE folders libraries)
+endfunction()

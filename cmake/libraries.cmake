@@ -1,0 +1,49 @@
+# The libraries of others: a target for each name in the column "libraries" of the layer table, and
+# their precompiled headers.
+find_package(Threads REQUIRED)
+find_package(OpenSSL REQUIRED)
+find_package(Python3 3.9 REQUIRED COMPONENTS Interpreter)
+
+# Only the programs that use a library need it to be installed, so the linker looks for these.
+foreach(library IN ITEMS uring=uring zlib=z zstd=zstd rdkafka=rdkafka)
+  string(REPLACE "=" ";" library ${library})
+  list(POP_FRONT library name)
+  add_library(${name} INTERFACE)
+  target_link_libraries(${name} INTERFACE -l${library})
+endforeach()
+
+set(QUORATE_DUCKDB "" CACHE PATH "where DuckDB is; without it, the stream engine is not built")
+if(QUORATE_DUCKDB)
+  include(duckdb)
+endif()
+
+# The bodies of Asio, Beast and JSON are compiled once, here. All files must agree on that.
+add_compile_definitions(BOOST_ASIO_SEPARATE_COMPILATION BOOST_ASIO_NO_DEPRECATED
+                        BOOST_BEAST_SEPARATE_COMPILATION BOOST_JSON_STATIC_LINK
+                        BOOST_CONTAINER_STATIC_LINK)
+quorate_joined_source(source asio boost/asio/impl/src.hpp boost/asio/ssl/impl/src.hpp
+                      boost/beast/src.hpp)
+add_library(asio STATIC EXCLUDE_FROM_ALL ${source})
+target_link_libraries(asio PUBLIC OpenSSL::SSL OpenSSL::Crypto)
+quorate_joined_source(source json boost/json/src.hpp)
+add_library(json STATIC EXCLUDE_FROM_ALL ${source})
+
+# Precompiled headers hold only the headers of others. They can hide a missing #include, so the
+# preset `alone` does without them.
+function(quorate_precompile name)
+  quorate_joined_source(source precompiled_${name})
+  add_library(precompiled_${name} OBJECT EXCLUDE_FROM_ALL ${source})
+  target_precompile_headers(precompiled_${name} PRIVATE
+    <algorithm> <array> <atomic> <chrono> <cstdint> <deque> <functional> <map> <memory> <mutex>
+    <optional> <set> <span> <sstream> <string> <string_view> <unordered_map> <utility> <variant>
+    <vector> ${ARGN})
+endfunction()
+
+set(json_headers <filesystem> <boost/json.hpp>)
+set(asio_headers ${json_headers} <boost/asio/buffer.hpp> <boost/asio/io_context.hpp>
+    <boost/asio/ip/tcp.hpp> <boost/asio/post.hpp> <boost/asio/steady_timer.hpp>
+    <boost/asio/write.hpp>)
+quorate_precompile(standard)
+quorate_precompile(json ${json_headers})
+quorate_precompile(asio ${asio_headers})
+quorate_precompile(test <gtest/gtest.h>)

@@ -1,1 +1,0 @@
-quorate_folder(NAME engine_runner_find DEPS base engine_runner_plan engine_runner_exec json)

@@ -1,1 +1,0 @@
-quorate_folder(NAME engine_runner_report DEPS base engine_runner_plan)

@@ -1,1 +1,0 @@
-quorate_folder(NAME stream_operators DEPS base stream_kernel)

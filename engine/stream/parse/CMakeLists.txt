@@ -1,1 +1,0 @@
-quorate_folder(NAME stream_parse DEPS base stream_kernel)

@@ -1,1 +1,0 @@
-quorate_folder(NAME stream_s3 DEPS base client)

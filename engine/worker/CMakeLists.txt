@@ -1,1 +1,0 @@
-quorate_folder(NAME engine_worker DEPS base client engine_tasks engine_runner_plan engine_runner_exec engine_runner_pytest json)

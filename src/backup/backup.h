@@ -1,0 +1,17 @@
+// SPDX-License-Identifier: Apache-2.0
+// quorate backup, quorate restore: copies of a cluster's data, made while it serves.
+#pragma once
+
+#include <span>
+#include <string>
+#include <vector>
+
+#include "cli/session.h"
+
+namespace quorate::cli {
+
+[[nodiscard]] std::span<const Command> backup_commands();
+[[nodiscard]] Exit backup_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] Exit restore_main(const std::vector<std::string>& words, Io& io);
+
+}  // namespace quorate::cli

@@ -1,1 +1,0 @@
-quorate_folder(NAME cli_exec DEPS base client cli engine_tasks engine_worker engine_runner_plan engine_runner_exec engine_runner_find json)

@@ -1,1 +1,0 @@
-quorate_folder(NAME cli_kv DEPS base client cli json)

@@ -1,1 +1,0 @@
-quorate_folder(NAME cli_task DEPS base client cli json)

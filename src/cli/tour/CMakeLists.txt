@@ -1,1 +1,0 @@
-quorate_folder(NAME cli_tour DEPS base client cli json)

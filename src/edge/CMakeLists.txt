@@ -1,1 +1,0 @@
-quorate_folder(NAME edge DEPS base env asio)

@@ -1,1 +1,0 @@
-quorate_folder(NAME edge_all DEPS base env edge http_wire http_fields http_verbs http_cache http_lock http_queue http_stream http_task resp_wire resp_session resp_verbs resp_cache resp_kv resp_lock resp_queue resp_task resp service service_verb)

@@ -1,1 +1,0 @@
-quorate_folder(NAME http_task DEPS base env edge http_wire http_fields http http_verbs service service_verb service_task json)

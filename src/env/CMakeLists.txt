@@ -1,1 +1,0 @@
-quorate_folder(NAME env DEPS base)

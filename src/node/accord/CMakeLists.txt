@@ -1,1 +1,0 @@
-quorate_folder(NAME node_accord DEPS base env)

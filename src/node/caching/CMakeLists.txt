@@ -1,1 +1,0 @@
-quorate_folder(NAME node_caching DEPS base cache service)

@@ -1,1 +1,0 @@
-quorate_folder(NAME node_pacing DEPS base cache env service)

@@ -1,0 +1,20 @@
+// SPDX-License-Identifier: Apache-2.0
+// The one list of all services. The server, the protocols, the command line and the console loop
+// over it. It is here and not in `main`, because an embedded node needs it too.
+#pragma once
+
+#include <span>
+
+#include "state/registry.h"
+#include "verb/service_info.h"
+
+namespace quorate::service {
+
+[[nodiscard]] std::span<const ServiceInfo> all_services();
+// Before: it is in the list.
+[[nodiscard]] const ServiceInfo& info_of(ServiceId id);
+
+// Adds a factory for the machine of each of them, and for that of the meta group.
+void add_all(Registry& registry, SpillDisk* disk = nullptr);
+
+}  // namespace quorate::service

@@ -1,1 +1,0 @@
-quorate_folder(NAME service DEPS base TEST_DEPS testing)

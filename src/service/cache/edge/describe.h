@@ -1,0 +1,11 @@
+// SPDX-License-Identifier: Apache-2.0
+// The description of the cache for the list of services.
+#pragma once
+
+#include "verb/service_info.h"
+
+namespace quorate::service {
+
+[[nodiscard]] ServiceInfo describe_cache();
+
+}  // namespace quorate::service

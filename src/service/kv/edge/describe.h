@@ -1,0 +1,11 @@
+// SPDX-License-Identifier: Apache-2.0
+// The description of keys and values for the list of services.
+#pragma once
+
+#include "verb/service_info.h"
+
+namespace quorate::service {
+
+[[nodiscard]] ServiceInfo describe_kv();
+
+}  // namespace quorate::service

@@ -1,1 +1,0 @@
-quorate_folder(NAME service_spill DEPS base)

@@ -1,1 +1,0 @@
-quorate_folder(NAME sim_history DEPS base)

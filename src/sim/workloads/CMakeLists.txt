@@ -1,1 +1,0 @@
-quorate_folder(NAME sim_workloads DEPS base cache service meta service_cache service_kv service_lock service_queue service_stream service_task service_value sim_check sim_history sim_world)

@@ -1,1 +1,0 @@
-quorate_folder(NAME wal DEPS base env TEST_DEPS testing)
