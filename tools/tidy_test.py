@@ -11,16 +11,12 @@ from tidy import check, cpp, services, tree  # noqa: E402  (the path must be set
 
 LICENCE = "// SPDX-License-Identifier: Apache-2.0\n"
 TABLE = """# Architecture
-| folder | may include | tests also | kind |
-|---|---|---|---|
-| `base/` | (nothing) | testing | pure |
-| `env/` | base | | interfaces |
-| `raft/` | base | testing | pure |
-| `node/` | base, env, raft, service/* | testing | I/O |
-| `service/kv/` | base | testing | pure |
-| `service/lock/` | base | testing | pure |
-| `testing/` | base | | tests only |
-| `include/quorate/` | base | | public |
+| folders | may include | tests also | libraries | kind |
+|---|---|---|---|---|
+| `base`, `raft`, `service/*` | | | | pure |
+| `env`, `testing`, `include/quorate` | | | | |
+| `node` | env, raft, service/* | | | |
+| `service/*/edge` | .., env | node | asio | cold |
 """
 HEADER = LICENCE + "// A thing.\n#pragma once\n\n"
 LOG = LICENCE + '#include "raft/log.h"\n'
@@ -35,10 +31,8 @@ CLEAN = {
                                       "TEST(log, a_gap_is_refused) { check(); }\n",
     "src/raft/log_bench.cc": LICENCE + "#include <benchmark/benchmark.h>\n"
                                        "#include \"raft/log.h\"\n\ndouble seconds();\n",
-    "src/raft/CMakeLists.txt": "quorate_folder(NAME raft DEPS base TEST_DEPS testing)\n",
     "src/node/node.cc": LICENCE + "#include \"raft/log.h\"\n#include \"service/kv/state.h\"\n",
     "src/service/kv/state.h": HEADER + "#include \"base/ids.h\"\n",
-    "src/service/kv/CMakeLists.txt": "quorate_folder(NAME service_kv DEPS base)\n",
     "src/testing/script.h": HEADER,
 }
 
@@ -83,21 +77,24 @@ FAULTS = [
     ("an inner layer that includes the public face", "src/raft/votes.cc",
      LICENCE + '#include "quorate/store.h"\n',
      "src/raft/votes.cc:2: raft may not include include/quorate (\"quorate/store.h\") [layers]"),
-    ("a library that the table forbids", "src/raft/CMakeLists.txt",
-     "quorate_folder(NAME raft\n  DEPS base env)\n",
-     "src/raft/CMakeLists.txt:1: raft may not depend on env (DEPS) [layers]"),
-    ("a library by the last word of its folder", "src/raft/CMakeLists.txt",
-     "quorate_folder(NAME raft DEPS base kv)\n",
-     "src/raft/CMakeLists.txt:1: raft may not depend on kv (DEPS) [layers]"),
-    ("a library of others in a pure folder", "src/raft/CMakeLists.txt",
-     "quorate_folder(NAME raft DEPS base asio)\n",
-     "src/raft/CMakeLists.txt:1: raft may not depend on asio (DEPS) [layers]"),
-    ("a test library as a plain one", "src/raft/CMakeLists.txt",
-     "quorate_folder(NAME raft DEPS base testing)\n",
-     "src/raft/CMakeLists.txt:1: raft may not depend on testing (DEPS) [layers]"),
+    ("a service includes another one", "src/service/lock/wait.cc",
+     LICENCE + '#include "service/kv/state.h"\n',
+     "src/service/lock/wait.cc:2: service/lock may not include service/kv "
+     "(\"service/kv/state.h\") [layers]"),
+    ("a machine includes its edge", "src/service/kv/expiry.cc",
+     LICENCE + '#include "service/kv/edge/http.h"\n',
+     "src/service/kv/expiry.cc:2: service/kv may not include service/kv/edge "
+     "(\"service/kv/edge/http.h\") [layers]"),
+    ("an edge includes a foreign machine", "src/service/lock/edge/http.cc",
+     LICENCE + '#include "service/kv/state.h"\n',
+     "src/service/lock/edge/http.cc:2: service/lock/edge may not include service/kv "
+     "(\"service/kv/state.h\") [layers]"),
+    ("a subfolder has the row of its parent", "src/raft/votes/count.cc",
+     LICENCE + '#include "env/clock.h"\n',
+     "src/raft/votes/count.cc:2: raft/votes may not include env (\"env/clock.h\") [layers]"),
     ("no layer table", "ARCHITECTURE.md", "# Architecture\n",
      "ARCHITECTURE.md:1: the layer table is missing [layers]"),
-    ("two rows for one folder", "ARCHITECTURE.md", TABLE + "| `raft` | base, env | | pure |\n",
+    ("two rows for one folder", "ARCHITECTURE.md", TABLE + "| `raft` | env | | | pure |\n",
      f"ARCHITECTURE.md:{TABLE.count(chr(10)) + 1}: raft has a row already [layers]"),
 
     ("a clock in a pure folder", "src/raft/votes.cc", LICENCE + "#include <chrono>\n",
@@ -130,16 +127,16 @@ FAULTS = [
      LICENCE + "void f(int a, int b, std::map<int, int> c, int d, int e, int g) {}\n",
      "src/node/node.cc:2: f has 6 parameters > 5 [size]"),
     ("six parameters of a declaration", "src/node/group.h",
-     HEADER + "class A {\n public:\n  void f(int a, int b, int c, int d, int e, int g);\n};\n",
-     "src/node/group.h:7: f has 6 parameters > 5 [size]"),
+     HEADER + "class A {\n public:\n  void F(int a, int b, int c, int d, int e, int g);\n};\n",
+     "src/node/group.h:7: F has 6 parameters > 5 [size]"),
     ("six parameters of a lambda", "src/node/node.cc",
      LICENCE + "void f() {\n"
                "  auto g = [](int a, int b, int c, int d, int e, int h) { return a; };\n}\n",
      "src/node/node.cc:3: lambda has 6 parameters > 5 [size]"),
     ("a source file of 601 lines", "src/node/node.cc", LICENCE + "\n" * 600,
      "src/node/node.cc:1: 601 lines > 600 [size]"),
-    ("a header of 301 lines", "src/node/group.h", HEADER + "int a;\n" * 299,
-     "src/node/group.h:1: 301 lines without comments > 300 [size]"),
+    ("a header of 601 lines", "src/node/group.h", HEADER + "int a;\n" * 597,
+     "src/node/group.h:1: 601 lines > 600 [size]"),
     ("a test file of 801 lines", "src/node/node_test.cc", LICENCE + "\n" * 800,
      "src/node/node_test.cc:1: 801 lines > 800 [size]"),
     ("a transcript of 201 lines", "src/raft/testdata/vote.txt", "\n" * 201,
@@ -174,6 +171,12 @@ FAULTS = [
      "src/service/lock/wait.cc:3: \"Of one who waits. ...\": name the subject first [comments]"),
     ("a file that opens without a subject", "src/node/node.cc", LICENCE + "// What a node does.\n",
      "src/node/node.cc:2: \"What a node does. ...\": name the subject first [comments]"),
+    ("a comment names a file that is gone", "src/node/node.cc",
+     LICENCE + "// See raft/log.h, log.cc and raft/votes.h.\n",
+     "src/node/node.cc:2: there is no file raft/votes.h [references]"),
+    ("a function that nothing uses", "src/node/group.h",
+     HEADER + "void called();\nint left() { called(); }\n",
+     "src/node/group.h:6: nothing uses left [references]"),
     ("a link that leads nowhere", "docs/a.md", "See [b](b.md#part).\n",
      "docs/a.md:1: b.md#part leads nowhere [links]"),
     ("a link to a heading that is not there", "docs/a.md",
@@ -254,9 +257,21 @@ class Tidy(unittest.TestCase):
         self.assertEqual(self.findings({"src/raft/log.h": HEADER + ITERATED,
                                         "src/raft/log.cc": code}), [])
 
-    def test_other_folders_may_link_libraries_of_others(self):
-        text = "quorate_folder(NAME node DEPS base raft asio LINK ZLIB::ZLIB)\n"
-        self.assertEqual(self.findings({"src/node/CMakeLists.txt": text}), [])
+    def test_an_edge_may_include_its_machine_and_is_not_pure(self):
+        text = LICENCE + '#include <thread>\n#include "service/kv/state.h"\n'
+        self.assertEqual(self.findings({"src/service/kv/edge/resp/client.cc": text}), [])
+
+    def test_a_definition_is_no_use_of_a_function(self):
+        files = {"src/raft/log.h": HEADER + "class Log {\n  void cut();\n};\n",
+                 "src/raft/log.cc": LOG + "void Log::cut() {}\n"}
+        self.assertEqual(self.findings(files), ["src/raft/log.h:6: nothing uses cut [references]"])
+
+    def test_the_format_is_checked(self):
+        style = {".clang-format": "BasedOnStyle: Google\nSortIncludes: false\n"}
+        found = self.findings(style | {"src/node/a.cc": LICENCE + "int a;\nint  b;\n",
+                                       "src/node/b.cc": LICENCE + "int a;\n"})
+        self.assertEqual([each for each in found if each.startswith(("src/node/a", "src/node/b"))],
+                         ["src/node/a.cc:3: the format differs: run ./dev format --all [format]"])
 
     def test_only_pure_folders_are_poor(self):
         text = LICENCE + "#include <thread>\ndouble load;\n"
@@ -270,7 +285,7 @@ class Tidy(unittest.TestCase):
 
     def test_each_mutant_has_a_row_and_each_row_a_mutant(self):
         rows = LICENCE + "constexpr MutantRow kTable[] = {\n    {\"votes_twice\", \"a\"},\n};\n"
-        tree = {"ARCHITECTURE.md": TABLE + "| `sim/` | base | | virtual |\n",
+        tree = {"ARCHITECTURE.md": TABLE + "| `sim` | | | | |\n",
                 "src/sim/mutants.cc": rows}
         code = LICENCE + "// See MUTANT(name).\nbool f() { return MUTANT(votes_twice); }\n"
         self.assertEqual(self.findings(tree | {"src/raft/votes.cc": code}), [])
@@ -294,10 +309,11 @@ class Tidy(unittest.TestCase):
             ("src/node/node.cc", "namespace lock = service::lock;", True),
             ("src/node/node.cc", "int a;  // as ServiceId::kLock", False),
             ("src/node/node_test.cc", '#include "service/lock/state.h"', False),
-            ("src/edge/http/lock/bind.cc", '#include "service/lock/state.h"', False),
+            ("src/service/lock/edge/http.cc", '#include "service/lock/state.h"', False),
             ("src/server/all_services.cc", '#include "service/lock/state.h"', False),
-            ("src/service/kv/edge/resp/client.cc", '#include "service/kv/api.h"', False),
-            ("src/service/kv/edge/resp/client.cc", '#include "service/lock/state.h"', True),
+            ("src/server/console/busy_locks.cc", '#include "service/lock/state.h"', False),
+            ("src/server/console/meter.cc", '#include "service/lock/state.h"', True),
+            ("src/cli/lock.cc", '#include "service/lock/state.h"', True),
         ]
         for path, code, is_found in rows:
             with self.subTest(path + ": " + code), tempfile.TemporaryDirectory() as root:
@@ -307,15 +323,7 @@ class Tidy(unittest.TestCase):
                     target.parent.mkdir(parents=True, exist_ok=True)
                     target.write_text(text, encoding="utf-8")
                 files = tree.all_files(root)
-                self.assertEqual(bool(list(services.check(files, most=0))), is_found)
-                self.assertEqual(list(services.check(files, most=1)), [])
-
-    def test_26_source_files_are_too_many_and_tests_do_not_count(self):
-        files = {f"src/node/a{i}.cc": LICENCE for i in range(24)}
-        tests = {f"src/node/a{i}_test.cc": LICENCE for i in range(9)}
-        self.assertEqual(self.findings(files | tests), [])
-        self.assertEqual(self.findings(files | {"src/node/z.cc": LICENCE}),
-                         ["src/node:1: 26 source files > 25: split it [size]"])
+                self.assertEqual(bool(list(services.check(files))), is_found)
 
     def test_generated_and_built_files_are_exempt(self):
         self.assertEqual(self.findings({"src/raft/gen/table.cc": "x" * 200,
@@ -325,10 +333,6 @@ class Tidy(unittest.TestCase):
         for title, code in INNOCENT:
             with self.subTest(title):
                 self.assertEqual(self.findings({"src/node/node.cc": LICENCE + code}), [])
-
-    def test_comments_do_not_count_in_a_header(self):
-        text = HEADER + "// Why.\n" * 400 + "int a;\n" * 290
-        self.assertEqual(self.findings({"src/node/group.h": text}), [])
 
 
 class Cpp(unittest.TestCase):

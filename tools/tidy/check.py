@@ -1,16 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """All rules over one tree."""
-from tidy import comments, cpp, layers, names, purity, services, sizes
+from tidy import comments, cpp, formatting, layers, names, purity, references, services, sizes
 from tidy.tree import all_files
 
 
 def inspect(root):
     """Sorted findings, and the number of files that were looked at."""
     files = [file for file in all_files(root) if _is_ours(file)]
-    table = layers.read_table(_text_of(files, layers.TABLE_FILE))
-    findings = list(layers.check_table(table))
+    table = layers.Table(_text_of(files, layers.TABLE_FILE))
+    findings = list(table.findings)
     findings += layers.check_own_headers(files)
-    findings += sizes.check_folders(files)
+    findings += formatting.check(files, root)
+    findings += references.check_file_names(files)
+    findings += references.check_unused(files)
     findings += names.check_indexes(files)
     findings += names.check_mutants(files)
     findings += names.check_twins(files)
@@ -18,7 +20,6 @@ def inspect(root):
     pairs = _pairs(files)
     for file in files:
         findings += layers.check_file(file, table)
-        findings += layers.check_cmake(file, table)
         findings += purity.check_file(file, table, pairs.get(_pair_key(file), ""))
         findings += sizes.check_file(file)
         findings += names.check_file(file, root)

@@ -1,79 +1,82 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Arrows point down only: each #include is compared with the layer table of ARCHITECTURE.md."""
+"""Arrows point down only: each #include is compared with the layer table of ARCHITECTURE.md.
+
+A layer is a folder that a row names, together with its subfolders that no row names.
+cmake/layers.cmake reads the same table.
+"""
 import dataclasses
 import re
 
-from tidy.tree import Finding, layer_of
+from tidy.tree import Finding
 
 INCLUDE = re.compile(r'^[ \t]*#[ \t]*include[ \t]*"([^"]+)"', re.MULTILINE)
 ANY_INCLUDE = re.compile(r'^[ \t]*#[ \t]*include[ \t]*[<"]([^>"]+)[>"]', re.MULTILINE)
-FOLDER_CALL = re.compile(r"quorate_folder\(([^)]*)\)")
 TABLE_FILE = "ARCHITECTURE.md"
 
 
 @dataclasses.dataclass
-class Layer:
-    folder: str
+class Row:
     may_include: list
     tests_also: list
     pure: bool
     line: int
-    again: int = 0  # the line of a second row for the same folder
-
-    def allows(self, folder, in_test):
-        allowed = self.may_include + (self.tests_also if in_test else [])
-        return folder == self.folder or any(
-            folder == entry or (entry.endswith("/*") and folder.startswith(entry[:-1]))
-            for entry in allowed)
 
 
-def read_table(text):
-    """{folder: Layer} of the table whose header is folder | may include | tests also | kind."""
-    layers = {}
-    inside = False
-    for number, line in enumerate(text.splitlines(), 1):
-        cells = [cell.strip() for cell in line.strip().strip("|").split("|")]
-        if not line.lstrip().startswith("|"):
-            inside = False
-        elif [cell.lower() for cell in cells[:2]] == ["folder", "may include"]:
-            inside = True
-        elif inside and len(cells) >= 4 and not set(cells[0]) <= set("-: "):
-            folder = _name(cells[0])
-            if folder in layers:
-                layers[folder].again = number
-                continue
-            layers[folder] = Layer(folder, _names(cells[1]), _names(cells[2]),
-                                   cells[3].startswith("pure"), number)
-    return layers
+class Table:
+    """The table whose header is: folders | may include | tests also | libraries | kind."""
+
+    def __init__(self, text):
+        self.rows = {}
+        self.findings = []
+        inside = False
+        for number, line in enumerate(text.splitlines(), 1):
+            cells = [re.findall(r"[^`, ]+", cell) for cell in line.split("|")[1:-1]]
+            if line.startswith("| folders | may include |"):
+                inside = True
+            elif not line.startswith("|"):
+                inside = False
+            elif inside and not line.startswith("|---"):
+                self._add(cells[0], Row(cells[1], cells[2], "pure" in cells[4], number))
+        if not self.rows:
+            self.findings.append(Finding(TABLE_FILE, 1, "layers", "the layer table is missing"))
+
+    def _add(self, folders, row):
+        for folder in folders:
+            if self.rows.setdefault(folder, row) is not row:
+                self.findings.append(
+                    Finding(TABLE_FILE, row.line, "layers", f"{folder} has a row already"))
+
+    def find(self, folder):
+        """The layer of a folder and its row; both are None if it has none."""
+        while folder:
+            for name in (folder, _pattern_of(folder)):
+                if name in self.rows:
+                    return folder, self.rows[name]
+            folder = folder.rpartition("/")[0]
+        return None, None
+
+    def allows(self, source, target, in_test):
+        layer, row = self.find(source)
+        other, _ = self.find(target)
+        allowed = [layer, "base"] + row.may_include
+        allowed += ["testing"] + row.tests_also if in_test else []
+        allowed += [layer.rpartition("/")[0]] if ".." in allowed else []
+        return other is not None and (other in allowed or _pattern_of(other) in allowed)
 
 
-def _name(cell):
-    link = re.match(r"\[(.*?)\]", cell)
-    return (link.group(1) if link else cell).strip("` ").rstrip("/")
+def _pattern_of(folder):
+    return re.sub(r"^service/[a-z]+", "service/*", folder)
 
 
-def _names(cell):
-    return [_name(part) for part in cell.split(",") if part.strip() and "nothing" not in part]
-
-
-def check_table(layers):
-    if not layers:
-        yield Finding(TABLE_FILE, 1, "layers", "the layer table is missing")
-    for layer in layers.values():
-        if layer.again:
-            yield Finding(TABLE_FILE, layer.again, "layers", f"{layer.folder} has a row already")
-
-
-def check_file(file, layers):
+def check_file(file, table):
     if not _is_layered(file):
         return
-    layer = layers.get(file.folder)
-    if layer is None:
+    if table.find(file.folder)[0] is None:
         yield file.finding(1, "layers", f"the layer table has no row for {file.folder}")
         return
     for match in INCLUDE.finditer(file.text):
         line = file.text.count("\n", 0, match.start()) + 1
-        yield from _check_include(file, layer, line, match.group(1))
+        yield from _check_include(file, table, line, match.group(1))
 
 
 def check_own_headers(files):
@@ -94,47 +97,14 @@ def check_own_headers(files):
 
 
 def _is_layered(file):
-    roots = ("src/", "include/", "clients/cpp/", "bench/", "tools/", "engine/")
-    return file.is_cpp and file.path.startswith(roots)
+    return file.is_cpp and file.path.startswith(("src/", "include/", "clients/cpp/", "bench/"))
 
 
-def _check_include(file, layer, line, target):
-    folder = target.rsplit("/", 1)[0] if "/" in target else ""
-    if target.startswith("quorate/"):
-        folder = "include/quorate"
-    folder = re.sub(r"/gen$", "", folder)
+def _check_include(file, table, line, target):
+    folder = "include/quorate" if target.startswith("quorate/") else target.rpartition("/")[0]
     if not folder or ".." in target:
         yield file.finding(line, "layers", f'"{target}": name the path from src/')
-    elif not layer.allows(folder, file.is_test):
+    elif not table.allows(file.folder, folder, file.is_test):
         where = "tests of " if file.is_test else ""
         yield file.finding(line, "layers",
-                           f"{where}{layer.folder} may not include {folder} (\"{target}\")")
-
-
-def check_cmake(file, layers):
-    """The libraries that a folder links agree with what it may include.
-
-    A name that is no folder is a library of others; code of a pure folder links none.
-    """
-    if file.name != "CMakeLists.txt":
-        return
-    layer = layers.get(layer_of(file.path.rsplit("/", 1)[0] if "/" in file.path else ""))
-    for match in FOLDER_CALL.finditer(file.text) if layer else ():
-        line = file.text.count("\n", 0, match.start()) + 1
-        for keyword, name in _dependencies(match.group(1).split()):
-            candidates = [folder for folder in layers
-                          if name in (folder.replace("/", "_"), folder.rsplit("/", 1)[-1])]
-            in_test = keyword == "TEST_DEPS"
-            foreign = not candidates and (in_test or not layer.pure)
-            if not foreign and not any(layer.allows(folder, in_test) for folder in candidates):
-                yield file.finding(line, "layers",
-                                   f"{layer.folder} may not depend on {name} ({keyword})")
-
-
-def _dependencies(words):
-    keyword = ""
-    for word in words:
-        if word.isupper():
-            keyword = word
-        elif keyword in ("DEPS", "TEST_DEPS"):
-            yield keyword, word
+                           f"{where}{file.folder} may not include {folder} (\"{target}\")")

@@ -22,10 +22,10 @@ BANNED_CODE = [
 UNORDERED = re.compile(r"\bunordered_(?:multi)?(?:map|set)\s*<")
 
 
-def check_file(file, layers, pair_text):
+def check_file(file, table, pair_text):
     """`pair_text` is the code of x.h and x.cc together: a member is iterated in the other file."""
-    layer = layers.get(file.folder)
-    if layer is None or not layer.pure or not file.is_cpp:
+    _, row = table.find(file.folder)
+    if row is None or not row.pure or not file.is_cpp:
         return
     if file.is_test or file.is_bench:
         return

@@ -1,75 +1,47 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Generic code names no service: it loops over the list of services (service/all).
+"""Generic code names no service: it loops over the list of services (server/all_services.h).
 
-A file names a service if it includes its headers or uses its number or namespace. It may do so in
-the folders and files that have the service's name, in the lists, and where the service is a
-foundation.
-`meta` is not checked: it is the cluster's own state, on which all nodes and the catalogue of the
-other services are built.
+A file names a service if it includes its headers, or uses its number or its namespace.
 """
 import re
 
-from tidy.tree import Finding
-
 # Its enumeration ServiceId numbers all services.
 NUMBERS = "src/state/machine.h"
-# A path with the name of a service or its plural is part of it. So are paths with these words.
-OTHER_WORDS = {
-    "kv": {"key", "keyspaces"},
-    "cache": {"cached", "caching"},
-    "task": {"fleet"},
-    "stream": {"jobs"},
-}
-# The places that connect all services, one for each layer.
-LISTS = ("src/service/all/", "src/edge/all/", "src/server/assembly.", "src/main/quorate_main.cc",
-         "src/sim/workloads/")
-# (service, place): why the code there needs this service and no other.
+# These folders name no service at all.
+GENERIC = ("src/verb/", "src/node/", "src/edge/", "src/cli/", "src/sim/world/")
+# In the server, a file may name the service whose name it has, and these files may name any.
+LISTS = ("src/server/all_", "src/server/assembly.")
+# (service, place): why the server's code there needs this service.
 FOUNDATIONS = {
-    ("kv", "src/edge/resp/"): "a command of Redis is a transaction on keys",
-    ("kv", "src/service/cache/"): "a cache region holds the keys of a keyspace",
-    ("kv", "src/server/cache/"): "the same",
-    ("kv", "src/server/services/cache_"): "the same",
-    ("kv", "src/cli/backup/"): "a backup restores keys as `kv load` does",
-    ("kv", "src/server/pacing/"): "only keys have values that take long to copy",
-    ("cache", "src/server/pacing/"): "a command knows which keys it may change by the cache's rule",
-    ("cache", "src/node/"): "a write waits until no node serves the old value",
-    ("cache", "src/sim/world/"): "a simulated node has the same caches",
+    ("kv", "src/server/key_groups."): "it tells the API of keys where they are",
+    ("kv", "src/server/cache_"): "a cache region holds the keys of a keyspace",
+    ("kv", "src/server/node_caches."): "the same",
+    ("kv", "src/server/resp_"): "a command of Redis is a transaction on keys",
+    ("kv", "src/server/console/meter."): "the same",
+    ("kv", "src/server/paced_"): "only keys have values that take long to copy",
+    ("cache", "src/server/paced_"): "a command knows which keys it may change by the cache's rule",
 }
-# Other files that name a service. Lower this when one is gone; it must never grow.
-STRANGERS_MAX = 2
-PLACE = "tools/tidy/services.py"
 
 
 def names(file, service):
-    pattern = (rf'#include "[\w/]*\b{service}/|\bservice::{service}\b|'
+    pattern = (rf'#include "service/{service}/|\bservice::{service}\b|'
                rf"\bServiceId::k{service.capitalize()}\b")
     return re.search(pattern, re.sub(r"//.*", "", file.text)) is not None
 
 
 def may_name(path, service):
-    own = {service, service + "s"} | OTHER_WORDS.get(service, set())
+    if not path.startswith("src/server/"):
+        return not path.startswith(GENERIC)
     places = LISTS + tuple(place for of, place in FOUNDATIONS if of == service)
-    return not own.isdisjoint(re.split(r"[/_.]", path)) or path.startswith(places)
+    return path.startswith(places) or bool({service, service + "s"} & set(re.split(r"[/_.]", path)))
 
 
-def services_of(files):
+def check(files):
     numbers = next((file.text for file in files if file.path == NUMBERS), "")
-    return [name.lower() for name in re.findall(r"^  k(\w+) = [1-9]", numbers, re.M)
-            if name != "Meta"]
-
-
-def strangers(files):
-    """(file, service): the files that name a service for no reason that is listed here."""
-    services = services_of(files)
-    return [(file, service) for file in files for service in services
-            if file.path.startswith("src/") and file.is_cpp and not file.is_test
-            and not file.is_bench and not may_name(file.path, service) and names(file, service)]
-
-
-def check(files, most=STRANGERS_MAX):
-    found = strangers(files)
-    for file, service in found if len(found) > most else ():
-        yield file.finding(1, "services", f"names {service}: ask the list of services instead "
-                           f"({len(found)} files name one > {most})")
-    if len(found) < most and any(file.path == PLACE for file in files):
-        yield Finding(PLACE, 1, "services", f"lower STRANGERS_MAX to {len(found)}")
+    services = [name.lower() for name in re.findall(r"^  k(\w+) = [1-9]", numbers, re.M)
+                if name != "Meta"]
+    for file in files:
+        for service in services if file.is_cpp and not file.is_test else ():
+            if not may_name(file.path, service) and names(file, service):
+                yield file.finding(1, "services",
+                                   f"names {service}: ask the list of services instead")
