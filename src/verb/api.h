@@ -30,6 +30,7 @@
 #include "verb/bytes.h"
 #include "verb/call.h"
 #include "verb/check.h"
+#include "verb/gathered.h"
 #include "verb/permit.h"
 #include "verb/waiters.h"
 
@@ -61,8 +62,8 @@ class Api : public AnyCalls {
   Api& operator=(const Api&) = delete;
 
   // Names a call that waits for give_up().
-  template <class V, class Done>
-  uint64_t call(const V& verb, const CallOptions& options, Done done);
+  template <class V>
+  uint64_t call(const V& verb, const CallOptions& options, DoneOf<V> done);
 
   // A name of this service lives in the group where it would live as a key.
   [[nodiscard]] GroupId group_of(std::string_view name) const {
@@ -78,21 +79,21 @@ class Api : public AnyCalls {
 
   // ---- for M::Spread: calls to a group of its choice ------------------------------------------
   // `command` is what the group gets, V what it answers.
-  template <class V, class Command, class Done>
-  void propose_to(GroupId group, const Command& command, const CallOptions& options, Done done);
-  template <class V, class Done>
-  void read_from(GroupId group, const V& verb, const CallOptions& options, Done done);
+  template <class V, class Command>
+  void propose_to(GroupId group, const Command& command, const CallOptions& options,
+                  DoneOf<V> done);
+  template <class V>
+  void read_from(GroupId group, const V& verb, const CallOptions& options, DoneOf<V> done);
   // A call that waits, with its own copy of all texts.
-  template <class V, class Done>
+  template <class V>
   struct Kept;
-  template <class V, class Done>
-  [[nodiscard]] std::shared_ptr<Kept<V, Done>> keep(const V& verb, const CallOptions& options,
-                                                    Done done);
+  template <class V>
+  [[nodiscard]] std::shared_ptr<Kept<V>> keep(const V& verb, const CallOptions& options,
+                                              DoneOf<V> done);
   // Makes its attempts by `send(verb, options, on_answer)`, and uses it to return results that no
   // client received.
-  template <class V, class Done, class Send>
-  [[nodiscard]] Waiters::Wait wait_at(GroupId group, std::shared_ptr<Kept<V, Done>> kept,
-                                      Send send);
+  template <class V, class Send>
+  [[nodiscard]] Waiters::Wait wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send send);
 
   template <class V>
   static constexpr bool kIsQuery = kIsAlternative<V, typename M::Query>;
@@ -109,36 +110,35 @@ class Api : public AnyCalls {
   template <class V>
   [[nodiscard]] static Status refusal_of_call(const V& verb, const CallOptions& options);
   [[nodiscard]] Proposer& proposer() const { return proposer_; }
-  // The answer to a V among the encoded answers of the machine.
-  template <class V>
-  [[nodiscard]] static Result<typename V::Answer> decoded(const Status& status,
-                                                          std::string_view answer) {
+  // One kind of answer among the encoded answers of the machine.
+  template <class Answer>
+  [[nodiscard]] static Result<Answer> decoded(const Status& status, std::string_view answer) {
     if (!status.ok()) {
       return status;
     }
     typename M::Answer said = read_answer<typename M::Answer>(answer);
-    return chosen<V>(said);
+    return chosen<Answer>(said);
   }
 
  private:
-  template <class V, class Done>
-  void propose(const V& verb, const CallOptions& options, Done done);
-  template <class V, class Done>
-  void read(const V& verb, const CallOptions& options, Done done);
+  template <class V>
+  void propose(const V& verb, const CallOptions& options, DoneOf<V> done);
+  template <class V>
+  void read(const V& verb, const CallOptions& options, DoneOf<V> done);
   template <class V>
   struct PagesOf;
-  template <class V, class Done>
-  void read_all(const V& verb, const CallOptions& options, Done done);
-  template <class V, class Done>
-  struct Steps;
-  template <class V, class Done>
-  void step(std::shared_ptr<Steps<V, Done>> steps, const CallOptions& options);
-  template <class V, class Done>
-  uint64_t wait(const V& verb, const CallOptions& options, Done done);
-
   template <class V>
-  [[nodiscard]] static Result<typename V::Answer> chosen(typename M::Answer& said) {
-    if (auto* const fields = std::get_if<typename V::Answer>(&said)) {
+  void read_all(const V& verb, const CallOptions& options, DoneOf<V> done);
+  template <class V>
+  struct Steps;
+  template <class V>
+  void step(std::shared_ptr<Steps<V>> steps, const CallOptions& options);
+  template <class V>
+  uint64_t wait(const V& verb, const CallOptions& options, DoneOf<V> done);
+
+  template <class Answer>
+  [[nodiscard]] static Result<Answer> chosen(typename M::Answer& said) {
+    if (auto* const fields = std::get_if<Answer>(&said)) {
       return std::move(*fields);
     }
     if constexpr (Spreading<M>) {
@@ -163,8 +163,8 @@ class Api : public AnyCalls {
   }
 
   // Passes the answer on, and lets spread_ learn from a Misplaced.
-  template <class V, class Done>
-  [[nodiscard]] auto reader(Done done);
+  template <class Answer>
+  [[nodiscard]] Done reader(OnAnswer<Answer> done);
 
   Proposer& proposer_;
   Waiters waiters_;
@@ -173,8 +173,8 @@ class Api : public AnyCalls {
 };
 
 template <class M>
-template <class V, class Done>
-uint64_t Api<M>::call(const V& verb, const CallOptions& options, Done done) {
+template <class V>
+uint64_t Api<M>::call(const V& verb, const CallOptions& options, DoneOf<V> done) {
   const Status refusal = refusal_of_call(verb, options);
   if (!refusal.ok()) {
     done(Result<typename V::Answer>(refusal), Origin{});
@@ -195,8 +195,7 @@ uint64_t Api<M>::call(const V& verb, const CallOptions& options, Done done) {
       read(verb, options, std::move(done));
     }
   } else if constexpr (Stepwise<V>) {
-    step(std::make_shared<Steps<V, Done>>(Steps<V, Done>{OwnedVerb<V>(verb), std::move(done)}),
-         options);
+    step(std::make_shared<Steps<V>>(Steps<V>{OwnedVerb<V>(verb), std::move(done)}), options);
   } else {
     propose(verb, options, std::move(done));
   }
@@ -222,8 +221,8 @@ Status Api<M>::refusal_of_call(const V& verb, const CallOptions& options) {
 // ---- commands -----------------------------------------------------------------------------------
 
 template <class M>
-template <class V, class Done>
-void Api<M>::propose(const V& verb, const CallOptions& options, Done done) {
+template <class V>
+void Api<M>::propose(const V& verb, const CallOptions& options, DoneOf<V> done) {
   if constexpr (can_be_fenced<V>()) {
     if (!options.fence.none()) {
       return propose_to<V>(home_of(verb), typename M::Fenced{options.fence, verb}, options,
@@ -234,32 +233,32 @@ void Api<M>::propose(const V& verb, const CallOptions& options, Done done) {
 }
 
 template <class M>
-template <class V, class Done>
-auto Api<M>::reader(Done done) {
+template <class Answer>
+Done Api<M>::reader(OnAnswer<Answer> done) {
   if constexpr (Spreading<M>) {
     return [this, alive = waiters_.alive(), done = std::move(done)](
                const Status& status, std::string_view answer, const Origin& origin) mutable {
       if (!status.ok()) {
-        return done(Result<typename V::Answer>(status), origin);
+        return done(Result<Answer>(status), origin);
       }
       typename M::Answer said = read_answer<typename M::Answer>(answer);
       if (const auto* const wrong = std::get_if<typename M::Misplaced>(&said); wrong && *alive) {
         spread_.learn(*wrong, origin.group);
       }
-      done(chosen<V>(said), origin);
+      done(chosen<Answer>(said), origin);
     };
   } else {
     return [done = std::move(done)](const Status& status, std::string_view answer,
                                     const Origin& origin) mutable {
-      done(decoded<V>(status, answer), origin);
+      done(decoded<Answer>(status, answer), origin);
     };
   }
 }
 
 template <class M>
-template <class V, class Command, class Done>
+template <class V, class Command>
 void Api<M>::propose_to(GroupId group, const Command& command, const CallOptions& options,
-                        Done done) {
+                        DoneOf<V> done) {
   std::string body = std::exchange(scratch_, {});  // a callback may come back in meanwhile
   body.clear();
   const uint8_t level = write_verb<typename M::Command>(command, body);
@@ -271,27 +270,27 @@ void Api<M>::propose_to(GroupId group, const Command& command, const CallOptions
                      .timeout = options.timeout,
                      .key = options.key,
                      .level = level},
-                    reader<V>(std::move(done)));
+                    reader(std::move(done)));
   scratch_ = std::move(body);
 }
 
 // ---- queries ------------------------------------------------------------------------------------
 
 template <class M>
-template <class V, class Done>
-void Api<M>::read(const V& verb, const CallOptions& options, Done done) {
+template <class V>
+void Api<M>::read(const V& verb, const CallOptions& options, DoneOf<V> done) {
   read_from(home_of(verb), verb, options, std::move(done));
 }
 
 template <class M>
-template <class V, class Done>
-void Api<M>::read_from(GroupId group, const V& verb, const CallOptions& options, Done done) {
+template <class V>
+void Api<M>::read_from(GroupId group, const V& verb, const CallOptions& options, DoneOf<V> done) {
   constexpr bool kIsHeartbeat = requires { V::kIsHeartbeat; };
   if constexpr (!kIsHeartbeat) {
     const LocalRead here = proposer_.read_here(group, M::kService, options.mode);
     if (const M* const machine = typed<M>(here.machine)) {
       typename M::Answer said = machine->query(typename M::Query(verb), here.now);
-      done(chosen<V>(said), here.origin);
+      done(chosen<typename V::Answer>(said), here.origin);
       return;
     }
   }
@@ -303,9 +302,186 @@ void Api<M>::read_from(GroupId group, const V& verb, const CallOptions& options,
                        .body = body,
                        .timeout = options.timeout};
   if constexpr (kIsHeartbeat) {
-    proposer_.heartbeat(query, reader<V>(std::move(done)));
+    proposer_.heartbeat(query, reader(std::move(done)));
   } else {
-    proposer_.query(query, reader<V>(std::move(done)));
+    proposer_.query(query, reader(std::move(done)));
+  }
+}
+
+// ---- calls that take more than one request ------------------------------------------------------
+
+template <class M>
+template <class V>
+struct Api<M>::Steps {
+  OwnedVerb<V> verb;
+  DoneOf<V> done;
+  typename V::Answer total = {};
+};
+
+// The first step has the key: a retry gets its answer and continues after it, but never includes
+// later changes.
+template <class M>
+template <class V>
+void Api<M>::step(std::shared_ptr<Steps<V>> steps, const CallOptions& options) {
+  const Duration timeout = options.timeout;
+  propose(*steps->verb, {.timeout = timeout, .key = options.key},
+          [this, steps, timeout, alive = waiters_.alive()](const Result<typename V::Answer>& answer,
+                                                           const Origin& origin) {
+            if (!*alive) {
+              return;
+            }
+            if (!answer.ok()) {
+              steps->done(answer, origin);
+            } else if (steps->verb->advance(*answer, steps->total)) {
+              step(steps, {.timeout = timeout});
+            } else {
+              steps->done(Result<typename V::Answer>(steps->total), origin);
+            }
+          });
+}
+
+template <class V>
+[[nodiscard]] std::string subject_of_wait(const V& verb) {
+  if constexpr (requires { verb.subject(); }) {
+    return verb.subject();
+  } else {
+    return std::string(name_of(verb));
+  }
+}
+
+template <class M>
+template <class V>
+struct Api<M>::Kept {
+  OwnedVerb<V> verb;
+  std::string lock;
+  CallOptions options;
+  DoneOf<V> done;
+  uint64_t partitions = 1;  // M::Spread knew of so many when the call began to wait
+};
+
+template <class M>
+template <class V>
+std::shared_ptr<typename Api<M>::template Kept<V>> Api<M>::keep(const V& verb,
+                                                                const CallOptions& options,
+                                                                DoneOf<V> done) {
+  const auto kept = std::make_shared<Kept<V>>(
+      Kept<V>{OwnedVerb<V>(verb), std::string(options.fence.lock), options, std::move(done)});
+  kept->options.fence.lock = kept->lock;
+  // Repeated with a key, the command would get the answer of the first attempt for ever; and the
+  // caller was asked, and may not be there as long.
+  kept->options.key = Waiting<V> && options.until != Instant() ? CommandKey() : options.key;
+  kept->options.caller = nullptr;
+  return kept;
+}
+
+template <class M>
+template <class V>
+uint64_t Api<M>::wait(const V& verb, const CallOptions& options, DoneOf<V> done) {
+  if (waiters_.is_full()) {
+    done(Result<typename V::Answer>(
+             Status(Code::kResourceExhausted, "as many clients wait at this node as may")),
+         Origin{});
+    return 0;
+  }
+  return waiters_.add(wait_at(home_of(verb), keep(verb, options, std::move(done)),
+                              [this](const auto& each, const CallOptions& how, auto on_answer) {
+                                if constexpr (kIsQuery<std::decay_t<decltype(each)>>) {
+                                  read(each, how, std::move(on_answer));
+                                } else {
+                                  propose(each, how, std::move(on_answer));
+                                }
+                              }));
+}
+
+template <class M>
+template <class V, class Send>
+Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send send) {
+  const auto heard = [this, kept, send, alive = waiters_.alive()](
+                         uint64_t id, const Result<typename V::Answer>& answer,
+                         const Origin& origin) {
+    if (!*alive) {
+      return;
+    }
+    if constexpr (Spreading<M>) {
+      if (!answer.ok() && spread_.change(id, kept)) {
+        return;
+      }
+    }
+    const bool is_empty = answer.ok() && V::is_empty(*answer);
+    const bool has_failed = !answer.ok() && row_of(answer.status().code()).retry != Retry::kNo;
+    const Waiters::Outcome outcome = is_empty     ? Waiters::Outcome::kEmpty
+                                     : has_failed ? Waiters::Outcome::kFailed
+                                                  : Waiters::Outcome::kServed;
+    const Waiters::Next next = waiters_.settle(id, outcome, origin.index);
+    if (next == Waiters::Next::kAnswer) {
+      kept->done(answer, origin);
+    }
+    if constexpr (Undoing<V>) {
+      if (next == Waiters::Next::kUndo && answer.ok() && !is_empty) {
+        send(kept->verb->undo(*answer), CallOptions{.fence = kept->options.fence},
+             [](const auto&, const Origin&) {});
+      }
+    }
+  };
+  uint64_t demand = kIsQuery<V> ? 0 : 1;  // a query takes nothing away from others
+  if constexpr (requires { kept->verb->demand(); }) {
+    demand = kept->verb->demand();
+  }
+  return {
+      .group = group,
+      .subject = subject_of_wait(*kept->verb),
+      .demand = demand,
+      .until = kept->options.until,
+      .attempt =
+          [kept, heard, send](uint64_t id) {
+            send(*kept->verb, kept->options,
+                 [heard, id](const Result<typename V::Answer>& answer, const Origin& origin) {
+                   heard(id, answer, origin);
+                 });
+          },
+      .expire = [kept] { kept->done(Result<typename V::Answer>(typename V::Answer()), Origin{}); }};
+}
+
+// ---- all groups ---------------------------------------------------------------------------------
+
+// One page of each group, for gather_pages().
+template <class M>
+template <class V>
+struct Api<M>::PagesOf {
+  using Page = typename V::Answer;
+  void decode(const std::string& bytes, Page& page, Status& failure) const {
+    Result<Page> answer = decoded<Page>({}, bytes);
+    answer.ok() ? void(page = std::move(*answer)) : void(failure = answer.status());
+  }
+  [[nodiscard]] Page merge(const std::vector<Page>& pages) const { return (*verb)->merge(pages); }
+  void encode(const Page& page, std::string& out) const {
+    write_answer(typename M::Answer(page), out);
+  }
+
+  std::shared_ptr<const OwnedVerb<V>> verb;
+};
+
+template <class M>
+template <class V>
+void Api<M>::read_all(const V& verb, const CallOptions& options, DoneOf<V> done) {
+  const uint32_t groups = proposer_.groups();
+  const auto all = std::make_shared<Gathered>(groups);
+  auto answer = [done = std::move(done)](const Status& failure, const typename V::Answer& whole,
+                                         const Origin& origin) mutable {
+    done(failure.ok() ? Result<typename V::Answer>(whole) : Result<typename V::Answer>(failure),
+         origin);
+  };
+  gather_pages(PagesOf<V>{std::make_shared<const OwnedVerb<V>>(verb)}, std::move(answer), *all);
+  std::string query;
+  (void)write_verb<typename M::Query>(verb, query);
+  for (uint32_t number = 1; number <= groups; ++number) {
+    gather(proposer_,
+           {.group = GroupId(number),
+            .service = M::kService,
+            .mode = options.mode,
+            .body = query,
+            .timeout = options.timeout},
+           all, number - 1);
   }
 }
 
@@ -324,5 +500,3 @@ template <class M>
 using ApiOf = typename ApiChoice<M>::Type;
 
 }  // namespace quorate::service
-
-#include "verb/long_calls.h"  // IWYU pragma: export

@@ -22,6 +22,7 @@
 #include <vector>
 
 #include "base/caller.h"
+#include "base/function.h"
 #include "base/time.h"
 #include "state/batch.h"
 #include "state/proposer.h"
@@ -42,6 +43,13 @@ struct CallOptions {
   // For verbs that may wait: the end of the wait; zero: do not wait.
   Instant until = {};
 };
+
+// The callback of a call. Its type depends only on the answer, so each verb is compiled once,
+// however many places call it.
+template <class Answer>
+using OnAnswer = UniqueFunction<void(const Result<Answer>&, const Origin&)>;
+template <class V>
+using DoneOf = OnAnswer<typename V::Answer>;
 
 template <class V>
 concept Stepwise = requires(V& verb, const typename V::Answer& step, typename V::Answer& total) {

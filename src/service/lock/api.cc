@@ -414,7 +414,7 @@ void Api::send_beats(GroupId group) {
                        [this, group, here = alive_](const Status& status, std::string_view bytes,
                                                     const Origin& origin) {
                          if (*here) {
-                           take_beats(group, decoded<Heartbeat>(status, bytes), origin);
+                           take_beats(group, decoded<Heartbeat::Answer>(status, bytes), origin);
                          }
                        });
 }

@@ -39,8 +39,8 @@ class Api final : public service::Api<State>, private AppliedListener {
   explicit Api(Proposer& proposer);
   ~Api() override;
 
-  template <class V, class Done>
-  uint64_t call(const V& verb, const CallOptions& options, Done done);
+  template <class V>
+  uint64_t call(const V& verb, const CallOptions& options, DoneOf<V> done);
 
   // Cancels the wait. A lock that was granted without an answer is released, and locks that the
   // owner held before stay. If the acquire can be repeated, by its key or session, the repeated
@@ -139,8 +139,8 @@ class Api final : public service::Api<State>, private AppliedListener {
   Instant now_ = {};  // of the last poll
 };
 
-template <class V, class Done>
-uint64_t Api::call(const V& verb, const CallOptions& options, Done done) {
+template <class V>
+uint64_t Api::call(const V& verb, const CallOptions& options, DoneOf<V> done) {
   constexpr bool kIsWait = requires { verb.background; };
   if constexpr (kIsWait || std::same_as<V, Renew>) {
     const Status refusal = refusal_of_call(verb, options);

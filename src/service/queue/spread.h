@@ -59,8 +59,9 @@ class Spread {
   Spread(Api& api, Proposer& proposer) : api_(api), proposer_(proposer) {}
 
   // False: the call is none of ours. Else `done` is taken, and `waiting` is what give_up() takes.
-  template <class V, class Done>
-  [[nodiscard]] bool take(const V& verb, const CallOptions& options, Done& done, uint64_t& waiting);
+  template <class V>
+  [[nodiscard]] bool take(const V& verb, const CallOptions& options, DoneOf<V>& done,
+                          uint64_t& waiting);
   // After an attempt of a waiting client has failed. True: the queue has another number of
   // partitions than when it began to wait, and the client waits for those from now on.
   template <class Kept>
@@ -77,35 +78,34 @@ class Spread {
  private:
   template <class V>
   using Joined = std::vector<Result<typename V::Answer>>;
-  template <class V, class Done>
+  template <class V>
   struct Gathered;
-  template <class V, class Done>
+  template <class V>
   struct Round;
 
   [[nodiscard]] std::optional<uint64_t> known_partitions(std::string_view queue) const;
   void learn(std::string queue, uint64_t partitions);
-  template <class V, class Done>
-  void ask(const V& verb, const CallOptions& options, Done done);
+  template <class V>
+  void ask(const V& verb, const CallOptions& options, DoneOf<V> done);
 
-  template <class V, class Done>
-  uint64_t call(const V& verb, uint64_t partitions, const CallOptions& options, Done done);
-  template <class V, class Done>
-  void configure(const V& verb, uint64_t partitions, const CallOptions& options, Done done);
+  template <class V>
+  uint64_t call(const V& verb, uint64_t partitions, const CallOptions& options, DoneOf<V> done);
+  template <class V>
+  void configure(const V& verb, uint64_t partitions, const CallOptions& options, DoneOf<V> done);
   template <class V>
   [[nodiscard]] std::vector<Share<V>> shares_of(const V& verb, uint64_t partitions,
                                                 const CallOptions& options);
 
-  template <class V, class Done>
+  template <class V>
   void send(std::vector<Share<V>> shares, uint64_t partitions, const CallOptions& options,
-            Done done);
-  template <class Done>
-  void remove(const Drop& verb, uint64_t partitions, const CallOptions& options, Done done);
-  template <class V, class Done>
-  void go_round(std::shared_ptr<Round<V, Done>> round);
-  template <class V, class Done>
-  void read(const V& verb, uint64_t partitions, const CallOptions& options, Done done);
-  template <class Done>
-  uint64_t wait(const Consume& verb, uint64_t partitions, const CallOptions& options, Done done);
+            DoneOf<V> done);
+  void remove(const Drop& verb, uint64_t partitions, const CallOptions& options, DoneOf<Drop> done);
+  template <class V>
+  void go_round(std::shared_ptr<Round<V>> round);
+  template <class V>
+  void read(const V& verb, uint64_t partitions, const CallOptions& options, DoneOf<V> done);
+  uint64_t wait(const Consume& verb, uint64_t partitions, const CallOptions& options,
+                DoneOf<Consume> done);
   template <class Kept>
   [[nodiscard]] std::vector<Waiters::Wait> waits_of(const std::shared_ptr<Kept>& kept,
                                                     uint64_t partitions);
@@ -164,8 +164,9 @@ typename Spread<Api>::Turns& Spread<Api>::turns_of(std::string_view queue) {
 }
 
 template <class Api>
-template <class V, class Done>
-bool Spread<Api>::take(const V& verb, const CallOptions& options, Done& done, uint64_t& waiting) {
+template <class V>
+bool Spread<Api>::take(const V& verb, const CallOptions& options, DoneOf<V>& done,
+                       uint64_t& waiting) {
   if constexpr (!requires { verb.queue; }) {
     return false;
   } else {
@@ -202,8 +203,8 @@ bool Spread<Api>::take(const V& verb, const CallOptions& options, Done& done, ui
 }
 
 template <class Api>
-template <class V, class Done>
-void Spread<Api>::ask(const V& verb, const CallOptions& options, Done done) {
+template <class V>
+void Spread<Api>::ask(const V& verb, const CallOptions& options, DoneOf<V> done) {
   const auto kept = api_.keep(verb, options, std::move(done));
   api_.template read_from<Info>(
       api_.group_of(verb.queue), Info{verb.queue}, {.timeout = options.timeout},
@@ -222,9 +223,9 @@ void Spread<Api>::ask(const V& verb, const CallOptions& options, Done done) {
 }
 
 template <class Api>
-template <class V, class Done>
+template <class V>
 uint64_t Spread<Api>::call(const V& verb, uint64_t partitions, const CallOptions& options,
-                           Done done) {
+                           DoneOf<V> done) {
   if (!options.fence.none()) {
     done(Result<typename V::Answer>(no_fence()), Origin{});
     return 0;
@@ -239,7 +240,7 @@ uint64_t Spread<Api>::call(const V& verb, uint64_t partitions, const CallOptions
   } else if constexpr (std::same_as<V, Drop>) {
     remove(verb, partitions, options, std::move(done));
   } else if constexpr (Stepwise<V>) {
-    go_round(std::make_shared<Round<V, Done>>(verb, partitions, options, std::move(done)));
+    go_round(std::make_shared<Round<V>>(verb, partitions, options, std::move(done)));
   } else if constexpr (!std::constructible_from<Partitioned::Op, V>) {
     done(Result<typename V::Answer>(not_spread(V::kVerb.name)), Origin{});
   } else {

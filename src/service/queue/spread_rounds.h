@@ -17,9 +17,9 @@ namespace quorate::service::queue {
 // ---- whole queues: one partition after the other ------------------------------------------------
 
 template <class Api>
-template <class V, class Done>
+template <class V>
 struct Spread<Api>::Round {
-  Round(const V& asked, uint64_t count, const CallOptions& options, Done then)
+  Round(const V& asked, uint64_t count, const CallOptions& options, DoneOf<V> then)
       : verb(asked),
         partitions(count),
         timeout(options.timeout),
@@ -34,7 +34,7 @@ struct Spread<Api>::Round {
   const uint64_t partitions;
   const Duration timeout;
   const CommandKey key;
-  Done done;
+  DoneOf<V> done;
   std::optional<Settings> settings = {};  // of the queue that is being removed
   uint64_t at = 0;
   bool is_first_step = true;  // in its partition; a retry gets the answer of that
@@ -42,9 +42,9 @@ struct Spread<Api>::Round {
 };
 
 template <class Api>
-template <class V, class Done>
+template <class V>
 void Spread<Api>::configure(const V& verb, uint64_t partitions, const CallOptions& options,
-                            Done done) {
+                            DoneOf<V> done) {
   const uint64_t wanted = verb.partitions.value_or(partitions);
   Status refusal;
   if (wanted > proposer_.groups()) {
@@ -58,19 +58,17 @@ void Spread<Api>::configure(const V& verb, uint64_t partitions, const CallOption
     done(Result<Configured>(std::move(refusal)), Origin{});
     return;
   }
-  go_round(std::make_shared<Round<V, Done>>(verb, wanted, options, std::move(done)));
+  go_round(std::make_shared<Round<V>>(verb, wanted, options, std::move(done)));
 }
 
 // Looks first, so that it seldom begins in vain. Then it goes round twice: no partition is removed
 // before all of them have refused to take more messages. If one of them has got a message since,
 // the others are as they were, with all ids that they remember.
 template <class Api>
-template <class Done>
 void Spread<Api>::remove(const Drop& verb, uint64_t partitions, const CallOptions& options,
-                         Done done) {
+                         DoneOf<Drop> done) {
   const Drop first = {.queue = verb.queue, .prepares = true};
-  const auto round =
-      std::make_shared<Round<Drop, Done>>(first, partitions, options, std::move(done));
+  const auto round = std::make_shared<Round<Drop>>(first, partitions, options, std::move(done));
   read(Info{verb.queue}, partitions, {.timeout = options.timeout},
        [this, round, alive = api_.waiters().alive()](const Result<QueueDetails>& details,
                                                      const Origin& origin) {
@@ -95,8 +93,8 @@ void Spread<Api>::remove(const Drop& verb, uint64_t partitions, const CallOption
 }
 
 template <class Api>
-template <class V, class Done>
-void Spread<Api>::go_round(std::shared_ptr<Round<V, Done>> round) {
+template <class V>
+void Spread<Api>::go_round(std::shared_ptr<Round<V>> round) {
   const uint64_t partition = round->partition();
   bool has_key = std::exchange(round->is_first_step, false);
   if constexpr (std::same_as<V, Drop>) {
@@ -121,7 +119,7 @@ void Spread<Api>::go_round(std::shared_ptr<Round<V, Done>> round) {
                                                                  const Origin& where) {
               round->done(Result<Dropped>(refusal), where);
             };
-            return go_round(std::make_shared<Round<Configure, decltype(tell)>>(
+            return go_round(std::make_shared<Round<Configure>>(
                 again, round->partitions, CallOptions{.timeout = round->timeout}, tell));
           }
         }
@@ -210,11 +208,12 @@ inline Status failure_of(const Status& failure, bool is_partly_there) {
 }
 
 template <class Api>
-template <class V, class Done>
-void Spread<Api>::read(const V& verb, uint64_t partitions, const CallOptions& options, Done done) {
+template <class V>
+void Spread<Api>::read(const V& verb, uint64_t partitions, const CallOptions& options,
+                       DoneOf<V> done) {
   struct All {
     OwnedVerb<V> verb;
-    Done done;
+    DoneOf<V> done;
     size_t left;
     std::vector<std::optional<std::pair<OwnedVerb<typename V::Answer>, Origin>>> answers;
     Status failure;

@@ -71,7 +71,7 @@ std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
 }
 
 template <class Api>
-template <class V, class Done>
+template <class V>
 struct Spread<Api>::Gathered {
   struct Part {
     std::vector<size_t> places = {};
@@ -123,13 +123,13 @@ struct Spread<Api>::Gathered {
 
   std::vector<Part> parts = {};
   size_t left = 0;
-  Done done;
+  DoneOf<V> done;
 };
 
 template <class Api>
-template <class V, class Done>
+template <class V>
 void Spread<Api>::send(std::vector<Share<V>> shares, uint64_t partitions,
-                       const CallOptions& options, Done done) {
+                       const CallOptions& options, DoneOf<V> done) {
   if (shares.size() == 1) {
     Share<V>& share = shares.front();
     const GroupId group = group_of(share.verb.queue, share.partition);
@@ -137,7 +137,7 @@ void Spread<Api>::send(std::vector<Share<V>> shares, uint64_t partitions,
         group, Partitioned{share.partition, partitions, std::move(share.verb)}, options,
         std::move(done));
   }
-  using All = Gathered<V, Done>;
+  using All = Gathered<V>;
   const auto all = std::make_shared<All>(All{.left = shares.size(), .done = std::move(done)});
   for (Share<V>& share : shares) {
     auto& part = all->parts.emplace_back();
@@ -163,9 +163,8 @@ void Spread<Api>::send(std::vector<Share<V>> shares, uint64_t partitions,
 // ---- taking messages ----------------------------------------------------------------------------
 
 template <class Api>
-template <class Done>
 uint64_t Spread<Api>::wait(const Consume& verb, uint64_t partitions, const CallOptions& options,
-                           Done done) {
+                           DoneOf<Consume> done) {
   if (api_.waiters().is_full()) {
     done(Result<Delivered>(
              Status(Code::kResourceExhausted, "as many clients wait at this node as may")),
