@@ -210,6 +210,28 @@ TEST(resp, names_that_clients_give_themselves_are_short) {
   EXPECT_EQ(rig.ask("CLIENT GETNAME"), "$256\r\n" + most + "\r\n");
 }
 
+// The commands come from the table, so a new one is tried too. A broken invariant ends the test.
+TEST(resp, no_command_stops_the_node_with_a_word_that_is_longer_than_any_name) {
+  Rig rig;
+  const std::string too_long(limits::kKeyBytesMax + 2, 'n');
+  size_t tried = 0;
+  for (const Table::Entry* const entry : rig.face.context().table.commands()) {
+    const auto least = static_cast<size_t>(std::abs(entry->row->arity));
+    for (size_t words = std::max<size_t>(least, 2); words < least + 3; ++words) {
+      for (size_t at = 1; at < words; ++at) {
+        std::string command = entry->name;
+        for (size_t word = 1; word < words; ++word) {
+          command += " " + (word == at ? too_long : word == 1 ? "default" : "1");
+        }
+        rig.peer(std::to_string(++tried)).say(command + "\r\n");
+        rig.peers.clear();
+      }
+    }
+  }
+  EXPECT_GT(tried, 1'000u);
+  EXPECT_EQ(rig.ask("PING"), "+PONG\r\n");
+}
+
 TEST(resp, watched_keys_count_in_the_budget_for_input) {
   Rig rig;
   ByteShare others = rig.face.server().input_share();

@@ -48,6 +48,10 @@ Item State::get(KeyspaceId keyspace, std::string_view key, Stamp now) const {
 }
 
 Item State::get_more(const Get& query, Stamp now) const {
+  // Pacing asks for the size of a value before the request has been checked.
+  if (query.key.size() > limits::kKeyBytesMax) {
+    return {};
+  }
   return shown(find_key(query.keyspace, query.key, now), query.with_value);
 }
 
