@@ -13,6 +13,7 @@
 #include <sstream>
 
 #include "base/text.h"
+#include "clients/cpp/environment.h"
 #include "engine/stream/job.h"
 #include "engine/stream/worker/cluster_tables.h"
 #include "engine/stream/worker/export.h"
@@ -286,20 +287,10 @@ int check_scripts(const std::vector<std::string>& words) {
   return 0;
 }
 
-// The kernel shows the memory in which a process got its environment as /proc/PID/environ, and a
-// script can read files. Passwords and tokens move to where only getenv() finds them.
-void hide_environment() {
-  for (char** each = environ; *each != nullptr; ++each) {
-    char* const shown = *each;
-    *each = ::strdup(shown);
-    ::explicit_bzero(shown, std::strlen(shown));
-  }
-}
-
 }  // namespace
 
 int main(int count, char** words) {
-  hide_environment();
+  quorate::client::hide_environment();
   if (count == 1 && std::string_view(words[0]) == "run-assigned-job") {
     return quorate::stream::run_assigned_job();  // a worker calls itself by this name
   }

@@ -11,11 +11,12 @@
 #include <filesystem>
 #include <mutex>
 
+#include "clients/cpp/environment.h"
+#include "engine/runner/child.h"
+#include "engine/runner/ctest.h"
+#include "engine/runner/processors.h"
 #include "engine/worker/amounts.h"
 #include "engine/worker/exec_commands.h"
-#include "engine/runner/child.h"
-#include "engine/runner/processors.h"
-#include "engine/runner/ctest.h"
 #include "engine/worker/worker.h"
 
 namespace quorate::cli {
@@ -189,6 +190,7 @@ Exit run_worker_command(Session& session) {
 std::span<const Flag> worker_flags() { return kWorkerFlags; }
 
 Exit worker_main(const std::vector<std::string>& words, Io& io) {
+  client::hide_environment();
   static constexpr Command kCommand = {"worker",
                                        "",
                                        "Run tasks of a cluster on this machine.",

@@ -74,7 +74,8 @@ struct List {
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,
                                    .text = "Only names that begin with this.",
                                    .resource = Resource::kName};
-  static constexpr Rule kOfPool = {.max = limits::kNameBytesMax, .text = "Only of this pool."};
+  static constexpr Rule kOfPool = {
+      .max = limits::kNameBytesMax, .text = "Only of this pool.", .resource = Resource::kName};
   static constexpr Rule kBefore = {
       .text = "Continue behind the run that was created then, in milliseconds (created_at_ms)."};
 

@@ -27,10 +27,13 @@ inline constexpr Rule kRunName = {.min = 1,
                                   .text = "Name of the run, which the client chooses.",
                                   .example = R"("nightly-17")",
                                   .resource = Resource::kName};
+// A client needs its right over the pool as well as over the run. Users share prefixes of runs such
+// as "exec-", and the settings of a run decide what the workers of its pool execute.
 inline constexpr Rule kPool = {.min = 1,
                                .max = limits::kNameBytesMax,
                                .text = "The workers that share the tasks (default).",
-                               .example = R"("default")"};
+                               .example = R"("default")",
+                               .resource = Resource::kName};
 inline constexpr Rule kPosition = {.min = 1, .max = limits::kTasksOfRunMax};
 
 // A field with a value changes the run. Without a value the present setting stays, or a new run has
@@ -199,11 +202,6 @@ struct Submit {
     io("last", self.last, kLast);
     io("", self.plan);
   }
-  // A task can do whatever the workers of the pool can do.
-  void need(auto& needs) const {
-    needs.name(rights::kWrite, run);
-    needs.name(rights::kWrite, pool);
-  }
   [[nodiscard]] Fault error() const {
     size_t bytes = 0;
     size_t others = 0;
@@ -288,6 +286,10 @@ struct Drop {
   static void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
+  }
+  void need(auto& needs) const {
+    needs.name(rights::kAdmin, run);
+    needs.name(rights::kWrite, pool);
   }
   bool operator==(const Drop&) const = default;
 };

@@ -189,7 +189,7 @@ TEST(task_verbs, any_bytes_do_no_harm) {
   state.check_invariants();
 }
 
-// Clients need rights over the run, workers over their pool.
+// Clients need rights over the run and its pool, workers over their pool.
 TEST(task_verbs, each_command_needs_its_rights) {
   const auto with = [](uint8_t bits) {
     return Caller{"ada", {{static_cast<uint8_t>(ServiceId::kTask), false, 0, "a/", bits}}};
@@ -199,9 +199,9 @@ TEST(task_verbs, each_command_needs_its_rights) {
     uint8_t needs;
   } kRows[] = {
       {Submit{.run = "a/r", .pool = "a/p"}, rights::kWrite},
-      {Configure{.run = "a/r"}, rights::kWrite},
-      {Cancel{.run = "a/r"}, rights::kWrite},
-      {Drop{.run = "a/r"}, rights::kAdmin},
+      {Configure{.run = "a/r", .pool = "a/p"}, rights::kWrite},
+      {Cancel{.run = "a/r", .pool = "a/p"}, rights::kWrite},
+      {Drop{.run = "a/r", .pool = "a/p"}, rights::kAdmin},
       {Register{.worker = "w", .pool = "a/p"}, kToWork},
       {Take{.worker = "w", .pool = "a/p"}, kToWork},
       {Report{.pool = "a/p"}, kToWork},
@@ -219,6 +219,34 @@ TEST(task_verbs, each_command_needs_its_rights) {
   EXPECT_FALSE(permit(&ada, ServiceId::kTask, Submit{.run = "b", .pool = "a/p"}).ok());
   EXPECT_FALSE(permit(&ada, ServiceId::kTask, Submit{.run = "a/r", .pool = "b"}).ok());
   EXPECT_FALSE(permit(&ada, ServiceId::kTask, Command(RunDue{})).ok());
+}
+
+// Tries each verb that has a pool. The caller has all rights, except over the pool "prod".
+template <class... Verbs>
+size_t refuse_foreign_pool(std::type_identity<std::variant<Verbs...>>) {
+  const Caller ada{"ada", {{static_cast<uint8_t>(ServiceId::kTask), false, 0, "a/", rights::kAll}}};
+  size_t tried = 0;
+  const auto try_one = [&]<class V>(V verb) {
+    if constexpr (requires { verb.pool = std::string_view(); }) {
+      auto name_all = [](std::string_view, auto& value, const auto&...) {
+        if constexpr (std::same_as<decltype(value), std::string_view&>) {
+          value = "a/x";
+        }
+      };
+      V::fields(verb, name_all);
+      EXPECT_TRUE(permit(&ada, ServiceId::kTask, verb).ok()) << V::kVerb.name;
+      verb.pool = "prod";
+      EXPECT_FALSE(permit(&ada, ServiceId::kTask, verb).ok()) << V::kVerb.name;
+      ++tried;
+    }
+  };
+  (try_one(Verbs()), ...);
+  return tried;
+}
+
+TEST(task_verbs, no_verb_reaches_into_a_foreign_pool) {
+  EXPECT_GE(refuse_foreign_pool(std::type_identity<Command>()), 10u);
+  EXPECT_GE(refuse_foreign_pool(std::type_identity<Query>()), 10u);
 }
 
 TEST(task_verbs, the_longest_texts_and_lists_fit_their_records) {
