@@ -377,6 +377,8 @@ def test_a_grant_may_name_each_service_that_there_is(directory, root_token):
 
         status, answer = create([{"service": "node", "rights": ["read"]}])
         assert status == 400 and ", ".join(services) in json.loads(answer)["error"]["message"]
+        status, answer = create([{"scope": "shop", "rights": ["read", "write", "admin"]}])
+        assert status == 400 and b"must also name its" in answer, "it would cover all"
         assert create([{"service": name, "rights": ["read"]} for name in services])[0] == 200
         made = json.loads(ask(node, "GET", "/access/tokens", headers=root)[1])["tokens"][0]
         assert [grant["service"] for grant in made["grants"]] == services

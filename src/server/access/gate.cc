@@ -52,6 +52,9 @@ CallerRef caller_of(const meta::Principal& principal, const meta::State& state) 
     made.prefix = grant.prefix;
     made.rights = grant.rights;
     made.every_scope = grant.scope == "*" || grant.service == service::ServiceId::kNode;
+    if (made.every_scope && !grant.scope.empty() && grant.scope != "*") {
+      continue;  // a scope without a service, which the API once accepted, grants nothing
+    }
     const bool is_default = grant.scope.empty() || grant.scope == Caller::kDefaultScopeName;
     if (!made.every_scope && !is_default) {
       const auto object = state.object(grant.service, grant.scope);
@@ -161,20 +164,20 @@ void NodeGate::admit_user(const edge::Credentials& credentials, std::string_view
   });
   const bool taken =
       others < kChecksPerAddress &&
-      parts_.passwords.check(
-          credentials.secret, hash,
-          [this, hash, fingerprint, user = credentials.user](bool matches) {
-            const Known* const now = find(Kind::kUser, user);  // it may have changed meanwhile
-            if (!matches || now == nullptr || now->hash != hash) {
-              end_check(fingerprint, wrong_credentials());
-              return;
-            }
-            if (verified_.size() >= kRememberedMax) {
-              verified_.clear();
-            }
-            verified_[fingerprint] = hash;
-            end_check(fingerprint, now->caller);
-          });
+      parts_.passwords.check(credentials.secret, hash,
+                             [this, hash, fingerprint, user = credentials.user](bool matches) {
+                               const Known* const now =
+                                   find(Kind::kUser, user);  // it may have changed meanwhile
+                               if (!matches || now == nullptr || now->hash != hash) {
+                                 end_check(fingerprint, wrong_credentials());
+                                 return;
+                               }
+                               if (verified_.size() >= kRememberedMax) {
+                                 verified_.clear();
+                               }
+                               verified_[fingerprint] = hash;
+                               end_check(fingerprint, now->caller);
+                             });
   if (!taken) {
     done(Status(Code::kResourceExhausted, "too many passwords are being checked; try later"));
     return;

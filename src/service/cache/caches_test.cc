@@ -165,13 +165,13 @@ TEST_F(CachesTest, a_region_has_settings) {
   };
   Configure wishes{.region = "small", .entries_max = 10, .ttl = Duration::seconds(5)};
   EXPECT_EQ(ask(wishes, created), "created");
-  EXPECT_EQ(ask(Configure{.region = "small", .eviction = quorate::cache::Eviction::kLru}, created),
+  EXPECT_EQ(ask(Configure{.region = "small", .eviction = coherence::Eviction::kLru}, created),
             "changed");
   EXPECT_EQ(ask(Info{"small"},
                 [](const RegionInfo& info) {
                   return std::to_string(info.entries_max) + " " +
                          std::to_string(info.ttl.millis()) +
-                         (info.eviction == quorate::cache::Eviction::kLru ? " lru" : " s3-fifo");
+                         (info.eviction == coherence::Eviction::kLru ? " lru" : " s3-fifo");
                 }),
             "10 5000 lru");
   const Configure cached{.region = "z", .backing = BackingKind::kRedis, .redis = "redis://:p@h"};
@@ -224,6 +224,14 @@ TEST_F(CachesTest, a_caller_needs_the_rights_over_the_keys) {
   EXPECT_EQ(code_of(Put{"default", "a", "2"}), Code::kPermissionDenied);
   EXPECT_EQ(code_of(Load{"default", "aa"}), Code::kPermissionDenied) << "to load is to write";
   EXPECT_EQ(code_of(Configure{.region = "default"}), Code::kPermissionDenied);
+}
+
+TEST_F(CachesTest, the_administrator_of_a_prefix_may_not_change_a_region_whose_name_has_it) {
+  const Caller some("bill", {{.prefix = "bill", .rights = rights::kAll}});
+  const Caller all("ops", {{.prefix = "", .rights = rights::kAll}});
+  EXPECT_FALSE(permit(&some, ServiceId::kCache, Configure{.region = "billing"}).ok());
+  EXPECT_FALSE(permit(&some, ServiceId::kCache, Drop{.region = "billing"}).ok());
+  EXPECT_TRUE(permit(&all, ServiceId::kCache, Configure{.region = "billing"}).ok());
 }
 
 }  // namespace

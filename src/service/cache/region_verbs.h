@@ -20,6 +20,11 @@ inline constexpr Rule kOwnRegion = {.min = 1,
                                     .example = R"("sessions")",
                                     .resource = Resource::kName};
 
+// Settings decide where the values of a whole keyspace come from, and make nodes connect to other
+// servers. A right over a prefix is not enough for that, even if the name of the region has it.
+// Only a right over all names contains the empty one.
+inline void need_all_regions(auto& needs) { needs.name(rights::kAdmin, ""); }
+
 struct Configure {
   using Answer = Configured;
   static constexpr Verb kVerb = {
@@ -63,7 +68,7 @@ struct Configure {
   std::string_view region = {};
   std::optional<uint64_t> entries_max = {};
   std::optional<uint64_t> bytes_max = {};
-  std::optional<quorate::cache::Eviction> eviction = {};
+  std::optional<coherence::Eviction> eviction = {};
   std::optional<Duration> ttl = {};
   std::optional<BackingKind> backing = {};
   std::optional<std::string_view> redis = {};
@@ -78,6 +83,7 @@ struct Configure {
     io("redis", self.redis, kRedis);
     io("write_back", self.write_back, kWriteBack);
   }
+  void need(auto& needs) const { need_all_regions(needs); }
   bool operator==(const Configure&) const = default;
 };
 
@@ -92,6 +98,7 @@ struct Drop {
       .said = "removed"};
   std::string_view region = {};
   static void fields(auto& self, auto& io) { io("region", self.region, kOwnRegion); }
+  void need(auto& needs) const { need_all_regions(needs); }
   bool operator==(const Drop&) const = default;
 };
 
@@ -119,8 +126,7 @@ struct ListSettings {
                                   .text = "The last region of the page before."};
   std::string_view after = {};
   static void fields(auto& self, auto& io) { io("after", self.after, kAfter); }
-  // Only a right over all names contains the empty one.
-  void need(auto& needs) const { needs.name(rights::kAdmin, ""); }
+  void need(auto& needs) const { need_all_regions(needs); }
   bool operator==(const ListSettings&) const = default;
 };
 
