@@ -21,12 +21,10 @@ endif()
 add_compile_definitions(BOOST_ASIO_SEPARATE_COMPILATION BOOST_ASIO_NO_DEPRECATED
                         BOOST_BEAST_SEPARATE_COMPILATION BOOST_JSON_STATIC_LINK
                         BOOST_CONTAINER_STATIC_LINK)
-quorate_joined_source(source asio boost/asio/impl/src.hpp boost/asio/ssl/impl/src.hpp
-                      boost/beast/src.hpp)
-add_library(asio STATIC EXCLUDE_FROM_ALL ${source})
-target_link_libraries(asio PUBLIC OpenSSL::SSL OpenSSL::Crypto)
-quorate_joined_source(source json boost/json/src.hpp)
-add_library(json STATIC EXCLUDE_FROM_ALL ${source})
+quorate_joined_source(source boost boost/asio/impl/src.hpp boost/asio/ssl/impl/src.hpp
+                      boost/beast/src.hpp boost/json/src.hpp)
+add_library(boost STATIC EXCLUDE_FROM_ALL ${source})
+target_link_libraries(boost PUBLIC OpenSSL::SSL OpenSSL::Crypto)
 
 # Precompiled headers hold only the headers of others. They can hide a missing #include, so the
 # preset `alone` does without them.
@@ -39,11 +37,8 @@ function(quorate_precompile name)
     <vector> ${ARGN})
 endfunction()
 
-set(json_headers <filesystem> <boost/json.hpp>)
-set(asio_headers ${json_headers} <boost/asio/buffer.hpp> <boost/asio/io_context.hpp>
-    <boost/asio/ip/tcp.hpp> <boost/asio/post.hpp> <boost/asio/steady_timer.hpp>
-    <boost/asio/write.hpp>)
 quorate_precompile(standard)
-quorate_precompile(json ${json_headers})
-quorate_precompile(asio ${asio_headers})
+quorate_precompile(boost <filesystem> <boost/json.hpp> <boost/asio/buffer.hpp>
+                   <boost/asio/io_context.hpp> <boost/asio/ip/tcp.hpp> <boost/asio/post.hpp>
+                   <boost/asio/steady_timer.hpp> <boost/asio/write.hpp>)
 quorate_precompile(test <gtest/gtest.h>)

@@ -16,7 +16,7 @@ TABLE = """# Architecture
 | `base`, `raft`, `service/*` | | | | pure |
 | `env`, `testing`, `include/quorate` | | | | |
 | `node` | env, raft, service/* | | | |
-| `service/*/edge` | .., env | node | asio | cold |
+| `service/*/edge` | .., env | node | boost | cold |
 """
 HEADER = LICENCE + "// A thing.\n#pragma once\n\n"
 LOG = LICENCE + '#include "raft/log.h"\n'

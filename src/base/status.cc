@@ -70,6 +70,8 @@ std::string_view name_of(Retry retry) {
   return "no";
 }
 
+Status::Status(Code code, const char* message) : code_(code), message_(message) {}
+
 std::string Status::to_string() const {
   std::string text(row_of(code_).name);
   if (!message_.empty()) {

@@ -65,6 +65,8 @@ class [[nodiscard]] Status {
  public:
   Status() = default;
   Status(Code code, std::string message) : code_(code), message_(std::move(message)) {}
+  // Not inline: thousands of places would each get the code that builds a string.
+  Status(Code code, const char* message);
   [[nodiscard]] static Status success() { return {}; }
 
   [[nodiscard]] bool ok() const { return code_ == Code::kOk; }

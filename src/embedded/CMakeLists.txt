@@ -2,7 +2,7 @@
 # headers, and those of base, which the public ones refer to.
 add_library(quorate-archive STATIC)
 quorate_link(quorate-archive embedded)
-target_sources(quorate-archive PRIVATE $<TARGET_OBJECTS:asio> $<TARGET_OBJECTS:json>)
+target_sources(quorate-archive PRIVATE $<TARGET_OBJECTS:boost>)
 set_target_properties(quorate-archive PROPERTIES OUTPUT_NAME quorate)
 add_dependencies(tests quorate-archive)
 

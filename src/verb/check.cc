@@ -66,4 +66,30 @@ Status refusal_of(std::string_view field, uint64_t value, const Rule& rule, Meas
   return Status(Code::kInvalidArgument, must + "be " + range);
 }
 
+size_t Explain::enter_field(std::string_view name) {
+  const size_t outer = path_.size();
+  path_.append(path_.empty() || name.empty() ? "" : ".").append(name);
+  return outer;
+}
+
+size_t Explain::enter_item(size_t at) {
+  const size_t outer = path_.size();
+  path_.append("[").append(std::to_string(at)).append("]");
+  return outer;
+}
+
+void Explain::leave(size_t outer) { path_.resize(outer); }
+
+void Explain::refuse(uint64_t size, const Rule& rule, Measure measure) {
+  if (status_.ok()) {
+    status_ = refusal_of(path_, size, rule, measure);
+  }
+}
+
+void Explain::refuse(const Fault& fault) {
+  if (fault.code != Code::kOk) {
+    status_ = Status(fault.code, std::string(fault.text));
+  }
+}
+
 }  // namespace quorate::service

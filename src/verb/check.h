@@ -107,49 +107,55 @@ class Fits {
   bool ok = true;
 };
 
-// The second pass: the first field that violates its rule.
+// The second pass: the first field that violates its rule. All work with strings is in check.cc,
+// because the templates are compiled for each field of each verb.
 class Explain {
  public:
-  explicit Explain(std::string path = {}) : path_(std::move(path)) {}
-
   template <class T>
   void operator()(std::string_view name, const T& value, const Rule& rule = kAnyValue) {
-    if (status_.ok()) {
-      look(path_ + (path_.empty() || name.empty() ? "" : ".") + std::string(name), value, rule);
-    }
-  }
-
-  template <class T>
-  void look(const std::string& name, const T& value, const Rule& rule) {
-    if constexpr (kIsOptional<T>) {
-      if (value.has_value()) {
-        look(name, *value, rule);
-      }
-    } else if constexpr (kIsVariant<T>) {
-      std::visit([this](const auto& chosen) { look(path_, chosen, kAnyValue); }, value);
-    } else if constexpr (requires(Explain & io) { T::fields(value, io); }) {
-      Explain inner(name);
-      T::fields(value, inner);
-      status_ = inner.status_;
-      if constexpr (HasError<T>) {
-        if (const Fault fault = value.error(); status_.ok() && fault.code != Code::kOk) {
-          status_ = Status(fault.code, std::string(fault.text));
-        }
-      }
-    } else if (!is_within(value, rule)) {
-      status_ = refusal_of(name, size_of(value), rule, measure_of<T>());
-    } else if constexpr (kIsList<T>) {
-      for (size_t at = 0; at < value.size() && status_.ok(); ++at) {
-        look(name + "[" + std::to_string(at) + "]", value[at],
-             rule.each == nullptr ? kAnyValue : *rule.each);
-      }
-    }
+    const size_t outer = enter_field(name);
+    look(value, rule);
+    leave(outer);
   }
 
   [[nodiscard]] const Status& status() const { return status_; }
 
  private:
-  std::string path_;
+  template <class T>
+  void look(const T& value, const Rule& rule) {
+    if constexpr (kIsOptional<T>) {
+      if (value.has_value()) {
+        look(*value, rule);
+      }
+    } else if constexpr (kIsVariant<T>) {
+      std::visit([this](const auto& chosen) { look(chosen, kAnyValue); }, value);
+    } else if constexpr (requires(Explain & io) { T::fields(value, io); }) {
+      T::fields(value, *this);
+      if constexpr (HasError<T>) {
+        if (status_.ok()) {  // error() may rely on the limits of the fields
+          refuse(value.error());
+        }
+      }
+    } else if (!is_within(value, rule)) {
+      refuse(size_of(value), rule, measure_of<T>());
+    } else if constexpr (kIsList<T>) {
+      for (size_t at = 0; at < value.size() && status_.ok(); ++at) {
+        const size_t outer = enter_item(at);
+        look(value[at], rule.each == nullptr ? kAnyValue : *rule.each);
+        leave(outer);
+      }
+    }
+  }
+
+  // Both extend the path, and return its former size for leave().
+  [[nodiscard]] size_t enter_field(std::string_view name);
+  [[nodiscard]] size_t enter_item(size_t at);
+  void leave(size_t outer);
+  // The first refusal stays.
+  void refuse(uint64_t size, const Rule& rule, Measure measure);
+  void refuse(const Fault& fault);
+
+  std::string path_;  // "tasks[3].name"
   Status status_;
 };
 
@@ -160,7 +166,7 @@ template <class T>
     return Status::success();
   }
   Explain explain;
-  explain.look("", verb, kAnyValue);
+  explain("", verb);
   ASSERT(!explain.status().ok(), "both passes go by the same rules");
   return explain.status();
 }

@@ -150,13 +150,7 @@ class FieldInput {
     } else {
       value = static_cast<T>(*number);
     }
-    if (size_of(value) != *number) {
-      source_.note(Status(Code::kInvalidArgument,
-                          "'" + std::string(field.name) + "' must be a smaller number"));
-    }
-    if (*number == 0 && !field.rule.no_zero.empty()) {
-      source_.note(Status(Code::kInvalidArgument, std::string(field.rule.no_zero)));
-    }
+    check_number(field, *number, size_of(value));
     return true;
   }
 
@@ -167,16 +161,9 @@ class FieldInput {
     if (!text.has_value()) {
       return false;
     }
-    std::string known;
-    for (size_t at = 0; at < field.choices.size(); ++at) {
-      if (is_same_word(*text, field.choices[at])) {
-        value = static_cast<T>(at);
-        return true;
-      }
-      known.append(known.empty() ? "" : ", ").append(field.choices[at]);
+    if (const std::optional<size_t> at = choose(field, *text)) {
+      value = static_cast<T>(*at);
     }
-    source_.note(Status(Code::kInvalidArgument,
-                        "'" + std::string(field.name) + "' must be one of " + known));
     return true;
   }
 
@@ -217,6 +204,11 @@ class FieldInput {
     }
     return !list.empty();
   }
+
+  // Both note at the source what is wrong. `stored` is the number as the type of the field holds
+  // it.
+  void check_number(const Field& field, uint64_t given, uint64_t stored);
+  [[nodiscard]] std::optional<size_t> choose(const Field& field, std::string_view word);
 
   FieldSource& source_;
 };
