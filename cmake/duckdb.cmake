@@ -1,0 +1,35 @@
+# The target `duckdb`: the library and the headers under the prefix QUORATE_DUCKDB.
+#
+# The engine uses DuckDB's internal C++ interface, which changes with each release. So the version
+# must match exactly, and the prefix must have all headers, not only duckdb.hpp.
+set(duckdb_version 2.0.0)
+set(duckdb_library ${QUORATE_DUCKDB}/lib/libduckdb.so)
+set(duckdb_advice "Unset QUORATE_DUCKDB and run ./dev build stream, which downloads DuckDB.")
+
+foreach(file IN ITEMS lib/libduckdb.so include/duckdb/planner/binder.hpp include/fmt/format.h)
+  if(NOT EXISTS ${QUORATE_DUCKDB}/${file})
+    message(FATAL_ERROR "${QUORATE_DUCKDB}/${file} is missing. The stream engine needs the library "
+                        "of DuckDB ${duckdb_version}, and in include/ the contents of src/include "
+                        "and third_party/fmt/include of its sources. ${duckdb_advice}")
+  endif()
+endforeach()
+
+find_package(Python3 3.9 REQUIRED COMPONENTS Interpreter)
+execute_process(COMMAND ${Python3_EXECUTABLE} -c [[
+import ctypes, sys
+version = ctypes.CDLL(sys.argv[1]).duckdb_library_version
+version.restype = ctypes.c_char_p
+print(version().decode(), end="")]] ${duckdb_library}
+                OUTPUT_VARIABLE duckdb_found ERROR_VARIABLE duckdb_found)
+if(NOT duckdb_found STREQUAL "v${duckdb_version}")
+  message(FATAL_ERROR "The stream engine needs DuckDB v${duckdb_version}, but ${duckdb_library} "
+                      "reports: ${duckdb_found}\n${duckdb_advice}")
+endif()
+
+# Programs find the library through a link in the build folder. Their search path can then be
+# relative, and a packaged program does not search the home folder of the user who built it.
+file(MAKE_DIRECTORY ${CMAKE_BINARY_DIR}/duckdb)
+file(CREATE_LINK ${duckdb_library} ${CMAKE_BINARY_DIR}/duckdb/libduckdb.so SYMBOLIC)
+add_library(duckdb INTERFACE)
+target_include_directories(duckdb SYSTEM INTERFACE ${QUORATE_DUCKDB}/include)
+target_link_libraries(duckdb INTERFACE ${CMAKE_BINARY_DIR}/duckdb/libduckdb.so)
