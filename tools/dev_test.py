@@ -1,47 +1,298 @@
 # SPDX-License-Identifier: Apache-2.0
-"""./dev format, in a small repository and with a formatter that only notes what it is given."""
+"""./dev and its tools, in a small repository. Ninja is real; the other programs are stand-ins."""
 import os
 import pathlib
 import shutil
+import signal
 import subprocess
 import tempfile
+import time
 import unittest
 
+import build
+
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-PROGRAMS = {"dpkg-query": "echo installed", "clang-format": 'echo "$@"'}
+COPIED = ("dev", ".ci/run", "CMakePresets.json", "tools/packages.txt", "tools/build.py",
+          "tools/soak.py", "tools/summary.py")
+PATIENCE = 120  # seconds; only a test that fails waits that long
+
+# A target X waits while the file X.hold exists, and fails if X.broken exists.
+COMPILER = """
+echo $$ >"$TREE/$1.pid"
+while [ -e "$TREE/$1.hold" ]; do sleep 0.05; done
+if [ -e "$TREE/$1.broken" ]; then echo "a.cc:1: error: broken"; exit 1; fi
+echo "built $1" >>"$TREE/calls"
+cp "$TREE/bin/program" "$1"
+"""
+NINJA = """
+rule compile
+  command = compiler $out
+  description = Building CXX object $out
+build quorate: compile
+build quorate-sim: compile
+build quorate-stream: compile
+build service_queue_test: compile
+build tests: phony quorate quorate-sim quorate-stream service_queue_test
+build build.ninja: phony
+"""
+# It stands for quorate, quorate-sim and pytest. X.out is what X prints before it fails.
+PROGRAM = """
+name="${0##*/}"
+echo "$name $*" >>"$TREE/calls"
+[ "$1" != dev ] || exec sleep 1000
+for last; do :; done
+case "$last" in *.xml) cp "$TREE/$name.xml" "$last" ;; esac
+if [ -e "$TREE/$name.out" ]; then cat "$TREE/$name.out"; exit 1; fi
+"""
+PROGRAMS = {
+    "bin/dpkg-query": 'grep -qx "$3" "$TREE/missing" || echo installed',
+    "bin/apt-get": 'echo "apt-get $*" >>"$TREE/calls"',
+    "bin/id": "echo 0",
+    "bin/clang-format": 'echo "$@"',
+    "bin/cmake": 'echo "cmake $*" >>"$TREE/calls"; cp "$TREE/rules" "build/$2/build.ninja"',
+    "bin/ctest": 'echo "ctest $*" >>"$TREE/calls"',
+    "bin/npm": "mkdir -p node_modules",
+    "bin/chromium": "",
+    "bin/compiler": COMPILER,
+    "bin/program": PROGRAM,
+    "build/venv/bin/pytest": PROGRAM,
+    "src/engine/stream/duckdb/fetch": 'echo "$TREE/src"',
+}
+PASSED = '<testsuite><testcase classname="a" name="good"/></testsuite>'
+FAILED = """<testsuite><testcase classname="a" name="good"/>
+<testcase classname="a" name="left_out"><skipped/></testcase>
+<testcase classname="a" name="bad"><failure/></testcase></testsuite>"""
 
 
-class Format(unittest.TestCase):
+def is_running(pid):
+    try:
+        return pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+    except OSError:
+        return False
+
+
+class Tree(unittest.TestCase):
     def setUp(self):
         folder = tempfile.TemporaryDirectory()
         self.addCleanup(folder.cleanup)
-        self.root = pathlib.Path(folder.name)
-        (self.root / "tools").mkdir()
-        (self.root / "tools/packages.txt").write_text("")
-        shutil.copy(ROOT / "dev", self.root)
+        self.root = pathlib.Path(folder.name).resolve()
+        for name in COPIED:
+            (self.root / name).parent.mkdir(exist_ok=True)
+            shutil.copy(ROOT / name, self.root / name)
         for name, text in PROGRAMS.items():
-            program = self.root / "bin" / name
-            program.parent.mkdir(exist_ok=True)
-            program.write_text(f"#!/bin/sh\n{text}\n")
-            program.chmod(0o755)
-        author = ["-c", "user.name=a", "-c", "user.email=a@b"]
-        for words in (["init", "-q"], [*author, "commit", "-q", "--allow-empty", "-m", "begin"]):
-            subprocess.run(["git", *words], cwd=self.root, check=True)
+            self.script(name, text)
+        for name in ("calls", "missing", "test/requirements.txt", "build/venv/requirements",
+                     "web/package-lock.json"):
+            self.write(name)
+        self.write("rules", NINJA)
+        self.write("quorate.xml", PASSED)
+        self.write("pytest.xml", PASSED)
+        self.git("init", "-q")
+        self.git("commit", "-q", "--allow-empty", "-m", "begin")
+        self.environment = {"PATH": f"{self.root}/bin:{os.environ['PATH']}", "TREE": self.root,
+                            "HOME": self.root, "QUORATE_JOBS": "2"}
 
-    def format(self):
-        path = f"{self.root}/bin:{os.environ['PATH']}"
-        done = subprocess.run([self.root / "dev", "format"], env={**os.environ, "PATH": path},
-                              capture_output=True, text=True, check=False)
+    def git(self, *words):
+        subprocess.run(["git", "-c", "user.name=a", "-c", "user.email=a@b", *words], cwd=self.root,
+                       check=True)
+
+    def write(self, name, text=""):
+        (self.root / name).parent.mkdir(parents=True, exist_ok=True)
+        (self.root / name).write_text(text)
+
+    def read(self, name):
+        return (self.root / name).read_text() if (self.root / name).exists() else ""
+
+    def script(self, name, text):
+        self.write(name, f"#!/bin/sh\n{text}\n")
+        (self.root / name).chmod(0o755)
+
+    def call(self, *words):
+        done = subprocess.run(words, cwd=self.root, env=self.environment, stdout=subprocess.PIPE,
+                              stderr=subprocess.STDOUT, text=True, check=False, timeout=PATIENCE)
         return done.returncode, done.stdout
 
+    def start(self, log, *words):
+        """Starts a command as a terminal would: in a process group that an interrupt can stop."""
+        with open(self.root / log, "w") as output:
+            process = subprocess.Popen(
+                words, cwd=self.root, env=self.environment, stdout=output, stderr=output,
+                start_new_session=True,
+                preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL))
+        self.addCleanup(process.wait)
+        self.addCleanup(process.terminate)
+        return process
+
+    def wait(self, condition):
+        end = time.monotonic() + PATIENCE
+        while not condition():
+            self.assertLess(time.monotonic(), end, self.read("calls"))
+            time.sleep(0.02)
+
+    def pid_of(self, name):
+        self.wait(lambda: self.read(f"{name}.pid"))
+        return int(self.read(f"{name}.pid"))
+
+
+class Format(Tree):
     def test_it_succeeds_if_there_is_nothing_to_format(self):
-        self.assertEqual(self.format(), (0, ""))
+        self.assertEqual(self.call("./dev", "format"), (0, ""))
 
     def test_it_leaves_out_generated_files(self):
-        (self.root / "src/gen").mkdir(parents=True)
         for name in ("src/a.cc", "src/gen/b.cc", "c.txt"):
-            (self.root / name).write_text("")
-        self.assertEqual(self.format(), (0, "-i src/a.cc\n"))
+            self.write(name)
+        self.assertEqual(self.call("./dev", "format"), (0, "-i src/a.cc\n"))
+
+
+class Help(Tree):
+    def test_each_command_has_a_text_of_its_own(self):
+        usage = self.call("./dev", "help")[1]
+        for line in usage.split("\n\n")[1].splitlines():
+            command = line.split()[0]
+            self.assertIn(f"./dev {command}", self.call("./dev", command, "--help")[1])
+
+
+class Build(Tree):
+    def test_the_server_needs_only_the_packages_of_the_build(self):
+        self.write("missing", "cmake\nlibrdkafka-dev\nspin\npython3-venv\n")
+        self.assertEqual(self.call("./dev", "build")[0], 0)
+        self.assertRegex(self.read("calls"), r"apt-get install .*=300 cmake\n")
+
+    def test_it_configures_again_only_for_a_change_and_keeps_duckdb(self):
+        for words in ([], [], ["stream"], []):
+            self.assertEqual(self.call("./dev", "build", *words)[0], 0)
+        self.assertEqual(self.read("calls").splitlines(), [
+            "cmake --preset release -DQUORATE_DUCKDB=", "built quorate",
+            f"cmake --preset release -DQUORATE_DUCKDB={self.root}/src", "built quorate-stream"])
+
+    def test_it_shows_the_errors_of_the_compiler(self):
+        self.write("quorate.broken")
+        code, output = self.call("./dev", "build")
+        self.assertEqual(code, 1)
+        self.assertIn("a.cc:1: error: broken", output)
+
+    def test_a_second_build_waits_for_the_first(self):
+        self.write("quorate.hold")
+        first = self.start("first", "./dev", "build")
+        self.pid_of("quorate")
+        second = self.start("second", "./dev", "build")
+        self.wait(lambda: "waiting for another build" in self.read("second"))
+        (self.root / "quorate.hold").unlink()
+        self.assertEqual((first.wait(), second.wait()), (0, 0))
+        self.assertEqual(self.read("calls").count("built quorate"), 1)
+
+    def test_the_time_left_follows_the_costs_and_not_the_count(self):
+        progress = build.Progress("quorate", {"small": 1, "large": 9}, now=0)
+        del progress.pending["small"]
+        self.assertEqual(progress.text(now=20),
+                         "dev: building quorate: 10% (1 of 2), about 3 min left")
+
+
+class Up(Tree):
+    def test_the_stream_engine_is_built_after_the_cluster_has_started(self):
+        self.start("up", "./dev", "up")
+        self.wait(lambda: "the stream engine is ready" in self.read("up"))
+        self.assertRegex(self.read("calls"), "(?s)quorate dev --nodes 3.*built quorate-stream")
+
+    def test_the_cluster_survives_a_failure_of_that_build(self):
+        self.write("quorate-stream.broken")
+        up = self.start("up", "./dev", "up")
+        self.wait(lambda: "could not be built (log: " in self.read("up"))
+        self.assertIn("error: broken", self.read("up"))
+        self.assertIsNone(up.poll())
+
+    def test_an_interrupt_stops_the_build_in_the_background(self):
+        self.write("quorate-stream.hold")
+        up = self.start("up", "./dev", "up")
+        compiler = self.pid_of("quorate-stream")
+        self.assertEqual(os.getpriority(os.PRIO_PROCESS, compiler), 19)
+        os.killpg(up.pid, signal.SIGINT)
+        self.wait(lambda: not is_running(compiler))
+
+    def test_the_build_in_the_background_yields_and_continues(self):
+        self.write("quorate-stream.hold")
+        self.start("up", "./dev", "up")
+        compiler = self.pid_of("quorate-stream")
+        self.assertEqual(self.call("./dev", "sim", "--list")[0], 0)
+        self.wait(lambda: not is_running(compiler))
+        (self.root / "quorate-stream.hold").unlink()
+        self.wait(lambda: "the stream engine is ready" in self.read("up"))
+
+
+class Gate(Tree):
+    def test_a_folder_builds_and_runs_only_its_own_program(self):
+        self.write("src/service/queue/queue_test.cc")
+        for folder in ("src/service/queue/", "service/queue"):
+            self.assertEqual(self.call("./dev", "test", folder)[0], 0)
+        _, built, first, second = self.read("calls").splitlines()
+        self.assertEqual((built, first), ("built service_queue_test", second))
+        self.assertRegex(first, r"^ctest .* -R \^service_queue\[\.\].* -LE soak$")
+
+    def test_it_counts_the_tests_of_all_steps(self):
+        code, output = self.call("./dev", "test")
+        self.assertEqual((code, output.splitlines()[-1]), (0, "3 passed, 0 failed"))
+
+    def test_the_last_lines_name_each_failure_and_nothing_is_tried_again(self):
+        self.write("quorate.xml", FAILED)
+        self.write("quorate.out")
+        self.write("quorate-sim.out", "FAILED seed 7 plan locks: two holders\n")
+        self.script("bin/npm", 'mkdir -p node_modules; [ "$1" != run ]')
+        code, output = self.call("./dev", "ci")
+        self.assertEqual((code, output.splitlines()[-4:]), (1, [
+            "FAILED unit: a.bad", "FAILED web", "FAILED simulator: seed 7 plan locks: two holders",
+            "4 passed, 3 failed"]))
+        self.assertEqual(self.read("calls").count("quorate test ctest"), 1)
+        self.assertIn("quorate-sim --gate --first 1 ", self.read("calls"))
+
+    def test_no_test_runs_after_a_failed_build(self):
+        self.write("quorate-sim.broken")
+        code, output = self.call("./dev", "ci")
+        self.assertEqual((code, output.splitlines()[-2:]),
+                         (1, ["FAILED build", "0 passed, 1 failed"]))
+
+    def test_the_clean_clone_has_the_same_path_each_time_and_is_removed(self):
+        self.script("dev", 'echo "$0"')
+        self.git("add", "dev")
+        self.git("commit", "-q", "-m", "dev")
+        first, second = self.call(".ci/run"), self.call(".ci/run")
+        self.assertEqual(first, second)
+        self.assertFalse(pathlib.Path(first[1].splitlines()[-1]).parent.exists())
+
+
+class Soak(Tree):
+    SOAK = ("python3", "tools/soak.py")
+
+    def test_it_prints_how_to_repeat_each_failure(self):
+        self.script("dev", """case "$1" in
+            sim) echo "FAILED seed 7 plan locks: two holders" ;;
+            pytest) echo "FAILED test/test_a.py::test_b[c d] - assert 0" ;;
+            test) echo "1/9 Test  #3: raft.log.a ....***Failed  0.1 sec"
+                  echo "2/9 Test  #4: raft.log.b ....***Skipped 0.1 sec" ;;
+            esac; exit 1""")
+        code, output = self.call(*self.SOAK, "sim", "black-box", "asan", "alone")
+        lines = output.partition("==== soak")[2].splitlines()
+        self.assertEqual([line.partition("repeat: ")[2] for line in lines if "repeat" in line], [
+            "./dev sim --seed 7 --plan locks", "./dev pytest --soak 'test/test_a.py::test_b[c d]'",
+            "./dev test --preset asan raft.log.a", "./dev build alone"])
+        self.assertEqual((code, lines[-1]), (1, "0 passed, 4 failed, 0 unfinished, 0 not reached"))
+
+    def test_it_continues_with_fresh_seeds(self):
+        self.script("dev", 'echo "$*" >>"$TREE/calls"')
+        soak = self.start("soak", *self.SOAK, "sim")
+        self.wait(lambda: len(set(self.read("calls").splitlines())) >= 3)
+        soak.terminate()
+        self.assertEqual(soak.wait(), 0)
+
+    def test_it_stops_by_itself_and_a_part_that_was_not_reached_has_not_passed(self):
+        self.script("dev", "exec sleep 1000")
+        code, output = self.call(*self.SOAK, "--minutes", "0.02", "alone", "asan")
+        self.assertEqual(code, 1)
+        self.assertRegex(output, "not reached +0 s  asan\n0 passed, 0 failed")
+
+    def test_it_ends_a_process_that_has_left_its_session(self):
+        self.script("dev", 'setsid sleep 1000 & echo $! >"$TREE/orphan.pid"')
+        self.assertEqual(self.call(*self.SOAK, "alone")[0], 0)
+        self.assertFalse(is_running(self.pid_of("orphan")))
 
 
 if __name__ == "__main__":

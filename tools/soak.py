@@ -1,0 +1,215 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs everything that searches or measures, until the time is over.
+
+The parts run one after the other, the cheap ones first. With time left, those that take a seed run
+again and again with fresh seeds. The exit code is 1 if a part failed, or if none finished.
+"""
+import argparse
+import collections
+import ctypes
+import itertools
+import os
+import pathlib
+import re
+import secrets
+import shlex
+import signal
+import subprocess
+import sys
+import time
+
+ROOT = pathlib.Path(__file__).resolve().parent.parent
+SECONDS_TO_STOP = 15  # from the interrupt until processes are killed
+PR_SET_CHILD_SUBREAPER = 36
+
+# Each part is a shell command. `failure` finds single failures in its output, and `repeat` is the
+# command for one of them. Without a match, the command of the part repeats the failure.
+Part = collections.namedtuple("Part", "about command failure repeat", defaults=(None, None))
+UNIT_TEST = r"^(?:FAILED +|(?:FAIL|CRASH|TIMEOUT) | *\d+/\d+ Test +#\d+: (?=.*\*\*\*[FET]))(\S+)"
+BENCHES = "core kv lock queue cache tasks embedded redundancy"
+PARTS = {
+    "sim": Part("every plan of the simulator, with fresh seeds",
+                "./dev sim --gate --first {seed}",
+                r"^FAILED seed (\d+) plan (\w+)", "./dev sim --seed {} --plan {}"),
+    "raft": Part("random histories of Raft, with fresh seeds",
+                 "RAFT_SEED={seed} RAFT_SEEDS=3000 ./dev test raft random_histories"),
+    "unit": Part("the unit tests with the label soak", "./dev test --soak",
+                 UNIT_TEST, "./dev test --soak {}"),
+    "kills": Part("a streaming job while its workers, leaders and broker are killed",
+                  "./dev kills --count 25 --seed {seed}"),
+    "black-box": Part("the black-box tests with the mark soak: loads, Kafka and other peers",
+                      "./dev pytest --soak",
+                      r"^(?:FAILED|ERROR) (test/.*?)(?: - .*)?$", "./dev pytest --soak {}"),
+    "benches": Part("each bench in its quick form",
+                    f"trap exit INT; status=0; for name in {BENCHES}; do "
+                    "./dev bench $name --quick --dir build/bench-data || "
+                    '{ status=1; echo "FAILED bench $name"; }; done; exit $status',
+                    r"^FAILED bench (\w+)", "./dev bench {} --quick"),
+    "alone": Part("each source and each header compiled alone", "./dev build alone"),
+    "asan": Part("the unit tests under the address and undefined-behaviour sanitizers",
+                 "./dev test --preset asan", UNIT_TEST, "./dev test --preset asan {}"),
+    "mutants": Part("the simulator must catch each deliberate bug", "./dev sim --mutants",
+                    r"^(\w+) .* SURVIVED$", "./dev sim --mutants --mutant {}"),
+    "tsan": Part("the unit tests under the thread sanitizer",
+                 "./dev test --preset tsan", UNIT_TEST, "./dev test --preset tsan {}"),
+    "suites": Part("the test suites of other projects, by quorate test", "./dev suites"),
+    "long": Part("the black-box tests of the gate, with longer loops",
+                 "QUORATE_LONG=1 ./dev pytest",
+                 r"^(?:FAILED|ERROR) (test/.*?)(?: - .*)?$", "QUORATE_LONG=1 ./dev pytest {}"),
+}
+
+Run = collections.namedtuple("Run", "name result seconds repeats log")
+
+
+def children():
+    pids = []
+    for stat in pathlib.Path("/proc").glob("[0-9]*/stat"):
+        try:
+            parent = stat.read_text(errors="replace").rpartition(")")[2].split()[1]
+        except (OSError, IndexError):
+            continue
+        if int(parent) == os.getpid():
+            pids.append(int(stat.parent.name))
+    return pids
+
+
+def reap():
+    """Collects the children that have ended. Returns their exit codes by process id."""
+    ended = {}
+    try:
+        while (child := os.waitpid(-1, os.WNOHANG))[0]:
+            ended[child[0]] = os.waitstatus_to_exitcode(child[1])
+    except ChildProcessError:
+        pass
+    return ended
+
+
+def kill_descendants():
+    """This process adopts all orphans below it, even those that have a session of their own."""
+    while pids := children():
+        for pid in pids:
+            os.kill(pid, signal.SIGKILL)
+            os.waitpid(pid, 0)
+
+
+class Soak:
+    def __init__(self, parts, seconds, folder):
+        self.parts = parts
+        self.folder = folder
+        self.end = time.monotonic() + seconds - min(SECONDS_TO_STOP, seconds / 4)
+        self.runs = []
+
+    def stop(self, *_):
+        self.end = 0
+
+    def is_over(self):
+        return time.monotonic() >= self.end
+
+    def execute(self, command, log):
+        """Returns the exit code, or None if the time was over first."""
+        with open(log, "w") as output:
+            process = subprocess.Popen(["bash", "-c", command], cwd=ROOT, stdin=subprocess.DEVNULL,
+                                       stdout=output, stderr=output, start_new_session=True)
+        while (code := reap().get(process.pid)) is None and not self.is_over():
+            time.sleep(0.1)
+        if code is None:
+            # After an interrupt, tests stop their clusters and report what has failed so far.
+            os.killpg(process.pid, signal.SIGINT)
+            limit = time.monotonic() + SECONDS_TO_STOP
+            while children() and time.monotonic() < limit:
+                time.sleep(0.1)
+                reap()
+        kill_descendants()
+        process.poll()
+        return code
+
+    def run_part(self, name):
+        part = self.parts[name]
+        command = part.command.replace("{seed}", str(1 + secrets.randbelow(10**9)))
+        log = self.folder / f"{len(self.runs) + 1:03}-{name}.log"
+        print(f"soak: {name}: {part.about}", flush=True)
+        begin = time.monotonic()
+        code = self.execute(command, log)
+        repeats = []
+        if code != 0 and part.failure:
+            found = re.finditer(part.failure, log.read_text(errors="replace"), re.MULTILINE)
+            repeats = [part.repeat.format(*map(shlex.quote, each.groups())) for each in found]
+        repeats = list(dict.fromkeys(repeats)) or ([command] if code else [])
+        result = "FAILED" if repeats else "passed" if code == 0 else "unfinished"
+        self.runs.append(Run(name, result, time.monotonic() - begin, repeats, log))
+        print(f"soak: {name}: {result} after {self.runs[-1].seconds:.0f} s", flush=True)
+        print(self.failures_of(self.runs[-1]), end="", flush=True)
+
+    def run(self):
+        for name in self.parts:
+            if not self.is_over():
+                self.run_part(name)
+        # A part that has failed is not run again: a broken build would fill the disk with logs.
+        seeded = [name for name, part in self.parts.items() if "{seed}" in part.command]
+        for name in itertools.cycle(seeded):
+            if self.is_over() or all(self.result_of(each) == "FAILED" for each in seeded):
+                break
+            if self.result_of(name) != "FAILED":
+                self.run_part(name)
+
+    def result_of(self, name):
+        results = [run.result for run in self.runs if run.name == name]
+        return next((each for each in ("FAILED", "passed", "unfinished") if each in results),
+                    "not reached")
+
+    @staticmethod
+    def failures_of(run):
+        lines = [f"  repeat: {command}\n" for command in run.repeats]
+        return "".join([*lines, f"  log:    {run.log}\n"]) if lines else ""
+
+    def report(self):
+        """Prints the last lines, and returns how many parts have each result."""
+        print(f"\n==== soak: the logs are in {self.folder}")
+        for name in self.parts:
+            runs = [run for run in self.runs if run.name == name]
+            passes = sum(run.result == "passed" for run in runs)
+            print(f"{self.result_of(name):<12}{sum(run.seconds for run in runs):6.0f} s  {name}"
+                  + (f" ({passes} rounds passed)" if passes > 1 else ""))
+        for run in self.runs:
+            print(f"FAILED {run.name}\n{self.failures_of(run)}" if run.repeats else "", end="")
+        counts = collections.Counter(map(self.result_of, self.parts))
+        print(f"{counts['passed']} passed, {counts['FAILED']} failed, "
+              f"{counts['unfinished']} unfinished, {counts['not reached']} not reached")
+        return counts
+
+
+def parse_arguments():
+    parts = "\n".join(f"  {name:<11}{part.about}" for name, part in PARTS.items())
+    parser = argparse.ArgumentParser(prog="./dev soak", description=__doc__,
+                                     epilog=f"parts:\n{parts}",
+                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("parts", nargs="*", metavar="PART", help="default: all")
+    parser.add_argument("--minutes", type=float, default=60, metavar="N", help="default: 60")
+    parser.add_argument("--complete", action="store_true",
+                        help="also fail if the time is too short for a part")
+    parser.add_argument("--spent", type=int, default=0, help=argparse.SUPPRESS)  # on the set-up
+    arguments = parser.parse_intermixed_args()
+    for name in arguments.parts:
+        if name not in PARTS:
+            parser.error(f"no such part: {name} (there are: {', '.join(PARTS)})")
+    return arguments
+
+
+def main():
+    arguments = parse_arguments()
+    folder = ROOT / "build/soak" / f"{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"
+    folder.mkdir(parents=True)
+    soak = Soak({name: PARTS[name] for name in arguments.parts or PARTS},
+                arguments.minutes * 60 - arguments.spent, folder)
+    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, soak.stop)
+    print(f"soak: at most {arguments.minutes:g} minutes; the logs are in {folder}", flush=True)
+    soak.run()
+    counts = soak.report()
+    needed = len(soak.parts) if arguments.complete else 1
+    return 1 if counts["FAILED"] or counts["passed"] < needed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
