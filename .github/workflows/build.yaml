@@ -22,6 +22,14 @@ jobs:
       - uses: actions/checkout@v4
       - name: trust the checkout, which belongs to another user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: the compiler cache and DuckDB of an earlier run
+        uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/ccache
+            ~/.cache/quorate
+          key: gate-${{ github.sha }}
+          restore-keys: gate-
       - run: ./dev ci
 
   package:

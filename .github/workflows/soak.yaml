@@ -1,0 +1,34 @@
+# SPDX-License-Identifier: Apache-2.0
+# Every night: all that searches or measures. The last lines say how to repeat each failure.
+name: soak
+on:
+  schedule:
+    - cron: "17 1 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  soak:
+    runs-on: ubuntu-latest
+    container:
+      image: debian:bookworm
+      options: --privileged --init # tests cut networks and fill disks of their own
+    timeout-minutes: 330
+    steps:
+      - name: what the checkout needs
+        run: apt-get update && apt-get install -y --no-install-recommends git ca-certificates
+      - uses: actions/checkout@v4
+      - name: trust the checkout, which belongs to another user
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: the foreign test suites come from Debian's source packages
+        run: |
+          sed -i 's/^Types: deb$/Types: deb deb-src/' /etc/apt/sources.list.d/debian.sources
+          apt-get update
+      - run: ./dev soak --minutes 300 --complete
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: soak-logs
+          path: build/soak/
