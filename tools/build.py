@@ -160,20 +160,23 @@ class Progress:
         self.pending = dict(costs)
         self.total = sum(costs.values())
         self.count = len(costs)
-        self.begin = self.shown = now
+        self.begin = self.shown = self.advanced = now
         self.is_terminal = sys.stderr.isatty()
 
     def text(self, now):
         share = 1 - sum(self.pending.values()) / self.total
         text = (f"dev: building {self.title}: {share:.0%} "
                 f"({self.count - len(self.pending)} of {self.count})")
-        if share < 0.03 or not self.pending:
+        if share < 0.03 or not self.pending or now - self.begin < 5:
             return text
-        return f"{text}, about {in_words((now - self.begin) * (1 - share) / share)} left"
+        # The time counts down between two results, but not to zero: the estimate may be too low.
+        left = (self.advanced - self.begin) * (1 - share) / share
+        return f"{text}, about {in_words(max(left - (now - self.advanced), left / 2, 1))} left"
 
     def take(self, line, now):
         if line is not None and line.startswith(MARK):
-            self.pending.pop(line, None)
+            if self.pending.pop(line, None):
+                self.advanced = now
         elif line is not None and not line.startswith(("ninja: Entering", "ninja: no work")):
             self.clear()
             print(line, file=sys.stderr, flush=True)

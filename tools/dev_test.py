@@ -183,10 +183,12 @@ class Build(Tree):
         self.assertEqual(self.read("calls").count("built quorate"), 1)
 
     def test_the_time_left_follows_the_costs_and_not_the_count(self):
-        progress = build.Progress("quorate", {"small": 1, "large": 9}, now=0)
-        del progress.pending["small"]
-        self.assertEqual(progress.text(now=20),
-                         "dev: building quorate: 10% (1 of 2), about 3 min left")
+        small = build.MARK + "small"
+        progress = build.Progress("quorate", {small: 1, "large": 9}, now=0)
+        progress.take(small, now=10)
+        self.assertEqual(progress.text(now=10),
+                         "dev: building quorate: 10% (1 of 2), about 90 s left")
+        self.assertIn("about 80 s left", progress.text(now=20))
 
 
 class Up(Tree):
