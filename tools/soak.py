@@ -96,7 +96,8 @@ class Soak:
     def __init__(self, parts, seconds, folder):
         self.parts = parts
         self.folder = folder
-        self.end = time.monotonic() + seconds - min(SECONDS_TO_STOP, seconds / 4)
+        self.seconds_to_stop = min(SECONDS_TO_STOP, seconds / 4)
+        self.end = time.monotonic() + seconds - self.seconds_to_stop
         self.runs = []
 
     def stop(self, *_):
@@ -115,7 +116,7 @@ class Soak:
         if code is None:
             # After an interrupt, tests stop their clusters and report what has failed so far.
             os.killpg(process.pid, signal.SIGINT)
-            limit = time.monotonic() + SECONDS_TO_STOP
+            limit = time.monotonic() + self.seconds_to_stop
             while children() and time.monotonic() < limit:
                 time.sleep(0.1)
                 reap()
