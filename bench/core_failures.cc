@@ -10,11 +10,11 @@
 #include <functional>
 #include <thread>
 
+#include "bench/bare.h"
 #include "bench/core_bench.h"
-#include "bench/measure/bare.h"
 #include "bench/peers.h"
+#include "meta/commands.h"
 #include "service/kv/commands.h"
-#include "service/meta/commands.h"
 
 namespace quorate::bench {
 namespace {

@@ -48,7 +48,7 @@ PROGRAMS = {
     "bin/dpkg-query": 'grep -qx "$3" "$TREE/missing" || echo installed',
     "bin/apt-get": 'echo "apt-get $*" >>"$TREE/calls"',
     "bin/id": "echo 0",
-    "bin/clang-format": 'echo "$@"',
+    "bin/clang-format-14": 'echo "$@"',
     "bin/cmake": 'echo "cmake $*" >>"$TREE/calls"; cp "$TREE/rules" "build/$2/build.ninja"',
     "bin/ctest": 'echo "ctest $*" >>"$TREE/calls"',
     "bin/npm": "mkdir -p node_modules",

@@ -8,8 +8,8 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "cache/exclusion.h"
-#include "cache/rules.h"
+#include "coherence/exclusion.h"
+#include "coherence/rules.h"
 #include "raft/types.h"
 #include "wal/wal.h"
 
@@ -57,10 +57,10 @@ struct Options {
   size_t crowd = 128;
   size_t block = 64;
   // The rules for answers that other nodes may cache. None: caching is off.
-  cache::Rules cached;
+  coherence::Rules cached;
   // If not null, other threads of the program read this node's memory. Then it also caches the
   // answers of groups that it leads.
-  cache::Exclusion* shared_cache = nullptr;
+  coherence::Exclusion* shared_cache = nullptr;
   Duration tick = Duration::millis(5);
   uint64_t seed = 1;
   // Names the run of the machine's monotonic clock: the same until it reboots. 0: not known.

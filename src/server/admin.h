@@ -7,6 +7,8 @@
 #include "base/metrics.h"
 #include "edge/http/admin.h"
 #include "env/clock.h"
+#include "meta/answers.h"
+#include "meta/commands.h"
 #include "node/node.h"
 #include "node/placement.h"
 #include "os/disk.h"
@@ -14,9 +16,7 @@
 #include "os/net.h"
 #include "server/config.h"
 #include "server/console/lag_watch.h"
-#include "server/services/services.h"
-#include "service/meta/answers.h"
-#include "service/meta/commands.h"
+#include "server/services.h"
 
 namespace quorate::server {
 

@@ -4,8 +4,9 @@
 #include <algorithm>
 #include <utility>
 
-#include "edge/http/fields/arguments.h"
-#include "edge/http/wire/json.h"
+#include "edge/http/arguments.h"
+#include "edge/http/json.h"
+#include "server/all_services.h"
 #include "server/console/services.h"
 
 namespace quorate::server {

@@ -5,9 +5,9 @@
 #include <memory>
 #include <utility>
 
+#include "meta/state.h"
 #include "service/cache/redis_address.h"
-#include "service/meta/state.h"
-#include "service/verb/bytes.h"
+#include "verb/bytes.h"
 
 namespace quorate::service::cache {
 namespace {

@@ -7,9 +7,9 @@
 
 #include "base/assert.h"
 #include "base/hash.h"
+#include "meta/state.h"
 #include "service/kv/commands.h"
-#include "service/machines_test.h"
-#include "service/meta/state.h"
+#include "state/machines_test.h"
 
 namespace quorate::service::kv {
 

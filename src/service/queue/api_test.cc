@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The api over one group that answers at once, or not at all.
-#include "service/verb/api.h"
+#include "verb/api.h"
 
 #include <gtest/gtest.h>
 #include <malloc.h>
@@ -10,8 +10,8 @@
 #include <utility>
 #include <vector>
 
-#include "service/one_group_test.h"
 #include "service/queue/state.h"
+#include "state/one_group_test.h"
 
 namespace quorate::service::queue {
 namespace {

@@ -13,8 +13,8 @@
 #include "base/limits.h"
 #include "service/task/answers.h"
 #include "service/task/run_verbs.h"
-#include "service/verb/merge.h"
-#include "service/verb/rules.h"
+#include "verb/merge.h"
+#include "verb/rules.h"
 
 namespace quorate::service::task {
 
@@ -74,7 +74,8 @@ struct List {
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,
                                    .text = "Only names that begin with this.",
                                    .resource = Resource::kName};
-  static constexpr Rule kOfPool = {.max = limits::kNameBytesMax, .text = "Only of this pool."};
+  static constexpr Rule kOfPool = {
+      .max = limits::kNameBytesMax, .text = "Only of this pool.", .resource = Resource::kName};
   static constexpr Rule kBefore = {
       .text = "Continue behind the run that was created then, in milliseconds (created_at_ms)."};
 

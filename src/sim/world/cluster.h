@@ -19,14 +19,14 @@
 
 #include "node/node.h"
 #include "node/placement.h"
-#include "node/spill/spill_files.h"
-#include "service/registry.h"
+#include "node/spill_files.h"
 #include "sim/world/disk.h"
 #include "sim/world/door.h"
 #include "sim/world/net.h"
 #include "sim/world/plan.h"
 #include "sim/world/process.h"
 #include "sim/world/world.h"
+#include "state/registry.h"
 
 namespace quorate::sim {
 

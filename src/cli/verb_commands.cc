@@ -1,0 +1,302 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "cli/verb_commands.h"
+
+#include <algorithm>
+#include <array>
+#include <boost/json/array.hpp>
+#include <boost/json/serialize.hpp>
+#include <deque>
+#include <string>
+#include <utility>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "base/text.h"
+#include "cli/requests.h"
+#include "cli/table.h"
+#include "cli/wrap.h"
+#include "verb/schema.h"
+#include "verb/service_info.h"
+
+namespace quorate::cli {
+
+namespace json = boost::json;
+using service::FieldInfo;
+using service::FieldType;
+
+struct VerbCommand {
+  std::string_view service;
+  const service::VerbInfo* verb = nullptr;
+  service::HttpRoute route = {};
+  std::vector<FieldInfo> fields = {};
+  std::string name = {};
+  std::string usage = {};
+  std::string help = {};
+  std::deque<std::string> texts = {};  // of the flags
+  std::vector<Flag> flags = {};
+};
+
+namespace {
+
+// Shells have names of their own for some commands, whatever the service calls its verb.
+constexpr std::pair<std::string_view, std::string_view> kShellWords[] = {
+    {"list", "ls"}, {"drop", "rm"}, {"getmany", "get-many"}, {"putmany", "put-many"}};
+
+constexpr Flag kFenceFlag = {"--fence", "LOCK=TOKEN",
+                             "only if nobody wrote here with a larger token of that lock"};
+constexpr Flag kDomainFlag = {"--fence-domain", "N", "the domain of that lock (0)"};
+
+std::string_view name_of(const service::Verb& verb) {
+  const std::string_view name = service::word_of(verb);
+  const auto* const found = std::find_if(std::begin(kShellWords), std::end(kShellWords),
+                                         [name](const auto& word) { return word.first == name; });
+  return found == std::end(kShellWords) ? name : found->second;
+}
+
+std::string flag_of(const FieldInfo& field) {
+  std::string name = "--" + std::string(field.name);
+  std::replace(name.begin(), name.end(), '_', '-');
+  return name;
+}
+
+std::string_view value_of(const FieldInfo& field) {
+  switch (field.type) {
+    case FieldType::kNumber: return "N";
+    case FieldType::kDuration: return "DURATION";
+    case FieldType::kFlag: return field.is_optional ? "YES|NO" : "";
+    default: return "TEXT";
+  }
+}
+
+// "RECEIPT..." of "receipts".
+std::string placeholder_of(const FieldInfo& field) {
+  std::string name(field.name);
+  const bool is_list = field.type == FieldType::kList;
+  if (is_list && name.ends_with("ies")) {
+    name.replace(name.size() - 3, 3, "y");
+  } else if (is_list && name.ends_with('s')) {
+    name.pop_back();
+  }
+  std::transform(name.begin(), name.end(), name.begin(), [](char c) {
+    return c >= 'a' && c <= 'z' ? static_cast<char>(c - 'a' + 'A') : c;
+  });
+  return name + (is_list ? "..." : "");
+}
+
+std::string example_word(const FieldInfo& field) {
+  std::string text = service::example_of(
+      field.type == FieldType::kList && !field.items.empty() ? field.items.front() : field);
+  std::erase(text, '"');
+  return text.find(' ') == std::string::npos ? text : "'" + text + "'";
+}
+
+// A command that changes settings does nothing without one.
+std::string example_setting(const VerbCommand& command) {
+  const auto setting = std::find_if(
+      command.fields.begin(), command.fields.end(),
+      [](const FieldInfo& field) { return !field.is_required && !field.rule->example.empty(); });
+  const bool has_any = command.route.method == "PUT" && setting != command.fields.end();
+  return has_any ? " " + flag_of(*setting) + " " + example_word(*setting) : "";
+}
+
+// Flags are explained by a few words, like "time to wait (10s)".
+std::string without_stop(std::string_view text) {
+  std::string words(text);
+  const bool is_name = words.size() > 1 && words[1] >= 'A' && words[1] <= 'Z';  // TTL
+  if (!is_name && !words.empty() && words[0] >= 'A' && words[0] <= 'Z') {
+    words[0] = static_cast<char>(words[0] - 'A' + 'a');
+  }
+  words.resize(words.size() - (words.ends_with('.') ? 1 : 0));
+  return words;
+}
+
+void describe(VerbCommand& command) {
+  command.help = wrapped(command.verb->verb.details) + "Example:\n  quorate " +
+                 std::string(command.service) + " " + command.name;
+  for (const FieldInfo& field : command.fields) {
+    if (field.is_required) {
+      command.usage += (command.usage.empty() ? "" : " ") + placeholder_of(field);
+      command.help += " " + example_word(field);
+    } else {
+      command.flags.push_back({command.texts.emplace_back(flag_of(field)), value_of(field),
+                               command.texts.emplace_back(without_stop(field.rule->text))});
+    }
+  }
+  command.help += example_setting(command);
+  if (command.verb->can_be_fenced) {
+    command.flags.insert(command.flags.end(), {kFenceFlag, kDomainFlag});
+  }
+}
+
+// A word cannot say what several fields of an item are.
+bool takes_structs(const std::vector<FieldInfo>& fields) {
+  return std::any_of(fields.begin(), fields.end(), [](const FieldInfo& field) {
+    return !field.items.empty() && !field.items.front().name.empty();
+  });
+}
+
+// ---- from the command line to a request ---------------------------------------------------------
+
+Status put_flag(const FieldInfo& field, const std::string& flag, const std::string& value,
+                json::object& body) {
+  const json::string_view name(field.name.data(), field.name.size());
+  if (field.type == FieldType::kNumber) {
+    const Result<uint64_t> number = parse_whole(value, flag);
+    RETURN_IF_ERROR(number);
+    body[name] = *number;
+  } else if (field.type != FieldType::kFlag) {
+    put_bytes(body, std::string(field.name), value);
+  } else if (!field.is_optional || value == "yes" || value == "no") {
+    body[name] = !field.is_optional || value == "yes";
+  } else {
+    return Status(Code::kInvalidArgument, flag + " must be yes or no");
+  }
+  return Status::success();
+}
+
+// Fills the path, and the body or the query string.
+Status read_call(const VerbCommand& command, const Session& session, client::Call& call) {
+  const Arguments& arguments = session.arguments();
+  json::object body;
+  std::string path = command.route.pattern;
+  size_t word = 0;
+  for (const FieldInfo& field : command.fields) {
+    const std::string flag = flag_of(field);
+    if (command.route.names(field.name)) {
+      const size_t begin = path.find('{');
+      const size_t end = path.find('}');
+      path.replace(begin, end + 1 - begin, percent_encode(arguments.words[word++]));
+    } else if (field.is_required && field.type == FieldType::kList) {
+      json::array items;
+      for (; word < arguments.words.size(); ++word) {
+        items.emplace_back(arguments.words[word]);
+      }
+      body[json::string_view(field.name.data(), field.name.size())] = std::move(items);
+    } else if (field.is_required) {
+      RETURN_IF_ERROR(put_flag(field, placeholder_of(field), arguments.words[word++], body));
+    } else if (!command.route.asks(field) && arguments.has(flag)) {
+      RETURN_IF_ERROR(put_flag(field, flag, arguments.value(flag).value_or(""), body));
+    }
+  }
+  Target target(std::move(path));
+  for (const FieldInfo& field : command.fields) {
+    if (command.route.asks(field) && !field.is_required) {
+      target.pass(arguments, flag_of(field), field.name);
+    }
+  }
+  target.pass(arguments, "--fence", "fence").pass(arguments, "--fence-domain", "fence_domain");
+  call.method = std::string(command.route.method);
+  call.target = target.text();
+  call.body = body.empty() ? "" : json::serialize(body);
+  return Status::success();
+}
+
+// ---- from an answer to a line -------------------------------------------------------------------
+
+// "removed {count}", "{created?made:changed}"; "(s)" goes after the number 1.
+std::string fill(std::string_view form, const json::object& answer) {
+  std::string text;
+  while (!form.empty()) {
+    const size_t begin = std::min(form.find('{'), form.size());
+    text.append(form.substr(0, begin));
+    form.remove_prefix(begin);
+    if (form.empty()) {
+      break;
+    }
+    const size_t end = form.find('}');
+    std::string_view name = form.substr(1, end - 1);
+    form.remove_prefix(end + 1);
+    const size_t question = name.find('?');
+    const std::string_view choice =
+        question == std::string_view::npos ? std::string_view() : name.substr(question + 1);
+    name = name.substr(0, question);
+    if (choice.empty()) {
+      const json::value* const value = answer.if_contains({name.data(), name.size()});
+      text += value == nullptr ? "" : json::serialize(*value);
+    } else {
+      const size_t colon = choice.find(':');
+      text.append(get_flag(answer, name) ? choice.substr(0, colon) : choice.substr(colon + 1));
+    }
+  }
+  if (const size_t plural = text.find("(s)"); plural != std::string::npos) {
+    text.replace(plural, 3, text.find(" 1 ") == std::string::npos ? "s" : "");
+  }
+  return text + "\n";
+}
+
+// "lease_left_ms": 4200 is "lease left  4200 ms". Times of the clock are left out, because another
+// field says how long it is until then.
+std::string list_fields(const json::object& answer) {
+  constexpr uint64_t kLongestSpan = 1'000'000'000'000;  // as a time, this was in 2001
+  std::vector<std::vector<std::string>> rows;
+  for (const auto& field : answer) {
+    const json::value& value = field.value();
+    const std::string key(field.key());
+    std::string name = key;
+    const bool is_time = name.ends_with("_ms");
+    if (is_time && get_number(answer, key) > kLongestSpan) {
+      continue;
+    }
+    name.resize(name.size() - (is_time ? 3 : 0));
+    std::replace(name.begin(), name.end(), '_', ' ');
+    rows.push_back({name, value.is_string() ? std::string(value.get_string())
+                          : is_time         ? shown_span(get_number(answer, key))
+                                            : json::serialize(value)});
+  }
+  return table(rows);
+}
+
+// Prints what was not done. That makes the command fail.
+bool tell_undone(const service::Verb& verb, const json::object& answer, Session& session) {
+  const json::array& undone = get_list(answer, verb.undone);
+  for (const json::value& each : undone) {
+    session.io().error(std::string(verb.undone) + ": " + std::string(each.as_string()) + "\n");
+  }
+  return !undone.empty();
+}
+
+}  // namespace
+
+Exit run_verb(const VerbCommand& command, Session& session) {
+  client::Call call;
+  if (const Status status = read_call(command, session, call); !status.ok()) {
+    return session.usage_error(status.message());
+  }
+  const service::Verb& verb = command.verb->verb;
+  const Result<client::Answer> answer =
+      command.verb->is_query ? session.call(std::move(call)) : session.write(std::move(call));
+  const Exit exit = show(session, answer, [&verb](const json::object& said) {
+    return verb.said.empty() ? list_fields(said) : fill(verb.said, said);
+  });
+  const bool has_undone = tell_undone(verb, object_of(answer), session);
+  return exit == Exit::kDone && has_undone ? Exit::kRefused : exit;
+}
+
+std::vector<Command> verb_commands(const service::ServiceInfo& service,
+                                   std::span<const Command> exceptions) {
+  static std::deque<VerbCommand> kept;
+  std::vector<Command> commands(exceptions.begin(), exceptions.end());
+  for (const service::VerbInfo& info : service.verbs()) {
+    const std::string_view name = name_of(info.verb);
+    std::vector<FieldInfo> fields = service::fields_of(info);
+    if (!service::has_word(info.verb) || takes_structs(fields) ||
+        std::ranges::count(commands, name, &Command::name) != 0) {
+      continue;
+    }
+    const auto words =
+        static_cast<size_t>(std::ranges::count(fields, true, &FieldInfo::is_required));
+    VerbCommand& verb =
+        kept.emplace_back(VerbCommand{.service = service.name.one,
+                                      .verb = &info,
+                                      .route = service::http_route_of(service.name, info),
+                                      .fields = std::move(fields),
+                                      .name = std::string(name)});
+    describe(verb);
+    const bool is_open = verb.usage.ends_with("...");
+    commands.push_back({verb.name, verb.usage, info.verb.text, verb.help, verb.flags, words,
+                        is_open ? words + limits::kBatchItemsMax : words, nullptr, &verb});
+  }
+  return commands;
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,21 @@
+// SPDX-License-Identifier: Apache-2.0
+// The files that the tests of a project need on another machine.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "engine/worker/bundle.h"
+
+namespace quorate::tasks {
+
+// The files below the current folder that git does not ignore, or all if it is no work tree; and
+// these programs; and, if `build_tree` is not empty, what a build has left there, without its
+// object files.
+[[nodiscard]] Result<Bundle> list_project(const std::string& build_tree,
+                                          const std::vector<std::string>& programs);
+
+// One file as list_project() has it. Without a link and a digest if it is gone.
+[[nodiscard]] BundleFile describe(const std::string& path);
+
+}  // namespace quorate::tasks

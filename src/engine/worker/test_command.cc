@@ -1,0 +1,364 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "engine/worker/test_command.h"
+
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <ctime>
+#include <filesystem>
+#include <fstream>
+#include <iostream>
+
+#include "base/text.h"
+#include "engine/runner/plan/result.h"
+#include "engine/runner/plan/screen.h"
+#include "engine/worker/audit.h"
+#include "engine/worker/drive.h"
+#include "engine/worker/fleet_drive.h"
+#include "engine/worker/options.h"
+#include "engine/worker/past.h"
+#include "engine/worker/sources.h"
+
+namespace quorate::cli {
+namespace {
+
+namespace fs = std::filesystem;
+using runner::Found;
+using runner::Store;
+using Words = std::vector<std::string>;
+
+constexpr std::string_view kHelp =
+    R"(Runs the tests of a project in parallel, the longest first.
+
+Usage: quorate test TOOL [ARGUMENTS] [FLAGS]
+
+  pytest [ARGUMENTS OF PYTEST]   the tests that pytest would run
+  ctest [BUILD_TREE] [-R RE] [-L RE]
+                                 the tests of a CMake project
+  gtest PROGRAM... [--gtest_filter=F]
+                                 the tests of GoogleTest programs
+  list FILE                      one test per line: a shell command or JSON
+
+  --last-failed [RUN]            what failed in the last run, of whichever tool
+  rerun [RUN]                    what did not run, because the run was stopped
+  results [RUN] [--failed|--flaky|--slowest|--json]
+  flaky                          tests that fail now and then
+  output TEST [RUN]              all that a test has written, from its worker
+  audit [RUN]                    proves that a run on a cluster lost no test
+
+With --node, or QUORATE_NODES in the environment, the tests run on the workers
+of that cluster ('quorate help worker').
+
+Examples:
+  quorate test pytest -k parser
+  quorate test ctest build -j8 --retries 2 --junit report.xml
+
+Flags:
+)";
+
+constexpr std::string_view kCodes = R"(
+Exit codes: 0 passed; 1 tests failed; 2 wrong usage, or no test; 3 the tests
+could not be listed or started; 4 the deadline was reached; 130 interrupted.
+)";
+
+int fail(TestExit exit, const std::string& text) {
+  std::cerr << "quorate: " << text << "\n";
+  if (exit == TestExit::kUsage) {
+    std::cerr << "See: quorate help test\n";
+  }
+  return static_cast<int>(exit);
+}
+
+// Reports an error that happened before any test ran.
+int fail(const Status& status) {
+  return fail(status.code() == Code::kInvalidArgument || status.code() == Code::kNotFound
+                  ? TestExit::kUsage
+                  : TestExit::kInfrastructure,
+              status.message());
+}
+
+// A temporary folder for files of the run.
+class Scratch {
+ public:
+  Scratch() {
+    std::error_code error;  // $TMPDIR may name a folder that does not exist
+    std::string path = (fs::temp_directory_path(error) / "quorate-test-XXXXXX").string();
+    path_ = error || mkdtemp(path.data()) == nullptr ? "" : path;
+  }
+  ~Scratch() {
+    std::error_code error;
+    if (!path_.empty()) {
+      fs::remove_all(path_, error);
+    }
+  }
+  Scratch(const Scratch&) = delete;
+  Scratch& operator=(const Scratch&) = delete;
+  [[nodiscard]] const std::string& path() const { return path_; }
+
+ private:
+  std::string path_;
+};
+
+std::string now_as_text() {
+  const std::time_t now = std::time(nullptr);
+  std::tm parts = {};
+  std::array<char, 32> text = {};
+  localtime_r(&now, &parts);
+  return {text.data(), std::strftime(text.data(), text.size(), "%Y-%m-%d %H:%M:%S", &parts)};
+}
+
+std::string host_name() {
+  std::array<char, 256> name = {};
+  return gethostname(name.data(), name.size() - 1) == 0 ? name.data() : "localhost";
+}
+
+// ---- one run ------------------------------------------------------------------------------------
+
+// Writes a report that a flag requested; "-" is the standard output.
+bool write_report(const std::string& path, const std::string& text) {
+  if (path.empty()) {
+    return true;
+  }
+  if (path == "-") {
+    std::cout << text << std::flush;
+    return static_cast<bool>(std::cout);
+  }
+  std::ofstream file(path, std::ios::binary | std::ios::trunc);
+  file << text;
+  file.close();
+  if (!file) {
+    std::cerr << "quorate: cannot write " << path << "\n";
+  }
+  return static_cast<bool>(file);
+}
+
+int finish(const runner::Progress& run, const Driven& driven, const TestOptions& options,
+           Store& store, const FleetRun& fleet = {}) {
+  const std::vector<runner::Record>& records = run.ledger().records();
+  runner::RunFacts facts;
+  facts.id = store.next_run();
+  facts.command = "quorate test";
+  for (const std::string& word : options.given) {
+    facts.command += " " + word;
+  }
+  facts.machine = fleet.name.empty() ? host_name() : "the pool " + options.pool;
+  facts.date = now_as_text();
+  facts.slots = run.slots();
+  facts.began = driven.began;
+  facts.duration = driven.duration;
+  const std::string lines = runner::json_lines(facts, records);
+  // Errors of the cache folder are not fatal: without it, everything works but is slower.
+  const Status learned = store.learn(suite_of(options), records);
+  const Status kept = store.add_run({facts.id,
+                                     options.given,
+                                     facts.date,
+                                     runner::counts_in_words(run.ledger()),
+                                     {},
+                                     fleet.name,
+                                     options.pool,
+                                     fleet.key,
+                                     fleet.name.empty() ? "" : nodes_of(options)},
+                                    lines);
+  for (const Status& each : {learned, kept}) {
+    if (!each.ok()) {
+      std::cerr << "quorate: " << each.message() << "\n";
+    }
+  }
+  const bool written = write_report(options.json, lines) &
+                       write_report(options.junit, runner::junit_xml(facts, records)) &
+                       write_report(options.html, runner::html_page(facts, records));
+  return static_cast<int>(driven.exit == TestExit::kPassed && !written ? TestExit::kInfrastructure
+                                                                       : driven.exit);
+}
+
+// Runs the tests on the workers of a cluster.
+int run_on_fleet(const TestOptions& options, Store& store, const FleetOptions& fleet) {
+  runner::Tracker tracker;
+  Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
+  const FleetRun run = drive_fleet(tracker, terminal, fleet);
+  const bool has_tests = !tracker.ledger().records().empty();
+  const bool was_stopped = run.driven.exit == TestExit::kInterrupted && has_tests;
+  const bool has_begun = run.driven.exit != TestExit::kUsage && (!run.name.empty() || was_stopped);
+  if (run.driven.exit == TestExit::kPassed && !has_tests) {
+    return fail(TestExit::kUsage, options.tool + " finds no test");
+  }
+  return has_begun ? finish(tracker, run.driven, options, store, run)
+                   : static_cast<int>(run.driven.exit);
+}
+
+int run_pytest(const TestOptions& options, Store& store, const std::string& folder,
+               const std::optional<client::Options>& cluster) {
+  const Result<runner::Command> command = pytest_command(options, folder);
+  if (!command.ok()) {
+    return fail(command.status());
+  }
+  if (cluster) {
+    return run_on_fleet(options, store, {*cluster, options, store, folder, nullptr, *command});
+  }
+  runner::Run run({options.slots, options.retries, options.failures_max, *command}, {});
+  DriveOptions drive_options = {options.deadline, folder, *command, options.whole, {}};
+  drive_options.on_files = [&](const std::vector<std::string>& files) {
+    for (runner::FilePart& part : plan_files(files, options, store)) {
+      run.add_file(std::move(part));
+    }
+  };
+  Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
+  const Driven driven = drive(run, terminal, drive_options);
+  const bool has_begun =
+      driven.exit != TestExit::kUsage && driven.exit != TestExit::kInfrastructure;
+  const bool has_results = !run.ledger().records().empty();
+  if (driven.exit == TestExit::kPassed && !has_results) {
+    return fail(TestExit::kUsage, "pytest finds no test");
+  }
+  return has_begun && has_results ? finish(run, driven, options, store)
+                                  : static_cast<int>(driven.exit);
+}
+
+int run_found(const TestOptions& options, Store& store, const std::string& folder,
+              const std::optional<client::Options>& cluster) {
+  Result<Found> found = find_tests(options, folder);
+  if (!found.ok()) {
+    return fail(found.status());
+  }
+  for (const std::string& warning : found->warnings) {
+    std::cerr << "quorate: " << warning << "\n";
+  }
+  if (found->tests.empty()) {
+    return fail(TestExit::kUsage, options.tool + " finds no test");
+  }
+  prepare(*found, options, store);
+  if (cluster) {
+    return run_on_fleet(options, store, {*cluster, options, store, folder, &*found, {}});
+  }
+  runner::Run run({options.slots, options.retries, options.failures_max, {}},
+                  std::move(found->resources));
+  for (auto& [family, program] : found->programs) {
+    run.add_program(family, std::move(program));
+  }
+  for (runner::Test& test : found->tests) {
+    run.add_test(std::move(test));
+  }
+  const Status begun = run.begin();
+  if (!begun.ok()) {
+    return fail(begun);
+  }
+  Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
+  const Driven driven = drive(run, terminal, {options.deadline, folder, {}, false, {}});
+  return finish(run, driven, options, store);
+}
+
+int run_tool(const TestOptions& options, Store& store) {
+  const Scratch scratch;
+  if (scratch.path().empty()) {
+    return fail(TestExit::kInfrastructure, "cannot make a temporary folder");
+  }
+  const Result<std::optional<client::Options>> cluster = cluster_of(options);
+  if (!cluster.ok()) {
+    return fail(cluster.status());
+  }
+  return options.tool == "pytest" ? run_pytest(options, store, scratch.path(), *cluster)
+                                  : run_found(options, store, scratch.path(), *cluster);
+}
+
+// ---- again --------------------------------------------------------------------------------------
+
+// Selects the tests of an earlier run for which `is_wanted` is true.
+Status choose(const Store& store, const std::string& id,
+              bool (*is_wanted)(const runner::PastResult&), TestOptions& options) {
+  const Result<runner::PastRun> past = store.run(id);
+  RETURN_IF_ERROR(past);
+  options.only.emplace();
+  for (const runner::PastResult& result : past->results) {
+    if (is_wanted(result)) {
+      options.only->push_back(result.test);
+    }
+  }
+  return Status::success();
+}
+
+Status choose_failed(const Store& store, const std::string& id, TestOptions& options) {
+  return choose(
+      store, id, [](const runner::PastResult& result) { return result.has_failed(); }, options);
+}
+
+int run_chosen(TestOptions options, Store& store) {
+  if (options.last_failed && !options.only) {
+    const Status chosen = choose_failed(store, "", options);
+    if (!chosen.ok()) {
+      return fail(chosen);
+    }
+  }
+  if (options.only && options.only->empty()) {
+    std::cout << (options.last_failed ? "No test failed in that run.\n"
+                                      : "Every test of that run has a result.\n");
+    return 0;
+  }
+  return run_tool(options, store);
+}
+
+// `words` are the number of a run (optional) and flags for another run of the same command.
+int run_again(Store& store, const Words& words, bool only_failed) {
+  uint32_t number = 0;
+  const bool has_number = !words.empty() && read_whole(words[0], number);
+  const std::string id = has_number ? words[0] : "";
+  const Result<runner::PastRun> run = store.run(id);
+  if (!run.ok()) {
+    return fail(run.status());
+  }
+  Words all = run->words;
+  all.insert(all.end(), words.begin() + (has_number ? 1 : 0), words.end());
+  Result<TestOptions> options = parse_test_options(all[0], {all.begin() + 1, all.end()});
+  if (!options.ok()) {
+    return fail(options.status());
+  }
+  options->last_failed = only_failed;
+  const Status chosen =
+      only_failed
+          ? choose_failed(store, id, *options)
+          : choose(
+                store, id, [](const runner::PastResult& result) { return !result.has_run(); },
+                *options);
+  return chosen.ok() ? run_chosen(*options, store) : fail(chosen);
+}
+
+}  // namespace
+
+int test_main(const Words& words) {
+  const bool helps = words.empty() || words[0] == "help" || words[0] == "-h" ||
+                     std::find(words.begin(), words.end(), "--help") != words.end();
+  if (helps) {
+    (words.empty() ? std::cerr : std::cout) << kHelp << describe_flags(test_flags()) << kCodes;
+    return static_cast<int>(words.empty() ? TestExit::kUsage : TestExit::kPassed);
+  }
+  Store store(Store::user_cache(), fs::current_path().string());
+  const Words rest(words.begin() + 1, words.end());
+  const std::string& tool = words[0];
+  if (tool == "--last-failed" || tool == "--lf" || tool == "rerun") {
+    return run_again(store, rest, tool != "rerun");
+  }
+  if (tool == "flaky" || tool == "audit" || tool == "output") {
+    const Result<TestOptions> options = parse_test_options(tool, rest);
+    const Result<TestExit> shown = !options.ok()     ? Result<TestExit>(options.status())
+                                   : tool == "flaky" ? show_flaky(store, *options)
+                                   : tool == "audit" ? show_audit(store, *options)
+                                                     : show_output(store, *options);
+    return shown.ok() ? static_cast<int>(*shown) : fail(shown.status());
+  }
+  if (tool == "results") {
+    const Result<TestExit> shown = show_results(store, rest);
+    return shown.ok() ? static_cast<int>(*shown) : fail(shown.status());
+  }
+  const std::vector<std::string_view> tools = {"ctest", "gtest", "pytest", "list",  "results",
+                                               "rerun", "flaky", "audit",  "output"};
+  if (std::find(tools.begin(), tools.end(), tool) == tools.end()) {
+    const std::string_view meant = closest(tool, tools);
+    return fail(TestExit::kUsage,
+                "no such command: test " + tool +
+                    (meant.empty() ? "" : "; did you mean " + std::string(meant) + "?"));
+  }
+  const Result<TestOptions> options = parse_test_options(tool, rest);
+  return options.ok() ? run_chosen(*options, store) : fail(options.status());
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,15 @@
+// SPDX-License-Identifier: Apache-2.0
+// quorate tour: shows each service on a cluster of its own.
+#pragma once
+
+#include <span>
+
+#include "cli/session.h"
+
+namespace quorate::cli {
+
+[[nodiscard]] Exit tour_main(const std::vector<std::string>& words, Io& io);
+
+[[nodiscard]] std::span<const Flag> tour_flags();
+
+}  // namespace quorate::cli

@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+// Api: the typed interface to the meta group, for the node's placement and for the edges.
+//
+// It encodes, proposes or reads, decodes, and returns every failure, of the machine or of the
+// environment, as a Status. Everything runs on one loop, like Proposer. Data that every node has,
+// such as the map, is better read in place: typed<State>() of the node's own replica of group 0.
+#pragma once
+
+#include "base/function.h"
+#include "meta/answers.h"
+#include "meta/commands.h"
+#include "state/proposer.h"
+
+namespace quorate::service::meta {
+
+class Api {
+ public:
+  using Done = UniqueFunction<void(Answer, const Origin&)>;
+
+  // `proposer` must outlive every call.
+  explicit Api(Proposer& proposer) : proposer_(proposer) {}
+
+  // Most commands may simply be said again when their outcome is unknown; for those that may not
+  // (CreateObject answers already_exists the second time) give a key.
+  void apply(const Command& command, Done done, Duration timeout = Duration::seconds(10),
+             CommandKey key = {});
+  void query(const Query& query, ReadMode mode, Done done,
+             Duration timeout = Duration::seconds(10));
+
+ private:
+  Proposer& proposer_;
+};
+
+}  // namespace quorate::service::meta

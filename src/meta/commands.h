@@ -1,0 +1,263 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands of the meta group, and their bytes; queries and answers are in answers.h.
+//
+// The numbers in the log are the positions in the variant: append only. Format: docs/formats/
+// meta.md; every struct names its fields once (verb/rules.h).
+#pragma once
+
+#include <string>
+#include <string_view>
+#include <variant>
+#include <vector>
+
+#include "base/status.h"
+#include "meta/types.h"
+
+namespace quorate::service::meta {
+
+struct NodeSpec {
+  NodeId id;
+  Addresses addresses;
+  std::string label;
+  uint32_t weight = kWeightDefault;
+
+  bool operator==(const NodeSpec&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("id", self.id);
+    io("addresses", self.addresses);
+    io("label", self.label);
+    io("weight", self.weight);
+  }
+};
+
+// ---- commands -----------------------------------------------------------------------------------
+
+// The first command of a cluster's life. Repeated with the same cluster id it changes nothing; with
+// another one it is refused.
+struct Bootstrap {
+  Settings settings;
+  uint32_t groups = 12;
+  std::vector<NodeSpec> nodes;
+
+  bool operator==(const Bootstrap&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("settings", self.settings);
+    io("groups", self.groups);
+    io("nodes", self.nodes);
+  }
+};
+
+// Adds a node. Id zero stands for the next free one. May be repeated: while the node is joining,
+// the same raft address gets the same id again.
+struct AddNode {
+  NodeSpec node;
+  NodeId replaces;
+
+  bool operator==(const AddNode&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("node", self.node);
+    io("replaces", self.replaces);
+  }
+};
+
+// Sent by a joining node when it sees itself in its own copy of the meta state: it is alive, and
+// has caught up. Now it gets its share.
+struct ActivateNode {
+  NodeId node;
+
+  bool operator==(const ActivateNode&) const = default;
+  static void fields(auto& self, auto& io) { io("node", self.node); }
+};
+
+struct SetNodeAddresses {
+  NodeId node;
+  Addresses addresses;
+
+  bool operator==(const SetNodeAddresses&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("node", self.node);
+    io("addresses", self.addresses);
+  }
+};
+
+struct SetNodeWeight {
+  NodeId node;
+  uint32_t weight = kWeightDefault;
+
+  bool operator==(const SetNodeWeight&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("node", self.node);
+    io("weight", self.weight);
+  }
+};
+
+// Moves the node's replicas away. Refused if fewer nodes than replicas would be left.
+struct DrainNode {
+  NodeId node;
+  bool then_remove = false;
+
+  bool operator==(const DrainNode&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("node", self.node);
+    io("then_remove", self.then_remove);
+  }
+};
+
+// Takes a draining node back.
+struct ResumeNode {
+  NodeId node;
+
+  bool operator==(const ResumeNode&) const = default;
+  static void fields(auto& self, auto& io) { io("node", self.node); }
+};
+
+// Only once no group needs it. With `force` at once, whatever is on it: for a machine that burnt.
+struct RemoveNode {
+  NodeId node;
+  bool force = false;
+
+  bool operator==(const RemoveNode&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("node", self.node);
+    io("force", self.force);
+  }
+};
+
+// `target` takes exactly the share of `source`, which is then removed. No other replica moves.
+struct ReplaceNode {
+  NodeId source;
+  NodeId target;
+
+  bool operator==(const ReplaceNode&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("source", self.source);
+    io("target", self.target);
+  }
+};
+
+// Sent by the meta group's leader, which gets heartbeats from every node. Changes the preferred
+// leaders and the displayed status, but never the location of replicas.
+struct SetNodeDead {
+  NodeId node;
+  bool dead = false;
+
+  bool operator==(const SetNodeDead&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("node", self.node);
+    io("dead", self.dead);
+  }
+};
+
+struct SetReplication {
+  uint32_t replication = 3;
+
+  bool operator==(const SetReplication&) const = default;
+  static void fields(auto& self, auto& io) { io("replication", self.replication); }
+};
+
+struct GroupReport {
+  GroupId group;
+  Reported reported;
+
+  bool operator==(const GroupReport&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("group", self.group);
+    io("reported", self.reported);
+  }
+};
+
+// Sent by the leaders of groups, with many reports in one command. Outdated reports are ignored.
+struct ReportGroups {
+  std::vector<GroupReport> reports;
+
+  bool operator==(const ReportGroups&) const = default;
+  static void fields(auto& self, auto& io) { io("reports", self.reports); }
+};
+
+// Computes placement and leaders again, as after any change of nodes.
+struct Rebalance {
+  bool operator==(const Rebalance&) const = default;
+  static void fields(auto&, auto&) {}
+};
+
+struct CreateObject {
+  ServiceId kind = {};
+  std::string name;
+  uint32_t partitions = 1;
+  std::string options;
+
+  bool operator==(const CreateObject&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("kind", self.kind);
+    io("name", self.name);
+    io("partitions", self.partitions);
+    io("options", self.options);
+  }
+};
+
+struct DeleteObject {
+  ServiceId kind = {};
+  std::string name;
+
+  bool operator==(const DeleteObject&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("kind", self.kind);
+    io("name", self.name);
+  }
+};
+
+// A user without a hash keeps the old one. A token gets no other: its secret was given away.
+struct PutPrincipal {
+  Principal principal;
+
+  bool operator==(const PutPrincipal&) const = default;
+  static void fields(auto& self, auto& io) { io("principal", self.principal); }
+};
+
+struct DeletePrincipal {
+  PrincipalKind kind = PrincipalKind::kUser;
+  std::string name;
+
+  bool operator==(const DeletePrincipal&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("kind", self.kind);
+    io("name", self.name);
+  }
+};
+
+// Changes the options of an object, or removes it, if it still has this number and these options:
+// several clients may change the same object, and a name may be reused.
+struct ChangeObject {
+  ServiceId kind = {};
+  std::string name;
+  uint64_t id = 0;
+  std::string expected;
+  std::string options;
+  bool remove = false;
+
+  bool operator==(const ChangeObject&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("kind", self.kind);
+    io("name", self.name);
+    io("id", self.id);
+    io("expected", self.expected);
+    io("options", self.options);
+    io("remove", self.remove);
+  }
+};
+
+using Command = std::variant<Bootstrap, AddNode, ActivateNode, SetNodeAddresses, SetNodeWeight,
+                             DrainNode, ResumeNode, RemoveNode, ReplaceNode, SetNodeDead,
+                             SetReplication, ReportGroups, Rebalance, CreateObject, DeleteObject,
+                             PutPrincipal, DeletePrincipal, ChangeObject>;
+
+[[nodiscard]] std::string encode_command(const Command& command);
+// kCorrupted if the bytes are not exactly one command.
+[[nodiscard]] Result<Command> decode_command(std::string_view bytes);
+
+}  // namespace quorate::service::meta
+
+namespace quorate::service {
+template <>
+inline constexpr uint8_t kFirstTag<meta::Command> = 1;
+}  // namespace quorate::service

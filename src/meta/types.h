@@ -1,0 +1,277 @@
+// SPDX-License-Identifier: Apache-2.0
+// The data of the meta group: nodes, groups and the location of their replicas, named objects,
+// users.
+//
+// Each group has four fields for this, and placement works to make the third equal to the second:
+//   birth      the members the group was founded with: the configuration at index 0 of its log
+//   wanted     the nodes that should have its replicas; computed in apply() by placement.h
+//   reported   the nodes that have them, by the newest configuration that its leader has reported
+//   preferred  the node that should lead it, so that leaders are spread evenly
+#pragma once
+
+#include <array>
+#include <cstdint>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/ids.h"
+#include "base/time.h"
+#include "state/machine.h"
+#include "verb/rules.h"
+
+namespace quorate::service::meta {
+
+inline constexpr GroupId kMetaGroup{};
+
+// joining -> active -> draining -> removed; draining may go back to active. An id is never reused.
+// A removed node stays in the table for long, so that it is told the reason when it connects.
+enum class NodeState : uint8_t {
+  kJoining = 1,   // known, follows the meta group; gets its share once it says that it is there
+  kActive = 2,    // has its share of replicas
+  kDraining = 3,  // its replicas move away; still follows the meta group
+  kRemoved = 4,   // belongs no more
+};
+
+enum class Role : uint8_t {
+  kVoter = 1,
+  kWitness = 2,  // votes and keeps the log, but no state; never leads
+};
+
+enum class PrincipalKind : uint8_t { kUser = 1, kToken = 2 };
+
+// Bits of Grant::rights.
+inline constexpr uint8_t kRightRead = 1;
+inline constexpr uint8_t kRightWrite = 2;
+inline constexpr uint8_t kRightAdmin = 4;
+inline constexpr uint8_t kRightsAll = kRightRead | kRightWrite | kRightAdmin;
+
+struct Addresses {
+  std::string raft;  // host:port of the node-to-node protocol; the only one that must be there
+  std::string http;
+  std::string resp;
+
+  bool operator==(const Addresses&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("raft", self.raft);
+    io("http", self.http);
+    io("resp", self.resp);
+  }
+};
+
+inline constexpr uint32_t kWeightDefault = 100;
+inline constexpr uint32_t kWeightMax = 10'000;
+
+struct Node {
+  NodeId id;
+  Addresses addresses;
+  std::string label;                 // for people: a rack, a zone
+  uint32_t weight = kWeightDefault;  // its share of replicas and leaders; 0: none
+  NodeState state = NodeState::kJoining;
+  bool dead = false;     // the meta group's leader has not heard from it for long
+  bool leaving = false;  // draining, and removed as soon as nothing needs it
+  NodeId replaces;       // takes over exactly this node's share when it becomes active
+  Stamp changed_at;
+
+  bool operator==(const Node&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("id", self.id);
+    io("addresses", self.addresses);
+    io("label", self.label);
+    io("weight", self.weight);
+    io("state", self.state);
+    io("dead", self.dead);
+    io("leaving", self.leaving);
+    io("replaces", self.replaces);
+    io("changed_at", self.changed_at);
+  }
+};
+
+struct Replica {
+  NodeId node;
+  Role role = Role::kVoter;
+
+  auto operator<=>(const Replica&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("node", self.node);
+    io("role", self.role);
+  }
+};
+
+// A group's configuration as its leader knows it; sorted like raft::Config.
+struct Members {
+  std::vector<NodeId> voters;
+  std::vector<NodeId> outgoing;  // not empty: joint
+  std::vector<NodeId> learners;
+  std::vector<NodeId> witnesses;  // subset of the voters
+
+  bool operator==(const Members&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("voters", self.voters);
+    io("outgoing", self.outgoing);
+    io("learners", self.learners);
+    io("witnesses", self.witnesses);
+  }
+};
+
+// The last report of a group's leader. Term zero: there was no report yet.
+struct Reported {
+  Term term;  // of the newest leader that has reported
+  NodeId leader;
+  Index config_index;  // of `members`; only a greater one replaces them
+  Members members;
+
+  bool operator==(const Reported&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("term", self.term);
+    io("leader", self.leader);
+    io("config_index", self.config_index);
+    io("members", self.members);
+  }
+};
+
+struct Group {
+  GroupId id;
+  uint32_t slot_begin = 0;  // owns the hash slots [begin, end); the meta group owns none
+  uint32_t slot_end = 0;
+  std::vector<Replica> birth;    // sorted by node
+  std::vector<Replica> wanted;   // sorted by node
+  std::vector<NodeId> learners;  // wanted learners: in the meta group all other nodes
+  NodeId preferred;              // none: whoever is elected
+  uint64_t epoch = 0;            // grows when wanted, learners or preferred change
+  Reported reported;
+
+  bool operator==(const Group&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("id", self.id);
+    io("slot_begin", self.slot_begin);
+    io("slot_end", self.slot_end);
+    io("birth", self.birth);
+    io("wanted", self.wanted);
+    io("learners", self.learners);
+    io("preferred", self.preferred);
+    io("epoch", self.epoch);
+    io("reported", self.reported);
+  }
+};
+
+struct Settings {
+  uint64_t cluster_id = 0;       // zero: not bootstrapped
+  uint32_t replication = 3;      // a group has this many replicas, or as many as there are nodes
+  bool witness = false;          // one of three or more replicas is a witness
+  uint32_t meta_voters_max = 5;  // of the meta group; further nodes learn
+
+  bool operator==(const Settings&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("cluster_id", self.cluster_id);
+    io("replication", self.replication);
+    io("witness", self.witness);
+    io("meta_voters_max", self.meta_voters_max);
+  }
+};
+
+// Everything that routing and placement need. Each node has it as of its own applied index.
+struct Map {
+  Settings settings;
+  uint64_t generation = 0;    // grows with each change of the meta group's state
+  NodeId ids_spent;           // identifiers up to here are not given to anybody any more
+  std::vector<Node> nodes;    // sorted by id
+  std::vector<Group> groups;  // position = id; the meta group is the first
+
+  [[nodiscard]] const Node* node(NodeId id) const;
+  [[nodiscard]] Node* node(NodeId id);
+  [[nodiscard]] const Group* group(GroupId id) const;
+  [[nodiscard]] Group* group(GroupId id);
+  [[nodiscard]] GroupId group_of_slot(uint16_t slot) const;
+
+  bool operator==(const Map&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("settings", self.settings);
+    io("generation", self.generation);
+    io("ids_spent", self.ids_spent);
+    io("nodes", self.nodes);
+    io("groups", self.groups);
+  }
+};
+
+// A named object: a keyspace, a lock domain, a queue, a cache region, a stream job.
+struct Object {
+  ServiceId kind = {};
+  std::string name;
+  uint64_t id = 0;                  // never used again
+  std::vector<GroupId> partitions;  // the group of each partition, in order
+  std::string options;              // in the service's own encoding
+  Stamp created_at;
+
+  bool operator==(const Object&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("kind", self.kind);
+    io("name", self.name);
+    io("id", self.id);
+    io("partitions", self.partitions);
+    io("options", self.options);
+    io("created_at", self.created_at);
+  }
+};
+
+struct Grant {
+  ServiceId service = ServiceId::kNode;  // kNode: every service
+  std::string prefix;                    // of names; empty: all
+  uint8_t rights = 0;
+  std::string scope = {};  // the object (a keyspace, say) the names are in; "*": each; else none
+
+  bool operator==(const Grant&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("service", self.service);
+    io("prefix", self.prefix);
+    io("rights", self.rights);
+    io("scope", self.scope);
+  }
+};
+
+// A user or a token, with its rights. The secret itself is never stored: `hash` is the result of
+// the edge's verifier.
+struct Principal {
+  PrincipalKind kind = PrincipalKind::kUser;
+  std::string name;
+  std::string hash;
+  std::vector<Grant> grants;
+  Stamp expires_at = Stamp::never();
+
+  bool operator==(const Principal&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("kind", self.kind);
+    io("name", self.name);
+    io("hash", self.hash);
+    io("grants", self.grants);
+    io("expires_at", self.expires_at);
+  }
+};
+
+// True if any part of the configuration has the node.
+[[nodiscard]] bool names(const Members& members, NodeId node);
+[[nodiscard]] bool contains(const std::vector<NodeId>& nodes, NodeId node);
+[[nodiscard]] const Replica* find_replica(const std::vector<Replica>& replicas, NodeId node);
+[[nodiscard]] std::string_view name_of(NodeState state);
+[[nodiscard]] std::string_view name_of(ServiceId service);
+
+}  // namespace quorate::service::meta
+
+// An empty name counts as missing.
+namespace quorate::service {
+template <>
+inline constexpr std::array<std::string_view, 5> kNamesOf<meta::NodeState> = {
+    "", "joining", "active", "draining", "removed"};
+template <>
+inline constexpr std::array<std::string_view, 3> kNamesOf<meta::Role> = {"", "voter", "witness"};
+template <>
+inline constexpr std::array<std::string_view, 3> kNamesOf<meta::PrincipalKind> = {"", "user",
+                                                                                  "token"};
+template <>
+inline constexpr std::array<std::string_view, 8> kNamesOf<ServiceId> = {
+    "node", "kv", "lock", "queue", "cache", "task", "stream", "meta"};
+// The names of the services that clients use, and that a grant can name.
+inline constexpr std::span<const std::string_view> kClientServices =
+    std::span(kNamesOf<ServiceId>).subspan(1, kNamesOf<ServiceId>.size() - 2);
+}  // namespace quorate::service

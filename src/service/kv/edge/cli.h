@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands of "quorate kv".
+#pragma once
+
+#include "cli/requests.h"
+#include "cli/session.h"
+
+namespace quorate::cli {
+
+[[nodiscard]] std::span<const Command> kv_commands();
+[[nodiscard]] Exit kv_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] std::span<const Command> keyspace_commands();
+[[nodiscard]] Exit keyspace_main(const std::vector<std::string>& words, Io& io);
+
+// One key; cli_single.cc.
+[[nodiscard]] Exit kv_put(Session& session);
+[[nodiscard]] Exit kv_cas(Session& session);
+[[nodiscard]] Exit kv_get(Session& session);
+[[nodiscard]] Exit kv_ttl(Session& session);
+[[nodiscard]] Exit kv_del(Session& session);
+[[nodiscard]] Exit kv_touch(Session& session);
+[[nodiscard]] Exit kv_persist(Session& session);
+[[nodiscard]] Exit kv_incr(Session& session);
+[[nodiscard]] Exit kv_decr(Session& session);
+[[nodiscard]] Exit kv_append(Session& session);
+[[nodiscard]] Exit kv_set_range(Session& session);
+[[nodiscard]] Exit kv_rate_limit(Session& session);
+
+// Many keys; cli_many.cc.
+[[nodiscard]] Exit kv_put_many(Session& session);
+[[nodiscard]] Exit kv_get_many(Session& session);
+[[nodiscard]] Exit kv_exists(Session& session);
+[[nodiscard]] Exit kv_touch_many(Session& session);
+[[nodiscard]] Exit kv_scan(Session& session);
+[[nodiscard]] Exit kv_delete_range(Session& session);
+[[nodiscard]] Exit kv_stats(Session& session);
+
+// --limit, or as many as there are.
+[[nodiscard]] Result<uint64_t> read_limit(const Session& session);
+// Asks `path` for the items of `query` and prints them page by page, until the limit or the end.
+[[nodiscard]] Exit print_pages(Session& session, const std::string& path, boost::json::object query,
+                               uint64_t limit);
+
+// Indexes; cli_index.cc.
+[[nodiscard]] Exit kv_create_index(Session& session);
+[[nodiscard]] Exit kv_drop_index(Session& session);
+[[nodiscard]] Exit kv_indexes(Session& session);
+[[nodiscard]] Exit kv_find(Session& session);
+
+// Whole keyspaces; cli_transfer.cc.
+[[nodiscard]] Exit kv_export(Session& session);
+[[nodiscard]] Exit kv_import(Session& session);
+
+// cli_watch.cc.
+[[nodiscard]] Exit kv_txn(Session& session);
+[[nodiscard]] Exit kv_watch(Session& session);
+
+}  // namespace quorate::cli

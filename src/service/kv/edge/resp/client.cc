@@ -1,0 +1,442 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/kv/edge/resp/client.h"
+
+#include <algorithm>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "base/text.h"
+#include "state/sessions.h"
+
+namespace quorate::edge::resp {
+namespace {
+
+constexpr size_t kOnceBytesMax = 256;
+constexpr uint64_t kOnceAgeMillisMax = 24 * 3'600 * 1'000;
+// The memory of an argument in a transaction besides its bytes.
+constexpr size_t kArgumentBytes = sizeof(std::string) + sizeof(std::string_view);
+
+constexpr char kNoHttp[] = "ERR this port speaks the Redis protocol, not HTTP";
+// The number of commands in one transaction that read from the whole cluster, because they run at
+// the same time.
+constexpr size_t kLooksMax = 16;
+
+// A web page can make a browser send HTTP to any port that the machine can reach, and the body
+// would be read as commands. Like in Redis, the connection ends at a request that may have a body,
+// or at the header that all requests have.
+bool speaks_http(std::string_view name) {
+  return (name.size() == 4 && is_word(name, "post")) ||
+         (name.size() == 5 && is_word(name, "host:"));
+}
+
+// With a fence, even a read writes, because it updates the fence. Locks support no fences.
+bool may_be_once(const Row& row, bool is_fenced) {
+  const bool is_on_keys = row.action.build != nullptr || row.action.flow != nullptr;
+  return is_on_keys ? (row.flags & kWrite) != 0 || is_fenced
+                    : (row.flags & kOnceToo) != 0 && !is_fenced;
+}
+
+bool may_be_fenced(const Row& row, bool in_multi) {
+  const bool writes =
+      (row.action.flow != nullptr && (row.flags & kWrite) != 0) || (row.flags & kFencedToo) != 0;
+  return in_multi ? row.name == "exec"
+                  : row.action.build != nullptr || writes || row.name == "once";
+}
+
+bool may_have_level(const Row& row) {
+  return (row.flags & kReadOnly) != 0 &&
+         (row.action.build != nullptr || row.action.flow != nullptr);
+}
+
+// Has no rights. Commands that are under way when their user is deleted go on as this caller:
+// without one they could do everything.
+const CallerRef& nobody() {
+  static const CallerRef kNobody = std::make_shared<const Caller>("", std::vector<Caller::Grant>());
+  return kNobody;
+}
+
+}  // namespace
+
+// A pipeline mostly repeats one command with the same spelling. A command with subcommands cannot
+// be found by its name alone.
+Table::Entry* Client::find(Arguments arguments, std::string& error) {
+  if (last_ != nullptr && arguments[0] == last_name_) {
+    const int arity = last_->row->arity;
+    const auto count = static_cast<int>(arguments.size());
+    if (arity < 0 ? count >= -arity : count == arity) {
+      return last_;
+    }
+  }
+  Table::Entry* const entry = context_.table.find(arguments, error);
+  if (entry != nullptr && entry->parent == nullptr && entry->subcommands.empty()) {
+    last_ = entry;
+    last_name_ = arguments[0];
+  }
+  return entry;
+}
+
+Session::Taken Client::take(Arguments arguments) {
+  if (caller_ == nobody() && connection_.in_flight() == 0) {
+    set_caller(nullptr);
+  }
+  if (speaks_http(arguments[0])) {
+    answer([](Reply& reply) { reply.error(kNoHttp); });
+    connection_.end();
+    return Taken::kYes;
+  }
+  std::string error;
+  Table::Entry* const entry = find(arguments, error);
+  latest_ = entry;
+  if (context_.gate != nullptr && entry != nullptr) {
+    error = turned_away(*entry);
+    if (!error.empty()) {
+      return refuse(error);
+    }
+  }
+  if (entry == nullptr) {
+    if (is_word(arguments[0], "exec")) {  // spelt wrong, it ends the transaction too
+      multi_.reset();
+      unwatch();
+      error = "EXECABORT Transaction discarded because of: " + error.substr(error.find(' ') + 1);
+    }
+    return refuse(error);
+  }
+  if (watch_id != 0 && connection_.protocol() == 2 && (entry->row->flags & kWhileWatching) == 0) {
+    return refuse("ERR Can't execute '" + entry->name +
+                  "': only KV.UNWATCH / PING / QUIT / RESET are allowed in this context");
+  }
+  if (!keyspace_name_.empty()) {
+    find_keyspace_again();
+  }
+  if (multi_ != nullptr && (entry->row->flags & kOwnInMulti) == 0) {
+    queue(*entry, arguments);
+    return Taken::kYes;
+  }
+  if ((entry->row->flags & kPrefix) != 0) {
+    return entry->row->name == "fence"  ? fence(arguments)
+           : entry->row->name == "read" ? at_level(arguments)
+                                        : once(arguments);
+  }
+  context_.table.measure(*entry);
+  taken_ = entry;
+  const Taken taken = entry->row->action.flow != nullptr ? entry->row->action.flow(*this, arguments)
+                      : entry->row->action.build != nullptr ? on_keys(*entry, arguments)
+                                                            : alone(*entry, arguments);
+  taken_ = nullptr;
+  if (taken == Taken::kYes) {
+    ++context_.commands;
+    context_.rate.add(connection_.used_at());
+    ++commands_;
+    ++entry->calls;
+    if (entry->calls_total != nullptr) {
+      entry->calls_total->add();
+    }
+  }
+  return taken;
+}
+
+// ONCE id [AGE ms] command: the cluster recognises a repeated command by the id, and returns the
+// same answer. AGE is the time since the command was first sent. If the id may have been forgotten
+// meanwhile, the answer says so.
+Session::Taken Client::once(Arguments arguments) {
+  std::string error;
+  const std::string_view id = arguments[1];
+  Arguments command = arguments.subspan(2);
+  uint64_t age = 0;
+  const bool has_age = is_word(command[0], "age") && command.size() > 2;
+  if (has_age) {
+    if (!read_whole(command[1], age)) {
+      return refuse(kNotAnInteger);
+    }
+    command = command.subspan(2);
+  }
+  const Table::Entry* const entry = find(command, error);
+  if (entry != nullptr && !may_be_once(*entry->row, !fence_.none())) {
+    error = "ERR ONCE stands before a command that writes keys or locks";
+  }
+  if (id.empty() || id.size() > kOnceBytesMax) {
+    error = "ERR the id of ONCE has from 1 to " + std::to_string(kOnceBytesMax) + " bytes";
+  }
+  if (!error.empty()) {
+    return refuse(error);
+  }
+  once_ = service::scoped_key(
+      {caller() == nullptr ? std::string_view() : caller()->name(), entry->name}, id);
+  if (has_age) {
+    // The command may wait here until its timeout, and so be that much older when it is applied.
+    const auto since = static_cast<int64_t>(std::min(age, kOnceAgeMillisMax));
+    once_ = service::repeated(once_, Duration::millis(since) + service::Command().timeout);
+  }
+  const Taken taken = take(command);
+  once_ = {};
+  return taken;
+}
+
+// FENCE lock token [DOMAIN n] command: a command on keys, alone or after ONCE, or an EXEC.
+Session::Taken Client::fence(Arguments arguments) {
+  std::string error;
+  service::Fence fence{{}, arguments[1], {}};
+  Arguments command = arguments.subspan(3);
+  uint64_t token = 0;
+  uint32_t domain = 0;
+  bool is_read = read_whole(arguments[2], token);
+  if (is_word(command[0], "domain") && command.size() > 2) {
+    is_read = is_read && read_whole(command[1], domain);
+    command = command.subspan(2);
+  }
+  fence.token = Token(token);
+  fence.domain = service::DomainId(domain);
+  const Table::Entry* const entry = find(command, error);
+  if (!is_read) {
+    error = kNotAnInteger;
+  } else if (const Status status = service::check(fence); !status.ok()) {
+    error = "ERR " + status.message();
+  } else if (entry != nullptr && !may_be_fenced(*entry->row, multi_ != nullptr)) {
+    error = multi_ != nullptr ? "ERR inside a MULTI, FENCE stands before EXEC"
+                              : "ERR FENCE stands before a command on keys";
+  }
+  if (!error.empty()) {
+    return refuse(error);
+  }
+  fence_ = fence;
+  const Taken taken = take(command);
+  fence_ = {};
+  return taken;
+}
+
+// READ LINEARIZABLE | FOLLOWER | BOUNDED ms | EVENTUAL command: chooses the replicas that may
+// answer.
+Session::Taken Client::at_level(Arguments arguments) {
+  static constexpr std::string_view kLevels[] = {"linearizable", "follower", "bounded", "eventual"};
+  const auto* const level =
+      std::find_if(std::begin(kLevels), std::end(kLevels),
+                   [&](std::string_view each) { return is_word(arguments[1], each); });
+  service::ReadMode mode{static_cast<service::Consistency>(level - std::begin(kLevels)), {}};
+  Arguments command = arguments.subspan(2);
+  int64_t millis = 0;
+  bool is_read = level != std::end(kLevels);
+  if (is_read && mode.consistency == service::Consistency::kBounded) {
+    is_read = command.size() > 1 && read_whole(command[0], millis) && millis >= 0 &&
+              millis <= static_cast<int64_t>(limits::kTtlMillisMax);
+    mode.bound = Duration::millis(is_read ? millis : 0);
+    command = command.subspan(1);
+  }
+  if (!is_read) {
+    return refuse("ERR READ takes LINEARIZABLE, FOLLOWER, BOUNDED milliseconds or EVENTUAL");
+  }
+  std::string error;
+  const Table::Entry* const entry = find(command, error);
+  if (entry != nullptr && !may_have_level(*entry->row)) {
+    error = "ERR READ stands before a command that reads keys";
+  }
+  if (!error.empty()) {
+    return refuse(error);
+  }
+  mode_ = mode;
+  const Taken taken = take(command);
+  mode_ = {};
+  return taken;
+}
+
+void Client::on_gone() {
+  if (give_up_) {
+    UniqueFunction<void()> give_up = std::move(give_up_);
+    give_up_ = nullptr;
+    give_up();
+  }
+}
+
+// Redis's error for a client that is not logged in, or lacks the right.
+std::string_view Client::turned_away(const Table::Entry& entry) {
+  if ((entry.row->flags & kNoAuth) != 0) {
+    return {};
+  }
+  admit_again(connection_.used_at());
+  if (caller_ == nullptr || caller_ == nobody()) {
+    return "NOAUTH Authentication required.";
+  }
+  if ((entry.row->flags & kAdmin) != 0 && !caller_->administers()) {
+    note_refusal();
+    return "NOPERM this command is for those who administer the cluster";
+  }
+  return {};
+}
+
+void Client::note_refusal() const {
+  if (context_.gate != nullptr && caller_ != nullptr) {
+    context_.gate->note(caller_->name(), connection_.peer(), "resp " + std::string(last_command()),
+                        "403");
+  }
+}
+
+void Client::admit(const Credentials& credentials, UniqueFunction<void(const Status&)> done) {
+  ASSERT(context_.gate != nullptr);
+  context_.gate->admit(credentials, connection_.peer(),
+                       [this, connection = connection_.shared_from_this(), credentials,
+                        done = std::move(done)](Result<CallerRef> admitted) mutable {
+                         if (admitted.ok()) {
+                           set_caller(*admitted);
+                           ++logins_;
+                           credentials_ = credentials;
+                           admitted_at_ = context_.clock.now();
+                         } else {
+                           context_.gate->note("", connection_.peer(),
+                                               "resp auth " + credentials.user, "refused");
+                         }
+                         done(admitted);
+                       });
+}
+
+void Client::set_caller(CallerRef caller) {
+  caller_ = std::move(caller);
+  connection_.set_known(context_.gate == nullptr || (caller_ != nullptr && caller_ != nobody()));
+}
+
+void Client::admit_again(Instant now) {
+  constexpr Duration kInterval = Duration::seconds(1);
+  if (caller_ == nullptr || caller_ == nobody() || now < admitted_at_ + kInterval) {
+    return;
+  }
+  admitted_at_ = now;
+  context_.gate->admit(credentials_, connection_.peer(),
+                       [this, login = logins_,
+                        connection = connection_.shared_from_this()](Result<CallerRef> admitted) {
+                         if (login != logins_) {
+                           return;  // the client is somebody else by now
+                         }
+                         if (admitted.ok()) {
+                           set_caller(*admitted);
+                         } else if (admitted.status().code() == Code::kUnauthenticated) {
+                           set_caller(connection_.in_flight() == 0 ? nullptr : nobody());
+                         }
+                       });
+}
+
+void Client::use(const std::string& keyspace, UniqueFunction<void(const Status&)> done) {
+  if (watched() != 0) {
+    done(Status(Code::kInvalidArgument, "keys of another keyspace are watched"));
+    return;
+  }
+  const auto connection = connection_.shared_from_this();
+  context_.keyspaces.resolve(keyspace,
+                             [this, connection, keyspace, done = std::move(done)](
+                                 const Status& status, service::kv::KeyspaceId found) mutable {
+                               if (status.ok()) {
+                                 keyspace_ = found;
+                                 keyspace_name_ = found.none() ? "" : keyspace;
+                                 is_dropped_ = false;
+                                 keyspace_found_at_ = context_.clock.now();
+                               }
+                               done(status);
+                             });
+}
+
+void Client::find_keyspace_again() {
+  constexpr Duration kInterval = Duration::seconds(1);
+  const Instant now = connection_.used_at();
+  if (now < keyspace_found_at_ + kInterval) {
+    return;
+  }
+  keyspace_found_at_ = now;
+  context_.keyspaces.resolve(
+      keyspace_name_, [this, name = keyspace_name_, connection = connection_.shared_from_this()](
+                          const Status& status, service::kv::KeyspaceId found) {
+        if (name == keyspace_name_) {  // else another one came into use meanwhile
+          keyspace_ = status.ok() ? found : keyspace_;
+          is_dropped_ = status.code() == Code::kNotFound;
+        }
+      });
+}
+
+Session::Taken Client::alone(Table::Entry& entry, Arguments arguments) {
+  if (connection_.in_flight() > 0) {
+    return Taken::kLater;
+  }
+  running_ = Running::kAlone;
+  if (entry.row->action.run != nullptr) {
+    answer([&](Reply& reply) { entry.row->action.run(*this, arguments, reply); });
+  } else {
+    entry.row->action.start(*this, arguments, connection_.begin(&entry.figures));
+  }
+  return Taken::kYes;
+}
+
+Session::Taken Client::refuse(std::string_view error) {
+  ++context_.errors;
+  if (multi_ != nullptr) {
+    multi_->broken = true;
+  }
+  answer([error](Reply& reply) { reply.error(error); });
+  return Taken::kYes;
+}
+
+void Client::queue(Table::Entry& entry, Arguments arguments) {
+  const uint32_t flags = entry.row->flags;
+  const bool looks = (flags & kBehindMulti) != 0;
+  const bool is_alone = entry.row->action.start != nullptr || entry.row->action.flow != nullptr;
+  if ((is_alone && !looks) || (flags & kNoMulti) != 0) {
+    ++entry.rejected;
+    refuse("ERR Command not allowed inside a transaction");
+    return;
+  }
+  // These commands run after the transaction, so they would see later writes.
+  if (multi_->looks > 0 && (flags & kWrite) != 0) {
+    refuse("ERR inside a transaction, no write may follow INFO, KEYS and similar commands");
+    return;
+  }
+  multi_->looks += looks ? 1 : 0;
+  if (multi_->looks > kLooksMax) {
+    refuse("TOOLARGE the transaction looks at the whole cluster too often");
+    return;
+  }
+  Queued queued{&entry, {}};
+  for (const std::string_view argument : arguments) {
+    multi_->size += argument.size() + kArgumentBytes;
+  }
+  if (multi_->commands.size() == limits::kRespQueuedMax ||
+      multi_->size > limits::kRespQueuedBytesMax) {
+    refuse("TOOLARGE the transaction is too large");
+    return;
+  }
+  if (!multi_->share.hold(multi_->size)) {
+    refuse(kTransactionsBusy);
+    return;
+  }
+  for (const std::string_view argument : arguments) {
+    queued.arguments.emplace_back(multi_->bytes.emplace_back(argument));
+  }
+  multi_->commands.push_back(std::move(queued));
+  answer([](Reply& reply) { reply.simple("QUEUED"); });
+}
+
+void Client::end_watch() {
+  if (watch_id != 0) {
+    context_.watching->stop(std::exchange(watch_id, 0));
+  }
+}
+
+std::string_view Client::last_command() const {
+  return latest_ == nullptr ? std::string_view("NULL") : latest_->name;
+}
+
+int64_t Client::queued() const {
+  return multi_ == nullptr ? -1 : static_cast<int64_t>(multi_->commands.size());
+}
+
+void Client::reset() {
+  multi_.reset();
+  end_watch();
+  set_caller(nullptr);
+  ++logins_;
+  credentials_ = {};
+  keyspace_name_.clear();
+  keyspace_ = {};
+  is_dropped_ = false;
+  unwatch();
+  name.clear();
+  read_only = no_evict = no_touch = false;
+  connection_.set_protocol(2);
+  connection_.mute(false);
+}
+
+}  // namespace quorate::edge::resp

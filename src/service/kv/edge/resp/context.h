@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+// Context: what all Redis clients of a node have in common.
+#pragma once
+
+#include <functional>
+#include <span>
+#include <string>
+
+#include "base/prng.h"
+#include "edge/gate.h"
+#include "edge/resp/server.h"
+#include "env/clock.h"
+#include "service/kv/api.h"
+#include "service/kv/edge/resp/cursors.h"
+#include "service/kv/edge/resp/figures.h"
+#include "service/kv/edge/resp/scripts.h"
+#include "service/kv/edge/resp/table.h"
+#include "service/kv/edge/resp/topology.h"
+#include "service/kv/edge/resp/watching.h"
+#include "service/kv/keyspaces.h"
+#include "verb/any_api.h"
+
+namespace quorate::edge::resp {
+
+struct Context {
+  // All must outlive it.
+  struct Parts {
+    service::kv::Api& kv;
+    service::kv::Keyspaces& keyspaces;
+    std::span<const service::AnyApi> services;  // all whose verbs are declared
+    const env::Clock& clock;
+    Topology& topology;
+    Server& server;
+    Table& table;
+  };
+  explicit Context(const Parts& parts)
+      : kv(parts.kv),
+        keyspaces(parts.keyspaces),
+        services(parts.services),
+        clock(parts.clock),
+        topology(parts.topology),
+        server(parts.server),
+        table(parts.table) {}
+
+  [[nodiscard]] uint64_t chance() { return mix64(++random); }
+  // The typed Api of a machine, for commands that are special to its service.
+  template <class M>
+  [[nodiscard]] service::ApiOf<M>& of() const {
+    return service::api_of<M>(services);
+  }
+
+  service::kv::Api& kv;
+  service::kv::Keyspaces& keyspaces;
+  std::span<const service::AnyApi> services;
+  const env::Clock& clock;
+  Topology& topology;
+  Server& server;
+  Table& table;
+  Cursors cursors;
+  Scripts scripts;
+  Watching* watching = nullptr;
+  Gate* gate = nullptr;            // null: access is not controlled
+  std::string version = "0";       // of this program
+  std::string host = "127.0.0.1";  // where it listens
+  uint64_t process = 0;
+  std::function<ProcessFigures()> process_figures;  // of it; may be empty
+  Instant begun = {};
+  Duration idle_timeout;  // of a connection; zero: none
+  uint64_t commands = 0;
+  PerSecond rate;  // of commands
+  Lookups lookups;
+  uint64_t errors = 0;      // commands that were refused before they were begun
+  uint64_t random = 0;      // seed of the next random choice
+  uint64_t reads_here = 0;  // served from this node's copy without a question to anyone
+};
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/kv/edge/resp/face.h"
+
+#include "base/prng.h"
+
+#include "service/kv/edge/resp/client.h"
+
+namespace quorate::edge::resp {
+
+Face::Face(const Parts& parts, Options options)
+    : table_(parts.commands, parts.metrics),
+      server_(parts.loop, parts.clock, std::move(options.server), parts.metrics),
+      context_({parts.kv, parts.keyspaces, parts.services, parts.clock, parts.topology, server_,
+                table_}),
+      watches_(std::make_shared<KvWatches>(parts.kv, parts.clock, parts.timer)) {
+  context_.watching = watches_.get();
+  context_.version = std::move(options.version);
+  context_.process = options.process;
+  context_.process_figures = std::move(options.process_figures);
+  context_.gate = options.gate;
+  context_.begun = parts.clock.now();
+  const auto wall = static_cast<uint64_t>(parts.clock.wall().micros());
+  context_.random = wall;
+  // Far from where other processes begin, and with all its successors a whole number of a double:
+  // some clients have no others.
+  context_.cursors.begin_at((mix64(wall ^ options.process) >> 12) + 1);
+  server_.set_sessions(
+      [this](Connection& connection) { return std::make_unique<Client>(context_, connection); });
+}
+
+Result<uint16_t> Face::listen(const ListenOptions& options) {
+  context_.host = options.address;
+  return server_.listen(options);
+}
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+// Face: the interface for Redis clients, on one loop of one node.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+
+#include "edge/resp/server.h"
+#include "service/kv/edge/resp/context.h"
+#include "service/kv/edge/resp/kv_watch.h"
+
+namespace quorate::edge::resp {
+
+class Face {
+ public:
+  // The parts that it uses; all must outlive it. `metrics` may be null.
+  struct Parts {
+    boost::asio::io_context& loop;
+    const env::Clock& clock;
+    env::Timer& timer;
+    service::kv::Api& kv;
+    service::kv::Keyspaces& keyspaces;
+    std::span<const service::AnyApi> services;  // all whose verbs are declared
+    Topology& topology;
+    Table::Families commands;  // all_edges.h has them
+    Metrics* metrics;
+  };
+  struct Options {
+    ServerOptions server;
+    Gate* gate = nullptr;  // null: access is not controlled
+    std::string version;
+    uint64_t process = 0;
+    std::function<ProcessFigures()> process_figures = {};  // empty: INFO does not show them
+  };
+  Face(const Parts& parts, Options options);
+  Face(const Face&) = delete;
+  Face& operator=(const Face&) = delete;
+
+  [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
+  void drain(UniqueFunction<void()> done) { server_.drain(std::move(done)); }
+  [[nodiscard]] Server& server() { return server_; }
+  [[nodiscard]] Context& context() { return context_; }
+
+ private:
+  Table table_;
+  Server server_;
+  Context context_;
+  std::shared_ptr<KvWatches> watches_;
+};
+
+}  // namespace quorate::edge::resp

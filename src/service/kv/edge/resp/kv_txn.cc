@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: Apache-2.0
+// KV.TXN and KV.LIMIT: what is decided in one step of the log, with nothing in between.
+#include "base/text.h"
+#include "service/kv/edge/resp/kv_families.h"
+#include "service/kv/edge/resp/kv_words.h"
+#include "service/kv/edge/resp/txn_words.h"
+
+namespace quorate::edge::resp {
+namespace {
+
+namespace kv = service::kv;
+using Taken = Session::Taken;
+
+// ---- KV.TXN -------------------------------------------------------------------------------------
+
+// KV.TXN [IF ...] ... THEN n command ... [ELSE n command ...]
+Taken txn(Client& client, Arguments arguments) {
+  Context& context = client.context();
+  const auto words = std::make_shared<TxnWords>();
+  const std::string error =
+      words->read(arguments.subspan(1), {context.table, client.keyspace(), context.chance()});
+  if (!error.empty()) {
+    return client.refuse(error);
+  }
+  const Ops touched = words->touched();
+  const std::optional<GroupId> group = common_group(context.kv, touched);
+  if (!group.has_value()) {
+    return client.refuse(kCrossSlot);
+  }
+  const std::optional<Ticket> ticket =
+      client.begin_write(touched, *group, client.expected_bytes(touched));
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  context.kv.txn(words->command(), client.write_options(),
+                 told_at(client, *ticket, [words, &context](const kv::TxnDone& done, Reply& reply) {
+                   words->tell(done, context.clock.wall(), reply);
+                 }));
+  return Taken::kYes;
+}
+
+// ---- KV.LIMIT -----------------------------------------------------------------------------------
+
+void tell_rated(const kv::Rated& rated, Reply& reply) {
+  reply.map(4);
+  reply.field("allowed", rated.allowed ? 1 : 0);
+  reply.field("tokens_left", rated.tokens_left);
+  reply.field("retry_after_ms", rated.retry_after.millis());
+  reply.field("full_after_ms", rated.full_after.millis());
+}
+
+// KV.LIMIT name burst tokens milliseconds [COST n]
+Taken limit(Client& client, Arguments arguments) {
+  kv::RateLimit command{.keyspace = client.keyspace(), .name = arguments[1]};
+  KvWords words;
+  std::string error = words.read(arguments, 5, KvWords::kCost);
+  uint64_t millis = 0;
+  if (!read_whole(arguments[2], command.burst) || !read_whole(arguments[3], command.tokens) ||
+      !read_whole(arguments[4], millis) || millis > limits::kTtlMillisMax) {
+    error = kNotAnInteger;
+  }
+  command.period = Duration::millis(static_cast<int64_t>(millis));
+  command.cost = words.cost;
+  if (const Status status = service::check(command); error.empty() && !status.ok()) {
+    error = std::string(row_of(status.code()).resp) + " " + status.message();
+  }
+  if (!error.empty()) {
+    return client.refuse(error);
+  }
+  const Ops touched = {kv::Get{.keyspace = command.keyspace, .key = command.name}};
+  const std::optional<Ticket> ticket = client.begin_write(touched);
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  client.context().kv.rate_limit(command, client.write_options(),
+                                 told_at(client, *ticket, tell_rated));
+  return Taken::kYes;
+}
+
+constexpr Row kKvTxnCommands[] = {
+    {"kv.txn", -4, kWrite, 0, 0, 0, "kv", "0.1.0",
+     "Compares keys, then does commands or others: IF key ..., THEN n command, ELSE n command.",
+     txn},
+    {"kv.limit", -5, kWrite, 1, 1, 1, "kv", "0.1.0",
+     "Takes tokens from a bucket: name burst tokens milliseconds, COST.", limit},
+};
+
+}  // namespace
+
+std::span<const Row> kv_txn_rows() { return kKvTxnCommands; }
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+// KvWords: the options after the fixed arguments of a KV command, and functions that write the
+// answers. Internal to the folder.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "service/kv/api.h"
+#include "service/kv/edge/resp/command.h"
+#include "service/kv/edge/resp/place.h"
+
+namespace quorate::edge::resp {
+
+struct KvWords {
+  // The options that a command supports; any other one is a syntax error.
+  enum Word : uint32_t {
+    kLifetime = 1u << 0,   // EX s, PX ms, EXAT s, PXAT ms, KEEPTTL
+    kAbsent = 1u << 1,     // NX
+    kCondition = 1u << 2,  // XX, IFVERSION n, IFREVISION n, IFVALUE value
+    kPrevious = 1u << 3,   // GET
+    kBare = 1u << 4,       // NOVALUE
+    kPage = 1u << 5,       // COUNT n, REV, AFTER place
+    kKeys = 1u << 6,       // PREFIX key, FROM key, BELOW key
+    kValues = 1u << 7,     // EQUALS value, FROM value, ABOVE value, TO value, BELOW value
+    kCost = 1u << 8,       // COST n
+    kAfter = 1u << 9,      // PREFIX key, AFTER cursor
+  };
+
+  service::kv::Lifetime lifetime = {};
+  service::kv::Condition condition = {};
+  bool with_previous = false;
+  bool is_bare = false;
+  bool backwards = false;
+  uint64_t count = 0;
+  uint64_t cost = 1;
+  std::optional<std::string_view> after = {};
+  std::optional<std::string_view> prefix = {};
+  service::kv::ValueRange range = {};
+
+  // Reads the options from `at` on in a whole command. Returns the text of an error, or nothing.
+  [[nodiscard]] std::string read(Arguments arguments, size_t at, uint32_t known);
+
+ private:
+  [[nodiscard]] bool read_flag(std::string_view word, uint32_t known);
+  [[nodiscard]] bool read_text(std::string_view word, std::string_view text, uint32_t known);
+  [[nodiscard]] bool read_number(std::string_view word, std::string_view text, uint32_t known,
+                                 std::string& error);
+  [[nodiscard]] bool demand(service::kv::Condition wanted);
+};
+
+// Writes the maximum staleness of a read; -1 if it is unknown.
+void tell_staleness(Duration staleness, Reply& reply);
+// Writes the pairs of a map, with the key, if there is one. The caller adds `more` pairs.
+void tell_item(const service::kv::Item& item, bool with_value, Reply& reply, size_t more = 0);
+// Writes the cursor of the next page (empty after the last one) and the items. The caller adds the
+// staleness.
+template <class Items, class ItemOf>
+void tell_page(std::string_view resume, const Items& items, bool with_values, ItemOf item_of,
+               Reply& reply) {
+  reply.array(3);
+  reply.bulk(resume);
+  reply.array(items.size());
+  for (const auto& each : items) {
+    tell_item(item_of(each), with_values, reply);
+  }
+}
+
+// Ends a flow of a command: writes its answer, perhaps with its origin, or the error.
+template <class Tell>
+auto told_at(Client& client, Ticket ticket, Tell tell) {
+  return [place = place_of(client, ticket), tell](const Status& status, const auto& answer,
+                                                  const service::Origin& origin) {
+    place.finish([&](Reply& reply) {
+      if (!status.ok()) {
+        tell_refusal(status, reply);
+      } else if constexpr (requires { tell(answer, origin, reply); }) {
+        tell(answer, origin, reply);
+      } else {
+        tell(answer, reply);
+      }
+    });
+  };
+}
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,140 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/kv/edge/resp/table.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace quorate::edge::resp {
+namespace {
+
+constexpr size_t kNameBytesMax = 32;
+
+bool fits(int arity, size_t arguments) {
+  return arity >= 0 ? arguments == static_cast<size_t>(arity)
+                    : arguments >= static_cast<size_t>(-arity);
+}
+
+std::string unknown(Arguments arguments) {
+  constexpr size_t kShown = 128;
+  std::string text = "ERR unknown command '" + std::string(arguments[0].substr(0, kShown)) +
+                     "', with args beginning with: ";
+  std::string shown;
+  for (size_t at = 1; at < arguments.size() && shown.size() < kShown; ++at) {
+    const std::string_view part = arguments[at].substr(0, kShown - shown.size());
+    shown.append("'").append(part).append("' ");
+  }
+  return text + shown;
+}
+
+}  // namespace
+
+bool is_infinite(std::string_view argument) {
+  if (!argument.empty() && (argument[0] == '+' || argument[0] == '-')) {
+    argument.remove_prefix(1);
+  }
+  return is_word(argument, "inf") || is_word(argument, "infinity");
+}
+
+void tell_failure(const Status& status, Reply& reply) {
+  if (status.message() == service::kv::kWrongKind) {
+    reply.error(kWrongType);
+    return;
+  }
+  // The condition that failed is that of an increment, whose error already has Redis's text.
+  const std::string_view word =
+      status.code() == Code::kPreconditionFailed ? "ERR" : row_of(status.code()).resp;
+  reply.error(std::string(word) + " " + status.message());
+}
+
+void tell_refusal(const Status& status, Reply& reply) {
+  if (status.code() == Code::kPreconditionFailed) {
+    reply.error(std::string(row_of(status.code()).resp) + " " + status.message());
+  } else {
+    tell_failure(status, reply);
+  }
+}
+
+Table::Table(Families families, Metrics* metrics) : metrics_(metrics) {
+  for (const std::span<const Row> family : families) {
+    for (const Row& row : family) {
+      Entry& entry = add(row, nullptr);
+      commands_.push_back(&entry);
+      by_name_.emplace(row.name, &entry);
+      for (const Row& subcommand : row.action.subcommands) {
+        entry.subcommands.push_back(&add(subcommand, &row));
+      }
+    }
+  }
+  std::sort(commands_.begin(), commands_.end(),
+            [](const Entry* left, const Entry* right) { return left->name < right->name; });
+}
+
+Table::Entry& Table::add(const Row& row, const Row* parent) {
+  Entry& entry = entries_.emplace_back();
+  entry.row = &row;
+  entry.parent = parent;
+  entry.name = parent == nullptr ? std::string(row.name)
+                                 : std::string(parent->name) + "|" + std::string(row.name);
+  return entry;
+}
+
+void Table::measure(Entry& entry) {
+  if (std::exchange(entry.is_measured, true) || metrics_ == nullptr) {
+    return;
+  }
+  entry.calls_total = &metrics_->counter("quorate_resp_commands_total",
+                                         "Commands of Redis clients.", {{"command", entry.name}});
+  if (entry.row->action.run == nullptr) {
+    entry.figures.seconds = &metrics_->histogram("quorate_resp_command_seconds",
+                                                 "From a command's arrival to its answer.",
+                                                 Unit::kNanos, {{"command", entry.name}});
+  }
+}
+
+Table::Entry* Table::find(std::string_view name) {
+  char lowered[kNameBytesMax];
+  if (name.size() > kNameBytesMax) {
+    return nullptr;
+  }
+  std::transform(name.begin(), name.end(), lowered, lower_case_of);
+  const auto found = by_name_.find(std::string_view(lowered, name.size()));
+  return found == by_name_.end() ? nullptr : found->second;
+}
+
+Table::Entry* Table::find(Arguments arguments, std::string& error) {
+  Entry* entry = find(arguments[0]);
+  if (entry == nullptr) {
+    error = unknown(arguments);
+    return nullptr;
+  }
+  if (!entry->subcommands.empty() && arguments.size() > 1) {
+    const auto named =
+        std::find_if(entry->subcommands.begin(), entry->subcommands.end(),
+                     [&](const Entry* each) { return is_word(arguments[1], each->row->name); });
+    // COMMAND without a subcommand is a command of its own; so are others that have both forms.
+    if (named == entry->subcommands.end()) {
+      error = "ERR unknown subcommand '" + std::string(arguments[1].substr(0, 128)) + "'. Try " +
+              upper_case(entry->name) + " HELP.";
+      return nullptr;
+    }
+    entry = *named;
+  }
+  const bool is_container =
+      entry->row->action.build == nullptr && entry->row->action.run == nullptr &&
+      entry->row->action.start == nullptr && entry->row->action.flow == nullptr &&
+      (entry->row->flags & kPrefix) == 0;
+  if (is_container || !fits(entry->row->arity, arguments.size())) {
+    ++entry->rejected;
+    error = "ERR wrong number of arguments for '" + entry->name + "' command";
+    return nullptr;
+  }
+  return entry;
+}
+
+void Table::forget_counts() {
+  for (Entry& entry : entries_) {
+    entry.calls = entry.rejected = entry.figures.failed = 0;
+  }
+}
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands of "quorate lock".
+#pragma once
+
+#include <boost/json/object.hpp>
+#include <chrono>
+#include <span>
+#include <string>
+#include <string_view>
+
+#include "cli/session.h"
+
+namespace quorate::cli {
+
+[[nodiscard]] std::span<const Command> lock_commands();
+[[nodiscard]] Exit lock_main(const std::vector<std::string>& words, Io& io);
+
+// Before a wait that a node gave up begins again.
+inline constexpr std::chrono::milliseconds kPauseBetweenWaits(50);
+
+// cli_look.cc
+[[nodiscard]] Exit lock_list(Session& session);
+[[nodiscard]] Exit lock_info(Session& session);
+[[nodiscard]] Exit lock_owner(Session& session);
+[[nodiscard]] Exit lock_watch(Session& session);
+
+// cli_hold.cc
+[[nodiscard]] Exit lock_acquire(Session& session);
+[[nodiscard]] Exit lock_upgrade(Session& session);
+[[nodiscard]] Exit lock_downgrade(Session& session);
+[[nodiscard]] Exit lock_release(Session& session);
+
+// cli_run.cc
+[[nodiscard]] Exit lock_run(Session& session);
+
+// "/v1/locks/NAME/VERB", with --domain.
+[[nodiscard]] std::string lock_target(const Session& session, std::string_view name,
+                                      std::string_view verb = {});
+// The target of a request that takes several locks at once.
+[[nodiscard]] std::string locks_target(const Session& session);
+[[nodiscard]] std::string owner_target(const Session& session, std::string_view owner,
+                                       std::string_view verb = {});
+// The body of a request that acquires these locks, as the flags say, but without the owner.
+// kInvalidArgument for flags that exclude each other.
+using Names = std::span<const std::string>;
+[[nodiscard]] Result<boost::json::object> acquire_body(const Session& session, Names names);
+// Returns "ci-42" or "ci-42 and 2 more": the holders of the lock; empty if there are none, or if
+// they are unknown.
+[[nodiscard]] std::string holders_of(Session& session, std::string_view name);
+// Fails like Session::fail(). If the lock was not free, that is a refusal, and the message says who
+// holds it.
+[[nodiscard]] Exit fail_to_take(Session& session, const Status& status, Names names);
+// A unique name for this process.
+[[nodiscard]] std::string new_owner();
+
+}  // namespace quorate::cli

@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands of "quorate queue".
+#pragma once
+
+#include <string_view>
+
+#include "cli/requests.h"
+#include "cli/session.h"
+
+namespace quorate::cli {
+
+[[nodiscard]] std::span<const Command> queue_commands();
+[[nodiscard]] Exit queue_main(const std::vector<std::string>& words, Io& io);
+
+// cli_messages.cc
+[[nodiscard]] Exit queue_produce(Session& session);
+[[nodiscard]] Exit queue_consume(Session& session);
+[[nodiscard]] Exit queue_peek(Session& session);
+
+// cli_look.cc
+[[nodiscard]] Exit queue_list(Session& session);
+[[nodiscard]] Exit queue_info(Session& session);
+[[nodiscard]] Exit queue_partitions(Session& session);
+
+// "/v1/queues/NAME/VERB", of the queue that the first word names; with --fence, if there is one.
+[[nodiscard]] Target queue_target(const Session& session, std::string_view verb = {});
+
+}  // namespace quorate::cli

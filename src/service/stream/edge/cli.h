@@ -1,0 +1,21 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands of "quorate stream".
+#pragma once
+
+#include <span>
+
+#include "cli/session.h"
+
+namespace quorate::cli {
+
+// Does not return if the stream engine is there.
+[[nodiscard]] Exit stream_main(const std::vector<std::string>& words, Io& io);
+
+[[nodiscard]] std::span<const Command> stream_commands();
+
+// ---- internal to the folder ---------------------------------------------------------------------
+
+[[nodiscard]] Exit stream_status(Session& session);
+[[nodiscard]] Exit stream_workers(Session& session);
+
+}  // namespace quorate::cli

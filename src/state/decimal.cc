@@ -1,0 +1,184 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "state/decimal.h"
+
+#include <algorithm>
+#include <charconv>
+#include <cstdint>
+
+namespace quorate::service {
+namespace {
+
+using Wide = unsigned __int128;
+
+constexpr int kFractionDigits = 17;
+// The limits of one number; longer texts are refused.
+constexpr size_t kTextBytesMax = 64;
+constexpr int kExponentMax = 100;
+
+constexpr Wide power_of_ten(int exponent) {
+  Wide power = 1;
+  for (; exponent > 0; --exponent) {
+    power *= 10;
+  }
+  return power;
+}
+
+// 10^21 in units. This is far below 2^128, so that the sum of two numbers never overflows.
+constexpr Wide kUnitsMax = power_of_ten(21 + kFractionDigits) - 1;
+
+bool is_digit(char c) { return c >= '0' && c <= '9'; }
+
+// A number split into its digits and the position of the point.
+struct Digits {
+  char text[kTextBytesMax];
+  int count = 0;
+  int before_point = 0;
+};
+
+bool read_digits(std::string_view& text, Digits& digits) {
+  bool point_seen = false;
+  size_t at = 0;
+  for (; at < text.size() && (is_digit(text[at]) || (text[at] == '.' && !point_seen)); ++at) {
+    if (text[at] == '.') {
+      point_seen = true;
+    } else {
+      digits.text[digits.count++] = text[at];
+      digits.before_point += point_seen ? 0 : 1;
+    }
+  }
+  text.remove_prefix(at);
+  return digits.count > 0;
+}
+
+// `letter` is the one with which the exponent begins, in lower case.
+bool read_exponent(std::string_view text, char letter, int& exponent) {
+  if (text.empty()) {
+    return true;
+  }
+  if ((text.front() | 0x20) != letter) {
+    return false;
+  }
+  text.remove_prefix(1);
+  if (text.size() > 1 && text[0] == '+' && is_digit(text[1])) {
+    text.remove_prefix(1);
+  }
+  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), exponent);
+  return error == std::errc() && end == text.data() + text.size() && exponent >= -kExponentMax &&
+         exponent <= kExponentMax;
+}
+
+int digit_of(char c) {
+  const char lower = static_cast<char>(c | 0x20);
+  return is_digit(c) ? c - '0' : lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
+}
+
+// Parses "1F", "1.8p3", ".8" as up to 64 bits and a power of two, in units. Bits that are shifted
+// out are less than a unit.
+bool read_hex(std::string_view text, Wide& units) {
+  constexpr Wide kBitsMax = (Wide{1} << 64) - 1;
+  int exponent = 0;
+  bool any = false;
+  bool point_seen = false;
+  size_t at = 0;
+  for (; at < text.size() && (digit_of(text[at]) >= 0 || (text[at] == '.' && !point_seen)); ++at) {
+    if (text[at] == '.') {
+      point_seen = true;
+      continue;
+    }
+    units = units * 16 + static_cast<Wide>(digit_of(text[at]));
+    exponent -= point_seen ? 4 : 0;
+    any = true;
+    if (units > kBitsMax) {
+      return false;
+    }
+  }
+  int power = 0;
+  text.remove_prefix(at);
+  if (!any || !read_exponent(text, 'p', power)) {
+    return false;
+  }
+  units *= power_of_ten(kFractionDigits);
+  for (exponent += power; exponent < 0; ++exponent) {
+    units /= 2;
+  }
+  for (; exponent > 0 && units <= kUnitsMax; --exponent) {
+    units *= 2;
+  }
+  return units <= kUnitsMax;
+}
+
+}  // namespace
+
+bool Decimal::parse(std::string_view text, Decimal& value) {
+  if (text.empty() || text.size() > kTextBytesMax) {
+    return false;
+  }
+  const bool is_negative = text.front() == '-';
+  text.remove_prefix(is_negative || text.front() == '+' ? 1 : 0);
+  Wide units = 0;
+  if (text.starts_with("0x") || text.starts_with("0X")) {
+    if (!read_hex(text.substr(2), units)) {
+      return false;
+    }
+    value.units_ = is_negative ? -static_cast<Units>(units) : static_cast<Units>(units);
+    return true;
+  }
+  Digits digits;
+  int exponent = 0;
+  if (!read_digits(text, digits) || !read_exponent(text, 'e', exponent)) {
+    return false;
+  }
+  // The first `wanted` digits are the units; missing digits are zeros.
+  const int wanted = digits.before_point + exponent + kFractionDigits;
+  for (int at = 0; at < wanted; ++at) {
+    const int digit = at < digits.count ? digits.text[at] - '0' : 0;
+    units = units * 10 + static_cast<Wide>(digit);
+    if (units > kUnitsMax) {
+      return false;
+    }
+  }
+  value.units_ = is_negative ? -static_cast<Units>(units) : static_cast<Units>(units);
+  return true;
+}
+
+std::string Decimal::text() const {
+  const bool is_negative = units_ < 0;
+  auto units = static_cast<Wide>(is_negative ? -units_ : units_);
+  std::string reversed;
+  for (int digit = 0; units > 0 || digit <= kFractionDigits; ++digit) {
+    const char c = static_cast<char>('0' + static_cast<int>(units % 10));
+    units /= 10;
+    if (digit < kFractionDigits && reversed.empty() && c == '0') {
+      continue;
+    }
+    if (digit == kFractionDigits && !reversed.empty()) {
+      reversed += '.';
+    }
+    reversed += c;
+  }
+  reversed += is_negative ? "-" : "";
+  std::reverse(reversed.begin(), reversed.end());
+  return reversed;
+}
+
+bool Decimal::add(Decimal other) {
+  const Units sum = units_ + other.units_;
+  const auto size = static_cast<Wide>(sum < 0 ? -sum : sum);
+  if (size > kUnitsMax) {
+    return false;
+  }
+  units_ = sum;
+  return true;
+}
+
+bool parse_whole(std::string_view text, int64_t& value) {
+  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), value);
+  if (error != std::errc() || end != text.data() + text.size()) {
+    return false;
+  }
+  const bool is_negative = text.front() == '-';
+  const std::string_view digits = text.substr(is_negative ? 1 : 0);
+  return digits == "0" ? !is_negative : digits.front() != '0';
+}
+
+}  // namespace quorate::service

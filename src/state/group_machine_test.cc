@@ -1,0 +1,263 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests of batches and of the group's image.
+#include "state/group_machine.h"
+
+#include <gtest/gtest.h>
+
+#include <cstdlib>
+#include <string>
+#include <vector>
+
+#include "base/limits.h"
+#include "base/mutant.h"
+#include "base/prng.h"
+#include "state/journal_test.h"
+
+namespace quorate::service {
+namespace {
+
+// The mutation table runs this binary once per deliberate bug.
+[[maybe_unused]] const bool kMutantIsSet = [] {
+  const char* const name = std::getenv("QUORATE_MUTANT");
+  set_mutant(name == nullptr ? "" : name);
+  return true;
+}();
+
+TEST(batch, a_payload_cut_short_says_so) {
+  BatchWriter writer;
+  writer.add({.service = ServiceId::kKv, .body = "hello"});
+  const std::string payload = writer.take();
+  Group group;
+  for (size_t cut = 0; cut < payload.size(); ++cut) {
+    const Status status = group.machine.apply(payload.substr(0, cut), {}, nullptr);
+    EXPECT_EQ(status.ok(), cut == 1) << cut;  // the version alone is an empty batch
+  }
+}
+
+TEST(group_machine, what_the_next_command_looks_at_is_fetched_in_steps) {
+  Group group;
+  (void)group.word("first");
+  const auto* const journal = typed<Journal>(group.machine.service(ServiceId::kKv));
+  ASSERT_NE(journal, nullptr);
+  BatchWriter batch;
+  batch.add({.service = ServiceId::kKv, .body = "next"});
+  const std::string payload = batch.take();
+  journal->fetched.clear();
+  uint64_t hint = 0;
+  for (int step = 0; step < 5; ++step) {
+    hint = group.machine.prefetch(step, step < 3 ? std::string_view() : payload, hint);
+  }
+  EXPECT_EQ(journal->fetched, "self0 self1 self2 next more4 ");
+  EXPECT_EQ(group.machine.prefetch(3, "\xff", 0), 0u) << "bytes that are no payload";
+}
+
+TEST(node_commands, survive_the_codec_and_any_bytes) {
+  const std::vector<NodeCommand> commands = {
+      Noop{}, OpenSession{Duration::seconds(30)}, TouchSession{SessionId(9)},
+      CloseSession{SessionId(1'000'000)}, ExpireSessions{Stamp::from_micros(12), 34}};
+  for (const NodeCommand& command : commands) {
+    const Result<NodeCommand> back = decode_node_command(encode(command));
+    ASSERT_TRUE(back.ok());
+    EXPECT_EQ(back->index(), command.index());
+    EXPECT_EQ(encode(*back), encode(command));
+    EXPECT_FALSE(decode_node_command(encode(command) + "x").ok());
+  }
+  Prng prng(2);
+  Group group;
+  for (int round = 0; round < 10'000; ++round) {
+    std::string body(prng.below(20), 0);
+    for (char& byte : body) {
+      byte = static_cast<char>(prng.below(prng.chance(1, 2) ? 6 : 256));
+    }
+    group.apply({.service = ServiceId::kNode, .body = body});
+  }
+  group.machine.check_invariants();
+}
+
+TEST(group_machine, refusals_of_a_machine_are_kept_like_any_answer) {
+  Group group;
+  const SessionId session = group.open();
+  EXPECT_TRUE(contains(group.word("bad", session, 1), "not a word"));
+  EXPECT_EQ(group.word("good", session, 1),
+            Status(Code::kInvalidArgument, std::string(row_of(Code::kInvalidArgument).meaning))
+                .to_string());
+}
+
+// A node applies an entry in parts if other groups have to be served in between.
+TEST(group_machine, an_entry_may_be_applied_in_parts) {
+  class OneByOne final : public Pace {
+   public:
+    bool may_go_on() override { return false; }
+  };
+  BatchWriter batch;
+  for (const std::string_view word : {"a", "bad", "c"}) {
+    batch.add({.service = ServiceId::kKv, .key = CommandKey::of(word), .body = word});
+  }
+  const std::string payload = batch.take();
+  Group whole;
+  EXPECT_TRUE(whole.machine.apply(payload, {whole.now, Index(1)}, &whole).ok());
+  Group parts;
+  OneByOne pace;
+  uint32_t done = 0;
+  for (const uint32_t after : {1, 2, 0}) {
+    EXPECT_TRUE(parts.machine.apply_some(payload, {parts.now, Index(1)}, &parts, &pace, done).ok());
+    EXPECT_EQ(done, after);
+  }
+  EXPECT_EQ(parts.answers, 3u);
+  EXPECT_EQ(parts.last, whole.last);
+  EXPECT_EQ(parts.machine.digest(), whole.machine.digest());
+}
+
+TEST(group_machine, a_release_with_other_words_comes_to_the_same_state) {
+  const auto digest_with = [](std::string_view words) {
+    const std::string_view before = std::exchange(Journal::words, words);
+    Group group;
+    group.word("bad", group.open(), 1);
+    group.keyed("bad", "order-1");
+    Journal::words = before;
+    return group.machine.digest();
+  };
+  EXPECT_EQ(digest_with("that is no word"), digest_with("use another word"));
+  EXPECT_NE(digest_with("it is not free"), digest_with("use another word")) << "programs know it";
+}
+
+TEST(group_machine, a_command_that_this_release_does_not_know_is_a_failure_and_not_an_answer) {
+  struct Row {
+    std::string_view what;
+    BatchCommand command;
+    bool applies_others;  // commands of the same entry that stand before it
+  };
+  const Row rows[] = {
+      {"a service", {.service = ServiceId::kLock, .body = "x"}, true},
+      {"bytes", {.service = ServiceId::kKv, .body = "unknown"}, true},
+      {"a level", {.service = ServiceId::kKv, .body = "word", .level = kFormatLevel + 1}, false},
+  };
+  for (const Row& row : rows) {
+    Group group;
+    const uint64_t before = group.machine.digest();
+    BatchWriter batch;
+    batch.add({.service = ServiceId::kKv, .body = "first"});
+    batch.add(row.command);
+    const Status status = group.machine.apply(batch.take(), {group.now, Index(1)}, nullptr);
+    EXPECT_EQ(status.ok(), false) << row.what;
+    EXPECT_EQ(group.machine.digest() != before, row.applies_others) << row.what;
+  }
+}
+
+TEST(group_machine, a_service_that_is_not_here_is_refused) {
+  Group group;
+  EXPECT_TRUE(contains(group.apply({.service = ServiceId::kMeta, .body = "x"}), "no such service"));
+  EXPECT_EQ(group.machine.service(ServiceId::kLock), nullptr);
+  std::string answer;
+  EXPECT_FALSE(group.machine.query(ServiceId::kLock, "", group.now, answer).ok());
+}
+
+TEST(group_machine, the_typed_machine_is_found_behind_its_host) {
+  Group group;
+  EXPECT_NE(typed<Journal>(group.machine.service(ServiceId::kKv)), nullptr);
+  EXPECT_EQ(typed<Journal>(nullptr), nullptr);
+}
+
+TEST(group_machine, meta_lives_in_group_zero_alone_and_alone) {
+  Registry registry = journal_registry();
+  const GroupMachine meta(registry, GroupId(0));
+  const GroupMachine data(registry, GroupId(1));
+  EXPECT_NE(meta.service(ServiceId::kMeta), nullptr);
+  EXPECT_EQ(meta.service(ServiceId::kKv), nullptr);
+  EXPECT_EQ(data.service(ServiceId::kMeta), nullptr);
+  EXPECT_NE(data.service(ServiceId::kKv), nullptr);
+}
+
+// A retry must be recognised by a replica that got its state as a snapshot.
+TEST(group_machine, a_restored_replica_knows_the_answers_and_goes_on_alike) {
+  for (uint64_t seed = 1; seed <= 30; ++seed) {
+    Prng prng(seed);
+    Group group;
+    const SessionId session = group.open();
+    uint64_t sequence = 0;
+    for (uint64_t step = prng.below(200); step > 0; --step) {
+      group.word("w" + std::to_string(step), session, ++sequence);
+      group.keyed("k", "key" + std::to_string(prng.below(50)));
+      if (prng.chance(1, 30)) {
+        group.change_leader(Duration::seconds(3'600));
+      }
+    }
+    Group other;
+    const uint64_t digest = group.machine.digest();
+    ASSERT_TRUE(restore(other.machine, image_of(group.machine, 1 + prng.below(500)), prng).ok());
+    EXPECT_EQ(other.machine.digest(), digest);
+    other.machine.check_invariants();
+    other.now = group.now;
+    other.index = group.index;
+    EXPECT_EQ(other.machine.next_due(), group.machine.next_due());
+    for (uint64_t retry = sequence > 5 ? sequence - 5 : 1; retry <= sequence + 1; ++retry) {
+      EXPECT_EQ(group.word("w", session, retry), other.word("w", session, retry));
+    }
+    EXPECT_EQ(group.keyed("k", "key1"), other.keyed("k", "key1"));
+    EXPECT_EQ(other.machine.digest(), group.machine.digest());
+    EXPECT_EQ(image_of(other.machine, 100), image_of(group.machine, 100));
+  }
+}
+
+TEST(group_machine, an_image_is_of_one_moment_over_all_parts) {
+  Prng prng(5);
+  Group group;
+  const SessionId session = group.open();
+  for (uint64_t sequence = 1; sequence <= 100; ++sequence) {
+    group.word("w", session, sequence);
+  }
+  const uint64_t digest = group.machine.digest();
+  std::string image;
+  {
+    const std::unique_ptr<SnapshotSource> source = group.machine.freeze();
+    uint64_t sequence = 100;
+    while (source->next(64, image)) {
+      group.word("later", session, ++sequence);
+    }
+  }
+  Group other;
+  ASSERT_TRUE(restore(other.machine, image, prng).ok());
+  EXPECT_EQ(other.machine.digest(), digest);
+}
+
+// The node does nothing else meanwhile.
+TEST(group_machine, many_new_keys_do_not_make_one_piece_of_an_image_long) {
+  Group group;
+  for (int count = 1; count <= 9; ++count) {
+    group.word("old");
+  }
+  const std::unique_ptr<SnapshotSource> source = group.machine.freeze();
+  for (int count = 10; count < 20'000; ++count) {
+    group.word("new");  // its key is between "1" and "9"
+  }
+  std::string image;
+  size_t pieces = 1;
+  while (source->next(1 << 20, image)) {
+    ++pieces;
+  }
+  EXPECT_GE(pieces, 10u);
+}
+
+TEST(group_machine, a_damaged_image_is_refused_and_leaves_nothing) {
+  Prng prng(7);
+  Group group;
+  const SessionId session = group.open();
+  group.word("w", session, 1);
+  const std::string image = image_of(group.machine, 50);
+  Group other;
+  const uint64_t empty = other.machine.digest();
+  for (size_t cut = 0; cut < image.size(); ++cut) {
+    EXPECT_FALSE(restore(other.machine, image.substr(0, cut), prng).ok());
+    EXPECT_EQ(other.machine.digest(), empty);
+  }
+  for (size_t at = 0; at < image.size() * 8; ++at) {
+    std::string bad = image;
+    bad[at / 8] ^= static_cast<char>(1 << at % 8);
+    EXPECT_FALSE(restore(other.machine, bad, prng).ok()) << at;
+    EXPECT_EQ(other.machine.digest(), empty);
+  }
+  EXPECT_TRUE(restore(other.machine, image, prng).ok());
+}
+
+}  // namespace
+}  // namespace quorate::service

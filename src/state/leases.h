@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+// Leases: the heartbeats that the leader of a group has received for the leases in its machines.
+//
+// Heartbeats are in no log: they are only kept here, and are lost with the leadership. So a new
+// leader cannot know which owners are alive. It counts their silence from the beginning of its
+// leadership, which grants each lease once more, in full. The same holds for a leader that was
+// suspended for a while, because no heartbeat could reach it.
+//
+// This is a pure machine: time enters as data. It runs on the shard's loop, like its group.
+#pragma once
+
+#include <cstddef>
+#include <functional>
+#include <map>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "base/time.h"
+#include "state/machine.h"
+
+namespace quorate::service {
+
+class Leases {
+ public:
+  using IsThere = std::function<bool(ServiceId, std::string_view)>;
+
+  // begin(): this replica leads from now on; end(): it does not lead any more.
+  void begin(Instant now);
+  void end();
+  // Must be called several times a second, even if no heartbeats come: a gap shows that the process
+  // was suspended.
+  void listen(Instant now);
+  // Forgets those that are not there any more, once they may be as many as those that are.
+  void hear(ServiceId service, std::string_view subject, Instant now, const IsThere& is_there);
+
+  [[nodiscard]] Duration silence_of(ServiceId service, std::string_view subject, Instant now) const;
+  [[nodiscard]] size_t size() const { return heard_.size(); }
+
+ private:
+  using Key = std::pair<ServiceId, std::string>;
+  struct Order {
+    using is_transparent = void;
+    template <class Left, class Right>
+    bool operator()(const Left& left, const Right& right) const {
+      return left.first != right.first
+                 ? left.first < right.first
+                 : std::string_view(left.second) < std::string_view(right.second);
+    }
+  };
+  static constexpr size_t kForgetFrom = 1'024;
+  static constexpr Duration kStoodStill = Duration::seconds(1);
+
+  std::map<Key, Instant, Order> heard_;
+  size_t forget_at_ = kForgetFrom;
+  Instant since_;  // silence is counted from here, at most
+  Instant listened_at_;
+};
+
+}  // namespace quorate::service

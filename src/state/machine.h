@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+// Machine: the interface of replicated state. Every service is one: a pure function of its
+// commands.
+//
+// Rules, which tidy and the simulator enforce:
+//   1. apply() and the state depend on nothing but the commands, their stamps and their order.
+//   2. No clock, thread, file, socket, random, global, floating point, or order of a hash table.
+//   3. apply() refuses or asserts; it never fails for another reason.
+//   4. Equal state gives equal digest() and equal snapshot bytes on every replica.
+//
+// There are two interfaces: a service writes a class that meets the concept Machine; the node uses
+// it through the virtual interface Hosted, made by host<M>() in registry.h.
+#pragma once
+
+#include <concepts>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/ids.h"
+#include "base/status.h"
+#include "base/time.h"
+
+namespace quorate::service {
+
+// The numbers are in the log.
+enum class ServiceId : uint8_t {
+  kNode = 0,  // the node's own commands: sessions, noops
+  kKv = 1,
+  kLock = 2,
+  kQueue = 3,
+  kCache = 4,
+  kTask = 5,
+  kStream = 6,
+  kMeta = 7,  // members, groups, placement, catalogue; in group 0 only
+};
+inline constexpr size_t kServicesMax = 16;
+// The service that hands out the tokens of fences. To write under a fence needs a right there.
+inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
+
+// The format level of this release: the set of commands that it understands, as one number. A
+// release that adds a service, a verb, a field or a larger limit raises it by one, and a command
+// that needs the addition names that level (Command::level). Releases with different levels may run
+// in one cluster:
+//
+//   - a leader refuses a command until every member of the group has reported its level or a later
+//     one, so that no member gets an entry that it cannot apply;
+//   - if a replica gets such an entry nevertheless, it stops applying its group instead of skipping
+//     the entry and differing from the others from then on.
+inline constexpr uint8_t kFormatLevel = 0;
+
+// The position of a command in the history.
+//
+// Stamps come from the clock of the present leader, so they may leap when the leader changes, and
+// such a leap looks like time that has really passed. So a deadline that must never come early,
+// whatever the clocks do, uses measured(): that only advances while one leader measures the time
+// with its monotonic clock. It lags behind real time, and is never ahead of it.
+struct Moment {
+  Stamp at;
+  Index index;
+  Duration leapt = {};  // the sum of what the stamps moved between two leaders, so far
+
+  [[nodiscard]] Stamp measured() const { return at - leapt; }
+};
+
+// The heartbeats that a leader has received from the owners of a machine's leases. They are in no
+// log.
+class Heard {
+ public:
+  virtual ~Heard() = default;
+  // The time since the last heartbeat of the subject. It is never more than the leader has led: a
+  // new leader cannot know which owners have died, and so grants every lease once more.
+  [[nodiscard]] virtual Duration silence_of(ServiceId service, std::string_view subject) const = 0;
+};
+
+// The next step for records that are due.
+struct DueStep {
+  std::string command = {};  // to be proposed; empty: nothing yet ...
+  Duration pause = {};       // ... nor for this long, but for changes of the machine
+  uint8_t level = 0;         // the format level of the command
+};
+
+// Produces a frozen image piece by piece while the machine continues to change: the machine keeps
+// the old value of each record that changes before it was written. Destroying the source ends the
+// freeze.
+class SnapshotSource {
+ public:
+  virtual ~SnapshotSource() = default;
+  // Appends about `bytes_target` bytes to `out`, or fewer if they take long to find, even none;
+  // false when the image is complete.
+  virtual bool next(size_t bytes_target, std::string& out) = 0;
+};
+
+// The interface through which the node uses a service's machine.
+class Hosted {
+ public:
+  virtual ~Hosted() = default;
+  // Decodes and applies a command, and appends the encoded answer, unless `answer` is null because
+  // no client waits. A command over the limits is refused in the same way on every replica. Returns
+  // false if this release does not know the command: then nothing was done, and the replica must
+  // stop.
+  virtual bool apply(std::string_view command, const Moment& moment, std::string* answer) = 0;
+  // Prefetches the memory that apply() uses for any command, in steps 0, 1, 2 with other work
+  // between them. Each step uses the data that the previous one has fetched. Changes nothing.
+  virtual void prefetch_self(int) const {}
+  // Prefetches the memory that apply() will use for this command, in two steps: the first returns
+  // the hint for the second. Both are optional.
+  [[nodiscard]] virtual uint64_t prefetch(std::string_view) const { return 0; }
+  virtual void prefetch_more(uint64_t) const {}
+  // Runs a query; `now` is the newest stamp of the group, or the leader's wall time if that is
+  // later.
+  virtual void query(std::string_view query, Stamp now, std::string& answer) const = 0;
+  // The earliest stamp at which something is due (expiry); Stamp::never() if nothing is. When the
+  // leader's wall time passes it, the node proposes due_command().
+  [[nodiscard]] virtual Stamp next_due() const = 0;
+  [[nodiscard]] virtual std::string due_command(Stamp now) const = 0;
+  // ---- leases that heartbeats keep alive; of machines that keep such ----------------------------
+  // The same as due_command(), but keeps the leases that heartbeats have renewed.
+  [[nodiscard]] virtual DueStep due_step(Stamp now, const Heard&) const {
+    return {.command = due_command(now)};
+  }
+  // Appends the subjects that a heartbeat query renews, as far as this machine has them.
+  virtual void subjects(std::string_view, std::vector<std::string>&) const {}
+  [[nodiscard]] virtual bool has_subject(std::string_view) const { return false; }
+  // Grows when a wait of a client has ended, at whichever replica the client is. It is not part of
+  // the state.
+  [[nodiscard]] virtual uint64_t news() const { return 0; }
+  // The number of clients waiting for this subject (a queue, say) that may continue now.
+  [[nodiscard]] virtual uint64_t ready(std::string_view) const { return 0; }
+  // There may be one source at a time.
+  [[nodiscard]] virtual std::unique_ptr<SnapshotSource> freeze() = 0;
+  // restore_begin() empties the machine; the pieces may have any size; restore_end() returns an
+  // error if the image was incomplete. After a failure the machine is empty.
+  virtual void restore_begin() = 0;
+  [[nodiscard]] virtual Status restore_piece(std::string_view piece) = 0;
+  [[nodiscard]] virtual Status restore_end() = 0;
+  [[nodiscard]] virtual uint64_t digest() const = 0;
+  virtual void check_invariants() const = 0;
+  [[nodiscard]] virtual size_t memory_bytes() const = 0;
+};
+
+}  // namespace quorate::service

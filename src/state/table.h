@@ -1,0 +1,199 @@
+// SPDX-License-Identifier: Apache-2.0
+// Table: the state of a machine: an ordered map from byte keys to byte records, made for millions
+// of entries.
+//
+// Every service keeps its state in Tables, so that none needs its own snapshot, digest or metrics:
+//   - lookups use a hash index, ranges an ordered index; both have 4-byte references;
+//   - no step takes longer as the table grows: indexes grow by a bucket or a node at a time;
+//   - a snapshot is written in chunks while the table changes: before an entry changes that the
+//     image has not reached yet, its old record is saved, so that the image shows the moment of
+//     freeze();
+//   - the digest is updated with each change and does not depend on their order.
+//
+//   1. digest() is the sum over all entries of a hash of key and record; 0 for an empty table.
+//   2. The image holds the entries in ascending order of keys: equal tables give equal images.
+//   3. While a freeze runs, every key from its cursor to the last one of then is either untouched
+//      since freeze() or stands in the set-aside with what it was then (or that it was absent).
+//      Keys behind those are new, so a queue that grows at its end sets nothing aside.
+//
+// Image: the header that the machine gives, if it has any; per entry (key length + 1) varint,
+// record length varint, key, record; at the end 0 varint, the count varint, the digest u64.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "base/codec.h"
+#include "base/status.h"
+#include "state/entries.h"
+#include "state/hash_index.h"
+#include "state/machine.h"
+#include "state/ordered_index.h"
+
+namespace quorate::service {
+
+class Table {
+ public:
+  static constexpr size_t kKeyBytesMax = Entries::kKeyBytesMax;
+
+  // `seed` protects the hash index against keys that were chosen to collide; any value gives the
+  // same state.
+  explicit Table(uint64_t seed = 0);
+  Table(const Table&) = delete;
+  Table& operator=(const Table&) = delete;
+  // Before: no snapshot source is alive.
+  ~Table();
+
+  // The position of a key, or the one that it would have. Valid until the next change; contains a
+  // view of the key.
+  class Place {
+   public:
+    [[nodiscard]] bool found() const { return ref_ != Slab::kNone; }
+    [[nodiscard]] std::string_view key() const { return key_; }
+
+   private:
+    friend class Table;
+    std::string_view key_;
+    uint64_t hash_ = 0;
+    Ref ref_ = Slab::kNone;
+  };
+
+  [[nodiscard]] Place locate(std::string_view key) const;
+  // For batches: prefetches the memory that locate() will use first and, some time later, with the
+  // returned hint, the entry itself.
+  [[nodiscard]] uint64_t prefetch(std::string_view key) const {
+    const uint64_t hash = hash_.hash(key);
+    hash_.prefetch(hash);
+    return hash;
+  }
+  // For any change, in two steps.
+  void prefetch_roots() const {
+    entries_.prefetch_room();
+    hash_.prefetch_root();
+    order_.prefetch();
+  }
+  void prefetch_ends() const {
+    entries_.prefetch_block();
+    order_.prefetch_leaf();
+  }
+  void prefetch_entry(uint64_t hash) const {
+    hash_.prefetch_entry(hash);
+    order_.prefetch_first();
+  }
+  // Before: found(). The view is valid until the next change.
+  [[nodiscard]] std::string_view record(const Place& place) const;
+  [[nodiscard]] std::optional<std::string_view> find(std::string_view key) const;
+
+  // Inserts or replaces a record. The parts must not point into the table.
+  void put(const Place& place, const RecordParts& record);
+  void put(std::string_view key, std::string_view record) { put(locate(key), {record, {}}); }
+  // Before: found().
+  void erase(const Place& place);
+  // Returns true if the key existed.
+  bool erase(std::string_view key);
+  // Before: there is no freeze.
+  void clear();
+
+  // Iterates in the order of keys; any change of the table invalidates it.
+  class Cursor {
+   public:
+    [[nodiscard]] bool valid() const { return at_.valid(); }
+    [[nodiscard]] std::string_view key() const { return entries_->key(at_.ref()); }
+    [[nodiscard]] std::string_view record() const { return entries_->record(at_.ref()); }
+    void next() { at_.next(); }
+    void previous() { at_.previous(); }
+
+   private:
+    friend class Table;
+    Cursor(const Entries& entries, OrderedIndex::Cursor at) : entries_(&entries), at_(at) {}
+    const Entries* entries_;
+    OrderedIndex::Cursor at_;
+  };
+  [[nodiscard]] Cursor first() const { return {entries_, order_.first()}; }
+  [[nodiscard]] Cursor last() const { return {entries_, order_.last()}; }
+  [[nodiscard]] Cursor at_or_after(std::string_view key) const {
+    return {entries_, order_.at_or_after(key)};
+  }
+  [[nodiscard]] Cursor before(std::string_view key) const { return {entries_, order_.before(key)}; }
+
+  // A random entry with begin <= key < end, each with the same probability: see OrderedIndex.
+  [[nodiscard]] Cursor any_between(std::string_view begin, std::string_view end,
+                                   uint64_t chance) const {
+    return {entries_, order_.any_between(begin, end, chance)};
+  }
+
+  [[nodiscard]] size_t size() const { return order_.size(); }
+  // The size of keys and records without overhead; the same on every replica.
+  [[nodiscard]] uint64_t bytes() const { return bytes_; }
+  [[nodiscard]] size_t memory_bytes() const;
+  [[nodiscard]] uint64_t digest() const { return digest_; }
+
+  // Returns a source for the image of this moment, which is written while the table changes. There
+  // may be one at a time; it must not outlive the table, nor a clear() or restore_begin().
+  // `header`: what the machine keeps besides the table.
+  [[nodiscard]] std::unique_ptr<SnapshotSource> freeze(std::string header = {});
+
+  // The machine whose table is restored. It rebuilds its derived data along with the pieces and not
+  // in one long step at the end. The bytes are not verified yet. Returning false refuses what the
+  // machine would not have written, and with it the image.
+  class RestoreObserver {
+   public:
+    virtual ~RestoreObserver() = default;
+    // Empties the machine and its table. Also called after a failure.
+    virtual void restore_begin() = 0;
+    [[nodiscard]] virtual bool on_header(std::string_view) { return true; }
+    [[nodiscard]] virtual bool on_restored(std::string_view key, std::string_view record) = 0;
+  };
+
+  // restore_begin() empties the table; the pieces of the image may have any size; restore_end()
+  // returns an error if they were incomplete. After a failure the table is empty, and so is the
+  // observer.
+  void restore_begin(size_t header_bytes = 0);
+  [[nodiscard]] Status restore_piece(std::string_view piece, RestoreObserver* observer = nullptr);
+  [[nodiscard]] Status restore_end();
+
+  void check_invariants() const;
+
+ private:
+  class Source;
+  // The entries after the cursor that have changed since freeze(): a 1 and the old record, or 0 if
+  // there was none.
+  struct Freeze {
+    std::string cursor;  // last key that was written
+    bool has_cursor = false;
+    std::string last_key;  // at freeze()
+    std::unique_ptr<Table> aside;
+    uint64_t count = 0;
+    uint64_t digest = 0;
+  };
+  struct Restore {
+    size_t header_bytes = 0;  // that have not come yet
+    std::string pending = {};
+    std::string last_key = {};
+    uint64_t count = 0;
+    bool ended = false;
+    RestoreObserver* observer = nullptr;
+  };
+
+  static uint64_t digest_of(std::string_view key, std::string_view record);
+  void keep_old(const Place& place);
+  void insert(const Place& place, const RecordParts& record);
+  void replace(const Place& place, const RecordParts& record);
+  [[nodiscard]] Status restore_header();
+  [[nodiscard]] Status restore_entries();
+  [[nodiscard]] bool restore_one(Reader& reader, Status& failure);
+  [[nodiscard]] Status restore_fail(std::string message);
+
+  Entries entries_;
+  HashIndex hash_;
+  OrderedIndex order_;
+  uint64_t bytes_ = 0;
+  uint64_t digest_ = 0;
+  std::unique_ptr<Freeze> freeze_;
+  Restore restore_;
+};
+
+}  // namespace quorate::service

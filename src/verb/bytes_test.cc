@@ -1,0 +1,195 @@
+// SPDX-License-Identifier: Apache-2.0
+// How a verb grows: what an older release understands of a newer one, and what it does not.
+#include "verb/bytes.h"
+
+#include <gtest/gtest.h>
+
+#include "verb/check.h"
+#include "verb/declared_test.h"
+#include "verb/machine_verbs.h"
+#include "verb/records_test.h"
+
+namespace quorate::service {
+namespace {
+
+struct Done {
+  static void fields(auto&, auto&) {}
+  bool operator==(const Done&) const = default;
+};
+
+struct Paint {
+  using Answer = Done;
+  static constexpr Verb kVerb = {.name = "paint", .text = "Paint a wall."};
+  std::string_view wall = {};
+  static void fields(auto& self, auto& io) { io("wall", self.wall); }
+  bool operator==(const Paint&) const = default;
+};
+
+// A later release has appended a field in format level 3, and one more in level 5.
+constexpr Rule kColour = {.max = 7, .since = 1};
+constexpr Rule kCoats = {.since = 2};
+struct NewPaint {
+  using Answer = Done;
+  static constexpr Verb kVerb = {
+      .name = "paint", .text = "Paint a wall.", .version = 2, .levels = {0, 3, 5}};
+  std::string_view wall = {};
+  uint64_t colour = 0;
+  uint64_t coats = 0;
+  static void fields(auto& self, auto& io) {
+    io("wall", self.wall);
+    io("colour", self.colour, kColour);
+    io("coats", self.coats, kCoats);
+  }
+  bool operator==(const NewPaint&) const = default;
+};
+
+using Old = std::variant<Paint>;
+using New = std::variant<NewPaint, Paint>;
+using OldMachine = MachineVerbs<Old, Old, std::variant<Status, Done>>;
+
+TEST(verb_bytes, the_lowest_version_that_carries_the_value_is_written) {
+  const struct {
+    NewPaint verb;
+    std::string_view bytes;
+    uint8_t level;
+  } kRows[] = {
+      {{"w", 0, 0}, "000177", 0},
+      {{"w", 6, 0}, "40017706", 3},
+      {{"w", 0, 2}, "8001770002", 5},
+  };
+  for (const auto& row : kRows) {
+    std::string bytes;
+    EXPECT_EQ(write_verb<New>(row.verb, bytes), row.level);
+    EXPECT_EQ(hex(bytes), row.bytes);
+    New back;
+    EXPECT_TRUE(read_value(bytes, back));
+    EXPECT_EQ(back, New(row.verb));
+    const Result<Old> older = OldMachine::decode_command(bytes);
+    EXPECT_EQ(older.ok(), row.level == 0);
+    if (!older.ok()) {
+      EXPECT_EQ(older.status().code(), Code::kCorrupted) << "the replica must halt";
+    }
+  }
+}
+
+TEST(verb_bytes, a_verb_that_an_older_release_does_not_have_is_not_taken_for_another) {
+  EXPECT_EQ(OldMachine::decode_command(verb_bytes(New(Paint{"w"}))).status().code(),
+            Code::kCorrupted);
+}
+
+// A verb whose items have grown.
+struct PaintAll {
+  using Answer = Done;
+  static constexpr Verb kVerb = {
+      .name = "paint_all", .text = "Paint walls.", .version = 2, .levels = {0, 3, 5}};
+  std::vector<NewPaint> walls = {};
+  static void fields(auto& self, auto& io) { io("walls", self.walls); }
+  bool operator==(const PaintAll&) const = default;
+};
+
+TEST(verb_bytes, a_new_field_of_an_item_is_in_the_version_of_its_verb) {
+  std::string bytes;
+  EXPECT_EQ(write_verb<std::variant<PaintAll>>(PaintAll{{{"v", 0, 0}, {"w", 6, 0}}}, bytes), 3);
+  std::variant<PaintAll> back;
+  EXPECT_TRUE(read_value(bytes, back));
+  EXPECT_EQ(std::get<PaintAll>(back), (PaintAll{{{"v", 0, 0}, {"w", 6, 0}}}));
+}
+
+TEST(verb_bytes, a_copy_of_a_verb_has_the_fields_of_all_versions) {
+  const NewPaint verb{"w", 6, 2};
+  EXPECT_EQ(*OwnedVerb(verb), verb);
+}
+
+// ---- how a record grows -------------------------------------------------------------------------
+
+struct Size {
+  uint64_t height = 0;
+  uint64_t width = 0;  // newer than the walls that have no width
+  static constexpr Rule kWidth = {.since = 1};
+  static void fields(auto& self, auto& io) {
+    io("height", self.height);
+    io("width", self.width, kWidth);
+  }
+  bool operator==(const Size&) const = default;
+};
+
+struct OldWall {
+  Size size = {};
+  std::string_view owner = {};
+  static void fields(auto& self, auto& io) {
+    io("size", self.size);
+    io("owner", self.owner);
+  }
+  bool operator==(const OldWall&) const = default;
+};
+
+struct Wall {
+  Size size = {};
+  std::string_view owner = {};
+  uint64_t doors = 0;
+  static constexpr Rule kDoors = {.since = 1};
+  static void fields(auto& self, auto& io) {
+    io("size", self.size);
+    io("owner", self.owner);
+    io("width", self.size.width, Size::kWidth);
+    io("doors", self.doors, kDoors);
+  }
+  bool operator==(const Wall&) const = default;
+};
+
+TEST(verb_records, what_older_releases_wrote_is_read) {
+  expect_record<Wall>({"010164", "01016404", "0101640405"});
+}
+
+TEST(verb_records, a_release_writes_the_bytes_of_older_ones_until_a_new_field_is_set) {
+  const struct {
+    Wall wall;
+    std::string_view bytes;
+  } kRows[] = {
+      {{{5, 0}, "w", 0}, "050177"},
+      {{{5, 6}, "w", 0}, "05017706"},
+      {{{5, 0}, "w", 7}, "0501770007"},
+  };
+  EXPECT_EQ(encoded(OldWall{{5, 0}, "w"}), encoded(kRows[0].wall));
+  for (const auto& row : kRows) {
+    EXPECT_EQ(hex(encoded(row.wall)), row.bytes);
+    const std::string bytes = from_hex(row.bytes);
+    Wall back;  // views them
+    EXPECT_TRUE(read_value(bytes, back));
+    EXPECT_EQ(back, row.wall) << row.bytes;
+  }
+}
+
+TEST(verb_records, a_cut_and_bytes_that_no_release_writes_are_noticed) {
+  Wall back;
+  for (const std::string_view bytes :
+       {"", "05", "0501", "05017700", "0501770600", "05017706ff", "050177060701"}) {
+    EXPECT_FALSE(read_value(from_hex(bytes), back)) << bytes;
+  }
+}
+
+TEST(verb_check, a_refusal_names_the_field_and_what_it_may_be) {
+  const struct {
+    Rule rule;
+    Measure measure;
+    uint64_t value;
+    std::string_view text;
+  } kRows[] = {
+      {{.min = 1, .max = 9}, Measure::kNumber, 0, "'x' must be from 1 to 9"},
+      {{.min = 2}, Measure::kNumber, 0, "'x' must be at least 2"},
+      {{.min = 1'500, .max = 7'200'000}, Measure::kMillis, 1, "'x' must be from 1500ms to 2h"},
+      {{.max = 60'000, .or_zero = true}, Measure::kMillis, 70'000, "'x' must be at most 1m, or 0"},
+      {{.min = 1}, Measure::kBytes, 0, "'x' must not be empty"},
+      {{.min = 4}, Measure::kBytes, 1, "'x' must have at least 4 bytes"},
+      {{.max = 2'048}, Measure::kBytes, 5'000, "'x' must have at most 2 KiB"},
+      {{.max = 1}, Measure::kItems, 2, "'x' must have at most 1 item"},
+  };
+  for (const auto& row : kRows) {
+    EXPECT_EQ(refusal_of("x", row.value, row.rule, row.measure).message(), row.text);
+  }
+  EXPECT_TRUE(check(NewPaint{"", 7, 0}).ok());
+  EXPECT_EQ(check(NewPaint{"", 8, 0}).message(), "'colour' must be from 0 to 7");
+}
+
+}  // namespace
+}  // namespace quorate::service
