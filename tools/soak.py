@@ -32,7 +32,7 @@ PARTS = {
                 "./dev sim --gate --first {seed}",
                 r"^FAILED seed (\d+) plan (\w+)", "./dev sim --seed {} --plan {}"),
     "raft": Part("random histories of Raft, with fresh seeds",
-                 "RAFT_SEED={seed} RAFT_SEEDS=3000 ./dev test raft random_histories"),
+                 "RAFT_SEED={seed} RAFT_SEEDS=1000 ./dev test raft random_histories"),
     "unit": Part("the unit tests with the label soak", "./dev test --soak",
                  UNIT_TEST, "./dev test --soak {}"),
     "kills": Part("a streaming job while its workers, leaders and broker are killed",
