@@ -27,12 +27,16 @@ PR_SET_CHILD_SUBREAPER = 36
 Part = collections.namedtuple("Part", "about command failure repeat", defaults=(None, None))
 UNIT_TEST = r"^(?:FAILED +|(?:FAIL|CRASH|TIMEOUT) | *\d+/\d+ Test +#\d+: (?=.*\*\*\*[FET]))(\S+)"
 BENCHES = "core kv lock queue cache tasks embedded redundancy"
+FUZZED = "backup|coherence|edge|engine_runner_plan|meta|node|raft|rpc|service|state|verb|wal"
 PARTS = {
     "sim": Part("every plan of the simulator, with fresh seeds",
                 "./dev sim --gate --first {seed}",
                 r"^FAILED seed (\d+) plan (\w+)", "./dev sim --seed {} --plan {}"),
     "raft": Part("random histories of Raft, with fresh seeds",
                  "RAFT_SEED={seed} RAFT_SEEDS=1000 ./dev test raft random_histories"),
+    "fuzzers": Part("the unit tests that feed random bytes and commands, with fresh seeds",
+                    f"QUORATE_SEED={{seed}} ./dev test '^({FUZZED})'",
+                    UNIT_TEST, "QUORATE_SEED={seed} ./dev test {}"),
     "unit": Part("the unit tests with the label soak", "./dev test --soak",
                  UNIT_TEST, "./dev test --soak {}"),
     "kills": Part("a streaming job while its workers, leaders and broker are killed",
@@ -126,7 +130,8 @@ class Soak:
 
     def run_part(self, name):
         part = self.parts[name]
-        command = part.command.replace("{seed}", str(1 + secrets.randbelow(10**9)))
+        seed = str(1 + secrets.randbelow(10**9))
+        command = part.command.replace("{seed}", seed)
         log = self.folder / f"{len(self.runs) + 1:03}-{name}.log"
         print(f"soak: {name}: {part.about}", flush=True)
         begin = time.monotonic()
@@ -134,7 +139,8 @@ class Soak:
         repeats = []
         if code != 0 and part.failure:
             found = re.finditer(part.failure, log.read_text(errors="replace"), re.MULTILINE)
-            repeats = [part.repeat.format(*map(shlex.quote, each.groups())) for each in found]
+            repeats = [part.repeat.format(*map(shlex.quote, each.groups()), seed=seed)
+                       for each in found]
         repeats = list(dict.fromkeys(repeats)) or ([command] if code else [])
         result = "FAILED" if repeats else "passed" if code == 0 else "unfinished"
         self.runs.append(Run(name, result, time.monotonic() - begin, repeats, log))

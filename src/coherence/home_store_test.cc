@@ -6,6 +6,7 @@
 #include <string>
 
 #include "base/prng.h"
+#include "testing/seed.h"
 
 namespace quorate::coherence {
 namespace {
@@ -204,7 +205,7 @@ TEST_F(HomeStoreTest, a_sweep_forgets_what_begins_with_a_prefix) {
 
 // Counts agree with a walk over all keys, whatever is done.
 TEST_F(HomeStoreTest, arbitrary_changes_keep_the_counts) {
-  Prng prng(5);
+  Prng prng(testing::seed(5));
   room.entries_max = 20;
   std::vector<HomeStore::Unsaved> saving;
   for (int step = 0; step < 50'000; ++step) {
@@ -269,7 +270,7 @@ TEST(HomeRequestBytes, come_back_as_they_were) {
   std::string bytes;
   encode(answer, bytes);
   EXPECT_EQ(*decode_home_answer(bytes), answer);
-  Prng prng(7);
+  Prng prng(testing::seed(7));
   for (int round = 0; round < 20'000; ++round) {
     std::string noise(prng.below(30), '\0');
     for (char& byte : noise) {

@@ -5,6 +5,7 @@
 
 #include "base/prng.h"
 #include "coherence/state.h"
+#include "testing/seed.h"
 
 namespace quorate::coherence {
 namespace {
@@ -48,7 +49,7 @@ TEST(cache_messages, a_fill_stands_before_the_answer) {
 }
 
 TEST(cache_messages, arbitrary_bytes_are_refused_or_read) {
-  Prng prng(7);
+  Prng prng(testing::seed(7));
   for (int round = 0; round < 20'000; ++round) {
     std::string bytes(prng.below(40), '\0');
     for (char& byte : bytes) {

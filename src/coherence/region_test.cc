@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "base/prng.h"
+#include "testing/seed.h"
 
 namespace quorate::coherence {
 namespace {
@@ -72,7 +73,7 @@ int hits_of(Eviction eviction, size_t scan_every) {
   constexpr int kReads = 400'000;
   Lines lines({.entries_max = 1'000, .eviction = eviction});
   const Zipf zipf(kKeys, 0.99);
-  Prng prng(11);
+  Prng prng(testing::seed(11));
   int hits = 0;
   for (int read = 0; read < kReads; ++read) {
     hits += lines.read(zipf.draw(prng)) ? 1 : 0;
@@ -100,7 +101,7 @@ TEST(region, never_holds_more_than_it_may) {
   for (const Eviction eviction : {Eviction::kLru, Eviction::kS3Fifo}) {
     for (const size_t entries_max : {0u, 1u, 2u, 9u, 10u, 100u}) {
       Lines lines({.entries_max = entries_max, .eviction = eviction});
-      Prng prng(3);
+      Prng prng(testing::seed(3));
       for (int read = 0; read < 5'000; ++read) {
         (void)lines.read(prng.below(300));
         ASSERT_LE(lines.size(), entries_max);

@@ -6,6 +6,7 @@
 #include <algorithm>
 
 #include "base/prng.h"
+#include "testing/seed.h"
 
 namespace quorate::edge {
 namespace {
@@ -51,7 +52,7 @@ TEST(output, a_write_takes_a_bounded_part_that_nothing_moves) {
 }
 
 TEST(output, everything_leaves_once_and_in_order_however_it_is_written) {
-  Prng random(1);
+  Prng random(testing::seed(1));
   Output output;
   std::string expected;
   std::string sent;

@@ -11,6 +11,7 @@
 #include "meta/commands.h"
 #include "meta/format.h"
 #include "meta/state.h"
+#include "testing/seed.h"
 
 namespace quorate::service::meta {
 namespace {
@@ -149,7 +150,7 @@ TEST(meta_codec, enumerators_and_tags_that_are_not_known_are_refused) {
 
 // A decoded command must survive a round trip, and no byte string may crash the decoder.
 TEST(meta_codec, damaged_bytes_never_crash_and_what_decodes_is_stable) {
-  Prng prng(7);
+  Prng prng(testing::seed(7));
   const std::vector<Command> commands = every_command();
   for (int round = 0; round < 20'000; ++round) {
     std::string bytes = encode_command(commands[prng.below(commands.size())]);

@@ -9,6 +9,7 @@
 #include "meta/image_testing.h"
 #include "meta/state.h"
 #include "state/registry.h"
+#include "testing/seed.h"
 
 namespace quorate::service::meta {
 namespace {
@@ -76,7 +77,7 @@ Bootstrap small_cluster() {
 
 TEST(meta, replicas_of_any_history_agree_and_keep_the_invariants) {
   for (uint64_t seed = 1; seed <= 40; ++seed) {
-    Prng prng(seed);
+    Prng prng(testing::seed(seed));
     State first;
     State second;
     for (State* state : {&first, &second}) {
@@ -112,7 +113,7 @@ TEST(meta, an_image_shows_the_moment_of_the_freeze_whatever_happens_meanwhile) {
   const uint64_t digest = state.digest();
   const auto source = state.freeze();
   std::string image;
-  Prng prng(3);
+  Prng prng(testing::seed(3));
   while (source->next(40, image)) {
     (void)state.apply(random_command(prng), {Stamp(), Index(3)});
   }

@@ -9,6 +9,7 @@
 #include <set>
 
 #include "base/prng.h"
+#include "testing/seed.h"
 
 namespace quorate::service::meta {
 namespace {
@@ -141,7 +142,7 @@ TEST(placement, many_random_histories_stay_even_and_move_little) {
   int extra_total = 0;
   int moves_total = 0;
   for (uint64_t seed = 1; seed <= 60; ++seed) {
-    Prng prng(seed);
+    Prng prng(testing::seed(seed));
     const auto groups = static_cast<size_t>(prng.between(1, 60));
     std::set<uint32_t> nodes = {1, 2, 3};
     uint32_t next = 4;

@@ -8,6 +8,7 @@
 
 #include "base/prng.h"
 #include "state/sessions.h"
+#include "testing/seed.h"
 
 namespace quorate::node {
 namespace {
@@ -74,7 +75,7 @@ TEST(forward_codec, a_question_about_a_node_is_no_request_for_a_group) {
 }
 
 TEST(forward_codec, damaged_bytes_are_refused) {
-  Prng prng(3);
+  Prng prng(testing::seed(3));
   const std::string request = encode_request(sample(), Duration::millis(70));
   const std::string answer = encode_answer({Status::success(), NodeId(), {}, "answer"});
   for (size_t size = 0; size < request.size(); ++size) {

@@ -13,6 +13,7 @@
 #include "rpc/frame.h"
 #include "sim/world/disk.h"
 #include "sim/world/net.h"
+#include "testing/seed.h"
 
 namespace quorate::node {
 namespace {
@@ -200,7 +201,7 @@ TEST_F(OneNode, what_is_due_by_a_new_command_waits_until_every_member_knows_it) 
 // A log that was long keeps its files; a disk that is full has better use for them.
 TEST_F(OneNode, a_full_disk_takes_a_snapshot_in_the_place_of_spare_log_files) {
   options_.snapshot_log_bytes = 2 * 1024 * 1024;
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   std::string noise(20'000, ' ');  // it cannot be packed
   std::generate(noise.begin(), noise.end(), [&] { return static_cast<char>(prng.below(256)); });
   const auto put_until_snapshot = [&] {

@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "base/prng.h"
+#include "testing/seed.h"
 
 namespace quorate::node {
 namespace {
@@ -20,7 +21,7 @@ TEST(state_check, a_mark_survives_the_codec_and_no_bytes_do_harm) {
   StateMark got;
   ASSERT_TRUE(decode(bytes, got));
   EXPECT_EQ(encode(got), bytes);
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   for (int i = 0; i < 2'000; ++i) {
     std::string other = bytes.substr(0, prng.below(bytes.size()));
     EXPECT_FALSE(decode(other, got));

@@ -12,6 +12,7 @@
 #include "base/prng.h"
 #include "os/disk.h"
 #include "os/file.h"
+#include "testing/seed.h"
 
 namespace quorate::os {
 namespace {
@@ -77,7 +78,7 @@ class PastCacheTest : public ::testing::TestWithParam<EngineKind> {
 
 TEST_P(PastCacheTest, writes_that_end_with_a_block_agree_with_all_others) {
   constexpr size_t kSize = 64 * kBlock;
-  Prng prng(11);
+  Prng prng(testing::seed(11));
   std::string model(kSize, '.');
   settle(kSize);
   size_t end = 0;

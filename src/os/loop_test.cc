@@ -17,6 +17,7 @@
 #include "base/prng.h"
 #include "os/probe.h"
 #include "os/signals.h"
+#include "testing/seed.h"
 
 namespace quorate::os {
 namespace {
@@ -292,7 +293,7 @@ TEST(Loop, signals_arrive_as_callbacks_on_the_loop) {
 }
 
 TEST(TimerQueue, agrees_with_an_ordered_map_under_random_use) {
-  Prng prng(7);
+  Prng prng(testing::seed(7));
   TimerQueue queue;
   std::map<std::pair<Instant, int>, env::TimerId> expected;
   std::vector<std::pair<std::pair<Instant, int>, env::TimerId>> known;

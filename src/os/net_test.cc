@@ -4,6 +4,7 @@
 #include "base/limits.h"
 #include "base/prng.h"
 #include "os/station_test.h"
+#include "testing/seed.h"
 
 namespace quorate::os {
 namespace {
@@ -14,7 +15,7 @@ TEST(Net, frames_arrive_whole_and_in_order_in_both_directions) {
   a.meet(b);
   b.meet(a);
   ASSERT_TRUE(linked_both_ways(a, b));
-  Prng prng(5);
+  Prng prng(testing::seed(5));
   std::vector<std::string> sent;
   for (int i = 0; i < 400; ++i) {
     const size_t size = 1 + prng.below(i % 10 == 0 ? 400'000 : 2'000);

@@ -10,6 +10,7 @@
 
 #include "base/limits.h"
 #include "base/prng.h"
+#include "testing/seed.h"
 
 namespace quorate::os {
 namespace {
@@ -83,7 +84,7 @@ TEST(Wire, what_cannot_become_a_hello_is_known_by_its_first_bytes) {
 }
 
 TEST(Wire, frames_come_out_whole_and_in_order_however_the_stream_is_cut) {
-  Prng prng(3);
+  Prng prng(testing::seed(3));
   for (int round = 0; round < 40; ++round) {
     std::vector<std::string> sent;
     std::string stream;
@@ -192,7 +193,7 @@ TEST(Wire, parts_that_are_too_long_together_are_refused) {
 }
 
 TEST(Wire, any_bytes_are_taken_without_harm) {
-  Prng prng(4);
+  Prng prng(testing::seed(4));
   for (int round = 0; round < 2'000; ++round) {
     FrameBuffer buffer;
     std::string_view frame;

@@ -9,6 +9,7 @@
 #include "base/limits.h"
 #include "base/prng.h"
 #include "rpc/heartbeat.h"
+#include "testing/seed.h"
 
 namespace quorate::rpc {
 namespace {
@@ -44,7 +45,7 @@ TEST(Frame, the_bytes_of_an_item_stand_as_the_format_page_says) {
 }
 
 TEST(Frame, what_is_written_is_read) {
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   for (int round = 0; round < 300; ++round) {
     std::vector<Sample> samples(prng.below(20));
     std::string frame;
@@ -132,7 +133,7 @@ TEST(Frame, another_version_is_not_read) {
 }
 
 TEST(Frame, any_bytes_are_read_within_their_bounds) {
-  Prng prng(2);
+  Prng prng(testing::seed(2));
   for (int round = 0; round < 20'000; ++round) {
     std::string bytes = random_bytes(prng, prng.below(60));
     if (!bytes.empty() && prng.chance(9, 10)) {

@@ -11,6 +11,7 @@
 #include "base/prng.h"
 #include "server/assembly.h"
 #include "server/log.h"
+#include "testing/seed.h"
 #include "testing/tree.h"
 
 namespace quorate::server {
@@ -295,7 +296,7 @@ TEST(config, what_is_shown_loads_to_the_same) {
 }
 
 TEST(config, any_text_is_read_or_refused) {
-  Prng prng(5);
+  Prng prng(testing::seed(5));
   const std::string alphabet = "ab=\"\\[]#\n., 1_\xff";
   for (int i = 0; i < 3'000; ++i) {
     std::string text;

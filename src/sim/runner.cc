@@ -251,10 +251,11 @@ Totals run_many(const std::vector<Plan>& plans, const RunnerOptions& options) {
   for (uint64_t round = 0; is_gate && round < kMoreRounds; ++round) {
     for (const Plan* const plan : chosen) {
       for (uint64_t i = 0; i < plan->reach_seeds && !sums.unreached(*plan).empty(); ++i) {
+        // One at a time: otherwise the seeds would depend on which worker is done first.
         crew.begin(*plan, next++);
+        crew.finish();
       }
     }
-    crew.finish();
   }
   for (const Plan* const plan : chosen) {
     for (const std::string& path : sums.unreached(*plan)) {

@@ -6,6 +6,7 @@
 #include <string>
 
 #include "base/prng.h"
+#include "testing/seed.h"
 
 namespace quorate::service {
 namespace {
@@ -35,7 +36,7 @@ TEST(batch, what_is_written_is_read_back) {
 }
 
 TEST(batch, any_bytes_are_read_without_harm) {
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   for (int round = 0; round < 20'000; ++round) {
     std::string payload(prng.below(60), 0);
     for (char& byte : payload) {

@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "base/prng.h"
+#include "testing/seed.h"
 
 namespace quorate::service {
 namespace {
@@ -76,7 +77,7 @@ TEST(decimal, sums_are_exact) {
 }
 
 TEST(decimal, what_is_written_is_read_again_and_any_bytes_do_no_harm) {
-  Prng random(3);
+  Prng random(testing::seed(3));
   constexpr std::string_view kAlphabet = "0123456789.eE+-xp";
   int numbers = 0;
   for (int round = 0; round < 100'000; ++round) {

@@ -12,6 +12,7 @@
 #include "base/mutant.h"
 #include "base/prng.h"
 #include "state/journal_test.h"
+#include "testing/seed.h"
 
 namespace quorate::service {
 namespace {
@@ -62,7 +63,7 @@ TEST(node_commands, survive_the_codec_and_any_bytes) {
     EXPECT_EQ(encode(*back), encode(command));
     EXPECT_FALSE(decode_node_command(encode(command) + "x").ok());
   }
-  Prng prng(2);
+  Prng prng(testing::seed(2));
   Group group;
   for (int round = 0; round < 10'000; ++round) {
     std::string body(prng.below(20), 0);
@@ -171,7 +172,7 @@ TEST(group_machine, meta_lives_in_group_zero_alone_and_alone) {
 // A retry must be recognised by a replica that got its state as a snapshot.
 TEST(group_machine, a_restored_replica_knows_the_answers_and_goes_on_alike) {
   for (uint64_t seed = 1; seed <= 30; ++seed) {
-    Prng prng(seed);
+    Prng prng(testing::seed(seed));
     Group group;
     const SessionId session = group.open();
     uint64_t sequence = 0;
@@ -200,7 +201,7 @@ TEST(group_machine, a_restored_replica_knows_the_answers_and_goes_on_alike) {
 }
 
 TEST(group_machine, an_image_is_of_one_moment_over_all_parts) {
-  Prng prng(5);
+  Prng prng(testing::seed(5));
   Group group;
   const SessionId session = group.open();
   for (uint64_t sequence = 1; sequence <= 100; ++sequence) {
@@ -239,7 +240,7 @@ TEST(group_machine, many_new_keys_do_not_make_one_piece_of_an_image_long) {
 }
 
 TEST(group_machine, a_damaged_image_is_refused_and_leaves_nothing) {
-  Prng prng(7);
+  Prng prng(testing::seed(7));
   Group group;
   const SessionId session = group.open();
   group.word("w", session, 1);

@@ -9,6 +9,7 @@
 #include "base/limits.h"
 #include "base/prng.h"
 #include "state/journal_test.h"
+#include "testing/seed.h"
 
 namespace quorate::service {
 namespace {
@@ -157,7 +158,7 @@ TEST(keys, a_late_retry_that_says_so_is_never_run_again) {
   EXPECT_TRUE(contains(retry("the first try was lost", since), "unknown_outcome"));
   EXPECT_TRUE(contains(retry("sent since", Duration::seconds(20)), ":w"));
   Group other;
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   ASSERT_TRUE(restore(other.machine, image_of(group.machine, 100'000), prng).ok());
   other.now = group.now;
   EXPECT_TRUE(contains(

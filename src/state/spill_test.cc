@@ -12,6 +12,7 @@
 
 #include "base/prng.h"
 #include "state/string_disk_test.h"
+#include "testing/seed.h"
 
 namespace quorate::service {
 namespace {
@@ -226,7 +227,7 @@ TEST(spill, damage_is_found_and_nobody_gets_the_bytes) {
 
 TEST(spill, any_order_of_puts_and_removals_leaves_what_it_should) {
   for (uint64_t seed = 1; seed <= 20; ++seed) {
-    Prng prng(seed);
+    Prng prng(testing::seed(seed));
     StringDisk disk(prng.below(3) * 200'000);
     Spill spill(seed % 2 == 0 ? Spill::kBlockBytes : 4 * SpillArea::kPageBytes);
     spill.use(disk);

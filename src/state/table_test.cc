@@ -11,6 +11,7 @@
 
 #include "base/prng.h"
 #include "state/due.h"
+#include "testing/seed.h"
 
 namespace quorate::service {
 namespace {
@@ -93,7 +94,7 @@ Status restore(Table& table, const std::string& image, Prng& prng) {
 TEST(table, does_what_a_map_does) {
   for (uint64_t seed = 1; seed <= 10; ++seed) {
     for (const KeyMaker& make_key : key_makers()) {
-      Prng prng(seed);
+      Prng prng(testing::seed(seed));
       Table table(seed);
       Model model;
       for (int step = 0; step < 4'000; ++step) {
@@ -109,7 +110,7 @@ TEST(table, does_what_a_map_does) {
 }
 
 TEST(table, shrinks_to_nothing_when_all_is_erased) {
-  Prng prng(7);
+  Prng prng(testing::seed(7));
   Table table;
   Model model;
   for (int step = 0; step < 30'000; ++step) {
@@ -129,7 +130,7 @@ TEST(table, shrinks_to_nothing_when_all_is_erased) {
 }
 
 TEST(table, walks_both_ways_from_any_key) {
-  Prng prng(3);
+  Prng prng(testing::seed(3));
   Table table;
   Model model;
   const KeyMaker make_key = key_makers()[0];
@@ -249,7 +250,7 @@ TEST(table, an_empty_table_has_no_ends) {
 }
 
 TEST(table, the_digest_does_not_depend_on_the_way_there) {
-  Prng prng(5);
+  Prng prng(testing::seed(5));
   Table forth(1);
   Table back(2);
   Model model;
@@ -269,7 +270,7 @@ TEST(table, the_digest_does_not_depend_on_the_way_there) {
 // written.
 TEST(table, an_image_shows_the_moment_of_the_freeze) {
   for (uint64_t seed = 1; seed <= 60; ++seed) {
-    Prng prng(seed);
+    Prng prng(testing::seed(seed));
     const KeyMaker make_key = key_makers()[seed % 5];
     Table table(seed);
     Model model;
@@ -299,7 +300,7 @@ TEST(table, an_image_shows_the_moment_of_the_freeze) {
 }
 
 TEST(table, a_freeze_may_be_dropped_half_way_and_begun_again) {
-  Prng prng(11);
+  Prng prng(testing::seed(11));
   Table table;
   Model model;
   for (int round = 0; round < 20; ++round) {
@@ -342,13 +343,13 @@ TEST(table, keys_behind_all_others_take_no_more_memory_while_an_image_is_written
   }
   EXPECT_EQ(frozen.memory_bytes(), other.memory_bytes());
   Table restored;
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   ASSERT_TRUE(restore(restored, image_of(*source, 100), prng).ok());
   EXPECT_EQ(restored.size(), 1u);
 }
 
 TEST(table, a_damaged_image_is_refused_and_leaves_nothing) {
-  Prng prng(13);
+  Prng prng(testing::seed(13));
   Table table;
   Model model;
   for (int step = 0; step < 200; ++step) {
@@ -371,7 +372,7 @@ TEST(table, a_damaged_image_is_refused_and_leaves_nothing) {
 }
 
 TEST(table, any_bytes_restore_to_an_error) {
-  Prng prng(17);
+  Prng prng(testing::seed(17));
   Table table;
   for (int round = 0; round < 3'000; ++round) {
     EXPECT_FALSE(restore(table, bytes_of(prng, prng.below(200)), prng).ok());
@@ -379,7 +380,7 @@ TEST(table, any_bytes_restore_to_an_error) {
 }
 
 TEST(slab, references_stay_apart_and_chunks_return) {
-  Prng prng(19);
+  Prng prng(testing::seed(19));
   Slab slab;
   std::vector<std::pair<Slab::Ref, std::string>> blocks;
   for (int step = 0; step < 30'000; ++step) {
@@ -418,7 +419,7 @@ TEST(slab, a_capacity_holds_what_was_asked_for) {
 }
 
 TEST(due, comes_in_the_order_of_stamps_and_then_of_items) {
-  Prng prng(23);
+  Prng prng(testing::seed(23));
   Due due;
   std::map<std::pair<int64_t, std::string>, bool> model;
   for (int step = 0; step < 20'000; ++step) {

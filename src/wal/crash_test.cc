@@ -4,6 +4,7 @@
 
 #include <algorithm>
 
+#include "testing/seed.h"
 #include "wal/log_fixture_test.h"
 #include "wal/segments.h"
 
@@ -164,7 +165,7 @@ TEST(wal_crash, a_destroyed_stretch_of_synced_bytes_is_reported_never_cut) {
   log.mark();
   const auto image = log.disk.image();
   const uint64_t size = batches_of(log.disk, log.path).back().begin;
-  Prng prng(7);
+  Prng prng(testing::seed(7));
   for (int i = 0; i < 600; ++i) {
     const uint64_t begin = prng.below(size);
     const uint64_t end = std::min(size, begin + 1 + prng.below(i % 2 == 0 ? 200 : 3000));

@@ -10,6 +10,7 @@
 
 #include "base/crc.h"
 #include "base/prng.h"
+#include "testing/seed.h"
 #include "testing/tree.h"
 #include "wal/log_fixture_test.h"
 #include "wal/scan.h"
@@ -99,7 +100,7 @@ TEST(wal_format, a_header_comes_back_and_no_altered_one_does) {
 }
 
 TEST(wal_format, items_of_every_kind_come_back) {
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   Item read;
   for (int i = 0; i < 600; ++i) {
     const Item item = some_item(prng, kKinds[i % 6]);
@@ -112,7 +113,7 @@ TEST(wal_format, items_of_every_kind_come_back) {
 }
 
 TEST(wal_format, no_altered_item_is_taken) {
-  Prng prng(2);
+  Prng prng(testing::seed(2));
   Item read;
   for (const ItemKind kind : kKinds) {
     Item item = some_item(prng, kind);
@@ -130,7 +131,7 @@ TEST(wal_format, no_altered_item_is_taken) {
 }
 
 TEST(wal_format, any_bytes_are_survived) {
-  Prng prng(3);
+  Prng prng(testing::seed(3));
   Item read;
   for (int i = 0; i < 20'000; ++i) {
     SegmentBytes segment;

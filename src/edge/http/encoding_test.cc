@@ -6,6 +6,7 @@
 #include <string>
 
 #include "base/prng.h"
+#include "testing/seed.h"
 
 namespace quorate::edge::http {
 namespace {
@@ -82,7 +83,7 @@ TEST(content_coding, what_is_packed_comes_back) {
 }
 
 TEST(content_coding, what_does_not_shrink_is_left) {
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   std::string noise(10'000, 0);
   for (char& byte : noise) {
     byte = static_cast<char>(prng.below(256));
@@ -136,7 +137,7 @@ TEST(content_coding, what_is_not_whole_is_refused) {
       EXPECT_EQ(body.status().code(), Code::kInvalidArgument) << name_of(coding) << cut;
     }
     EXPECT_FALSE(unpack(coding, packed + "x", 10'000).ok());
-    Prng prng(2);
+    Prng prng(testing::seed(2));
     for (int round = 0; round < 20'000; ++round) {
       std::string bytes = packed;
       bytes[prng.below(bytes.size())] = static_cast<char>(prng.below(256));

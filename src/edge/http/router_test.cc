@@ -9,6 +9,7 @@
 #include "base/prng.h"
 #include "base/text.h"
 #include "edge/http/json.h"
+#include "testing/seed.h"
 
 namespace quorate::edge::http {
 namespace {
@@ -100,7 +101,7 @@ TEST(router, a_wrong_method_on_a_verb_is_not_taken_for_a_name) {
 }
 
 TEST(url, any_bytes_survive_percent_encoding) {
-  Prng prng(9);
+  Prng prng(testing::seed(9));
   for (int i = 0; i < 300; ++i) {
     std::string bytes(prng.below(40), ' ');
     for (char& byte : bytes) {

@@ -7,6 +7,7 @@
 #include "base/prng.h"
 #include "edge/http/encoding.h"
 #include "edge/http/server_fixture_test.h"
+#include "testing/seed.h"
 
 namespace quorate::edge::http {
 namespace {
@@ -51,7 +52,7 @@ TEST_F(HttpServer, bodies_are_packed_where_both_sides_say_so) {
 
 TEST_F(HttpServer, long_responses_are_packed_unless_that_takes_long) {
   std::string noise;
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   while (noise.size() < 600'000) {
     noise += static_cast<char>('0' + prng.below(64));
   }

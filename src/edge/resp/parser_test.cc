@@ -8,6 +8,7 @@
 
 #include "base/prng.h"
 #include "edge/resp/reply.h"
+#include "testing/seed.h"
 
 namespace quorate::edge::resp {
 namespace {
@@ -110,7 +111,7 @@ std::string encoded(const std::vector<std::string>& arguments) {
 }
 
 TEST(resp_parser, what_is_written_is_read_again_at_every_cut) {
-  Prng random(7);
+  Prng random(testing::seed(7));
   for (int round = 0; round < 200; ++round) {
     std::string bytes;
     std::string expected;
@@ -135,7 +136,7 @@ TEST(resp_parser, what_is_written_is_read_again_at_every_cut) {
 
 // Bytes that are nearly right reach further into a parser than noise does.
 TEST(resp_parser, damaged_and_arbitrary_bytes_do_no_harm) {
-  Prng random(11);
+  Prng random(testing::seed(11));
   const std::string good = encoded({"SET", "key", "value", "EX", "10"}) + "GET k\r\n" +
                            encoded({"MSET", "a", "1", "b", std::string(300, 'x')});
   constexpr std::string_view kAlphabet = "*$:+-\r\n0123456789 \"'\\xGETk";

@@ -19,6 +19,7 @@
 #include "engine/worker/payload.h"
 #include "engine/worker/project_files.h"
 #include "engine/worker/reading.h"
+#include "testing/seed.h"
 
 namespace quorate::tasks {
 namespace {
@@ -91,7 +92,7 @@ TEST(packed, everything_fits_and_short_texts_stay_readable) {
   EXPECT_LT(pack(lines).size(), 10'000U);
   EXPECT_EQ(unpack(pack(lines)), lines);
   std::string noise;
-  Prng prng(7);
+  Prng prng(testing::seed(7));
   while (noise.size() < 200'000) {
     noise += static_cast<char>(prng.between(0, 255));
   }
@@ -107,7 +108,7 @@ TEST(packed, everything_fits_and_short_texts_stay_readable) {
 
 TEST(records, outcomes_survive_outputs_that_do_not_fit) {
   std::vector<runner::Record> records(3'000);
-  Prng prng(7);
+  Prng prng(testing::seed(7));
   for (size_t at = 0; at < records.size(); ++at) {
     records[at].name = "test " + std::to_string(at);
     records[at].is_done = true;
@@ -216,7 +217,7 @@ TEST(rest_of_output, continues_where_the_client_has_stopped) {
     lines += std::to_string(line) + "\n";
   }
   std::string noise;
-  Prng prng(7);
+  Prng prng(testing::seed(7));
   while (noise.size() < 200'000) {
     noise += static_cast<char>(prng.between(0, 255));
   }

@@ -8,6 +8,7 @@
 #include "server/console/history.h"
 #include "server/console/meter.h"
 #include "server/console/sample.h"
+#include "testing/seed.h"
 
 namespace quorate::server {
 namespace {
@@ -100,7 +101,7 @@ TEST(sample, it_survives_the_trip_and_damaged_bytes_are_refused) {
   for (size_t size = 0; size < bytes.size(); ++size) {
     EXPECT_FALSE(decode_sample(bytes.substr(0, size)).ok());
   }
-  Prng prng(7);
+  Prng prng(testing::seed(7));
   for (int round = 0; round < 2'000; ++round) {
     std::string damaged = bytes;
     damaged[prng.below(damaged.size())] = static_cast<char>(prng.below(256));

@@ -13,6 +13,7 @@
 #include "base/prng.h"
 #include "service/kv/answers.h"
 #include "service/kv/state.h"
+#include "testing/seed.h"
 #include "verb/declared_test.h"
 #include "verb/records_test.h"
 
@@ -227,7 +228,7 @@ TEST(kv_codec, records_of_all_releases_are_read) {
 // Besides the state itself there are two hosted ones: the answers of one are used, those of the
 // other are not.
 TEST(kv_codec, any_bytes_do_no_harm_and_are_the_same_to_every_replica) {
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   State state;
   HostedMachine<State> heard;
   HostedMachine<State> unheard;

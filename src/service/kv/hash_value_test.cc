@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/prng.h"
+#include "testing/seed.h"
 
 namespace quorate::service {
 namespace {
@@ -70,7 +71,7 @@ TEST(hash_value, the_last_field_that_goes_leaves_nothing) {
 }
 
 TEST(hash_value, changes_do_what_a_list_of_pairs_does) {
-  Prng prng(7);
+  Prng prng(testing::seed(7));
   std::string image;
   Fields model;
   for (int step = 0; step < 3'000; ++step) {
@@ -106,7 +107,7 @@ TEST(hash_value, damaged_and_invented_images_are_none) {
   std::string many = image;
   many[kHashMark.size() + 3] = '\x7f';
   EXPECT_FALSE(is_hash_image(many)) << "more fields than bytes";
-  Prng prng(11);
+  Prng prng(testing::seed(11));
   for (int round = 0; round < 20'000; ++round) {
     std::string bytes(kHashMark);
     for (uint64_t left = prng.below(40); left > 0; --left) {

@@ -7,6 +7,7 @@
 
 #include "base/limits.h"
 #include "base/prng.h"
+#include "testing/seed.h"
 
 namespace quorate::service {
 namespace {
@@ -95,7 +96,7 @@ TEST(json_field, escapes_become_utf8) {
 
 TEST(json_field, any_bytes_do_no_harm) {
   constexpr std::string_view kBytes = "{}[]\":,\\u0dtrfalsn-1.e+ \n";
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   size_t found = 0;
   for (int round = 0; round < 200'000; ++round) {
     std::string json = R"({"a":"x\u0041y","b":[1,{"c":-2.5e3}],"d":null})";

@@ -16,6 +16,7 @@
 #include "service/kv/ordered.h"
 #include "service/kv/state.h"
 #include "state/group_machine.h"
+#include "testing/seed.h"
 
 namespace quorate::service::kv {
 namespace {
@@ -157,7 +158,7 @@ Status restore(Hosted& machine, std::string_view image) {
 TEST(kv_model, replicas_agree_also_through_snapshots_taken_under_change) {
   for (uint64_t seed = 1; seed <= 40; ++seed) {
     Story story(seed);
-    Prng prng(seed);
+    Prng prng(testing::seed(seed));
     std::unique_ptr<Hosted> leader = make(1);
     std::unique_ptr<Hosted> follower = make(2);
     std::unique_ptr<SnapshotSource> source;
@@ -269,7 +270,7 @@ TEST(kv_model, a_watcher_that_follows_the_changes_ends_with_the_same_keys) {
 // In any period, a bucket must not grant more tokens than it held and gained.
 TEST(kv_model, a_bucket_never_grants_one_too_many_and_loses_none) {
   for (uint64_t seed = 1; seed <= 50; ++seed) {
-    Prng prng(seed);
+    Prng prng(testing::seed(seed));
     State state;
     const RateLimit ask{.name = "b",
                         .burst = 1 + prng.below(10),

@@ -10,6 +10,7 @@
 
 #include "base/limits.h"
 #include "base/prng.h"
+#include "testing/seed.h"
 
 namespace quorate::service {
 namespace {
@@ -103,7 +104,7 @@ TEST(ordered, what_does_not_fit_is_none) {
 }
 
 TEST(ordered, integers_of_any_size_keep_their_order) {
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   std::vector<int64_t> numbers;
   for (int at = 0; at < 2'000; ++at) {
     const auto bits = static_cast<int64_t>(prng.next());
@@ -120,7 +121,7 @@ TEST(ordered, integers_of_any_size_keep_their_order) {
 }
 
 TEST(ordered, any_bytes_do_no_harm) {
-  Prng prng(2);
+  Prng prng(testing::seed(2));
   for (int round = 0; round < 100'000; ++round) {
     std::string bytes(prng.below(12), 0);
     for (char& byte : bytes) {

@@ -8,6 +8,7 @@
 
 #include "base/hash.h"
 #include "base/prng.h"
+#include "testing/seed.h"
 
 namespace quorate::service {
 namespace {
@@ -52,7 +53,7 @@ void expect_back(std::string_view value) {
 }
 
 TEST(packed, every_value_comes_back) {
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   for (size_t size = 0; size < 600; ++size) {
     expect_back(text_of(prng, size));
     expect_back(noise_of(prng, size));
@@ -66,7 +67,7 @@ TEST(packed, every_value_comes_back) {
 }
 
 TEST(packed, only_what_shrinks_by_an_eighth_is_packed) {
-  Prng prng(2);
+  Prng prng(testing::seed(2));
   std::string packed;
   EXPECT_FALSE(pack("", packed));
   EXPECT_FALSE(pack("short", packed));
@@ -90,7 +91,7 @@ TEST(packed, the_bytes_stay) {
   EXPECT_EQ(packed, std::string("\xdf"
                                 "abcdefghabcde\x08\x00\x1bPdefgh",
                                 23));
-  Prng prng(3);
+  Prng prng(testing::seed(3));
   const uint64_t sums[] = {3'774'693'728'733'258'074u, 8'449'586'118'158'627'928u,
                            14'361'130'310'544'139'420u};
   size_t at = 0;
@@ -102,7 +103,7 @@ TEST(packed, the_bytes_stay) {
 }
 
 TEST(packed, a_wrong_size_or_a_cut_is_seen) {
-  Prng prng(4);
+  Prng prng(testing::seed(4));
   const std::string value = text_of(prng, 2'000);
   std::string packed;
   ASSERT_TRUE(pack(value, packed));
@@ -116,7 +117,7 @@ TEST(packed, a_wrong_size_or_a_cut_is_seen) {
 }
 
 TEST(packed, any_bytes_do_no_harm) {
-  Prng prng(5);
+  Prng prng(testing::seed(5));
   std::string packed;
   ASSERT_TRUE(pack(text_of(prng, 500), packed));
   for (int round = 0; round < 200'000; ++round) {

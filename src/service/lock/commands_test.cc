@@ -13,6 +13,7 @@
 #include "base/prng.h"
 #include "service/lock/answers.h"
 #include "service/lock/state.h"
+#include "testing/seed.h"
 #include "verb/declared_test.h"
 #include "verb/records_test.h"
 
@@ -146,7 +147,7 @@ TEST(lock_codec, records_of_all_releases_are_read) {
 }
 
 TEST(lock_codec, any_bytes_do_no_harm) {
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   State state;
   uint64_t applied = 0;
   for (int round = 0; round < 50'000; ++round) {

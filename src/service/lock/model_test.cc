@@ -15,6 +15,7 @@
 #include "base/prng.h"
 #include "service/lock/model_test.h"
 #include "service/lock/state.h"
+#include "testing/seed.h"
 
 namespace quorate::service::lock {
 namespace {
@@ -299,7 +300,7 @@ Status restore(Hosted& machine, std::string_view image) {
 TEST(lock_model, replicas_agree_also_through_snapshots_taken_under_change) {
   for (uint64_t seed = 1; seed <= 30; ++seed) {
     Story story(seed);
-    Prng prng(seed);
+    Prng prng(testing::seed(seed));
     const std::unique_ptr<Hosted> leader = make(1);
     std::unique_ptr<Hosted> follower = make(2);
     for (uint64_t index = 1; index <= 1'000; ++index) {

@@ -11,6 +11,7 @@
 #include "base/limits.h"
 #include "base/prng.h"
 #include "service/queue/state.h"
+#include "testing/seed.h"
 #include "verb/declared_test.h"
 #include "verb/permit.h"
 #include "verb/records_test.h"
@@ -136,7 +137,7 @@ TEST(queue_verbs, a_receipt_is_read_as_it_is_written) {
 }
 
 TEST(queue_verbs, any_bytes_do_no_harm) {
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   State state;
   uint64_t applied = 0;
   const std::vector<Golden<Command>> all = commands();

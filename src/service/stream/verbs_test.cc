@@ -10,6 +10,7 @@
 
 #include "base/prng.h"
 #include "service/stream/state.h"
+#include "testing/seed.h"
 #include "verb/declared_test.h"
 #include "verb/permit.h"
 #include "verb/records_test.h"
@@ -110,7 +111,7 @@ TEST(stream_verbs, answers_come_back_and_a_cut_is_noticed) {
 }
 
 TEST(stream_verbs, any_bytes_do_no_harm) {
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   State state;
   uint64_t applied = 0;
   const std::vector<Golden<Command>> all = commands();

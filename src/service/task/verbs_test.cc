@@ -10,6 +10,7 @@
 
 #include "base/prng.h"
 #include "service/task/state.h"
+#include "testing/seed.h"
 #include "verb/check.h"
 #include "verb/declared_test.h"
 #include "verb/permit.h"
@@ -164,7 +165,7 @@ TEST(task_verbs, an_attempt_is_one_word) {
 }
 
 TEST(task_verbs, any_bytes_do_no_harm) {
-  Prng prng(1);
+  Prng prng(testing::seed(1));
   State state;
   uint64_t applied = 0;
   const std::vector<Golden<Command>> all = commands();

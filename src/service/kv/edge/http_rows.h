@@ -22,7 +22,7 @@ class KvRows {
   KvRows(service::kv::Api& api, const env::Clock& clock, env::Timer& timer)
       : api_(api), clock_(clock), watches_(std::make_shared<WatchPump>(api, clock, timer)) {}
 
-  // One key; kv_single.cc.
+  // One key; http_single.cc.
   [[nodiscard]] Status put(const Asked& asked, const Responder& responder);
   [[nodiscard]] Status get(const Asked& asked, const Responder& responder);
   [[nodiscard]] Status remove(const Asked& asked, const Responder& responder);
@@ -32,7 +32,7 @@ class KvRows {
   [[nodiscard]] Status set_range(const Asked& asked, const Responder& responder);
   [[nodiscard]] Status rate_limit(const Asked& asked, const Responder& responder);
 
-  // Many keys; kv_many.cc.
+  // Many keys; http_many.cc.
   [[nodiscard]] Status put_many(const Asked& asked, const Responder& responder);
   [[nodiscard]] Status get_many(const Asked& asked, const Responder& responder);
   [[nodiscard]] Status delete_many(const Asked& asked, const Responder& responder);
@@ -41,17 +41,17 @@ class KvRows {
   [[nodiscard]] Status scan(const Asked& asked, const Responder& responder);
   [[nodiscard]] Status stats(const Asked& asked, const Responder& responder);
 
-  // Indexes; kv_index.cc.
+  // Indexes; http_index.cc.
   [[nodiscard]] Status create_index(const Asked& asked, const Responder& responder);
   [[nodiscard]] Status drop_index(const Asked& asked, const Responder& responder);
   [[nodiscard]] Status indexes(const Asked& asked, const Responder& responder);
   [[nodiscard]] Status find(const Asked& asked, const Responder& responder);
 
-  // Whole groups; kv_dump.cc.
+  // Whole groups; http_dump.cc.
   [[nodiscard]] Status dump(const Asked& asked, const Responder& responder);
   [[nodiscard]] Status trail(const Asked& asked, const Responder& responder);
 
-  [[nodiscard]] Status txn(const Asked& asked, const Responder& responder);  // kv_txn.cc
+  [[nodiscard]] Status txn(const Asked& asked, const Responder& responder);  // http_txn.cc
   [[nodiscard]] Status watch(const Asked& asked, const Responder& responder) {
     return watches_->watch(asked.keyspace, asked.request, responder);
   }
