@@ -42,8 +42,10 @@ if(QUORATE_CCACHE AND NOT CMAKE_CXX_COMPILER_LAUNCHER)
   # What ccache asks for with precompiled headers. That it goes by the compiler's own list of
   # includes (DEPEND) saves it from running the preprocessor before each compilation. Paths count
   # from the tree's root, so that a second clone is built from what the first one left.
+  # Generated files are new in each clone; without the last two words, ccache would distrust them.
   set(CMAKE_CXX_COMPILER_LAUNCHER
-      env CCACHE_DEPEND=1 CCACHE_SLOPPINESS=pch_defines,time_macros
+      env CCACHE_DEPEND=1
+      CCACHE_SLOPPINESS=pch_defines,time_macros,include_file_mtime,include_file_ctime
       CCACHE_BASEDIR=${CMAKE_SOURCE_DIR} CCACHE_NOHASHDIR=1
       ${QUORATE_CCACHE})
 endif()

@@ -9,9 +9,9 @@
 namespace quorate::cli {
 namespace {
 
-class Files : public testing::Test {
+class Files : public ::testing::Test {
  protected:
-  Files() : path_(testing::TempDir() + "files-" + std::to_string(::getpid())) {}
+  Files() : path_(::testing::TempDir() + "files-" + std::to_string(::getpid())) {}
   ~Files() override { std::filesystem::remove(path_); }
 
   void store(std::string_view bytes) const {
@@ -48,7 +48,7 @@ TEST_F(Files, lines_are_read_with_and_without_a_last_end) {
 }
 
 TEST_F(Files, a_directory_is_no_empty_file) {
-  const std::string directory = testing::TempDir();
+  const std::string directory = ::testing::TempDir();
   EXPECT_EQ(read_file(directory).status().code(), Code::kNotFound);
   EXPECT_EQ(check_readable(directory).code(), Code::kNotFound);
   EXPECT_EQ(create_file(directory).status().code(), Code::kInvalidArgument);

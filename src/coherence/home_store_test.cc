@@ -16,7 +16,7 @@ using Request = HomeRequest;
 using Verb = Request::Verb;
 using Condition = Request::Condition;
 
-class HomeStoreTest : public testing::Test {
+class HomeStoreTest : public ::testing::Test {
  protected:
   HomeStoreTest() { store.begin(kHomeGroup, 100); }
 

@@ -18,7 +18,7 @@ constexpr NodeId kFirst(2);
 constexpr NodeId kSecond(3);
 constexpr Duration kGranted = Duration::millis(150);
 
-class HomeTest : public testing::Test, protected Leadership {
+class HomeTest : public ::testing::Test, protected Leadership {
  protected:
   HomeTest() {
     home.begin(kLed, Instant());

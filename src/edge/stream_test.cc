@@ -23,7 +23,7 @@ namespace {
 namespace asio = boost::asio;
 using asio::ip::tcp;
 
-class PlainStreams : public testing::Test {
+class PlainStreams : public ::testing::Test {
  protected:
   PlainStreams() {
     Result<std::shared_ptr<Poller>> poller = Poller::open(loop_);

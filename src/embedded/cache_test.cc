@@ -14,11 +14,11 @@
 namespace quorate {
 namespace {
 
-class EmbeddedCache : public testing::Test {
+class EmbeddedCache : public ::testing::Test {
  protected:
   EmbeddedCache() {
-    directory_ = testing::TempDir() + "/embedded_cache_" +
-                 testing::UnitTest::GetInstance()->current_test_info()->name();
+    directory_ = ::testing::TempDir() + "/embedded_cache_" +
+                 ::testing::UnitTest::GetInstance()->current_test_info()->name();
     std::filesystem::remove_all(directory_);
   }
   ~EmbeddedCache() override {

@@ -12,11 +12,11 @@
 namespace quorate {
 namespace {
 
-class Embedded : public testing::Test {
+class Embedded : public ::testing::Test {
  protected:
   Embedded() {
-    directory_ = testing::TempDir() + "/embedded_" +
-                 testing::UnitTest::GetInstance()->current_test_info()->name();
+    directory_ = ::testing::TempDir() + "/embedded_" +
+                 ::testing::UnitTest::GetInstance()->current_test_info()->name();
     std::filesystem::remove_all(directory_);
   }
   ~Embedded() override { std::filesystem::remove_all(directory_); }

@@ -13,11 +13,11 @@ namespace {
 
 using Keys = Database::Keys;
 
-class EmbeddedKeys : public testing::Test {
+class EmbeddedKeys : public ::testing::Test {
  protected:
   EmbeddedKeys() {
-    directory_ = testing::TempDir() + "/embedded_keys_" +
-                 testing::UnitTest::GetInstance()->current_test_info()->name();
+    directory_ = ::testing::TempDir() + "/embedded_keys_" +
+                 ::testing::UnitTest::GetInstance()->current_test_info()->name();
     std::filesystem::remove_all(directory_);
     auto opened =
         Database::open({.directory = directory_,

@@ -14,11 +14,11 @@
 namespace quorate {
 namespace {
 
-class EmbeddedLocks : public testing::Test {
+class EmbeddedLocks : public ::testing::Test {
  protected:
   EmbeddedLocks() {
-    directory_ = testing::TempDir() + "/locks_" +
-                 testing::UnitTest::GetInstance()->current_test_info()->name();
+    directory_ = ::testing::TempDir() + "/locks_" +
+                 ::testing::UnitTest::GetInstance()->current_test_info()->name();
     std::filesystem::remove_all(directory_);
     Result<std::unique_ptr<Database>> opened = Database::open({.directory = directory_});
     EXPECT_TRUE(opened.ok()) << opened.status().to_string();

@@ -9,11 +9,11 @@
 namespace quorate {
 namespace {
 
-class EmbeddedWatches : public testing::Test {
+class EmbeddedWatches : public ::testing::Test {
  protected:
   EmbeddedWatches() {
-    directory_ = testing::TempDir() + "/embedded_watches_" +
-                 testing::UnitTest::GetInstance()->current_test_info()->name();
+    directory_ = ::testing::TempDir() + "/embedded_watches_" +
+                 ::testing::UnitTest::GetInstance()->current_test_info()->name();
     std::filesystem::remove_all(directory_);
     auto opened = Database::open({.directory = directory_});
     EXPECT_TRUE(opened.ok()) << opened.status().to_string();

@@ -152,7 +152,7 @@ TEST(commands, wrong_usage_says_so_and_where_to_look) {
 
 // The condition holds for one request, so a second one could be refused after the first was stored.
 TEST(commands, items_under_one_condition_must_fit_into_one_request) {
-  const std::string path = testing::TempDir() + "items_under_one_condition";
+  const std::string path = ::testing::TempDir() + "items_under_one_condition";
   std::ofstream file(path);
   for (size_t at = 0; at <= limits::kBatchItemsMax; ++at) {
     file << "{\"key\":\"" << at << "\",\"value\":\"\"}\n";
@@ -178,7 +178,7 @@ struct FileRow {
 };
 
 TEST(commands, a_directory_in_a_file_s_place_is_refused_before_anybody_is_asked) {
-  const std::string directory = testing::TempDir();
+  const std::string directory = ::testing::TempDir();
   const FileRow rows[] = {
       {kv_main, {"put", "k", "--file", directory}, Exit::kRefused},
       {kv_main, {"txn", "-f", directory}, Exit::kRefused},

@@ -50,7 +50,7 @@ class NoProposer final : public service::Proposer {
   [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return kGroup; }
 };
 
-class CachingTest : public testing::Test {
+class CachingTest : public ::testing::Test {
  protected:
   void take(const HomeRequest& request) {
     HomeCall call{.group = kGroup,

@@ -95,7 +95,7 @@ TEST(forward_codec, damaged_bytes_are_refused) {
 }
 
 // A cluster of scripted nodes: calls are recorded, and answered by the test.
-class ForwarderTest : public testing::Test, protected ForwardRoutes {
+class ForwarderTest : public ::testing::Test, protected ForwardRoutes {
  protected:
   struct Call {
     NodeId target;

@@ -13,7 +13,7 @@ constexpr GroupId kMoved(3);
 constexpr NodeId kHeir(2);
 using Step = Handover::Step;
 
-class HandoverTest : public testing::Test {
+class HandoverTest : public ::testing::Test {
  protected:
   HandoverTest() {
     store.begin(kMoved, 1);

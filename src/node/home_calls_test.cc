@@ -39,7 +39,7 @@ class Ports final : public CachingPorts {
   mutable size_t looks = 0;  // at the time: each look at a request needs it once
 };
 
-class HomeCallsTest : public testing::Test {
+class HomeCallsTest : public ::testing::Test {
  protected:
   HomeCallsTest() {
     EXPECT_TRUE(calls.restart(kLed, Term(1)).empty());

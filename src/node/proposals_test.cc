@@ -9,7 +9,7 @@ namespace {
 
 constexpr Instant at(int64_t millis) { return Instant() + Duration::millis(millis); }
 
-class ProposalsTest : public testing::Test {
+class ProposalsTest : public ::testing::Test {
  protected:
   void add(const std::string& name, int64_t deadline = 1000) {
     service::Command command;

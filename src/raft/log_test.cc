@@ -262,7 +262,7 @@ TEST(recovery, what_was_found_is_made_consistent) {
 
 TEST(log, agrees_with_a_plain_vector_whatever_happens) {
   for (uint64_t seed = 1; seed <= 200; ++seed) {
-    Prng random(testing::seed(seed));
+    Prng random(quorate::testing::seed(seed));
     Log log = empty();
     std::vector<uint64_t> model = {0};  // terms by index
     uint64_t base = 0;

@@ -97,7 +97,7 @@ std::string hex_of(std::string_view bytes) {
 }
 
 TEST(message_codec, what_is_encoded_is_decoded) {
-  Prng random(testing::seed(1));
+  Prng random(quorate::testing::seed(1));
   for (int i = 0; i < 20'000; ++i) {
     const Message message = any_message(random);
     std::string bytes;
@@ -155,7 +155,7 @@ TEST(message_codec, a_number_that_its_kind_does_not_use_is_skipped) {
 // The two usual messages have a faster codec. It must produce the same bytes and accept nothing
 // else.
 TEST(message_codec, the_usual_messages_have_the_bytes_of_any_other) {
-  Prng random(testing::seed(4));
+  Prng random(quorate::testing::seed(4));
   for (int i = 0; i < 5'000; ++i) {
     const auto maybe = [&]() { return random.chance(1, 2) ? any_number(random) : 0; };
     SingleAppend append{Term(1 + any_number(random)),
@@ -217,7 +217,7 @@ TEST(message_codec, payloads_are_slices_of_the_frame) {
 }
 
 TEST(message_codec, a_frame_cut_anywhere_is_refused) {
-  Prng random(testing::seed(2));
+  Prng random(quorate::testing::seed(2));
   for (int i = 0; i < 300; ++i) {
     std::string bytes;
     encode(any_message(random), bytes);
@@ -229,7 +229,7 @@ TEST(message_codec, a_frame_cut_anywhere_is_refused) {
 }
 
 TEST(message_codec, any_bytes_neither_crash_nor_allocate_more_than_they_are_worth) {
-  Prng random(testing::seed(3));
+  Prng random(quorate::testing::seed(3));
   for (int i = 0; i < 200'000; ++i) {
     std::string bytes;
     if (random.chance(1, 2)) {
@@ -296,7 +296,7 @@ TEST(config_codec, changes_and_results_survive_and_garbage_does_not) {
   EXPECT_FALSE(decode_config_change("").ok());
   EXPECT_FALSE(decode_config_change(stated + "x").ok());
   EXPECT_FALSE(decode_config_change(std::string("\x00\x01\x09\x01", 4)).ok());
-  Prng random(testing::seed(4));
+  Prng random(quorate::testing::seed(4));
   for (int i = 0; i < 20'000; ++i) {
     std::string bytes = stated;
     bytes[random.below(bytes.size())] = static_cast<char>(random.next());

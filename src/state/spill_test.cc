@@ -246,7 +246,7 @@ TEST(spill, any_order_of_puts_and_removals_leaves_what_it_should) {
       disk.is_full = prng.chance(1, 10);
     }
     filled.check();
-    if (testing::Test::HasFatalFailure()) {
+    if (::testing::Test::HasFatalFailure()) {
       FAIL() << "seed " << seed;
     }
   }

@@ -29,12 +29,12 @@ constexpr uint32_t kNodes = 3;
 
 std::string at(uint16_t port) { return "127.0.0.1:" + std::to_string(port); }
 
-class LeaderIsKilled : public testing::Test {
+class LeaderIsKilled : public ::testing::Test {
  protected:
   // `here` is the node in this process, if any.
   explicit LeaderIsKilled(uint32_t here = 0) {
-    directory_ = testing::TempDir() + "/failover_" +
-                 testing::UnitTest::GetInstance()->current_test_info()->name();
+    directory_ = ::testing::TempDir() + "/failover_" +
+                 ::testing::UnitTest::GetInstance()->current_test_info()->name();
     std::filesystem::remove_all(directory_);
     const std::vector<uint16_t> ports = free_ports(kNodes * 3);
     std::string members;

@@ -32,11 +32,11 @@ extern "C" int clock_gettime(clockid_t clock, timespec* time) noexcept {
 namespace quorate {
 namespace {
 
-class RemoteLocks : public testing::Test {
+class RemoteLocks : public ::testing::Test {
  protected:
   RemoteLocks() {
-    directory_ = testing::TempDir() + "/remote_locks_" +
-                 testing::UnitTest::GetInstance()->current_test_info()->name();
+    directory_ = ::testing::TempDir() + "/remote_locks_" +
+                 ::testing::UnitTest::GetInstance()->current_test_info()->name();
     std::filesystem::remove_all(directory_);
     // Some tests open it again, and nobody else must have taken its port.
     start("127.0.0.1:" + std::to_string(free_ports(1).front()));

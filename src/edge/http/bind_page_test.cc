@@ -28,7 +28,7 @@ class Recorded final : public Exchange {
   Request request_;
 };
 
-class BindPageTest : public testing::Test {
+class BindPageTest : public ::testing::Test {
  protected:
   BindPageTest() { bind_page(router_, ""); }
 

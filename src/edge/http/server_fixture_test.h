@@ -101,7 +101,7 @@ class Client {
   std::string got_;
 };
 
-class HttpServer : public testing::Test {
+class HttpServer : public ::testing::Test {
  protected:
   HttpServer() {
     options_.connections_max = 8;

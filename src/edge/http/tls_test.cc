@@ -55,10 +55,10 @@ void write_certificate(const std::string& certificate_file, const std::string& k
   EVP_PKEY_free(key);
 }
 
-class HttpsServer : public testing::Test {
+class HttpsServer : public ::testing::Test {
  protected:
   // Tests run beside each other: each has a directory of its own.
-  HttpsServer() : directory_(testing::TempDir() + "/quorate-https-XXXXXX") {
+  HttpsServer() : directory_(::testing::TempDir() + "/quorate-https-XXXXXX") {
     EXPECT_NE(mkdtemp(directory_.data()), nullptr);
     certificate_ = directory_ + "/certificate.pem";
     key_ = directory_ + "/key.pem";

@@ -54,7 +54,7 @@ class EchoSession final : public Session {
   int& gone_;
 };
 
-class RespServer : public testing::Test {
+class RespServer : public ::testing::Test {
  protected:
   RespServer() {
     ServerOptions options;

@@ -126,7 +126,7 @@ TEST(machine, a_command_gets_its_input) {
 }
 
 TEST(machine, finds_a_program_by_the_path_that_the_program_gets) {
-  const std::string folder = testing::TempDir() + "own-programs-" + std::to_string(getpid());
+  const std::string folder = ::testing::TempDir() + "own-programs-" + std::to_string(getpid());
   std::filesystem::create_directories(folder);
   std::ofstream(folder + "/only-there") << "#!/bin/sh\necho \"$0 found\"\n";
   std::filesystem::permissions(folder + "/only-there", std::filesystem::perms::owner_all);
@@ -148,7 +148,7 @@ TEST(machine, notices_a_process_that_ends_while_signals_are_taken) {
   options.signals = &signals;
   bool ended = false;
   Machine machine(options, [&](const Event& event) { ended |= event.type == Event::Type::kEnded; });
-  const std::string end = testing::TempDir() + "may-end-" + std::to_string(getpid());
+  const std::string end = ::testing::TempDir() + "may-end-" + std::to_string(getpid());
   machine.start(shell("exec >&- 2>&-; until [ -e " + end + " ]; do sleep 0.01; done"));
   machine.turn(Instant::never());  // it closes its output, and runs on
   ASSERT_FALSE(ended);

@@ -22,7 +22,7 @@ Record recorded(const std::string& name, int64_t millis, std::vector<Outcome> ou
 }
 
 TEST(store, remembers_times_and_runs) {
-  const std::string cache = testing::TempDir() + "quorate_store";
+  const std::string cache = ::testing::TempDir() + "quorate_store";
   std::filesystem::remove_all(cache);
   const std::string name = "a \"b\"\n::c";
   {
@@ -61,7 +61,7 @@ TEST(store, remembers_times_and_runs) {
 
 TEST(store, only_the_user_can_read_the_key_of_a_run) {
   namespace fs = std::filesystem;
-  const std::string cache = testing::TempDir() + "quorate_store_key";
+  const std::string cache = ::testing::TempDir() + "quorate_store_key";
   fs::remove_all(cache);
   Store store(cache, "/some/project");
   ASSERT_TRUE(

@@ -265,7 +265,7 @@ TEST(project_files, a_file_that_has_gone_takes_no_room) {
 TEST(project_files, a_folder_that_vanishes_takes_no_others_with_it) {
   namespace fs = std::filesystem;
   const fs::path before = fs::current_path();
-  const fs::path project = fs::path(testing::TempDir()) / ("project-" + std::to_string(getpid()));
+  const fs::path project = fs::path(::testing::TempDir()) / ("project-" + std::to_string(getpid()));
   for (int number = 0; number < 100; ++number) {
     fs::create_directories(project / std::to_string(number));
     std::ofstream(project / std::to_string(number) / "test") << "1";
@@ -318,13 +318,13 @@ TEST(file_sender, a_suspended_worker_delays_the_end_of_a_run_by_seconds) {
 TEST(file_sender, sends_a_file_that_grows_as_it_was_listed) {
   const KeyedServer server([](const std::string&) { return "key"; });
   const Listener worker;
-  const std::string file = testing::TempDir() + "quorate_log_" + std::to_string(getpid());
+  const std::string file = ::testing::TempDir() + "quorate_log_" + std::to_string(getpid());
   std::ofstream(file) << "12";
   const std::string digest = digest_of_file(file, 1);
   std::ofstream(file + ".1") << "1";
   EXPECT_EQ(digest, digest_of_file(file + ".1"));
   FileSender sender("key", [&] {
-    return Result<Bundle>(Bundle{{testing::TempDir()}, {{file, digest, 1, false, ""}}});
+    return Result<Bundle>(Bundle{{::testing::TempDir()}, {{file, digest, 1, false, ""}}});
   });
   sender.serve(worker.address, "3-1-50");
   const Result<KeyedStream> client = server.accept(
@@ -343,12 +343,12 @@ TEST(file_sender, sends_a_file_that_grows_as_it_was_listed) {
 TEST(file_sender, looks_at_the_files_again_after_a_worker_has_refused_one) {
   const KeyedServer server([](const std::string&) { return "key"; });
   const Listener worker;
-  const std::string file = testing::TempDir() + "quorate_file_sender";
+  const std::string file = ::testing::TempDir() + "quorate_file_sender";
   std::ofstream(file) << "1";
   int lists = 0;
   FileSender sender("key", [&] {
     const std::string digest = "digest" + std::to_string(++lists);
-    return Result<Bundle>(Bundle{{testing::TempDir()}, {{file, digest, 1, false, ""}}});
+    return Result<Bundle>(Bundle{{::testing::TempDir()}, {{file, digest, 1, false, ""}}});
   });
   sender.serve(worker.address, "3-1-50");
   for (const std::string digest : {"digest1", "digest2"}) {

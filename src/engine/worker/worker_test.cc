@@ -266,7 +266,7 @@ TEST(outputs, the_oldest_go_when_the_room_is_used_up) {
 }
 
 TEST(inputs, a_run_whose_files_cannot_be_written_does_not_wait_for_them) {
-  const std::string folder = testing::TempDir() + "inputs-full-" + std::to_string(getpid());
+  const std::string folder = ::testing::TempDir() + "inputs-full-" + std::to_string(getpid());
   Inputs inputs(folder, 1'000'000);
   EXPECT_FALSE(inputs.is_wanted("7"));
   (void)inputs.find("7", "key");
@@ -285,7 +285,7 @@ TEST(inputs, a_run_whose_files_cannot_be_written_does_not_wait_for_them) {
 }
 
 TEST(inputs, a_file_that_always_changes_is_named_and_ends_the_wait) {
-  const std::string folder = testing::TempDir() + "inputs-changes-" + std::to_string(getpid());
+  const std::string folder = ::testing::TempDir() + "inputs-changes-" + std::to_string(getpid());
   Inputs inputs(folder, 1'000'000);
   (void)inputs.find("7", "key");
   const std::string digest(64, 'a');
@@ -307,7 +307,7 @@ class Client {
  public:
   Client(Inputs& inputs, std::string run, const std::vector<std::string>& texts)
       : inputs_(inputs), run_(std::move(run)), bundle_{{"/project"}, {}} {
-    const std::string path = testing::TempDir() + "client-" + std::to_string(getpid());
+    const std::string path = ::testing::TempDir() + "client-" + std::to_string(getpid());
     for (const std::string& text : texts) {
       std::ofstream(path) << text;
       const std::string digest = tasks::digest_of_file(path);
@@ -332,7 +332,7 @@ class Client {
 };
 
 TEST(inputs, a_run_of_another_cluster_does_not_get_the_files_of_this_one) {
-  const std::string folder = testing::TempDir() + "inputs-clusters-" + std::to_string(getpid());
+  const std::string folder = ::testing::TempDir() + "inputs-clusters-" + std::to_string(getpid());
   Inputs inputs(folder, 1'000'000);
   (void)inputs.find("1", "key");
   const Client old(inputs, "1", {"old"});
@@ -345,7 +345,7 @@ TEST(inputs, a_run_of_another_cluster_does_not_get_the_files_of_this_one) {
 }
 
 TEST(inputs, files_that_another_run_waits_for_are_not_removed) {
-  const std::string folder = testing::TempDir() + "inputs-limit-" + std::to_string(getpid());
+  const std::string folder = ::testing::TempDir() + "inputs-limit-" + std::to_string(getpid());
   Inputs inputs(folder, 10);
   for (const char* const run : {"1", "2", "3"}) {
     (void)inputs.find(run, "key");

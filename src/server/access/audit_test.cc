@@ -20,7 +20,7 @@ Result<AuditCheck> verify_audit(const std::string& text, AuditCheck::Known known
   return check;
 }
 
-class AuditTest : public testing::Test {
+class AuditTest : public ::testing::Test {
  protected:
   AuditTest() {
     char name[] = "/tmp/quorate-audit-XXXXXX";

@@ -13,10 +13,10 @@
 namespace quorate::server {
 namespace {
 
-class Files : public testing::Test {
+class Files : public ::testing::Test {
  protected:
   // Tests run beside each other: each has a directory of its own.
-  Files() : folder_(testing::TempDir() + "/quorate-files-XXXXXX") {
+  Files() : folder_(::testing::TempDir() + "/quorate-files-XXXXXX") {
     EXPECT_NE(mkdtemp(folder_.data()), nullptr);
     EXPECT_TRUE(ensure_authority(folder_).ok());
     for (const char* name : {"node-1", "node-2"}) {

@@ -11,7 +11,7 @@ namespace http = edge::http;
 using service::ServiceId;
 
 // A cluster of three nodes with one data group, seen from node 1, which leads the meta group.
-class EventWatchTest : public testing::Test {
+class EventWatchTest : public ::testing::Test {
  protected:
   EventWatchTest() {
     status_.node = NodeId(1);

@@ -14,7 +14,7 @@
 namespace quorate::service::cache {
 namespace {
 
-class CachesTest : public testing::Test {
+class CachesTest : public ::testing::Test {
  protected:
   // The answer, or the code of the refusal as text.
   template <class V, class Show>

@@ -13,7 +13,7 @@
 namespace quorate::service::cache {
 namespace {
 
-class AtHome : public testing::Test {
+class AtHome : public ::testing::Test {
  protected:
   AtHome() {
     caches.set_front(front);

@@ -223,10 +223,10 @@ class Walk {
 
 TEST(queue_model, the_machine_does_what_the_model_does) {
   uint64_t consumed = 0;
-  for (uint64_t seed = 1; seed <= 60 && !testing::Test::HasFatalFailure(); ++seed) {
+  for (uint64_t seed = 1; seed <= 60 && !::testing::Test::HasFatalFailure(); ++seed) {
     SCOPED_TRACE(seed);
     Walk walk(seed);
-    for (int step = 0; step < 300 && !testing::Test::HasFatalFailure(); ++step) {
+    for (int step = 0; step < 300 && !::testing::Test::HasFatalFailure(); ++step) {
       walk.step();
     }
     walk.restore();

@@ -13,7 +13,7 @@ namespace {
 
 constexpr Duration kStep = Duration::seconds(1);
 
-class Reports : public testing::Test {
+class Reports : public ::testing::Test {
  protected:
   Reports() {
     (void)apply(Submit{.job = "j", .script = "x"});

@@ -269,10 +269,10 @@ class Walk {
 
 TEST(task_model, the_machine_does_what_the_model_does) {
   uint64_t counted = 0;
-  for (uint64_t seed = 1; seed <= 60 && !testing::Test::HasFatalFailure(); ++seed) {
+  for (uint64_t seed = 1; seed <= 60 && !::testing::Test::HasFatalFailure(); ++seed) {
     SCOPED_TRACE(seed);
     Walk walk(seed);
-    for (int step = 0; step < 200 && !testing::Test::HasFatalFailure(); ++step) {
+    for (int step = 0; step < 200 && !::testing::Test::HasFatalFailure(); ++step) {
       walk.step();
     }
     counted += walk.counted();

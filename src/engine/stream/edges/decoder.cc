@@ -32,7 +32,7 @@ std::string json_query(const Table& table, const std::vector<bool>& used) {
   std::vector<std::string> values;
   for (size_t i = 0; i < columns.size(); ++i) {
     const Column& column = columns[i];
-    values.push_back(used[i] ? "(j)." + quoted(column.name) : "");
+    values.push_back(used[i] ? "(j)." + stream::quoted(column.name) : "");
     if (used[i]) {
       wanted.push_back(&column);
     }
@@ -49,7 +49,7 @@ std::string plain_json(const Table& table, const std::vector<Column>& columns) {
     const bool is_used = std::any_of(columns.begin(), columns.end(), [&column](const Column& one) {
       return one.name == column.name;
     });
-    values.push_back(is_used ? quoted(column.name) : "");
+    values.push_back(is_used ? stream::quoted(column.name) : "");
   }
   return table_query(table, values, "edge");
 }

@@ -114,7 +114,7 @@ class Generator final : public Source {
     const std::vector<bool> wanted = wanted_columns(engine_, table_);
     std::vector<std::string> values;
     for (size_t i = 0; i < wanted.size(); ++i) {
-      values.push_back(wanted[i] ? quoted(table_.columns[i].name) : "");
+      values.push_back(wanted[i] ? stream::quoted(table_.columns[i].name) : "");
     }
     auto chain = engine_.compile({{"n", "BIGINT"}}, table_query(table_, values, query_));
     RETURN_IF_ERROR(chain);

@@ -67,7 +67,7 @@ std::string table_query(const kernel::Table& table, const std::vector<std::strin
     columns +=
         (columns.empty() ? "" : ", ") +
         (values[i].empty() ? "NULL::" + column.type : form_of(table, column, values[i]).value) +
-        " AS " + quoted(column.name);
+        " AS " + stream::quoted(column.name);
   }
   const auto watermark = table.options.find("watermark");
   return "SELECT *, CAST(" + (watermark == table.options.end() ? "NULL" : watermark->second) +
@@ -77,16 +77,16 @@ std::string table_query(const kernel::Table& table, const std::vector<std::strin
 std::string generated_rows(const kernel::Table& table) {
   std::string names;
   for (const kernel::Column& column : table.columns) {
-    names += (names.empty() ? "" : ", ") + quoted(column.name);
+    names += (names.empty() ? "" : ", ") + stream::quoted(column.name);
   }
-  return "(SELECT " + option(table, "values") + " FROM edge) AS " + quoted(table.name) + "(" +
-         names + ")";
+  return "(SELECT " + option(table, "values") + " FROM edge) AS " + stream::quoted(table.name) +
+         "(" + names + ")";
 }
 
 Status check_expressions(kernel::Engine& engine, const kernel::Table& table) {
   std::vector<std::string> names;
   for (const kernel::Column& column : table.columns) {
-    names.push_back(quoted(column.name));
+    names.push_back(stream::quoted(column.name));
   }
   kernel::Table rows = table;
   rows.options.erase("watermark");

@@ -287,16 +287,16 @@ Result<Options> options_of(const kernel::Table& table) {
 Result<std::string> translate(const kernel::Table& table) {
   const auto options = options_of(table);
   RETURN_IF_ERROR(options);
-  std::string text = "CREATE TEMPORARY TABLE " + quoted(table.name) + " (";
+  std::string text = "CREATE TEMPORARY TABLE " + flink::quoted(table.name) + " (";
   for (const kernel::Column& column : table.columns) {
     const auto type = Query::type_of(column.type);
     RETURN_IF_ERROR(type);
-    text += (text.ends_with('(') ? "" : ", ") + quoted(column.name) + " " + *type;
+    text += (text.ends_with('(') ? "" : ", ") + flink::quoted(column.name) + " " + *type;
   }
   if (!table.event_time.empty()) {
     const auto watermark = translate(option(table, "watermark"));
     RETURN_IF_ERROR(watermark);
-    text += ", WATERMARK FOR " + quoted(table.event_time) + " AS " + *watermark;
+    text += ", WATERMARK FOR " + flink::quoted(table.event_time) + " AS " + *watermark;
   }
   text += ") WITH (";
   for (const auto& [name, value] : *options) {

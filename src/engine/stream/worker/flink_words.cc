@@ -102,7 +102,7 @@ std::string text_of(const Words& words) {
   for (const Word& word : words) {
     text += word.is_behind_space && !text.empty() ? " " : "";
     switch (word.kind) {
-      case Word::Kind::kQuoted: text += quoted(word.text); break;
+      case Word::Kind::kQuoted: text += flink::quoted(word.text); break;
       case Word::Kind::kText: text += literal(word.text); break;
       default: text += word.text;
     }

@@ -14,7 +14,7 @@
 namespace quorate::edge::http {
 namespace {
 
-class CachesOverHttp : public testing::Test {
+class CachesOverHttp : public ::testing::Test {
  protected:
   CachesOverHttp() {
     bind_verbs(any_, clock_, router_);

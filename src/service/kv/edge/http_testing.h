@@ -62,7 +62,7 @@ class TwoGroups final : public service::Proposer {
   service::Machines machines_;
 };
 
-class KvOverHttp : public testing::Test {
+class KvOverHttp : public ::testing::Test {
  protected:
   KvOverHttp() {
     bind_kv({api_, keyspaces_, clock_, timer_}, router_);

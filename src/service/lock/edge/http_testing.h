@@ -93,7 +93,7 @@ class LockGroup final : public service::Proposer {
   service::Machines machines_;
 };
 
-class LocksOverHttp : public testing::Test {
+class LocksOverHttp : public ::testing::Test {
  protected:
   LocksOverHttp() {
     bind_verbs(any_, clock_, router_);

@@ -24,7 +24,7 @@ bool has(const Response& response, std::string_view part) {
   return response.body.find(part) != std::string::npos;
 }
 
-class QueuesOverHttp : public testing::Test {
+class QueuesOverHttp : public ::testing::Test {
  protected:
   QueuesOverHttp() {
     bind_verbs(any_, clock_, router_);
