@@ -14,6 +14,8 @@ const binary = process.env.QUORATE_BINARY ?? join(root, 'build/release/quorate')
 const builtPage = process.env.QUORATE_PAGE
 // A browser that is so many times slower than this machine finds tests that go by time.
 const slowness = Number(process.env.QUORATE_SLOWNESS ?? 1)
+// Only the soak has limits on time and a large cluster (npm run soak).
+export const isSoak = process.env.SOAK === '1'
 // Bounds, not expectations: a busy machine takes longer.
 const healthyWithin = 60_000
 const patience = 45_000
@@ -68,8 +70,12 @@ class Node {
     writeFileSync(config, [
       `node = ${this.number}`, `data = "${join(this.directory, String(this.number))}"`,
       '[http]', `listen = "127.0.0.1:${this.http}"`, ...(builtPage ? [`page = "${resolve(builtPage)}"`] : []), '[resp]', `listen = "127.0.0.1:${this.resp}"`,
+      // By default, each new node fills two log segments of 64 MiB with zeros.
+      ...(isSoak ? [] : ['[storage]', 'segment_bytes = "1MiB"']),
       '[raft]', `listen = "127.0.0.1:${this.raft}"`, '[cluster]', `nodes = ${JSON.stringify(list)}`,
-      ...settings, '',
+      ...settings,
+      // The tests send each request once. No election interrupts one while the browser takes the processors.
+      ...(isSoak ? [] : ['[consensus]', 'election_timeout_min = "1500ms"', 'election_timeout_max = "2s"']), '',
     ].join('\n'))
     const log = openSync(join(this.directory, `${this.number}.log`), 'a')
     this.process = spawn(binary, ['server', '--config', config], { stdio: ['ignore', log, log] })

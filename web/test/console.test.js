@@ -2,7 +2,7 @@
 // Each view and action of the page, in a real browser, against a cluster of three nodes.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { eventually, openPage, pause, startBrowser, startCluster } from './cluster.js'
+import { eventually, isSoak, openPage, pause, startBrowser, startCluster } from './cluster.js'
 
 let cluster
 let browser
@@ -418,7 +418,7 @@ test('runs: the tasks of a batch stand behind each other, and a label does not h
     assert.ok(count > 0.9 * took * scale, `${count} pixels of the bar are seen`)
     assert.ok(first > 104 + 2 * took * scale, `it begins at ${first}`)
     return true
-  }, 5000)
+  }, isSoak ? 5000 : undefined)
 })
 
 test('runs: the page gives the commands that run the failed tests again, and those without a result', async () => {
@@ -620,7 +620,7 @@ test('without a majority, views say that they are not up to date, and nothing th
   const others = cluster.nodes.filter((each) => each !== node)
   await Promise.all(others.map((each) => each.kill()))
   // A request to the cluster itself may take ten seconds until it is refused.
-  await page.getByText('What you see is not up to date: ').waitFor({ timeout: 9000 })
+  await page.getByText('What you see is not up to date: ').waitFor(isSoak ? { timeout: 9000 } : {})
   assert.equal(await row('orders').count(), 1)
   await groups.getByText('5 groups have no leader.').waitFor()
   await groups.context().close()

@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// The page beside as much as a large cluster has: 1,000 groups and a million keys.
+// The page beside as much as a large cluster has: 1,000 groups and a million keys. Outside of the
+// soak there are fewer of both, and no limits on time.
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
-import { openPage, startBrowser, startCluster } from './cluster.js'
+import { isSoak, openPage, startBrowser, startCluster } from './cluster.js'
 
-const groups = 1000
-const keys = 1_000_000
+const groups = isSoak ? 1000 : 300
+const keys = isSoak ? 1_000_000 : 20_000
 const batch = 10_000
+const keyOf = (number) => `user:${String(number).padStart(7, '0')}`
 // Of the page alone. A busy machine gets several tries.
 const opensWithin = 1000
 const frameWithin = 200
@@ -20,7 +22,7 @@ before(async () => {
   cluster = await startCluster({ count: 1, groups })
   node = cluster.nodes[0]
   for (let begin = 0; begin < keys; begin += batch) {
-    const items = Array.from({ length: batch }, (_, i) => ({ key: `user:${String(begin + i).padStart(7, '0')}`, value: 'x' }))
+    const items = Array.from({ length: batch }, (_, i) => ({ key: keyOf(begin + i), value: 'x' }))
     await node.ask('/v1/kv:put_many', { json: { items } })
   }
   browser = await startBrowser()
@@ -51,6 +53,7 @@ async function longestFrame(action) {
 
 /** `measure` gives milliseconds. The best of a few tries counts: other work makes it slower, never quicker. */
 async function isWithin(limit, measure) {
+  if (!isSoak) return `${Math.round(await measure())} ms`
   const times = []
   while (times.length < 8 && !(Math.min(...times) < limit)) times.push(Math.round(await measure()))
   assert.ok(Math.min(...times) < limit, `${times} ms, at most ${limit}`)
@@ -63,7 +66,7 @@ const opening = (view, content) => async () => {
   return page.evaluate(() => performance.now())
 }
 
-test('1,000 groups: all are listed, and the page stays responsive', async (context) => {
+test('many groups: all are listed, and the page stays responsive', async (context) => {
   context.diagnostic(`opens in ${await isWithin(opensWithin, opening('/ui/groups', 'main tbody tr[data-row]'))}`)
   await page.getByText(`All ${(groups + 1).toLocaleString('en')} groups have a leader and all of their replicas.`).waitFor()
   assert.ok((await page.locator('main tbody tr').count()) < 150, 'only rows in sight are drawn')
@@ -78,7 +81,7 @@ test('1,000 groups: all are listed, and the page stays responsive', async (conte
   context.diagnostic(`longest frame: ${frames}`)
 })
 
-test('1,000 groups: their state travels compressed', async () => {
+test('many groups: their state travels compressed', async () => {
   const ask = async (coding) => {
     const response = await fetch(`${node.url}/cluster/status`, { headers: { 'Accept-Encoding': coding } })
     return { coding: response.headers.get('Content-Encoding'), sent: Number(response.headers.get('Content-Length')) }
@@ -88,14 +91,14 @@ test('1,000 groups: their state travels compressed', async () => {
   assert.ok(packed.sent < plain.sent / 5, `${packed.sent} of ${plain.sent} bytes`)
 })
 
-test('1,000 groups: the overview draws a cell for several', async () => {
+test('many groups: the overview draws a cell for several', async () => {
   await opening('/', '.nodes .cells')()
   await page.getByText(`All ${(groups + 1).toLocaleString('en')} groups have a leader.`).waitFor()
   assert.ok((await page.locator('.nodes .cells > i').count()) <= 120)
-  await page.locator('nav li', { hasText: 'Keys' }).getByText('1 M').first().waitFor()
+  await page.locator('nav li', { hasText: 'Keys' }).getByText(isSoak ? '1 M' : '20 k').first().waitFor()
 })
 
-test('a million keys: a folder at first, then a page at a time', async (context) => {
+test('many keys: a folder at first, then a page at a time', async (context) => {
   context.diagnostic(`opens in ${await isWithin(opensWithin, opening('/ui/keys', 'main tbody tr[data-row]'))}`)
   await row('user:').getByText('more than 200').waitFor()
   assert.deepEqual(await page.locator('main thead th').allInnerTexts(), ['Key', 'Keys'], 'no column is empty')
@@ -104,8 +107,8 @@ test('a million keys: a folder at first, then a page at a time', async (context)
   const frames = await isWithin(frameWithin, () =>
     longestFrame(async () => {
       await page.locator('main').evaluate((main) => main.scrollTo(0, main.scrollHeight))
-      await page.getByLabel('Type a prefix').fill('user:09999')
-      await row('user:0999900').waitFor()
+      await page.getByLabel('Type a prefix').fill(keyOf(keys - 100).slice(0, -2))
+      await row(keyOf(keys - 100)).waitFor()
       await page.getByLabel('Type a prefix').fill('user:')
       await row('user:0000000').waitFor()
     }))

@@ -6,7 +6,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { after, before, test } from 'node:test'
 import { gzipSync } from 'node:zlib'
-import { eventually, openPage, startBrowser, startCluster } from './cluster.js'
+import { eventually, isSoak, openPage, startBrowser, startCluster } from './cluster.js'
 
 const axe = createRequire(import.meta.url).resolve('axe-core/axe.min.js')
 const dist = new URL('../dist/', import.meta.url)
@@ -63,7 +63,12 @@ const firstPaint = (page) =>
   eventually(() => page.evaluate(() => performance.getEntriesByName('first-contentful-paint')[0]?.startTime))
 
 // A slow or busy machine takes longer for any page. There, one line of text from the same server is the measure.
-test('the first paint comes within 300 ms', async (context) => {
+test(isSoak ? 'the first paint comes within 300 ms' : 'the page paints', async (context) => {
+  if (!isSoak) {
+    const page = await openPage(browser, cluster.nodes[0].url)
+    await firstPaint(page)
+    return page.context().close()
+  }
   const times = { console: [], text: [] }
   const isQuick = () => {
     const [best, text] = [Math.min(...times.console), Math.min(...times.text)]
@@ -132,7 +137,7 @@ test('without a token there is nothing to see, and with one what it may see', as
   await page.getByText('Needs the right to administer the cluster.').waitFor()
   assert.ok(await page.getByRole('button', { name: 'Rebalance…' }).isDisabled())
   await node.ask('/access/tokens/reader', { method: 'DELETE' })
-  await page.getByRole('button', { name: 'Log in' }).waitFor({ timeout: 30_000 })
+  await page.getByRole('button', { name: 'Log in' }).waitFor()
   assert.deepEqual(page.problems, [])
 })
 
