@@ -22,12 +22,19 @@ GROUPS = 4
 HEALTHY_WITHIN = 60.0
 STOP_WITHIN = 30.0
 LOG_TAIL_LINES = 60
+# Settings of every cluster, unless its test gives others. conftest.py adds those of the gate.
+SETTINGS = {}
+# For clusters whose tests send each request only once: no election interrupts one if a busy machine
+# does not run a leader for a moment.
+STEADY = {"consensus.election_timeout_min": "1500ms", "consensus.election_timeout_max": "2s"}
 
 # Below the ports that the kernel gives to outgoing connections, so that a restarted node finds its
 # own port free; and away from the default ports, on which somebody may run a cluster. Each of the
 # processes that pytest-xdist runs side by side has ports of its own.
-_PORTS_EACH = 2_500
-_first_port = 11_000 + _PORTS_EACH * (int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:]) % 8)
+_PROCESSES = max(8, int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1")))
+_PORTS_EACH = 20_000 // _PROCESSES
+_process = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:]) % _PROCESSES
+_first_port = 11_000 + _PORTS_EACH * _process
 _next_port = _first_port + random.randrange(_PORTS_EACH)
 
 
@@ -68,7 +75,7 @@ class Node:
                     "http": {"listen": f"127.0.0.1:{self.http}"},
                     "resp": {"listen": f"127.0.0.1:{self.resp}"},
                     "raft": {"listen": f"{self.host}:{self.raft}"}, "cluster": cluster}
-        for name, value in settings.items():
+        for name, value in {**SETTINGS, **settings}.items():
             section, _, key = name.rpartition(".")
             sections.setdefault(section, {})[key] = value
         text = ""

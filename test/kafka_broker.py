@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A real Kafka broker on this machine, which can be killed and started again."""
+import importlib.util
 import os
 import pathlib
 import shutil
@@ -8,11 +9,14 @@ import subprocess
 import time
 
 import pytest
-from kafka import KafkaConsumer, KafkaProducer, TopicPartition
-from kafka.admin import KafkaAdminClient, NewTopic
-from kafka.errors import KafkaError
 
 from cluster import free_port
+
+# Only the soak installs the client, but the gate imports this file too, when it collects the tests.
+if importlib.util.find_spec("kafka"):
+    from kafka import KafkaConsumer, KafkaProducer, TopicPartition
+    from kafka.admin import KafkaAdminClient, NewTopic
+    from kafka.errors import KafkaError
 
 HERE = pathlib.Path(__file__).resolve().parent
 # What was fetched stays for the next run.

@@ -3,25 +3,35 @@
 how long it has slept.
 A shim before the C library does it (shims/machine.c), for that process alone.
 """
+import functools
 import mmap
 import pathlib
 import shutil
 import struct
 import subprocess
+import tempfile
 
 import pytest
 
 SOURCE = pathlib.Path(__file__).resolve().parent / "shims/machine.c"
 
 
-def build(directory):
-    """The shim, compiled; once for a test."""
+@functools.cache
+def _compiled():
     compiler = next((c for c in ("cc", "gcc", "g++") if shutil.which(c)), None)
     if compiler is None:
         pytest.skip("not on this machine: a C compiler")
+    with tempfile.TemporaryDirectory() as directory:
+        target = pathlib.Path(directory) / "machine.so"
+        subprocess.run([compiler, "-x", "c", "-O1", "-Wall", "-Werror", "-shared", "-fPIC", "-o",
+                        target, SOURCE, "-ldl"], check=True, timeout=60)
+        return target.read_bytes()
+
+
+def build(directory):
+    """Puts the compiled shim into a directory, and returns its path."""
     target = pathlib.Path(directory) / "machine.so"
-    subprocess.run([compiler, "-x", "c", "-O1", "-Wall", "-Werror", "-shared", "-fPIC", "-o",
-                    target, SOURCE, "-ldl"], check=True, timeout=60)
+    target.write_bytes(_compiled())
     return target
 
 

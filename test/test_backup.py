@@ -7,7 +7,7 @@ import threading
 import httpx
 import pytest
 
-from cluster import BINARY, Cluster
+from cluster import BINARY, STEADY, Cluster
 
 
 def nodes_of(cluster):
@@ -42,7 +42,7 @@ def contents(cluster, keyspace="default"):
 
 @pytest.fixture(scope="module")
 def source(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("source") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("source") / "cluster", settings=STEADY) as made:
         made.start()
         with http_to(made) as http:
             for begin in range(0, 20_000, 5_000):

@@ -42,6 +42,11 @@ def resident(node):
         return int(file.read().split()[1]) * 4096
 
 
+def most_resident(node):
+    with open(f"/proc/{node.process.pid}/status", encoding="ascii") as file:
+        return next(int(line.split()[1]) for line in file if line.startswith("VmHWM:")) * 1024
+
+
 def longest_wait(cluster, during):
     """Of any other client while something is done, and for a while after it."""
     with Bystanders(cluster.running()) as clients:
@@ -440,6 +445,7 @@ def measure(cluster, bomb):
     return math.inf
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_bomb_disturbs_nobody(calm, kind):
     assert resp(calm.running()[0], ("SET", "{t}big", "x" * BIG)) == b"+OK\r\n"
@@ -453,6 +459,33 @@ def test_a_bomb_disturbs_nobody(calm, kind):
         used = [resident(node) for node in calm.running()]
         assert max(used) < RESIDENT_MAX, (name, used)
     assert max(waits.values()) < WAIT_MAX, waits
+
+
+# One bomb of each kind, and small crowds.
+FEW = {
+    "transactions": KINDS["transactions"]["copy in a MULTI"],
+    "pipelined copies": KINDS["pipelined copies"]["EXPIRE"],
+    "unread values": KINDS["unread values"]["GET"],
+    "copies by a crowd": crowd(connect, command(*COPYING["COPY"]) + command("QUIT"), 5),
+    "values of a crowd": crowd(connect_http,
+                               request("PUT", KEY, b"x" * BIG, ["Connection: close"]), 5),
+    "values to a crowd": crowd(connect, command(*TELLING["GET"]) + command("QUIT"), 5),
+    "caches": KINDS["caches"]["with a log"],
+    "hashes": KINDS["hashes"]["HMGET"],
+    "watchers": KINDS["watchers"]["by RESP"],
+    "JSON": KINDS["JSON"]["many keys"],
+    "tasks": KINDS["tasks"]["cancelled runs"],
+}
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_node_serves_after_a_bomb_and_its_memory_is_bounded(directory, kind):
+    with Cluster(directory, count=1) as made:
+        node = made.start().nodes[1]
+        assert resp(node, ("SET", "{t}big", "x" * BIG)) == b"+OK\r\n"
+        FEW[kind](made)
+        assert node.client(60).insist("PUT", "/v1/kv/after", "x").ok
+        assert most_resident(node) < RESIDENT_MAX
 
 
 def test_a_pipeline_may_copy_more_than_a_transaction(cluster):

@@ -8,14 +8,14 @@ import time
 import pytest
 import redis
 
-from cluster import BINARY, Cluster
+from cluster import BINARY, STEADY, Cluster
 from locking import nodes_of, quorate
 
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
     """One cluster for the tests that break nothing; each uses names of its own."""
-    with Cluster(tmp_path_factory.mktemp("cache") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("cache") / "cluster", settings=STEADY) as made:
         yield made.start().wait_settled()
 
 

@@ -43,8 +43,8 @@ def move_money(cluster, seconds):
 
 
 def test_each_move_is_done_and_heard_of_once_while_leaders_are_killed(cluster, rounds):
-    seconds = rounds(SECONDS)
-    while move_money(cluster, seconds) < 2:  # nodes take long to come back on a slow machine
+    seconds, kills = rounds(SECONDS, quick=4), min(2, rounds(2))
+    while move_money(cluster, seconds) < kills:  # nodes take long to come back on a slow machine
         seconds *= 2
 
 

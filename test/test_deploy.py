@@ -9,7 +9,6 @@ import shlex
 import shutil
 import subprocess
 
-import kubernetes_validate
 import pytest
 import yaml
 
@@ -162,7 +161,9 @@ def manifests():
     return list(yaml.safe_load_all((DEPLOY / "kubernetes/quorate.yaml").read_text()))
 
 
+@pytest.mark.soak
 def test_kubernetes_takes_the_manifests():
+    import kubernetes_validate  # only the soak installs it
     for manifest in manifests():
         kubernetes_validate.validate(manifest, "1.31", strict=True)
 

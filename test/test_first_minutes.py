@@ -13,7 +13,7 @@ import time
 
 import pytest
 
-from cluster import BINARY, Cluster, GROUPS, free_port
+from cluster import BINARY, STEADY, Cluster, GROUPS, free_port
 
 
 def run(*arguments, stdin=None, within=60):
@@ -24,7 +24,7 @@ def run(*arguments, stdin=None, within=60):
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
     """One cluster for the tests that break nothing."""
-    with Cluster(tmp_path_factory.mktemp("shared") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("shared") / "cluster", settings=STEADY) as made:
         yield made.start()
 
 
@@ -48,8 +48,9 @@ def curl(shared):
 @pytest.mark.parametrize("words", [["--help"], ["help"], ["-h"], ["help", "--help"],
                                    ["help", "server"], ["server", "--help"], ["help", "dev"],
                                    ["help", "kv"], ["kv", "--help"], ["help", "cluster"],
-                                   ["kv", "help", "put"], ["bench", "core", "--help"],
-                                   ["certs", "node", "--help"]])
+                                   ["kv", "help", "put"], ["certs", "node", "--help"],
+                                   pytest.param(["bench", "core", "--help"],
+                                                marks=pytest.mark.soak)])
 def test_help_is_on_standard_output_and_no_error(words):
     done = run(*words)
     assert (done.returncode, done.stderr) == (0, b"")

@@ -290,7 +290,7 @@ def test_a_rerun_has_the_files_that_were_not_imported_when_the_run_was_stopped(p
 
 @pytest.mark.parametrize("command", [["test", "list", "tests"], ["test", "pytest"],
                                      ["exec", "--", "sleep", "98750"]])
-def test_an_interrupt_ends_a_command_whose_cluster_is_gone(directory, tmp_path, command):
+def test_an_interrupt_ends_a_command_whose_cluster_is_gone(directory, tmp_path, command, timed):
     project = Project(tmp_path / "project")
     project.folder.mkdir()
     project.write("tests", "sleep 98750\n")
@@ -312,7 +312,7 @@ def test_an_interrupt_ends_a_command_whose_cluster_is_gone(directory, tmp_path, 
             with Stopwatch() as watch:
                 running.send_signal(signal.SIGINT)
                 output = running.communicate(timeout=30)[0]
-            assert watch.seconds < 2.5, output
+            assert not timed or watch.seconds < 2.5, output
             assert running.returncode == 130, output
             assert "the cluster does not respond" in output.lower()
 
@@ -346,7 +346,9 @@ def run_while_processes_die(project, words, fleet, seed, pace=(0.5, 2.0, 1_000))
 def test_nothing_is_lost_or_counts_twice_while_processes_die(directory, tmp_path, rounds, tool):
     project = Project(tmp_path / "project")
     project.folder.mkdir()
-    count = rounds(200)
+    count = rounds(200, quick=40)
+    is_full = count > 40
+    pace = (0.5, 2.0, 1_000) if is_full else (0.1, 0.2, 2)
     project.write("tests", "".join(f"sleep ${{PAUSE:-0}}; test {n} != 7\n" for n in range(count)))
     project.write("test_a.py", PYTEST.format(count=count // 2))
     project.write("test_b.py", PYTEST.format(count=count // 2))
@@ -356,9 +358,9 @@ def test_nothing_is_lost_or_counts_twice_while_processes_die(directory, tmp_path
         cluster.start()
         project.environment.update(QUORATE_NODES=nodes_of(cluster), PAUSE="0.4")
         with Fleet(cluster, tmp_path, 3) as fleet:
-            results, kills = run_while_processes_die(project, words, fleet, seed=count)
+            results, kills = run_while_processes_die(project, words, fleet, count, pace)
             assert outcomes(results) == expected
-            assert kills > 3
+            assert kills >= (4 if is_full else 2)  # of nodes and workers, by turns
             cluster.wait_healthy()
             done = project.call("audit")
             assert done.returncode == 0, done.stdout + done.stderr

@@ -39,6 +39,7 @@ def attrs(tmp_path):
     return Project(tmp_path / ATTRS)
 
 
+@pytest.mark.soak
 def test_a_suite_survives_kills_every_few_seconds(directory, tmp_path, attrs):
     words = ["pytest", "--python", sys.executable, "--hypothesis-profile=quick", "tests"]
     began = time.monotonic()

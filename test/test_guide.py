@@ -12,7 +12,7 @@ import threading
 
 import pytest
 
-from cluster import BINARY, Cluster
+from cluster import BINARY, STEADY, Cluster
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "clients/python"))
@@ -30,7 +30,7 @@ def blocks(language, page="locks"):
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    usual = {"cluster.partitions": 1}
+    usual = {**STEADY, "cluster.partitions": 1}
     with Cluster(tmp_path_factory.mktemp("guide") / "cluster", settings=usual) as made:
         yield made.start()
 

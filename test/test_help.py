@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from cluster import BINARY, Cluster
+from cluster import BINARY, STEADY, Cluster
 from workers import Worker, nodes_of
 
 TOPICS = ["kv", "lock", "queue", "cache", "runs", "workers", "exec", "keyspace", "cluster", "top",
@@ -129,7 +129,7 @@ def a_shell(tmp_path_factory):
         (folder / name).write_text(f"#!/bin/sh\necho {name}\n")
         (folder / name).chmod(0o700)
     (folder / "quorate").symlink_to(BINARY)
-    with Cluster(folder / "cluster", settings={"cluster.groups": 12}) as cluster:
+    with Cluster(folder / "cluster", settings={**STEADY, "cluster.groups": 12}) as cluster:
         cluster.start()
         environment = {**os.environ, "QUORATE_NODES": nodes_of(cluster), "QUORATE_LOCK_TOKEN": "1",
                        "PATH": f"{folder}:{os.environ['PATH']}"}
@@ -151,7 +151,8 @@ def test_every_topic_is_tested():
     assert named == ELSEWHERE | set(TOPICS)
 
 
-@pytest.mark.parametrize("topic", sorted((ELSEWHERE | set(TOPICS)) - {"help"}))
+@pytest.mark.parametrize("topic", [*sorted((ELSEWHERE | set(TOPICS)) - {"help", "bench"}),
+                                   pytest.param("bench", marks=pytest.mark.soak)])
 def test_the_lines_of_the_help_fit_on_a_terminal(topic):
     """Only commands may be longer, because people copy them."""
     long = [line for line in help_of(topic).splitlines()

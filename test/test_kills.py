@@ -19,7 +19,7 @@ VICTIMS = {
 @pytest.mark.parametrize("who", VICTIMS)
 def test_killed_again_and_again_under_load(cluster, rounds, who):
     with Load(cluster) as load:
-        for _ in range(rounds(5)):
+        for _ in range(rounds(5, quick=2)):
             load.wait_acknowledged(20)
             victims = VICTIMS[who](cluster)
             for node in victims:
@@ -45,7 +45,7 @@ def test_a_node_that_missed_much_catches_up(cluster):
     load.verify()
 
 
-def test_the_client_writes_again_soon_after_the_leader_is_killed(cluster):
+def test_the_client_writes_again_soon_after_the_leader_is_killed(cluster, timed):
     leader = cluster.leader()
     client = next(n for n in cluster.running() if n is not leader).client(30)
     assert client.put("/v1/kv/before", "x").ok
@@ -54,5 +54,5 @@ def test_the_client_writes_again_soon_after_the_leader_is_killed(cluster):
     for i in range(16):  # a key in every group, most likely
         assert client.insist("PUT", f"/v1/kv/after-{i}", "x").ok
     # Elections take 150 to 300 ms; the bound is what a busy machine may add.
-    assert time.monotonic() - begin < 10
+    assert not timed or time.monotonic() - begin < 10
     client.close()

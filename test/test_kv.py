@@ -9,7 +9,7 @@ import time
 import httpx
 import pytest
 
-from cluster import BINARY, Cluster
+from cluster import BINARY, STEADY, Cluster
 
 WITHIN = 60.0
 
@@ -17,7 +17,7 @@ WITHIN = 60.0
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
     """One cluster for the tests that break nothing."""
-    with Cluster(tmp_path_factory.mktemp("kv") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("kv") / "cluster", settings=STEADY) as made:
         yield made.start()
 
 
@@ -346,7 +346,8 @@ COMPLETIONS = [
     (["server", "--resp-l"], "--resp-listen"), (["config", "check", "--http-l"], "--http-listen"),
     (["dev", "--p"], "--port-offset"), (["top", "--c"], "--count"),
     (["restore", "--shift"], "--shift-ends"), (["restore", "a.qb", "--a"], "--at"),
-    (["bench", "e"], "embedded"), (["completion", ""], "bash zsh"), (["help", "ke"], "keyspace"),
+    pytest.param(["bench", "e"], "embedded", marks=pytest.mark.soak),
+    (["completion", ""], "bash zsh"), (["help", "ke"], "keyspace"),
     (["help", "kv", "wat"], "watch"), (["kv", "get", "k"], "")]
 
 

@@ -8,12 +8,12 @@ import time
 import httpx
 import pytest
 
-from cluster import BINARY, Cluster
+from cluster import BINARY, STEADY, Cluster
 
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("index") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("index") / "cluster", settings=STEADY) as made:
         yield made.start()
 
 

@@ -4,17 +4,16 @@ import gzip
 import json
 import socket
 import subprocess
-import time
 
 import httpx
 import pytest
 
-from cluster import BINARY, Cluster
+from cluster import BINARY, STEADY, Cluster
 
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("values") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("values") / "cluster", settings=STEADY) as made:
         yield made.start()
 
 
@@ -84,15 +83,15 @@ def test_bodies_travel_in_gzip(http):
                     headers={"Content-Encoding": "gzip"}).status_code == 415
 
 
-def test_a_quota_is_told_at_once_and_not_waited_for(shared, http):
+def test_a_quota_is_told_at_once_and_not_waited_for(shared, http, timed):
     assert http.post("/v1/keyspaces", json={"name": "full", "keys_max": 1}).status_code == 200
     assert http.put("/v1/kv/a?keyspace=full", content=b"1").status_code == 200
     refused = http.put("/v1/kv/b?keyspace=full", content=b"1")
     assert (refused.status_code, refused.json()["error"]["retry"]) == (507, "no")
-    begun = time.monotonic()
-    said = run(shared, "kv", "put", "b", "1", "--keyspace", "full", "--timeout", "20")
+    # A command that waits for room outlasts the limit of run().
+    said = run(shared, "kv", "put", "b", "1", "--keyspace", "full", "--timeout", "600",
+               within=10 if timed else 60)
     assert said.returncode == 1 and b"quota_exceeded" in said.stderr, said
-    assert time.monotonic() - begun < 10
 
 
 def test_a_request_that_never_arrives_whole_does_not_cost_the_response_before_it(cluster):

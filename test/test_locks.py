@@ -12,7 +12,7 @@ import pytest
 import redis
 
 from client import Client
-from cluster import BINARY, Cluster
+from cluster import BINARY, STEADY, Cluster
 from locking import PACKAGE, nodes_of, quorate, quorate_lock
 from machine import Machine, build
 
@@ -20,7 +20,7 @@ from machine import Machine, build
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
     """One cluster for the tests that break nothing; each uses names of its own."""
-    with Cluster(tmp_path_factory.mktemp("locks") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("locks") / "cluster", settings=STEADY) as made:
         yield made.start().wait_settled()
 
 

@@ -12,7 +12,7 @@ import types
 import pytest
 
 from client import Client
-from cluster import BINARY, Cluster
+from cluster import BINARY, STEADY, Cluster
 from locking import command_of, nodes_of, quorate, quorate_lock
 from machine import Machine, build
 
@@ -23,7 +23,7 @@ SOON = 20
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
     """One cluster for all; each test uses names of its own."""
-    with Cluster(tmp_path_factory.mktemp("locks") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("locks") / "cluster", settings=STEADY) as made:
         yield made.start().wait_settled()
 
 

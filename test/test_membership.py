@@ -7,6 +7,8 @@ import subprocess
 import threading
 import time
 
+import pytest
+
 from client import Lost, NotSent
 from cluster import BINARY, Cluster
 from load import Load
@@ -163,6 +165,7 @@ def test_a_lost_directory_and_a_node_that_was_away_make_no_majority(cluster):
     load.verify()
 
 
+@pytest.mark.soak
 def test_a_join_is_not_reported_as_an_outage(directory):
     """A node whose replica has moved away hears no leader of that group, and must not say so."""
     with Cluster(directory) as cluster:

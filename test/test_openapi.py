@@ -75,6 +75,7 @@ def python(tmp_path_factory):
     return python
 
 
+@pytest.mark.soak
 def test_a_generated_client_works(directory, python, tmp_path):
     with Cluster(directory, count=1) as cluster:
         cluster.start()
@@ -137,10 +138,10 @@ def test_the_description_has_the_bounds_of_parameters(directory):
     """A value that the schema forbids is refused, so that a client can know it beforehand."""
     wrong = {"consistency": "strong", "timeout": "soon", "ttl": "-1s", "limit": -1, "offset": -1,
              "when": "now", "format": "xml"}
-    with Cluster(directory, count=1) as cluster:
+    with Cluster(directory, count=1) as cluster, httpx.Client(timeout=30) as http:
         cluster.start()
         url = f"http://127.0.0.1:{cluster.nodes[1].http}"
-        document = httpx.get(f"{url}/openapi.json", timeout=30).json()
+        document = http.get(f"{url}/openapi.json").json()
         bounded = [(method, path, each["name"], each["schema"])
                    for path, methods in document["paths"].items()
                    for method, operation in methods.items()
@@ -152,29 +153,29 @@ def test_the_description_has_the_bounds_of_parameters(directory):
                 if each["name"] == "Idempotency-Key"]
         assert keys and all((key["minLength"], key["maxLength"]) == (1, 256) for key in keys)
         for key, status in (("k" * 256, 200), ("k" * 257, 400)):
-            assert httpx.put(f"{url}/v1/kv/a", content="x", headers={"Idempotency-Key": key},
-                             timeout=30).status_code == status
+            assert http.put(f"{url}/v1/kv/a", content="x",
+                            headers={"Idempotency-Key": key}).status_code == status
         for method, path, name, schema in bounded:
             assert {"enum", "pattern", "minimum"} & set(schema), (path, name)
-            said = httpx.request(method, url + re.sub(r"\{\w+\}", "1", path),
-                                 params={name: wrong[name]}, timeout=30)
+            said = http.request(method, url + re.sub(r"\{\w+\}", "1", path),
+                                params={name: wrong[name]})
             assert said.status_code == 400, (method, path, name, said.text)
 
 
 def test_the_description_names_all_that_a_body_may_say(directory):
     """What the server says it knows, when it is told something else."""
     checked = 0
-    with Cluster(directory, count=1) as cluster:
+    with Cluster(directory, count=1) as cluster, httpx.Client(timeout=30) as http:
         cluster.start()
         url = f"http://127.0.0.1:{cluster.nodes[1].http}"
-        document = httpx.get(f"{url}/openapi.json", timeout=30).json()
+        document = http.get(f"{url}/openapi.json").json()
         for path, methods in document["paths"].items():
             for method, operation in methods.items():
                 body = operation.get("requestBody", {"content": {}})["content"]
                 if "application/json" not in body:
                     continue
-                answer = httpx.request(
-                    method, url + re.sub(r"\{\w+\}", "1", path), json={"no such": 1}, timeout=30)
+                answer = http.request(method, url + re.sub(r"\{\w+\}", "1", path),
+                                      json={"no such": 1})
                 said = answer.json()["error"]["message"]
                 assert answer.status_code == 400 and "known here: " in said, (path, said)
                 known = set(said.split("known here: ")[1].split(", "))

@@ -6,15 +6,14 @@ import socket
 import subprocess
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from client import Lost
-from cluster import Cluster
+from cluster import STEADY, Cluster
 from network import Network
 from stopwatch import slowness
-
-pytestmark = pytest.mark.alone
 
 CLIENTS = 500
 COMMANDS = 250  # of each client, sent at once
@@ -43,15 +42,15 @@ def command(*words):
 class Crowd:
     """Clients that each send all their commands, and again when all are answered."""
 
-    def __init__(self, port):
+    def __init__(self, port, clients=CLIENTS):
         self.selector = selectors.DefaultSelector()
         self.answers = b"+OK\r\n" * COMMANDS
-        for number in range(CLIENTS):
+        for number in range(clients):
             client = socket.create_connection(("127.0.0.1", port), timeout=10)
             batch = b"".join(command("SET", f"busy:{number}:{at}", "x")
                              for at in range(COMMANDS))
             self.selector.register(client, selectors.EVENT_READ, [client, batch, b"", 0])
-        self.busy = CLIENTS
+        self.busy = clients
 
     def send(self, state):
         state[2], state[3] = b"", state[3] + 1
@@ -127,6 +126,7 @@ def patient_cluster(directory, keep):
         keep(made)
 
 
+@pytest.mark.soak
 def test_a_hundred_thousand_commands_at_once_hold_up_neither_leaders_nor_others(patient_cluster):
     """A node that takes in all that has come, before it says a word to anybody, loses a dozen
     leaders each time, and others wait for a fifth of a round. One that does not loses them only if
@@ -162,6 +162,7 @@ def terms(cluster):
     return {group["id"]: group["term"] for group in cluster.nodes[1].status(30)["groups"]}
 
 
+@pytest.mark.soak
 def test_great_values_from_many_clients_end_no_leadership(slow_cluster):
     slow_cluster.wait_healthy()
     before = terms(slow_cluster)
@@ -188,3 +189,20 @@ def test_great_values_from_many_clients_end_no_leadership(slow_cluster):
     assert elections <= 5
     assert len(written) > GREAT_CLIENTS
     slow_cluster.wait_healthy()
+
+
+def test_a_crowd_and_large_values_all_get_their_responses(directory, keep):
+    """A small share of both loads, with no limit for latency or elections."""
+    with Cluster(directory, settings=STEADY) as cluster:
+        cluster.start()
+        crowd = Crowd(cluster.nodes[1].resp, clients=40)
+
+        def put(number):
+            client = cluster.nodes[number % 3 + 1].client(60)
+            return client.insist("PUT", f"/v1/kv/great-{number}", MEGABYTE).ok
+        with ThreadPoolExecutor(6) as threads:
+            written = threads.map(put, range(12))
+            crowd.run(time.monotonic() + SECONDS)
+            assert all(written) and crowd.busy == 0
+        cluster.wait_healthy()
+        keep(cluster)

@@ -27,11 +27,13 @@ def packages(tmp_path_factory):
     return made
 
 
+@pytest.mark.soak
 def test_the_checksums_are_those_of_all_files(packages):
     lines = run("sha256sum", "--check", "SHA256SUMS", cwd=packages).splitlines()
     assert len(lines) == len(list(packages.iterdir())) - 1 == (4 if ENGINE.exists() else 3)
 
 
+@pytest.mark.soak
 def test_the_debian_package(packages, tmp_path):
     package = next(packages.glob("quorate_*.deb"))
     assert "libssl3" in run("dpkg-deb", "--field", package, "Depends")
@@ -44,6 +46,7 @@ def test_the_debian_package(packages, tmp_path):
         assert (tmp_path / name).stat().st_size > 0, name
 
 
+@pytest.mark.soak
 @pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
 def test_the_package_of_the_stream_engine_brings_its_libraries(packages, tmp_path):
     package = next(packages.glob("quorate-stream_*.deb"))
@@ -56,6 +59,7 @@ def test_the_package_of_the_stream_engine_brings_its_libraries(packages, tmp_pat
     assert f"{tmp_path}/usr/lib/quorate/libduckdb.so" in libraries.replace("/bin/../", "/")
 
 
+@pytest.mark.soak
 def test_the_wheel_of_the_python_client(packages, tmp_path):
     wheel = next(packages.glob("quorate_client-*.whl"))
     run(sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--target", tmp_path, wheel)
@@ -76,6 +80,7 @@ def test_a_wheel_built_in_the_tree_leaves_nothing_untracked(tmp_path):
     assert run("git", "-C", tree, "ls-files", "--others", "--exclude-standard") == ""
 
 
+@pytest.mark.soak
 def test_the_sources(packages):
     archive = next(packages.glob("quorate-*.tar.gz"))
     with tarfile.open(archive) as sources:

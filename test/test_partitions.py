@@ -127,7 +127,7 @@ def test_a_ring_with_a_gap_goes_on(cluster, network):
 
 def test_a_cable_that_flaps(cluster, network, rounds):
     with Load(cluster) as load:
-        for turn in range(rounds(12)):
+        for turn in range(rounds(12, quick=5)):
             network.isolate(turn % 3 + 1)
             time.sleep(0.15 + 0.05 * (turn % 5))
             network.heal()

@@ -27,7 +27,7 @@ def test_paused_for_longer_than_its_lease(cluster, rounds, who):
 
 def test_a_leader_that_wakes_up_does_not_read_what_it_knew(cluster, rounds):
     """The sharpest case of a lease: the read is in the old leader's socket while it sleeps."""
-    for i in range(rounds(5)):
+    for i in range(rounds(5, quick=2)):
         key = f"/v1/kv/sleeper-{i}"
         leader = cluster.leader()
         other = next(n for n in cluster.running() if n is not leader)

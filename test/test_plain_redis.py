@@ -3,22 +3,20 @@
 import asyncio
 
 import aiocache
-import django
 import flask
 import flask_caching
 import pytest
 import redis
 import redis.cluster
-from django.conf import settings
 from dogpile.cache import make_region
 
-from cluster import Cluster
+from cluster import STEADY, Cluster
 
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("plain") / "cluster",
-                 settings={"cluster.groups": 12, "cluster.partitions": 1}) as made:
+                 settings={**STEADY, "cluster.groups": 12, "cluster.partitions": 1}) as made:
         yield made.start().wait_settled()
 
 
@@ -41,7 +39,10 @@ def test_a_pipeline_of_redis_py_is_one_transaction(port):
     assert client.rename("user:1", "somebody") and client.delete("somebody", "cart:9") == 2
 
 
+@pytest.mark.soak
 def test_django_caches_many_keys_at_once(port):
+    import django  # only the soak installs it
+    from django.conf import settings
     if not settings.configured:
         settings.configure(CACHES={"default": {}})
         django.setup()

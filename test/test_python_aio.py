@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from cluster import BINARY, Cluster
+from cluster import BINARY, STEADY, Cluster
 from locking import nodes_of, quorate
 
 from quorate import aio  # found by locking  # isort: skip
@@ -17,7 +17,7 @@ from quorate import aio  # found by locking  # isort: skip
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("aio") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("aio") / "cluster", settings=STEADY) as made:
         yield made.start()
 
 

@@ -19,14 +19,14 @@ sys.path.insert(0, str(PACKAGE))
 import quorate  # noqa: E402  (it is found by the line above)
 
 
-from cluster import Cluster  # noqa: E402
+from cluster import STEADY, Cluster  # noqa: E402
 from locking import nodes_of  # noqa: E402
 
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
     """For tests that kill nothing."""
-    with Cluster(tmp_path_factory.mktemp("client") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("client") / "cluster", settings=STEADY) as made:
         yield made.start()
 
 

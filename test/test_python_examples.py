@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from cluster import Cluster
+from cluster import STEADY, Cluster
 from locking import PACKAGE, nodes_of, quorate
 
 EXAMPLES = pathlib.Path(PACKAGE) / "examples"
@@ -16,7 +16,7 @@ EXAMPLES = pathlib.Path(PACKAGE) / "examples"
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("examples") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("examples") / "cluster", settings=STEADY) as made:
         yield made.start()
 
 
@@ -45,7 +45,7 @@ def test_types(tmp_path):
 
 
 def test_sessions(shared, monkeypatch):
-    testing = pytest.importorskip("fastapi.testclient")
+    from fastapi import testclient as testing  # pylint: disable=import-outside-toplevel
     monkeypatch.setenv("QUORATE_NODES", ",".join(nodes_of(shared)))
     monkeypatch.syspath_prepend(str(EXAMPLES))
     import sessions  # pylint: disable=import-error,import-outside-toplevel

@@ -12,13 +12,13 @@ from redis.backoff import ConstantBackoff
 from redis.crc import key_slot
 from redis.retry import Retry
 
-from cluster import GROUPS, Cluster
+from cluster import GROUPS, STEADY, Cluster
 
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
     """One cluster for the tests that break nothing."""
-    with Cluster(tmp_path_factory.mktemp("redis") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("redis") / "cluster", settings=STEADY) as made:
         yield made.start().wait_settled()
 
 
@@ -358,7 +358,7 @@ def test_planned_moves_of_leaders_are_not_seen_by_clients(cluster, rounds, kind)
     writers = [Orderly(number, connect) for number in range(4)]
     for writer in writers:
         writer.start()
-    for turn in range(rounds(40)):
+    for turn in range(rounds(40, quick=8)):
         cluster.wait(lambda group=1 + turn % GROUPS: move(cluster, group))
         time.sleep(0.05)
     cluster.wait(lambda: "" if min(w.done for w in writers) > 50 or any(w.error for w in writers)

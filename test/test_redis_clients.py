@@ -95,6 +95,7 @@ def shared(tmp_path_factory):
         yield started.start().wait_settled()
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("kind", ["plain", "cluster"])
 @pytest.mark.parametrize("client", CLIENTS)
 def test_it_runs_unchanged(client, kind, shared):
@@ -108,6 +109,7 @@ def test_it_runs_unchanged(client, kind, shared):
     assert done.stdout == "ok\n", done.stdout + done.stderr
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("client", CLIENTS)
 def test_it_counts_right_while_a_leader_is_killed(client, cluster):
     command, key = client()

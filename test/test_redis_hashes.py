@@ -10,14 +10,14 @@ from contextlib import nullcontext
 import pytest
 import redis
 
-from cluster import Cluster, free_port
+from cluster import STEADY, Cluster, free_port
 
 WRONG = "WRONGTYPE"
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("hashes") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("hashes") / "cluster", settings=STEADY) as made:
         yield made.start().wait_settled()
 
 

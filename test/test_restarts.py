@@ -7,9 +7,13 @@ import signal
 import subprocess
 import time
 
+import pytest
+
 from cluster import GROUPS, Cluster, free_port
 from load import Load
 from network import Network
+
+pytestmark = pytest.mark.disk
 
 
 def test_rolling_restart_under_load(cluster, rounds):
@@ -35,14 +39,14 @@ def test_a_graceful_stop_loses_nothing_and_ends_with_0(cluster):
     load.verify()
 
 
-def test_a_stopping_leader_hands_over(cluster):
+def test_a_stopping_leader_hands_over(cluster, timed):
     """With nobody dead, nobody has to wait for an election to time out."""
     leader = cluster.leader()
     client = next(n for n in cluster.running() if n is not leader).client(30)
     begin = time.monotonic()
     assert leader.stop() == 0
     assert client.insist("PUT", "/v1/kv/after", "x").ok
-    assert time.monotonic() - begin < 10
+    assert not timed or time.monotonic() - begin < 10
     client.close()
 
 
@@ -155,7 +159,8 @@ def test_small_commands_become_a_snapshot_before_they_are_long_to_replay(directo
         client.close()
 
 
-def test_an_election_takes_no_node_out_of_service_and_a_lost_majority_does(cluster):
+@pytest.mark.soak
+def test_an_election_takes_no_node_out_of_service(cluster):
     for attempt in range(4):  # a busy machine may elect for longer than it is let pass
         leader = cluster.leader()
         others = [n for n in cluster.running() if n is not leader]
@@ -168,6 +173,9 @@ def test_an_election_takes_no_node_out_of_service_and_a_lost_majority_does(clust
             break
     else:
         raise AssertionError("an election made nodes unready")
+
+
+def test_a_lost_majority_takes_a_node_out_of_service(cluster):
     keeper, *gone = cluster.nodes.values()
     for node in gone:
         node.kill()

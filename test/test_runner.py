@@ -128,11 +128,11 @@ def test_fail_fast_starts_no_more(project):
     assert sorted(outcomes(results).values()) == ["failed"] * 2 + ["not run"] * 7
 
 
-def test_the_deadline_ends_the_run(project):
-    project.write("tests", "sleep 30\nsleep 31\n")
+def test_the_deadline_ends_the_run(project, timed):
+    project.write("tests", "sleep 300\nsleep 301\n")
     begin = time.monotonic()
     results = project.run("list", "tests", "-j1", "--deadline", "1s", code=4)
-    assert time.monotonic() - begin < 10
+    assert time.monotonic() - begin < (10 if timed else 200)
     assert set(outcomes(results).values()) == {"not run"}
 
 
@@ -187,7 +187,7 @@ def test_failures_stay_and_the_bar_goes(project):
 
 
 @pytest.mark.parametrize("first, interrupts", [("true", 1), ("trap '' INT", 2)])
-def test_an_interrupt_stops_the_tests(project, first, interrupts):
+def test_an_interrupt_stops_the_tests(project, first, interrupts, timed):
     project.write("tests", "".join(f"{first}; mkdir begun{n}; sleep 30\n" for n in (1, 2, 3)))
     terminal = Terminal(project, "list", "tests", "-j2")
     terminal.read_until("begun2; sleep 30")
@@ -202,5 +202,5 @@ def test_an_interrupt_stops_the_tests(project, first, interrupts):
             time.sleep(0.2)
             os.kill(terminal.pid, signal.SIGINT)
         assert terminal.wait() == 130
-    assert watch.seconds < 2.5, "the second one does not wait for the grace"
+    assert not timed or watch.seconds < 2.5, "the second one does not wait for the grace"
     assert "0 of 3 ran" in terminal.text and "quorate test rerun" in terminal.text

@@ -70,10 +70,10 @@ def project(tmp_path_factory):
     return made
 
 
-def test_verdicts_are_those_of_the_table(project):
+def test_verdicts_are_those_of_the_table(project, timed):
     with Stopwatch() as watch:
         results = project.run("ctest", "build", "-j4", code=1)
-    assert watch.seconds < 15, "no verdict waits for a process that was left behind"
+    assert not timed or watch.seconds < 15, "no verdict waits for a process that was left behind"
     expected = {name: ours for name, _, _, ours, _ in ROWS}
     assert outcomes(results) == {"is_not_built": "failed", **expected}
     assert "left a process behind" in results["leaves_a_process"]["message"]

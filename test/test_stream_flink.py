@@ -17,6 +17,7 @@ import flink  # noqa: E402  pylint: disable=wrong-import-position
 assert pytestmark  # the same reason to skip
 
 
+@pytest.mark.soak
 @pytest.mark.skipif(not (flink.FETCHED / "made").exists(),
                     reason="./dev bench streams fetches Flink")
 def test_flink_counts_what_is_in_a_topic(tmp_path, directory, keep):

@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 from cluster import BINARY, Cluster
+from conftest import LONG
 from kafka_broker import Broker
 from stream_kills import run_under_kills
 from test_stream_cluster import ENGINE
@@ -27,6 +28,7 @@ def run(directory, script, *options):
                           capture_output=True, text=True, timeout=120, check=False)
 
 
+@pytest.mark.soak
 def test_rows_go_into_a_topic_and_come_out_of_it(tmp_path, broker):
     broker.create("prices", 3)
     written = run(tmp_path, f"""
@@ -63,20 +65,27 @@ def test_rows_go_into_a_topic_and_come_out_of_it(tmp_path, broker):
     assert read.stderr == "", "no row is late because its partition is behind"
 
 
-def test_what_is_wrong_is_said(tmp_path, broker):
-    table = "CREATE TABLE t (a BIGINT) WITH (connector = 'kafka', {}); SELECT * FROM t;"
-    missing = run(tmp_path, table.format("topic = 'x'"))
+TABLE = "CREATE TABLE t (a BIGINT) WITH (connector = 'kafka', {}); SELECT * FROM t;"
+
+
+def test_wrong_options_are_named(tmp_path):
+    missing = run(tmp_path, TABLE.format("topic = 'x'"))
     assert missing.returncode == 1 and "needs the option brokers" in missing.stderr
-    unknown = run(tmp_path, table.format(f"brokers = '{broker.address}', topic = 'nowhere'"))
-    assert unknown.returncode == 1 and "topic nowhere" in unknown.stderr, unknown.stderr
-    setting = run(tmp_path, table.format(f"brokers = '{broker.address}', settings = 'a.b=1'"))
+    setting = run(tmp_path, TABLE.format("brokers = '127.0.0.1:1', settings = 'a.b=1'"))
     assert setting.returncode == 1 and '"a.b"' in setting.stderr, setting.stderr
 
 
-def test_each_row_is_there_once_whoever_is_killed(tmp_path, directory, keep, broker, rounds):
+@pytest.mark.soak
+def test_a_topic_that_does_not_exist_is_named(tmp_path, broker):
+    unknown = run(tmp_path, TABLE.format(f"brokers = '{broker.address}', topic = 'nowhere'"))
+    assert unknown.returncode == 1 and "topic nowhere" in unknown.stderr, unknown.stderr
+
+
+@pytest.mark.soak
+def test_each_row_is_there_once_whoever_is_killed(tmp_path, directory, keep, broker):
     """`./dev kills` does so for longer."""
     with Cluster(directory) as cluster:
-        faults, seen = run_under_kills(tmp_path, cluster.start(), broker, rounds(8))
+        faults, seen = run_under_kills(tmp_path, cluster.start(), broker, 160 if LONG else 8)
         assert not faults, faults
         assert seen["state"] == "running" and seen["attempts"] > seen["kills"]["worker"], seen
         keep(cluster)

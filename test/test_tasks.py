@@ -10,7 +10,7 @@ import threading
 
 import pytest
 
-from cluster import BINARY, Cluster
+from cluster import BINARY, STEADY, Cluster
 from locking import PACKAGE, nodes_of, quorate
 from proxy import Proxy
 
@@ -119,7 +119,7 @@ class Workers:
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
     """One cluster for the tests that break nothing; each uses names of its own."""
-    with Cluster(tmp_path_factory.mktemp("tasks") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("tasks") / "cluster", settings=STEADY) as made:
         yield made.start().wait_settled()
 
 
@@ -305,7 +305,7 @@ def test_the_paths_of_older_coordinators(shared):
 
 def test_killed_leaders_and_workers_lose_no_task(cluster, directory, rounds):
     """Each task has one verdict, by the attempt that counts, whoever dies meanwhile."""
-    workers, count = Workers(cluster, directory, 3), 150 * rounds(1)
+    workers, count = Workers(cluster, directory, 3), 50 * rounds(3)
     group = int(cluster.running()[0].client(10).insist(
         "PUT", "/v1/runs/load", "{}").headers["Quorate-Group"])
     ends, failures = [], []

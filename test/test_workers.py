@@ -95,7 +95,7 @@ def test_the_output_comes_while_the_command_runs(fleet, tmp_path):
     assert len(done.stdout) == size, "the whole output comes from the worker"
 
 
-def test_an_interrupt_ends_the_command(fleet, tmp_path):
+def test_an_interrupt_ends_the_command(fleet, tmp_path, timed):
     mark = f"{tmp_path}/runs"
     running = fleet.start_exec("--", "sh", "-c",
                                f"echo go; (sleep 1000; : {mark}) & sleep 1001; : {mark}")
@@ -103,7 +103,7 @@ def test_an_interrupt_ends_the_command(fleet, tmp_path):
     began = time.monotonic()
     running.send_signal(signal.SIGINT)
     assert running.wait(20) == 130
-    assert time.monotonic() - began < 5
+    assert not timed or time.monotonic() - began < 5
     wait_until(lambda: not processes_with(mark), "the command still runs")
 
 
@@ -183,6 +183,7 @@ def nextest_program():
     return fetched / "bin/cargo-nextest"
 
 
+@pytest.mark.soak
 def test_nextest_runs_its_tests_by_it(fleet, nextest, tmp_path):
     (tmp_path / "src").mkdir()
     (tmp_path / "Cargo.toml").write_text('[package]\nname = "sample"\nedition = "2021"\n')
