@@ -97,10 +97,12 @@ test('every view is accessible, in light, in dark and on a phone', async () => {
   const steps = { a: '9 2 10 95', 'where (b > 1)': '9 2 3 4 0', c: '2 2 0 1 1' }
   await node.ask('/v1/stream-workers/host-1/complete', { json: { job: 'clicks', token: jobs[0].token, number: 1, state: 'x', steps, partitions: { 'a/1': '0 5', 'a/2': '1766431906000000 0' } } })
   const found = []
-  for (const options of [{ colorScheme: 'light' }, { colorScheme: 'dark' }, { viewport: { width: 390, height: 844 } }]) {
+  // Outside of the soak, each view is checked in one of the three ways, by turns.
+  const ways = [{ colorScheme: 'light' }, { colorScheme: 'dark' }, { viewport: { width: 390, height: 844 } }]
+  for (const [way, options] of ways.entries()) {
     const page = await openPage(browser, node.url, options)
     await logIn(page, root)
-    for (const [view, content] of Object.entries(views)) {
+    for (const [view, content] of Object.entries(views).filter((_, at) => isSoak || at % ways.length === way)) {
       await page.goto(node.url + view)
       await page.locator('.sentence').waitFor()
       await page.locator(`main ${content}`).first().waitFor()
