@@ -4,19 +4,22 @@ import os
 import random
 import shutil
 import signal
+import sys
 import tempfile
 import threading
 
 import pytest
 
-from cluster import BINARY, SETTINGS, Cluster
+from cluster import BINARY, SETTINGS, STEADY, Cluster
 
 # Long loops in the soak, for a night on a machine of one's own.
 LONG = os.environ.get("QUORATE_LONG") == "1"
 # Each process of pytest-xdist runs one file after the other. The longest come first, so that none
 # of them is left for the end, when the other processes have nothing to do.
-LONGEST = ("test_stream_jobs", "test_stream_failures", "test_locks_failures", "test_membership",
-           "test_stream_cluster", "test_partitions", "test_archive", "test_fleet")
+LONGEST = ("test_stream_failures", "test_stream_jobs", "test_locks_failures", "test_archive",
+           "test_membership", "test_partitions", "test_outages", "test_fleet", "test_runner_pytest",
+           "test_cache_backings", "test_workers", "test_queues", "test_tasks", "test_cache",
+           "test_redis", "test_restarts", "test_stream_cluster", "test_python_examples")
 # By default, each new node fills two log segments of 64 MiB with zeros, and polls before it sleeps.
 # Both shorten latency, which the gate does not measure, and the gate starts some 700 nodes.
 GATE_SETTINGS = {"storage.segment_bytes": "1MiB", "loop.spin": "0s"}
@@ -44,6 +47,9 @@ def pytest_configure(config):
     signal.signal(signal.SIGINT, signal.default_int_handler)
     # Otherwise each pytest that a test starts compiles its plugins again.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    # Programs that look for Python find this one, with its fixed packages, and not the machine's.
+    os.environ["PATH"] = os.pathsep.join([os.path.dirname(sys.executable), os.environ["PATH"]])
+    os.environ.pop("VIRTUAL_ENV", None)
     if not os.access(BINARY, os.X_OK):
         raise pytest.UsageError(f"{BINARY} is not there; ./dev build makes it")
     # A killed process loses no page that it has written, so a real disk shows these tests nothing
@@ -133,5 +139,13 @@ def keep(request):
 def cluster(directory, keep):
     """Three nodes, healthy."""
     with Cluster(directory) as made:
+        yield made.start()
+        keep(made)
+
+
+@pytest.fixture
+def steady(directory, keep):
+    """The same, for a test that breaks nothing and must not be interrupted by an election."""
+    with Cluster(directory, settings=STEADY) as made:
         yield made.start()
         keep(made)

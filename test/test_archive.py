@@ -10,7 +10,7 @@ import types
 import pytest
 import redis
 
-from cluster import BINARY, Cluster
+from cluster import BINARY, STEADY, Cluster
 from machine import Machine, build
 from test_backup import contents, http_to, nodes_of, run
 
@@ -91,7 +91,7 @@ def state(cluster):
 
 @pytest.fixture
 def source(directory):
-    with Cluster(directory + "/source") as made:
+    with Cluster(directory + "/source", settings=STEADY) as made:
         yield made.start()
 
 

@@ -16,7 +16,7 @@ import time
 import pytest
 
 from bystander import Bystanders
-from cluster import Cluster
+from cluster import STEADY, Cluster
 from stopwatch import Stopwatch, slowness
 from test_overload import changes_of_leaders, command
 
@@ -488,16 +488,16 @@ def test_a_node_serves_after_a_bomb_and_its_memory_is_bounded(directory, kind):
         assert most_resident(node) < RESIDENT_MAX
 
 
-def test_a_pipeline_may_copy_more_than_a_transaction(cluster):
+def test_a_pipeline_may_copy_more_than_a_transaction(steady):
     """On the way to another node a pipeline becomes one transaction, which nobody asked for."""
-    assert resp(cluster.running()[0], ("SET", "{t}big", "x" * BIG)) == b"+OK\r\n"
+    assert resp(steady.running()[0], ("SET", "{t}big", "x" * BIG)) == b"+OK\r\n"
     copies = [("COPY", "{t}big", f"{{t}}{at}", "REPLACE") for at in range(14)]
-    for node in cluster.running():
+    for node in steady.running():
         assert resp(node, *copies, lines=len(copies)) == b":1\r\n" * len(copies)
 
 
 def test_short_of_memory_a_node_refuses_growth_and_serves_the_rest(directory, keep):
-    with Cluster(directory, settings={"memory.state_max": "128MiB"}) as made:
+    with Cluster(directory, settings={**STEADY, "memory.state_max": "128MiB"}) as made:
         node = made.start().running()[0]
         client = node.client(30)
         value = "x" * (1 << 20)

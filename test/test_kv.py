@@ -373,14 +373,14 @@ def test_zsh_completes(words, expected):
     assert offered == expected.split()
 
 
-def test_looking_at_a_node_is_no_read(cluster):
+def test_looking_at_a_node_is_no_read(steady):
     """As quorate top does, once a second at each."""
     def reads(client):
         lines = client.get("/metrics").text.splitlines()
         return [line for line in lines if line.startswith("quorate_node_reads_local_total")]
 
-    cluster.wait_settled()
-    with httpx.Client(base_url=f"http://127.0.0.1:{cluster.nodes[1].http}", timeout=30) as client:
+    steady.wait_settled()
+    with httpx.Client(base_url=f"http://127.0.0.1:{steady.nodes[1].http}", timeout=30) as client:
         seen = [reads(client) for _ in range(30)]
     changes = sum(before != after for before, after in zip(seen, seen[1:]))
     assert seen[0] and changes < 5, "a node that has just begun reads for itself now and then"

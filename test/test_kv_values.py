@@ -94,8 +94,8 @@ def test_a_quota_is_told_at_once_and_not_waited_for(shared, http, timed):
     assert said.returncode == 1 and b"quota_exceeded" in said.stderr, said
 
 
-def test_a_request_that_never_arrives_whole_does_not_cost_the_response_before_it(cluster):
-    node = cluster.running()[0]
+def test_a_request_that_never_arrives_whole_does_not_cost_the_response_before_it(steady):
+    node = steady.running()[0]
     value = b"x" * 8_000_000
     assert node.client(30).insist("PUT", "/v1/kv/long", value).ok
     for _ in range(5):

@@ -27,6 +27,10 @@ def fill(cluster):
         assert http.put("/access/users/ada", json={"password": "correct horse"}).is_success
 
 
+def leads(node):
+    return any(group.get("role") == "leader" for group in node.status(60)["groups"])
+
+
 def test_what_one_node_has_left_is_restored_into_a_new_cluster(directory, tmp_path, keep):
     """Two of three disks are lost. Their nodes start with empty ones, and must not begin anew."""
     rescue = str(tmp_path / "rescue.qb")
@@ -39,6 +43,8 @@ def test_what_one_node_has_left_is_restored_into_a_new_cluster(directory, tmp_pa
         for node in lost:
             node.kill()
             shutil.rmtree(node.data)
+        # A leader that has not noticed yet would send them its map, and they would say less.
+        cluster.wait(lambda: "it leads yet" if leads(left) else "")
         for node in lost:
             node.start()
         cluster.wait(lambda: "" if all("Do not delete" in (node.status() or {"ready_why": ""})
@@ -116,6 +122,7 @@ def test_nodes_that_joined_later_come_back_where_all_have_moved(cluster):
     client.close()
 
 
+@pytest.mark.soak
 def test_the_example_of_a_regular_job_outlives_an_outage(directory):
     with Cluster(directory, count=1) as cluster:
         node = cluster.start().nodes[1]

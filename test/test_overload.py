@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from client import Lost
-from cluster import STEADY, Cluster
+from cluster import Cluster
 from network import Network
 from stopwatch import slowness
 
@@ -191,18 +191,15 @@ def test_great_values_from_many_clients_end_no_leadership(slow_cluster):
     slow_cluster.wait_healthy()
 
 
-def test_a_crowd_and_large_values_all_get_their_responses(directory, keep):
+def test_a_crowd_and_large_values_all_get_their_responses(steady):
     """A small share of both loads, with no limit for latency or elections."""
-    with Cluster(directory, settings=STEADY) as cluster:
-        cluster.start()
-        crowd = Crowd(cluster.nodes[1].resp, clients=40)
+    crowd = Crowd(steady.nodes[1].resp, clients=40)
 
-        def put(number):
-            client = cluster.nodes[number % 3 + 1].client(60)
-            return client.insist("PUT", f"/v1/kv/great-{number}", MEGABYTE).ok
-        with ThreadPoolExecutor(6) as threads:
-            written = threads.map(put, range(12))
-            crowd.run(time.monotonic() + SECONDS)
-            assert all(written) and crowd.busy == 0
-        cluster.wait_healthy()
-        keep(cluster)
+    def put(number):
+        client = steady.nodes[number % 3 + 1].client(60)
+        return client.insist("PUT", f"/v1/kv/great-{number}", MEGABYTE).ok
+    with ThreadPoolExecutor(6) as threads:
+        written = threads.map(put, range(12))
+        crowd.run(time.monotonic() + SECONDS)
+        assert all(written) and crowd.busy == 0
+    steady.wait_healthy()

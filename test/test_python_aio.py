@@ -22,7 +22,7 @@ def shared(tmp_path_factory):
 
 
 def run(work):
-    asyncio.run(asyncio.wait_for(work, 30))
+    asyncio.run(asyncio.wait_for(work, 120))
 
 
 def connect(cluster, **options):

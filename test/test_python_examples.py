@@ -5,6 +5,7 @@ import pathlib
 import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -55,8 +56,10 @@ def test_sessions(shared, monkeypatch):
         assert web.get("/me").json() == {"user": "ada"}
         assert web.post("/logout").status_code == 200
         assert web.get("/me").status_code == 401
-        refused = [response for response in (web.get("/me") for _ in range(100))
-                   if response.status_code == 429]
+        # All at once: on a slow machine, requests in a row would come no faster than their tokens.
+        with ThreadPoolExecutor(20) as threads:
+            responses = list(threads.map(web.get, ["/me"] * 100))
+        refused = [response for response in responses if response.status_code == 429]
         assert refused and int(refused[0].headers["retry-after"]) >= 1
 
 

@@ -140,10 +140,13 @@ def test_a_node_that_began_alone_is_rebuilt_by_those_that_joined_later(directory
         cluster.wait_healthy()
 
 
-def test_small_commands_become_a_snapshot_before_they_are_long_to_replay(directory):
+@pytest.mark.parametrize("count, settings", [
+    pytest.param(200_000, {"storage.snapshot_log_bytes": "1MiB"}, id="short_log"),
+    pytest.param(2_000_000, {}, id="defaults", marks=pytest.mark.soak)])
+def test_small_commands_become_a_snapshot_before_they_are_long_to_replay(directory, count,
+                                                                        settings):
     """Two million of them are less than the log that a snapshot is otherwise made for."""
-    count = 2_000_000
-    with Cluster(directory, count=1) as cluster:
+    with Cluster(directory, count=1, settings=settings) as cluster:
         cluster.start()
         node = cluster.nodes[1]
         subprocess.run(["redis-benchmark", "-p", str(node.resp), "-n", str(count), "-P", "200",

@@ -176,8 +176,10 @@ class Terminal:
 
 
 def test_failures_stay_and_the_bar_goes(project):
-    project.write("tests", "echo reason; exit 3\nsleep 1.5\n")
+    project.write("tests", "echo reason; exit 3\nuntil [ -e seen ]; do sleep 0.05; done\n")
     terminal = Terminal(project, "list", "tests", "-j2")
+    terminal.read_until("1 of 2, 1 failed")
+    project.write("seen", "")
     assert terminal.wait() == 1
     assert "2 tests, 2 slots on this machine" in terminal.text
     assert "━" in terminal.text and "1 of 2, 1 failed" in terminal.text

@@ -201,6 +201,14 @@ def test_a_long_file_is_divided_and_new_tests_run(project):
     slow = "import time\n" + "".join(f"def test_{n}(): time.sleep(0.2)\n" for n in range(6))
     project.write("test_slow.py", slow)
     assert len(project.run("pytest", *PYTHON, "-n2", code=0)) == 6
+    # No test ends before two processes have begun one, however long the second takes to start.
+    project.write("conftest.py", """
+import glob, os, time
+def pytest_runtest_setup():
+    open(f"begun-{os.getpid()}", "w").close()
+    end = time.monotonic() + 30
+    while len(glob.glob("begun-*")) < 2 and time.monotonic() < end: time.sleep(0.02)
+""")
     project.write("test_slow.py", slow + "def test_new(): pass\n")
     results = project.run("pytest", *PYTHON, "-n2", code=0)
     assert len(results) == 7

@@ -81,7 +81,7 @@ def outputs(directory):
     return {name: sorted((directory / name).read_text().splitlines()) for name in OUTPUTS}
 
 
-def kill_again_and_again(place, events, threads):
+def kill_again_and_again(place, events, threads, kills_max):
     """Returns how often. Each time the job goes on with another number of threads."""
     prepare(place / "whole", events)
     undisturbed = start(place / "whole")
@@ -93,7 +93,7 @@ def kill_again_and_again(place, events, threads):
     prepare(killed, events)
     chance = random.Random(26)
     kills = 0
-    while kills < 20:
+    while kills < kills_max:
         job = start(killed, "--checkpoints", "state", "--interval", "20",
                     "--parallel", str(1 + kills % threads))
         if kills % 4 != 0:  # otherwise it may be killed before it gets on
@@ -117,10 +117,12 @@ def kill_again_and_again(place, events, threads):
     return kills
 
 
-@pytest.mark.parametrize("threads", [1, 3])
-def test_a_job_that_is_killed_again_and_again_writes_each_row_once(tmp_path, threads):
-    events = 60_000
-    while kill_again_and_again(tmp_path / str(events), events, threads) < 10:
+@pytest.mark.parametrize("threads, events, kills", [
+    (3, 20_000, 4), pytest.param(1, 60_000, 20, marks=pytest.mark.soak),
+    pytest.param(3, 60_000, 20, marks=pytest.mark.soak)])
+def test_a_job_that_is_killed_again_and_again_writes_each_row_once(tmp_path, threads, events,
+                                                                   kills):
+    while kill_again_and_again(tmp_path / str(events), events, threads, kills) < kills // 2:
         events *= 2  # a quick machine had done all of them before
 
 

@@ -110,7 +110,7 @@ def read_results(cluster):
     return hot, sorted(dear)
 
 
-@pytest.mark.parametrize("kills", [0, 6])
+@pytest.mark.parametrize("kills", [pytest.param(0, marks=pytest.mark.soak), 6])
 def test_a_job_gives_the_same_numbers_whoever_is_killed(tmp_path, directory, keep, kills):
     events = 30_000
     hot, dear = undisturbed(tmp_path, events)
@@ -212,7 +212,8 @@ def test_submit_names_queries_that_never_give_a_row(tmp_path):
         INSERT INTO counts SELECT page, count(*)
           FROM tumble(clicks, seen, INTERVAL 1 HOUR) GROUP BY page, window_end;
         INSERT INTO counts SELECT page, count(*) FROM clicks GROUP BY page;""")
-    done = subprocess.run([BINARY, "stream", "submit", "job.sql", "--node", "127.0.0.1:1"],
+    done = subprocess.run([BINARY, "stream", "submit", "job.sql", "--node", "127.0.0.1:1",
+                           "--timeout", "500ms"],
                           cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
     assert done.stderr.count("gives rows only when its input ends") == 1, done.stderr
     assert "job.sql:7:9: " in done.stderr and "clicks has no end" in done.stderr
@@ -237,7 +238,8 @@ def test_a_second_run_is_not_taken_for_a_repetition_of_the_first(tmp_path, direc
         keep(cluster)
 
 
-def test_a_full_queue_holds_up_a_job(tmp_path, directory, keep):
+@pytest.mark.parametrize("seconds", [1, pytest.param(15, marks=pytest.mark.soak)])
+def test_a_full_queue_holds_up_a_job(tmp_path, directory, keep, seconds):
     job = tmp_path / "job.sql"
     job.write_text("""
         CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 200);
@@ -251,7 +253,7 @@ def test_a_full_queue_holds_up_a_job(tmp_path, directory, keep):
             running = subprocess.Popen([BINARY, "stream", "run", "--cluster",
                                         f"127.0.0.1:{node.resp}", "--checkpoints",
                                         tmp_path / "state", job])
-            time.sleep(15)  # longer than a client repeats a call
+            time.sleep(seconds)  # 15 are longer than a client repeats a call
             found = []
             deadline = time.monotonic() + 60
             while len(found) < 200 and time.monotonic() < deadline:

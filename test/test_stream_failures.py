@@ -36,7 +36,8 @@ def send(pids, number):
         subprocess.run(["kill", f"-{number}", str(pid)], check=False)
 
 
-def test_a_keyspace_without_room_holds_up_a_job(tmp_path, directory, keep):
+@pytest.mark.parametrize("seconds", [1, pytest.param(12, marks=pytest.mark.soak)])
+def test_a_keyspace_without_room_holds_up_a_job(tmp_path, directory, keep, seconds):
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()
         http = f"127.0.0.1:{cluster.running()[0].http}"
@@ -49,7 +50,7 @@ def test_a_keyspace_without_room_holds_up_a_job(tmp_path, directory, keep):
             INSERT INTO out SELECT n FROM numbers;""", "--failures-max", "1")
         seen = wait_until(lambda: (now := status(cluster, "numbers")).get("error") and now)
         assert "quota" in seen["error"] and "table out" in seen["error"], seen
-        time.sleep(12)  # it tries again some times
+        time.sleep(seconds)  # in 12, it tries again some times
         seen = status(cluster, "numbers")
         assert seen["state"] in ("waiting", "running") and seen["failures"] == 0, seen
         subprocess.run([*change, "none"], check=True, timeout=60)
@@ -221,7 +222,7 @@ def wait_until_taken(client, count):
     wait_until(lambda: client.execute_command("QUEUE.INFO", "clicks")["in_flight"] >= count)
 
 
-@pytest.mark.parametrize("partitions", [1, 2])
+@pytest.mark.parametrize("partitions", [pytest.param(1, marks=pytest.mark.soak), 2])
 def test_a_suspended_attempt_takes_no_messages_from_the_next_one(tmp_path, directory, keep,
                                                                  partitions):
     """They would come back to that one after their windows were closed."""

@@ -195,6 +195,7 @@ INSERT INTO pages SELECT page, sum(price)::BIGINT, count(*), window_end
 """
 
 
+@pytest.mark.soak
 def test_a_savepoint_keeps_the_files_that_it_needs(tmp_path, directory, keep):
     """Another job begins with it when the first one has written many checkpoints since."""
     script = """
@@ -283,7 +284,8 @@ def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
         keep(cluster)
 
 
-def test_jobs_in_flink_outlive_an_outage_of_the_gateway(tmp_path, directory, keep):
+@pytest.mark.parametrize("seconds", [1, pytest.param(15, marks=pytest.mark.soak)])
+def test_jobs_in_flink_outlive_an_outage_of_the_gateway(tmp_path, directory, keep, seconds):
     """A worker notices after ten seconds that the gateway does not respond."""
     with Gateway() as flink, Cluster(directory, count=1) as cluster, \
             Workers(cluster.start(), tmp_path) as workers:
@@ -293,7 +295,7 @@ def test_jobs_in_flink_outlive_an_outage_of_the_gateway(tmp_path, directory, kee
             wait_until(lambda at=job: status(cluster, at).get("checkpoint"))
         flink.go_away()
         kill_one(workers)  # the next one has to wait for the gateway, too
-        time.sleep(15)
+        time.sleep(seconds)
         for job in ("first", "second"):
             seen = status(cluster, job)
             assert seen["state"] == "running" and seen["failures"] == 0, seen
