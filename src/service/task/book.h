@@ -69,6 +69,13 @@ struct Turn {
 // one should try them. Tasks that have not failed are under "".
 using Line = std::map<std::string, std::set<Turn>, std::less<>>;
 
+// A task that waits for another one. It has all that the end of the other one needs to know,
+// because to decode a task with a thousand predecessors for each of them would take minutes.
+struct Follower {
+  TaskNumber task = {};
+  bool needs_success = false;
+};
+
 struct Pool;
 
 struct Run {
@@ -79,10 +86,10 @@ struct Run {
   uint64_t waiting = 0;                         // tasks in `lines`
   std::set<TaskNumber> running = {};
   std::set<TaskNumber> delayed = {};
-  std::map<TaskNumber, uint64_t> blocked = {};                   // how many others must end first
-  std::map<TaskNumber, std::vector<TaskNumber>> followers = {};  // maybe also some that have ended
-  std::set<TaskNumber> doomed = {};                              // one that they need has failed
-  std::map<Sequence, TaskNumber> ended = {};                     // tasks by their last changes
+  std::map<TaskNumber, uint64_t> blocked = {};                 // how many others must end first
+  std::map<TaskNumber, std::vector<Follower>> followers = {};  // maybe also some that have ended
+  std::set<TaskNumber> doomed = {};                            // one that they need has failed
+  std::map<Sequence, TaskNumber> ended = {};                   // tasks by their last changes
   std::map<Sequence, TaskNumber> changed = {};  // likewise, of those that have not ended
   // Attempts that do not count any more, but whose processes may still run. They keep their room
   // and their locks.
@@ -118,6 +125,7 @@ struct Worker {
   std::map<std::pair<RunNumber, Sequence>, Batch> batches = {};
   uint64_t cpu_used = 0;
   uint64_t memory_used = 0;
+  std::map<std::string, uint64_t, std::less<>> slots_used = {};  // has no zeros
   bool is_touched = false;
   mutable uint64_t idle_at = 0;  // Pool::changes when there was nothing for it to run
 

@@ -4,6 +4,7 @@
 
 #include <gtest/gtest.h>
 
+#include <ctime>
 #include <string>
 #include <vector>
 
@@ -169,6 +170,46 @@ TEST_F(TaskLimitsTest, a_take_compares_only_so_many_needs) {
         *apply(Take{.worker = "w", .number = number, .limit = limits::kTaskHeldMax});
     EXPECT_EQ(taken.tasks.size(), limits::kTaskShapesSeenMax / locks.size());
   }
+}
+
+// The next two tests compare the processor times of two commands, so the speed of the machine does
+// not matter. Each bound is ten times what the command needs.
+TEST_F(TaskLimitsTest, to_end_the_predecessors_costs_no_more_than_to_submit_their_followers) {
+  ASSERT_TRUE(apply(Register{.worker = "w"}).ok());
+  const std::vector<Submit::Task> first(limits::kTaskAfterMax, {.name = "build", .cpu = 0});
+  ASSERT_TRUE(apply(Submit{.run = "r", .tasks = first}).ok());
+  ASSERT_EQ(apply(Take{.worker = "w", .number = 1, .limit = first.size()})->tasks.size(),
+            first.size());
+  Submit::Task follower = {.name = "test"};
+  for (uint64_t number = 1; number <= first.size(); ++number) {
+    follower.after.emplace_back(number);
+  }
+  const std::clock_t begin = std::clock();
+  for (int part = 0; part < 4; ++part) {
+    ASSERT_TRUE(apply(Submit{.run = "r", .tasks = std::vector(100, follower)}).ok());
+  }
+  const std::clock_t submitted = std::clock();
+  ASSERT_TRUE(apply(Cancel{.run = "r"}).ok());
+  EXPECT_LT(std::clock() - submitted, 3 * (submitted - begin));
+}
+
+TEST_F(TaskLimitsTest, a_take_costs_the_same_however_many_slots_the_worker_uses_already) {
+  std::vector<std::string> names;
+  for (size_t at = 0; at < limits::kTaskNeedsMax; ++at) {
+    names.push_back("slot" + std::to_string(at));
+  }
+  Register worker = {.worker = "w"};
+  Submit::Task task = {.name = "t", .cpu = 0};
+  for (const std::string& name : names) {
+    worker.slots.push_back({name, 1'000});
+    task.slots.push_back({name, 1});
+  }
+  ASSERT_TRUE(apply(worker).ok());
+  const std::clock_t begin = std::clock();
+  ASSERT_TRUE(apply(Submit{.run = "r", .tasks = std::vector(1'000, task)}).ok());
+  const std::clock_t submitted = std::clock();
+  ASSERT_EQ(apply(Take{.worker = "w", .number = 1, .limit = 1'000})->tasks.size(), 1'000u);
+  EXPECT_LT(std::clock() - submitted, 100 * (submitted - begin));
 }
 
 // The limit of followers must be the same on a replica that has begun with a snapshot. The check of

@@ -172,6 +172,10 @@ std::string State::describe() const {
     for (const auto& [name, worker] : pool.workers) {
       text += name + encoded(*worker.record);
       add(worker.cpu_used, worker.memory_used, pool.rooms.contains(worker.room()));
+      for (const auto& [slots, count] : worker.slots_used) {
+        text += slots;
+        add(count);
+      }
       for (const auto& [key, batch] : worker.batches) {
         text += batch.shape->key;
         add(batch.lease);

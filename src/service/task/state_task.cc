@@ -58,10 +58,6 @@ std::string_view worker_to_avoid(const Course& course) {
   return course.tries == 0 ? std::string_view() : course.last.worker;
 }
 
-bool holds(const std::vector<TaskNumber>& list, TaskNumber task) {
-  return std::find(list.begin(), list.end(), task) != list.end();
-}
-
 }  // namespace
 
 State::Task State::task_of(const Run& run, TaskNumber number) const {
@@ -160,17 +156,20 @@ void State::leave(Run& run, const Task& task) {
 }
 
 void State::wait_or_block(Run& run, const Task& task, Shape& shape) {
-  std::set<TaskNumber> others;
+  std::map<TaskNumber, bool> others;  // true: it must succeed
   if (task.course.tries == 0 && !MUTANT(task_forgets_the_order)) {
-    others.insert(task.spec.after.begin(), task.spec.after.end());
-    others.insert(task.spec.after_success.begin(), task.spec.after_success.end());
+    for (const TaskNumber other : task.spec.after) {
+      others[other] = false;
+    }
+    for (const TaskNumber other : task.spec.after_success) {
+      others[other] = true;
+    }
   }
   bool is_doomed = false;
-  std::erase_if(others, [&](TaskNumber other) {
-    const Course course = course_of(run.number, other);
+  std::erase_if(others, [&](const auto& other) {
+    const Course course = course_of(run.number, other.first);
     const bool has_ended = course.state == TaskState::kEnded;
-    is_doomed = is_doomed || (has_ended && !is_success(course.last.verdict) &&
-                              holds(task.spec.after_success, other));
+    is_doomed = is_doomed || (has_ended && !is_success(course.last.verdict) && other.second);
     return has_ended;
   });
   if (others.empty() && !is_doomed) {
@@ -180,8 +179,8 @@ void State::wait_or_block(Run& run, const Task& task, Shape& shape) {
   ++run.record->counts.blocked;
   // Also if it is doomed: the number of followers has a limit, and must not depend on whether the
   // task that it needs had failed when it was submitted, or when a snapshot was restored.
-  for (const TaskNumber other : others) {
-    run.followers[other].push_back(task.number);
+  for (const auto& [other, needs_success] : others) {
+    run.followers[other].push_back({task.number, needs_success});
   }
   if (is_doomed) {
     run.doomed.insert(task.number);
@@ -196,24 +195,20 @@ void State::release_followers(Run& run, TaskNumber ended, bool is_success) {
   if (found == run.followers.end()) {
     return;
   }
-  const std::vector<TaskNumber> followers = std::move(found->second);
+  const std::vector<Follower> followers = std::move(found->second);
   run.followers.erase(found);
-  for (const TaskNumber number : followers) {
+  for (const auto& [number, needs_success] : followers) {
     const auto blocked = run.blocked.find(number);
     if (blocked == run.blocked.end()) {
       continue;  // it was cancelled, or is doomed already
     }
-    if (is_success && blocked->second > 1) {
-      --blocked->second;
-      continue;
-    }
-    const Task task = task_of(run, number);
-    if (!is_success && holds(task.spec.after_success, ended)) {
+    if (!is_success && needs_success) {
       run.blocked.erase(blocked);
       run.doomed.insert(number);
     } else if (--blocked->second == 0) {
       run.blocked.erase(blocked);
       --run.record->counts.blocked;
+      const Task task = task_of(run, number);
       stand_in_line(run, task, shape_of(*run.pool, task.spec));
     }
   }
@@ -286,6 +281,11 @@ void State::occupy(Run& run, TaskNumber task, const Try& attempt, const Shape& s
     batch.lease = attempt.lease;
     run.pool->use(worker, worker.cpu_used + shape.needs.cpu);
     worker.memory_used += shape.needs.memory;
+    for (const Slots& slots : shape.needs.slots) {
+      if (slots.count != 0) {
+        worker.slots_used[std::string(slots.name)] += slots.count;
+      }
+    }
     run.pool->locks.insert(shape.needs.locks.begin(), shape.needs.locks.end());
   }
   batch.tasks.insert(task);
@@ -302,6 +302,12 @@ void State::vacate(Run& run, TaskNumber task, const Try& attempt) {
   const Needs& needs = batch->second.shape->needs;
   run.pool->use(worker, worker.cpu_used - needs.cpu);
   worker.memory_used -= needs.memory;
+  for (const Slots& slots : needs.slots) {
+    const auto used = worker.slots_used.find(slots.name);
+    if (slots.count != 0 && (used->second -= slots.count) == 0) {
+      worker.slots_used.erase(used);
+    }
+  }
   for (const std::string_view lock : needs.locks) {
     run.pool->locks.erase(std::string(lock));
   }

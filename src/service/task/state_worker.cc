@@ -44,11 +44,8 @@ uint64_t slots_of(const std::vector<Slots>& all, std::string_view name) {
 }
 
 uint64_t slots_used(const Worker& worker, std::string_view name) {
-  uint64_t count = 0;
-  for (const auto& [key, batch] : worker.batches) {
-    count += slots_of(batch.shape->needs.slots, name);
-  }
-  return count;
+  const auto found = worker.slots_used.find(name);
+  return found == worker.slots_used.end() ? 0 : found->second;
 }
 
 // True if the worker could run it when idle.
