@@ -185,8 +185,9 @@ struct Part {
   std::vector<std::string_view> ids;
   void (CoreBench::*run)();
 
-  [[nodiscard]] bool has(std::string_view id) const {
-    return std::find(ids.begin(), ids.end(), id) != ids.end();
+  [[nodiscard]] bool has(std::string_view prefix) const {
+    return std::any_of(ids.begin(), ids.end(),
+                       [prefix](std::string_view id) { return id.starts_with(prefix); });
   }
 };
 

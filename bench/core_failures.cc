@@ -40,6 +40,16 @@ struct CoreBench::Outside {
     host = std::make_unique<Host>(options);
   }
 
+  // Ends the process if a write has failed or was refused: its row would measure nothing.
+  static void must_succeed(const Status& status, std::string_view answer) {
+    Reader reader(answer);
+    const Status outcome = status.ok() ? service::decode_status(reader) : status;
+    if (!outcome.ok()) {
+      std::fprintf(stderr, "bench: a write failed: %s\n", outcome.to_string().c_str());
+      std::_Exit(1);
+    }
+  }
+
   // Makes one durable put; returns the node that answered.
   NodeId write(Duration limit) {
     bool done = false;
@@ -50,14 +60,18 @@ struct CoreBench::Outside {
     std::string body;
     service::kv::encode(put, body);
     service::Command command;
+    command.service = service::ServiceId::kKv;
     command.group = GroupId(1);
     command.body = body;
     command.timeout = limit;
-    host->node->propose(command,
-                        [&](const Status& status, std::string_view, const service::Origin& origin) {
-                          done = true;
-                          answered = status.ok() ? origin.node : NodeId();
-                        });
+    host->node->propose(
+        command, [&](const Status& status, std::string_view answer, const service::Origin& origin) {
+          if (status.ok()) {
+            must_succeed(status, answer);
+          }
+          done = true;
+          answered = status.ok() ? origin.node : NodeId();
+        });
     (void)host->run_until([&] { return done; }, limit + Duration::seconds(2));
     return answered;
   }
@@ -102,12 +116,16 @@ struct CoreBench::Outside {
     std::string body;
     service::kv::encode(service::kv::Command(std::move(many)), body);
     service::Command command;
+    command.service = service::ServiceId::kKv;
     command.group = GroupId(1 + (first / 500) % host->node->groups());
     command.body = body;
     command.timeout = Duration::seconds(60);
     ++open;
     host->node->propose(
-        command, [&open](const Status&, std::string_view, const service::Origin&) { --open; });
+        command, [&open](const Status& status, std::string_view answer, const service::Origin&) {
+          must_succeed(status, answer);
+          --open;
+        });
   }
 
   // Waits until every group has answered a linearizable read; returns false if that takes over a
@@ -120,6 +138,7 @@ struct CoreBench::Outside {
     service::kv::encode(get, body);
     for (uint32_t g = 1; g <= host->node->groups(); ++g) {
       service::Query query;
+      query.service = service::ServiceId::kKv;
       query.group = GroupId(g);
       query.body = body;
       query.timeout = Duration::seconds(60);
@@ -153,6 +172,7 @@ class SteadyWriter {
     std::string body;
     service::kv::encode(put, body);
     service::Command command;
+    command.service = service::ServiceId::kKv;
     command.group = GroupId(1 + writes_ % host_.node->groups());
     command.body = body;
     open_ = true;
