@@ -101,7 +101,10 @@ void mirror(Metrics& metrics, std::string_view name, std::string_view help, uint
 
 }  // namespace
 
-NodeAdmin::NodeAdmin(const Parts& parts) : parts_(parts), begun_(parts.clock.now()) {}
+NodeAdmin::NodeAdmin(const Parts& parts)
+    : parts_(parts),
+      begun_(parts.clock.now()),
+      certificate_end_(end_of_certificate(parts.config.tls_certificate)) {}
 
 NodeId NodeAdmin::leader_of(GroupId group) const {
   const node::Group* here = parts_.node.group(group);
@@ -284,7 +287,25 @@ bool NodeAdmin::serves(std::string& why) {
       return false;
     }
   }
-  return true;
+  // Later replicas come by moves, during which their groups have all their votes elsewhere.
+  is_rebuilt_ = is_rebuilt_ || has_rebuilt(*known, why);
+  return is_rebuilt_;
+}
+
+// A node that has lost data does not vote until a leader has sent the data again. If the next node
+// stopped before that, the group would have no majority.
+bool NodeAdmin::has_rebuilt(const meta::Map& known, std::string& why) const {
+  size_t lacking = 0;
+  for (uint32_t number = 0; number < known.groups.size(); ++number) {
+    const node::Group* const here = parts_.node.group(GroupId(number));
+    const bool is_named = meta::names(known.groups[number].reported.members, parts_.node.id());
+    lacking += (here == nullptr ? is_named : here->raft().suspect()) ? 1 : 0;
+  }
+  if (lacking != 0) {
+    why = "this node is still receiving the data of " + std::to_string(lacking) +
+          (lacking == 1 ? " group" : " groups") + "; do not stop another node";
+  }
+  return lacking == 0;
 }
 
 // ---- metrics -----------------------------------------------------------------------------------
@@ -292,9 +313,9 @@ bool NodeAdmin::serves(std::string& why) {
 void NodeAdmin::collect() {
   Metrics& metrics = parts_.metrics;
   const node::Counters& node = parts_.node.counters();
-  if (const Result<int64_t> days = days_left(parts_.config.tls_certificate); days.ok()) {
-    metrics.gauge("quorate_tls_certificate_days", "Until the node's certificate file ends.")
-        .set(*days);
+  if (certificate_end_.ok()) {
+    metrics.gauge("quorate_tls_certificate_days", "Days until the certificate in use expires.")
+        .set(days_until(*certificate_end_, parts_.clock.wall()));
   }
   mirror(metrics, "quorate_node_turns_total", "Turns of the node's loop.", node.turns);
   mirror(metrics, "quorate_node_proposals_total", "Commands proposed here.", node.proposals);

@@ -57,6 +57,7 @@ class NodeAdmin final : public edge::http::Admin {
  private:
   // Like ready(), but without the reasons that lie in this process alone.
   [[nodiscard]] bool serves(std::string& why);
+  [[nodiscard]] bool has_rebuilt(const service::meta::Map& known, std::string& why) const;
   // Null while this node has no copy of the meta group, or that is not bootstrapped yet.
   [[nodiscard]] const service::meta::Map* map() const { return parts_.placement.map(); }
   [[nodiscard]] NodeId leader_of(GroupId group) const;
@@ -69,7 +70,10 @@ class NodeAdmin final : public edge::http::Admin {
 
   Parts parts_;
   const Instant begun_;
+  // The end of the certificate that the node has loaded. The file may have been replaced since.
+  const Result<Stamp> certificate_end_;
   bool stopping_ = false;
+  bool is_rebuilt_ = false;
   LagWatch lag_;
   Metrics shown_;  // those of the node, and of objects that come and go
 };

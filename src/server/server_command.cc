@@ -150,7 +150,14 @@ int run(Config config, const std::vector<std::string>& doubts) {
     log.error("failed", {{"why", "pid_file: " + written.message()}});
     return 1;
   }
-  const os::Signals signals(assembly.loop(), {SIGTERM, SIGINT, SIGUSR1}, [&assembly](int signal) {
+  const os::Signals signals(assembly.loop(), {SIGTERM, SIGINT, SIGUSR1, SIGHUP}, [&](int signal) {
+    if (signal == SIGHUP) {  // hooks that renew certificates send it
+      log.warning(
+          "signal",
+          {{"what",
+            "SIGHUP reloads nothing: restart the node to use new settings or certificates"}});
+      return;
+    }
     assembly.stop(signal == SIGUSR1 ? Assembly::Others::kStopToo : Assembly::Others::kGoOn);
   });
   assembly.run();

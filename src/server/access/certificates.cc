@@ -239,15 +239,26 @@ Result<std::string> describe_certificate(const std::string& file) {
   return std::string(name) + "  " + (hosts.empty() ? "" : hosts + "  ") + "until " + until;
 }
 
-Result<int64_t> days_left(const std::string& file) {
+Result<Stamp> end_of_certificate(const std::string& file) {
   const Result<Certificate> certificate = read_certificate(file);
   RETURN_IF_ERROR(certificate);
-  int days = 0;
-  int seconds = 0;
-  if (ASN1_TIME_diff(&days, &seconds, nullptr, X509_get0_notAfter(certificate->get())) != 1) {
+  std::tm end = {};
+  if (ASN1_TIME_to_tm(X509_get0_notAfter(certificate->get()), &end) != 1) {
     return failed("reading the end of " + file);
   }
-  return days - (seconds < 0 ? 1 : 0);
+  return Stamp::from_millis(int64_t{::timegm(&end)} * 1'000);
+}
+
+int64_t days_until(Stamp end, Stamp now) {
+  constexpr int64_t kDayMillis = 86'400'000;
+  const int64_t left = end.millis() - now.millis();
+  return left / kDayMillis - (left < 0 ? 1 : 0);
+}
+
+Result<int64_t> days_left(const std::string& file) {
+  const Result<Stamp> end = end_of_certificate(file);
+  RETURN_IF_ERROR(end);
+  return days_until(*end, Stamp::from_millis(int64_t{std::time(nullptr)} * 1'000));
 }
 
 }  // namespace quorate::server

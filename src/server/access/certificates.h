@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "base/time.h"
 
 namespace quorate::server {
 
@@ -33,6 +34,9 @@ struct CertificateRequest {
 
 // "node-1.pem  node-1  localhost 127.0.0.1  until 2028-03-01", for people.
 [[nodiscard]] Result<std::string> describe_certificate(const std::string& file);
+[[nodiscard]] Result<Stamp> end_of_certificate(const std::string& file);
+// Whole days; negative after the end.
+[[nodiscard]] int64_t days_until(Stamp end, Stamp now);
 // The days until the certificate expires; negative if it has expired.
 [[nodiscard]] Result<int64_t> days_left(const std::string& file);
 
