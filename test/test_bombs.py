@@ -16,7 +16,7 @@ import time
 import pytest
 
 from bystander import Bystanders
-from cluster import Cluster
+from cluster import STEADY, Cluster
 from stopwatch import Stopwatch, slowness
 from test_overload import changes_of_leaders, command
 
@@ -40,6 +40,11 @@ SECONDS = 2
 def resident(node):
     with open(f"/proc/{node.process.pid}/statm", encoding="ascii") as file:
         return int(file.read().split()[1]) * 4096
+
+
+def most_resident(node):
+    with open(f"/proc/{node.process.pid}/status", encoding="ascii") as file:
+        return next(int(line.split()[1]) for line in file if line.startswith("VmHWM:")) * 1024
 
 
 def longest_wait(cluster, during):
@@ -440,6 +445,7 @@ def measure(cluster, bomb):
     return math.inf
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_bomb_disturbs_nobody(calm, kind):
     assert resp(calm.running()[0], ("SET", "{t}big", "x" * BIG)) == b"+OK\r\n"
@@ -455,16 +461,43 @@ def test_a_bomb_disturbs_nobody(calm, kind):
     assert max(waits.values()) < WAIT_MAX, waits
 
 
-def test_a_pipeline_may_copy_more_than_a_transaction(cluster):
+# One bomb of each kind, and small crowds.
+FEW = {
+    "transactions": KINDS["transactions"]["copy in a MULTI"],
+    "pipelined copies": KINDS["pipelined copies"]["EXPIRE"],
+    "unread values": KINDS["unread values"]["GET"],
+    "copies by a crowd": crowd(connect, command(*COPYING["COPY"]) + command("QUIT"), 5),
+    "values of a crowd": crowd(connect_http,
+                               request("PUT", KEY, b"x" * BIG, ["Connection: close"]), 5),
+    "values to a crowd": crowd(connect, command(*TELLING["GET"]) + command("QUIT"), 5),
+    "caches": KINDS["caches"]["with a log"],
+    "hashes": KINDS["hashes"]["HMGET"],
+    "watchers": KINDS["watchers"]["by RESP"],
+    "JSON": KINDS["JSON"]["many keys"],
+    "tasks": KINDS["tasks"]["cancelled runs"],
+}
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_node_serves_after_a_bomb_and_its_memory_is_bounded(directory, kind):
+    with Cluster(directory, count=1) as made:
+        node = made.start().nodes[1]
+        assert resp(node, ("SET", "{t}big", "x" * BIG)) == b"+OK\r\n"
+        FEW[kind](made)
+        assert node.client(60).insist("PUT", "/v1/kv/after", "x").ok
+        assert most_resident(node) < RESIDENT_MAX
+
+
+def test_a_pipeline_may_copy_more_than_a_transaction(steady):
     """On the way to another node a pipeline becomes one transaction, which nobody asked for."""
-    assert resp(cluster.running()[0], ("SET", "{t}big", "x" * BIG)) == b"+OK\r\n"
+    assert resp(steady.running()[0], ("SET", "{t}big", "x" * BIG)) == b"+OK\r\n"
     copies = [("COPY", "{t}big", f"{{t}}{at}", "REPLACE") for at in range(14)]
-    for node in cluster.running():
+    for node in steady.running():
         assert resp(node, *copies, lines=len(copies)) == b":1\r\n" * len(copies)
 
 
 def test_short_of_memory_a_node_refuses_growth_and_serves_the_rest(directory, keep):
-    with Cluster(directory, settings={"memory.state_max": "128MiB"}) as made:
+    with Cluster(directory, settings={**STEADY, "memory.state_max": "128MiB"}) as made:
         node = made.start().running()[0]
         client = node.client(30)
         value = "x" * (1 << 20)

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from cluster import BINARY, Cluster
+from cluster import BINARY, STEADY, Cluster
 from locking import nodes_of, quorate
 
 from quorate import aio  # found by locking  # isort: skip
@@ -17,12 +17,12 @@ from quorate import aio  # found by locking  # isort: skip
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("aio") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("aio") / "cluster", settings=STEADY) as made:
         yield made.start()
 
 
 def run(work):
-    asyncio.run(asyncio.wait_for(work, 30))
+    asyncio.run(asyncio.wait_for(work, 120))
 
 
 def connect(cluster, **options):

@@ -5,10 +5,11 @@ import pathlib
 import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from cluster import Cluster
+from cluster import STEADY, Cluster
 from locking import PACKAGE, nodes_of, quorate
 
 EXAMPLES = pathlib.Path(PACKAGE) / "examples"
@@ -16,7 +17,7 @@ EXAMPLES = pathlib.Path(PACKAGE) / "examples"
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("examples") / "cluster") as made:
+    with Cluster(tmp_path_factory.mktemp("examples") / "cluster", settings=STEADY) as made:
         yield made.start()
 
 
@@ -45,7 +46,7 @@ def test_types(tmp_path):
 
 
 def test_sessions(shared, monkeypatch):
-    testing = pytest.importorskip("fastapi.testclient")
+    from fastapi import testclient as testing  # pylint: disable=import-outside-toplevel
     monkeypatch.setenv("QUORATE_NODES", ",".join(nodes_of(shared)))
     monkeypatch.syspath_prepend(str(EXAMPLES))
     import sessions  # pylint: disable=import-error,import-outside-toplevel
@@ -55,8 +56,10 @@ def test_sessions(shared, monkeypatch):
         assert web.get("/me").json() == {"user": "ada"}
         assert web.post("/logout").status_code == 200
         assert web.get("/me").status_code == 401
-        refused = [response for response in (web.get("/me") for _ in range(100))
-                   if response.status_code == 429]
+        # All at once: on a slow machine, requests in a row would come no faster than their tokens.
+        with ThreadPoolExecutor(20) as threads:
+            responses = list(threads.map(web.get, ["/me"] * 100))
+        refused = [response for response in responses if response.status_code == 429]
         assert refused and int(refused[0].headers["retry-after"]) >= 1
 
 

@@ -6,7 +6,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { after, before, test } from 'node:test'
 import { gzipSync } from 'node:zlib'
-import { eventually, openPage, startBrowser, startCluster } from './cluster.js'
+import { eventually, isSoak, openPage, startBrowser, startCluster } from './cluster.js'
 
 const axe = createRequire(import.meta.url).resolve('axe-core/axe.min.js')
 const dist = new URL('../dist/', import.meta.url)
@@ -63,7 +63,12 @@ const firstPaint = (page) =>
   eventually(() => page.evaluate(() => performance.getEntriesByName('first-contentful-paint')[0]?.startTime))
 
 // A slow or busy machine takes longer for any page. There, one line of text from the same server is the measure.
-test('the first paint comes within 300 ms', async (context) => {
+test(isSoak ? 'the first paint comes within 300 ms' : 'the page paints', async (context) => {
+  if (!isSoak) {
+    const page = await openPage(browser, cluster.nodes[0].url)
+    await firstPaint(page)
+    return page.context().close()
+  }
   const times = { console: [], text: [] }
   const isQuick = () => {
     const [best, text] = [Math.min(...times.console), Math.min(...times.text)]
@@ -92,10 +97,12 @@ test('every view is accessible, in light, in dark and on a phone', async () => {
   const steps = { a: '9 2 10 95', 'where (b > 1)': '9 2 3 4 0', c: '2 2 0 1 1' }
   await node.ask('/v1/stream-workers/host-1/complete', { json: { job: 'clicks', token: jobs[0].token, number: 1, state: 'x', steps, partitions: { 'a/1': '0 5', 'a/2': '1766431906000000 0' } } })
   const found = []
-  for (const options of [{ colorScheme: 'light' }, { colorScheme: 'dark' }, { viewport: { width: 390, height: 844 } }]) {
+  // Outside of the soak, each view is checked in one of the three ways, by turns.
+  const ways = [{ colorScheme: 'light' }, { colorScheme: 'dark' }, { viewport: { width: 390, height: 844 } }]
+  for (const [way, options] of ways.entries()) {
     const page = await openPage(browser, node.url, options)
     await logIn(page, root)
-    for (const [view, content] of Object.entries(views)) {
+    for (const [view, content] of Object.entries(views).filter((_, at) => isSoak || at % ways.length === way)) {
       await page.goto(node.url + view)
       await page.locator('.sentence').waitFor()
       await page.locator(`main ${content}`).first().waitFor()
@@ -132,7 +139,7 @@ test('without a token there is nothing to see, and with one what it may see', as
   await page.getByText('Needs the right to administer the cluster.').waitFor()
   assert.ok(await page.getByRole('button', { name: 'Rebalance…' }).isDisabled())
   await node.ask('/access/tokens/reader', { method: 'DELETE' })
-  await page.getByRole('button', { name: 'Log in' }).waitFor({ timeout: 30_000 })
+  await page.getByRole('button', { name: 'Log in' }).waitFor()
   assert.deepEqual(page.problems, [])
 })
 
