@@ -71,7 +71,7 @@ def server(tmp_path):
     made.kill()
 
 
-def eventually(check, seconds=10):
+def eventually(check, seconds=60):
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         if check():

@@ -77,9 +77,9 @@ def test_a_registered_worker_outlives_the_leader(cluster):
     leader.start()
 
 
-def test_a_worker_taken_for_dead_and_its_successor_count_once(cluster):
+def test_a_worker_taken_for_dead_and_its_successor_count_once(steady):
     """A result belongs to an attempt, and only the newest attempt counts."""
-    client = cluster.running()[0].client(30)
+    client = steady.running()[0].client(30)
     attempts = []
     assert submit(client, "x").ok
     for name in ("first", "second"):

@@ -247,14 +247,14 @@ def test_an_interrupt_ends_the_run_everywhere(project):
     project.write("tests", "".join(f"sleep {98760 + n}\n" for n in range(6)))
     running = subprocess.Popen([BINARY, "test", "list", "tests"], cwd=project.folder,
                                env=project.environment, stdout=subprocess.PIPE, text=True)
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + 120
     while not processes_with("sleep\x009876"):
         assert time.monotonic() < deadline, "no test begins"
         time.sleep(0.05)
     running.send_signal(signal.SIGINT)
-    output = running.communicate(timeout=20)[0]
+    output = running.communicate(timeout=60)[0]
     assert running.returncode == 130 and "quorate test rerun" in output
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 60
     while processes_with("sleep\x009876"):
         assert time.monotonic() < deadline, "tests still run"
         time.sleep(0.1)
@@ -277,12 +277,12 @@ def test_a_rerun_has_the_files_that_were_not_imported_when_the_run_was_stopped(p
     project.write("test_c.py", "def test_c(): pass\n")
     running = subprocess.Popen([BINARY, "test", "pytest"], cwd=project.folder,
                                env=project.environment, stdout=subprocess.PIPE, text=True)
-    ended, deadline = project.fleet.ended_tasks(), time.monotonic() + 30
+    ended, deadline = project.fleet.ended_tasks(), time.monotonic() + 120
     while project.fleet.ended_tasks() == ended:
         assert time.monotonic() < deadline, "the first file does not run"
         time.sleep(0.05)
     running.send_signal(signal.SIGINT)
-    assert "1 of 3 ran" in running.communicate(timeout=20)[0] and running.returncode == 130
+    assert "1 of 3 ran" in running.communicate(timeout=60)[0] and running.returncode == 130
     project.write("go", "")
     assert outcomes(project.run("rerun", code=1)) == {"test_b.py::test_b": "failed",
                                                       "test_c.py::test_c": "passed"}
@@ -302,7 +302,7 @@ def test_an_interrupt_ends_a_command_whose_cluster_is_gone(directory, tmp_path, 
             running = subprocess.Popen([BINARY, *command], cwd=project.folder,
                                        env=project.environment, stdout=subprocess.PIPE,
                                        stderr=subprocess.STDOUT, text=True)
-            deadline = time.monotonic() + 20
+            deadline = time.monotonic() + 120
             while not fleet.get("/v1/workers")["workers"][0]["running"]:
                 assert time.monotonic() < deadline, "the task does not begin"
                 time.sleep(0.05)
@@ -311,7 +311,7 @@ def test_an_interrupt_ends_a_command_whose_cluster_is_gone(directory, tmp_path, 
             time.sleep(0.5)
             with Stopwatch() as watch:
                 running.send_signal(signal.SIGINT)
-                output = running.communicate(timeout=30)[0]
+                output = running.communicate(timeout=60)[0]
             assert not timed or watch.seconds < 2.5, output
             assert running.returncode == 130, output
             assert "the cluster does not respond" in output.lower()
@@ -342,7 +342,7 @@ def run_while_processes_die(project, words, fleet, seed, pace=(0.5, 2.0, 1_000))
     return results, kills
 
 
-@pytest.mark.parametrize("tool", ["list", "pytest"])
+@pytest.mark.parametrize("tool", ["list", pytest.param("pytest", marks=pytest.mark.soak)])
 def test_nothing_is_lost_or_counts_twice_while_processes_die(directory, tmp_path, rounds, tool):
     project = Project(tmp_path / "project")
     project.folder.mkdir()

@@ -27,8 +27,8 @@ def fill(cluster):
         assert http.put("/access/users/ada", json={"password": "correct horse"}).is_success
 
 
-def leads(node):
-    return any(group.get("role") == "leader" for group in node.status(60)["groups"])
+def leads_the_meta_group(node):
+    return node.status(60)["groups"][0]["role"] == "leader"
 
 
 def test_what_one_node_has_left_is_restored_into_a_new_cluster(directory, tmp_path, keep):
@@ -44,7 +44,7 @@ def test_what_one_node_has_left_is_restored_into_a_new_cluster(directory, tmp_pa
             node.kill()
             shutil.rmtree(node.data)
         # A leader that has not noticed yet would send them its map, and they would say less.
-        cluster.wait(lambda: "it leads yet" if leads(left) else "")
+        cluster.wait(lambda: "it leads yet" if leads_the_meta_group(left) else "")
         for node in lost:
             node.start()
         cluster.wait(lambda: "" if all("Do not delete" in (node.status() or {"ready_why": ""})

@@ -346,9 +346,9 @@ def test_counting_goes_on_while_leaders_are_killed(cluster, rounds, kind):
 # ---- while leaders move -------------------------------------------------------------------------
 
 @pytest.mark.parametrize("kind", ["plain", "cluster"])
-def test_planned_moves_of_leaders_are_not_seen_by_clients(cluster, rounds, kind):
+def test_planned_moves_of_leaders_are_not_seen_by_clients(steady, rounds, kind):
     """Each command is answered as if nothing had happened, once, and in its connection's order."""
-    cluster.wait_settled()
+    cluster = steady.wait_settled()
 
     def connect():
         if kind == "plain":

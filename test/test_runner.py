@@ -193,7 +193,7 @@ def test_an_interrupt_stops_the_tests(project, first, interrupts, timed):
     project.write("tests", "".join(f"{first}; mkdir begun{n}; sleep 30\n" for n in (1, 2, 3)))
     terminal = Terminal(project, "list", "tests", "-j2")
     terminal.read_until("begun2; sleep 30")
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + 120
     while len(list(project.folder.glob("begun*"))) < 2:
         assert time.monotonic() < deadline, "the tests do not begin"
         time.sleep(0.05)

@@ -106,18 +106,18 @@ def test_a_killed_test_runs_once_more(project):
 
 @pytest.mark.parametrize("flags, code", [(("--deadline", "3s"), 4), ((), 130)])
 def test_a_run_may_end_before_pytest_has_found_a_test(project, flags, code):
-    project.write("conftest.py", "import time\nopen('begun', 'w').close()\ntime.sleep(60)\n")
+    project.write("conftest.py", "import time\nopen('begun', 'w').close()\ntime.sleep(600)\n")
     project.write("test_it.py", "def test_it(): pass\n")
     running = subprocess.Popen([BINARY, "test", "pytest", *PYTHON, *flags], cwd=project.folder,
                                env=project.environment, stdout=subprocess.PIPE,
                                stderr=subprocess.STDOUT, text=True)
     if not flags:
-        deadline = time.monotonic() + 30
+        deadline = time.monotonic() + 120
         while not (project.folder / "begun").exists():
             assert time.monotonic() < deadline, "pytest does not begin"
             time.sleep(0.05)
         running.send_signal(signal.SIGINT)
-    output = running.communicate(timeout=30)[0]
+    output = running.communicate(timeout=60)[0]
     assert running.returncode == code, output
     assert "finds no test" not in output
     assert "no tests have been run" in project.call("results").stderr

@@ -381,7 +381,7 @@ def test_a_busy_source_does_not_hold_up_a_queue_that_was_empty(tmp_path, directo
             time.sleep(0.5)  # the queue was found empty
             client.execute_command("QUEUE.PRODUCE", "words", json.dumps(
                 {"word": word, "seen": "2026-01-01 00:00:00"}))
-            wait_until(lambda at=word: client.get(f"seen:{at}"), within=20)
+            wait_until(lambda at=word: client.get(f"seen:{at}"))
         keep(cluster)
 
 

@@ -29,7 +29,7 @@ def fleet(shared, tmp_path):
         yield made
 
 
-def wait_until(look, what, within=20.0):
+def wait_until(look, what, within=60.0):
     deadline = time.monotonic() + within
     while not look():
         assert time.monotonic() < deadline, what

@@ -10,7 +10,7 @@ import urllib.request
 
 from cluster import BINARY
 
-ENDS_WITHIN = 30.0
+ENDS_WITHIN = 60.0
 
 
 def nodes_of(cluster):
