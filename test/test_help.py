@@ -2,6 +2,7 @@
 """The help of the command line: each example runs against a cluster, and shows something."""
 import os
 import re
+import shutil
 import subprocess
 
 import pytest
@@ -186,3 +187,14 @@ def test_every_example_shows_something(shell, topic):
             wrong.append(f"{path}: the help has no example")
         wrong.extend(wrong_examples(shell, path, lines) if path not in NOT_HERE else [])
     assert not wrong, "\n".join(wrong)
+
+
+def test_bench_starts_the_program_beside_it_or_says_how_to_build_it(tmp_path):
+    """The gate does not build the benches, so a script stands in for them."""
+    shutil.copy(BINARY, tmp_path / "quorate")
+    command = [tmp_path / "quorate", "bench", "kv", "--quick"]
+    missing = subprocess.run(command, env={"PATH": ""}, capture_output=True, text=True, check=False)
+    assert missing.returncode == 2 and "./dev build bench" in missing.stderr
+    (tmp_path / "quorate-bench").write_text('#!/bin/sh\necho "$@"\n')
+    (tmp_path / "quorate-bench").chmod(0o755)
+    assert subprocess.check_output(command, text=True) == "kv --quick\n"
