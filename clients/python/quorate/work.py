@@ -2,6 +2,7 @@
 """Runs of tasks: what is submitted, what comes back, and the calls. Both twins use this."""
 from __future__ import annotations
 
+import inspect
 import json
 from dataclasses import dataclass, field
 from typing import (Any, Callable, Dict, Generic, Iterable, List, Mapping, Optional, Sequence,
@@ -31,7 +32,7 @@ class Needs(TypedDict, total=False):
     after: Sequence[int]           # places of tasks that must have ended
     after_success: Sequence[int]   # places of tasks that must have succeeded
     expected: float                # how long it takes: the longest starts first
-    time_limit: float              # it is ended after so long
+    time_limit: float              # it is ended after so long; only commands and `async def`
     retries: int                   # repeat it so many times if it fails
 
 
@@ -64,10 +65,18 @@ def command(*words: str, name: Optional[str] = None, **needs: Any) -> Work:
     return Work(name or " ".join(words), {"command": list(words)}, Needs(**needs))  # type: ignore
 
 
+def check_time_limit(function: Callable[..., Any], limit: Optional[float]) -> None:
+    """Refuses a time limit that a worker could not enforce."""
+    if limit and not inspect.iscoroutinefunction(function):
+        raise ValueError("time_limit needs an `async def` function or a command, because Python "
+                         "cannot stop a thread")
+
+
 class Task(Generic[R]):
     """A function that workers can run. To call it runs it here, as before."""
 
     def __init__(self, function: Callable[..., R], name: str, needs: Needs) -> None:
+        check_time_limit(function, needs.get("time_limit"))
         self.function, self.name, self.needs = function, name, needs
         self.__doc__ = function.__doc__
 

@@ -2,6 +2,8 @@
 """TaskWorker: runs the tasks that are functions of this program."""
 from __future__ import annotations
 
+import asyncio
+import inspect
 import json
 import math
 import os
@@ -10,7 +12,8 @@ import threading
 import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Any, Dict, Iterable, List, Mapping, Sequence, Set, Tuple
+from typing import (TYPE_CHECKING, Any, Awaitable, Dict, Iterable, List, Mapping, Optional,
+                    Sequence, Set, Tuple)
 
 from .calls import Call, Settings
 from .errors import (Error, LeaseLost, NotFound, ResourceExhausted, Unavailable,
@@ -19,7 +22,7 @@ from .keys import Keys, Options, split
 from .nodes import Nodes
 from .transport import Transport
 from .types import Text, duration, take_bytes
-from .work import Runs, Task
+from .work import Runs, Task, check_time_limit
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -51,8 +54,9 @@ class TaskWorker:
         worker.run()
 
     If the process dies, its tasks run elsewhere after `lease` seconds: a function may run twice,
-    but its result counts once. Python cannot end a thread, so `time_limit` does not stop one. After
-    stop(), results that the cluster does not take for `lease` seconds are given up.
+    but its result counts once. An `async def` function runs in an event loop of its own, and is
+    cancelled at its `time_limit`; other functions cannot have one. After stop(), results that the
+    cluster does not take for `lease` seconds are given up.
     """
 
     def __init__(self, tasks: Iterable[Task[Any]], nodes: Nodes = "127.0.0.1:8001",
@@ -163,7 +167,10 @@ class TaskWorker:
 
     def _do(self, lease: Mapping[str, Any]) -> None:
         begun = time.monotonic()
-        verdict, message, output = self._call(take_bytes(lease, "payload") or b"")
+        limit = lease.get("time_limit_ms", 0) / 1000 or None
+        verdict, message, output = self._call(take_bytes(lease, "payload") or b"", limit)
+        if limit and time.monotonic() - begun >= limit:  # also if it could not be cancelled
+            verdict, message = "timed_out", f"it did not end within {limit:g} s"
         result: Dict[str, Any] = {"attempt": lease["attempt"], "verdict": verdict,
                                   "duration": duration(time.monotonic() - begun),
                                   "message": message, "output": output, "output_size": len(output)}
@@ -172,10 +179,14 @@ class TaskWorker:
             self._results.append(result)
             self._changed.notify_all()
 
-    def _call(self, payload: bytes) -> Tuple[str, str, str]:
+    def _call(self, payload: bytes, limit: Optional[float]) -> Tuple[str, str, str]:
         try:
             work = json.loads(payload)
-            value = self._tasks[work["function"]](*work["args"], **work["kwargs"])
+            task = self._tasks[work["function"]]
+            check_time_limit(task.function, limit)
+            value = task(*work["args"], **work["kwargs"])
+            if inspect.isawaitable(value):
+                value = asyncio.run(_within(value, limit))
             output = json.dumps(value)
             if len(output) > _OUTPUT_MOST:
                 raise ValueError(f"the result has {len(output)} bytes; at most {_OUTPUT_MOST} are "
@@ -216,6 +227,10 @@ class TaskWorker:
                 if isinstance(error, (NotFound, LeaseLost)):
                     beat_at = time.monotonic() + _BEAT  # the next take registers again
                 time.sleep(0.1)
+
+
+async def _within(value: Awaitable[Any], limit: Optional[float]) -> Any:
+    return await asyncio.wait_for(value, limit)
 
 
 def _sendable(text: str) -> bytes:
