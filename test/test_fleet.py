@@ -275,7 +275,7 @@ def test_a_rerun_has_the_files_that_were_not_imported_when_the_run_was_stopped(p
     project.write("test_a.py", "def test_a(): pass\n")
     project.write("test_b.py", slow + "def test_b(): assert 0\n")
     project.write("test_c.py", "def test_c(): pass\n")
-    running = subprocess.Popen([BINARY, "test", "pytest"], cwd=project.folder,
+    running = subprocess.Popen([BINARY, "test", "pytest", "--lazy"], cwd=project.folder,
                                env=project.environment, stdout=subprocess.PIPE, text=True)
     ended, deadline = project.fleet.ended_tasks(), time.monotonic() + 120
     while project.fleet.ended_tasks() == ended:
@@ -352,7 +352,7 @@ def test_nothing_is_lost_or_counts_twice_while_processes_die(directory, tmp_path
     project.write("tests", "".join(f"sleep ${{PAUSE:-0}}; test {n} != 7\n" for n in range(count)))
     project.write("test_a.py", PYTEST.format(count=count // 2))
     project.write("test_b.py", PYTEST.format(count=count // 2))
-    words = ["list", "tests"] if tool == "list" else ["pytest"]
+    words = ["list", "tests"] if tool == "list" else ["pytest", "--divide"]
     expected = outcomes(project.run(*words, "--local", code=1))
     with Cluster(directory, 3) as cluster:
         cluster.start()

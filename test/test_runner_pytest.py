@@ -126,7 +126,9 @@ def test_a_run_may_end_before_pytest_has_found_a_test(project, flags, code):
 def test_a_crash_during_import_is_the_files_failure(project):
     project.write("test_import.py", "import os\nos._exit(3)\n")
     project.write("test_other.py", "def test_one(): pass\n")
-    results = project.run("pytest", *PYTHON, "-n1", code=1)
+    done = project.call("pytest", *PYTHON, "-n1")
+    assert done.returncode == 3 and "while it collected the tests" in done.stdout
+    results = project.run("pytest", *PYTHON, "-n1", "--lazy", code=1)
     assert outcomes(results) == {"test_import.py": "crashed", "test_other.py::test_one": "passed"}
 
 
@@ -160,7 +162,7 @@ def test_arguments_of_pytest_select(project):
     rows = [(["-k", "test_x"], {"test_a.py::test_x", "test_b.py::test_x"}),
             (["-m", "slow"], {"test_a.py::test_z"}),
             (["test_b.py", "test_a.py::test_y"], {"test_b.py::test_x", "test_a.py::test_y"}),
-            (["--whole", "-k", "not test_x"], {"test_a.py::test_y", "test_a.py::test_z"})]
+            (["--lazy", "-k", "not test_x"], {"test_a.py::test_y", "test_a.py::test_z"})]
     for words, expected in rows:
         assert set(project.run("pytest", *PYTHON, *words, code=0)) == expected, words
     wrong = project.call("pytest", *PYTHON, "--no-such-option")
@@ -210,7 +212,7 @@ def pytest_runtest_setup():
     while len(glob.glob("begun-*")) < 2 and time.monotonic() < end: time.sleep(0.02)
 """)
     project.write("test_slow.py", slow + "def test_new(): pass\n")
-    results = project.run("pytest", *PYTHON, "-n2", code=0)
+    results = project.run("pytest", *PYTHON, "-n2", "--divide", code=0)
     assert len(results) == 7
     assert {each["slot"] for each in results.values()} == {1, 2}
 

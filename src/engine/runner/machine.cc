@@ -123,6 +123,10 @@ void Machine::open_pytest(uint32_t slot, const Command& command, PytestOptions o
     fail(0, task.status().message());
     return;
   }
+  if (options_.on_output) {
+    (*task)->copy_output_to(
+        [this](Stream stream, std::string_view bytes) { options_.on_output(0, stream, bytes); });
+  }
   Slot& opened = slots_[slot];
   opened.pytest = task->get();
   opened.task = std::move(*task);

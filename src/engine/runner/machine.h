@@ -26,7 +26,7 @@ struct MachineOptions {
   PytestOptions pytest = {};  // `slot` is ignored
   bool ends_daemons = false;  // those that tests of pytest have left in sessions of their own
   int wake = -1;              // turn() also ends when this descriptor is readable
-  // Receives everything that the processes of kCommand and kGtest write; may be empty.
+  // Receives everything that processes write; may be empty. For pytest, the work is zero.
   std::function<void(uint32_t work, Stream stream, std::string_view bytes)> on_output = {};
 };
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The source of quorate_pytest.py, which the build puts into the binary.
+// The sources of quorate_pytest.py and quorate_controller.py, which the build puts into the binary.
 #pragma once
 
 #include <string_view>
@@ -8,5 +8,7 @@ namespace quorate::runner {
 
 extern const std::string_view kPytestPlugin;
 inline constexpr std::string_view kPytestPluginName = "quorate_pytest";
+extern const std::string_view kPytestController;
+inline constexpr std::string_view kPytestControllerName = "quorate_controller";
 
 }  // namespace quorate::runner

@@ -90,9 +90,11 @@ Result<std::unique_ptr<PytestTask>> PytestTask::start(ChildOptions child,
   Result<Child> started = Child::start(child);
   RETURN_IF_ERROR(started);
   fcntl(from_worker->read.get(), F_SETFL, O_NONBLOCK);
-  return std::unique_ptr<PytestTask>(new PytestTask(std::move(*started), std::move(on_event),
-                                                    std::move(to_worker->write),
-                                                    std::move(from_worker->read)));
+  std::unique_ptr<PytestTask> task(new PytestTask(std::move(*started), std::move(on_event),
+                                                  std::move(to_worker->write),
+                                                  std::move(from_worker->read)));
+  task->run_ = options.run;
+  return task;
 }
 
 PytestTask::PytestTask(Child child, OnEvent on_event, Descriptor to_worker, Descriptor from_worker)
@@ -180,6 +182,10 @@ void PytestTask::take_message(const json::object& message, Instant now) {
       const json::object& report = each.as_object();
       emit({Event::Type::kResult, 0, now, text_of(report, "name"), {}, report_from(report)});
     }
+  } else if (type == "log") {
+    Event log = {Event::Type::kLog, 0, now, text_of(message, "log")};
+    log.report.group = run_;
+    emit(std::move(log));
   } else if (type == "ready") {
     was_ready_ = true;
     is_waiting_ = true;
@@ -236,6 +242,7 @@ void PytestTask::end(Ending ending, Instant now) {
     emit(ended);
   }
   if (works_.empty()) {
+    ended.report.group = run_;
     emit(std::move(ended));
   }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // PytestTask: a pytest process that stays alive and receives one test file after the other.
 //
-// The other side of the conversation is pytest/quorate_pytest.py. The worker reads only after it
+// The other side of the conversation is quorate_pytest.py. The worker reads only after it
 // has said "ready", so a message to it is held back until then; otherwise both sides could wait for
 // each other with full pipes.
 #pragma once
@@ -62,6 +62,7 @@ class PytestTask : public Task {
 
   Descriptor to_worker_;
   Descriptor from_worker_;
+  std::string run_;         // Report::group of the events that belong to no work
   std::string line_;        // the beginning of a message
   std::deque<Work> works_;  // the first one runs, if has_begun_
   std::string name_;        // of the test that runs

@@ -1,29 +1,44 @@
 # SPDX-License-Identifier: Apache-2.0
 """The pytest worker of `quorate test pytest`.
 
-This plugin turns a pytest process into a worker that stays alive. It finds the test files, but
-imports none of them. Then it receives one file after the other through a pipe, runs it, and reports
-each test.
+This plugin turns a pytest process into a worker that stays alive. It collects the tests as pytest
+does. Then it receives one file after the other through a pipe, runs it, and reports each test. At
+its end it sends a log for the controller, which is quorate_controller.py.
 
 Fixtures stay alive between files. pytest decides after each test which fixtures the next test still
 needs. After the last test of a file this plugin asks for the next file at exactly that moment.
 
 Each message in either direction is a line with one JSON object.
 """
+import ast
+import base64
+import collections
 import json
 import os
+import pathlib
+import shutil
 import socket
 import sys
+import tempfile
+import zlib
 
 import pytest
 
 SETTINGS = json.loads(os.environ.pop("QUORATE_PYTEST"))
+FOLDER = os.path.dirname(os.path.abspath(__file__))
+ROLE = os.environ.pop("QUORATE_PYTEST_CONTROLLER", None)
+# The controller's input for the workers.
+START = ast.literal_eval(os.environ.pop("QUORATE_PYTEST_START", "{}"))
+
+if ROLE is not None:
+    from quorate_controller import Controller
+    for variable in ("WORKER", "WORKER_COUNT", "TESTRUNUID"):
+        del os.environ["PYTEST_XDIST_" + variable]
 
 
 def _restore_paths():
     """Tests and their processes must not see how this file was found."""
-    folder = os.path.dirname(os.path.abspath(__file__))
-    sys.path[:] = [path for path in sys.path if path != folder]
+    sys.path[:] = [path for path in sys.path if path != FOLDER]
     if SETTINGS["pythonpath"] is None:
         os.environ.pop("PYTHONPATH", None)
     else:
@@ -80,11 +95,33 @@ def file_of(node):
     return node
 
 
+def groups_of(item):
+    """The names in @pytest.mark.xdist_group("name"): tests that must share a process."""
+    return [str([*mark.args, *mark.kwargs.values(), "default"][0])
+            for mark in item.iter_markers("xdist_group")]
+
+
 def group_of(item):
-    """The name in @pytest.mark.xdist_group("name"): tests that must not run at the same time."""
-    mark = item.get_closest_marker("xdist_group")
-    names = [*mark.args, *mark.kwargs.values(), "default"] if mark else [""]
-    return str(names[0])
+    return [*groups_of(item), ""][0]
+
+
+def join_groups(items):
+    """Moves the tests of all files that share a group into the file with the smallest name."""
+    joined, first_files = {}, {}
+
+    def owner_of(file):
+        while file in joined:
+            file = joined[file]
+        return file
+
+    for file, tests in items.items():
+        for group in {group for item in tests for group in groups_of(item)}:
+            owners = {owner_of(file), owner_of(first_files.setdefault(group, file))}
+            joined.update(dict.fromkeys(owners - {min(owners)}, min(owners)))
+    before = dict(items)
+    items.update({file: [] for file in before})
+    for file, tests in before.items():
+        items[owner_of(file)] += tests
 
 
 def shortened(text):
@@ -143,46 +180,103 @@ class Result:
             self.fields["output"] += heading + shortened(content).rstrip("\n") + "\n"
 
 
+class Log:
+    """All that the controller needs from this process."""
+
+    def __init__(self):
+        self.attempts = []
+        self.warnings = {}
+        self.coverage = None  # the folder of the data files
+
+    def add(self, config, name, result, reports):
+        fields = [config.hook.pytest_report_to_serializable(config=config, report=report)
+                  for report in reports]
+        self.attempts.append(json.dumps(
+            {"name": name, "failed": result["outcome"] == "failed", "reports": fields},
+            default=str, skipkeys=True))
+
+    def pack(self, config, ids):
+        files = sorted(pathlib.Path(self.coverage).iterdir()) if self.coverage else []
+        rest = json.dumps({
+            "worker": SETTINGS["worker"], "ids": ids, "warnings": list(self.warnings),
+            "output": ascii(config.workeroutput),
+            "coverage": [base64.b64encode(file.read_bytes()).decode() for file in files]})
+        if self.coverage:
+            shutil.rmtree(self.coverage, ignore_errors=True)
+        text = f'{{"attempts": [{",".join(self.attempts)}], {rest[1:]}'
+        return base64.b64encode(zlib.compress(text.encode(), 1)).decode()
+
+
 class Worker:
     """The plugin's hooks, and the loop over the files that it receives."""
 
     def __init__(self):
         self.pipe = Pipe(SETTINGS["read"], SETTINGS["write"])
+        self.log = Log()
         self.session = None
-        self.nodes = {}   # by file: what was found in it without importing it
-        self.items = {}   # by file: its tests, once it was imported
+        self.nodes = {}     # by file: what was found in it without importing it
+        self.items = {}     # by file: its tests, once it was imported
+        self.names = {}     # by test: its id, with a number if several tests have that id
+        self.problems = {}  # by file or folder: results of what could not be collected
         self.result = Result()
-        self.lost = []    # reports of folders and files that could not be collected
+        self.reports = []   # of the test that runs
         self.command = None
         self.has_asked = False
         self.holds_session = False
         self.failures = 0
+        self.has_failed_reports = False
+        self.status = None  # the exit code that the tests explain; None before the end
 
     # ---- start ----------------------------------------------------------------------------------
 
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
+    def pytest_load_initial_conftests(self, early_config):
+        """pytest-cov erases data files when it starts, so each process needs its own folder."""
+        if START.get("version", pytest.__version__) != pytest.__version__:
+            raise pytest.UsageError(f"quorate: this worker has pytest {pytest.__version__} in "
+                                    f"{sys.prefix}, but the client has {START['version']}")
+        if getattr(early_config.known_args_namespace, "cov_source", None):
+            self.log.coverage = tempfile.mkdtemp(prefix="coverage-", dir=FOLDER)
+            os.environ["COVERAGE_FILE"] = os.path.join(self.log.coverage, ".coverage")
+        yield
+
     @pytest.hookimpl(hookwrapper=True)
     def pytest_cmdline_main(self, config):
-        """Before all plugins look at it: this is a worker, like one of pytest-xdist."""
+        """Makes this process a worker, before other plugins look at the configuration.
+
+        The exit code of the process is 0 unless something has failed that is not a test.
+        """
+        self._become_worker(config)
+        outcome = yield
+        if self.status is not None and outcome.excinfo is None:
+            self.pipe.send("log", log=self.log.pack(config, list(self.names.values())))
+            if outcome.get_result() == self.status:
+                outcome.force_result(0)
+
+    @staticmethod
+    def _become_worker(config):
+        inputs = START.get("inputs", [{}])
         config.workerinput = {
             "workerid": SETTINGS["worker"], "workercount": SETTINGS["workers"],
-            "testrunuid": SETTINGS["run"], "randomly_seed": SETTINGS["seed"],
-            "mainargv": sys.argv, "cov_master_host": socket.gethostname(),
-            "cov_master_topdir": str(config.rootpath), "cov_master_rsync_roots": []}
+            "testrunuid": SETTINGS["run"], "randomly_seed": SETTINGS["seed"], "mainargv": sys.argv,
+            **inputs[int(SETTINGS["worker"][2:]) % len(inputs)],
+            # The log carries the data files, so pytest-cov can act as on a single machine.
+            "cov_master_host": socket.gethostname(), "cov_master_topdir": os.getcwd()}
         config.workeroutput = {}
         config.option.maxfail = 0
         config.option.usepdb = False
+        config.option.no_header = True
+        if config.option.basetemp:  # each process empties its folder
+            os.makedirs(config.option.basetemp, exist_ok=True)
+            config.option.basetemp = os.path.join(config.option.basetemp, f"worker-{os.getpid()}")
         if hasattr(config.option, "numprocesses"):  # "-n 4" in the project's settings
             config.option.numprocesses = None
+            config.option.distload = False
             config.option.dist = "no"
             config.option.tx = []
-        yield
-
-    @pytest.hookimpl(trylast=True)
-    def pytest_configure(self, config):
-        # "-p no:terminal" would make pytest refuse the options of the reporter.
-        reporter = config.pluginmanager.getplugin("terminalreporter")
-        if reporter is not None:
-            config.pluginmanager.unregister(reporter)
+        if START.get("remote") and "pytest_rerunfailures" in sys.modules:
+            # It would connect to the controller on 127.0.0.1, which is another machine.
+            sys.modules["pytest_rerunfailures"].HAS_PYTEST_HANDLECRASHITEM = False
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection(self, session):
@@ -192,12 +286,27 @@ class Worker:
             session.genitems = lambda node: self._keep(node) if file_of(node) else original(node)
         session.perform_collect()
         session.genitems = original
+        self._name(session.items)
         for item in session.items:
             self.items.setdefault(self._name_of(item), []).append(item)
+        join_groups(self.items)
         self.nodes.update(self.items)
-        self.pipe.send("files", files=list(self.nodes), lost=self.lost)
-        self.lost = []
+        lost = []
+        for path in list(self.problems):
+            if (session.config.rootpath / path).is_file():
+                self.nodes.setdefault(path, [])
+            else:
+                lost += self.problems[path]
+        self.pipe.send("files", files=list(self.nodes), lost=lost)
         return True
+
+    def _name(self, items):
+        """The second result with one name would be taken for a repetition of the first."""
+        counts = collections.Counter()
+        for item in items:
+            counts[item.nodeid] += 1
+            number = counts[item.nodeid]
+            self.names[id(item)] = item.nodeid + (f" #{number}" if number > 1 else "")
 
     @staticmethod
     def _name_of(node):
@@ -218,7 +327,19 @@ class Worker:
                 (self._run if command["type"] == "run" else self._list)(session, command)
                 self.pipe.send("ended")
         self._end_session(session)
+        objection = session.shouldfail or session.shouldstop  # of a plugin
+        if objection:
+            print(f"\nthe session was stopped: {objection}")
+            session.testsfailed += 1
+        self.status = 1 if self.has_failed_reports else 0 if session.testscollected else 5
+        self.status = -1 if objection else self.status
         return True
+
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
+    def pytest_sessionfinish(self, session, exitstatus):
+        session.config.workeroutput.update(exitstatus=int(exitstatus), shouldfail=False,
+                                           shouldstop=False)
+        yield
 
     def _wait_for_command(self):
         if self.command is None:
@@ -243,51 +364,71 @@ class Worker:
         if self.command is None and self.holds_session:
             return [self.session]
         is_file = self.command is not None and self.command["type"] == "run"
-        return self.nodes.get(self.command["file"]) if is_file else None
+        if not is_file:
+            return None
+        file = self.command["file"]
+        nodes = self._chosen(self.command) if file in self.items else self.nodes.get(file)
+        return nodes or [self.session]
 
-    def _import(self, session, file):
-        """The tests of a file. What went wrong is reported as a result of its own."""
+    def _import(self, session, command):
+        """The chosen tests of a file. What went wrong is reported as a result of its own."""
         self.pipe.send("begun")
-        items = self._items_of(session, file)
-        for report in self.lost:
-            self.pipe.send("result", **report)
-        self.lost = []
+        file = command["file"]
+        self._collect(session, file)
+        items = self._chosen(command)
+        problems = self.problems.get(file, [])
+        if file not in self.nodes:
+            failures = [each for results in self.problems.values() for each in results
+                        if each["outcome"] == "failed"]
+            problems = [{**Result().fields, "name": file, "outcome": "failed",
+                         "message": "pytest finds no test of this file here",
+                         "output": "".join(each["output"] for each in failures[:3])}]
+        if command["without"] or not command["names"] or len(items) < len(command["names"]):
+            for result in problems:
+                self.pipe.send("result", **result)
         return items
 
+    def _chosen(self, command):
+        items, names = self.items[command["file"]], set(command["names"])
+        if not command["without"] and names.difference(self.names[id(item)] for item in items):
+            # join_groups() may have moved them to another file.
+            items = [item for tests in self.items.values() for item in tests]
+        return [item for item in items
+                if not names or (self.names[id(item)] in names) != command["without"]]
+
     def _list(self, session, command):
-        items = self._import(session, command["file"])
-        self.pipe.send("found", names=[item.nodeid for item in items],
+        items = self._import(session, command)
+        self.pipe.send("found", names=[self.names[id(item)] for item in items],
                        groups=[group_of(item) for item in items])
 
     def _run(self, session, command):
-        items = self._import(session, command["file"])
-        if command["names"]:
-            names = set(command["names"])
-            items = [item for item in items if (item.nodeid in names) != command["without"]]
-        self.pipe.send("found", names=[item.nodeid for item in items])
+        items = self._import(session, command)
+        self.pipe.send("found", names=[self.names[id(item)] for item in items])
         if items:
             self._end_old_fixtures(session, items[0])
         for item, following in zip(items, [*items[1:], NextTest(self)]):
             if self._must_stop():
                 break
-            self.pipe.send("started", name=item.nodeid)
-            self.result = Result()
+            name = self.names[id(item)]
+            self.pipe.send("started", name=name)
+            self.result, self.reports = Result(), []
             session.config.hook.pytest_runtest_protocol(item=item, nextitem=following)
             self.failures += self.result.fields["outcome"] == "failed"
-            self.pipe.send("result", name=item.nodeid, group=group_of(item), **self.result.fields)
+            self.pipe.send("result", name=name, group=group_of(item), **self.result.fields)
+            self.log.add(session.config, name, self.result.fields, self.reports)
 
     def _must_stop(self):
         """The run ends after so many failures: of this worker, or of all of them."""
         return 0 < SETTINGS["failures_max"] <= self.failures or os.path.exists(SETTINGS["stop"])
 
-    def _items_of(self, session, file):
+    def _collect(self, session, file):
         if file not in self.items:
             items = [item for node in self.nodes.get(file, []) for item in session.genitems(node)]
             session.items = items
             session.config.hook.pytest_collection_modifyitems(
                 session=session, config=session.config, items=items)
             self.items[file] = items
-        return self.items[file]
+            self._name(items)
 
     def _end_old_fixtures(self, session, item):
         """The file that was announced may have had no tests, and this one needs other fixtures."""
@@ -311,14 +452,29 @@ class Worker:
 
     def pytest_runtest_logreport(self, report):
         self.result.add(report)
+        self.reports.append(report)
+        self.has_failed_reports |= report.failed and not hasattr(report, "wasxfail")
 
     def pytest_collectreport(self, report):
         if not report.passed:
-            result = Result()
+            result, name = Result(), report.nodeid or "."
             result.add(report)
-            self.lost.append({"name": report.nodeid or ".", **result.fields})
+            self.problems.setdefault(name.partition("::")[0], []).append(
+                {"name": name, **result.fields})
+            self.log.add(self.session.config, name, result.fields, [report])
+            self.has_failed_reports |= report.failed
+
+    def pytest_warning_recorded(self, warning_message, when, nodeid):
+        if when != "config":  # the controller has these, too
+            each = warning_message
+            self.log.warnings[str(each.message), each.category.__name__, str(each.filename),
+                              each.lineno, when, nodeid] = None
 
 
 def pytest_addoption(pluginmanager):
     """The first hook that pytest calls."""
-    pluginmanager.register(Worker(), "quorate_worker")
+    if ROLE is None:
+        pluginmanager.register(Worker(), "quorate_worker")
+    else:
+        pipe = Pipe(SETTINGS["read"], SETTINGS["write"])
+        pluginmanager.register(Controller(pipe, SETTINGS, FOLDER, ROLE), "quorate_controller")

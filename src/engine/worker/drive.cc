@@ -8,8 +8,10 @@
 #include <utility>
 
 #include "engine/runner/machine.h"
+#include "engine/runner/plan/conclusion.h"
 #include "engine/runner/plan/words.h"
 #include "engine/worker/display.h"
+#include "engine/worker/pytest_controller.h"
 
 namespace quorate::cli {
 namespace {
@@ -20,7 +22,6 @@ using runner::Machine;
 // Tests that are asked to end have this long.
 constexpr Duration kGrace = Duration::seconds(3);
 constexpr int kPytestUsage = 4;
-constexpr int kPytestInternalError = 3;
 
 class Drive {
  public:
@@ -34,9 +35,8 @@ class Drive {
 
   Driven go() {
     if (options_.pytest) {
-      run_.expect_files(true);
-      for (uint32_t slot = 0; slot < run_.slots(); ++slot) {
-        machine_.open_pytest(slot, *options_.pytest);
+      if (const std::optional<TestExit> exit = open_pytest()) {
+        return {*exit, began_, Machine::now() - began_};
       }
     } else {
       display_.open();
@@ -45,21 +45,48 @@ class Drive {
       step();
     }
     machine_.quit();
-    quits_ = true;
     while (!machine_.is_idle()) {
       step();
     }
     run_.record_rest();
+    close_pytest();
     const Instant end = Machine::now();
     if (exit_ != TestExit::kUsage && exit_ != TestExit::kInfrastructure) {
       display_.close(end);
     }
-    const bool has_failed = run_.ledger().failures() > 0;
-    return {exit_ == TestExit::kPassed && has_failed ? TestExit::kFailed : exit_, began_,
-            end - began_};
+    const bool has_ended = exit_ == TestExit::kPassed;
+    return {has_ended ? exit_of(run_) : exit_, began_, end - began_, has_ended};
   }
 
  private:
+  // Returns the exit code if no test is to run.
+  std::optional<TestExit> open_pytest() {
+    controller_.emplace(PytestController::Options{*options_.pytest, machine_options().pytest, false,
+                                                  options_.divides, deadline_},
+                        signals_, display_);
+    if (const std::optional<TestExit> exit = controller_->open()) {
+      return exit;
+    }
+    runner::Command command = *options_.pytest;
+    command.environment.push_back(controller_->variable());
+    run_.expect_files(true);
+    for (uint32_t slot = 0; slot < run_.slots(); ++slot) {
+      machine_.open_pytest(slot, command);
+    }
+    return std::nullopt;
+  }
+
+  void close_pytest() {
+    if (!controller_ || exit_ != TestExit::kPassed) {
+      return;
+    }
+    exit_ = controller_->close(run_.ledger()).value_or(exit_);
+    if (controller_->failure()) {
+      run_.add_result(std::string(runner::kPytestSession), *controller_->failure());
+      show(Machine::now());
+    }
+  }
+
   [[nodiscard]] runner::MachineOptions machine_options() const {
     runner::MachineOptions machine;
     machine.environment = runner::inherited_environment();
@@ -75,7 +102,10 @@ class Drive {
   }
 
   void start_all() {
-    while (const auto work = run_.take()) {
+    while (auto work = run_.take()) {
+      if (controller_) {
+        work->command.environment.push_back(controller_->variable());
+      }
       machine_.start(*work);
     }
     machine_.settle();
@@ -105,6 +135,8 @@ class Drive {
       display_.open();
     } else if (event.type == Event::Type::kResult) {
       run_.add_result(event.name, event.report);
+    } else if (event.type == Event::Type::kLog) {
+      controller_->add_log(event.name);
     } else if (event.type == Event::Type::kEnded) {
       take_end_of_pytest(event);
     }
@@ -113,20 +145,16 @@ class Drive {
   // A pytest process has ended without work.
   void take_end_of_pytest(const Event& event) {
     if (!has_files_ && exit_ == TestExit::kPassed) {
-      display_.print(event.report.message + event.report.output + "\n");
+      display_.print(event.report.message + event.report.output + "\nquorate: pytest ended with " +
+                     describe(event.ending) + " while it collected the tests\n");
       exit_ = event.ending.exit_code == kPytestUsage ? TestExit::kUsage : TestExit::kInfrastructure;
       run_.interrupt();
       machine_.signal(SIGTERM);
       kill_at_ = Machine::now() + kGrace;
     }
-    const bool is_broken =
-        event.ending.signal != 0 || event.ending.exit_code == kPytestInternalError;
-    if (quits_ && is_broken && kill_at_ == Instant::never()) {
-      runner::Report report;
-      report.outcome = runner::Outcome::kCrashed;
-      report.message = "after its last test, a pytest process ended with " + describe(event.ending);
-      report.output = event.report.output;
-      run_.add_result("pytest", std::move(report));
+    std::optional<runner::Report> failure = runner::failure_of_session(event);
+    if (failure && kill_at_ == Instant::never()) {
+      run_.add_result(std::string(runner::kPytestSession), std::move(*failure));
     }
   }
 
@@ -170,15 +198,25 @@ class Drive {
   Display display_;
   runner::Signals signals_;
   Machine machine_;
+  std::optional<PytestController> controller_;
   Instant deadline_;
   Instant kill_at_ = Instant::never();  // of processes that were asked to end
   TestExit exit_ = TestExit::kPassed;
   bool has_files_ = false;
-  bool quits_ = false;
   bool has_stopped_ = false;
 };
 
 }  // namespace
+
+TestExit exit_of(const runner::Progress& run) {
+  switch (runner::conclude(run)) {
+    case runner::Conclusion::kPassed: return TestExit::kPassed;
+    case runner::Conclusion::kFailed: return TestExit::kFailed;
+    case runner::Conclusion::kEmpty: return TestExit::kUsage;
+    case runner::Conclusion::kIncomplete: break;
+  }
+  return TestExit::kInfrastructure;
+}
 
 Driven drive(runner::Run& run, Terminal& terminal, const DriveOptions& options) {
   return Drive(run, terminal, options).go();

@@ -27,7 +27,8 @@ struct DriveOptions {
   std::string folder;  // for files that exist during the run
   // With pytest, the tests are found by the processes that run them.
   std::optional<runner::Command> pytest;
-  bool whole = false;  // every pytest process imports all files first
+  bool whole = false;    // every pytest process imports all files first
+  bool divides = false;  // the tests of a file may run in different processes
   // Adds the files that pytest has found to the run.
   std::function<void(const std::vector<std::string>&)> on_files;
 };
@@ -36,7 +37,11 @@ struct Driven {
   TestExit exit = TestExit::kPassed;
   Instant began;
   Duration duration;
+  bool has_ended = false;  // the run began and was not stopped, so `exit` is that of exit_of()
 };
+
+// The exit code of a run that was not stopped.
+[[nodiscard]] TestExit exit_of(const runner::Progress& run);
 
 [[nodiscard]] Driven drive(runner::Run& run, Terminal& terminal, const DriveOptions& options);
 

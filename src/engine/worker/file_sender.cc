@@ -60,7 +60,7 @@ void FileSender::serve(const std::string& address, const std::string& attempt) {
   }
 }
 
-std::vector<std::string> FileSender::end_sessions() {
+SessionEnds FileSender::end_sessions() {
   std::set<std::string> addresses;
   {
     const std::lock_guard lock(mutex_);
@@ -73,18 +73,26 @@ std::vector<std::string> FileSender::end_sessions() {
       workers.push_back(std::move(*worker));
     }
   }
-  std::vector<std::string> errors;
+  SessionEnds ends;
   for (const KeyedStream& worker : workers) {
     Result<std::string> answer = worker.receive();
     for (int waits = 1; answer.status().code() == Code::kTimeout && waits < kWaitsForSessions;
          ++waits) {
       answer = worker.receive();
     }
-    if (answer.ok() && answer->starts_with(kEnded) && answer->size() > kEnded.size()) {
-      errors.push_back(answer->substr(kEnded.size()));
+    if (!answer.ok() || !answer->starts_with(kEnded)) {
+      continue;
+    }
+    const size_t end = std::min(answer->find('\n'), answer->size());
+    std::istringstream logs(answer->substr(kEnded.size(), end - kEnded.size()));
+    for (std::string log; logs >> log;) {
+      ends.logs.push_back(log);
+    }
+    if (end + 1 < answer->size()) {
+      ends.errors.push_back(answer->substr(end + 1));
     }
   }
-  return errors;
+  return ends;
 }
 
 std::vector<std::string> FileSender::take_problems() {

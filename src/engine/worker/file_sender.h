@@ -18,6 +18,11 @@
 
 namespace quorate::tasks {
 
+struct SessionEnds {
+  std::vector<std::string> logs;    // one for each pytest process, for the controller
+  std::vector<std::string> errors;  // one for each worker where something failed after the tests
+};
+
 class FileSender {
  public:
   // `list` finds the files when the first worker wants them, and again after a worker did not get
@@ -31,9 +36,8 @@ class FileSender {
 
   // The worker at this address has a task of the run.
   void serve(const std::string& address, const std::string& attempt);
-  // Ends the pytest processes of the run on all its workers. Returns the errors of the fixtures of
-  // their sessions, one text for each worker that had any.
-  [[nodiscard]] std::vector<std::string> end_sessions();
+  // Ends the pytest processes of the run on all its workers.
+  [[nodiscard]] SessionEnds end_sessions();
   // Returns what went wrong since the last call.
   [[nodiscard]] std::vector<std::string> take_problems();
 

@@ -16,6 +16,7 @@
 #include <utility>
 
 #include "cli/session.h"
+#include "engine/runner/plan/conclusion.h"
 #include "engine/runner/plan/words.h"
 #include "engine/worker/display.h"
 #include "engine/worker/environment.h"
@@ -23,6 +24,7 @@
 #include "engine/worker/fleet_plan.h"
 #include "engine/worker/payload.h"
 #include "engine/worker/project_files.h"
+#include "engine/worker/pytest_controller.h"
 #include "engine/worker/pytest_lister.h"
 #include "engine/worker/run_follower.h"
 #include "engine/worker/sources.h"
@@ -103,11 +105,18 @@ class FleetDrive {
                      lister_->take(event);
                    }
                  }),
-        calls_(with_notice(client_), runner::Signals::has_any) {
-    describe_run();
-  }
+        calls_(with_notice(client_), runner::Signals::has_any) {}
 
   FleetRun go() {
+    if (options_.pytest) {
+      controller_.emplace(PytestController::Options{*options_.pytest, machine_options().pytest,
+                                                    true, options_.test.divides, deadline_},
+                          signals_, display_);
+      if (const std::optional<TestExit> exit = controller_->open()) {
+        return {{*exit, began_, Machine::now() - began_}, "", key_};
+      }
+    }
+    describe_run();
     if (wait_for_workers()) {
       prepare();
       while (!is_over()) {
@@ -121,7 +130,10 @@ class FleetDrive {
     if (exit_ != TestExit::kUsage && exit_ != TestExit::kInfrastructure) {
       display_.close(end);
     }
-    return {{exit(), began_, end - began_}, next_position_ == 1 ? "" : run_.name, key_};
+    const bool has_ended = exit_ == TestExit::kPassed;
+    return {{has_ended ? exit_of(tracker_) : exit_, began_, end - began_, has_ended},
+            next_position_ == 1 ? "" : run_.name,
+            key_};
   }
 
  private:
@@ -133,6 +145,7 @@ class FleetDrive {
     machine.wake = wake_.get();
     machine.pytest.folder = options_.folder;
     machine.pytest.run = key_;
+    machine.pytest.whole = !options_.test.lazy;
     return machine;
   }
 
@@ -144,8 +157,10 @@ class FleetDrive {
     shared.marker = marker_.path();
     shared.key = key_;
     shared.drops_output_of_successes = true;
-    shared.pytest_whole = options_.test.whole;
     if (options_.pytest) {
+      shared.pytest_whole = !options_.test.lazy;
+      shared.pytest_time_limit = options_.test.time_limit;
+      shared.environment.push_back(controller_->variable());
       shared.pytest = options_.pytest->words;
     }
     const std::string project = fs::path(shared.folder).filename().string();
@@ -181,7 +196,8 @@ class FleetDrive {
       if (!std::exchange(has_said, true)) {
         display_.print("Waiting for a worker: the pool " + run_.pool + " of " +
                        client_.nodes.front() + " has none.\nTo start one: quorate worker --node " +
-                       client_.nodes.front() + "\nTo run the tests here: --local\n");
+                       client_.nodes.front() + " --pool " + run_.pool +
+                       "\nTo run the tests here: --local\n");
       }
       machine_.turn(std::min(Machine::now() + Duration::seconds(1), deadline_));
       take_signals();
@@ -196,8 +212,9 @@ class FleetDrive {
       if (options_.test.only) {
         submit(chosen_tests(), true);
       } else {
-        lister_ = std::make_unique<PytestLister>(machine_, *options_.pytest, options_.test,
-                                                 options_.store);
+        runner::Command command = *options_.pytest;
+        command.environment.push_back(controller_->variable());
+        lister_ = std::make_unique<PytestLister>(machine_, command, options_.test, options_.store);
         return;
       }
     } else {
@@ -406,7 +423,8 @@ class FleetDrive {
 
   void fail_lister(const Event& event) {
     constexpr int kWrongUsage = 4;
-    display_.print(event.report.message + event.report.output + "\n");
+    display_.print(event.report.message + event.report.output + "\nquorate: pytest ended with " +
+                   describe(event.ending) + " while it collected the tests\n");
     exit_ = event.ending.exit_code == kWrongUsage ? TestExit::kUsage : TestExit::kInfrastructure;
     if (next_position_ > 1) {
       (void)cancel_in_cluster("the tests could not be listed");
@@ -425,18 +443,26 @@ class FleetDrive {
     tracker_.record_rest(unlisted);
   }
 
-  // Fixtures of the session end after the last test of a worker, and may fail
-  // then.
+  // The fixtures of a session and the checks of plugins may fail after the last test.
   void end_sessions() {
     if (!options_.pytest || exit_ != TestExit::kPassed) {
       return;
     }
     size_t number = 0;
-    for (const std::string& error : files_.end_sessions()) {
+    const tasks::SessionEnds ends = files_.end_sessions();
+    for (const std::string& error : ends.errors) {
       runner::Report report;
       report.outcome = runner::Outcome::kFailed;
-      report.message = error;
+      report.message = error.substr(0, error.find('\n'));
+      report.output = error.substr(report.message.size());
       tracker_.add_result("fixtures of session " + std::to_string(++number), std::move(report));
+    }
+    for (const std::string& log : ends.logs) {
+      controller_->add_log(log);
+    }
+    exit_ = controller_->close(tracker_.ledger()).value_or(exit_);
+    if (controller_->failure()) {
+      tracker_.add_result(std::string(runner::kPytestSession), *controller_->failure());
     }
     display_.show(Machine::now(), tracker_.take_news(), "");
   }
@@ -453,19 +479,6 @@ class FleetDrive {
     }
   }
 
-  [[nodiscard]] TestExit exit() const {
-    const runner::Ledger& ledger = tracker_.ledger();
-    if (exit_ != TestExit::kPassed) {
-      return exit_;
-    }
-    if (ledger.failures() > ledger.count(runner::Outcome::kLost)) {
-      return TestExit::kFailed;
-    }
-    // Tests are missing, but none has failed: their workers were lost, or the run was cancelled.
-    return ledger.failures() > 0 || !tracker_.is_complete() ? TestExit::kInfrastructure
-                                                            : TestExit::kPassed;
-  }
-
   runner::Tracker& tracker_;
   const FleetOptions& options_;
   const client::Options client_;
@@ -475,6 +488,7 @@ class FleetDrive {
   Display display_;
   runner::Signals signals_;  // before the first thread, which inherits what is blocked
   const runner::Descriptor wake_;
+  std::optional<PytestController> controller_;
   std::unique_ptr<PytestLister> lister_;
   Machine machine_;
   tasks::Calls calls_;
@@ -485,7 +499,8 @@ class FleetDrive {
                              const TestOptions& test = options_.test;
                              return tasks::list_project(
                                  build_tree_of(test),
-                                 test.tool == "gtest" ? test.words : std::vector<std::string>());
+                                 test.tool == "gtest" ? test.words : std::vector<std::string>(),
+                                 controller_ ? controller_->root() : "");
                            }};
   std::unique_ptr<RunFollower> follower_;
   uint64_t next_position_ = 1;

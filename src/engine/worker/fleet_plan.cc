@@ -247,6 +247,8 @@ std::vector<FleetTask> plan_pytest(const std::string& file, const std::vector<st
     if (at < groups.size() && !groups[at].empty()) {
       task.task.locks = {short_name(groups[at])};
     }
+    task.task.time_limit = options.time_limit;
+    task.task.retries = std::nullopt;
     task.tests = {tests[at]};
     task.has_many_results = false;
   }
@@ -256,11 +258,12 @@ std::vector<FleetTask> plan_pytest(const std::string& file, const std::vector<st
 FleetTask plan_pytest_file(const std::string& file, const TestOptions& options) {
   tasks::Payload payload;
   payload.file = file;
+  payload.retries = options.retries;
   FleetTask task;
+  task.task.retries = 0;  // the worker repeats single tests
   task.task.name = file;
   task.task.payload = to_json(payload);
   task.task.family = short_name(file);
-  task.task.time_limit = options.time_limit;
   task.has_many_results = true;
   return task;
 }

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // FleetPlan: the tests of a project as tasks of a cluster.
 //
-// A test is a task, so the cluster knows and proves what became of each. The exception are tests of
-// CTest that share fixtures: a fixture may be a process, so they must run on one machine, and are
-// one task together.
+// A test is a task, so the cluster knows and proves what became of each. Tests that must run on one
+// machine are one task together: those of CTest that share fixtures, and those of a file of pytest.
 #pragma once
 
 #include <string>

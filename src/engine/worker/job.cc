@@ -5,6 +5,7 @@
 #include <map>
 #include <utility>
 
+#include "engine/runner/plan/conclusion.h"
 #include "engine/worker/packed.h"
 #include "engine/worker/texts.h"
 
@@ -67,7 +68,7 @@ runner::RunOptions Job::run_options() const {
   options.slots = std::max(1U, first.payload.slots);
   options.retries = first.payload.retries;
   options.pytest.words = shared_.pytest;
-  options.pytest.time_limit = first.lease.time_limit;
+  options.pytest.time_limit = std::max(first.lease.time_limit, shared_.pytest_time_limit);
   options.pytest = complete(std::move(options.pytest));
   return options;
 }
@@ -211,9 +212,18 @@ std::optional<TaskResult> Job::result_of(const Part& part, Instant now) const {
   if (record != nullptr && record->is_done) {
     return single_result(part, record->attempts.back());
   }
-  return is_over() ? std::optional(single_result(
-                         part, {failure("pytest does not find this test here"), 0, Instant()}))
-                   : std::nullopt;
+  if (!is_over()) {
+    return std::nullopt;
+  }
+  // The record of the file says why, if pytest could not start or could not import it.
+  Report report = failure("pytest does not find this test here");
+  for (const Record& other : run_->ledger().records()) {
+    if (other.name == part.payload.file && other.has_failed()) {
+      report.message += ": " + other.report().message;
+      report.output = other.report().output;
+    }
+  }
+  return single_result(part, {std::move(report), 0, Instant()});
 }
 
 TaskResult Job::single_result(const Part& part, const runner::Attempt& attempt) const {
@@ -245,7 +255,11 @@ TaskResult Job::whole_result(const Part& part, Instant now) const {
     report.message = std::to_string(failed) + " of " + std::to_string(records.size()) +
                      " tests failed; the first one is " + report.message;
   }
-  report.outcome = failed > 0 ? Outcome::kFailed : Outcome::kPassed;
+  const bool has_passed = runner::conclude(*run_) == runner::Conclusion::kPassed;
+  if (!has_passed && failed == 0) {
+    report.message = "tests of this task are missing on the worker";
+  }
+  report.outcome = has_passed ? Outcome::kPassed : Outcome::kFailed;
   report.duration = now - began_;
   TaskResult result = single_result(part, {std::move(report), 0, Instant()});
   result.output = tasks::pack_records(records);

@@ -26,7 +26,8 @@ constexpr Flag kFlags[] = {
     {"--json", "FILE", "write one JSON object per test"},
     {"--html", "FILE", "write a page with a timeline"},
     {"--alone", "", "ctest, gtest: run every test in a process of its own"},
-    {"--whole", "", "pytest: every worker imports all test files first, as pytest does"},
+    {"--lazy", "", "pytest: import a test file only in the process that runs it"},
+    {"--divide", "", "pytest: the tests of one file may run in different processes"},
     {"--python", "PROGRAM", "pytest: the interpreter (the one of the pytest in PATH)"},
     {"--resource-spec-file", "FILE", "ctest: what RESOURCE_GROUPS can use"},
     {"--node", "HOST:PORT,...", "run on the workers of this cluster (QUORATE_NODES)"},
@@ -113,7 +114,8 @@ Status apply(std::string_view flag, const std::string& value, TestOptions& optio
   const std::pair<std::string_view, bool*> switches[] = {{"--last-failed", &options.last_failed},
                                                          {"--alone", &options.alone},
                                                          {"--local", &options.local},
-                                                         {"--whole", &options.whole}};
+                                                         {"--lazy", &options.lazy},
+                                                         {"--divide", &options.divides}};
   for (const auto& [name, is_on] : switches) {
     if (name == flag) {
       *is_on = true;

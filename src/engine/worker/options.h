@@ -31,7 +31,8 @@ struct TestOptions {
   std::optional<std::vector<std::string>>
       only;  // run these tests; the command line has no such flag
   bool alone = false;
-  bool whole = false;
+  bool lazy = false;
+  bool divides = false;
   std::string python;
   std::string resource_file;
   std::string junit;

@@ -309,6 +309,9 @@ std::string to_json(const Shared& shared) {
   put(object, "environment", environment_object(shared.environment));
   put(object, "pytest", shared.pytest);
   put(object, "pytest_whole", shared.pytest_whole);
+  if (shared.pytest_time_limit != Duration()) {
+    object["pytest_time_limit_millis"] = shared.pytest_time_limit.millis();
+  }
   put(object, "marker", shared.marker);
   put(object, "key", shared.key);
   put(object, "drop_output_of_successes", shared.drops_output_of_successes);
@@ -326,6 +329,8 @@ Result<Shared> read_shared(std::string_view text) {
   shared.environment = environment_lines(*object);
   shared.pytest = texts_of(array_of(*object, "pytest"));
   shared.pytest_whole = truth_of(*object, "pytest_whole");
+  shared.pytest_time_limit = Duration::millis(
+      static_cast<int64_t>(runner::number_of(*object, "pytest_time_limit_millis")));
   shared.marker = text_of(*object, "marker");
   shared.key = text_of(*object, "key");
   shared.drops_output_of_successes = truth_of(*object, "drop_output_of_successes");

@@ -46,6 +46,7 @@ struct Shared {
   std::vector<std::string> environment;  // "NAME=value", added to that of the worker
   std::vector<std::string> pytest;       // the words that start a pytest worker
   bool pytest_whole = false;             // it imports all files first
+  Duration pytest_time_limit;            // of each test, also in a task with several
   std::string marker;  // a file that exists if the worker sees the files of the client
   std::string key;     // the whole output of a task can be read with it
   bool drops_output_of_successes = false;

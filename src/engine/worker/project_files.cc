@@ -44,8 +44,9 @@ Status add_tree(const fs::path& folder, bool is_build, std::set<std::string>& pa
 // Empty if the folder is no work tree of git.
 std::set<std::string> files_of_git(const fs::path& folder) {
   runner::Command command;
-  command.words = {"sh", "-c",
-                   "exec git ls-files --cached --others --exclude-standard -z 2>/dev/null"};
+  command.words = {
+      "sh", "-c", "exec git -C \"$0\" ls-files --cached --others --exclude-standard -z 2>/dev/null",
+      folder.string()};
   const Result<runner::Captured> listed = runner::capture(command);
   std::set<std::string> paths;
   if (!listed.ok() || listed->ending.exit_code != 0) {
@@ -54,7 +55,12 @@ std::set<std::string> files_of_git(const fs::path& folder) {
   const std::string& names = listed->output;
   for (size_t at = 0; at < names.size();) {
     const size_t end = std::min(names.find('\0', at), names.size());
-    paths.insert((folder / names.substr(at, end - at)).string());
+    const fs::path path = folder / names.substr(at, end - at);
+    paths.insert(path.string());
+    std::error_code error;
+    if (!fs::is_symlink(path, error) && fs::exists(path / ".git", error)) {  // a submodule
+      paths.merge(files_of_git(path));
+    }
     at = end + 1;
   }
   return paths;
@@ -81,11 +87,18 @@ BundleFile describe(const std::string& path) {
   return file;
 }
 
-Result<Bundle> list_project(const std::string& build_tree,
-                            const std::vector<std::string>& programs) {
+Result<Bundle> list_project(const std::string& build_tree, const std::vector<std::string>& programs,
+                            const std::string& root) {
   std::error_code error;
   const fs::path here = fs::current_path(error);
-  std::set<std::string> paths = files_of_git(here);
+  std::set<std::string> paths;
+  if (!root.empty() && here.string().starts_with(root + "/")) {
+    paths = files_of_git(root);
+  }
+  const fs::path top = paths.empty() ? here : fs::path(root);
+  if (paths.empty()) {
+    paths = files_of_git(here);
+  }
   if (paths.empty()) {
     RETURN_IF_ERROR(add_tree(here, false, paths));
   }
@@ -93,7 +106,7 @@ Result<Bundle> list_project(const std::string& build_tree,
     paths.insert((here / program).lexically_normal().string());
   }
   Bundle bundle;
-  bundle.roots = {here.string()};
+  bundle.roots = {top.string()};
   if (!build_tree.empty()) {
     const fs::path build = fs::weakly_canonical(build_tree, error);
     RETURN_IF_ERROR(add_tree(build, true, paths));
@@ -105,7 +118,7 @@ Result<Bundle> list_project(const std::string& build_tree,
   for (const std::string& path : paths) {
     const bool is_outside =
         std::none_of(bundle.roots.begin(), bundle.roots.end(),
-                     [&path](const std::string& root) { return path.starts_with(root + "/"); });
+                     [&path](const std::string& each) { return path.starts_with(each + "/"); });
     const bool is_marker = fs::path(path).filename().string().starts_with(kMarker);
     const bool is_file = fs::is_symlink(path, error) || fs::is_regular_file(path, error);
     if (is_outside || is_marker || !is_file) {

@@ -11,9 +11,11 @@ namespace quorate::tasks {
 
 // The files below the current folder that git does not ignore, or all if it is no work tree; and
 // these programs; and, if `build_tree` is not empty, what a build has left there, without its
-// object files.
+// object files. If `root` is a folder of the work tree above the current one, the list begins
+// there.
 [[nodiscard]] Result<Bundle> list_project(const std::string& build_tree,
-                                          const std::vector<std::string>& programs);
+                                          const std::vector<std::string>& programs,
+                                          const std::string& root = "");
 
 // One file as list_project() has it. Without a link and a digest if it is gone.
 [[nodiscard]] BundleFile describe(const std::string& path);

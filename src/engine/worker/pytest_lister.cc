@@ -44,9 +44,7 @@ void PytestLister::take_files(const std::vector<std::string>& files) {
     Duration& length = lengths[name.substr(0, name.find("::"))];
     length = length + history.mean;
   }
-  for (size_t at = options_.shard; at < files.size(); at += options_.shards) {
-    files_.push_back(files[at]);
-  }
+  files_ = files_of_shard(files, options_);
   std::stable_sort(files_.begin(), files_.end(), [&](const std::string& a, const std::string& b) {
     return lengths[a] > lengths[b];
   });
@@ -78,6 +76,16 @@ void PytestLister::take_tests(const Event& event) {
     // the same proof as all others.
     tasks_.push_back(plan_pytest_file(file, options_));
     problems_.clear();
+  }
+  if (!options_.divides && !event.names.empty()) {
+    FleetTask& task = tasks_.emplace_back(plan_pytest_file(file, options_));
+    task.tests = event.names;
+    for (const std::string& name : event.names) {
+      const runner::History* const history = store_.find(suite_of(options_), name);
+      task.task.expected = task.task.expected + (history == nullptr ? Duration() : history->mean);
+    }
+    problems_.clear();  // the worker reports them
+    return;
   }
   std::move(problems_.begin(), problems_.end(), std::back_inserter(results_));
   problems_.clear();

@@ -70,6 +70,15 @@ std::string lines_of(const std::vector<runner::Record>& records, size_t count, b
 // tests have no result, and can run them again.
 std::string pack_records(const std::vector<runner::Record>& records) {
   std::optional<std::string> packed = pack_whole(lines_of(records, records.size(), true));
+  for (size_t most = kPackedBytesMax; !packed && most > 0; most /= 8) {
+    std::vector<runner::Record> shorter = records;
+    for (runner::Record& record : shorter) {
+      for (runner::Attempt& attempt : record.attempts) {
+        attempt.report.output.resize(std::min(attempt.report.output.size(), most));
+      }
+    }
+    packed = pack_whole(lines_of(shorter, shorter.size(), true));
+  }
   for (size_t count = records.size(); !packed; count /= 2) {
     packed = pack_whole(lines_of(records, count, false));
   }

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <chrono>
 #include <cstdint>
+#include <utility>
 
 namespace quorate::worker {
 namespace {
@@ -13,6 +14,9 @@ namespace {
 constexpr auto kEndMost = std::chrono::seconds(30);
 // Sessions whose client has not asked for their end, because it was killed.
 constexpr size_t kSessionsMost = 1'000;
+// The logs of a session must fit into one message of a KeyedStream.
+constexpr size_t kSessionLogBytesMax = 60 * 1024 * 1024;
+constexpr size_t kAllLogBytesMax = 4 * kSessionLogBytesMax;
 
 }  // namespace
 
@@ -37,6 +41,27 @@ void Sessions::add_error(const std::string& run, const std::string& text) {
   const auto found = sessions_.find(run);
   if (found != sessions_.end()) {
     found->second.errors += (found->second.errors.empty() ? "" : "\n") + text;
+  }
+}
+
+void Sessions::add_log(const std::string& run, const std::string& log) {
+  const std::lock_guard lock(mutex_);
+  const auto found = sessions_.find(run);
+  if (found == sessions_.end() || found->second.logs.size() + log.size() > kSessionLogBytesMax) {
+    return;
+  }
+  found->second.logs += log + " ";
+  // Clients that were killed never fetch their logs, so those of the oldest sessions make room.
+  std::map<uint64_t, Session*, std::greater<>> newest_first;
+  for (auto& [name, session] : sessions_) {
+    newest_first[session.number] = &session;
+  }
+  size_t bytes = 0;
+  for (const auto& [number, session] : newest_first) {
+    bytes += session->logs.size();
+    if (bytes > kAllLogBytesMax) {
+      std::string().swap(session->logs);
+    }
   }
 }
 
@@ -82,7 +107,11 @@ std::string Sessions::end(const std::string& run) {
     return is_closed_ || session == sessions_.end() || !session->second.must_end;
   });
   const auto session = sessions_.find(run);
-  return session == sessions_.end() ? "" : session->second.errors;
+  if (session == sessions_.end()) {
+    return "";
+  }
+  const std::string late = session->second.must_end ? "pytest did not end in time\n" : "";
+  return std::exchange(session->second.logs, {}) + "\n" + late + session->second.errors;
 }
 
 }  // namespace quorate::worker

@@ -20,6 +20,8 @@ class Sessions {
   // `run`: its number. `wake`: an eventfd that is set when a client wants the end of a session.
   void begin(const std::string& run, const std::string& key, int wake);
   void add_error(const std::string& run, const std::string& text);
+  // A log that does not fit is dropped. The client notices that it is missing.
+  void add_log(const std::string& run, const std::string& log);
   [[nodiscard]] bool must_end(const std::string& run) const;
   // `living`: runs that have pytest processes.
   void finish_others(const std::set<std::string>& living);
@@ -29,13 +31,14 @@ class Sessions {
   // ---- for the threads of clients ----
   // Empty if the run had no pytest process here.
   [[nodiscard]] std::string key_of(const std::string& run) const;
-  // Returns the errors of the fixtures of the session, or nothing.
+  // Returns a line with the logs of the processes, separated by spaces, and then their errors.
   [[nodiscard]] std::string end(const std::string& run);
 
  private:
   struct Session {
     std::string key;
     std::string errors;
+    std::string logs;
     uint64_t number = 0;  // grows with each session that begins
     int wake = -1;
     bool must_end = false;

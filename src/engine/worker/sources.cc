@@ -208,11 +208,13 @@ void prepare(Found& found, const TestOptions& options, const runner::Store& stor
 
 Result<runner::Command> pytest_command(const TestOptions& options, const std::string& folder) {
   const std::string name(runner::kPytestPluginName);
-  std::ofstream plugin(fs::path(folder) / (name + ".py"));
-  plugin << runner::kPytestPlugin;
-  plugin.close();
-  if (!plugin) {
-    return Status(Code::kUnavailable, "cannot write to " + folder);
+  for (const auto& [module, text] :
+       {std::pair(runner::kPytestPluginName, runner::kPytestPlugin),
+        std::pair(runner::kPytestControllerName, runner::kPytestController)}) {
+    std::ofstream plugin(fs::path(folder) / (std::string(module) + ".py"));
+    if (!(plugin << text << std::flush)) {
+      return Status(Code::kUnavailable, "cannot write to " + folder);
+    }
   }
   runner::Command command;
   command.words = {"pytest"};
@@ -223,6 +225,18 @@ Result<runner::Command> pytest_command(const TestOptions& options, const std::st
   command.words.insert(command.words.end(), options.words.begin(), options.words.end());
   command.time_limit = options.time_limit;
   return command;
+}
+
+std::vector<std::string> files_of_shard(std::vector<std::string> files,
+                                        const TestOptions& options) {
+  if (options.shards > 1) {
+    std::sort(files.begin(), files.end());
+  }
+  std::vector<std::string> chosen;
+  for (size_t at = options.shard; at < files.size(); at += options.shards) {
+    chosen.push_back(files[at]);
+  }
+  return chosen;
 }
 
 std::vector<FilePart> plan_files(const std::vector<std::string>& files, const TestOptions& options,
@@ -236,10 +250,10 @@ std::vector<FilePart> plan_files(const std::vector<std::string>& files, const Te
     known[file_of(name)].emplace_back(name, &history);
     total = total + history.mean;
   }
-  const Duration most = total / (kSharesPerSlot * options.slots);
+  const Duration most = options.divides ? total / (kSharesPerSlot * options.slots) : total;
   std::vector<FilePart> parts;
-  for (size_t at = options.shard; at < files.size(); at += options.shards) {
-    const std::vector<FilePart> more = divide(files[at], known[files[at]], most);
+  for (const std::string& file : files_of_shard(files, options)) {
+    const std::vector<FilePart> more = divide(file, known[file], most);
     parts.insert(parts.end(), more.begin(), more.end());
   }
   return parts;

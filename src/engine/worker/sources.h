@@ -26,9 +26,12 @@ namespace quorate::cli {
 // Puts the recorded times into the plan, and leaves out what was not asked for.
 void prepare(runner::Found& found, const TestOptions& options, const runner::Store& store);
 
-// How a pytest worker starts. Writes the plugin into `folder`.
+// How a pytest worker starts. Writes the plugins into `folder`.
 [[nodiscard]] Result<runner::Command> pytest_command(const TestOptions& options,
                                                      const std::string& folder);
+// The files of this shard. A plugin may shuffle the files, and all shards must still agree.
+[[nodiscard]] std::vector<std::string> files_of_shard(std::vector<std::string> files,
+                                                      const TestOptions& options);
 // The files that pytest has found, as parts that may run at the same time.
 [[nodiscard]] std::vector<runner::FilePart> plan_files(const std::vector<std::string>& files,
                                                        const TestOptions& options,

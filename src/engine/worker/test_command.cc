@@ -180,7 +180,7 @@ int run_on_fleet(const TestOptions& options, Store& store, const FleetOptions& f
   const bool has_tests = !tracker.ledger().records().empty();
   const bool was_stopped = run.driven.exit == TestExit::kInterrupted && has_tests;
   const bool has_begun = run.driven.exit != TestExit::kUsage && (!run.name.empty() || was_stopped);
-  if (run.driven.exit == TestExit::kPassed && !has_tests) {
+  if (run.driven.has_ended && run.driven.exit == TestExit::kUsage) {
     return fail(TestExit::kUsage, options.tool + " finds no test");
   }
   return has_begun ? finish(tracker, run.driven, options, store, run)
@@ -197,7 +197,8 @@ int run_pytest(const TestOptions& options, Store& store, const std::string& fold
     return run_on_fleet(options, store, {*cluster, options, store, folder, nullptr, *command});
   }
   runner::Run run({options.slots, options.retries, options.failures_max, *command}, {});
-  DriveOptions drive_options = {options.deadline, folder, *command, options.whole, {}};
+  DriveOptions drive_options = {options.deadline, folder,          *command,
+                                !options.lazy,    options.divides, {}};
   drive_options.on_files = [&](const std::vector<std::string>& files) {
     for (runner::FilePart& part : plan_files(files, options, store)) {
       run.add_file(std::move(part));
@@ -205,10 +206,10 @@ int run_pytest(const TestOptions& options, Store& store, const std::string& fold
   };
   Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
   const Driven driven = drive(run, terminal, drive_options);
-  const bool has_begun =
-      driven.exit != TestExit::kUsage && driven.exit != TestExit::kInfrastructure;
+  const bool has_begun = driven.has_ended || (driven.exit != TestExit::kUsage &&
+                                              driven.exit != TestExit::kInfrastructure);
   const bool has_results = !run.ledger().records().empty();
-  if (driven.exit == TestExit::kPassed && !has_results) {
+  if (driven.has_ended && !has_results) {
     return fail(TestExit::kUsage, "pytest finds no test");
   }
   return has_begun && has_results ? finish(run, driven, options, store)
@@ -244,7 +245,7 @@ int run_found(const TestOptions& options, Store& store, const std::string& folde
     return fail(begun);
   }
   Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
-  const Driven driven = drive(run, terminal, {options.deadline, folder, {}, false, {}});
+  const Driven driven = drive(run, terminal, {options.deadline, folder, {}, false, false, {}});
   return finish(run, driven, options, store);
 }
 
@@ -273,6 +274,16 @@ Status choose(const Store& store, const std::string& id,
     if (is_wanted(result)) {
       options.only->push_back(result.test);
     }
+  }
+  // A failure that belongs to no test or file can only be repeated by running all tests.
+  const auto is_of_session = [](const std::string& name) {
+    const bool is_in_file = name.find("::") != std::string::npos || name.ends_with(".py");
+    return !is_in_file || name.starts_with("fixtures ");
+  };
+  if (options.tool == "pytest" &&
+      std::any_of(options.only->begin(), options.only->end(), is_of_session)) {
+    options.only.reset();
+    options.last_failed = false;
   }
   return Status::success();
 }

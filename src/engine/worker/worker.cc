@@ -13,6 +13,7 @@
 #include <utility>
 
 #include "engine/runner/machine.h"
+#include "engine/runner/plan/conclusion.h"
 #include "engine/runner/plugin.h"
 #include "engine/worker/guard.h"
 #include "engine/worker/job.h"
@@ -120,6 +121,10 @@ class Worker {
     machine.environment = runner::inherited_environment();
     for (const char* const secret : {"QUORATE_TOKEN", "QUORATE_USER", "QUORATE_PASSWORD"}) {
       machine.environment.erase(secret);  // a task is not the worker
+    }
+    // Only the client's values may change what pytest does.
+    for (const char* const name : {"ADDOPTS", "PLUGINS", "DISABLE_PLUGIN_AUTOLOAD"}) {
+      machine.environment.erase(std::string("PYTEST_") + name);
     }
     machine.environment[mark.substr(0, mark.find('='))] = mark.substr(mark.find('=') + 1);
     machine.folder = options_.folder;
@@ -306,8 +311,8 @@ class Worker {
     const auto found = works_.find(event.work);
     const auto job = found == works_.end() ? jobs_.end() : jobs_.find(found->second.batch);
     if (job == jobs_.end()) {  // of a pytest process without work
-      if (event.type == Event::Type::kResult && event.report.group.starts_with(kRunOfPytest)) {
-        sessions_.add_error(event.report.group.substr(kRunOfPytest.size()), event.report.message);
+      if (event.report.group.starts_with(kRunOfPytest)) {
+        take_event_of_session(event.report.group.substr(kRunOfPytest.size()), event);
       }
       return;
     }
@@ -322,6 +327,19 @@ class Worker {
       pytests_[slot].idle_since = event.at;
     }
     job->second.job->handle(event);
+  }
+
+  void take_event_of_session(const std::string& run, const Event& event) {
+    if (event.type == Event::Type::kLog) {
+      sessions_.add_log(run, event.name);
+      return;
+    }
+    const std::optional<runner::Report> failure =
+        event.type == Event::Type::kResult ? event.report : runner::failure_of_session(event);
+    if (failure) {
+      sessions_.add_error(
+          run, failure->message + " (on " + options_.offer.name + ")\n" + failure->output);
+    }
   }
 
   void release(const std::string& batch, uint32_t number) {

@@ -197,7 +197,8 @@ void Run::handle(const Event& event) {
       }
       works_.erase(found);
       return;
-    case Event::Type::kFiles: return;
+    case Event::Type::kFiles:
+    case Event::Type::kLog: return;
     case Event::Type::kComplete:
     case Event::Type::kEnded: break;
   }
@@ -334,9 +335,28 @@ void Run::end_file(Active& active, const Event& event) {
       }
     }
   }
+  if (units_[item].is_repeated && !is_stopped_) {
+    give_up_missing(active, event.at);
+  }
   files_done_ += units_[item].is_repeated ? 0 : 1;
   units_[item].is_over = !is_interrupted_ || !active.tests.empty();
   finish(item, true);
+}
+
+// A test should run again, but this process does not have it: its id may contain a random value or
+// the time. An earlier failure then remains its result.
+void Run::give_up_missing(const Active& active, Instant now) {
+  for (const std::string& name : active.work.names) {
+    const TestId test = in_files_.find(name)->second;
+    const Record& record = ledger_.records()[test];
+    if (active.by_name.contains(name) || record.is_done) {
+      continue;
+    }
+    Report report = record.attempts.empty() ? failure("") : record.attempts.back().report;
+    report.message += report.message.empty() ? "" : "; ";
+    report.message += "it could not run again, because another pytest process has no such test";
+    ledger_.close(test, {std::move(report), active.work.slot, now}, false);
+  }
 }
 
 // The pytest process has died. What is left of the file goes to a new one.
@@ -394,11 +414,17 @@ void Run::close_item(const Active& active, ItemId id, Report report, Instant now
 }
 
 void Run::close_in_file(const Active& active, TestId test, Report report, Instant now) {
-  if (is_failure(report.outcome) && is_interrupted_) {
+  const bool failed = is_failure(report.outcome);
+  // Several processes may report the same error of a file. A final failure is never replaced.
+  const Record& record = ledger_.records()[test];
+  const bool was_done = record.is_done;
+  if ((failed && is_interrupted_) || (was_done && (!failed || record.has_failed()))) {
     return;
   }
+  // The tests of a file that could not be imported are unknown, so a retry would not run them.
+  const bool may_retry = !was_done && record.name != active.work.file;
   const Instant started = now - report.duration;
-  if (!ledger_.close(test, {std::move(report), active.work.slot, started})) {
+  if (!ledger_.close(test, {std::move(report), active.work.slot, started}, may_retry)) {
     repeat_in_file(active, {ledger_.records()[test].name}, false);
   }
 }

@@ -9,7 +9,7 @@
 //      others run again.
 //   3. CTest runs each test in a process of its own. So the failure of a test from CTest that
 //      shared a process does not count: the test runs again, as CTest would run it.
-//   4. A retry runs alone.
+//   4. A retry runs alone. If its process does not have the test, the failure before it counts.
 #pragma once
 
 #include <cstdint>
@@ -146,6 +146,7 @@ class Run final : public Progress {
   void end_file(Active& active, const Event& event);
   void lose_program_tests(const Active& active, const Event& event);
   void lose_file_tests(Active& active, const Event& event);
+  void give_up_missing(const Active& active, Instant now);
 
   void repeat_in_file(const Active& active, std::vector<std::string> names, bool was_killed);
   [[nodiscard]] bool deserves_another_run(const Active& active, ItemId id, const Event& event);

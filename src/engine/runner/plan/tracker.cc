@@ -17,9 +17,7 @@ TaskPosition Tracker::add_task(const std::vector<std::string>& tests, Duration e
   task.file = tests.empty() ? std::move(file) : "";
   for (const std::string& name : tests) {
     task.tests.push_back(ledger_.add(name));
-    if (tests.size() > 1) {
-      names_.emplace(name, task.tests.back());
-    }
+    names_.emplace(name, task.tests.back());
   }
   task.expected = expected;
   expected_ = expected_ + expected;
@@ -122,7 +120,7 @@ void Tracker::end(Task& task, const TaskNews& news, Instant now) {
   Batch batch = found == batches_.end() ? Batch{news.worker, 0, now, {}} : found->second;
   if (!news.records.empty()) {
     task.file.clear();
-    close_records(news, batch);
+    close_records(task, news, batch);
     return;
   }
   if (!news.report) {
@@ -144,10 +142,39 @@ void Tracker::end(Task& task, const TaskNews& news, Instant now) {
   }
 }
 
+// Returns the test of each record. The parameters in the id of a pytest test may differ between
+// processes, if they contain the time. Such tests of one function are matched in their order.
+std::vector<TestId> Tracker::match(const Task& task, const std::vector<Record>& records) {
+  const auto function_of = [](const std::string& name) { return name.substr(0, name.find('[')); };
+  std::set<std::string_view> reported;
+  for (const Record& record : records) {
+    reported.insert(record.name);
+  }
+  std::multimap<std::string, TestId> missing;
+  for (const TestId test : task.tests) {
+    const std::string& name = ledger_.records()[test].name;
+    if (!reported.contains(name)) {
+      missing.emplace(function_of(name), test);
+    }
+  }
+  std::vector<TestId> tests;
+  for (const Record& record : records) {
+    const auto [first, end] = missing.equal_range(function_of(record.name));
+    const bool is_renamed = first != end && !names_.contains(record.name);
+    tests.push_back(is_renamed ? first->second : test_named(record.name));
+    if (is_renamed) {
+      missing.erase(first);
+    }
+  }
+  return tests;
+}
+
 // The worker recorded when each test began, counted from the begin of the task.
-void Tracker::close_records(const TaskNews& news, const Batch& batch) {
-  for (const Record& record : news.records) {
-    const TestId test = test_named(record.name);
+void Tracker::close_records(const Task& task, const TaskNews& news, const Batch& batch) {
+  const std::vector<TestId> tests = match(task, news.records);
+  for (size_t number = 0; number < tests.size(); ++number) {
+    const Record& record = news.records[number];
+    const TestId test = tests[number];
     if (ledger_.records()[test].is_done || !record.is_done) {
       continue;
     }
@@ -158,6 +185,20 @@ void Tracker::close_records(const TaskNews& news, const Batch& batch) {
       attempt.worker = news.worker;
       attempt.attempt = news.attempt;
       ledger_.close(test, std::move(attempt), at + 1 < record.attempts.size());
+    }
+  }
+  // The task has failed, but the records that fit into its result may not show that.
+  if (news.report && is_failure(news.report->outcome) &&
+      std::none_of(tests.begin(), tests.end(),
+                   [this](TestId test) { return ledger_.records()[test].has_failed(); })) {
+    add_result(news.name + " (task)", *news.report);
+  }
+  for (const TestId test : task.tests) {
+    if (!ledger_.records()[test].is_done) {
+      Report report;
+      report.outcome = Outcome::kFailed;
+      report.message = "the worker has reported no result of this test";
+      ledger_.close(test, {report, batch.slot, batch.next, news.worker, news.attempt}, false);
     }
   }
 }

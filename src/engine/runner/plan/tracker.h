@@ -108,7 +108,8 @@ class Tracker final : public Progress {
   void begin(Task& task, const TaskNews& news, Instant at);
   void stop(Task& task, TaskPosition position);
   void end(Task& task, const TaskNews& news, Instant now);
-  void close_records(const TaskNews& news, const Batch& batch);
+  void close_records(const Task& task, const TaskNews& news, const Batch& batch);
+  [[nodiscard]] std::vector<TestId> match(const Task& task, const std::vector<Record>& records);
   [[nodiscard]] TestId test_named(const std::string& name);
   [[nodiscard]] uint32_t free_slot(const std::string& worker) const;
 

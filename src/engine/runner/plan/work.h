@@ -40,6 +40,7 @@ struct Work {
 struct Event {
   enum class Type : uint8_t {
     kFiles,     // a pytest process, without work, has found the files `names`
+    kLog,       // a pytest process, without work, ends; `name` is its log for the controller
     kBegun,     // the process runs, or has taken the file
     kFound,     // kPytest: the file has the tests `names`, which belong to `groups`
     kStarted,   // `name` runs

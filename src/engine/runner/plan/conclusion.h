@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+// Conclusion: whether a run has passed. Every exit code of 0 after a run comes from here, on one
+// machine and on a cluster.
+//
+// The tool's own checks of the whole run, such as a threshold of coverage, are records of the
+// ledger if they fail. So they count here, and they appear in all reports.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string_view>
+
+#include "engine/runner/plan/progress.h"
+#include "engine/runner/plan/work.h"
+
+namespace quorate::runner {
+
+enum class Conclusion : uint8_t {
+  kPassed,      // there are tests, and each has passed or was skipped
+  kFailed,      // a test or a check has failed
+  kIncomplete,  // nothing has failed, but a test has no result
+  kEmpty,       // there is no test
+};
+
+[[nodiscard]] Conclusion conclude(const Progress& run);
+
+// The name of the record for a failure of pytest that belongs to no test.
+inline constexpr std::string_view kPytestSession = "pytest session";
+// Returns the failure that the end of a pytest process without work stands for, if any.
+[[nodiscard]] std::optional<Report> failure_of_session(const Event& ended);
+
+}  // namespace quorate::runner

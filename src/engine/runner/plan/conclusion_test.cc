@@ -1,0 +1,148 @@
+// SPDX-License-Identifier: Apache-2.0
+// A run has passed only if every test has passed, whatever happens to its processes.
+#include "engine/runner/plan/conclusion.h"
+
+#include <gtest/gtest.h>
+
+#include <algorithm>
+
+#include "base/prng.h"
+#include "engine/runner/plan/run.h"
+#include "engine/runner/plan/tracker.h"
+#include "testing/seed.h"
+
+namespace quorate::runner {
+namespace {
+
+Report report_with(Outcome outcome) {
+  Report made;
+  made.outcome = outcome;
+  return made;
+}
+
+// Plays pytest processes that fail, crash, leave out results and change the ids of tests. It keeps
+// its own account of what became of each test.
+class RandomPytest {
+ public:
+  RandomPytest(runner::Run& run, Prng& prng)
+      : run_(run), prng_(prng), rarity_(2 + prng.below(30)) {}
+
+  void play(const Work& work) {
+    if (happens()) {
+      run_.handle({Event::Type::kReturned, work.id, {}});
+      return;
+    }
+    run_.handle({Event::Type::kBegun, work.id, {}});
+    if (happens()) {
+      has_passed_[work.file] = false;
+      crash(work);
+      return;
+    }
+    const std::vector<std::string> names = collect(work);
+    run_.handle({Event::Type::kFound, work.id, {}, {}, names});
+    for (const std::string& name : names) {
+      run_.handle({Event::Type::kStarted, work.id, {}, name});
+      if (happens()) {
+        crash(work);
+        return;
+      }
+      if (!happens()) {
+        has_passed_[name] = !happens();
+        const Outcome outcome = has_passed_[name] ? Outcome::kPassed : Outcome::kFailed;
+        run_.handle({Event::Type::kResult, work.id, {}, name, {}, report_with(outcome)});
+      }
+    }
+    run_.handle({Event::Type::kComplete, work.id, {}});
+  }
+
+  [[nodiscard]] bool have_all_passed() const {
+    return std::all_of(has_passed_.begin(), has_passed_.end(),
+                       [](const auto& each) { return each.second; });
+  }
+
+ private:
+  bool happens() { return prng_.below(rarity_) == 0; }
+
+  std::vector<std::string> collect(const Work& work) {
+    std::vector<std::string> names;
+    for (const std::string function : {"::a", "::b", "::c"}) {
+      const std::string name = work.file + function + (happens() ? std::to_string(work.id) : "");
+      if (work.names.empty() || std::count(work.names.begin(), work.names.end(), name) > 0) {
+        names.push_back(name);
+        has_passed_.try_emplace(name, false);
+      }
+    }
+    return names;
+  }
+
+  void crash(const Work& work) {
+    constexpr int kSignals[] = {0, 9, 11};
+    Ending ending;
+    ending.signal = kSignals[prng_.below(3)];
+    run_.handle({Event::Type::kEnded, work.id, {}, {}, {}, {}, ending});
+  }
+
+  runner::Run& run_;
+  Prng& prng_;
+  const uint64_t rarity_;
+  std::map<std::string, bool> has_passed_;
+};
+
+TEST(conclusion, a_run_has_passed_exactly_if_each_test_and_each_check_has_passed) {
+  std::map<Conclusion, size_t> seen;
+  for (uint64_t round = 0; round < 3'000; ++round) {
+    Prng prng(quorate::testing::seed(round));
+    const auto below = [&prng](uint64_t bound) { return static_cast<uint32_t>(prng.below(bound)); };
+    runner::Run run({1 + below(3), below(3), below(2), {}}, {});
+    for (const char* const name : {"f", "g"}) {
+      run.add_file({name, {}, false, {}, 0, {}});
+    }
+    RandomPytest pytest(run, prng);
+    while (const auto work = run.take()) {
+      pytest.play(*work);
+    }
+    const bool check_fails = below(10) == 0;
+    if (check_fails) {
+      run.add_result(std::string(kPytestSession), report_with(Outcome::kFailed));
+    }
+    const bool is_good = pytest.have_all_passed() && !check_fails;
+    ASSERT_EQ(conclude(run), is_good ? Conclusion::kPassed : Conclusion::kFailed) << round;
+    ++seen[conclude(run)];
+  }
+  EXPECT_GT(seen[Conclusion::kPassed], 300U);
+  EXPECT_GT(seen[Conclusion::kFailed], 300U);
+}
+
+TEST(conclusion, a_run_without_tests_or_without_a_result_has_not_passed) {
+  runner::Run run({1, 0, 0, {}}, {});
+  EXPECT_EQ(conclude(run), Conclusion::kEmpty);
+  run.add_file({"f", {}, false, {}, 0, {}});
+  const auto work = run.take();
+  run.handle({Event::Type::kFound, work->id, {}, {}, {"f::a"}});
+  run.stop();
+  run.handle({Event::Type::kComplete, work->id, {}});
+  EXPECT_EQ(conclude(run), Conclusion::kIncomplete);
+}
+
+// The client has listed two tests, and a worker reports that these have passed.
+Conclusion conclude_after(const std::vector<std::string>& passed, Outcome of_task) {
+  Tracker tracker;
+  (void)tracker.add_task({"f::a[10:00]", "f::b"}, {});
+  TaskNews news = {1, "f", TaskNews::State::kEnded, "w", "7-1-50", report_with(of_task)};
+  for (const std::string& name : passed) {
+    news.records.push_back({name, std::vector<Attempt>(1), true});
+  }
+  tracker.take({news}, {});
+  return conclude(tracker);
+}
+
+TEST(conclusion, a_worker_must_report_each_test_that_the_client_has_listed) {
+  EXPECT_EQ(conclude_after({"f::a[10:00]", "f::b"}, Outcome::kPassed), Conclusion::kPassed);
+  EXPECT_EQ(conclude_after({"f::a[10:01]", "f::b"}, Outcome::kPassed), Conclusion::kPassed);
+  EXPECT_EQ(conclude_after({"f::a[10:00]", "f::c"}, Outcome::kPassed), Conclusion::kFailed);
+  EXPECT_EQ(conclude_after({"f::b"}, Outcome::kPassed), Conclusion::kFailed);
+  EXPECT_EQ(conclude_after({"f::a[10:00]", "f::b"}, Outcome::kFailed), Conclusion::kFailed);
+}
+
+}  // namespace
+}  // namespace quorate::runner

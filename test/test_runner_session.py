@@ -1,0 +1,198 @@
+# SPDX-License-Identifier: Apache-2.0
+"""quorate test pytest is never greener than pytest: the whole session, plugins, and whole files."""
+import os
+import subprocess
+import sys
+
+import pytest
+
+from cluster import Cluster
+from runner import Project, outcomes
+from workers import Fleet, nodes_of
+
+PYTEST = ("pytest", "--python", sys.executable, "-n1")
+
+# A plugin that works as pytest-cov does: the workers measure, and the controller judges.
+COUNTING = """
+import pytest
+seen = []
+def pytest_configure_node(node): node.workerinput["weight"] = 2
+def pytest_runtest_call(item): seen.append(item.config.workerinput["weight"])
+def pytest_testnodedown(node): seen.extend(node.workeroutput["seen"])
+def pytest_sessionfinish(session):
+    if hasattr(session.config, "workerinput"):
+        session.config.workeroutput["seen"] = seen
+    elif sum(seen) < 6:
+        session.exitstatus = 1
+def pytest_terminal_summary(terminalreporter):
+    passed = terminalreporter.stats.get("passed", [])
+    terminalreporter.write_line(f"weight {sum(seen)} of {len(passed)}")
+"""
+IN_ORDER = """
+import time
+made = []
+def test_create(): time.sleep(0.1); made.append(1)
+def test_read(): time.sleep(0.2); assert made.pop()
+"""
+WITH_PROCESS_ID = """
+import os, pytest
+@pytest.mark.parametrize("process", [os.getpid()])
+"""
+
+
+@pytest.fixture
+def project(tmp_path):
+    made = Project(tmp_path / "hidden" / "project")
+    made.write("pytest.ini", "[pytest]\n")
+    return made
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("cluster") / "cluster", 1) as made:
+        yield made.start()
+
+
+@pytest.fixture
+def remote(project, node, tmp_path):
+    """The project on two workers. If this user can hide its folder, they do not see it."""
+    project.environment["QUORATE_NODES"] = nodes_of(node)
+    fleet = Fleet(node, tmp_path, 2, "--cpu", "1")
+    for worker in fleet.workers:
+        worker.command = ["env", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1", *worker.command]
+        if os.geteuid() == 0:
+            worker.command = ["unshare", "--mount", "sh", "-c",
+                              'mount -t tmpfs none "$0" && exec "$@"', str(tmp_path / "hidden"),
+                              *worker.command]
+    with fleet:
+        yield project
+
+
+@pytest.fixture(params=["project", pytest.param("remote", marks=pytest.mark.soak)])
+def anywhere(request):
+    return request.getfixturevalue(request.param)
+
+
+def test_a_failure_counts_if_the_retry_does_not_find_the_test(project):
+    project.write("test_a.py", WITH_PROCESS_ID + "def test_bad(process): os._exit(0)\n")
+    assert list(outcomes(project.run(*PYTEST, "--retries", "1", code=1)).values()) == ["crashed"]
+
+
+def test_two_tests_with_one_id_both_count(project):
+    project.write("test_a.py", "once = [1]\ndef test_it(): once.pop()\n")
+    results = project.run(*PYTEST, "--keep-duplicates", "test_a.py", "test_a.py", code=1)
+    assert outcomes(results) == {"test_a.py::test_it": "passed", "test_a.py::test_it #2": "failed"}
+
+
+def test_the_controller_configures_the_workers_and_judges_their_output(anywhere):
+    anywhere.write("conftest.py", COUNTING)
+    anywhere.write("test_a.py", "import warnings\ndef test_it(): warnings.warn('too old')\n")
+    anywhere.write("test_b.py", "def test_it(): pass\n")
+    done = anywhere.call(*PYTEST)
+    assert done.returncode == 1 and "weight 4 of 2" in done.stdout, done.stdout
+    assert "UserWarning: too old" in done.stdout and "FAILED   pytest session" in done.stdout
+    anywhere.write("test_c.py", "def test_it(): pass\n")
+    done = anywhere.call("--last-failed")
+    assert done.returncode == 0 and "weight 6 of 3" in done.stdout, done.stdout
+
+
+def test_a_check_fails_if_the_output_of_a_process_is_lost(project):
+    project.write("conftest.py", COUNTING)
+    project.write("test_a.py", """
+import os
+def test_before(): pass
+def test_killed_once():
+    if not os.path.exists("killed"):
+        open("killed", "w"); os.kill(os.getpid(), 9)
+def test_2(): pass
+def test_3(): pass
+""")
+    done = project.call(*PYTEST)
+    assert done.returncode == 1 and "of conftest are incomplete" in done.stdout, done.stdout
+
+
+def test_a_hook_may_fail_the_session_in_the_process_of_the_tests(anywhere):
+    anywhere.write("conftest.py", """
+leaks = []
+def pytest_runtest_call(item): leaks.append(item.name)
+def pytest_sessionfinish(session):
+    if leaks:
+        print("has leaked:", *leaks)
+        session.exitstatus = 1
+""")
+    anywhere.write("test_a.py", "def test_it(): pass\n")
+    done = anywhere.call(*PYTEST)
+    assert done.returncode == 1 and "has leaked: test_it" in done.stdout, done.stdout
+
+
+def test_options_that_run_no_test(project):
+    project.write("test_a.py", "def test_it(): open('ran', 'w')\n")
+    done = project.call(*PYTEST, "--collect-only", "-q")
+    assert done.returncode == 0 and "test_a.py::test_it" in done.stdout
+    done = project.call(*PYTEST, "--dist", "loadfile", "--divide")
+    assert done.returncode == 2 and "--divide would separate" in done.stdout
+    assert not (project.folder / "ran").exists()
+
+
+def test_files_are_imported_first_and_stay_together(anywhere):
+    anywhere.write("test_a.py", IN_ORDER)
+    group = "import pytest, sys\npytestmark = pytest.mark.xdist_group('one')\n"
+    anywhere.write("test_b.py", group + "def test_it(): sys.filled = True\n")
+    anywhere.write("test_c.py", group + "def test_it(): assert sys.filled\n")
+    anywhere.write("test_d.py", WITH_PROCESS_ID + "def test_it(process):\n"
+                                "    assert {'test_a', 'test_e'} < set(os.sys.modules)\n")
+    anywhere.write("test_e.py", "")
+    for _ in range(2):  # the second run knows the times
+        assert list(outcomes(anywhere.run(*PYTEST, "-n2", code=0)).values()) == ["passed"] * 5
+
+
+def test_a_cluster_has_the_whole_project_and_the_checks_of_the_session(remote):
+    """The project has a submodule, and its configuration is above the current folder."""
+    remote.write("conftest.py", COUNTING)
+    remote.write("pytest.ini", "[pytest]\npython_functions = check_*\n")
+    remote.write("vendor/data", "")
+    remote.write("tests/test_a.py", "def check_it(): open('../vendor/data')\n")
+    remote.write("tests/test_b.py", WITH_PROCESS_ID + "def check_it(process): pass\n")
+    for words in ("init -q", "-C vendor init -q", "-C vendor add data",
+                  "-C vendor -c user.name=a -c user.email=a@b commit -q -m a", "add vendor"):
+        subprocess.run(["git", *words.split()], cwd=remote.folder, check=True, capture_output=True)
+    remote.folder /= "tests"
+    done = remote.call(*PYTEST)
+    assert done.returncode == 1 and "weight 4 of 2" in done.stdout, done.stdout
+    assert "1 failed, 2 passed" in done.stdout and "FAILED   pytest session" in done.stdout
+
+
+def test_shards_agree_if_a_plugin_shuffles_the_files(project):
+    project.write("conftest.py", "def pytest_collection_modifyitems(items):\n"
+                                 "    items.reverse()\n")
+    for name in "ab":
+        project.write(f"test_{name}.py", "def test_it(): pass\n")
+    assert list(project.run(*PYTEST, "--shard", "1/2", code=0)) == ["test_a.py::test_it"]
+
+
+def test_the_error_of_a_pytest_that_cannot_start_on_a_worker_is_shown(remote):
+    remote.write("conftest.py", "import os\nassert 'QUORATE_WORKER' not in os.environ, 'no disk'\n")
+    remote.write("test_a.py", "def test_it(): pass\n")
+    done = remote.call(*PYTEST)
+    assert done.returncode == 1 and "no disk" in done.stdout and " on w" in done.stdout
+
+
+# ---- plugins that only the soak installs --------------------------------------------------------
+
+@pytest.mark.soak
+def test_coverage_is_merged_and_has_its_threshold(anywhere):
+    anywhere.write("m.py", "".join(f"def {name}():\n    return 1\n" for name in "abcd"))
+    for name in "abc":
+        anywhere.write(f"test_{name}.py", f"import m\ndef test_it(): m.{name}()\n")
+    for threshold, code in ((87, 0), (100, 1)):
+        done = anywhere.call(*PYTEST, "-n2", "--cov=m", f"--cov-fail-under={threshold}",
+                             "--cov-report=xml")
+        assert done.returncode == code and "Total coverage: 87.50%" in done.stdout, done.stdout
+        assert 'lines-covered="7"' in (anywhere.folder / "coverage.xml").read_text()
+
+
+@pytest.mark.soak
+def test_rerunfailures_repeats_a_test(anywhere):
+    anywhere.write("test_a.py", "tries = []\ndef test_it(): tries.append(1); assert tries[1:]\n")
+    assert outcomes(anywhere.run(*PYTEST, "--reruns", "1", code=0)) == {
+        "test_a.py::test_it": "passed"}
