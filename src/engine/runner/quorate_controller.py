@@ -116,6 +116,7 @@ class Controller:
             yield
             return
         reporter.summary_stats = reporter.short_test_summary = lambda: None
+        reporter._show_progress_info = False
         file, reporter._tw._file = reporter._tw._file, io.StringIO()
         try:
             yield

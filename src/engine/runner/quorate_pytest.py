@@ -9,6 +9,8 @@ Fixtures stay alive between files. pytest decides after each test which fixtures
 needs. After the last test of a file this plugin asks for the next file at exactly that moment.
 
 Each message in either direction is a line with one JSON object.
+
+PYTEST_DONT_REWRITE: this module has no assertions, and rewriting it would slow down each start.
 """
 import ast
 import base64
