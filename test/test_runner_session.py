@@ -160,6 +160,7 @@ def test_a_cluster_has_the_whole_project_and_the_checks_of_the_session(remote):
     done = remote.call(*PYTEST)
     assert done.returncode == 1 and "weight 4 of 2" in done.stdout, done.stdout
     assert "1 failed, 2 passed" in done.stdout and "FAILED   pytest session" in done.stdout
+    assert "incomplete" not in done.stdout
 
 
 def test_shards_agree_if_a_plugin_shuffles_the_files(project):

@@ -184,11 +184,20 @@ class Controller:
             session.testscollected = max(session.testscollected, len(log["ids"]))
             for attempt in log["attempts"]:
                 attempts[attempt["name"], attempt["failed"]] = node, attempt["reports"]
+        results = [json.loads(line) for line in self._lines("results")]
+        # On a cluster, a result has the client's id, whose parameters may differ from the worker's.
+        names, renamed = {result["test"] for result in results}, {}
+        for (name, failed), attempt in attempts.items():
+            if name not in names:
+                renamed.setdefault((name.partition("[")[0], failed), []).append(attempt)
         is_complete, tests = True, 0
         # Only the attempt that counts is replayed: a test that passed in a retry has not failed.
-        for result in map(json.loads, self._lines("results")):
+        for result in results:
             outcome = SUCCESSES.get(result["outcome"], "failed")
             attempt = attempts.get((result["test"], outcome == "failed"))
+            others = renamed.get((result["test"].partition("[")[0], outcome == "failed"))
+            if attempt is None and others:
+                attempt = others.pop(0)
             tests += "::" in result["test"]
             if attempt is not None:
                 self._replay_reports(*attempt)

@@ -310,7 +310,7 @@ TEST(file_sender, a_suspended_worker_delays_the_end_of_a_run_by_seconds) {
   FileSender sender("key", [] { return Result<Bundle>(Bundle()); });
   sender.serve(suspended.address, "3-1-50");
   const auto began = std::chrono::steady_clock::now();
-  EXPECT_TRUE(sender.end_sessions().empty());
+  EXPECT_TRUE(sender.end_sessions().errors.empty());
   EXPECT_LT(std::chrono::steady_clock::now() - began, std::chrono::seconds(20));
 }
 
