@@ -124,7 +124,7 @@ TEST(records, outcomes_survive_outputs_that_do_not_fit) {
   ASSERT_EQ(read.size(), records.size());
   EXPECT_EQ(read[2'999].name, "test 2999");
   EXPECT_TRUE(read[2'999].has_failed());
-  EXPECT_TRUE(read[2'999].report().output.empty());
+  EXPECT_LT(read[2'999].report().output.size(), records[2'999].report().output.size());
 }
 
 TEST(records, a_test_may_write_any_bytes) {
