@@ -35,6 +35,9 @@ constexpr int kLooksWhileCreated = 50;
 // How often an attempt makes sure that it still has the job, if it has no fence. Another attempt
 // begins after this one was silent for a second.
 constexpr auto kAskInterval = std::chrono::milliseconds(200);
+// How often the source looks for empty partitions. One of them delays event time by one to two
+// intervals, so that a batch which is on its way to several partitions is not late.
+constexpr auto kEmptyInterval = std::chrono::milliseconds(500);
 // A checkpoint names all of them, and must fit into the log of the cluster, which takes 256 KiB.
 constexpr size_t kHeldMessagesMax = 50'000;
 
@@ -66,6 +69,9 @@ class QueueSource final : public Source {
     }
     RETURN_IF_ERROR(partitions);
     is_divided_ = partitions->size() > 1;
+    if (is_divided_ && partitions->size() != times_.size()) {
+      times_.assign(partitions->size(), kernel::kBeginOfTime);
+    }
     uint64_t taken = 0;
     for (const QueuePartition& partition : *partitions) {
       taken += partition.in_flight;
@@ -82,6 +88,7 @@ class QueueSource final : public Source {
     }
     RETURN_IF_ERROR(check_job());
     RETURN_IF_ERROR(extend());
+    pass_empty_partitions();
     const Duration wait = is_ready() ? Duration() : kReceiveWait;
     is_ready_ = false;
     read_at_ = Clock::now();
@@ -92,20 +99,21 @@ class QueueSource final : public Source {
     const auto messages = receive(wait);
     RETURN_IF_ERROR(messages);
     is_ready_ = !messages->empty();
-    std::vector<std::string_view> bodies;
+    std::map<size_t, std::vector<std::string_view>> bodies;  // by partition
     Messages known;
     for (const QueueMessage& message : *messages) {
       const std::string id = message_of(message.receipt);
       if (settled_.contains(id)) {
         known.push_back({.receipt = message.receipt});
       } else if (held_.insert_or_assign(id, message.receipt).second) {
-        bodies.emplace_back(message.body);
+        bodies[message.id % times_.size()].emplace_back(message.body);
       }
     }
     RETURN_IF_ERROR(acknowledge(known));
-    if (!bodies.empty()) {
-      RETURN_IF_ERROR(decoder_->push(bodies, queue_.name(), messages->front().id,
-                                     [&](kernel::Batch& rows) { return note(rows, visit); }));
+    for (const auto& some : bodies) {
+      RETURN_IF_ERROR(
+          decoder_->push(some.second, queue_.name(), messages->front().id,
+                         [&](kernel::Batch& rows) { return note(some.first, rows, visit); }));
     }
     RETURN_IF_ERROR(has_checkpoints_ ? Status::success() : acknowledge(*messages));
     return true;
@@ -113,9 +121,11 @@ class QueueSource final : public Source {
 
   bool is_ready() const override { return is_ready_ || Clock::now() - read_at_ > kLookAgain; }
   // Messages that an earlier process had are older than others that were read meanwhile. They must
-  // not be late, so event time waits for them.
+  // not be late, so event time waits for them. Then it follows the slowest partition.
   kernel::Time limit() const override {
-    return all_are_back_ && Clock::now() >= *all_are_back_ ? latest_ : kernel::kBeginOfTime;
+    return all_are_back_ && Clock::now() >= *all_are_back_
+               ? *std::min_element(times_.begin(), times_.end())
+               : kernel::kBeginOfTime;
   }
   uint64_t skipped() const override {
     return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);
@@ -179,7 +189,10 @@ class QueueSource final : public Source {
       // although nobody had any before.
       RETURN_IF_ERROR(look_for_others(messages->size()));
       all_are_back_ = Clock::now() + (expects_returns_ ? kAllAreBack : Clock::duration());
+    } else if (!has_read_ && !messages->empty()) {
+      RETURN_IF_ERROR(look_for_others(messages->size()));  // it may have been created since
     }
+    has_read_ = has_read_ || !messages->empty();
     return messages;
   }
 
@@ -192,9 +205,29 @@ class QueueSource final : public Source {
     return Status::success();
   }
 
-  Status note(kernel::Batch& rows, const kernel::Visit& visit) {
+  // A partition that is empty now has delivered all that was sent before the previous look. So it
+  // is as far as the fastest partition was then. A partition without a leader gives no response,
+  // and keeps its time. The look does not block, because the other partitions still deliver.
+  void pass_empty_partitions() {
+    if (look_ && look_->ready()) {
+      const auto partitions = look_->wait();
+      look_.reset();
+      for (size_t i = 0; partitions.ok() && i < std::min(partitions->size(), times_.size()); ++i) {
+        if ((*partitions)[i].waiting == 0) {
+          times_[i] = std::max(times_[i], latest_at_look_);
+        }
+      }
+      latest_at_look_ = *std::max_element(times_.begin(), times_.end());
+      look_at_ = Clock::now() + kEmptyInterval;
+    }
+    if (is_divided_ && !look_ && !table_.event_time.empty() && Clock::now() >= look_at_) {
+      look_.emplace(queue_.partitions());
+    }
+  }
+
+  Status note(size_t partition, kernel::Batch& rows, const kernel::Visit& visit) {
     for (const kernel::Time watermark : rows.times(table_.columns.size())) {
-      latest_ = std::max(latest_, watermark);
+      times_[partition] = std::max(times_[partition], watermark);
     }
     return visit(rows);
   }
@@ -276,7 +309,13 @@ class QueueSource final : public Source {
   std::map<std::string, std::string> held_;
   SettledMessages settled_;
   Clock::time_point extend_at_;
-  kernel::Time latest_ = kernel::kBeginOfTime;     // of the watermarks that were read
+  // The latest watermark of each partition. The id of a message modulo their number is its
+  // partition.
+  std::vector<kernel::Time> times_ = {kernel::kBeginOfTime};
+  std::optional<Pending<std::vector<QueuePartition>>> look_;  // for empty partitions
+  Clock::time_point look_at_;
+  kernel::Time latest_at_look_ = kernel::kBeginOfTime;
+  bool has_read_ = false;                          // any message
   std::optional<Clock::time_point> all_are_back_;  // none: nothing was received yet
   bool is_ready_ = true;                           // the last read() found messages
   Clock::time_point read_at_;
