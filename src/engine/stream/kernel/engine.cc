@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cctype>
+#include <duckdb/parser/parsed_data/create_view_info.hpp>
 #include <duckdb/parser/statement/drop_statement.hpp>
 #include <duckdb/parser/statement/multi_statement.hpp>
 
@@ -139,6 +140,7 @@ struct Engine::Body {
   // Streams, and tables that queries read. The plans refer to these very entries of the catalogue.
   std::map<const duckdb::CatalogEntry*, duckdb::QualifiedName> kept;
   bool is_ordinary = false;  // the statement that runs now may not use a stream
+  size_t macro_copies = 0;
   bool only_checks = false;
   bool is_blind = false;  // it only checks, and cannot know what the next statements mean
 };
@@ -391,6 +393,9 @@ void Engine::Body::execute(duckdb::unique_ptr<duckdb::SQLStatement> statement) {
 
 void Engine::Body::create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement) {
   auto& info = *parsed->Cast<duckdb::CreateStatement>().info;
+  if (info.type == duckdb::CatalogType::VIEW_ENTRY) {
+    copy_window_macros(connection, *info.Cast<duckdb::CreateViewInfo>().query->node, macro_copies);
+  }
   const bool is_stream = info.type == duckdb::CatalogType::TABLE_ENTRY &&
                          !info.Cast<duckdb::CreateTableInfo>().options.empty();
   if (!is_stream) {

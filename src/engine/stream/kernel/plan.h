@@ -54,7 +54,10 @@ struct Node {
   std::vector<Window> windows;
   // Only the rows with the greatest value of this column in a window are needed; an aggregation.
   std::optional<size_t> greatest;
-  bool is_as_of = false;      // a join whose left rows wait until time has passed them
+  bool is_as_of = false;  // a join whose left rows wait until time has passed them
+  // For an ASOF join that forgets: finds the newest right row of each key. Its input is the result
+  // of `map`, which appends the keys to right rows.
+  std::shared_ptr<Query> newest;
   std::vector<size_t> times;  // of an expansion: the columns that name the window
 };
 

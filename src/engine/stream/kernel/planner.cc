@@ -19,6 +19,41 @@ std::string list_of(const Expressions& expressions) {
   return text;
 }
 
+// The clauses that DuckDB can run over the rows of a window, or of the whole input.
+bool is_known_clause(LogicalOperatorType type) {
+  using enum LogicalOperatorType;
+  constexpr LogicalOperatorType kKnown[] = {LOGICAL_GET,
+                                            LOGICAL_CHUNK_GET,
+                                            LOGICAL_DELIM_GET,
+                                            LOGICAL_EXPRESSION_GET,
+                                            LOGICAL_DUMMY_SCAN,
+                                            LOGICAL_EMPTY_RESULT,
+                                            LOGICAL_CTE_REF,
+                                            LOGICAL_PROJECTION,
+                                            LOGICAL_FILTER,
+                                            LOGICAL_AGGREGATE_AND_GROUP_BY,
+                                            LOGICAL_WINDOW,
+                                            LOGICAL_UNNEST,
+                                            LOGICAL_LIMIT,
+                                            LOGICAL_ORDER_BY,
+                                            LOGICAL_TOP_N,
+                                            LOGICAL_DISTINCT,
+                                            LOGICAL_SAMPLE,
+                                            LOGICAL_PIVOT,
+                                            LOGICAL_DELIM_JOIN,
+                                            LOGICAL_COMPARISON_JOIN,
+                                            LOGICAL_ANY_JOIN,
+                                            LOGICAL_CROSS_PRODUCT,
+                                            LOGICAL_POSITIONAL_JOIN,
+                                            LOGICAL_ASOF_JOIN,
+                                            LOGICAL_UNION,
+                                            LOGICAL_EXCEPT,
+                                            LOGICAL_INTERSECT,
+                                            LOGICAL_RECURSIVE_CTE,
+                                            LOGICAL_MATERIALIZED_CTE};
+  return std::find(std::begin(kKnown), std::end(kKnown), type) != std::end(kKnown);
+}
+
 }  // namespace
 
 std::vector<Node> Planner::run(duckdb::unique_ptr<LogicalOperator> plan) {
@@ -55,6 +90,11 @@ void Planner::check(const LogicalOperator& clause) const {
       break;
     }
     default: break;
+  }
+  if (!is_known_clause(clause.type)) {
+    throw duckdb::BinderException(
+        "a query cannot contain the clause %s. Write it with SELECT, joins and ordinary views",
+        duckdb::LogicalOperatorToString(clause.type));
   }
   for (const auto& child : clause.children) {
     check(*child);
@@ -159,26 +199,26 @@ Planner::Flow Planner::filter(duckdb::LogicalFilter& clause, Flow& input) {
 
 Planner::Flow Planner::project(duckdb::LogicalProjection& clause, Flow& input) {
   expand_unless_named(clause.expressions, {}, input);
+  const auto call = std::find_if(clause.expressions.begin(), clause.expressions.end(),
+                                 [](const auto& one) { return session_of(*one).has_value(); });
+  const auto session = call == clause.expressions.end() ? std::nullopt : session_of(**call);
+  const size_t begin = session ? add_session(*session, input) : 0;
   Flow flow{0, clause.GetColumnBindings(), clause.types};
   Expressions columns;
-  std::optional<size_t> begin;
-  const bool has_sessions =
-      std::any_of(clause.expressions.begin(), clause.expressions.end(),
-                  [](const auto& expression) { return session_of(*expression).has_value(); });
   for (size_t i = 0; i < clause.expressions.size(); ++i) {
-    if (const auto session = session_of(*clause.expressions[i])) {
-      begin = begin ? begin : add_session(*session, input);
+    const Expression& expression = *clause.expressions[i];
+    if (const auto bound = session_of(expression)) {
       columns.push_back(
-          reference(flow.types[i], *begin + (session->kind == TimeColumn::Kind::kEnd ? 1 : 0)));
-      times_.set(flow.columns[i], {session->kind, 0, 0});
+          reference(flow.types[i], begin + (bound->kind == TimeColumn::Kind::kEnd ? 1 : 0)));
+      times_.set(flow.columns[i], {bound->kind, 0, 0});
       continue;
     }
-    columns.push_back(resolve(*clause.expressions[i], input));
-    if (auto time = times_.of(*clause.expressions[i])) {
-      if (has_sessions && time->kind == TimeColumn::Kind::kEvent) {
-        time->kind = TimeColumn::Kind::kLater;  // rows wait for the end of their session
-      }
-      times_.set(flow.columns[i], *time);
+    columns.push_back(resolve(expression, input));
+    if (session && expression.Equals(session->key)) {
+      times_.set(flow.columns[i], {TimeColumn::Kind::kKey, 0, 0});
+    } else if (const auto time = times_.of(expression)) {
+      // Rows wait for the end of their session, while their other windows close.
+      times_.set(flow.columns[i], session ? TimeColumn{TimeColumn::Kind::kLater, 0, 0} : *time);
     }
   }
   flow.node = map(input.node, {}, std::move(columns), "select " + list_of(clause.expressions));
@@ -192,11 +232,13 @@ std::optional<Planner::Flow> Planner::panes(duckdb::LogicalUnnest& clause, Flow&
     return std::nullopt;
   }
   const auto& list = *clause.expressions[0]->Cast<duckdb::BoundUnnestExpression>().Child();
-  const auto time = times_.of(list);
-  if (!time) {
+  auto time = times_.of(list);
+  if (!time || !time->names_window()) {
     return std::nullopt;
   }
+  expand(input);  // rows have the panes of only one window at a time
   Flow flow{0, clause.GetColumnBindings(), clause.types};
+  time->window = flow.columns.back().ToString();
   Expressions columns = columns_of(input);
   columns.push_back(resolve(*list.Cast<duckdb::BoundFunctionExpression>().GetChildren()[0], input));
   times_.set(flow.columns.back(), *time);
@@ -220,11 +262,14 @@ std::optional<Planner::Flow> Planner::unite(duckdb::LogicalSetOperation& clause,
   }
   Flow flow{add(std::move(node), signature), clause.GetColumnBindings(), clause.types};
   for (size_t i = 0; i < flow.columns.size(); ++i) {
-    const auto time = times_.of(inputs[0].columns[i]);
-    const bool same = time && std::all_of(inputs.begin(), inputs.end(), [&](const Flow& input) {
-                        const auto other = times_.of(input.columns[i]);
-                        return other && other->kind == time->kind && other->size == time->size;
-                      });
+    auto time = times_.of(inputs[0].columns[i]);
+    // Each input gives its sessions at other moments, so a union has no whole ones.
+    bool same = time && !time->names_session() && time->kind != TimeColumn::Kind::kKey;
+    for (size_t input = 1; same && input < inputs.size(); ++input) {
+      const auto other = times_.of(inputs[input].columns[i]);
+      same = other && other->kind == time->kind && other->size == time->size;
+      time->window += same ? other->window : "";
+    }
     if (same) {
       times_.set(flow.columns[i], *time);
     }
@@ -250,7 +295,7 @@ void Planner::expand(Flow& flow) {
   }
   node.inputs = {flow.node};
   node.windows = {window};
-  flow.node = add(std::move(node), "expand " + std::to_string(flow.node));
+  flow.node = add(std::move(node), "expand " + std::to_string(flow.node) + signature_of(window));
 }
 
 void Planner::expand_unless_named(const Expressions& computed,
@@ -290,37 +335,26 @@ size_t Planner::end_in_scan(Flow& flow, duckdb::unique_ptr<LogicalOperator>& cla
     }
   }
   clause = std::move(scan);
-  scans_.push_back(flow);
+  scans_.push_back({flow.node, columns, flow.types});
   scan_indexes_.push_back(index);
   return scans_.size() - 1;
 }
 
 std::vector<Node> Planner::finish(duckdb::unique_ptr<LogicalOperator> plan) {
   replacer_.VisitOperator(*plan);
+  refuse_sessions(*plan);
   find_greatest(*plan);
   Node node;
   node.kind = Node::Kind::kQuery;
   for (const Flow& scan : scans_) {
-    Window window;
-    for (size_t i = 0; i < scan.columns.size(); ++i) {
-      const auto time = times_.of(scan.columns[i]);
-      if (time && time->names_session()) {
-        window.is_whole = scans_.size() == 1;  // others end at other times
-      } else if (time && time->names_window()) {
-        window = {time->size, time->size, i, time->kind == TimeColumn::Kind::kEnd ? time->size : 0};
-      }
-    }
     node.inputs.push_back(scan.node);
-    node.windows.push_back(window);
   }
-  const bool closes =
-      !scans_.empty() &&
-      std::all_of(node.windows.begin(), node.windows.end(), [&](const auto& one) {
-        return (one.is_timed() || one.is_whole) && one.size == node.windows.front().size;
-      });
-  if (!closes || !times_.are_apart(*plan)) {
-    node.windows.assign(std::max<size_t>(node.windows.size(), 1), {});
+  std::optional<std::vector<Window>> windows;
+  for (size_t i = 0; !windows && !scans_.empty() && i < scans_[0].columns.size(); ++i) {
+    const auto time = times_.of(scans_[0].columns[i]);
+    windows = time && time->names_window() ? windows_like(*time, *plan) : std::nullopt;
   }
+  node.windows = windows.value_or(std::vector<Window>(std::max<size_t>(scans_.size(), 1)));
   plan->ResolveOperatorTypes();
   node.text = "query\n" + plan->ToString();
   auto body = std::make_unique<Query::Body>(Query::Body{connection_, std::move(plan), {}});
@@ -332,9 +366,36 @@ std::vector<Node> Planner::finish(duckdb::unique_ptr<LogicalOperator> plan) {
   return std::move(nodes_);
 }
 
+std::optional<std::vector<Window>> Planner::windows_like(const TimeColumn& window,
+                                                         LogicalOperator& plan) const {
+  if (window.names_session() && scans_.size() > 1) {
+    return std::nullopt;  // other sessions end at other times
+  }
+  WindowColumns times = times_;
+  std::vector<Window> windows;
+  for (const Flow& scan : scans_) {
+    const auto found = std::find_if(scan.columns.begin(), scan.columns.end(), [&](const auto& one) {
+      const auto time = times.of(one);
+      return time && time->names_window() && time->size == window.size &&
+             (!windows.empty() || time->window == window.window);
+    });
+    if (found == scan.columns.end()) {
+      return std::nullopt;
+    }
+    const TimeColumn time = *times.of(*found);
+    times.keep_only(time.window, scan.columns);
+    windows.push_back({time.size, time.size, static_cast<size_t>(found - scan.columns.begin()),
+                       time.kind == TimeColumn::Kind::kEnd ? time.size : 0, time.names_session()});
+  }
+  return times.are_apart(plan) ? std::optional(windows) : std::nullopt;
+}
+
 size_t Planner::map(size_t input, Expressions conditions, Expressions columns, std::string text) {
-  const std::string signature =
+  std::string signature =
       "map " + std::to_string(input) + " if " + list_of(conditions) + " then " + list_of(columns);
+  for (const auto& column : columns) {  // the text of a constant does not show its type
+    signature += " " + column->GetReturnType().ToString();
+  }
   Node node;
   node.kind = Node::Kind::kMap;
   node.inputs = {input};

@@ -5,6 +5,9 @@
 // of their own. What is above the first clause that needs all rows of a window together (a join, a
 // rank, an order) stays one SQL query, which runs once per window. If it does not treat windows
 // apart, it runs once, when the input ends: the result is right in any case.
+//
+// Each decision names what it accepts. A clause that is not known to be right as an operator, or
+// window by window, waits for the end of the input. A clause that is not known at all is refused.
 #pragma once
 
 #include <functional>
@@ -25,6 +28,12 @@ namespace quorate::stream::kernel {
                                               const duckdb::CatalogEntry& entry) {
   const auto found = streams.find(entry.name.GetIdentifierName());
   return found != streams.end() && found->second.id == entry.oid ? &found->second : nullptr;
+}
+
+// The part of a node's signature that tells windows of different lengths apart.
+[[nodiscard]] inline std::string signature_of(const Window& window) {
+  return " by " + std::to_string(window.size) + " " + std::to_string(window.slide) + " " +
+         std::to_string(window.offset) + (window.is_whole ? " whole" : "");
 }
 
 class Planner {
@@ -67,6 +76,17 @@ class Planner {
   // A join in which rows meet as they come; `inputs` has none for a table that does not change.
   std::optional<Flow> join(duckdb::LogicalOperator& clause,
                            std::vector<std::optional<Flow>>& inputs);
+  // True if the clause reads no stream, and needs nothing from the clauses around it. `ctes` and
+  // `is_correlated` say what the clauses between it and the join provide.
+  [[nodiscard]] bool is_fixed(const duckdb::LogicalOperator& clause,
+                              std::vector<duckdb::TableIndex> ctes, bool is_correlated) const;
+  // True if rows can meet as they come, and no later row changes the result.
+  [[nodiscard]] bool can_join(const duckdb::LogicalComparisonJoin& join,
+                              const std::vector<std::optional<Flow>>& inputs) const;
+  [[nodiscard]] bool looks_back(const duckdb::JoinCondition& condition) const;
+  // The event time of one side of a join, and how long its rows are kept.
+  [[nodiscard]] Window event_time_in(const Flow& input) const;
+  void keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow& right, Node& node) const;
   // Adds the begin and end of sessions to the input; the number of the first of both columns.
   size_t add_session(const Session& session, Flow& input);
   // Tells aggregations if the query on top needs only their greatest rows.
@@ -85,6 +105,7 @@ class Planner {
                                    size_t other) const;
   [[nodiscard]] size_t uses_of(size_t node) const;
   // The parts of aggregate().
+  void choose_window(const duckdb::LogicalAggregate& clause, Flow& input);
   [[nodiscard]] std::optional<TimeColumn> window_of(const duckdb::Expression& group) const;
   [[nodiscard]] Expressions arrange_keys(const duckdb::LogicalAggregate& clause, const Flow& input,
                                          Aggregation& aggregation) const;
@@ -103,6 +124,9 @@ class Planner {
       duckdb::TableIndex index, const duckdb::vector<duckdb::LogicalType>& types) const;
   size_t end_in_scan(Flow& flow, duckdb::unique_ptr<duckdb::LogicalOperator>& clause);
   std::vector<Node> finish(duckdb::unique_ptr<duckdb::LogicalOperator> plan);
+  // A window for each scan, if the query can run once for each `window` of the first scan.
+  [[nodiscard]] std::optional<std::vector<Window>> windows_like(
+      const TimeColumn& window, duckdb::LogicalOperator& plan) const;
 
   size_t map(size_t input, Expressions conditions, Expressions columns, std::string text);
   size_t add(Node node, const std::string& signature);

@@ -25,7 +25,7 @@ std::optional<Planner::Flow> Planner::aggregate(duckdb::LogicalAggregate& clause
       })) {
     return std::nullopt;
   }
-  expand_unless_named(clause.groups, {}, input);
+  choose_window(clause, input);
   auto aggregation = std::make_shared<Aggregation>(Aggregation{context_, {}, {}, {}, {}, false});
   Expressions arranged = arrange_keys(clause, input, *aggregation);
   arrange_arguments(clause, input, *aggregation, arranged);
@@ -34,9 +34,8 @@ std::optional<Planner::Flow> Planner::aggregate(duckdb::LogicalAggregate& clause
   node.kind = Node::Kind::kAggregate;
   node.aggregation = aggregation;
   node.windows.emplace_back();
+  node.windows[0].is_whole = times_.close_together(clause.groups);  // unless a window is timed
   for (const auto& group : clause.groups) {
-    const auto session = times_.of(*group);
-    node.windows[0].is_whole = node.windows[0].is_whole || (session && session->names_session());
     if (const auto time = window_of(*group)) {
       node.windows[0] = {time->size, time->slide, arranged.size(),
                          time->kind == TimeColumn::Kind::kEnd ? time->size : 0};
@@ -51,9 +50,30 @@ std::optional<Planner::Flow> Planner::aggregate(duckdb::LogicalAggregate& clause
     }
   }
   const size_t source = map(input.node, {}, std::move(arranged), "keys and arguments");
-  const std::string signature = "aggregate " + std::to_string(source) + " " + node.text;
+  const std::string signature =
+      "aggregate " + std::to_string(source) + " " + node.text + signature_of(node.windows[0]);
   node.inputs = {source};
   return arrange_result(clause, add(std::move(node), signature), aggregation->keys.size());
+}
+
+// A group is complete when the shortest of its windows closes. The others become ordinary keys.
+// Rows stay in their panes only if that window is the sliding one, and no function reads its name.
+void Planner::choose_window(const duckdb::LogicalAggregate& clause, Flow& input) {
+  expand_unless_named(clause.groups, {}, input);
+  std::optional<TimeColumn> shortest;
+  for (const auto& group : clause.groups) {
+    const auto time = window_of(*group);
+    shortest = time && (!shortest || time->size < shortest->size) ? time : shortest;
+  }
+  if (!shortest) {
+    return;
+  }
+  if (!shortest->names_pane() ||
+      std::any_of(clause.expressions.begin(), clause.expressions.end(),
+                  [this](const auto& call) { return times_.computes_with_pane(*call); })) {
+    expand(input);
+  }
+  times_.keep_only(shortest->window, input.columns);
 }
 
 // A session is an ordinary key: its rows come all at once.
@@ -111,7 +131,8 @@ Planner::Flow Planner::arrange_result(duckdb::LogicalAggregate& clause, size_t n
     auto time = window_of(*clause.groups[i]);
     if (!time) {
       columns.push_back(reference(flow.types[i], key++));
-      if (const auto session = times_.of(*clause.groups[i]); session && session->names_session()) {
+      const auto session = times_.of(*clause.groups[i]);
+      if (session && (session->names_session() || session->kind == TimeColumn::Kind::kKey)) {
         times_.set(flow.columns[i], *session);
       }
       continue;

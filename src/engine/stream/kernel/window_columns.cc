@@ -2,6 +2,9 @@
 #include "engine/stream/kernel/window_columns.h"
 
 #include <algorithm>
+#include <duckdb/parser/expression/function_expression.hpp>
+#include <duckdb/parser/expression/subquery_expression.hpp>
+#include <duckdb/parser/tableref/table_function_ref.hpp>
 
 namespace quorate::stream::kernel {
 namespace {
@@ -11,6 +14,27 @@ constexpr const char* kEnd = "stream_window_end";              // (begin, size)
 constexpr const char* kBegins = "stream_window_begins";        // (pane, slide, size), a list
 constexpr const char* kSessionBegin = "stream_session_begin";  // (time, gap, key)
 constexpr const char* kSessionEnd = "stream_session_end";      // the same
+
+constexpr const char* kNeedsStream =
+    "this window needs a stream with an event time of type TIMESTAMP, before any join: a table "
+    "that WITH (...) connects";
+
+struct WindowMacro {
+  const char* name;
+  const char* parameters;
+  const char* columns;  // added to those of the source
+  bool has_end;         // false: the end is computed from the begin
+};
+constexpr WindowMacro kWindowMacros[] = {
+    {"tumble", "size", "stream_window_begin(event_time, size) AS window_start", false},
+    {"hop", "slide, size",
+     "unnest(stream_window_begins(stream_window_begin(event_time, slide), slide, size)) "
+     "AS window_start",
+     false},
+    {"session", "gap, key",
+     "stream_session_begin(event_time, gap, key) AS window_start, "
+     "stream_session_end(event_time, gap, key) AS window_end",
+     true}};
 
 using duckdb::DataChunk;
 using duckdb::ExpressionState;
@@ -125,9 +149,7 @@ void window_begins(DataChunk& input, ExpressionState&, Vector& result) {
 }
 
 void not_in_a_stream(DataChunk&, ExpressionState&, Vector&) {
-  throw duckdb::InvalidInputException(
-      "this window needs a stream with an event time of type TIMESTAMP, before any join: a table "
-      "that WITH (...) connects");
+  throw duckdb::InvalidInputException(kNeedsStream);
 }
 
 const duckdb::BoundFunctionExpression* call_of(const duckdb::Expression& expression,
@@ -155,7 +177,32 @@ const duckdb::ColumnBinding* column_of(const duckdb::Expression& expression) {
              : nullptr;
 }
 
+// The columns of the new window replace those of an earlier one, which would otherwise hide them.
+void create_macro(duckdb::Connection& connection, const WindowMacro& macro,
+                  const std::string& name) {
+  std::string query =
+      "SELECT COLUMNS(lambda stream_column: lower(stream_column) NOT IN ('window_start', "
+      "'window_end')), " +
+      std::string(macro.columns) + " FROM query_table(source)";
+  if (!macro.has_end) {
+    query = "SELECT *, stream_window_end(window_start, size) AS window_end FROM (" + query + ")";
+  }
+  connection
+      .Query("CREATE MACRO " + name + "(source, event_time, " + macro.parameters + ") AS TABLE " +
+             query)
+      ->ThrowIfError();
+}
+
 }  // namespace
+
+void WindowColumns::keep_only(const std::string& window,
+                              const duckdb::vector<duckdb::ColumnBinding>& columns) {
+  for (const auto& column : columns) {
+    if (const auto time = of(column); time && time->names_window() && time->window != window) {
+      times_.erase(column);
+    }
+  }
+}
 
 std::optional<TimeColumn> WindowColumns::of(const duckdb::ColumnBinding& column) const {
   const auto found = times_.find(column);
@@ -177,7 +224,8 @@ std::optional<TimeColumn> WindowColumns::of(const duckdb::Expression& expression
           "its CREATE TABLE names");
     }
     const Time slide = constant_length(*call->GetChildren()[1]);
-    return TimeColumn{TimeColumn::Kind::kBegin, slide, slide};
+    return TimeColumn{TimeColumn::Kind::kBegin, slide, slide,
+                      column_of(*call->GetChildren()[0])->ToString()};
   }
   if (const auto* call = call_of(expression, kEnd)) {
     auto begin = of(*call->GetChildren()[0]);
@@ -219,6 +267,28 @@ bool WindowColumns::names_window(const duckdb::Expression& expression) const {
   return time && time->names_window();
 }
 
+// Sessions of different keys may begin together and end apart. Those that end together are given
+// together.
+bool WindowColumns::close_together(
+    const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& keys) const {
+  bool has_begin = false;
+  bool has_key = false;
+  for (const auto& key : keys) {
+    const auto* column = column_of(*key);
+    const auto time = column ? of(*column) : std::nullopt;
+    if (!time || time->is_optional) {
+      continue;
+    }
+    if (time->names_session() && time->kind == TimeColumn::Kind::kBegin) {
+      has_begin = true;
+    } else if (time->names_window()) {
+      return true;
+    }
+    has_key = has_key || time->kind == TimeColumn::Kind::kKey;
+  }
+  return has_begin && has_key;
+}
+
 bool WindowColumns::joins_by_window(const duckdb::LogicalComparisonJoin& join) const {
   return std::any_of(join.conditions.begin(), join.conditions.end(), [&](const auto& condition) {
     if (!condition.IsComparison() ||
@@ -230,21 +300,33 @@ bool WindowColumns::joins_by_window(const duckdb::LogicalComparisonJoin& join) c
   });
 }
 
-// Marks the columns of a clause that are those of its input; false if there are none by which it
-// could keep windows apart.
-bool WindowColumns::hand_on(duckdb::LogicalOperator& clause) {
-  const bool groups = clause.type == duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
-  const auto& expressions =
-      groups ? clause.Cast<duckdb::LogicalAggregate>().groups : clause.expressions;
+// Marks the columns of a clause that are those of its input.
+void WindowColumns::hand_on(
+    duckdb::LogicalOperator& clause,
+    const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& expressions) {
   const auto columns = clause.GetColumnBindings();
-  bool any = false;
   for (size_t i = 0; i < expressions.size() && i < columns.size(); ++i) {
-    if (names_window(*expressions[i])) {
-      times_[columns[i]] = *of(*expressions[i]);
-      any = true;
+    const auto* column = column_of(*expressions[i]);
+    if (const auto time = column ? of(*column) : std::nullopt) {
+      times_[columns[i]] = *time;
     }
   }
-  return any;
+}
+
+// Rows without a partner have NULL there in all windows, so these columns do not separate windows.
+void WindowColumns::mark_optional(duckdb::LogicalComparisonJoin& join) {
+  using duckdb::JoinType;
+  const JoinType type = join.join_type;
+  const bool is_optional[] = {
+      type == JoinType::RIGHT || type == JoinType::OUTER,
+      type == JoinType::LEFT || type == JoinType::OUTER || type == JoinType::SINGLE};
+  for (size_t side = 0; side < 2; ++side) {
+    for (const auto& column : join.children[side]->GetColumnBindings()) {
+      if (is_optional[side] && of(column)) {
+        times_[column].is_optional = true;
+      }
+    }
+  }
 }
 
 bool WindowColumns::are_apart(duckdb::LogicalOperator& clause) {
@@ -253,28 +335,42 @@ bool WindowColumns::are_apart(duckdb::LogicalOperator& clause) {
       return false;
     }
   }
-  const auto in_window = [&](const auto& expression) { return names_window(*expression); };
   switch (clause.type) {
     case duckdb::LogicalOperatorType::LOGICAL_CHUNK_GET:
     case duckdb::LogicalOperatorType::LOGICAL_FILTER:
+    case duckdb::LogicalOperatorType::LOGICAL_UNNEST:
     case duckdb::LogicalOperatorType::LOGICAL_ORDER_BY: return true;
-    case duckdb::LogicalOperatorType::LOGICAL_PROJECTION: (void)hand_on(clause); return true;
-    case duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY:
-      return clause.Cast<duckdb::LogicalAggregate>().grouping_sets.size() < 2 && hand_on(clause);
-    case duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN:
-      return joins_by_window(clause.Cast<duckdb::LogicalComparisonJoin>());
-    case duckdb::LogicalOperatorType::LOGICAL_DISTINCT: {
-      const auto& targets = clause.Cast<duckdb::LogicalDistinct>().distinct_targets;
-      return std::any_of(targets.begin(), targets.end(), in_window);
+    case duckdb::LogicalOperatorType::LOGICAL_PROJECTION:
+      hand_on(clause, clause.expressions);
+      return true;
+    case duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY: {
+      const auto& aggregate = clause.Cast<duckdb::LogicalAggregate>();
+      hand_on(clause, aggregate.groups);
+      return aggregate.grouping_sets.size() < 2 && close_together(aggregate.groups);
     }
+    case duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN:
+      mark_optional(clause.Cast<duckdb::LogicalComparisonJoin>());
+      return joins_by_window(clause.Cast<duckdb::LogicalComparisonJoin>());
+    case duckdb::LogicalOperatorType::LOGICAL_DISTINCT:
+      return close_together(clause.Cast<duckdb::LogicalDistinct>().distinct_targets);
     case duckdb::LogicalOperatorType::LOGICAL_WINDOW:
       return std::all_of(
           clause.expressions.begin(), clause.expressions.end(), [&](const auto& expression) {
-            const auto& partitions =
-                expression->template Cast<duckdb::BoundWindowExpression>().Partitions();
-            return std::any_of(partitions.begin(), partitions.end(), in_window);
+            return close_together(
+                expression->template Cast<duckdb::BoundWindowExpression>().Partitions());
           });
     default: return false;
+  }
+}
+
+void refuse_sessions(const duckdb::LogicalOperator& clause) {
+  for (const auto& expression : clause.expressions) {
+    if (session_of(*expression)) {
+      throw duckdb::BinderException(kNeedsStream);
+    }
+  }
+  for (const auto& child : clause.children) {
+    refuse_sessions(*child);
   }
 }
 
@@ -307,26 +403,33 @@ void add_window_functions(duckdb::Connection& connection) {
     add(name, {LogicalType::TIMESTAMP, LogicalType::INTERVAL, LogicalType::ANY},
         LogicalType::TIMESTAMP, not_in_a_stream);
   }
-  connection
-      .Query(
-          "CREATE MACRO session(source, event_time, gap, key) AS TABLE "
-          "SELECT *, stream_session_begin(event_time, gap, key) AS window_start, "
-          "stream_session_end(event_time, gap, key) AS window_end FROM query_table(source)")
-      ->ThrowIfError();
-  connection
-      .Query(
-          "CREATE MACRO tumble(source, event_time, size) AS TABLE "
-          "SELECT *, stream_window_end(window_start, size) AS window_end FROM ("
-          "SELECT *, stream_window_begin(event_time, size) AS window_start "
-          "FROM query_table(source))")
-      ->ThrowIfError();
-  connection
-      .Query(
-          "CREATE MACRO hop(source, event_time, slide, size) AS TABLE "
-          "SELECT *, stream_window_end(window_start, size) AS window_end FROM ("
-          "SELECT *, unnest(stream_window_begins(stream_window_begin(event_time, slide), slide, "
-          "size)) AS window_start FROM query_table(source))")
-      ->ThrowIfError();
+  for (const WindowMacro& macro : kWindowMacros) {
+    create_macro(connection, macro, macro.name);
+  }
+}
+
+void copy_window_macros(duckdb::Connection& connection, duckdb::QueryNode& view, size_t& copies) {
+  const auto in_subqueries = [&](duckdb::unique_ptr<duckdb::ParsedExpression>& expression) {
+    duckdb::ParsedExpressionIterator::VisitExpressionMutable<duckdb::SubqueryExpression>(
+        *expression, [&](duckdb::SubqueryExpression& subquery) {
+          copy_window_macros(connection, *subquery.SubqueryMutable()->node, copies);
+        });
+  };
+  const auto in_table = [&](duckdb::TableRef& table) {
+    if (table.type != duckdb::TableReferenceType::TABLE_FUNCTION) {
+      return;
+    }
+    auto& call =
+        table.Cast<duckdb::TableFunctionRef>().function->Cast<duckdb::FunctionExpression>();
+    for (const WindowMacro& macro : kWindowMacros) {
+      if (call.FunctionName() == macro.name) {
+        const std::string name = "stream_window_" + std::to_string(++copies);
+        create_macro(connection, macro, name);
+        call.SetFunctionName(name);
+      }
+    }
+  };
+  duckdb::ParsedExpressionIterator::EnumerateQueryNodeChildren(view, in_subqueries, in_table);
 }
 
 }  // namespace quorate::stream::kernel

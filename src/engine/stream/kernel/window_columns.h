@@ -4,6 +4,7 @@
 #pragma once
 
 #include <optional>
+#include <string>
 
 #include "engine/stream/kernel/duckdb.h"
 #include "engine/stream/kernel/plan.h"
@@ -16,10 +17,15 @@ struct TimeColumn {
     kLater,  // what was an event time before a join or a session, which give rows later
     kBegin,
     kEnd,
+    kKey,  // the key of a session
   };
   Kind kind = Kind::kEvent;
   Time size = 0;   // 0: the window is a session
   Time slide = 0;  // less than the size: the column names a pane until the rows are expanded
+  // A row can be in several windows, if one is applied to the result of another. The begin and the
+  // end of the same window have the same text here.
+  std::string window = {};
+  bool is_optional = false;  // an outer join may have replaced it by NULL
 
   [[nodiscard]] bool names_window() const { return kind == Kind::kBegin || kind == Kind::kEnd; }
   [[nodiscard]] bool names_pane() const { return names_window() && slide < size; }
@@ -29,6 +35,8 @@ struct TimeColumn {
 class WindowColumns {
  public:
   void set(const duckdb::ColumnBinding& column, const TimeColumn& time) { times_[column] = time; }
+  // Those of the columns that name another window than this one become ordinary columns.
+  void keep_only(const std::string& window, const duckdb::vector<duckdb::ColumnBinding>& columns);
   [[nodiscard]] std::optional<TimeColumn> of(const duckdb::ColumnBinding& column) const;
   // The time of a column that is handed on, or of a call of the functions below; throws for a
   // window over something else than the event time.
@@ -36,6 +44,9 @@ class WindowColumns {
   // True if the expression computes something with the name of a pane.
   [[nodiscard]] bool computes_with_pane(const duckdb::Expression& expression) const;
 
+  // True if all rows that are equal in these expressions are complete at the same time.
+  [[nodiscard]] bool close_together(
+      const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& keys) const;
   [[nodiscard]] bool joins_by_window(const duckdb::LogicalComparisonJoin& join) const;
 
   // True if a clause, whose scans have the windows of `of`, gives the same for each window alone as
@@ -44,7 +55,9 @@ class WindowColumns {
 
  private:
   [[nodiscard]] bool names_window(const duckdb::Expression& expression) const;
-  [[nodiscard]] bool hand_on(duckdb::LogicalOperator& clause);
+  void hand_on(duckdb::LogicalOperator& clause,
+               const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& expressions);
+  void mark_optional(duckdb::LogicalComparisonJoin& join);
 
   duckdb::column_binding_map_t<TimeColumn> times_;
 };
@@ -58,9 +71,15 @@ struct Session {
 };
 [[nodiscard]] std::optional<Session> session_of(const duckdb::Expression& expression);
 
+// Throws if a call of session() is left in a plan that DuckDB is to run. Only an operator finds
+// sessions.
+void refuse_sessions(const duckdb::LogicalOperator& clause);
+
 // Registers tumble(table, time, size), hop(table, time, slide, size) and session(table, time, gap,
-// key), and the functions by which
-// the planner knows their columns.
+// key), and the functions by which the planner knows their columns.
 void add_window_functions(duckdb::Connection& connection);
+// Lets the query of a view call its own copies of these macros. DuckDB would take a window over a
+// view with the same kind of window for an endless recursion. `copies` counts them.
+void copy_window_macros(duckdb::Connection& connection, duckdb::QueryNode& view, size_t& copies);
 
 }  // namespace quorate::stream::kernel
