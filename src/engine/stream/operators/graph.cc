@@ -25,8 +25,7 @@ std::unique_ptr<Operator> make_operator(const kernel::Node& node) {
                                                  node.greatest);
     case kernel::Node::Kind::kSession:
       return std::make_unique<SessionOperator>(node.query, node.windows.front());
-    case kernel::Node::Kind::kJoin:
-      return std::make_unique<JoinOperator>(node.query, node.windows, node.is_as_of);
+    case kernel::Node::Kind::kJoin: return std::make_unique<JoinOperator>(node);
     case kernel::Node::Kind::kLookup: return std::make_unique<LookupOperator>(node.query);
     case kernel::Node::Kind::kQuery:
       return std::make_unique<QueryOperator>(node.query, node.windows);

@@ -10,6 +10,9 @@ namespace {
 
 // A join may take this share of the time.
 constexpr int kRestPerJoin = 3;
+// A rest ends early when so many rows have come, or as many as are kept if that is more. Otherwise
+// each round of a backlog would be larger than the one before.
+constexpr size_t kWaitingRowsMax = 32'768;
 
 Status append(const kernel::Rows& rows, kernel::Rows& target) {
   return rows.each([&](Batch& batch) { return target.push(batch); });
@@ -19,9 +22,11 @@ Status append(const kernel::Rows& rows, kernel::Rows& target) {
 
 Status JoinOperator::on_time(Time time) {
   const auto begin = Clock::now();
-  if (time != kernel::kEndOfTime && begin < next_) {
+  const bool is_full = arrived_ >= std::max(kWaitingRowsMax, kept_[0].count() + kept_[1].count());
+  if (time != kernel::kEndOfTime && begin < next_ && !is_full) {
     return Status::success();
   }
+  arrived_ = 0;
   RETURN_IF_ERROR(is_as_of_ ? join_as_of() : join());
   RETURN_IF_ERROR(forget());
   const auto end = Clock::now();
@@ -89,8 +94,20 @@ Status JoinOperator::forget() {
     std::vector<kernel::Rows> old = query_->make_inputs();
     forgotten_to_[side] = now() - keep;
     RETURN_IF_ERROR(take_before(forgotten_to_[side], side, kept_[side], old[side]));
+    RETURN_IF_ERROR(side == 1 && newest_ ? keep_newest(old[side]) : Status::success());
   }
   return Status::success();
+}
+
+Status JoinOperator::keep_newest(const kernel::Rows& old) {
+  if (old.count() == 0) {
+    return Status::success();
+  }
+  std::vector<kernel::Rows> keyed = newest_->make_inputs();
+  RETURN_IF_ERROR(old.each([&](Batch& batch) {
+    return add_keys_->push(batch, [&](Batch& rows) { return keyed.front().push(rows); });
+  }));
+  return newest_->run({&keyed.front()}, [this](Batch& rows) { return kept_[1].push(rows); });
 }
 
 // The sections of rows that were joined have the time 0, and those of new rows 1.

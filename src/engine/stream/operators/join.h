@@ -18,16 +18,18 @@ class JoinOperator final : public Operator {
   // A window names the column of the event time, if there is one (is_whole), and how long rows are
   // kept. As of: a left row waits until time has passed it, so that all right rows before it are
   // there; right rows meet nothing that came before.
-  JoinOperator(std::shared_ptr<kernel::Query> query, std::vector<kernel::Window> windows,
-               bool is_as_of)
+  explicit JoinOperator(const kernel::Node& node)
       : Operator(2),
-        query_(std::move(query)),
-        windows_(std::move(windows)),
-        is_as_of_(is_as_of),
+        query_(node.query),
+        windows_(node.windows),
+        is_as_of_(node.is_as_of),
+        add_keys_(node.map),
+        newest_(node.newest),
         kept_(query_->make_inputs()),
         fresh_(query_->make_inputs()) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override {
+    arrived_ += batch.rows();
     return fresh_[input].push(batch);
   }
   [[nodiscard]] Status settle() override { return join(); }
@@ -57,14 +59,19 @@ class JoinOperator final : public Operator {
   [[nodiscard]] Status take_before(Time time, size_t side, kernel::Rows& rows,
                                    kernel::Rows& before) const;
   [[nodiscard]] Status forget();
+  // Puts the newest of these right rows of each key back.
+  [[nodiscard]] Status keep_newest(const kernel::Rows& old);
 
   const std::shared_ptr<kernel::Query> query_;
   const std::vector<kernel::Window> windows_;
   const bool is_as_of_;
-  std::vector<kernel::Rows> kept_;   // by side
-  std::vector<kernel::Rows> fresh_;  // have met nothing yet
+  const std::shared_ptr<kernel::Map> add_keys_;
+  const std::shared_ptr<kernel::Query> newest_;  // null: all old rows are forgotten
+  std::vector<kernel::Rows> kept_;               // by side
+  std::vector<kernel::Rows> fresh_;              // have met nothing yet
   std::vector<Time> forgotten_to_ = {kernel::kBeginOfTime, kernel::kBeginOfTime};
   Clock::time_point next_;
+  size_t arrived_ = 0;  // rows since old ones were last looked for
 };
 
 // LookupOperator joins a stream with tables that do not change.
