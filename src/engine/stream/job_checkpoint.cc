@@ -39,7 +39,7 @@ struct Job::Image {
 
 namespace {
 
-constexpr uint8_t kVersion = 4;
+constexpr uint8_t kVersion = 5;
 
 std::string shape_of(const kernel::Table& table) {
   std::string text;
@@ -49,7 +49,7 @@ std::string shape_of(const kernel::Table& table) {
   for (const auto& [option, value] : table.options) {
     text += may_change(option) ? "" : option + '=' + value + ' ';
   }
-  return text;
+  return text + "by " + table.event_time;
 }
 
 // True if an operator keeps something between two batches.

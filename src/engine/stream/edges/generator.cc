@@ -87,10 +87,12 @@ class Generator final : public Source {
 
   const Making* making() const override { return &making_; }
 
-  // The position is how many numbers of each stripe were made.
+  // The position is the size of a block, and how many numbers of each stripe were made. The size
+  // must stay when the rate changes, because it decides which numbers a stripe has.
   Result<std::string> position() const override {
     std::string bytes;
     Writer writer(bytes);
+    writer.varint(static_cast<uint64_t>(block_));
     for (size_t stripe = 0; stripe < kStripes; ++stripe) {
       writer.varint(share_.has(stripe) ? static_cast<uint64_t>(done_[stripe]) : 0);
     }
@@ -99,6 +101,7 @@ class Generator final : public Source {
 
   Status resume(std::string_view position) override {
     Reader reader(position);
+    block_ = static_cast<int64_t>(std::clamp<uint64_t>(reader.varint(), 1, kernel::kBatchRowsMax));
     for (int64_t& done : done_) {
       done = std::max(done, static_cast<int64_t>(reader.varint()));
     }
@@ -153,7 +156,7 @@ class Generator final : public Source {
   const std::string query_;
   const int64_t rows_;
   const int64_t rate_;
-  const int64_t block_;
+  int64_t block_;
   Share share_;
   std::array<int64_t, kStripes> done_ = {};  // by stripe
   kernel::NumberRows numbers_;

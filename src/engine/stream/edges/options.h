@@ -34,9 +34,11 @@ namespace quorate::stream {
 }
 
 // True if the option may change when a job continues from a checkpoint: it does not say which rows
-// the table has.
+// the table has. The column that `watermark` names must stay the same.
 [[nodiscard]] inline bool may_change(std::string_view option) {
-  return option == "brokers" || option == "settings" || option == "ahead";
+  return option == "brokers" || option == "settings" || option == "ahead" || option == "on_error" ||
+         option == "idle" || option == "keep" || option == "watermark" ||
+         option == "rows_per_second";
 }
 
 }  // namespace quorate::stream
