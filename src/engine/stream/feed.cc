@@ -20,6 +20,9 @@ Status push_part(Batch& rows, size_t begin, size_t end, const std::function<Stat
   return status;
 }
 
+// Division rounds towards zero, which is upwards for times before 1970.
+Time grain_of(Time time, Time grain) { return time / grain - (time % grain < 0 ? 1 : 0); }
+
 }  // namespace
 
 Status Feed::push_to(const std::vector<Target>& targets, Batch& rows) {
@@ -86,8 +89,9 @@ Status Feed::deliver(Batch& rows) {
   size_t begin = 0;
   for (size_t row = 0; row < watermarks.size(); ++row) {
     const Time next = std::max(time, std::min(watermarks[row], limit));
-    const bool may_end = grain_ > 0 && next > time &&
-                         (time == kernel::kBeginOfTime || next / grain_ != time / grain_);
+    const bool may_end =
+        grain_ > 0 && next > time &&
+        (time == kernel::kBeginOfTime || grain_of(next, grain_) != grain_of(time, grain_));
     time = next;
     if (may_end || row + 1 == watermarks.size()) {
       RETURN_IF_ERROR(push_part(rows, begin, row + 1, [this](Batch& part) { return push(part); }));
