@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <filesystem>
+#include <functional>
 #include <tuple>
 
 #include "engine/stream/edges/options.h"
@@ -20,6 +21,10 @@ using Kind = kernel::Statement::Kind;
 // Rows that wait must not wait for much longer because a window closes.
 constexpr int kRestPerCatchUp = 4;
 
+constexpr std::string_view kHowToBeLive =
+    "Group, join or rank by window_end. A join without windows must be an inner join of plain "
+    "rows, a join with a fixed table, or an ASOF JOIN with left.time >= right.time";
+
 // Says what a node waits for before it gives rows; empty if it does not.
 std::string waits_for(const kernel::Node& node) {
   const bool gathers =
@@ -35,6 +40,37 @@ std::string waits_for(const kernel::Node& node) {
 }
 
 bool waits_for_end(const kernel::Node& node) { return waits_for(node) == "when the input ends"; }
+
+// Returns this node, or one whose rows reach it, for which `is_wanted` is true. Null: there is
+// none.
+const kernel::Node* find_upstream(const kernel::Plan& plan, const kernel::Node& node,
+                                  const std::function<bool(const kernel::Node&)>& is_wanted) {
+  const kernel::Node* found = is_wanted(node) ? &node : nullptr;
+  for (size_t i = 0; found == nullptr && i < node.inputs.size(); ++i) {
+    found = find_upstream(plan, plan.nodes[node.inputs[i]], is_wanted);
+  }
+  return found;
+}
+
+// The windows for which rows can be late. Behind the node that merges or expands its panes, a
+// sliding window looks like a tumbling one, but it still ends after each slide.
+std::vector<kernel::Window> timed_windows(const kernel::Plan& plan) {
+  std::vector<kernel::Window> windows;
+  for (const kernel::Node& node : plan.nodes) {
+    for (size_t i = 0; !waits_for(node).empty() && i < node.inputs.size(); ++i) {
+      const kernel::Window& window = node.windows[i];
+      const auto slides = [&window](const kernel::Node& one) {
+        return !one.windows.empty() && one.windows[0].size == window.size &&
+               one.windows[0].slide > 0 && one.windows[0].slide < window.size;
+      };
+      if (window.is_timed()) {
+        const kernel::Node* const panes = find_upstream(plan, plan.nodes[node.inputs[i]], slides);
+        windows.push_back(panes && window.slide == window.size ? panes->windows[0] : window);
+      }
+    }
+  }
+  return windows;
+}
 
 constexpr std::string_view kStandardInput = "standard input";
 
@@ -108,6 +144,10 @@ Status Job::check(const kernel::Statement& statement) const {
   if (statement.kind == Kind::kQuery && statement.target.empty() && output_ == Output::kRefused) {
     return Status(Code::kInvalidArgument,
                   "a job in a cluster has no standard output: use INSERT INTO a table");
+  }
+  if (const std::string silence = silence_of(statement);
+      !silence.empty() && output_ == Output::kRefused) {
+    return Status(Code::kInvalidArgument, silence);
   }
   if (statement.kind != Kind::kTable) {
     return Status::success();
@@ -245,13 +285,7 @@ Status Job::open_feeds() {
 }
 
 Status Job::connect(const kernel::Statement& query, const Graph& graph) {
-  std::vector<kernel::Window> windows;
-  for (const kernel::Node& node : query.plan.nodes) {
-    if (!waits_for(node).empty()) {
-      std::copy_if(node.windows.begin(), node.windows.end(), std::back_inserter(windows),
-                   [](const kernel::Window& window) { return window.is_timed(); });
-    }
-  }
+  const std::vector<kernel::Window> windows = timed_windows(query.plan);
   for (const kernel::Node& node : query.plan.nodes) {
     if (node.kind != kernel::Node::Kind::kSource) {
       continue;
@@ -423,9 +457,8 @@ std::vector<std::string> Job::objections() const {
     const std::string query = "query " + std::to_string(++number) + ": ";
     for (const kernel::Node& node : statement.plan.nodes) {
       if (waits_for_end(node)) {
-        objections.push_back(query +
-                             "it gives rows only when the input ends. Group, join or rank "
-                             "by window_end: " +
+        objections.push_back(query + "it gives rows only when the input ends. " +
+                             std::string(kHowToBeLive) + ": " +
                              node.text.substr(0, node.text.find('\n')));
       }
     }
@@ -440,19 +473,28 @@ std::vector<std::string> Job::objections() const {
 std::vector<std::string> Job::silent_queries() const {
   std::vector<std::string> silent;
   for (const kernel::Statement& statement : statements_) {
-    const auto& nodes = statement.plan.nodes;
-    const auto endless = std::find_if(nodes.begin(), nodes.end(), [this](const auto& node) {
-      const auto table = tables_.find(node.table);
-      return node.kind == kernel::Node::Kind::kSource && table != tables_.end() &&
-             is_endless(table->second);
-    });
-    if (statement.kind == Kind::kQuery && endless != nodes.end() &&
-        std::any_of(nodes.begin(), nodes.end(), waits_for_end)) {
-      silent.push_back(statement.place + ": this query gives rows only when its input ends, and " +
-                       endless->table + " has no end. Group, join or rank by window_end");
+    if (const std::string silence = silence_of(statement); !silence.empty()) {
+      silent.push_back(statement.place + ": " + silence);
     }
   }
   return silent;
+}
+
+std::string Job::silence_of(const kernel::Statement& query) const {
+  const auto has_no_end = [this](const kernel::Node& node) {
+    return std::any_of(tables_.begin(), tables_.end(), [&node](const auto& table) {
+      return (node.table == table.first || node.table == kernel::late_table(table.first)) &&
+             is_endless(table.second);
+    });
+  };
+  for (const kernel::Node& node : query.plan.nodes) {
+    const bool waits = query.kind == Kind::kQuery && waits_for_end(node);
+    if (const auto* const source = waits ? find_upstream(query.plan, node, has_no_end) : nullptr) {
+      return "this query gives rows only when its input ends, and " + source->table +
+             " has no end. " + std::string(kHowToBeLive);
+    }
+  }
+  return {};
 }
 
 Losses Job::losses() const {

@@ -93,6 +93,8 @@ class Job {
     bool operator==(const Claim&) const = default;
   };
   [[nodiscard]] Status check(const kernel::Statement& statement) const;
+  // Says why the query waits for ever; empty if it does not.
+  [[nodiscard]] std::string silence_of(const kernel::Statement& query) const;
   [[nodiscard]] Status check_place(const kernel::Table& table) const;
   [[nodiscard]] Status claim(const kernel::Statement& query);
   [[nodiscard]] Status start(bool is_resumed);

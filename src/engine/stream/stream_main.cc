@@ -280,11 +280,7 @@ int check_scripts(const std::vector<std::string>& words) {
   }
   (*engine)->only_check();
   const auto job = Job::make(scripts, Job::Output::kRefused, nullptr, std::move(*engine));
-  if (!job.ok()) {
-    return fail(job.status());
-  }
-  warn_of_silence(**job);
-  return 0;
+  return job.ok() ? 0 : fail(job.status());
 }
 
 }  // namespace
