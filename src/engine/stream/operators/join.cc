@@ -27,6 +27,7 @@ Status JoinOperator::on_time(Time time) {
     return Status::success();
   }
   arrived_ = 0;
+  joined_to_ = time;
   RETURN_IF_ERROR(is_as_of_ ? join_as_of() : join());
   RETURN_IF_ERROR(forget());
   const auto end = Clock::now();

@@ -52,6 +52,8 @@ class JoinOperator final : public Operator {
   using Clock = std::chrono::steady_clock;
 
   [[nodiscard]] Status on_time(Time time) override;
+  // A later join must not forget the partners of rows that still wait here.
+  [[nodiscard]] Time done_to() const override { return joined_to_; }
   [[nodiscard]] Status join();
   [[nodiscard]] Status join_as_of();
   [[nodiscard]] Status run(const kernel::Rows& left, const kernel::Rows& right);
@@ -70,6 +72,7 @@ class JoinOperator final : public Operator {
   std::vector<kernel::Rows> kept_;               // by side
   std::vector<kernel::Rows> fresh_;              // have met nothing yet
   std::vector<Time> forgotten_to_ = {kernel::kBeginOfTime, kernel::kBeginOfTime};
+  Time joined_to_ = kernel::kBeginOfTime;
   Clock::time_point next_;
   size_t arrived_ = 0;  // rows since old ones were last looked for
 };

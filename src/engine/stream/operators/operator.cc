@@ -14,7 +14,7 @@ Status Operator::advance(size_t input, Time time) {
   now_ = slowest;
   return measured([this] {
     RETURN_IF_ERROR(on_time(now_));
-    return tell_time(now_);
+    return tell_time(done_to());
   });
 }
 

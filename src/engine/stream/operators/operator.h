@@ -116,6 +116,8 @@ class Operator {
   // The time of all inputs has reached `time`; called before the operators behind learn of it.
   [[nodiscard]] virtual Status on_time(Time) { return Status::success(); }
   [[nodiscard]] virtual Status on_catch_up() { return Status::success(); }
+  // The time up to which all results have been given, if on_time() may put that off.
+  [[nodiscard]] virtual Time done_to() const { return now_; }
   // Notifies the operators behind of the time, unless this one is behind.
   [[nodiscard]] Status tell_time(Time time);
   [[nodiscard]] Status emit(Batch& batch);
