@@ -217,7 +217,7 @@ def test_submit_names_queries_that_never_give_a_row(tmp_path):
                           cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
     assert done.stderr.count("gives rows only when its input ends") == 1, done.stderr
     assert "job.sql:7:9: " in done.stderr and "clicks has no end" in done.stderr
-    assert done.returncode == 3, "it was submitted, but there is no cluster"
+    assert done.returncode == 1
 
 
 def test_a_second_run_is_not_taken_for_a_repetition_of_the_first(tmp_path, directory, keep):

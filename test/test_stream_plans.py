@@ -1,0 +1,242 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Queries that are hard to plan: each gives the right rows, or is refused."""
+import json
+import os
+import pathlib
+import subprocess
+import time
+
+import pytest
+import redis
+
+from cluster import BINARY, Cluster
+
+ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
+pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
+
+
+def table(values="n, epoch_ms(n * 1000)", rows=20, options="rows_per_second = 200"):
+    """At this rate each row is a batch of its own, so that time advances between them."""
+    return (f"CREATE TABLE a (n BIGINT, t TIMESTAMP) WITH (connector = 'generator', rows = {rows}, "
+            f"watermark = 't', values = '{values}', {options});\n")
+
+
+def engine(directory, script, *words):
+    (directory / "job.sql").write_text(script)
+    return subprocess.run([ENGINE, *words, "job.sql"], cwd=directory, capture_output=True,
+                          text=True, timeout=120, check=False)
+
+
+def run(directory, script, *options):
+    done = engine(directory, script, "run", *options)
+    assert done.returncode == 0, done.stderr
+    return sorted(tuple(json.loads(line).values()) for line in done.stdout.splitlines())
+
+
+def is_live(directory, script):
+    return engine(directory, script, "validate").returncode == 0
+
+
+FIVE = "tumble(a, t, INTERVAL 5 SECOND)"
+TEN = "tumble(a, t, INTERVAL 10 SECOND)"
+HOP = "hop(a, t, INTERVAL 10 SECOND, INTERVAL {} SECOND)"
+BIG = f"WITH c AS (SELECT n, t, window_end AS big FROM {TEN}) "
+OVER_BIG = "tumble(c, t, INTERVAL 5 SECOND)"
+# The session of the key 0 lasts from second 0 to 18. That of the key 1 begins with it and ends
+# at once.
+SESSIONS = ("WITH c AS (SELECT 0 AS k, t FROM a WHERE n < 19 UNION ALL "
+            "SELECT 1, t FROM a WHERE n = 0), "
+            "s AS (FROM session(c, t, INTERVAL 2 SECOND, k)) ")
+
+# The query, whether it gives rows before the input ends, and its rows.
+QUERIES = {
+    "left join with a subquery": (
+        "SELECT n FROM a LEFT JOIN (SELECT DISTINCT n FROM a) USING (n)",
+        False, [(n,) for n in range(20)]),
+    "join with a subquery": (
+        "SELECT n FROM a JOIN (SELECT DISTINCT n FROM a) USING (n)",
+        False, [(n,) for n in range(20)]),
+    "join with a materialized CTE": (
+        "WITH c AS MATERIALIZED (SELECT 3 AS n) SELECT n FROM a JOIN c USING (n)", False, [(3,)]),
+    "join with a fixed subquery": (
+        "SELECT n FROM a JOIN (WITH c AS MATERIALIZED (SELECT 3 AS n) SELECT DISTINCT n FROM c) "
+        "USING (n)", True, [(3,)]),
+    "window join with a median": (
+        f"SELECT n FROM {FIVE} x JOIN (SELECT window_end, median(n) AS m FROM {FIVE} GROUP BY ALL) "
+        "y ON x.window_end = y.window_end AND n = m", True, [(2,), (7,), (12,), (17,)]),
+    "window join with a rank": (
+        f"SELECT x.n FROM {TEN} x JOIN (FROM {TEN} QUALIFY rank() OVER (PARTITION BY window_end "
+        "ORDER BY n) = 1) y USING (window_end, n)", True, [(0,), (10,)]),
+    "window join with unnest": (
+        f"SELECT x.n FROM {TEN} x JOIN (SELECT window_end, unnest([n, n + 1]) AS n FROM {TEN} "
+        "WHERE n % 10 = 3) y USING (window_end, n)", True, [(3,), (4,), (13,), (14,)]),
+    "group by the optional side of a join": (
+        f"SELECT count(*) FROM {FIVE} x LEFT JOIN (FROM {FIVE} WHERE n = 0) y "
+        "ON x.window_end = y.window_end GROUP BY y.window_end", False, [(5,), (15,)]),
+    "ASOF join that looks forward": (
+        "SELECT x.n FROM a x ASOF JOIN (FROM a WHERE n = 15) y ON x.t <= y.t",
+        False, [(n,) for n in range(16)]),
+    "ASOF join by another column": (
+        "SELECT x.n, epoch(x.t) FROM a x ASOF JOIN (SELECT 19 - n AS n FROM a WHERE n = 19) y "
+        "ON x.n >= y.n", False, [(n, n) for n in range(20)]),
+    "ASOF join with closed windows": (
+        f"SELECT n, m FROM a x ASOF JOIN (SELECT window_end, max(n) AS m FROM {TEN} GROUP BY ALL) "
+        "ON t >= window_end", True, [(n, 9) for n in range(10, 20)]),
+    "group by two windows": (
+        BIG + f"SELECT epoch(big), epoch(window_end), count(*) FROM {OVER_BIG} "
+        "GROUP BY big, window_end", True, [(10, 5, 5), (10, 10, 5), (20, 15, 5), (20, 20, 5)]),
+    "rank by the outer of two windows": (
+        BIG + f"SELECT n, epoch(window_end) FROM {OVER_BIG} "
+        "QUALIFY rank() OVER (PARTITION BY big ORDER BY n) = 1", True, [(0, 5), (10, 15)]),
+    "window over a view with a window": (
+        f"CREATE VIEW c AS FROM {TEN}; CREATE VIEW d AS FROM {OVER_BIG}; "
+        "SELECT epoch(window_start), epoch(window_end), count(*) "
+        "FROM tumble(d, t, INTERVAL 15 SECOND) GROUP BY window_start, window_end",
+        True, [(0, 15, 15), (15, 30, 5)]),
+    "window over the columns of a window": (
+        f"WITH c AS (FROM {TEN}) SELECT epoch(window_end), count(*) FROM {OVER_BIG} "
+        "GROUP BY window_end", True, [(5, 5), (10, 5), (15, 5), (20, 5)]),
+    "sliding windows of two sizes": (
+        " UNION ALL ".join(f"SELECT count(*) FROM {HOP.format(size)} GROUP BY window_start"
+                           for size in (20, 30)), True, [(10,)] * 4 + [(20,)] * 3),
+    "function of a sliding window's begin": (
+        f"SELECT epoch(window_end), epoch(max(window_start)) FROM {HOP.format(20)} "
+        "GROUP BY window_end", True, [(10, -10), (20, 0), (30, 10)]),
+    "sessions by their begin": (
+        SESSIONS + "SELECT count(*) FROM s GROUP BY window_start", False, [(20,)]),
+    "sessions by their begin and key": (
+        SESSIONS + "SELECT count(*) FROM s GROUP BY window_start, k", True, [(1,), (19,)]),
+    "partition of sessions by their begin": (
+        SESSIONS + "SELECT count(*) OVER (PARTITION BY window_start) FROM s", False, [(20,)] * 20),
+    "window before a session": (
+        BIG + "SELECT count(*), count(window_end) FROM session(c, t, INTERVAL 2 SECOND, n < 12) "
+        "GROUP BY big", False, [(10, 10), (10, 10)]),
+}
+
+
+@pytest.mark.parametrize("name", QUERIES)
+def test_a_query_is_right(tmp_path, name):
+    query, live, rows = QUERIES[name]
+    assert run(tmp_path, table() + query) == rows
+    assert is_live(tmp_path, table() + query) == live
+
+
+def test_a_session_without_a_stream_is_refused_before_the_job_runs(tmp_path):
+    done = engine(tmp_path, table() + "WITH c AS (SELECT DISTINCT * FROM a) "
+                  "FROM session(c, t, INTERVAL 1 SECOND, n)", "explain")
+    assert done.stderr.startswith("job.sql:2:1: this window needs a stream"), done.stderr
+
+
+def test_an_as_of_join_keeps_the_newest_row_of_each_key(tmp_path):
+    script = table(rows=60, options="rows_per_second = 200, keep = '2 seconds'") + """
+        SELECT x.n, y.n AS m FROM a x ASOF JOIN (FROM a WHERE n < 4) y
+          ON x.n % 2 = y.n % 2 AND x.t >= y.t"""
+    assert run(tmp_path, script) == [(n, min(n, 2 + n % 2)) for n in range(60)]
+
+
+def test_a_join_does_not_forget_the_partners_of_rows_that_wait_in_an_earlier_join(tmp_path):
+    """The first join is slow and rests for long, and the second one is fast."""
+    script = table("n, epoch_ms(n)", 30_000, "keep = '1 second'") + """
+        SELECT count(*) FROM a x JOIN a y ON x.n % 5 = y.n % 5 AND x.t - y.t = INTERVAL 0 SECOND
+          JOIN (FROM a WHERE n % 100 = 0) z ON y.t = z.t"""
+    assert run(tmp_path, script) == [(300,)]
+
+
+def test_a_row_before_1970_can_be_late(tmp_path):
+    script = table("n, epoch_ms([-500, 500, -400][n + 1])", 3, "rows_per_second = 0")
+    assert run(tmp_path, script + "SELECT sum(n + 1) FROM tumble(a, t, INTERVAL 1 SECOND) "
+               "GROUP BY window_end") == [(1,), (2,)]
+
+
+def test_a_row_is_not_late_while_one_of_its_sliding_windows_is_open(tmp_path):
+    script = table("n, epoch_ms([25000, 15000, 5000][n + 1])", 3) + f"""
+        SELECT n FROM a_late;
+        SELECT max(n) FROM {HOP.format(20)} GROUP BY window_end HAVING median(n) < 0"""
+    assert run(tmp_path, script) == [(2,)]
+
+
+def test_a_join_needs_no_more_memory_for_a_longer_backlog(tmp_path):
+    def megabytes(rows):
+        (tmp_path / "job.sql").write_text(
+            table("n, epoch_ms(n)", rows, "keep = '2 seconds'") +
+            "SELECT x.n FROM a x JOIN a y ON x.n = y.n AND y.t BETWEEN x.t AND x.t + INTERVAL 1 "
+            "SECOND")
+        with subprocess.Popen([ENGINE, "bench", "job.sql"], cwd=tmp_path,
+                              stdout=subprocess.DEVNULL) as job:
+            _, status, usage = os.wait4(job.pid, 0)
+        assert status == 0
+        return usage.ru_maxrss / 1024
+    assert megabytes(3_000_000) < megabytes(200_000) + 40
+
+
+def test_a_job_continues_with_other_options_of_its_table(tmp_path):
+    def script(options):
+        return ("CREATE TABLE a (n BIGINT, t TIMESTAMP, u TIMESTAMP) "
+                f"WITH (connector = 'file', path = 'a.json', {options}); SELECT n FROM a")
+    (tmp_path / "a.json").write_text('{"n": 1}\n')
+    state = ("--checkpoints", "state")
+    assert run(tmp_path, script("watermark = 't'"), *state) == [(1,)]
+    changed = "watermark = 't - INTERVAL 1 SECOND', on_error = 'skip', keep = '1 hour'"
+    run(tmp_path, script(changed), *state)
+    done = engine(tmp_path, script("watermark = 'u'"), "run", *state)
+    assert "the table a has changed since the checkpoint" in done.stderr
+
+
+def test_a_generator_continues_at_another_rate(tmp_path):
+    def script(rate):
+        return (table(rows=5000, options=f"rows_per_second = {rate}") +
+                "CREATE TABLE b (n BIGINT) WITH (connector = 'file', path = 'b.json');"
+                "INSERT INTO b SELECT n FROM a")
+    written = tmp_path / "b.json"
+    (tmp_path / "job.sql").write_text(script(20))
+    with subprocess.Popen([ENGINE, "run", "--checkpoints", "state", "--interval", "20", "job.sql"],
+                          cwd=tmp_path) as job:
+        while job.poll() is None and not (written.exists() and written.stat().st_size > 20):
+            time.sleep(0.02)
+        job.kill()
+    run(tmp_path, script(0), "--checkpoints", "state")
+    assert sorted(json.loads(line)["n"] for line in written.read_text().splitlines()) == \
+        list(range(5000))
+
+
+@pytest.mark.parametrize("query, is_refused", [
+    ("SELECT count(*) FROM clicks", True),
+    ("SELECT count(*) FROM clicks_late", True),
+    ("SELECT n FROM clicks JOIN (SELECT max(n) AS n FROM a) USING (n)", False)])
+def test_submit_refuses_a_query_that_never_gives_a_row(tmp_path, query, is_refused):
+    """There is no cluster, so a script that passes the check fails in another way."""
+    (tmp_path / "job.sql").write_text(table() + f"""\
+        CREATE TABLE clicks (n BIGINT, t TIMESTAMP) WITH (connector = 'queue', watermark = 't');
+        CREATE TABLE counts (n BIGINT) WITH (connector = 'keys');
+        INSERT INTO counts {query}""")
+    done = subprocess.run([BINARY, "stream", "submit", "job.sql", "--node", "127.0.0.1:1",
+                           "--timeout", "100ms"],
+                          cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == (1 if is_refused else 3), done.stderr
+    assert done.stderr.startswith("job.sql:4:9: this query gives rows only") == is_refused
+
+
+@pytest.mark.parametrize("batches", [3, 12])
+def test_a_backlog_in_a_queue_with_partitions_is_not_late(tmp_path, directory, keep, batches):
+    """Batches go to the four partitions in turn, so three of them leave one partition empty."""
+    size = 1000
+    (tmp_path / "job.sql").write_text("""
+        CREATE TABLE clicks (t TIMESTAMP)
+          WITH (connector = 'queue', timestamps = 's', watermark = 't');
+        SELECT count(*) AS n FROM tumble(clicks, t, INTERVAL 500 SECOND) GROUP BY window_end""")
+    with Cluster(directory, count=1) as cluster:
+        node = cluster.start().running()[0]
+        with redis.Redis(port=node.resp) as client:
+            client.execute_command("QUEUE.SET", "clicks", "PARTITIONS", 4)
+            for first in range(0, size * batches, size):
+                client.execute_command("QUEUE.PRODUCEMANY", "clicks",
+                                       *[f'{{"t": {t}}}' for t in range(first, first + size)])
+        with subprocess.Popen(["timeout", "60", ENGINE, "run", "--cluster",
+                               f"127.0.0.1:{node.resp}", "job.sql"],
+                              cwd=tmp_path, stdout=subprocess.PIPE, text=True) as job:
+            try:
+                for _ in range(size * batches // 500 - 1):  # the last window stays open
+                    assert job.stdout.readline() == '{"n":500}\n'
+            finally:
+                job.terminate()
+        keep(cluster)
