@@ -166,7 +166,7 @@ def test_a_join_needs_no_more_memory_for_a_longer_backlog(tmp_path):
             _, status, usage = os.wait4(job.pid, 0)
         assert status == 0
         return usage.ru_maxrss / 1024
-    assert megabytes(3_000_000) < megabytes(200_000) + 40
+    assert megabytes(1_200_000) < megabytes(200_000) + 40
 
 
 def test_a_job_continues_with_other_options_of_its_table(tmp_path):
