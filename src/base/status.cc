@@ -70,7 +70,9 @@ std::string_view name_of(Retry retry) {
   return "no";
 }
 
-Status::Status(Code code, const char* message) : code_(code), message_(message) {}
+// Status(code, {}) comes here, with a null pointer.
+Status::Status(Code code, const char* message)
+    : code_(code), message_(message == nullptr ? "" : message) {}
 
 std::string Status::to_string() const {
   std::string text(row_of(code_).name);

@@ -202,7 +202,7 @@ TEST(task_verbs, each_command_needs_its_rights) {
       {Submit{.run = "a/r", .pool = "a/p"}, rights::kWrite},
       {Configure{.run = "a/r", .pool = "a/p"}, rights::kWrite},
       {Cancel{.run = "a/r", .pool = "a/p"}, rights::kWrite},
-      {Drop{.run = "a/r", .pool = "a/p"}, rights::kAdmin},
+      {Drop{.run = "a/r", .pool = "a/p"}, rights::kAdmin | rights::kWrite},
       {Register{.worker = "w", .pool = "a/p"}, kToWork},
       {Take{.worker = "w", .pool = "a/p"}, kToWork},
       {Report{.pool = "a/p"}, kToWork},
