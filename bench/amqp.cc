@@ -42,7 +42,7 @@ constexpr uint64_t kAck = 60 << 16 | 80;
 constexpr uint64_t kConfirm = 85 << 16 | 10;
 constexpr uint64_t kConfirmOk = 85 << 16 | 11;
 
-std::string number(uint64_t value, size_t bytes) {
+std::string big_endian(uint64_t value, size_t bytes) {
   std::string text(bytes, '\0');
   for (size_t at = bytes; at > 0; value >>= 8) {
     text[--at] = static_cast<char>(value & 0xFF);
@@ -56,18 +56,22 @@ uint64_t read_number(std::string_view text, size_t at, size_t bytes) {
   }
   return value;
 }
-std::string short_text(std::string_view text) { return number(text.size(), 1) + std::string(text); }
-std::string long_text(std::string_view text) { return number(text.size(), 4) + std::string(text); }
+std::string short_text(std::string_view text) {
+  return big_endian(text.size(), 1) + std::string(text);
+}
+std::string long_text(std::string_view text) {
+  return big_endian(text.size(), 4) + std::string(text);
+}
 
 void add_frame(char type, uint16_t channel, std::string_view payload, std::string& out) {
   out += type;
-  out += number(channel, 2) + number(payload.size(), 4);
+  out += big_endian(channel, 2) + big_endian(payload.size(), 4);
   out += payload;
   out += kFrameEnd;
 }
 std::string method(uint16_t channel, uint64_t what, const std::string& arguments) {
   std::string frame;
-  add_frame(kMethodFrame, channel, number(what, 4) + arguments, frame);
+  add_frame(kMethodFrame, channel, big_endian(what, 4) + arguments, frame);
   return frame;
 }
 
@@ -93,7 +97,7 @@ class AmqpWire final : public QueueWire {
   bool open(int descriptor, const Opening& opening) override {
     sent_ = 0;
     const std::string none(4, '\0');  // an empty table
-    const std::string declared = number(0, 2) + short_text(opening.queue) + number(2, 1) +
+    const std::string declared = big_endian(0, 2) + short_text(opening.queue) + big_endian(2, 1) +
                                  long_text(short_text("x-queue-type") + "S" + long_text("quorum"));
     const bool is_open =
         send_all(descriptor, std::string_view("AMQP\0\0\x09\x01", 8)) && hear(descriptor, kStart) &&
@@ -102,28 +106,29 @@ class AmqpWire final : public QueueWire {
                    none + short_text("PLAIN") + long_text(std::string_view("\0guest\0guest", 12)) +
                        short_text("en_US"))) &&
         ask(descriptor, kOpenOk,
-            method(0, kTuneOk, number(2'047, 2) + number(131'072, 4) + number(0, 2)) +
-                method(0, kOpen, short_text("/") + short_text("") + number(0, 1))) &&
+            method(0, kTuneOk, big_endian(2'047, 2) + big_endian(131'072, 4) + big_endian(0, 2)) +
+                method(0, kOpen, short_text("/") + short_text("") + big_endian(0, 1))) &&
         ask(descriptor, kChannelOpenOk, method(1, kChannelOpen, short_text(""))) &&
         ask(descriptor, kDeclareOk, method(1, kDeclare, declared));
     if (!is_open || opening.produces) {
-      return is_open && ask(descriptor, kConfirmOk, method(1, kConfirm, number(0, 1)));
+      return is_open && ask(descriptor, kConfirmOk, method(1, kConfirm, big_endian(0, 1)));
     }
     return ask(descriptor, kQosOk,
-               method(1, kQos, number(0, 4) + number(opening.limit, 2) + number(0, 1))) &&
+               method(1, kQos,
+                      big_endian(0, 4) + big_endian(opening.limit, 2) + big_endian(0, 1))) &&
            ask(descriptor, kConsumeOk,
                method(1, kConsume,
-                      number(0, 2) + short_text(opening.queue) + short_text("") + number(0, 1) +
-                          none));
+                      big_endian(0, 2) + short_text(opening.queue) + short_text("") +
+                          big_endian(0, 1) + none));
   }
 
   void send(std::string_view queue, const Batch& batch, bool, std::string& out) override {
     constexpr uint64_t kHasDeliveryMode = 0x1000;
     constexpr uint64_t kPersistent = 2;
-    const std::string publish =
-        method(1, kPublish, number(0, 2) + short_text("") + short_text(queue) + number(0, 1));
-    const std::string header = number(60, 2) + number(0, 2) + number(bytes_, 8) +
-                               number(kHasDeliveryMode, 2) + number(kPersistent, 1);
+    const std::string publish = method(
+        1, kPublish, big_endian(0, 2) + short_text("") + short_text(queue) + big_endian(0, 1));
+    const std::string header = big_endian(60, 2) + big_endian(0, 2) + big_endian(bytes_, 8) +
+                               big_endian(kHasDeliveryMode, 2) + big_endian(kPersistent, 1);
     std::string body;
     for (uint32_t n = 0; n < batch.count; ++n) {
       out += publish;
@@ -139,7 +144,7 @@ class AmqpWire final : public QueueWire {
   void take(std::string_view, const Take&, std::string&) override {}
   void settle(std::string_view, const std::vector<Taken>& taken, std::string& out) override {
     constexpr uint64_t kAllBefore = 1;
-    out += method(1, kAck, taken.back().receipt + number(kAllBefore, 1));
+    out += method(1, kAck, taken.back().receipt + big_endian(kAllBefore, 1));
   }
 
   size_t whole(Asked asked, std::string_view heard) override {

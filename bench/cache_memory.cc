@@ -50,7 +50,7 @@ class Policy {
   }
 
  private:
-  cache::Region region_;
+  coherence::Region region_;
   std::unordered_map<uint64_t, coherence::Line> lines_;
 };
 

@@ -59,7 +59,7 @@ constexpr SnapshotPlan kSnapshots = {kKeysOfPauses, 7, "36MiB", Duration::second
 constexpr SnapshotPlan kQuickSnapshots = {150'000, 3, "8MiB", Duration::millis(500),
                                           Duration::millis(250)};
 
-std::string key_of(size_t number) {
+std::string pause_key(size_t number) {
   char key[32];
   std::snprintf(key, sizeof(key), "key:%012zu", number);
   return key;
@@ -83,20 +83,21 @@ void sleep_for(Duration time) {
   std::this_thread::sleep_for(std::chrono::nanoseconds(std::max<int64_t>(time.nanos(), 0)));
 }
 
-double millis(Duration time) { return static_cast<double>(time.nanos()) / 1e6; }
+double millis_of_pause(Duration time) { return static_cast<double>(time.nanos()) / 1e6; }
 
 std::string told(const char* when, const Seen& seen) {
   char text[160];
-  std::snprintf(
-      text, sizeof(text), "%s: longest read %.2f ms, write %.2f ms, p99.9 %.2f ms of %zu probes",
-      when, millis(seen.longest_read), millis(seen.longest_write), millis(seen.p999), seen.probes);
+  std::snprintf(text, sizeof(text),
+                "%s: longest read %.2f ms, write %.2f ms, p99.9 %.2f ms of %zu probes", when,
+                millis_of_pause(seen.longest_read), millis_of_pause(seen.longest_write),
+                millis_of_pause(seen.p999), seen.probes);
   return text;
 }
 
 // The longest wait of `with` beyond that of `without`, for reads or writes, whichever is worse.
 double pause_ms(const Seen& with, const Seen& without) {
-  return std::max({millis(with.longest_read - without.longest_read),
-                   millis(with.longest_write - without.longest_write), 0.0});
+  return std::max({millis_of_pause(with.longest_read - without.longest_read),
+                   millis_of_pause(with.longest_write - without.longest_write), 0.0});
 }
 
 // ---- a million keys end within ten seconds ------------------------------------------------------
@@ -112,7 +113,7 @@ class ExpiryPause {
     const int64_t first_end_ms = (clock_.wall() + kStoredWithin).millis();
     const bool stored = store_all(node_.port(), kKeysOfPauses, [first_end_ms](size_t number) {
       const auto later = static_cast<int64_t>(number) * kEndsWithin.millis() / kKeysOfPauses;
-      return command_of({"SET", key_of(number), std::string(100, 'v'), "PXAT",
+      return command_of({"SET", pause_key(number), std::string(100, 'v'), "PXAT",
                          std::to_string(first_end_ms + later)});
     });
     const Instant all_stored = clock_.now();
@@ -160,10 +161,10 @@ class ExpiryPause {
     if (arguments_.wants("kv_expiry_seen")) {
       char note[120];
       std::snprintf(note, sizeof(note), "%zu keys due within %.1f s were gone after %.2f s",
-                    kKeysOfPauses, millis(kEndsWithin) / 1e3, millis(took) / 1e3);
+                    kKeysOfPauses, millis_of_pause(kEndsWithin) / 1e3, millis_of_pause(took) / 1e3);
       report_.add({"kv_expiry_seen", "a million keys end on one node: rate seen by a client",
-                   static_cast<double>(kKeysOfPauses) / (millis(took) / 1e3), "keys/s", 100'000,
-                   Better::kHigher, note});
+                   static_cast<double>(kKeysOfPauses) / (millis_of_pause(took) / 1e3), "keys/s",
+                   100'000, Better::kHigher, note});
     }
     if (arguments_.wants("kv_expiry_pause")) {
       report_.add({"kv_expiry_pause", "a million keys end: pause seen by a client",
@@ -220,7 +221,7 @@ class SnapshotPause {
   };
 
   [[nodiscard]] std::string put_of(size_t number) const {
-    return command_of({"SET", key_of(number % plan_.keys), std::string(100, 'v')});
+    return command_of({"SET", pause_key(number % plan_.keys), std::string(100, 'v')});
   }
 
   void write_on(const std::atomic<bool>& ends, std::atomic<size_t>& written) const {
@@ -314,8 +315,9 @@ class SnapshotPause {
     std::snprintf(note, sizeof(note),
                   "%zu keys; medians of %zu, %.2f s each, beside %zu SETs that were written "
                   "meanwhile; %.2f ms with what the machine stood still; ",
-                  plan_.keys, made.size(), millis(took) / 1e3 / static_cast<double>(made.size()),
-                  written, pause_ms(during_raw, before_raw));
+                  plan_.keys, made.size(),
+                  millis_of_pause(took) / 1e3 / static_cast<double>(made.size()), written,
+                  pause_ms(during_raw, before_raw));
     report_.add({"kv_snapshot_pause", kWhat, pause_ms(during, before), "ms", 1, Better::kLower,
                  note + told("while it is made", during) + "; " + told("before", before)});
   }

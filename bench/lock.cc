@@ -26,7 +26,7 @@ constexpr uint32_t kP99 = 990'000;
 // The number of the domain of all names, as its place among the groups goes by.
 constexpr const char* kDomain = "0";
 
-double millis(uint64_t nanos) { return static_cast<double>(nanos) / 1e6; }
+double millis_of_nanos(uint64_t nanos) { return static_cast<double>(nanos) / 1e6; }
 
 class LockBench {
  public:
@@ -105,9 +105,12 @@ class LockBench {
     std::snprintf(text, sizeof(text),
                   "p50 %.2f p99 %.2f ms; acquire p50 %.2f p99 %.2f, release p50 %.2f p99 %.2f; "
                   "%llu errors%s",
-                  millis(result.operation.quantile(kP50)), millis(result.operation.quantile(kP99)),
-                  millis(result.acquire.quantile(kP50)), millis(result.acquire.quantile(kP99)),
-                  millis(result.release.quantile(kP50)), millis(result.release.quantile(kP99)),
+                  millis_of_nanos(result.operation.quantile(kP50)),
+                  millis_of_nanos(result.operation.quantile(kP99)),
+                  millis_of_nanos(result.acquire.quantile(kP50)),
+                  millis_of_nanos(result.acquire.quantile(kP99)),
+                  millis_of_nanos(result.release.quantile(kP50)),
+                  millis_of_nanos(result.release.quantile(kP99)),
                   static_cast<unsigned long long>(result.errors),
                   result.first_error.empty() ? "" : (": " + result.first_error).c_str());
     return text;
@@ -125,8 +128,8 @@ class LockBench {
         std::string("100 clients, 50 locks, 60 % shared, 3 nodes, ") + title.what;
     report_.add({id + "_ops", what, result.per_second(), "ops/s", title.bar, Better::kHigher,
                  note_of(result)});
-    report_.add({id + "_p99", what + ", p99", millis(result.operation.quantile(kP99)), "ms",
-                 title.bar_p99_ms, Better::kLower, "acquire with its wait, and release"});
+    report_.add({id + "_p99", what + ", p99", millis_of_nanos(result.operation.quantile(kP99)),
+                 "ms", title.bar_p99_ms, Better::kLower, "acquire with its wait, and release"});
     report_.add({id + "_errors", what + ", errors and second holders",
                  static_cast<double>(result.errors + result.double_holders), "", 0, Better::kLower,
                  std::to_string(result.deadlocks) + " called a deadlock, of which there are none"});
@@ -152,8 +155,8 @@ class LockBench {
     const LockLoadResult result = run_lock_load(options);
     const Latency after = measure_bare_sync(directory_, rounds);
     const double sync_ms = (before.p50_us + after.p50_us) / 2'000;
-    const double acquire_ms = millis(result.acquire.quantile(kP50));
-    const double release_ms = millis(result.release.quantile(kP50));
+    const double acquire_ms = millis_of_nanos(result.acquire.quantile(kP50));
+    const double release_ms = millis_of_nanos(result.release.quantile(kP50));
     char note[120];
     std::snprintf(note, sizeof(note), "acquire %.3f, release %.3f ms; fdatasync p50 %.3f ms",
                   acquire_ms, release_ms, sync_ms);
@@ -178,11 +181,11 @@ class LockBench {
     const LockLoadResult result = run_lock_load(options);
     char note[120];
     std::snprintf(note, sizeof(note), "p50 %.2f ms, %llu times",
-                  millis(result.hand_over.quantile(kP50)),
+                  millis_of_nanos(result.hand_over.quantile(kP50)),
                   static_cast<unsigned long long>(result.hand_over.count()));
     report_.add({"lock_hand_over_p99",
                  "from a release that is sent to the next waiter's grant, p99",
-                 millis(result.hand_over.quantile(kP99)), "ms", 3, Better::kLower, note});
+                 millis_of_nanos(result.hand_over.quantile(kP99)), "ms", 3, Better::kLower, note});
   }
 
   // Two who hold one lock each and want the other's; at different nodes.
@@ -347,7 +350,8 @@ class LockBench {
     const LockLoadResult ours = run_lock_load(options);
     char note[160];
     std::snprintf(note, sizeof(note), "%.0f/s on 3 nodes against %.0f/s of one Redis; p99 %.2f ms",
-                  ours.per_second(), theirs.per_second, millis(ours.operation.quantile(kP99)));
+                  ours.per_second(), theirs.per_second,
+                  millis_of_nanos(ours.operation.quantile(kP99)));
     report_.add({"lock_redis_x",
                  "100 clients, a lock each, operations against Redis's SET NX PX (appendfsync)",
                  theirs.ok() ? ours.per_second() / theirs.per_second : 0, "x", 0.5, Better::kHigher,
@@ -372,7 +376,7 @@ class LockBench {
     const LockLoadResult ours = run_lock_load(options);
     char note[160];
     std::snprintf(note, sizeof(note), "%.0f/s against %.0f/s by etcd's HTTP gateway; p99 %.2f ms",
-                  ours.per_second(), theirs, millis(ours.operation.quantile(kP99)));
+                  ours.per_second(), theirs, millis_of_nanos(ours.operation.quantile(kP99)));
     report_.add({"lock_etcd_x",
                  "100 clients, a lock each, locks and unlocks over HTTP, 3 nodes against etcd's 3",
                  theirs > 0 ? ours.per_second() / theirs : 0, "x", 2, Better::kHigher, note});

@@ -31,7 +31,7 @@ uint64_t nanos_between(Clock::time_point begin, Clock::time_point end) {
       std::chrono::duration_cast<std::chrono::nanoseconds>(end - begin).count());
 }
 
-std::string http_request(const std::string& path, const std::string& body) {
+std::string lock_request(const std::string& path, const std::string& body) {
   return "POST " + path +
          " HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: " + std::to_string(body.size()) +
          "\r\n\r\n" + body;
@@ -211,7 +211,7 @@ class LockLoad {
                       owner_of(worker) + " LEASE " + std::to_string(kLeaseMillis) + " WAIT " +
                       std::to_string(kWaitMillis) + "\r\n");
     } else {
-      say(worker, http_request("/v1/locks/" + name_of(worker) + "/acquire",
+      say(worker, lock_request("/v1/locks/" + name_of(worker) + "/acquire",
                                R"({"owner":")" + owner_of(worker) + R"(","mode":")" +
                                    (worker.shared ? "shared" : "exclusive") +
                                    R"(","wait":"30s","lease":"60s"})"));
@@ -226,7 +226,7 @@ class LockLoad {
     if (options_.protocol == LockProtocol::kResp) {
       say(worker, "LOCK.RELEASE " + name_of(worker) + " " + owner_of(worker) + "\r\n");
     } else {
-      say(worker, http_request("/v1/locks/" + name_of(worker) + "/release",
+      say(worker, lock_request("/v1/locks/" + name_of(worker) + "/release",
                                R"({"owner":")" + owner_of(worker) + "\"}"));
     }
   }

@@ -61,8 +61,8 @@ class NatsWire final : public QueueWire {
 
   bool open(int descriptor, const Opening& opening) override {
     // The servers do not answer at all until they have a leader for JetStream.
-    constexpr timeval kPatience = {2, 0};
-    (void)setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &kPatience, sizeof(kPatience));
+    constexpr timeval kNatsPatience = {2, 0};
+    (void)setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &kNatsPatience, sizeof(kPatience));
     asked_ = 0;
     const std::string queue(opening.queue);
     inbox_ = "_INBOX." + queue + "." + std::to_string(descriptor) + "." +

@@ -51,13 +51,13 @@ class HttpWire final : public QueueWire {
   }
 
   [[nodiscard]] size_t whole(Asked, std::string_view heard) override {
-    constexpr std::string_view kLength = "Content-Length: ";
+    constexpr std::string_view kLengthHeader = "Content-Length: ";
     const size_t end = heard.find("\r\n\r\n");
-    const size_t length = heard.substr(0, end).find(kLength);
+    const size_t length = heard.substr(0, end).find(kLengthHeader);
     if (end == std::string_view::npos || length == std::string_view::npos) {
       return 0;
     }
-    const size_t size = end + 4 + number_at(heard.substr(length + kLength.size()));
+    const size_t size = end + 4 + number_at(heard.substr(length + kLengthHeader.size()));
     return heard.size() >= size ? size : 0;
   }
   [[nodiscard]] bool is_good(std::string_view answer) const override {

@@ -266,6 +266,22 @@ class Tidy(unittest.TestCase):
                  "src/raft/log.cc": LOG + "void Log::cut() {}\n"}
         self.assertEqual(self.findings(files), ["src/raft/log.h:6: nothing uses cut [references]"])
 
+    def test_a_private_name_must_not_change_the_next_source_of_its_folder(self):
+        def source(private):
+            return (LICENCE + "namespace quorate::raft {\nnamespace {\n" + private
+                    + "\n}  // namespace\n}\n")
+
+        header = {"src/base/sizes.h": HEADER + "namespace quorate {\nconstexpr int kMost = 1;\n}\n"}
+        rows = [("void show(long a) {}", "void show(int a) {}", "show"),
+                ("constexpr int kMost = 2;", "int most() { return kMost; }", "kMost"),
+                ("constexpr int kMost = 2;", "int most() { return quorate::kMost; }", None),
+                ("using Clock = int;", "using Clock = int;", None)]
+        for first, second, word in rows:
+            with self.subTest(second):
+                files = header | {"src/raft/a.cc": source(first), "src/raft/b.cc": source(second)}
+                found = f"src/raft/a.cc:4: {word} means something else in b.cc: rename it [joined]"
+                self.assertEqual(self.findings(files), [found] if word else [])
+
     def test_the_format_is_checked(self):
         style = {".clang-format": "BasedOnStyle: Google\nSortIncludes: false\n"}
         found = self.findings(style | {"src/node/a.cc": LICENCE + "int a;\nint  b;\n",

@@ -26,7 +26,7 @@ uint32_t checksum(std::string_view kind_and_length, std::string_view body) {
   return crc32c(body, crc32c(kind_and_length));
 }
 
-Status write_block(std::FILE* file, const Block& block, const std::string& path) {
+Status append_block(std::FILE* file, const Block& block, const std::string& path) {
   std::string head;
   Writer writer(head);
   writer.u8(static_cast<uint8_t>(block.kind));
@@ -61,7 +61,7 @@ BackupWriter::~BackupWriter() {
 
 Status BackupWriter::write(BlockKind kind, std::string_view body) {
   if (failure_.ok()) {
-    failure_ = write_block(file_.get(), {kind, std::string(body)}, part_of(path_));
+    failure_ = append_block(file_.get(), {kind, std::string(body)}, part_of(path_));
   }
   return failure_;
 }
@@ -92,7 +92,7 @@ Result<ChangeWriter> ChangeWriter::open(const std::string& path) {
 Status ChangeWriter::write(BlockKind kind, std::string_view body) {
   bytes_ += kHeadBytes + body.size();
   if (failure_.ok()) {
-    failure_ = write_block(file_.get(), {kind, std::string(body)}, path_);
+    failure_ = append_block(file_.get(), {kind, std::string(body)}, path_);
   }
   return failure_;
 }

@@ -7,8 +7,6 @@
 namespace quorate::cli {
 namespace {
 
-using Revisions = std::map<uint64_t, uint64_t>;
-
 TEST(moment, a_time_or_a_revision) {
   struct Row {
     const char* text;

@@ -162,7 +162,7 @@ Exit list(Session& session, std::string_view kind) {
   return Exit::kDone;
 }
 
-Exit remove(Session& session, std::string_view kind) {
+Exit remove_principal(Session& session, std::string_view kind) {
   client::Call call;
   const std::string& name = session.arguments().words[0];
   call.method = "DELETE";
@@ -172,8 +172,8 @@ Exit remove(Session& session, std::string_view kind) {
 
 Exit list_users(Session& session) { return list(session, "users"); }
 Exit list_tokens(Session& session) { return list(session, "tokens"); }
-Exit remove_user(Session& session) { return remove(session, "users"); }
-Exit remove_token(Session& session) { return remove(session, "tokens"); }
+Exit remove_user(Session& session) { return remove_principal(session, "users"); }
+Exit remove_token(Session& session) { return remove_principal(session, "tokens"); }
 
 Exit put_user(Session& session) {
   const Result<json::array> grants = grants_of(session.arguments());

@@ -52,7 +52,7 @@ LockMode mode_of(lock::Mode mode) {
   return LockMode::kExclusive;
 }
 
-LockInfo info_of(const lock::LockDetails& details) {
+LockInfo lock_info_of(const lock::LockDetails& details) {
   LockInfo info = {.holder_count = details.holder_count,
                    .waiter_count = details.waiter_count,
                    .holders = {},
@@ -180,7 +180,7 @@ class EmbeddedDoor final : public locks::Door {
   }
 
   Result<LockInfo> info(const std::string& name) override {
-    return ask<LockInfo>(lock::Info{domain_, name}, {}, info_of);
+    return ask<LockInfo>(lock::Info{domain_, name}, {}, lock_info_of);
   }
   Result<std::vector<LockState>> list(const std::string& prefix,
                                       const std::string& after) override {

@@ -26,7 +26,7 @@ std::vector<Replica> voters(const std::string& digits, const std::string& witnes
   return out;
 }
 
-std::string say(const Step& step) {
+std::string say_step(const Step& step) {
   std::string out;
   if (step.kind == StepKind::kTransfer) {
     out = "transfer " + std::to_string(step.target.value()) + " ";
@@ -94,7 +94,7 @@ TEST(plan, one_step_at_a_time) {
     Group group;
     group.id = GroupId(1);
     group.wanted = voters(row.wanted);
-    EXPECT_EQ(say(next_step(group, view_of(row))), row.expected) << row.what;
+    EXPECT_EQ(say_step(next_step(group, view_of(row))), row.expected) << row.what;
   }
 }
 
@@ -105,18 +105,18 @@ TEST(plan, leadership_moves_to_the_preferred_one_only_when_it_can_and_may) {
   group.preferred = NodeId(3);
   const PlanRow row{"", "123", "123", "", 1, "23", "23", ""};
   LeaderView view = view_of(row);
-  EXPECT_EQ(say(next_step(group, view)), "transfer 3 (balance)");
+  EXPECT_EQ(say_step(next_step(group, view)), "transfer 3 (balance)");
   view.may_balance = false;
-  EXPECT_EQ(say(next_step(group, view)), "(as_wanted)");
+  EXPECT_EQ(say_step(next_step(group, view)), "(as_wanted)");
   view.may_balance = true;
   view.peers[1].caught_up = false;
-  EXPECT_EQ(say(next_step(group, view)), "(as_wanted)");
+  EXPECT_EQ(say_step(next_step(group, view)), "(as_wanted)");
   view.peers[1] = {NodeId(3), true, true};
   view.config.witnesses = nodes("3");
-  EXPECT_EQ(say(next_step(group, view)), "(as_wanted)") << "a witness never leads";
+  EXPECT_EQ(say_step(next_step(group, view)), "(as_wanted)") << "a witness never leads";
   view.config.witnesses.clear();
   view.self = NodeId(3);
-  EXPECT_EQ(say(next_step(group, view)), "(as_wanted)");
+  EXPECT_EQ(say_step(next_step(group, view)), "(as_wanted)");
 }
 
 TEST(plan, nobody_is_counted_on_who_would_not_vote_after_a_restart) {
@@ -125,18 +125,19 @@ TEST(plan, nobody_is_counted_on_who_would_not_vote_after_a_restart) {
   group.wanted = voters("124");
   LeaderView view = view_of({"", "", "123", "4", 1, "234", "234", ""});
   view.peers[2].doubted = true;
-  EXPECT_EQ(say(next_step(group, view)), "(catching_up)");
+  EXPECT_EQ(say_step(next_step(group, view)), "(catching_up)");
   view.peers[2].doubted = false;
   view.peers[0].doubted = true;
-  EXPECT_EQ(say(next_step(group, view)), "voter 4 remove 3 (swap)") << "1 and 4 elect, 1 and 3 too";
+  EXPECT_EQ(say_step(next_step(group, view)), "voter 4 remove 3 (swap)")
+      << "1 and 4 elect, 1 and 3 too";
   view.peers[1].live = false;
-  EXPECT_EQ(say(next_step(group, view)), "(no_quorum)") << "of 1 2 3 only 1 is sure to vote";
+  EXPECT_EQ(say_step(next_step(group, view)), "(no_quorum)") << "of 1 2 3 only 1 is sure to vote";
 
   group.wanted = voters("12");
   view = view_of({"", "", "123", "", 1, "23", "23", ""});
-  EXPECT_EQ(say(next_step(group, view)), "remove 3 (swap)");
+  EXPECT_EQ(say_step(next_step(group, view)), "remove 3 (swap)");
   view.peers.push_back({view.self, true, true, true});
-  EXPECT_EQ(say(next_step(group, view)), "(no_quorum)") << "the leader itself may be in doubt";
+  EXPECT_EQ(say_step(next_step(group, view)), "(no_quorum)") << "the leader itself may be in doubt";
 }
 
 TEST(plan, without_its_turn_a_group_invites_nobody_but_finishes_what_it_began) {
@@ -145,18 +146,18 @@ TEST(plan, without_its_turn_a_group_invites_nobody_but_finishes_what_it_began) {
   group.wanted = voters("124");
   LeaderView view = view_of({"", "", "123", "", 1, "234", "234", ""});
   view.has_turn = false;
-  EXPECT_EQ(say(next_step(group, view)), "(no_turn)");
+  EXPECT_EQ(say_step(next_step(group, view)), "(no_turn)");
   view.config.learners = nodes("4");
-  EXPECT_EQ(say(next_step(group, view)), "voter 4 remove 3 (swap)");
+  EXPECT_EQ(say_step(next_step(group, view)), "voter 4 remove 3 (swap)");
   view.settled = false;
-  EXPECT_EQ(say(next_step(group, view)), "(changing)");
+  EXPECT_EQ(say_step(next_step(group, view)), "(changing)");
 }
 
 TEST(plan, a_witness_enters_as_one) {
   Group group;
   group.id = GroupId(1);
   group.wanted = voters("124", "4");
-  EXPECT_EQ(say(next_step(group, view_of({"", "", "123", "4", 1, "234", "234", ""}))),
+  EXPECT_EQ(say_step(next_step(group, view_of({"", "", "123", "4", 1, "234", "234", ""}))),
             "witness 4 remove 3 (swap)");
 }
 
@@ -165,9 +166,9 @@ TEST(plan, in_the_meta_group_all_others_learn_and_a_voter_that_yields_stays_as_l
   group.id = kMetaGroup;
   group.wanted = voters("123");
   group.learners = nodes("45");
-  EXPECT_EQ(say(next_step(group, view_of({"", "", "123", "", 1, "2345", "23", ""}))),
+  EXPECT_EQ(say_step(next_step(group, view_of({"", "", "123", "", 1, "2345", "23", ""}))),
             "learner 4 learner 5 (learners)");
-  EXPECT_EQ(say(next_step(group, view_of({"", "", "1234", "5", 1, "2345", "2345", ""}))),
+  EXPECT_EQ(say_step(next_step(group, view_of({"", "", "1234", "5", 1, "2345", "2345", ""}))),
             "learner 4 (swap)");
 }
 
@@ -176,11 +177,12 @@ TEST(plan, a_wanted_learner_that_does_not_answer_yet_is_waited_for) {
   group.id = kMetaGroup;
   group.wanted = voters("123");
   group.learners = nodes("4");
-  EXPECT_EQ(say(next_step(group, view_of({"", "", "123", "", 1, "23", "23", ""}))),
+  EXPECT_EQ(say_step(next_step(group, view_of({"", "", "123", "", 1, "23", "23", ""}))),
             "(target_down)");
-  EXPECT_EQ(say(next_step(group, view_of({"", "", "123", "", 1, "234", "23", ""}))),
+  EXPECT_EQ(say_step(next_step(group, view_of({"", "", "123", "", 1, "234", "23", ""}))),
             "learner 4 (learners)");
-  EXPECT_EQ(say(next_step(group, view_of({"", "", "123", "4", 1, "23", "23", ""}))), "(as_wanted)");
+  EXPECT_EQ(say_step(next_step(group, view_of({"", "", "123", "4", 1, "23", "23", ""}))),
+            "(as_wanted)");
 }
 
 // ---- every combination --------------------------------------------------------------------------

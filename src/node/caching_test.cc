@@ -14,7 +14,7 @@ namespace {
 using coherence::HomeRequest;
 using Verb = HomeRequest::Verb;
 
-constexpr GroupId kGroup(2);
+constexpr GroupId kCachedGroup(2);
 constexpr NodeId kSelf(1);
 constexpr NodeId kOther(2);
 
@@ -47,13 +47,13 @@ class NoProposer final : public service::Proposer {
     return {};
   }
   [[nodiscard]] uint32_t groups() const override { return 1; }
-  [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return kGroup; }
+  [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return kCachedGroup; }
 };
 
 class CachingTest : public ::testing::Test {
  protected:
   void take(const HomeRequest& request) {
-    HomeCall call{.group = kGroup,
+    HomeCall call{.group = kCachedGroup,
                   .body = {},
                   .changes = request.changes(),
                   .deadline = ports.clock + Duration::seconds(1),
@@ -64,7 +64,7 @@ class CachingTest : public ::testing::Test {
   }
   void read(Duration timeout) {
     coherence::Read read;
-    read.query.group = kGroup;
+    read.query.group = kCachedGroup;
     read.query.body = "question";
     read.query.timeout = timeout;
     caching.read(read,
@@ -88,8 +88,8 @@ class CachingTest : public ::testing::Test {
 TEST_F(CachingTest, a_write_that_waited_for_a_holder_is_announced_to_be_saved) {
   int announced = 0;
   caching.on_unsaved([&announced] { ++announced; });
-  caching.restart(kGroup, Term(1), ports.clock);
-  caching.home().begin(kGroup, Instant());
+  caching.restart(kCachedGroup, Term(1), ports.clock);
+  caching.home().begin(kCachedGroup, Instant());
   take({.verb = Verb::kPut, .region = 1, .key = "k", .value = "1"});
   take({.verb = Verb::kGet, .region = 1, .key = "k"});
   take({.verb = Verb::kPut, .region = 1, .key = "k", .value = "2", .unsaved_of = "region"});
@@ -97,8 +97,8 @@ TEST_F(CachingTest, a_write_that_waited_for_a_holder_is_announced_to_be_saved) {
   ASSERT_EQ(ports.sent.size(), 1u);
   const auto& invalidation = std::get<coherence::Invalidation>(ports.sent.front());
   std::string bytes;
-  coherence::encode(coherence::Message(coherence::Acknowledgement{invalidation.number, kGroup}),
-                    bytes);
+  coherence::encode(
+      coherence::Message(coherence::Acknowledgement{invalidation.number, kCachedGroup}), bytes);
   EXPECT_TRUE(caching.on_message(kOther, bytes));
   EXPECT_EQ(announced, 1);
 }
@@ -114,7 +114,7 @@ TEST_F(CachingTest, a_reader_without_time_left_gets_no_answer_to_an_earlier_ques
   std::string answer;
   coherence::encode(coherence::Fill(), answer);
   answer += "old";
-  ports.fetched.front()(Status(), answer, service::Origin{kGroup, {}, {}, kOther});
+  ports.fetched.front()(Status(), answer, service::Origin{kCachedGroup, {}, {}, kOther});
   EXPECT_EQ(said, "timeout old ");
 }
 

@@ -15,7 +15,7 @@ constexpr uint32_t kClockMagic = 0x51434c4b;  // "KLCQ"
 constexpr size_t kClockBytes = 24;
 constexpr Duration kWorthWriting = Duration::millis(100);
 
-std::string encode(uint64_t boot, Duration offset) {
+std::string encode_clock(uint64_t boot, Duration offset) {
   std::string bytes;
   Writer writer(bytes);
   writer.u32(kClockMagic);
@@ -37,7 +37,7 @@ std::optional<Duration> ClockFile::load() {
   reader.u32();
   const uint64_t boot = reader.u64();
   const Duration offset = Duration::nanos(static_cast<int64_t>(reader.u64()));
-  if (boot != boot_ || bytes != encode(boot, offset)) {
+  if (boot != boot_ || bytes != encode_clock(boot, offset)) {
     return std::nullopt;
   }
   saved_ = offset;
@@ -52,7 +52,7 @@ void ClockFile::save(Duration offset) {
   saved_ = offset;
   const Result<std::unique_ptr<env::File>> file = disk_.open(kName, env::OpenMode::kCreate);
   if (file.ok()) {
-    (void)(*file)->write_now(0, encode(boot_, offset));
+    (void)(*file)->write_now(0, encode_clock(boot_, offset));
   }
 }
 

@@ -86,7 +86,7 @@ TEST(founding, a_founder_that_starts_anew_takes_the_number_of_groups_that_the_ot
 }
 
 // Cuts connections in one direction and the power of nodes at random, from the first moment on.
-void disturb(TestCluster& cluster) {
+void disturb_founders(TestCluster& cluster) {
   Prng& chance = cluster.world_.prng();
   const auto any = [&] {
     return NodeId(1 + static_cast<uint32_t>(chance.below(cluster.founders_)));
@@ -114,7 +114,7 @@ TEST(founding, ends_well_whichever_node_is_cut_off_or_loses_power_when) {
   for (uint64_t seed = 1; seed <= 60; ++seed) {
     TestCluster cluster(seed, 2 + seed % 4);
     start_anew(cluster, 1 + seed % 3);
-    disturb(cluster);
+    disturb_founders(cluster);
     EXPECT_TRUE(cluster.settles(Duration::seconds(30))) << seed << ": " << cluster.unfinished();
   }
 }

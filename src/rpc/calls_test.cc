@@ -380,7 +380,7 @@ TEST_F(CallsTest, malformed_items_are_counted_and_ignored) {
 
 // ---- outbox ----
 
-void append(Outbox& outbox, NodeId peer, GroupId group, const std::string& bytes) {
+void append_to(Outbox& outbox, NodeId peer, GroupId group, const std::string& bytes) {
   outbox.add(peer, group, ItemKind::kRaft, [&](std::string& out) { out.append(bytes); });
 }
 
@@ -388,8 +388,8 @@ TEST(Outbox, all_groups_of_one_turn_share_one_frame_per_peer) {
   FakeNet net;
   Outbox outbox(net);
   for (uint32_t group = 1; group <= 5; ++group) {
-    append(outbox, NodeId(3), GroupId(group), "to 3");
-    append(outbox, NodeId(2), GroupId(group), "to 2");
+    append_to(outbox, NodeId(3), GroupId(group), "to 3");
+    append_to(outbox, NodeId(2), GroupId(group), "to 2");
   }
   EXPECT_TRUE(net.sent_.empty());
   outbox.flush();
@@ -410,7 +410,7 @@ TEST(Outbox, a_frame_leaves_early_when_it_is_full) {
   FakeNet net;
   Outbox outbox(net);
   for (int i = 0; i < 5; ++i) {
-    append(outbox, NodeId(2), GroupId(1), std::string(limits::kFrameBytesTarget / 2, 'x'));
+    append_to(outbox, NodeId(2), GroupId(1), std::string(limits::kFrameBytesTarget / 2, 'x'));
   }
   EXPECT_EQ(net.sent_.size(), 2u);
   outbox.flush();
@@ -420,8 +420,8 @@ TEST(Outbox, a_frame_leaves_early_when_it_is_full) {
 TEST(Outbox, an_item_that_would_burst_the_frame_gets_its_own) {
   FakeNet net;
   Outbox outbox(net);
-  append(outbox, NodeId(2), GroupId(1), std::string(limits::kFrameBytesTarget - 100, 'x'));
-  append(outbox, NodeId(2), GroupId(2), std::string(kItemBytesMax, 'y'));
+  append_to(outbox, NodeId(2), GroupId(1), std::string(limits::kFrameBytesTarget - 100, 'x'));
+  append_to(outbox, NodeId(2), GroupId(2), std::string(kItemBytesMax, 'y'));
   ASSERT_EQ(net.sent_.size(), 2u);
   FrameReader reader(Buffer::take(std::move(net.sent_[1].second)));
   Item item;
@@ -433,9 +433,9 @@ TEST(Outbox, an_item_that_would_burst_the_frame_gets_its_own) {
 TEST(Outbox, an_item_that_fits_no_frame_is_dropped_and_counted) {
   FakeNet net;
   Outbox outbox(net);
-  append(outbox, NodeId(2), GroupId(1), "before");
-  append(outbox, NodeId(2), GroupId(1), std::string(limits::kFrameBytesMax, 'x'));
-  append(outbox, NodeId(2), GroupId(1), "after");
+  append_to(outbox, NodeId(2), GroupId(1), "before");
+  append_to(outbox, NodeId(2), GroupId(1), std::string(limits::kFrameBytesMax, 'x'));
+  append_to(outbox, NodeId(2), GroupId(1), "after");
   outbox.flush();
   EXPECT_EQ(outbox.counters().items_oversized, 1u);
   EXPECT_EQ(outbox.counters().items, 2u);
@@ -449,10 +449,10 @@ TEST(Outbox, refused_frames_are_counted_and_told) {
     EXPECT_EQ(peer, NodeId(2));
     told.push_back(frame);
   });
-  append(outbox, NodeId(2), GroupId(1), "x");
+  append_to(outbox, NodeId(2), GroupId(1), "x");
   outbox.flush();
   net.up_ = false;
-  append(outbox, NodeId(2), GroupId(1), "x");
+  append_to(outbox, NodeId(2), GroupId(1), "x");
   outbox.flush();
   EXPECT_EQ(told, (std::vector<uint64_t>{2}));
   EXPECT_EQ(outbox.counters().frames_dropped, 1u);

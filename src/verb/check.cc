@@ -25,7 +25,7 @@ std::string in_units(uint64_t value, const std::array<Unit, kCount>& units) {
   return std::to_string(value) + std::string(units.back().name);
 }
 
-std::string shown(uint64_t value, Measure measure) {
+std::string shown_amount(uint64_t value, Measure measure) {
   switch (measure) {
     case Measure::kNumber: return std::to_string(value);
     case Measure::kBytes: return in_units(value, kSizes);
@@ -50,18 +50,19 @@ Status refusal_of(std::string_view field, uint64_t value, const Rule& rule, Meas
   const std::string must = "'" + std::string(field) + "' must ";
   if (has_size) {
     if (value > rule.max) {
-      return Status(Code::kTooLarge, must + "have at most " + shown(rule.max, measure));
+      return Status(Code::kTooLarge, must + "have at most " + shown_amount(rule.max, measure));
     }
-    return Status(
-        Code::kInvalidArgument,
-        must + (rule.min == 1 ? "not be empty" : "have at least " + shown(rule.min, measure)));
+    return Status(Code::kInvalidArgument,
+                  must + (rule.min == 1 ? "not be empty"
+                                        : "have at least " + shown_amount(rule.min, measure)));
   }
   const uint64_t most =
       measure == Measure::kMillis ? std::min<uint64_t>(rule.max, limits::kTtlMillisMax) : rule.max;
-  std::string range = most == UINT64_MAX ? "at least " + shown(rule.min, measure)
-                      : rule.min == 0 && measure == Measure::kMillis
-                          ? "at most " + shown(most, measure)
-                          : "from " + shown(rule.min, measure) + " to " + shown(most, measure);
+  std::string range =
+      most == UINT64_MAX ? "at least " + shown_amount(rule.min, measure)
+      : rule.min == 0 && measure == Measure::kMillis
+          ? "at most " + shown_amount(most, measure)
+          : "from " + shown_amount(rule.min, measure) + " to " + shown_amount(most, measure);
   range += rule.or_zero ? ", or 0" : "";
   return Status(Code::kInvalidArgument, must + "be " + range);
 }

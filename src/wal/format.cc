@@ -88,7 +88,7 @@ State read_state(Reader& in) {
   return state;
 }
 
-void read_body(Reader& in, Item& item) {
+void read_item_body(Reader& in, Item& item) {
   item.kind = static_cast<ItemKind>(in.u8());
   item.suspect = (in.u8() & kFlagSuspect) != 0;
   item.group = in.id<GroupId>();
@@ -238,7 +238,7 @@ size_t decode_item(std::string_view bytes, uint32_t seed, Item& item) {
   item = Item{};
   item.records = std::move(records);
   Reader body(bytes.substr(kItemPrefixBytes, size));
-  read_body(body, item);
+  read_item_body(body, item);
   // The checksum is correct, so a later version or a bug has written a body that cannot be read.
   return body.done() ? kItemPrefixBytes + size : 0;
 }

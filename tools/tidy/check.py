@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """All rules over one tree."""
-from tidy import comments, cpp, formatting, layers, names, purity, references, services, sizes
+from tidy import comments, cpp, formatting, joined, layers, names, purity, references, services, sizes
 from tidy.tree import all_files
 
 
@@ -11,6 +11,7 @@ def inspect(root):
     findings = list(table.findings)
     findings += layers.check_own_headers(files)
     findings += formatting.check(files, root)
+    findings += joined.check(files)
     findings += references.check_file_names(files)
     findings += references.check_unused(files)
     findings += names.check_indexes(files)

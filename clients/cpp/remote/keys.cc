@@ -19,7 +19,7 @@ using wire::write_of;
 // ---- answers ------------------------------------------------------------------------------------
 
 // A map is an array of names and values.
-const Reply* field_of(const Reply& map, std::string_view name) {
+const Reply* reply_field(const Reply& map, std::string_view name) {
   for (size_t at = 0; at + 1 < map.items.size(); at += 2) {
     if (map.items[at].text == name) {
       return &map.items[at + 1];
@@ -29,12 +29,12 @@ const Reply* field_of(const Reply& map, std::string_view name) {
 }
 
 uint64_t number_of(const Reply& map, std::string_view name) {
-  const Reply* const field = field_of(map, name);
+  const Reply* const field = reply_field(map, name);
   return field == nullptr ? 0 : static_cast<uint64_t>(field->integer);
 }
 
 std::string text_of(const Reply& map, std::string_view name) {
-  const Reply* const field = field_of(map, name);
+  const Reply* const field = reply_field(map, name);
   return field == nullptr ? std::string() : field->text;
 }
 
@@ -56,11 +56,11 @@ Entry entry_of(const Reply& map) {
   entry.value = text_of(map, "value");
   entry.version = number_of(map, "version");
   entry.revision = number_of(map, "revision");
-  const Reply* const expires = field_of(map, "expires");
+  const Reply* const expires = reply_field(map, "expires");
   if (expires != nullptr && expires->integer >= 0) {
     entry.expires = Stamp::from_millis(expires->integer);
   }
-  const Reply* const staleness = field_of(map, "staleness_ms");
+  const Reply* const staleness = reply_field(map, "staleness_ms");
   entry.staleness = staleness == nullptr ? Duration() : staleness_of(*staleness);
   return entry;
 }

@@ -51,7 +51,7 @@ constexpr std::array<ConsistencyRow, 4> kConsistencies = {{
 // A hundred years: longer than any sensible value, and safe to add to any stamp.
 constexpr uint64_t kDurationMillisMax = 100ull * 366 * 86'400'000;
 
-std::string list(std::initializer_list<std::string_view> names) {
+std::string list_names(std::initializer_list<std::string_view> names) {
   std::string text;
   for (const std::string_view name : names) {
     text.append(text.empty() ? "" : ", ").append(name);
@@ -228,7 +228,7 @@ Status check_fields(const json::object& object, std::initializer_list<std::strin
     const std::string_view name(field.key().data(), field.key().size());
     if (std::find(known.begin(), known.end(), name) == known.end()) {
       return Status(Code::kInvalidArgument,
-                    "unknown field '" + std::string(name) + "'; known here: " + list(known));
+                    "unknown field '" + std::string(name) + "'; known here: " + list_names(known));
     }
   }
   return Status::success();

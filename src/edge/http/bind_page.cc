@@ -30,7 +30,7 @@ constexpr std::pair<std::string_view, std::string_view> kTypes[] = {
     {".woff2", "font/woff2"},
     {".txt", "text/plain; charset=utf-8"}};
 
-std::string_view type_of(std::string_view name) {
+std::string_view content_type_of(std::string_view name) {
   for (const auto& [ending, type] : kTypes) {
     if (name.ends_with(ending)) {
       return type;
@@ -48,7 +48,7 @@ struct File {
 
 File file_of(std::string_view name, std::string bytes) {
   File file;
-  file.type = type_of(name);
+  file.type = content_type_of(name);
   file.tag = "\"" + std::to_string(hash64(bytes)) + "\"";
   for (const Coding coding : {Coding::kGzip, Coding::kZstd}) {
     std::string packed;
@@ -64,7 +64,7 @@ class Files {
  public:
   explicit Files(std::string directory) : directory_(std::move(directory)) {
     for (const Asset& asset : assets()) {
-      if (!type_of(asset.name).empty()) {
+      if (!content_type_of(asset.name).empty()) {
         files_.emplace(asset.name, file_of(asset.name, std::string(asset.bytes)));
       }
     }
@@ -82,7 +82,7 @@ class Files {
   void read(const std::string& name) {
     files_.erase(name);
     std::ifstream input(directory_ + "/" + name, std::ios::binary);
-    if (input && name.find('/') == name.npos && !type_of(name).empty()) {
+    if (input && name.find('/') == name.npos && !content_type_of(name).empty()) {
       files_.emplace(name, file_of(name, {std::istreambuf_iterator<char>(input), {}}));
     }
   }

@@ -47,13 +47,13 @@ struct Route {
   std::string answer = {};
 };
 
-std::string_view type_of(const FieldInfo& field) {
+std::string_view schema_type_of(const FieldInfo& field) {
   return field.type == FieldType::kNumber ? "integer"
          : field.type == FieldType::kFlag ? "boolean"
                                           : "string";
 }
 
-Method method_of(std::string_view name) {
+Method method_named(std::string_view name) {
   for (const Method each : {Method::kGet, Method::kPut, Method::kDelete}) {
     if (name == name_of(each)) {
       return each;
@@ -69,7 +69,7 @@ void add_parameters(Route& route, const std::vector<FieldInfo>& fields) {
     if (route.http.names(field.name)) {
       route.parameters.push_back({field.name, In::kPath, "string", field.rule->text});
     } else if (route.http.asks(field)) {
-      route.parameters.push_back({field.name, In::kQuery, type_of(field), field.rule->text});
+      route.parameters.push_back({field.name, In::kQuery, schema_type_of(field), field.rule->text});
     } else {
       shown += (shown.empty() ? "\"" : ",\"") + std::string(field.name) +
                "\":" + service::example_of(field);
@@ -127,7 +127,7 @@ void bind(std::shared_ptr<Route> route, Router& router) {
   json.end_object();
   const service::Verb& verb = route->verb.verb;
   route->summary.append(verb.text).append(verb.details.empty() ? "" : " ").append(verb.details);
-  const RouteText text = {.method = method_of(route->http.method),
+  const RouteText text = {.method = method_named(route->http.method),
                           .pattern = route->http.pattern,
                           .group = route->api.name().text,
                           .summary = route->summary,

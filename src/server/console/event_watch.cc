@@ -22,7 +22,7 @@ constexpr Duration kLeaderlessGrace = Duration::seconds(2);
 constexpr Duration kOthersRecord = Duration::seconds(5);
 constexpr Duration kBehind = Duration::seconds(1);
 
-std::string name_of(NodeId node) { return "Node " + std::to_string(node.value()); }
+std::string title_of(NodeId node) { return "Node " + std::to_string(node.value()); }
 
 std::string count_of(uint64_t count, const std::string& one, const std::string& many) {
   return std::to_string(count) + " " + (count == 1 ? one : many);
@@ -67,7 +67,7 @@ std::vector<Event> EventWatch::look(Look look) {
   events_.clear();
   if (begun_ == Instant::never()) {
     begun_ = look.now;
-    Event& event = add(Weight::kNote, "started", name_of(look.status.node) + " started",
+    Event& event = add(Weight::kNote, "started", title_of(look.status.node) + " started",
                        "Version " + look.status.version);
     if (look.status.start_damages != 0) {
       event.weight = Weight::kWarning;
@@ -113,12 +113,12 @@ void EventWatch::look_at_leaders(const Look& look) {
   }
   std::string detail;
   for (const NodeId node : before) {
-    detail += (detail.empty() ? "" : ". ") + name_of(node) +
+    detail += (detail.empty() ? "" : ". ") + title_of(node) +
               (!is_alive(look.status, node) ? " does not respond"
                : won.size() == 1            ? " led it before"
                                             : " led before");
   }
-  add(Weight::kNote, "leader", name_of(look.status.node) + " leads " + text_of(won),
+  add(Weight::kNote, "leader", title_of(look.status.node) + " leads " + text_of(won),
       std::move(detail));
 }
 
@@ -172,11 +172,11 @@ void EventWatch::look_at_nodes(const Look& look) {
       node.state = now.state;
       node.alive = now.alive;
       if (records && !is_first) {
-        add(Weight::kNote, "joined", name_of(now.id) + " joined", now.raft_address);
+        add(Weight::kNote, "joined", title_of(now.id) + " joined", now.raft_address);
       }
     }
     if (records && node.state != now.state && now.state == "draining") {
-      add(Weight::kNote, "leaving", name_of(now.id) + " is leaving",
+      add(Weight::kNote, "leaving", title_of(now.id) + " is leaving",
           "Its groups are moved to other nodes");
     }
     node.state = now.state;
@@ -185,7 +185,7 @@ void EventWatch::look_at_nodes(const Look& look) {
   }
   for (const auto& [id, node] : gone) {
     if (records) {
-      add(Weight::kNote, "removed", name_of(id) + " was removed");
+      add(Weight::kNote, "removed", title_of(id) + " was removed");
     }
   }
 }
@@ -199,7 +199,7 @@ void EventWatch::look_at_life(const http::NodeStatus& now, Node& node, const Loo
     node.changed_at = look.now;
   }
   if (look.now - begun_ >= kOthersRecord && records_nodes(look.status)) {
-    const std::string name = name_of(now.id);
+    const std::string name = title_of(now.id);
     if (now.alive) {
       add(Weight::kNote, "up", name + " responds again");
     } else {
@@ -223,7 +223,7 @@ void EventWatch::look_at_lag(const http::NodeStatus& now, Node& node, const Look
     node.behind_since = look.now - lag->second;
   }
   if (is_behind != node.is_behind && records_nodes(look.status)) {
-    const std::string name = name_of(now.id);
+    const std::string name = title_of(now.id);
     if (is_behind) {
       add(Weight::kWarning, "behind", name + " is falling behind",
           "It lacks entries that are " + seconds_of(lag->second) + " old");

@@ -87,7 +87,7 @@ struct PageBounds {
 };
 
 template <class Asked>
-PageBounds bounds_of(const Asked& asked) {
+PageBounds page_bounds_of(const Asked& asked) {
   return {asked.backwards, bounded(asked.limit, limits::kScanItemsMax),
           bounded(asked.bytes_max, limits::kScanBytesMax)};
 }
@@ -402,8 +402,8 @@ void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done)
     return;
   }
   auto all = std::make_shared<Gathered>(groups.size());
-  gather_pages(PagesOf<Page, Item>{bounds_of(query), {&Page::items, &Item::key}}, std::move(done),
-               *all);
+  gather_pages(PagesOf<Page, Item>{page_bounds_of(query), {&Page::items, &Item::key}},
+               std::move(done), *all);
   for (size_t at = 0; at < groups.size(); ++at) {
     gather(proposer_, Query(query), options, all, {at, groups[at]});
   }
@@ -472,8 +472,8 @@ void Api::find(const Find& query, const ReadOptions& options, DoneOf<Find> done)
     return;
   }
   auto all = std::make_shared<Gathered>(groups.size());
-  gather_pages(PagesOf<Hits, Hit>{bounds_of(query), {&Hits::hits, &Hit::place}}, std::move(done),
-               *all);
+  gather_pages(PagesOf<Hits, Hit>{page_bounds_of(query), {&Hits::hits, &Hit::place}},
+               std::move(done), *all);
   for (size_t at = 0; at < groups.size(); ++at) {
     gather(proposer_, Query(query), options, all, {at, groups[at]});
   }

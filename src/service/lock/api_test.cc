@@ -15,7 +15,7 @@
 namespace quorate::service::lock {
 namespace {
 
-std::unique_ptr<Hosted> make() { return host<State>(); }
+std::unique_ptr<Hosted> make_locks() { return host<State>(); }
 
 class LockApiTest : public ::testing::Test {
  protected:
@@ -51,7 +51,7 @@ class LockApiTest : public ::testing::Test {
   }
   void release(std::string_view owner) { write(Release{.who = who(owner), .name = "x"}); }
 
-  OneGroup group{ServiceId::kLock, make};
+  OneGroup group{ServiceId::kLock, make_locks};
   Api api{group};
   std::string a;
   std::string b;

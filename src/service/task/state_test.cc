@@ -37,14 +37,14 @@ Enum value_named(std::string_view name) {
   return static_cast<Enum>(found - names.begin());
 }
 
-std::string_view text_of(const Line& line, std::string_view option) {
+std::string_view option_text(const Line& line, std::string_view option) {
   return line.has(option) ? line.option(option) : std::string_view();
 }
 
 // Splits an option "a,b".
 std::vector<std::string_view> list_of(const Line& line, std::string_view option) {
   std::vector<std::string_view> items;
-  std::string_view rest = text_of(line, option);
+  std::string_view rest = option_text(line, option);
   while (!rest.empty()) {
     const size_t comma = std::min(rest.find(','), rest.size());
     items.push_back(rest.substr(0, comma));
@@ -75,7 +75,7 @@ std::optional<T> given(const Line& line, std::string_view option) {
   } else if constexpr (std::same_as<T, uint64_t>) {
     return line.option_number(option);
   } else {
-    return text_of(line, option);
+    return option_text(line, option);
   }
 }
 
@@ -143,7 +143,7 @@ class TaskScript final : public MachineScript<State> {
       }
       submit.tasks.push_back({.name = line.args[at],
                               .payload = line.args[at],
-                              .family = text_of(line, "family"),
+                              .family = option_text(line, "family"),
                               .cpu = line.option_number("cpu", 1),
                               .memory = line.option_number("memory", 0),
                               .slots = slots_of(line),
@@ -183,7 +183,7 @@ class TaskScript final : public MachineScript<State> {
       report.results.push_back({.attempt = attempt,
                                 .verdict = verdict,
                                 .duration = duration_of(line, "time"),
-                                .message = text_of(line, "message")});
+                                .message = option_text(line, "message")});
       forget(attempt);
     }
     return report;
@@ -213,8 +213,9 @@ class TaskScript final : public MachineScript<State> {
       return Configure{.run = line.arg(0), .plan = plan_of(line)};
     }
     if (line.verb == "cancel") {
-      return Cancel{
-          .run = line.arg(0), .tasks = tasks_of(line, "tasks"), .reason = text_of(line, "reason")};
+      return Cancel{.run = line.arg(0),
+                    .tasks = tasks_of(line, "tasks"),
+                    .reason = option_text(line, "reason")};
     }
     if (line.verb == "drop") {
       return Drop{.run = line.arg(0)};
@@ -233,7 +234,7 @@ class TaskScript final : public MachineScript<State> {
       const Attempt attempt = attempt_of(line.arg(0));
       forget(attempt);
       return Return{
-          .attempts = {attempt}, .unfit = line.has("unfit"), .reason = text_of(line, "unfit")};
+          .attempts = {attempt}, .unfit = line.has("unfit"), .reason = option_text(line, "unfit")};
     }
     if (line.verb == "report") {
       return report(line);

@@ -16,7 +16,7 @@ Report report(Outcome outcome) {
   return made;
 }
 
-Ending ended(int code, int signal = 0) {
+Ending exited(int code, int signal = 0) {
   Ending made;
   made.exit_code = code;
   made.signal = signal;
@@ -34,7 +34,7 @@ class Player {
   // A test in whose middle its process ends.
   std::map<std::string, Ending> crashes;
   // How a process ends that has run all its tests.
-  Ending end = ended(0);
+  Ending end = exited(0);
   std::vector<std::string> log;  // the tests of each process
 
   void run_all() {
@@ -114,7 +114,7 @@ TEST(run, a_crash_marks_one_test_and_the_rest_runs_again) {
   runner::Run run({1, 0, 0, {}}, {});
   add_program(run, kNames, false);
   Player machine(run);
-  machine.crashes = {{"b", ended(0, 11)}};
+  machine.crashes = {{"b", exited(0, 11)}};
   machine.run_all();
   EXPECT_EQ(verdicts(run), "a passed, b crashed, c passed");
   EXPECT_TRUE(run.is_over());
@@ -124,7 +124,7 @@ TEST(run, a_process_that_ends_with_zero_without_a_result_has_failed) {
   runner::Run run({1, 0, 0, {}}, {});
   add_program(run, kNames, false);
   Player machine(run);
-  machine.crashes = {{"b", ended(0)}};
+  machine.crashes = {{"b", exited(0)}};
   machine.run_all();
   EXPECT_EQ(verdicts(run), "a passed, b crashed, c passed");
 }
@@ -133,7 +133,7 @@ TEST(run, a_killed_test_gets_a_second_chance) {
   runner::Run run({1, 0, 0, {}}, {});
   add_program(run, kNames, false);
   Player machine(run);
-  machine.crashes = {{"b", ended(0, 9)}};
+  machine.crashes = {{"b", exited(0, 9)}};
   machine.run_all();
   EXPECT_EQ(verdicts(run), "a passed, b passed, c passed");
 }
@@ -156,7 +156,7 @@ TEST(run, a_program_that_fails_after_its_tests_have_passed_is_not_green) {
   runner::Run run({1, 0, 0, {}}, {});
   add_program(run, {"a"}, false);
   Player machine(run);
-  machine.end = ended(23);  // a leak was found
+  machine.end = exited(23);  // a leak was found
   machine.run_all();
   EXPECT_EQ(verdicts(run), "a failed");
 }
@@ -229,7 +229,7 @@ TEST(run, an_interrupt_leaves_no_failures) {
   ASSERT_TRUE(work);
   run.interrupt();
   run.handle({Event::Type::kResult, work->id, {}, "", {}, report(Outcome::kCrashed)});
-  run.handle({Event::Type::kEnded, work->id, {}, {}, {}, {}, ended(0, 2)});
+  run.handle({Event::Type::kEnded, work->id, {}, {}, {}, {}, exited(0, 2)});
   EXPECT_EQ(verdicts(run), "a not run");
   EXPECT_TRUE(run.is_over());
 }
@@ -247,7 +247,7 @@ TEST(run, the_rest_of_a_file_runs_again_after_a_crash) {
   run.handle({Event::Type::kStarted, work->id, {}, "f::a"});
   run.handle({Event::Type::kResult, work->id, {}, "f::a", {}, report(Outcome::kPassed)});
   run.handle({Event::Type::kStarted, work->id, {}, "f::b"});
-  run.handle({Event::Type::kEnded, work->id, {}, {}, {}, {}, ended(0, 11)});
+  run.handle({Event::Type::kEnded, work->id, {}, {}, {}, {}, exited(0, 11)});
   work = run.take();
   ASSERT_TRUE(work);
   EXPECT_EQ(work->names, (std::vector<std::string>{"f::c", "f::d"}));
@@ -268,7 +268,7 @@ TEST(run, a_crash_while_a_file_is_imported_is_the_files_failure) {
   run.add_file(file("f"));
   const auto work = run.take();
   run.handle({Event::Type::kBegun, work->id, {}});
-  run.handle({Event::Type::kEnded, work->id, {}, {}, {}, {}, ended(0, 11)});
+  run.handle({Event::Type::kEnded, work->id, {}, {}, {}, {}, exited(0, 11)});
   EXPECT_EQ(verdicts(run), "f crashed");
   EXPECT_TRUE(run.is_over());
 }

@@ -32,7 +32,7 @@ bool is_full(Code code) { return code == Code::kResourceExhausted || code == Cod
 // Sends all items. A sink without room holds up the job, as a slow one does: only what it has
 // refused is sent again. After `patience` this gives up.
 template <class Item, class Send>
-Status send_all(std::vector<Item> items, const Send& send, Clock::duration patience) {
+Status send_items(std::vector<Item> items, const Send& send, Clock::duration patience) {
   const auto begin = Clock::now();
   while (!items.empty()) {
     std::vector<decltype(send(items.front()))> calls;
@@ -153,8 +153,8 @@ class KeySink final : public Sink {
                            : client_.set(key, value.substr(1), {.ttl = ttl_, .fence = fence});
     };
     const Status status =
-        send_all(std::move(rows), send,
-                 fence == nullptr ? Clock::duration::max() : Clock::duration(kPatienceWithKeys));
+        send_items(std::move(rows), send,
+                   fence == nullptr ? Clock::duration::max() : Clock::duration(kPatienceWithKeys));
     return status.code() == Code::kQuotaExceeded
                ? Status(status.code(), "the keys of table " + table_ +
                                            " have no room: " + status.message() +
@@ -216,7 +216,7 @@ class QueueWriter {
       for (size_t row = begin; row < std::min(rows.size(), begin + kWritesAtOnce); ++row) {
         commands.push_back({"QUEUE.PRODUCE", queue_, std::move(rows[row])});
       }
-      RETURN_IF_ERROR(send_all(
+      RETURN_IF_ERROR(send_items(
           std::move(commands),
           [this](const std::vector<std::string>& words) { return client_.write(words); },
           Clock::duration::max()));

@@ -20,7 +20,7 @@ std::string_view user_of(Connection& connection) {
   return caller == nullptr ? std::string_view("default") : caller->name();
 }
 
-std::string flags_of(Client& client) {
+std::string client_flags(Client& client) {
   std::string flags;
   flags += client.read_only ? "r" : "";
   flags += client.queued() >= 0 ? "x" : "";
@@ -43,7 +43,7 @@ std::string described(Connection& connection, Instant now) {
   return "id=" + std::to_string(connection.id()) + field("addr", connection.peer()) +
          field("laddr", local_address(connection)) + field("name", client.name) +
          number("age", seconds(connection.since())) +
-         number("idle", seconds(connection.used_at())) + field("flags", flags_of(client)) +
+         number("idle", seconds(connection.used_at())) + field("flags", client_flags(client)) +
          " db=0 sub=0 psub=0 ssub=0" + field("multi", std::to_string(client.queued())) +
          number("watch", client.watched()) + number("qbuf", connection.input_bytes()) +
          number("qbuf-free", connection.input_room()) + " argv-mem=0 multi-mem=0" +

@@ -14,7 +14,7 @@ namespace {
 
 namespace kv = service::kv;
 
-kv::OpAnswer answer_of(const kv::Item& item) {
+kv::OpAnswer answer_of_item(const kv::Item& item) {
   if (item.found()) {
     return kv::Found{item};
   }
@@ -47,7 +47,7 @@ struct Finish {
     } else if constexpr (std::is_same_v<T, kv::Items>) {
       std::vector<kv::OpAnswer> answers;
       for (const kv::Item& item : answer.items) {
-        answers.push_back(answer_of(item));
+        answers.push_back(answer_of_item(item));
       }
       status.ok() ? tell_all(answers, staleness, reply) : tell_failure(status, reply);
     } else if constexpr (std::is_same_v<T, kv::Stored>) {
@@ -88,7 +88,7 @@ kv::GetMany join(kv::KeyspaceId keyspace, const Ops& ops) {
   return many;
 }
 
-size_t bytes_of(const kv::OpAnswer& answer) {
+size_t answer_bytes(const kv::OpAnswer& answer) {
   if (const auto* const hashed = std::get_if<kv::Hashed>(&answer)) {
     return hashed->bytes();
   }
@@ -252,8 +252,8 @@ kv::OpAnswer Client::look(const kv::State& state, const Op& query, Stamp now) co
     return refusal;
   }
   if constexpr (std::is_same_v<Op, kv::Get>) {
-    return answer_of(answers_.empty() ? state.get(query.keyspace, query.key, now)
-                                      : state.get_more(query, now));
+    return answer_of_item(answers_.empty() ? state.get(query.keyspace, query.key, now)
+                                           : state.get_more(query, now));
   } else if constexpr (std::is_same_v<Op, kv::HashRead>) {
     return state.read_hash(query, now);
   } else {
@@ -280,7 +280,7 @@ std::optional<service::LocalRead> Client::read_here(GroupId group) {
   uint64_t work = 0;
   for (const kv::Txn::Op& op : ops_) {
     std::visit([&](const auto& query) { answers_.push_back(look(*state, query, here.now)); }, op);
-    bytes += bytes_of(answers_.back());
+    bytes += answer_bytes(answers_.back());
     work += ops_.size() > 1 ? work_of(*state, op, here.now) : 0;
     if (bytes > limits::kRequestBytesMax || work > limits::kKvWorkBytesMax) {
       return std::nullopt;  // whoever is asked for all of them at once refuses it
@@ -299,7 +299,7 @@ Session::Taken Client::read(Table::Entry& entry, GroupId group, const Form& form
   size_t bytes = 0;
   if (here.has_value()) {
     for (const kv::OpAnswer& each : answers_) {
-      bytes += bytes_of(each);
+      bytes += answer_bytes(each);
     }
   } else {
     bytes = expected_bytes(ops_);

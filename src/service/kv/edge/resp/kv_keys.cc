@@ -24,7 +24,7 @@ const T* answer_of(const Told& told, Reply& reply) {
 }
 
 // form.first: what was there before is wanted too.
-void tell_previous(const Told& told, const kv::Item& previous, Reply& reply) {
+void tell_previous_item(const Told& told, const kv::Item& previous, Reply& reply) {
   if (told.form.first != 0) {
     reply.bulk("previous");
     previous.found() ? reply.bulk(previous.value) : reply.null();
@@ -36,7 +36,7 @@ void tell_written(const Told& told, Reply& reply) {
     reply.map(told.form.first != 0 ? 3 : 2);
     reply.field("version", written->version);
     reply.field("revision", written->revision.value());
-    tell_previous(told, written->previous, reply);
+    tell_previous_item(told, written->previous, reply);
   }
 }
 
@@ -45,7 +45,7 @@ void tell_removed(const Told& told, Reply& reply) {
     reply.map(told.form.first != 0 ? 3 : 2);
     reply.field("count", removed->count);
     reply.field("revision", removed->revision.value());
-    tell_previous(told, removed->previous, reply);
+    tell_previous_item(told, removed->previous, reply);
   }
 }
 
@@ -59,7 +59,7 @@ void tell_counted(const Told& told, Reply& reply) {
 }
 
 // form.first: with its value.
-void tell_one(const kv::OpAnswer& answer, const Told& told, Reply& reply) {
+void tell_op_answer(const kv::OpAnswer& answer, const Told& told, Reply& reply) {
   const auto* const found = std::get_if<kv::Found>(&answer);
   if (found != nullptr) {
     kv::Item item = found->item;
@@ -74,12 +74,12 @@ void tell_one(const kv::OpAnswer& answer, const Told& told, Reply& reply) {
   }
 }
 
-void tell_found(const Told& told, Reply& reply) { tell_one(told.answers[0], told, reply); }
+void tell_found(const Told& told, Reply& reply) { tell_op_answer(told.answers[0], told, reply); }
 
 void tell_all_found(const Told& told, Reply& reply) {
   reply.array(told.answers.size());
   for (const kv::OpAnswer& answer : told.answers) {
-    tell_one(answer, told, reply);
+    tell_op_answer(answer, told, reply);
   }
 }
 
@@ -136,7 +136,7 @@ std::string build_kv_delete(Arguments arguments, Task& task) {
 }
 
 // KV.INCR key number [options]
-std::string build_increment(Arguments arguments, Task& task) {
+std::string build_kv_increment(Arguments arguments, Task& task) {
   kv::Increment command{.key = arguments[1]};
   if (!parse_integer(arguments[2], command.delta)) {
     return kNotAnInteger;
@@ -232,7 +232,7 @@ constexpr Row kKvCommands[] = {
     {"kv.del", -2, kWrite | kFast, 1, 1, 1, kGroup, kSince,
      "Deletes a key: one of XX IFVERSION IFREVISION IFVALUE, GET.", build_kv_delete},
     {"kv.incr", -3, kStoreFast, 1, 1, 1, kGroup, kSince,
-     "Adds to an integer, and tells its version: EX PX EXAT PXAT.", build_increment},
+     "Adds to an integer, and tells its version: EX PX EXAT PXAT.", build_kv_increment},
     {"kv.mput", -4, kWrite | kDenyOom | kManyKeys, 0, 0, 0, kGroup, kSince,
      "Sets so many keys, in whatever groups: count key value ..., EX PX EXAT PXAT, NX.",
      build_put_many},

@@ -141,7 +141,7 @@ std::string_view part_of(std::string_view value, int64_t begin, int64_t end) {
   return value.substr(static_cast<size_t>(begin), static_cast<size_t>(end - begin + 1));
 }
 
-void tell_part(const Told& told, Reply& reply) {
+void tell_substring(const Told& told, Reply& reply) {
   const kv::OpAnswer& answer = told.answers[0];
   const auto* const found = std::get_if<kv::Found>(&answer);
   if (found != nullptr && service::is_hash(found->item.value)) {
@@ -396,7 +396,7 @@ std::string build_getrange(Arguments arguments, Task& task) {
     return kNotAnInteger;
   }
   task.ops.emplace_back(kv::Get{.key = arguments[1]});
-  task.form.tell = tell_part;
+  task.form.tell = tell_substring;
   return {};
 }
 
