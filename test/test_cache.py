@@ -279,7 +279,7 @@ def test_no_node_returns_an_old_value_while_leaders_die(tmp_path):
 
 
 def test_a_client_goes_on_loading_when_the_node_dies_that_it_asked(tmp_path):
-    with Cluster(tmp_path / "cluster") as cluster:
+    with Cluster(tmp_path / "cluster", settings=STEADY) as cluster:
         cluster.start().wait_settled()
         with cache_of(cluster) as cache:
             assert cache.get("k") is None  # so that a connection is open

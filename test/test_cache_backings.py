@@ -227,7 +227,7 @@ def test_writes_are_saved_later(shared, server):
 
 
 def test_an_orderly_stop_saves_what_is_left(tmp_path):
-    with Cluster(tmp_path / "cluster") as cluster:
+    with Cluster(tmp_path / "cluster", settings=CALM) as cluster:
         cluster.start().wait_settled()
         cache = region(cluster, "later", write_back="60s")
         cache.put_many({f"k{number}": str(number) for number in range(100)})

@@ -230,8 +230,8 @@ def forwarded(cluster):
 
 def test_the_slot_map_names_who_serves(tmp_path):
     """At the ends of every range too: 12 groups share the slots unevenly."""
-    with Cluster(tmp_path / "uneven", settings={"cluster.groups": 12,
-                                                  "cluster.partitions": 12}) as cluster:
+    with Cluster(tmp_path / "uneven", settings={**STEADY, "cluster.groups": 12,
+                                                "cluster.partitions": 12}) as cluster:
         cluster.start().wait_settled()
         keys = {}
         for number in range(200_000):

@@ -87,6 +87,12 @@ def misname():
     raise NotImplementedError("the workers have it")
 
 
+def handles_sigterm(process):
+    status = pathlib.Path(f"/proc/{process.pid}/status").read_text()
+    caught = int(status.partition("SigCgt:")[2].split()[0], 16)
+    return bool(caught >> (signal.SIGTERM - 1) & 1)
+
+
 class Workers:
     """Processes; those that are killed are started again by replace()."""
 
@@ -95,7 +101,7 @@ class Workers:
         self.calls.touch()
         self._script = pathlib.Path(directory) / "worker.py"
         self._script.write_text(WORKER)
-        self._nodes = ",".join(nodes_of(cluster))
+        self._cluster, self._nodes = cluster, ",".join(nodes_of(cluster))
         self.processes = [self.start() for _ in range(count)]
 
     def start(self, *name):
@@ -112,6 +118,7 @@ class Workers:
 
     def stop(self):
         for process in self.processes:
+            self._cluster.wait(lambda at=process: "" if handles_sigterm(at) else "it starts yet")
             process.terminate()
         return [process.wait(60) for process in self.processes]
 
@@ -126,6 +133,8 @@ def shared(tmp_path_factory):
 @pytest.fixture(scope="module")
 def workers(shared, tmp_path_factory):
     made = Workers(shared, tmp_path_factory.mktemp("workers"), 2)
+    with tasks_of(shared) as tasks:
+        shared.wait(lambda: "" if len(tasks.workers()) >= 2 else "a worker has not registered")
     yield made
     assert made.stop() == [0, 0]
 

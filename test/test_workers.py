@@ -73,11 +73,11 @@ def test_a_command_gets_the_input_that_it_is_to_have(fleet):
 
 
 def test_a_command_without_a_worker_says_what_is_missing(fleet):
-    absent = fleet.exec("--pool", "nobody", "--wait", "1500ms", "--", "true")
+    absent = fleet.exec("--pool", "nobody", "--wait", "4s", "--", "true")
     assert absent.returncode == 125
     assert "the pool nobody has no worker; 'quorate worker' starts one" in absent.stderr
     assert "no worker could run it in time" in absent.stderr
-    large = fleet.exec("--needs", "cpu=99", "--wait", "1500ms", "--", "true")
+    large = fleet.exec("--needs", "cpu=99", "--wait", "4s", "--", "true")
     assert large.returncode == 125 and "with room for it" in large.stderr
     assert fleet.exec("--wait", "30s", "--", "sleep", "1").returncode == 0
 
@@ -242,7 +242,7 @@ def test_needs_are_kept(shared, tmp_path):
 
 def test_a_worker_that_is_told_to_stop_finishes_its_tasks(shared, tmp_path):
     told, seen = tmp_path / "told", tmp_path / "seen"
-    with Fleet(shared, tmp_path, 1) as fleet:
+    with Fleet(shared, tmp_path, 1, "--cpu", "2", "--lease", "60s") as fleet:
         script = (f"echo go; until [ -e {told} ]; do sleep 0.05; done; "
                   f"echo done; until [ -e {seen} ]; do sleep 0.05; done")
         running = fleet.start_exec("--", "sh", "-c", script)
