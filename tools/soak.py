@@ -44,6 +44,8 @@ PARTS = {
     "black-box": Part("the black-box tests with the mark soak: loads, Kafka and other peers",
                       "./dev pytest --soak",
                       r"^(?:FAILED|ERROR) (test/.*?)(?: - .*)?$", "./dev pytest --soak {}"),
+    "web": Part("the browser tests with large data and all accessibility checks",
+                "SOAK=1 ./dev web"),
     "benches": Part("each bench in its quick form",
                     f"trap exit INT; status=0; for name in {BENCHES}; do "
                     "./dev bench $name --quick --dir build/bench-data || "

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of the formats of "--at", and of how times are shown.
 #include "backup/moment.h"
+#include "backup/archive.h"
 
 #include <gtest/gtest.h>
 

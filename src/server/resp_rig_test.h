@@ -20,6 +20,7 @@
 #include "service/lock/api.h"
 #include "service/lock/state.h"
 #include "service/queue/state.h"
+#include "service/stream/edge/describe.h"
 #include "service/task/state.h"
 
 namespace quorate::edge::resp {
@@ -157,8 +158,9 @@ struct Rig {
   service::Api<service::queue::State> queues{groups};
   service::Api<service::task::State> tasks{groups};
   service::cache::Caches caches{groups};
-  const std::array<service::AnyApi, 4> services = {service::AnyApi(locks), service::AnyApi(queues),
-                                                   service::AnyApi(tasks), service::AnyApi(caches)};
+  const std::array<service::AnyApi, 5> services = {service::AnyApi(locks), service::AnyApi(queues),
+                                                   service::AnyApi(tasks), service::AnyApi(caches),
+                                                   service::describe_stream().make_api(groups)};
   Metrics metrics;
   Face face{
       {loop, clock, timer, kv, keyspaces, services, groups, all_commands(), &metrics},

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """All rules over one tree."""
-from tidy import comments, cpp, formatting, joined, layers, names, purity, references, services, sizes
+from tidy import (comments, cpp, formatting, joined, layers, names, purity, references, services,
+                  sizes)
 from tidy.tree import all_files
 
 

@@ -17,12 +17,13 @@ if(TARGET quorate-archive)
                    ${CMAKE_CXX_COMPILER} ${CMAKE_SOURCE_DIR}
                    ${CMAKE_CURRENT_BINARY_DIR}/guide/guide.cc)
   if(NOT QUORATE_SANITIZE AND NOT QUORATE_COVERAGE)
-    add_test(NAME examples.installed
-             COMMAND ${CMAKE_COMMAND} -DBUILD=${CMAKE_BINARY_DIR}
-                     -DSOURCE=${CMAKE_CURRENT_SOURCE_DIR}
-                     -DWORK=${CMAKE_CURRENT_BINARY_DIR}/installed
+    set(install_test -DBUILD=${CMAKE_BINARY_DIR} -DSOURCE=${CMAKE_CURRENT_SOURCE_DIR}
                      -P ${CMAKE_CURRENT_SOURCE_DIR}/install_test.cmake)
-    set_tests_properties(examples.installed PROPERTIES TIMEOUT 300)
+    add_test(NAME examples.one_installed COMMAND ${CMAKE_COMMAND} -DONLY=embedded
+             -DWORK=${CMAKE_CURRENT_BINARY_DIR}/one_installed ${install_test})
+    add_test(NAME examples.installed COMMAND ${CMAKE_COMMAND}
+             -DWORK=${CMAKE_CURRENT_BINARY_DIR}/installed ${install_test})
+    set_tests_properties(examples.installed PROPERTIES LABELS soak)
   endif()
 else()
   cmake_minimum_required(VERSION 3.25)

@@ -1,4 +1,4 @@
-# cmake -DBUILD=... -DSOURCE=... -DWORK=... -P install_test.cmake
+# cmake -DBUILD=... -DSOURCE=... -DWORK=... [-DONLY=EXAMPLE] -P install_test.cmake
 # Installs the embedded library into an empty prefix, builds the example against it as a stranger
 # would, and runs it.
 function(must)
@@ -16,6 +16,12 @@ if(headers_of_tests)
 endif()
 must(${CMAKE_COMMAND} -S ${SOURCE} -B ${WORK}/build -DCMAKE_PREFIX_PATH=${WORK}/prefix
      -DCMAKE_BUILD_TYPE=Release)
+if(ONLY)
+  must(${CMAKE_COMMAND} --build ${WORK}/build --target example-${ONLY})
+  must(${WORK}/build/example-${ONLY} ${WORK}/data)
+  file(REMOVE_RECURSE ${WORK})
+  return()
+endif()
 must(${CMAKE_COMMAND} --build ${WORK}/build)
 must(${WORK}/build/example-embedded ${WORK}/data)
 must(${WORK}/build/example-remote ${WORK}/data-remote)

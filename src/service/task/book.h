@@ -129,6 +129,25 @@ struct Worker {
   bool is_touched = false;
   mutable uint64_t idle_at = 0;  // Pool::changes when there was nothing for it to run
 
+  // Both count memory and slots. Pool::use() counts the processors.
+  void reserve(const Needs& needs) {
+    memory_used += needs.memory;
+    for (const Slots& slots : needs.slots) {
+      if (slots.count != 0) {
+        slots_used[std::string(slots.name)] += slots.count;
+      }
+    }
+  }
+  void release(const Needs& needs) {
+    memory_used -= needs.memory;
+    for (const Slots& slots : needs.slots) {
+      const auto used = slots_used.find(slots.name);
+      if (slots.count != 0 && (used->second -= slots.count) == 0) {
+        slots_used.erase(used);
+      }
+    }
+  }
+
   [[nodiscard]] uint64_t cpu_free() const { return record->cpu - std::min(record->cpu, cpu_used); }
   [[nodiscard]] Room room() const { return {~cpu_free(), name}; }
   [[nodiscard]] uint64_t running() const {

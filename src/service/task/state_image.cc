@@ -146,17 +146,25 @@ bool State::restore_stopping(Run& run, TaskNumber number, const Try& attempt) {
 
 // ---- invariants ---------------------------------------------------------------------------------
 
+namespace {
+
+void describe_numbers(std::string& text, const auto&... numbers) {
+  (text.append(std::to_string(numbers)).append(" "), ...);
+  text += '\n';
+}
+
+void describe_tasks(std::string& text, char mark, const std::set<TaskNumber>& tasks) {
+  for (const TaskNumber task : tasks) {
+    text.append(1, mark).append(std::to_string(task.value())).append(" ");
+  }
+}
+
+}  // namespace
+
 std::string State::describe() const {
   std::string text;
-  const auto add = [&text](const auto&... numbers) {
-    (text.append(std::to_string(numbers)).append(" "), ...);
-    text += '\n';
-  };
-  const auto add_all = [&text](char mark, const auto& tasks) {
-    for (const TaskNumber task : tasks) {
-      text.append(1, mark).append(std::to_string(task.value())).append(" ");
-    }
-  };
+  const auto add = [&text](const auto&... numbers) { describe_numbers(text, numbers...); };
+  const auto add_all = [&text](char mark, const auto& tasks) { describe_tasks(text, mark, tasks); };
   for (const auto& [pool_name, pool] : pools_) {
     add(pool.runs, pool.cpu, pool.names.size());
     for (const auto& [key, shape] : pool.shapes) {

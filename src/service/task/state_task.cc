@@ -280,12 +280,7 @@ void State::occupy(Run& run, TaskNumber task, const Try& attempt, const Shape& s
     batch.shape = &shape;
     batch.lease = attempt.lease;
     run.pool->use(worker, worker.cpu_used + shape.needs.cpu);
-    worker.memory_used += shape.needs.memory;
-    for (const Slots& slots : shape.needs.slots) {
-      if (slots.count != 0) {
-        worker.slots_used[std::string(slots.name)] += slots.count;
-      }
-    }
+    worker.reserve(shape.needs);
     run.pool->locks.insert(shape.needs.locks.begin(), shape.needs.locks.end());
   }
   batch.tasks.insert(task);
@@ -301,13 +296,7 @@ void State::vacate(Run& run, TaskNumber task, const Try& attempt) {
   ++run.pool->changes;
   const Needs& needs = batch->second.shape->needs;
   run.pool->use(worker, worker.cpu_used - needs.cpu);
-  worker.memory_used -= needs.memory;
-  for (const Slots& slots : needs.slots) {
-    const auto used = worker.slots_used.find(slots.name);
-    if (slots.count != 0 && (used->second -= slots.count) == 0) {
-      worker.slots_used.erase(used);
-    }
-  }
+  worker.release(needs);
   for (const std::string_view lock : needs.locks) {
     run.pool->locks.erase(std::string(lock));
   }
