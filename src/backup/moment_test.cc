@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of the formats of "--at", and of how times are shown.
 #include "backup/moment.h"
+#include "backup/archive.h"
 
 #include <gtest/gtest.h>
 
 namespace quorate::cli {
 namespace {
-
-using Revisions = std::map<uint64_t, uint64_t>;
 
 TEST(moment, a_time_or_a_revision) {
   struct Row {
