@@ -62,7 +62,7 @@ class NatsWire final : public QueueWire {
   bool open(int descriptor, const Opening& opening) override {
     // The servers do not answer at all until they have a leader for JetStream.
     constexpr timeval kNatsPatience = {2, 0};
-    (void)setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &kNatsPatience, sizeof(kPatience));
+    (void)setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &kNatsPatience, sizeof(kNatsPatience));
     asked_ = 0;
     const std::string queue(opening.queue);
     inbox_ = "_INBOX." + queue + "." + std::to_string(descriptor) + "." +
