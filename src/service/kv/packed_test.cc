@@ -91,7 +91,7 @@ TEST(packed, the_bytes_stay) {
   EXPECT_EQ(packed, std::string("\xdf"
                                 "abcdefghabcde\x08\x00\x1bPdefgh",
                                 23));
-  Prng prng(testing::seed(3));
+  Prng prng(3);
   const uint64_t sums[] = {3'774'693'728'733'258'074u, 8'449'586'118'158'627'928u,
                            14'361'130'310'544'139'420u};
   size_t at = 0;
