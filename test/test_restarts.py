@@ -141,7 +141,9 @@ def test_a_node_that_began_alone_is_rebuilt_by_those_that_joined_later(directory
 
 
 @pytest.mark.parametrize("count, settings", [
-    pytest.param(200_000, {"storage.snapshot_log_bytes": "1MiB"}, id="short_log"),
+    # The history of changes makes the state larger than this log, so the share must be small.
+    pytest.param(200_000, {"storage.snapshot_log_bytes": "1MiB",
+                           "storage.snapshot_state_percent": 10}, id="short_log"),
     pytest.param(2_000_000, {}, id="defaults", marks=pytest.mark.soak)])
 def test_small_commands_become_a_snapshot_before_they_are_long_to_replay(directory, count,
                                                                         settings):
