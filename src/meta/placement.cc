@@ -266,6 +266,9 @@ class LeaderSpread {
     }
     take_by_score();
     take_by_paths();
+    while (trade_quotas()) {
+      take_by_paths();
+    }
     std::vector<NodeId> leaders(leader_.size());
     for (size_t group = 0; group < leaders.size(); ++group) {
       leaders[group] = leader_[group] == nodes_ ? NodeId() : rules_.nodes[leader_[group]].node;
@@ -365,6 +368,28 @@ class LeaderSpread {
         }
       }
     }
+  }
+
+  // Nodes of equal weight may have quotas that differ by one, and the larger ones were given out
+  // without a look at the replicas. If a quota is missed, two such nodes trade theirs where that
+  // lets a chain make their loads more equal.
+  [[nodiscard]] bool trade_quotas() {
+    for (size_t giver = 0; giver < nodes_; ++giver) {
+      const std::vector<size_t> path = shortest_path(
+          nodes_, {giver}, [this](size_t a, size_t b) { return could_.of(a, b) > 0; },
+          [this, giver](size_t node) {
+            return rules_.nodes[node].weight == rules_.nodes[giver].weight &&
+                   load_[giver] > load_[node] + 1;
+          });
+      if (!path.empty()) {
+        std::swap(quota_[giver], quota_[path.back()]);
+        for (size_t step = path.size(); step > 1; --step) {
+          hand_over(path[step - 2], path[step - 1]);
+        }
+        return true;
+      }
+    }
+    return false;
   }
 
   void hand_over(size_t giver, size_t taker) {
