@@ -430,6 +430,15 @@ void History::heal() {
   }
   cluster_.settle();
   cluster_.advance(Duration::seconds(6), true);
+  // The chunks of a snapshot that were lost are repeated after pauses that grow to a minute.
+  const auto sends_snapshot = [this] {
+    const std::vector<PeerView> peers =
+        cluster_.leader() == 0 ? std::vector<PeerView>() : cluster_.node(cluster_.leader()).peers();
+    return std::any_of(peers.begin(), peers.end(), [](auto& peer) { return peer.snapshotting; });
+  };
+  for (int round = 0; round < 10 && sends_snapshot(); ++round) {
+    cluster_.advance(Duration::seconds(6), true);
+  }
   const uint32_t leader = cluster_.leader();
   if (leader == 0) {
     return excused() ? void(excused_ = true) : fail("no leader without faults");
