@@ -26,6 +26,7 @@ def metrics_of(cluster):
     client.call("POST", "/jobs/submit", b"SELECT 1")
     subprocess.run(["redis-cli", "-p", str(cluster.nodes[1].resp), "set", "b", "1"], check=True,
                    capture_output=True, timeout=30)
+    client.post("/cluster/backups")
     text = client.get("/metrics").body.decode()
     client.close()
     return set(re.findall(r"^(quorate_[a-z0-9_]+)[ {]", text, re.M))
@@ -42,6 +43,7 @@ def test_dashboard_and_alerts_name_metrics_that_exist(directory):
     with Cluster(directory, count=1) as cluster:
         known = metrics_of(cluster.start())
     known.add("quorate_tls_certificate_days")  # where there is TLS: test_security.py
+    known.add("quorate_node_retries_total")  # after the first failure
     assert not named - known, named - known
 
 

@@ -1,13 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
 """An operator can rely on what a node reports."""
+import json
 import re
 import shutil
 import signal
+import socket
 import ssl
 import subprocess
+import threading
+import time
 import urllib.request
 
+import pytest
+import redis
+
 from cluster import BINARY, Cluster
+from locking import quorate
 
 VALUES = 48
 VALUE_BYTES = 1_000_000
@@ -27,16 +35,164 @@ def test_a_node_that_lost_its_data_is_ready_only_when_the_next_one_may_stop(clus
     assert client.insist("PUT", "/v1/kv/after", "x").ok, "nodes 1 and 3 are a majority"
 
 
-def test_the_certificate_in_use_is_reported_and_sighup_stops_nothing(directory, tmp_path):
-    subprocess.run([BINARY, "certs", "node", "1", "--dir", tmp_path], check=True)
+def test_a_node_that_is_far_behind_is_ready_only_when_it_has_caught_up(cluster):
+    one, _, three = cluster.nodes.values()
+    three.kill()
+    client = one.client(30)
+    for number in range(VALUES):
+        assert client.insist("PUT", f"/v1/kv/{number}", "x" * VALUE_BYTES).ok
+    wanted = {group["id"]: group["applied"] for group in one.status()["groups"]}
+    three.start()
+    while not three.ready():
+        assert three.running
+    assert all(group["applied"] >= wanted[group["id"]] for group in three.status()["groups"])
+
+
+def test_the_status_says_who_may_stop_and_the_log_who_has_died(cluster):
+    one = cluster.nodes[1]
+
+    def may_stop(expected):
+        said = [node["id"] for node in one.status()["nodes"] if node["may_stop"]]
+        return "" if said == expected else f"these may stop: {said}"
+
+    cluster.wait(lambda: may_stop([1, 2, 3]))
+    cluster.nodes[3].kill()
+    cluster.wait(lambda: may_stop([3]))
+    shown = subprocess.run([BINARY, "cluster", "status", "--node", f"127.0.0.1:{one.http}"],
+                           capture_output=True, text=True, check=False).stdout
+    assert "MAY STOP" in shown and "node 3 is not ready: it does not respond" in shown
+    cluster.wait(lambda: "" if " peer node=3 " in one.log_text() else "the log has no line for it")
+
+
+def test_sighup_loads_a_new_certificate_and_keeps_the_old_one_if_that_is_bad(directory, tmp_path):
+    def make_certificate():
+        subprocess.run([BINARY, "certs", "node", "1", "--dir", tmp_path], check=True)
+        return ssl.PEM_cert_to_DER_cert((tmp_path / "node-1.pem").read_text())
+
+    def served():
+        with trust.wrap_socket(socket.create_connection(("127.0.0.1", node.http)),
+                               server_hostname="127.0.0.1") as link:
+            return link.getpeercert(binary_form=True)
+
+    def hang_up(line):
+        node.process.send_signal(signal.SIGHUP)
+        cluster.wait(lambda: "" if line in node.log_text() else "the log has no line for it")
+
+    first = make_certificate()
     trust = ssl.create_default_context(cafile=tmp_path / "ca.pem")
     with Cluster(directory, count=1, settings={"tls.directory": str(tmp_path)}) as cluster:
         node = cluster.nodes[1]
         node.start()
         cluster.wait(lambda: "" if " ready" in node.log_text() else "the node is not ready")
         (tmp_path / "node-1.pem").write_text("another file, which the node has not loaded")
-        node.process.send_signal(signal.SIGHUP)
-        cluster.wait(lambda: "" if "SIGHUP" in node.log_text() else "the log has no line for it")
+        hang_up("nothing was reloaded")
+        assert served() == first
         with urllib.request.urlopen(f"https://127.0.0.1:{node.http}/metrics", context=trust) as got:
             days = re.search(r"^quorate_tls_certificate_days (\d+)$", got.read().decode(), re.M)
         assert days and int(days[1]) > 800
+        (tmp_path / "node-1.pem").unlink()
+        (tmp_path / "node-1.key").unlink()
+        second = make_certificate()
+        hang_up("reload certificate=")
+        assert served() == second != first
+
+
+def metric(node, name):
+    page = node.client(30).get("/metrics").body.decode()
+    return int(re.search(rf"^{name} (\d+)$", page, re.M)[1])
+
+
+def test_a_full_queue_is_refused_and_stops_neither_keys_nor_locks(directory):
+    with Cluster(directory, count=1, settings={"memory.state_max": "32MiB"}) as cluster:
+        node = cluster.start().nodes[1]
+        client = node.client(60)
+        batch = {"messages": [{"body": "m" * 40}] * 1_000}
+        for _ in range(2_000):
+            if not (answer := client.post("/v1/queues/backlog/produce", batch)).ok:
+                break
+        assert "short of memory" in answer.body.decode()
+        assert client.put("/v1/kv/small", "x").ok
+        assert client.post("/v1/locks/deploy/acquire", {"owner": "a"}).ok
+        assert client.call("DELETE", "/v1/queues/backlog/messages").ok
+        assert client.insist("POST", "/v1/queues/backlog/produce", json.dumps(batch)).ok
+
+
+def test_at_the_limit_a_value_may_shrink_and_freed_memory_returns_to_the_system(directory):
+    with Cluster(directory, count=1, settings={"memory.state_max": "192MiB"}) as cluster:
+        node = cluster.start().nodes[1]
+        client = redis.Redis(port=node.resp)
+        assert client.info("memory")["maxmemory"] == 192 << 20
+        with pytest.raises(redis.ResponseError, match="short of memory"):
+            for batch in range(2_000):
+                client.mset({f"{{{batch}}}{number}": "v" * 500 for number in range(1_000)})
+        assert client.set("{0}0", "shorter")
+        less = metric(node, "quorate_process_resident_bytes") - (64 << 20)
+        client.flushall()
+        cluster.wait(lambda: "" if metric(node, "quorate_process_resident_bytes") < less
+                     else "the process has kept its memory")
+
+
+def test_a_client_does_not_wander_into_another_cluster(directory):
+    with Cluster(f"{directory}/a", count=1) as ours, Cluster(f"{directory}/b", count=1) as other:
+        mine, foreign = ours.start().nodes[1], other.start().nodes[1]
+        assert mine.status()["cluster"] != foreign.status()["cluster"]
+        client = quorate.Client([f"127.0.0.1:{node.http}" for node in (mine, foreign)], timeout=1)
+        worker = subprocess.Popen(
+            [BINARY, "worker", "--dir", f"{directory}/worker", "--lease", "2s", "--node",
+             f"127.0.0.1:{mine.http},127.0.0.1:{foreign.http}"], stderr=subprocess.DEVNULL)
+        try:
+            ours.wait(lambda: "" if mine.client().get("/v1/workers").json()["workers"] else "none")
+            ours.wait(lambda: tried(client))
+            mine.kill()
+            assert tried(client)
+            # The worker comes, and is turned away.
+            other.wait(lambda: "" if re.search(r'status="5xx"\} [1-9]\d',
+                                               foreign.client().get("/metrics").body.decode())
+                       else "nobody has come")
+            assert not foreign.client().get("/v1/workers").json()["workers"]
+            assert foreign.client().get("/v1/kv/k").status == 404
+        finally:
+            worker.kill()
+            worker.wait()
+
+
+def tried(client):
+    """The error of a write, or an empty text."""
+    try:
+        client.put("k", "v")
+        return ""
+    except quorate.Error as error:
+        return str(error)
+
+
+@pytest.mark.soak
+def test_a_bulk_loader_delays_other_writers_by_half_a_second_at_most(steady):
+    """Also prints the constants of docs/guide/sizing.md."""
+    node, keys, value = steady.leader(), 900_000, b"v" * 200
+    load = b"".join(
+        b"*2001\r\n$4\r\nMSET\r\n" + b"".join(b"$9\r\n{a}%06d\r\n$200\r\n%s\r\n" % (key, value)
+                                            for key in range(first, first + 1_000))
+        for first in range(0, keys, 1_000))
+    done = []
+    pipe = ["redis-cli", "-p", str(node.resp), "--pipe"]
+    loader = threading.Thread(target=lambda: done.append(subprocess.run(
+        pipe, input=load, capture_output=True, check=False)))
+    loader.start()
+    writer, longest = redis.Redis(port=node.resp), 0.0
+    while loader.is_alive():
+        begun = time.monotonic()
+        writer.set("{a}other", "x")
+        longest = max(longest, time.monotonic() - begun)
+        time.sleep(0.01)
+    assert b"errors: 0" in done[0].stdout and writer.dbsize() == keys + 1
+    memory = metric(node, "quorate_process_resident_bytes")
+    state = metric(node, "quorate_state_bytes")
+    disk = sum(path.stat().st_size for path in node.data.rglob("*") if path.is_file())
+    node.kill()
+    node.start()
+    steady.wait(lambda: "" if node.ready() else "the node is not ready")
+    restart = metric(node, "quorate_process_cpu_micros_total") / 1e6
+    print(f"\nlongest write {longest:.2f} s; {keys * 209 >> 20} MiB of data take {state >> 20} MiB "
+          f"of state, {memory >> 20} MiB of memory, {disk >> 20} MiB of disk, and "
+          f"{restart:.1f} s of processor time at a restart")
+    assert longest < 0.5

@@ -29,6 +29,7 @@ constexpr Duration kBetweenProbes = Duration::seconds(2);
 constexpr Duration kProbePatience = Duration::seconds(1);
 constexpr int kSilencesMost = 3;
 constexpr std::string_view kPatienceHeader = "Quorate-Timeout";
+constexpr std::string_view kIdentityHeader = "Quorate-Cluster";
 
 Instant now() {
   return Instant::from_nanos(std::chrono::steady_clock::now().time_since_epoch().count());
@@ -174,10 +175,19 @@ struct HttpClient::State {
     if (connection && !connection->usable()) {
       connection.reset();
     }
+    learn_identity(attempt);
     if (attempt.reached == Reached::kAnswered && attempt.answer.status < 400) {
       learn_nodes();
     }
     return attempt;
+  }
+
+  Identity& identity() {
+    return options.others == nullptr ? own_identity : options.others->identity;
+  }
+  void name_cluster(Call& call) { set_header(kIdentityHeader, identity().wanted(), call); }
+  void learn_identity(const Attempt& attempt) {
+    identity().learn(options, node, attempt.answer.header(kIdentityHeader).value_or(""));
   }
 
   // A suspended node, or a machine that failed suddenly, leaves its connections open. So the node
@@ -242,6 +252,7 @@ struct HttpClient::State {
 
   const Options options;
   Prng prng;
+  Identity own_identity;
   size_t position = 0;      // in options.nodes
   size_t silent_nodes = 0;  // of options.nodes, one after the other
   std::string node;
@@ -290,6 +301,7 @@ Result<Answer> HttpClient::call(const Call& call) {
     if (!has_patience_of_its_own(call)) {
       set_patience(patience, sent);
     }
+    state_->name_cluster(sent);
     Attempt attempt = state_->attempt(sent, patience);
     bool repeat = call.idempotent || attempt.reached < Reached::kSent;
     if (attempt.reached == Reached::kAnswered) {
@@ -351,7 +363,10 @@ Status HttpClient::stream(const Call& call, Duration silence, const OnPiece& pie
     };
     const std::string asked = state_->node;
     const std::unique_ptr<Connection> connection = make_connection(state_->options, asked);
-    const Attempt attempt = connection->attempt(call, silence, &pass);
+    Call sent = call;
+    state_->name_cluster(sent);
+    const Attempt attempt = connection->attempt(sent, silence, &pass);
+    state_->learn_identity(attempt);
     if (is_enough) {
       return Status::success();
     }

@@ -16,7 +16,7 @@ constexpr std::chrono::minutes kBetweenLessons(1);
 constexpr Duration kStatusPatience = Duration::seconds(1);
 
 struct ClusterNodes {
-  std::string cluster;  // its number; empty if the node did not say it
+  std::string cluster;  // its identity; empty if the node did not say it
   std::vector<std::string> addresses;
 };
 
@@ -43,6 +43,25 @@ ClusterNodes ask_for_nodes(const Options& options, const std::string& node) {
 }
 
 }  // namespace
+
+std::string Identity::wanted() {
+  const std::lock_guard lock(mutex_);
+  return cluster_.empty() ? "any" : cluster_;
+}
+
+void Identity::learn(const Options& options, const std::string& node, std::string_view cluster) {
+  if (cluster.empty() ||
+      std::find(options.nodes.begin(), options.nodes.end(), node) == options.nodes.end()) {
+    return;
+  }
+  const std::lock_guard lock(mutex_);
+  said_[node] = cluster;
+  const auto agree = static_cast<size_t>(std::count_if(
+      said_.begin(), said_.end(), [cluster](const auto& said) { return said.second == cluster; }));
+  if (cluster_.empty() || 2 * agree > options.nodes.size()) {
+    cluster_ = cluster;
+  }
+}
 
 void OtherNodes::learn(const Options& options, const std::string& node) {
   {

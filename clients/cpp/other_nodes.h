@@ -7,16 +7,36 @@
 #pragma once
 
 #include <chrono>
+#include <map>
 #include <mutex>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "clients/cpp/http_client.h"
 
 namespace quorate::client {
 
+// Identity: the cluster that a program talks to. The first response says which it is, and nodes of
+// any other cluster refuse the requests from then on. If most of the given addresses lead to one
+// other cluster, that one has replaced the first, as after a restore, and the program moves to it.
+class Identity {
+ public:
+  // The value of the header Quorate-Cluster for the next request.
+  [[nodiscard]] std::string wanted();
+  // `node` has responded with this value.
+  void learn(const Options& options, const std::string& node, std::string_view cluster);
+
+ private:
+  std::mutex mutex_;
+  std::string cluster_;
+  std::map<std::string, std::string> said_;  // by each given address, last
+};
+
 class OtherNodes {
  public:
+  Identity identity;
+
   // Asks `node`, which has just answered, for the addresses of all. Does so once a minute at most,
   // and not in the first second, because most commands end before it.
   void learn(const Options& options, const std::string& node);

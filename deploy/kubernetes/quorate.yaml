@@ -117,12 +117,16 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: access, mountPath: /access, readOnly: true}
+          # A node opens its port when it has loaded its data. This allows half an hour for that.
+          startupProbe:
+            httpGet: {path: /healthz, port: http, scheme: HTTPS}
+            periodSeconds: 2
+            failureThreshold: 900
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: HTTPS}
             periodSeconds: 2
           livenessProbe:
             httpGet: {path: /healthz, port: http, scheme: HTTPS}
-            initialDelaySeconds: 60
             periodSeconds: 5
             failureThreshold: 6
           resources:

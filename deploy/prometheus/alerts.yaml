@@ -79,7 +79,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} ends in {{ $value }} days"
-          action: "'quorate certs' makes new ones; restart node by node. Those that end together take the cluster down together."
+          action: "'quorate certs' makes new ones; copy them to the node and send it SIGHUP. Those that end together take the cluster down together."
       - alert: QuorateClockSet
         expr: abs(quorate_node_clock_behind_ms) > 5000
         for: 1m
@@ -172,9 +172,67 @@ groups:
           summary: "{{ $labels.instance }} turns connections away"
           action: "http.connections_max, resp.connections_max, or clients that do not keep theirs."
       - alert: QuorateMemory
-        expr: quorate_process_resident_bytes > 3e9
+        expr: quorate_state_bytes > 0.8 * quorate_state_bytes_max
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The state of {{ $labels.instance }} has reached 80 % of its limit"
+          action: "quorate_service_bytes shows which service has grown. Delete data, or raise memory.state_max: docs/guide/sizing.md."
+      - alert: QuorateMemoryFull
+        expr: quorate_state_bytes > quorate_state_bytes_max
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes that need more memory"
+          action: "Delete keys, consume or purge queues, or drop old runs. Reads and deletions still work."
+      - alert: QuorateDiskLow
+        expr: quorate_disk_free_bytes < 1e9 + quorate_state_bytes or quorate_disk_free_bytes < 0.1 * quorate_disk_bytes
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has little room for the next snapshot"
+          action: "A node whose disk is full ends. Free some space, or enlarge the disk. Never delete files in the data directory."
+      - alert: QuorateBacklog
+        expr: sum(quorate_queue_waiting_messages) > 100000 and deriv(sum(quorate_queue_waiting_messages)[15m:1m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} messages wait, and their number grows"
+          action: "quorate queue ls shows where. Are its consumers running?"
+      - alert: QuorateTasksWait
+        expr: sum(quorate_task_waiting_tasks) > 0 and sum(quorate_task_running_tasks) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} tasks wait, and none runs"
+          action: "quorate runs show RUN says why. Usually its pool has no worker."
+      - alert: QuorateCacheWritesLost
+        expr: increase(quorate_cache_lost_writes_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has lost values of a cache with write_back"
+          action: "A leader was cut off before it had saved them, or somebody gave them up. The lines cache of its log say how many."
+      - alert: QuorateRetries
+        expr: rate(quorate_node_retries_total[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} holds more than 3 GB"
-          action: "Set the bound to what the machine can spare; all keys live in memory."
+          summary: "The work {{ $labels.work }} fails again and again at {{ $labels.instance }}"
+          action: "The lines retry of its log have the reason. cache_save: the backing of a region is down or full. snapshot: the disk is."
+      - alert: QuorateBackupOld
+        expr: time() - max(max_over_time(quorate_backup_completed_seconds[14d])) > 26 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup is more than 26 hours old"
+          action: "Look at the job that runs quorate backup. This alert is silent until the first backup."
+      - alert: QuorateStatesUnequal
+        expr: increase(quorate_node_states_unequal_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A replica at {{ $labels.instance }} has changed by itself"
+          action: "Its memory is faulty, or this is a bug. Restart the node without its data directory, and report it."
+      - alert: QuorateHalted
+        expr: quorate_node_groups_halted > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot apply the log of a group"
+          action: "It runs an older release than the other nodes. Upgrade it."

@@ -64,6 +64,9 @@ Exit create(Session& session) {
   if (!copied.ok()) {
     return session.fail(copied.status());
   }
+  if (!is_survivor) {  // the backup is good, whether or not the metric of its age learns of it
+    (void)session.call({.method = "POST", .target = "/cluster/backups", .idempotent = true});
+  }
   json::object said = {
       {"entries", copied->entries}, {"queues", copied->queues}, {"messages", copied->messages}};
   copied->settings.write(said);

@@ -279,12 +279,23 @@ Status carry_out(Session& session, const Plan& plan, const Moment& moment, Resto
   return restore_settings(session, plan.base().path, names, restored.settings);
 }
 
+// A backup copies one group after the other. Only the changes of an archive bring them all to one
+// moment.
+std::string moment_of(const Plan& plan) {
+  uint64_t first = plan.to_ms();
+  for (const auto& [group, at_ms] : plan.base().times) {
+    first = plan.to_ms() > plan.base().end_ms || at_ms == 0 ? first : std::min(first, at_ms);
+  }
+  const bool is_one_moment = plan.to_ms() - first < 1'000;
+  return is_one_moment ? time_text(first) : time_text(first) + " to " + time_text(plan.to_ms());
+}
+
 // The changes of an archive are of keys alone.
 std::string describe(const Plan& plan, const Restored& restored) {
   std::string text = "ok, " + std::to_string(restored.keys) + " stored";
   text += restored.kept == 0 ? "" : ", " + std::to_string(restored.kept) + " exist and were kept";
   text += restored.ended == 0 ? "" : ", " + std::to_string(restored.ended) + " have expired since";
-  text += plan.to_ms() == 0 ? "" : ", as of " + time_text(plan.to_ms());
+  text += plan.to_ms() == 0 ? "" : ", as of " + moment_of(plan);
   text += ", revisions " + cursor_of(plan.through());
   const bool are_older = restored.queues.queues > 0 && plan.base().end_ms < plan.to_ms();
   text += describe_queues(restored.queues.queues, restored.queues.messages);

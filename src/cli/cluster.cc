@@ -100,17 +100,23 @@ std::string summary(const json::object& status) {
 
 std::string nodes_table(const json::object& status) {
   std::vector<std::vector<std::string>> rows = {
-      {"NODE", "STATE", "ALIVE", "LEADS", "HOLDS", "HTTP", "RAFT", "LABEL"}};
+      {"NODE", "STATE", "ALIVE", "READY", "MAY STOP", "LEADS", "HOLDS", "HTTP", "RAFT", "LABEL"}};
+  std::string reasons;
   for (const json::object& node : objects_at(status, "nodes")) {
     if (text_at(node, "state") == "removed") {
       continue;  // kept by the cluster only so that it can be told so when it knocks
     }
+    if (text_at(node, "ready") == "no" && get_number(node, "id") != get_number(status, "node")) {
+      reasons +=
+          "node " + text_at(node, "id") + " is not ready: " + text_at(node, "ready_why") + "\n";
+    }
     const bool meta = get_number(node, "id") == get_number(status, "leader");
     rows.push_back({text_at(node, "id") + (meta ? "*" : ""), text_at(node, "state"),
-                    text_at(node, "alive"), text_at(node, "leaders"), text_at(node, "replicas"),
-                    text_at(node, "http"), text_at(node, "raft"), text_at(node, "label")});
+                    text_at(node, "alive"), text_at(node, "ready"), text_at(node, "may_stop"),
+                    text_at(node, "leaders"), text_at(node, "replicas"), text_at(node, "http"),
+                    text_at(node, "raft"), text_at(node, "label")});
   }
-  return table(rows) + "(* leads the meta group, which manages the cluster)\n";
+  return table(rows) + "(* leads the meta group, which manages the cluster)\n" + reasons;
 }
 
 std::string groups_table(const json::object& status) {

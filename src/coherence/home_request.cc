@@ -15,6 +15,7 @@ void encode(const HomeRequest& request, std::string& out) {
   Writer writer(out);
   writer.u8(static_cast<uint8_t>(request.verb));
   writer.varint(request.region);
+  writer.varint(request.epoch);
   writer.bytes(request.key);
   if (!request.changes()) {
     return;
@@ -37,8 +38,9 @@ Result<HomeRequest> decode_home_request(std::string_view bytes) {
   const uint8_t verb = reader.u8();
   request.verb = static_cast<HomeRequest::Verb>(verb);
   request.region = static_cast<uint32_t>(reader.varint());
+  request.epoch = reader.varint();
   request.key = reader.bytes();
-  bool is_sane = verb <= static_cast<uint8_t>(HomeRequest::Verb::kRestore) &&
+  bool is_sane = verb <= static_cast<uint8_t>(HomeRequest::Verb::kDrain) &&
                  request.key.size() <= limits::kKeyBytesMax;
   if (request.changes()) {
     request.value = reader.bytes();

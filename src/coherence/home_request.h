@@ -35,6 +35,7 @@ struct HomeRequest {
     kSweep = 5,    // removes all keys that begin with `key`
     kLoad = 6,     // a claim of a client that knows that there is no value anywhere
     kRestore = 7,  // ends a claim that changed nothing: what kSeize has put aside is valid again
+    kDrain = 8,    // a sweep of a closing region; it waits for unsaved values, or else drops them
   };
   // The condition of a change; if it does not hold, nothing is changed.
   enum class Condition : uint8_t { kNone = 0, kAbsent = 1, kNumber = 2 };
@@ -53,10 +54,12 @@ struct HomeRequest {
   // The idempotency key of the write that this is a step of. A home that has done the write says so
   // and changes nothing. None: the write is new.
   service::CommandKey once = {};
+  uint64_t epoch = 0;  // of the settings by which the request was routed
   bool operator==(const HomeRequest&) const = default;
 
   [[nodiscard]] bool changes() const { return verb != Verb::kGet; }
   [[nodiscard]] bool is_dirty() const { return !unsaved_of.empty(); }
+  [[nodiscard]] bool sweeps() const { return verb == Verb::kSweep || verb == Verb::kDrain; }
   [[nodiscard]] bool claims() const {
     return verb == Verb::kClaim || verb == Verb::kSeize || verb == Verb::kLoad;
   }

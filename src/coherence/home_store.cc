@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "coherence/home_store.h"
 
+#include <algorithm>
 #include <utility>
 
 #include "base/assert.h"
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/mutant.h"
+#include "state/routing.h"
 
 namespace quorate::coherence {
 namespace {
@@ -133,6 +135,12 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
   switch (request.verb) {
     case Step::kGet:
     case Step::kSweep: return Readiness::kReady;
+    case Step::kDrain: {
+      const auto& unsaved = groups_.at(group).unsaved_by_region;
+      const auto found = unsaved.find(request.region);
+      const bool has_unsaved = found != unsaved.end() && found->second != 0;
+      return has_unsaved && request.waits ? Readiness::kBusy : Readiness::kReady;
+    }
     case Step::kClaim:
     case Step::kLoad:
       if (is_loading || (item != nullptr && item->has_value(now))) {
@@ -159,11 +167,31 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
     return Readiness::kBusy;
   }
   const auto room = rooms_.find(request.region);
-  const bool is_full = request.is_dirty() && (item == nullptr || !item->is_dirty) &&
-                       room != rooms_.end() &&
-                       (room->second.dirty_count >= request.room.entries_max ||
-                        room->second.dirty_bytes >= request.room.bytes_max);
+  if (!request.is_dirty() || (item != nullptr && item->is_dirty) || room == rooms_.end()) {
+    return Readiness::kReady;
+  }
+  // A removal may be what makes room in the store.
+  if (room->second.refused != 0 && request.verb == Step::kPut) {
+    return Readiness::kUnsavable;
+  }
+  const bool is_full = room->second.dirty_count >= request.room.entries_max ||
+                       room->second.dirty_bytes >= request.room.bytes_max;
   return is_full ? Readiness::kBusy : Readiness::kReady;
+}
+
+// Both refusals are final for the forwarder, which would repeat a request that is unavailable.
+Status HomeStore::refusal(GroupId group, const HomeRequest& request, Place place, Stamp now) const {
+  const Place wanted{request.epoch,
+                     request.verb == Step::kDrain ? Place::Stage::kClosing : Place::Stage::kOpen};
+  if (place != wanted) {
+    return Status(Code::kPreconditionFailed, service::misrouted().message());
+  }
+  if (request.is_dirty() && check(group, request, now) == Readiness::kUnsavable) {
+    return Status(Code::kPreconditionFailed,
+                  "the region takes no new values while it cannot save those that it has: " +
+                      rooms_.at(request.region).refusal);
+  }
+  return Status::success();
 }
 
 bool HomeStore::holds(const HomeRequest& request, const Item* item, Stamp now) {
@@ -181,7 +209,7 @@ bool HomeStore::holds(const HomeRequest& request, const Item* item, Stamp now) {
 }
 
 HomeAnswer HomeStore::apply(GroupId group, const HomeRequest& request, Stamp now) {
-  if (request.verb == Step::kSweep) {
+  if (request.sweeps()) {
     return sweep(group, request, now);
   }
   if (const Finished* const before = finished(group, request, now)) {
@@ -275,7 +303,10 @@ void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, 
                                           : Known::kUnknown;
   if (request.is_dirty() && !item.is_dirty) {
     item.dirty_since = now;
-    room_of(item.region_number).name = request.unsaved_of;
+    item.epoch = request.epoch;
+    Room& room = room_of(item.region_number);
+    room.name = request.unsaved_of;
+    room.epoch = std::max(room.epoch, request.epoch);
   }
   item.is_dirty = item.is_dirty || request.is_dirty();
 }
@@ -294,10 +325,11 @@ HomeAnswer HomeStore::sweep(GroupId group, const HomeRequest& request, Stamp now
       break;
     }
     Item& item = *at->second;
-    if (item.is_dirty) {
+    if (item.is_dirty && request.verb == Step::kSweep) {
       ++at;
       continue;
     }
+    lost_ += item.is_dirty ? 1 : 0;
     answer.count += item.has_value(now) ? 1 : 0;
     leave_room(item);
     at = keys.erase(at);
@@ -331,7 +363,9 @@ void HomeStore::enter_room(Item& item) {
   }
   ++dirty_;
   ++groups_.at(item.group).unsaved;
+  ++groups_.at(item.group).unsaved_by_region[item.region_number];
   ++room.dirty_count;
+  room.refused += item.is_refused ? 1 : 0;
   room.dirty_bytes += item.bytes();
   if (item.saving == 0) {
     room.dirty.push(item);
@@ -348,7 +382,9 @@ void HomeStore::leave_room(Item& item) {
   }
   --dirty_;
   --groups_.at(item.group).unsaved;
+  --groups_.at(item.group).unsaved_by_region[item.region_number];
   --room.dirty_count;
+  room.refused -= item.is_refused ? 1 : 0;
   room.dirty_bytes -= item.bytes();
   if (item.saving == 0) {
     room.dirty.remove(item);
@@ -383,14 +419,15 @@ HomeStore::Unsaved HomeStore::unsaved_of(Item& item) {
           .attempt = item.saving,
           .is_removal = item.state != Known::kValue,
           .value = item.answer,
-          .expires = item.expires};
+          .expires = item.expires,
+          .epoch = item.epoch};
 }
 
-std::vector<std::pair<uint32_t, std::string>> HomeStore::unsaved_regions() const {
-  std::vector<std::pair<uint32_t, std::string>> regions;
+std::vector<HomeStore::UnsavedRegion> HomeStore::unsaved_regions() const {
+  std::vector<UnsavedRegion> regions;
   for (const auto& [number, room] : rooms_) {
     if (room.dirty_count != 0) {
-      regions.emplace_back(number, room.name);
+      regions.push_back({number, room.name, room.epoch});
     }
   }
   return regions;
@@ -411,7 +448,7 @@ std::vector<HomeStore::Unsaved> HomeStore::take_unsaved(uint32_t region, Stamp b
   return writes;
 }
 
-void HomeStore::saved(const Unsaved& write, bool is_saved) {
+void HomeStore::saved(const Unsaved& write, Saving outcome, std::string_view why) {
   if (!groups_.contains(write.group)) {
     return;
   }
@@ -422,7 +459,11 @@ void HomeStore::saved(const Unsaved& write, bool is_saved) {
   }
   leave_room(*item);
   item->saving = 0;
-  item->is_dirty = !is_saved || item->number != write.number;
+  item->is_dirty = outcome != Saving::kSaved || item->number != write.number;
+  item->is_refused = outcome == Saving::kRefused;
+  if (item->is_refused) {
+    room_of(write.region).refusal = why;
+  }
   if (!item->is_dirty && item->state == Known::kAbsent && item->claim == 0) {
     groups_.at(write.group).regions.at(write.region).erase(item->key());
     return;

@@ -28,6 +28,7 @@
 #include "coherence/line.h"
 #include "coherence/lines.h"
 #include "coherence/region.h"
+#include "coherence/state.h"
 
 namespace quorate::coherence {
 
@@ -47,7 +48,10 @@ class HomeStore {
     bool is_removal = false;
     std::string value = {};
     Stamp expires = Stamp::never();
+    uint64_t epoch = 0;  // of the settings under which it was written
   };
+  // How the store behind a region has responded to such a write.
+  enum class Saving : uint8_t { kSaved, kFailed, kRefused };
 
   // This node is the home of the group now. `first` is larger than all numbers of earlier homes.
   void begin(GroupId group, uint64_t first);
@@ -63,16 +67,26 @@ class HomeStore {
 
   // The views of answers are good until the next change. Before: serves(group).
   [[nodiscard]] HomeAnswer get(GroupId group, const HomeRequest& request, Stamp now);
-  enum class Readiness : uint8_t { kReady, kRefused, kBusy };
-  // Checks whether a change may be applied now; kBusy: another client has to finish first.
+  enum class Readiness : uint8_t { kReady, kRefused, kBusy, kUnsavable };
+  // Checks whether a change may be applied now. kBusy: another client has to finish first.
+  // kUnsavable: the store behind the region refuses values.
   [[nodiscard]] Readiness check(GroupId group, const HomeRequest& request, Stamp now) const;
   // Refuses by itself what check() does not find ready.
   [[nodiscard]] HomeAnswer apply(GroupId group, const HomeRequest& request, Stamp now);
+  // The refusal of a request that was routed by other settings than those of `place`, or that
+  // check() finds unsavable. Ok for all others.
+  [[nodiscard]] Status refusal(GroupId group, const HomeRequest& request, Place place,
+                               Stamp now) const;
   // Another node may keep the value from now on.
   void was_given(GroupId group, const HomeRequest& request);
 
-  // Regions with such writes, and their names.
-  [[nodiscard]] std::vector<std::pair<uint32_t, std::string>> unsaved_regions() const;
+  struct UnsavedRegion {
+    uint32_t number = 0;
+    std::string name = {};
+    uint64_t epoch = 0;
+    bool operator==(const UnsavedRegion&) const = default;
+  };
+  [[nodiscard]] std::vector<UnsavedRegion> unsaved_regions() const;
   // Returns the unsaved writes of groups that this node has lost, each once. The store behind the
   // region accepts them until the next home has accessed it.
   [[nodiscard]] std::vector<Unsaved> take_orphans() { return std::exchange(orphans_, {}); }
@@ -80,9 +94,12 @@ class HomeStore {
   // Returns at most `most` unsaved writes of a region that are older than `before`, oldest first.
   // Each is returned once, until saved() reports its result.
   [[nodiscard]] std::vector<Unsaved> take_unsaved(uint32_t region, Stamp before, size_t most);
-  void saved(const Unsaved& write, bool is_saved);
+  // A write that was not saved is returned again. While the store refuses one, for the reason
+  // `why`, the region accepts no values for further keys: they would only be lost.
+  void saved(const Unsaved& write, Saving outcome, std::string_view why = {});
   // An orphan that the store behind the region did not take.
   void lost() { ++lost_; }
+  [[nodiscard]] uint64_t unsaved() const { return dirty_ + orphans_.size(); }
   [[nodiscard]] uint64_t lost_writes() const { return lost_; }
 
   // Adds what is here to the counts of the holder's lines.
@@ -99,8 +116,10 @@ class HomeStore {
     Stamp claimed_until = Stamp();
     bool is_put_aside = false;  // the value, while somebody has a claim
     bool is_dirty = false;
-    uint64_t saving = 0;     // the attempt that is under way
-    bool is_shared = false;  // another node may have it
+    bool is_refused = false;  // by the store behind the region, at the last attempt
+    uint64_t epoch = 0;       // of the write that made it dirty
+    uint64_t saving = 0;      // the attempt that is under way
+    bool is_shared = false;   // another node may have it
     Stamp dirty_since = Stamp();
 
     [[nodiscard]] std::string_view key() const { return query; }
@@ -120,6 +139,7 @@ class HomeStore {
     uint64_t unsaved = 0;
     bool is_handed_over = false;
     std::map<uint32_t, Keys> regions = {};
+    std::map<uint32_t, uint64_t> unsaved_by_region = {};
     std::map<service::CommandKey, Finished> finished = {};
     std::deque<service::CommandKey> finish_order = {};
   };
@@ -129,7 +149,10 @@ class HomeStore {
     uint64_t dirty_count = 0;
     uint64_t dirty_bytes = 0;
     std::string name = {};  // known once something was dirty
-    uint64_t shared = 0;    // clean ones that another node may have
+    uint64_t epoch = 0;     // likewise
+    uint64_t refused = 0;   // dirty ones that the store has refused
+    std::string refusal = {};
+    uint64_t shared = 0;  // clean ones that another node may have
   };
 
   [[nodiscard]] const Item* find(GroupId group, const HomeRequest& request) const;

@@ -144,8 +144,8 @@ TEST_F(HomeStoreTest, dirty_values_stay_until_they_are_saved) {
   EXPECT_EQ(writes[0].value, "1");
   EXPECT_TRUE(writes[1].is_removal);
   EXPECT_EQ(say({.verb = Verb::kPut, .key = "a", .value = "2", .unsaved_of = "r"}), "done");
-  store.saved(writes[0], true);
-  store.saved(writes[1], true);
+  store.saved(writes[0], HomeStore::Saving::kSaved);
+  store.saved(writes[1], HomeStore::Saving::kSaved);
   EXPECT_EQ(stats().modified, 1u) << "a was written again meanwhile";
   EXPECT_EQ(get("b"), "unknown");
   ASSERT_EQ(store.take_unsaved(7, now, 10).size(), 1u);
@@ -155,11 +155,11 @@ TEST_F(HomeStoreTest, what_could_not_be_saved_is_given_out_again) {
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "1", .unsaved_of = "r"}), "done");
   const std::vector<HomeStore::Unsaved> writes = store.take_unsaved(7, now, 10);
   ASSERT_EQ(writes.size(), 1u);
-  store.saved(writes[0], false);
+  store.saved(writes[0], HomeStore::Saving::kFailed);
   const std::vector<HomeStore::Unsaved> again = store.take_unsaved(7, now, 10);
   ASSERT_EQ(again.size(), 1u);
   EXPECT_GT(again[0].attempt, writes[0].attempt);
-  store.saved(writes[0], true);
+  store.saved(writes[0], HomeStore::Saving::kSaved);
   EXPECT_EQ(stats().modified, 1u) << "the answer to an attempt that is over";
 }
 
@@ -172,7 +172,7 @@ TEST_F(HomeStoreTest, a_group_that_is_handed_over_is_saved_at_once_and_takes_no_
   const Stamp past = now + Duration::seconds(-1);
   const std::vector<HomeStore::Unsaved> writes = store.take_unsaved(7, past, 10);
   ASSERT_EQ(writes.size(), 1u);
-  store.saved(writes[0], true);
+  store.saved(writes[0], HomeStore::Saving::kSaved);
   EXPECT_EQ(store.unsaved(kHomeGroup), 0u);
   store.hand_over(kHomeGroup, false);
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "2", .unsaved_of = "r"}), "done");
@@ -227,7 +227,8 @@ TEST_F(HomeStoreTest, arbitrary_changes_keep_the_counts) {
       }
     }
     if (!saving.empty() && prng.chance(1, 4)) {
-      store.saved(saving.back(), prng.chance(3, 4));
+      store.saved(saving.back(),
+                  prng.chance(3, 4) ? HomeStore::Saving::kSaved : HomeStore::Saving::kFailed);
       saving.pop_back();
     }
     now = now + Duration::millis(1);

@@ -11,8 +11,10 @@
 #include "base/assert.h"
 #include "base/time.h"
 #include "coherence/lines.h"
+#include "coherence/state.h"
 #include "state/batch.h"
 #include "state/machine.h"
+#include "state/routing.h"
 
 namespace quorate::coherence {
 
@@ -39,7 +41,11 @@ class Rules {
                    TouchedLines& touched) const {
     const Rule& rule = rules_[static_cast<size_t>(service)];
     if (rule.add_touched != nullptr) {
-      rule.add_touched(command, touched);
+      rule.add_touched(service::without_routing(command), touched);
+    }
+    if (service == State::kService) {  // no answer outlives the place of its region
+      const Result<State::Command> own = State::decode_command(command);
+      touched.everything = touched.everything || (own.ok() && own->place.has_value());
     }
   }
   // Returns the lines that the commands of an entry may change.

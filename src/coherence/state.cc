@@ -1,7 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "coherence/state.h"
 
+#include <algorithm>
+
 #include "base/codec.h"
+#include "base/hash.h"
+#include "base/limits.h"
 
 namespace quorate::coherence {
 namespace {
@@ -11,46 +15,108 @@ static_assert(service::Machine<State>);
 // A write waits for so long after each change of leader, so no longer lease makes sense.
 constexpr int64_t kLeaseMicrosMax = 60 * 1'000'000;
 
+constexpr uint8_t kLeaseCommand = 0;
+constexpr uint8_t kPlaceCommand = 1;
+constexpr size_t kImageBytesMax = 8 + size_t{13} * (limits::kKeyspacesMax + 1);
+
 class Image final : public service::SnapshotSource {
  public:
-  explicit Image(Duration lease) : lease_(lease) {}
+  explicit Image(std::string bytes) : bytes_(std::move(bytes)) {}
   bool next(size_t, std::string& out) override {
-    Writer(out).u64(static_cast<uint64_t>(lease_.micros()));
+    out.append(bytes_);
     return false;
   }
 
  private:
-  const Duration lease_;
+  const std::string bytes_;
 };
+
+Place::Stage read_stage(Reader& reader) {
+  const uint8_t stage = reader.u8();
+  if (stage > static_cast<uint8_t>(Place::Stage::kClosed)) {
+    reader.fail();
+  }
+  return static_cast<Place::Stage>(stage);
+}
 
 }  // namespace
 
 std::string State::encode_command(const Command& command) {
   std::string bytes;
-  Writer(bytes).varint(static_cast<uint64_t>(command.lease.micros()));
+  Writer writer(bytes);
+  writer.u8(command.place.has_value() ? kPlaceCommand : kLeaseCommand);
+  if (command.place.has_value()) {
+    writer.varint(command.region);
+    writer.varint(command.place->epoch);
+    writer.u8(static_cast<uint8_t>(command.place->stage));
+  } else {
+    writer.varint(static_cast<uint64_t>(command.lease.micros()));
+  }
   return bytes;
 }
 
 Result<State::Command> State::decode_command(std::string_view bytes) {
   Reader reader(bytes);
-  const uint64_t micros = reader.varint();
-  if (!reader.done() || micros > static_cast<uint64_t>(kLeaseMicrosMax)) {
+  const uint8_t kind = reader.u8();
+  const uint64_t number = reader.varint();
+  if (kind == kPlaceCommand) {
+    const Place place{reader.varint(), read_stage(reader)};
+    if (reader.done() && number <= limits::kKeyspacesMax) {
+      return Command{.region = static_cast<uint32_t>(number), .place = place};
+    }
+  }
+  if (kind != kLeaseCommand || !reader.done()) {
+    return Status(Code::kCorrupted, "the bytes are no command of the cache");
+  }
+  if (number > static_cast<uint64_t>(kLeaseMicrosMax)) {
     return Status(Code::kInvalidArgument, "'lease' must be at most 60s");
   }
-  return Command{Duration::micros(static_cast<int64_t>(micros))};
+  return Command{Duration::micros(static_cast<int64_t>(number))};
+}
+
+State::Answer State::apply(const Command& command, const service::Moment&) {
+  lease_ = std::max(lease_, command.lease);
+  if (command.place.has_value() && *command.place > place_of(command.region)) {
+    places_[command.region] = *command.place;
+  }
+  return {};
+}
+
+Place State::place_of(uint32_t region) const {
+  const auto found = places_.find(region);
+  return found == places_.end() ? Place() : found->second;
+}
+
+uint64_t State::epoch_of(uint64_t region) const {
+  const Place place = place_of(static_cast<uint32_t>(region));
+  return place.stage == Place::Stage::kClosed ? 0 : place.epoch;
+}
+
+std::string State::image() const {
+  std::string bytes;
+  Writer writer(bytes);
+  writer.u64(static_cast<uint64_t>(lease_.micros()));
+  for (const auto& [region, place] : places_) {
+    writer.u32(region);
+    writer.u64(place.epoch);
+    writer.u8(static_cast<uint8_t>(place.stage));
+  }
+  return bytes;
+}
+
+uint64_t State::digest() const {
+  return places_.empty() ? static_cast<uint64_t>(lease_.micros()) : hash64(image());
 }
 
 std::unique_ptr<service::SnapshotSource> State::freeze() const {
-  return std::make_unique<Image>(lease_);
+  return std::make_unique<Image>(image());
 }
 
-void State::restore_begin() {
-  lease_ = Duration();
-  restored_.clear();
-}
+void State::restore_begin() { *this = State(); }
 
 Status State::restore_piece(std::string_view piece) {
-  if (restored_.size() + piece.size() > sizeof(uint64_t)) {
+  if (restored_.size() + piece.size() > kImageBytesMax) {
+    restore_begin();
     return Status(Code::kCorrupted, "the image of a cached group is too long");
   }
   restored_.append(piece);
@@ -58,9 +124,15 @@ Status State::restore_piece(std::string_view piece) {
 }
 
 Status State::restore_end() {
-  Reader reader(restored_);
+  const std::string bytes = std::exchange(restored_, {});
+  Reader reader(bytes);
   const uint64_t micros = reader.u64();
+  while (reader.ok() && reader.left() != 0) {
+    const uint32_t region = reader.u32();
+    places_[region] = {reader.u64(), read_stage(reader)};
+  }
   if (!reader.done() || micros > static_cast<uint64_t>(kLeaseMicrosMax)) {
+    restore_begin();
     return Status(Code::kCorrupted, "the image of a cached group cannot be read");
   }
   lease_ = Duration::micros(static_cast<int64_t>(micros));

@@ -6,12 +6,19 @@
 // long before its first write, so that every lease that they granted has ended. A leader has the
 // entry in its log before the first answer is cached, and so has every later leader.
 //
-//   command = lease in microseconds, varint     only a longer one than before changes anything
-//   image   = longest lease in microseconds, u64
+// The log also says where the values of each region are. Each node routes by its own copy of the
+// settings, which may lag; the group refuses requests that were routed by others (state/routing.h).
+//
+//   in the log --> open --> closing --> closed: in the log again
+//
+//   command = 0, lease in microseconds varint            only a longer one changes anything
+//           | 1, region varint, epoch varint, stage u8   only a later one changes anything
+//   image   = lease u64, then for each region: region u32, epoch u64, stage u8
 #pragma once
 
-#include <algorithm>
+#include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -23,13 +30,27 @@
 
 namespace quorate::coherence {
 
+// The place of a region whose values live at their homes. Later places compare as larger.
+struct Place {
+  enum class Stage : uint8_t {
+    kOpen = 0,
+    kClosing = 1,  // the home serves nothing any more, and saves what it has
+    kClosed = 2,
+  };
+  uint64_t epoch = 0;  // of the settings; never used again
+  Stage stage = Stage::kOpen;
+  auto operator<=>(const Place&) const = default;
+};
+
 class State {
  public:
   // The number under which groups host this machine.
   static constexpr service::ServiceId kService = service::ServiceId::kCache;
 
   struct Command {
-    Duration lease;
+    Duration lease = {};
+    uint32_t region = 0;
+    std::optional<Place> place = {};  // of the region; none: the command is about the lease
   };
   struct Query {};
   struct Answer {
@@ -47,10 +68,11 @@ class State {
 
   [[nodiscard]] Duration lease() const { return lease_; }
 
-  [[nodiscard]] Answer apply(const Command& command, const service::Moment&) {
-    lease_ = std::max(lease_, command.lease);
-    return {};
-  }
+  [[nodiscard]] Place place_of(uint32_t region) const;
+  // Zero while the values of the region are in the log.
+  [[nodiscard]] uint64_t epoch_of(uint64_t region) const;
+
+  [[nodiscard]] Answer apply(const Command& command, const service::Moment&);
   [[nodiscard]] Answer query(const Query&, Stamp) const { return {}; }
   [[nodiscard]] Stamp next_due() const { return Stamp::never(); }
   [[nodiscard]] std::string due_command(Stamp) const { return {}; }
@@ -58,12 +80,15 @@ class State {
   void restore_begin();
   [[nodiscard]] Status restore_piece(std::string_view piece);
   [[nodiscard]] Status restore_end();
-  [[nodiscard]] uint64_t digest() const { return static_cast<uint64_t>(lease_.micros()); }
+  [[nodiscard]] uint64_t digest() const;
   void check_invariants() const {}
-  [[nodiscard]] size_t memory_bytes() const { return sizeof(*this); }
+  [[nodiscard]] size_t memory_bytes() const { return sizeof(*this) + places_.size() * 64; }
 
  private:
+  [[nodiscard]] std::string image() const;
+
   Duration lease_;
+  std::map<uint32_t, Place> places_;
   std::string restored_;
 };
 

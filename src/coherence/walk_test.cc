@@ -114,7 +114,7 @@ class Owned : private Leadership {
   }
   void save() {
     for (const HomeStore::Unsaved& write : store_.take_unsaved(1, stamp_, 10)) {
-      store_.saved(write, true);
+      store_.saved(write, HomeStore::Saving::kSaved);
     }
   }
   std::string read(uint32_t node) {

@@ -95,7 +95,7 @@ struct Listener::State : std::enable_shared_from_this<State> {
     IoError ignored;
     socket.set_option(tcp::no_delay(true), ignored);
     notice_silence(socket);
-    accepted(tls ? make_tls_stream(std::move(socket), tls)
+    accepted(tls ? make_tls_stream(std::move(socket), tls->context())
                  : make_plain_stream(poller, std::move(socket)));
     if (acceptor.is_open()) {  // the callback may have stopped us
       accept();
@@ -113,8 +113,8 @@ struct Listener::State : std::enable_shared_from_this<State> {
 
   tcp::acceptor acceptor;
   asio::steady_timer timer;
-  std::shared_ptr<asio::ssl::context> tls;  // null: in the clear
-  std::shared_ptr<Poller> poller;           // of connections in the clear
+  std::shared_ptr<const Tls> tls;  // null: in the clear
+  std::shared_ptr<Poller> poller;  // of connections in the clear
   Accepted accepted;
   uint16_t port = 0;
 };
@@ -124,11 +124,8 @@ Result<std::unique_ptr<Listener>> Listener::open(asio::io_context& loop,
   const Result<tcp::endpoint> endpoint = endpoint_of(options);
   RETURN_IF_ERROR(endpoint);
   auto state = std::make_shared<State>(loop, std::move(accepted));
-  if (options.tls.enabled()) {
-    Result<std::shared_ptr<asio::ssl::context>> tls = load_tls(options.tls);
-    RETURN_IF_ERROR(tls);
-    state->tls = std::move(*tls);
-  } else {
+  state->tls = options.tls;
+  if (options.tls == nullptr) {
     Result<std::shared_ptr<Poller>> poller = Poller::open(loop);
     RETURN_IF_ERROR(poller);
     state->poller = std::move(*poller);

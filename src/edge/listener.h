@@ -21,7 +21,7 @@ namespace quorate::edge {
 struct ListenOptions {
   std::string address = "127.0.0.1";  // numeric, or "localhost"
   uint16_t port = 0;                  // 0: any free one
-  TlsFiles tls;
+  std::shared_ptr<const Tls> tls;     // null: in the clear
 };
 
 class Listener {

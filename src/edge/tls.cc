@@ -7,8 +7,14 @@ namespace quorate::edge {
 
 namespace ssl = boost::asio::ssl;
 
-Result<std::shared_ptr<ssl::context>> load_tls(const TlsFiles& files) {
-  if (files.key.empty()) {
+Result<std::shared_ptr<Tls>> Tls::load(const TlsFiles& files) {
+  std::shared_ptr<Tls> tls(new Tls(files));
+  RETURN_IF_ERROR(tls->reload());
+  return tls;
+}
+
+Status Tls::reload() {
+  if (files_.key.empty()) {
     return Status(Code::kInvalidArgument, "a TLS certificate needs its key file");
   }
   auto context = std::make_shared<ssl::context>(ssl::context::tls_server);
@@ -18,22 +24,23 @@ Result<std::shared_ptr<ssl::context>> load_tls(const TlsFiles& files) {
   };
   context->set_options(
       ssl::context::default_workarounds | ssl::context::no_tlsv1 | ssl::context::no_tlsv1_1, error);
-  context->use_certificate_chain_file(files.certificate, error);
+  context->use_certificate_chain_file(files_.certificate, error);
   if (error) {
-    return wrong(files.certificate);
+    return wrong(files_.certificate);
   }
-  context->use_private_key_file(files.key, ssl::context::pem, error);
+  context->use_private_key_file(files_.key, ssl::context::pem, error);
   if (error) {
-    return wrong(files.key);
+    return wrong(files_.key);
   }
-  if (!files.client_authority.empty()) {
-    context->load_verify_file(files.client_authority, error);
+  if (!files_.client_authority.empty()) {
+    context->load_verify_file(files_.client_authority, error);
     if (error) {
-      return wrong(files.client_authority);
+      return wrong(files_.client_authority);
     }
     context->set_verify_mode(ssl::verify_peer | ssl::verify_fail_if_no_peer_cert, error);
   }
-  return context;
+  context_ = std::move(context);
+  return Status::success();
 }
 
 }  // namespace quorate::edge

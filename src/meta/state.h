@@ -48,6 +48,7 @@ class State {
 
   [[nodiscard]] uint64_t digest() const;
   void check_invariants() const;
+  [[nodiscard]] uint64_t work() const { return table_.work(); }
   [[nodiscard]] size_t memory_bytes() const;
 
   // For reads in place, by typed<State>().

@@ -161,6 +161,8 @@ struct Settings {
   uint32_t replication = 3;      // a group has this many replicas, or as many as there are nodes
   bool witness = false;          // one of three or more replicas is a witness
   uint32_t meta_voters_max = 5;  // of the meta group; further nodes learn
+  // Chosen at random by the founder. Most clusters have the same cluster_id, but never this.
+  uint64_t identity = 0;
 
   bool operator==(const Settings&) const = default;
   static void fields(auto& self, auto& io) {
@@ -168,6 +170,7 @@ struct Settings {
     io("replication", self.replication);
     io("witness", self.witness);
     io("meta_voters_max", self.meta_voters_max);
+    io("identity", self.identity);
   }
 };
 

@@ -29,6 +29,7 @@ class FrontPorts final : public CachingPorts {
   void go_on(GroupId) override {}
   bool leads(GroupId) const override { return is_leader; }
   bool knows_earlier_leaders(GroupId) override { return true; }
+  coherence::Place place_of(GroupId, uint32_t) const override { return {}; }
   bool may_be_kept(GroupId) override { return true; }
   Instant now() const override { return clock; }
   Stamp wall() const override { return Stamp::from_millis(clock.nanos() / 1'000'000); }

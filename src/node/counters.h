@@ -3,6 +3,10 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
+#include <string_view>
+
+#include "base/status.h"
 
 namespace quorate::node {
 
@@ -31,6 +35,22 @@ struct Counters {
   uint64_t states_unequal = 0;     // a machine that was equal to its leader's is not any more
   uint64_t flush_failures = 0;
   uint64_t stalls = 0;  // ticks put off because the process had stood still
+};
+
+// The failures of work that no client waits for, and that is tried again. Nobody would learn of
+// them otherwise, so the server shows each kind in its log and as a metric.
+struct Retries {
+  struct Kind {
+    uint64_t count = 0;
+    Status last = {};
+  };
+  // `work` must be a literal.
+  void note(std::string_view work, const Status& status) {
+    Kind& kind = kinds[work];
+    kind = {kind.count + 1, status};
+  }
+
+  std::map<std::string_view, Kind> kinds;
 };
 
 }  // namespace quorate::node

@@ -27,6 +27,7 @@
 
 #include "base/hash.h"
 #include "base/mutant.h"
+#include "base/prng.h"
 #include "meta/placement.h"
 #include "node/node.h"
 #include "raft/config_change.h"
@@ -332,6 +333,7 @@ std::optional<service::meta::Bootstrap> Node::first_map() const {
   }
   service::meta::Bootstrap bootstrap;
   bootstrap.settings.cluster_id = identity_.cluster_id;
+  bootstrap.settings.identity = mix64(options_.seed) | 1;
   bootstrap.settings.replication = options_.replication_factor;
   bootstrap.groups = identity_.groups;
   for (const Peer& peer : options_.initial) {

@@ -453,10 +453,12 @@ void Group::write_fill(const WaitingRead& read, std::string& answer) {
   const Instant now = shell_.clock.now();
   coherence::Fill fill;
   const service::Hosted* const machine = machine_->service(read.service);
-  if (shell_.caching().may_keep(read.keeper) && machine != nullptr &&
+  std::string_view query = read.body;
+  if (machine_->is_current(service::take_routing(query)) &&
+      shell_.caching().may_keep(read.keeper) && machine != nullptr &&
       raft_.lease_read(now).has_value()) {
     const std::optional<coherence::Keepable> keepable =
-        shell_.options.cached.keepable(read.service, *machine, read.body, time_at(now));
+        shell_.options.cached.keepable(read.service, *machine, query, time_at(now));
     if (keepable.has_value() && may_be_kept(now)) {
       fill = shell_.caching().fill(id_, *keepable, read.keeper);
     }

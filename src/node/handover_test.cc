@@ -26,7 +26,7 @@ class HandoverTest : public ::testing::Test {
   }
   void save() {
     for (const coherence::HomeStore::Unsaved& unsaved : store.take_unsaved(7, Stamp::never(), 10)) {
-      store.saved(unsaved, true);
+      store.saved(unsaved, coherence::HomeStore::Saving::kSaved);
     }
   }
   Step begin() { return handover.begin(store, kMoved, kHeir, now); }

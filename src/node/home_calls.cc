@@ -150,6 +150,10 @@ HomeCalls::Step HomeCalls::serve(GroupId id, Group& group, Queue::iterator at, b
   Step step = Step::kServed;
   if (at->call.deadline <= now) {
     at->status = Status(Code::kTimeout, "the home of the key was not ready in time");
+  } else if (at->status =
+                 store_.refusal(id, request, ports_.place_of(id, request.region), ports_.wall());
+             !at->status.ok()) {
+    step = Step::kChanged;  // requests behind it may go on
   } else if (!request.changes()) {
     look(id, *at);
   } else if (!is_blocked && try_change(id, *at, now)) {
@@ -202,7 +206,7 @@ bool HomeCalls::try_change(GroupId id, Waiting& waiting, Instant now) {
     if (!waiting.is_open) {
       waiting.is_open = true;
       waiting.ticket =
-          request.verb == HomeRequest::Verb::kSweep
+          request.sweeps()
               ? home_.begin_write(id, {.everything = true}, now)
               : home_.begin_write(
                     id, {.lines = {coherence::line_of_key(request.region, request.key)}}, now);

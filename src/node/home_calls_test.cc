@@ -27,6 +27,7 @@ class Ports final : public CachingPorts {
   void go_on(GroupId) override {}
   bool leads(GroupId) const override { return true; }
   bool knows_earlier_leaders(GroupId) override { return true; }
+  coherence::Place place_of(GroupId, uint32_t) const override { return {}; }
   bool may_be_kept(GroupId) override { return true; }
   Instant now() const override { return clock; }
   Stamp wall() const override {

@@ -19,7 +19,7 @@ struct Copy {
 // In the order in which they are written: the first that can be read is the newest.
 constexpr Copy kCopies[] = {{"identity", "identity.new"}, {"identity.copy", "identity.copy.new"}};
 constexpr uint32_t kMagic = 0x51524944;  // "DIRQ"
-constexpr uint8_t kIdentityVersion = 2;
+constexpr uint8_t kIdentityVersion = 3;
 constexpr size_t kBytesMax = 256 + 5 * (size_t{limits::kGroupsMax} + 1);
 constexpr const char* kProgramName = "version";
 constexpr size_t kProgramBytesMax = 100;
@@ -61,11 +61,16 @@ Result<Identity> decode_identity(std::string_view bytes) {
   if (version == 0 || version > kIdentityVersion) {
     return Status(Code::kCorrupted, "the data directory was written by a newer version");
   }
+  if (version < kIdentityVersion) {
+    return Status(Code::kCorrupted,
+                  "the data directory was written by an earlier build, whose log this one cannot "
+                  "read; make a backup with that build, and restore it into a new cluster");
+  }
   Identity identity;
   identity.cluster_id = reader.u64();
   identity.node = reader.id<NodeId>();
   identity.groups = static_cast<uint32_t>(reader.varint());
-  identity.partitions = version == 1 ? identity.groups : static_cast<uint32_t>(reader.varint());
+  identity.partitions = static_cast<uint32_t>(reader.varint());
   identity.established = reader.boolean();
   for (uint64_t left = reader.count(1); left > 0; --left) {
     identity.suspects.push_back(reader.id<GroupId>());

@@ -90,6 +90,9 @@ class Node final : public service::Proposer,
   void remove_listener(service::AppliedListener& listener) override {
     std::erase(listeners_, &listener);
   }
+  void note_retry(std::string_view work, const Status& status) override {
+    Shell::retries.note(work, status);
+  }
   [[nodiscard]] service::LocalRead read_here(GroupId group, service::ServiceId service,
                                              service::ReadMode mode) override;
   [[nodiscard]] uint32_t groups() const override { return identity_.groups; }
@@ -136,6 +139,7 @@ class Node final : public service::Proposer,
   [[nodiscard]] NodeId id() const { return options_.id; }
   [[nodiscard]] const Identity& identity() const { return identity_; }
   [[nodiscard]] const Counters& counters() const { return Shell::counters; }
+  [[nodiscard]] const Retries& retries() const { return Shell::retries; }
   // Reads that go through this node's cache.
   [[nodiscard]] coherence::Front& cache() const;
   // The clock with which this node stamps entries. Expiry times that clients see or set refer to
@@ -200,6 +204,7 @@ class Node final : public service::Proposer,
   struct Slot {
     std::unique_ptr<Group> group;
     uint64_t birth = 0;
+    NodeId leader = {};  // the last one that was known
   };
 
   Node(const World& world, Options settings);

@@ -228,6 +228,7 @@ void Placement::keep_replicas(const meta::Map& map) {
   const meta::ReplicaWork work = meta::replica_work(map, node_.id(), local);
   node_.create_groups(work.create);
   if (!work.create.empty() && node_.group(work.create.back()) == nullptr) {
+    node_.note_retry("placement", Status(Code::kUnavailable, "a replica cannot be created"));
     generation_ = 0;  // the disk refused to note them: the next look tries again
   }
   std::map<GroupId, Instant> leaving;
@@ -433,8 +434,10 @@ void Placement::send_reports() {
     return;
   }
   reporting_ = true;
-  propose(meta::ReportGroups{std::exchange(reports_, {})},
-          [this](const meta::Answer&) { reporting_ = false; });
+  propose(meta::ReportGroups{std::exchange(reports_, {})}, [this](const meta::Answer& answer) {
+    reporting_ = false;
+    note(answer);
+  });
 }
 
 // ---- as the leader of group 0 ------------------------------------------------------------------
@@ -474,7 +477,17 @@ void Placement::watch_nodes(const meta::Map& map) {
 void Placement::say(const meta::Command& command) {
   if (!saying_) {
     saying_ = true;
-    propose(command, [this](const meta::Answer&) { saying_ = false; });
+    propose(command, [this](const meta::Answer& answer) {
+      saying_ = false;
+      note(answer);
+    });
+  }
+}
+
+// The next look says it again if it is still needed.
+void Placement::note(const meta::Answer& answer) {
+  if (!answer.ok()) {
+    node_.note_retry("placement", answer.status());
   }
 }
 

@@ -127,6 +127,7 @@ class Placement {
   [[nodiscard]] bool is_needed() const;
   void watch_nodes(const service::meta::Map& map);
   void say(const service::meta::Command& command);
+  void note(const service::meta::Answer& answer);
   [[nodiscard]] std::vector<NodeId> routes(GroupId group) const;
   [[nodiscard]] bool leads(GroupId group) const;
   void arm();

@@ -8,6 +8,7 @@
 #include "base/time.h"
 #include "coherence/leadership.h"
 #include "coherence/messages.h"
+#include "coherence/state.h"
 #include "state/proposer.h"
 
 namespace quorate::node {
@@ -35,6 +36,8 @@ class CachingPorts : public coherence::Leadership {
   // Before these two: this node leads the group for certain.
   [[nodiscard]] virtual bool knows_earlier_leaders(GroupId group) = 0;
   [[nodiscard]] virtual bool may_be_kept(GroupId group) = 0;
+  // According to the applied part of the group's log.
+  [[nodiscard]] virtual coherence::Place place_of(GroupId group, uint32_t region) const = 0;
   [[nodiscard]] virtual Instant now() const = 0;
   [[nodiscard]] virtual Stamp wall() const = 0;  // what this node stamps with
 };

@@ -35,6 +35,7 @@ class Shell {
   env::Timer& timer;
   const Options& options;
   Counters counters;
+  Retries retries;
   // Scratch memory for the group whose turn it is, so that thousands of groups need none of their
   // own.
   raft::Ready ready;

@@ -65,7 +65,7 @@ void SnapshotTaker::start() {
   Result<std::unique_ptr<wal::SnapshotWriter>> writer =
       group_.shell_.snapshots().create(info_of(group_.id_, meta_));
   if (!writer.ok()) {
-    group_.shell_.wal().give_back_spares();
+    failed(writer.status());
     group_.shell_.end_snapshot();
     return;
   }
@@ -88,7 +88,7 @@ void SnapshotTaker::step() {
     }
     chunk_.clear();
     if (!status.ok()) {
-      group_.shell_.wal().give_back_spares();
+      failed(status);
       stop();
     } else if (more) {
       const Instant now = group_.shell_.clock.now();
@@ -111,14 +111,19 @@ void SnapshotTaker::finished(Status status) {
   const raft::SnapshotMeta meta = meta_;
   stop();
   if (!status.ok()) {
-    group_.shell_.wal().give_back_spares();
-    return;  // the log stays as it is; the next attempt comes with the next growth
+    return failed(status);
   }
   ++group_.shell_.counters.snapshots_taken;
   releasable_ = meta;
   group_.sender_.drop_idle();
   group_.shell_.snapshots().prune(group_.id_);
   group_.shell_.mark_dirty(group_);
+}
+
+// The log stays as it is; the next attempt comes with its next growth. The disk may be full.
+void SnapshotTaker::failed(const Status& status) {
+  group_.shell_.retries.note("snapshot", status);
+  group_.shell_.wal().give_back_spares();
 }
 
 void SnapshotTaker::stop() {
@@ -175,6 +180,7 @@ void SnapshotSender::serve(const raft::SnapshotRead& read, Instant now) {
   const Result<raft::SnapshotMeta> meta = meta_of(reader->info());
   Result<std::string> piece = reader->read(read.offset, read.bytes_max);
   if (!meta.ok() || !piece.ok()) {
+    group_.shell_.retries.note("snapshot_read", meta.ok() ? piece.status() : meta.status());
     readers_.erase(read.peer);
     group_.raft_.on_snapshot_read_failed(read.peer, now);
     return;

@@ -44,6 +44,7 @@ class SnapshotTaker {
   void step();
   void written(Status status);
   void finished(Status status);
+  void failed(const Status& status);
   void stop();
 
   Group& group_;

@@ -281,7 +281,11 @@ void Node::tell_observer() {
 }
 
 void Node::on_group_changed(Group& group) {
-  ++Shell::counters.leader_changes;
+  // This is also called for each step of an election and of a change of members.
+  if (const NodeId leader = group.raft().leader(); !leader.none()) {
+    const NodeId before = std::exchange(slots_[group.id().value()].leader, leader);
+    Shell::counters.leader_changes += !before.none() && before != leader ? 1 : 0;
+  }
   forwarder_.leader_changed();
   lived_ = lived_ || !group.raft().leader().none();
   changed_.push_back(group.id());
@@ -541,6 +545,11 @@ class Node::Ports final : public CachingPorts {
   bool may_be_kept(GroupId id) override {
     Group* const here = node_.group(id);
     return here != nullptr && here->may_be_kept(now());
+  }
+  coherence::Place place_of(GroupId id, uint32_t region) const override {
+    const service::Hosted* const machine =
+        node_.group(id)->machine().service(coherence::State::kService);
+    return service::typed<coherence::State>(machine)->place_of(region);
   }
   Instant now() const override { return node_.Shell::clock.now(); }
   Stamp wall() const override { return node_.Shell::clock.wall(); }

@@ -38,4 +38,6 @@ void keep_freed_memory() {
   ASSERT(was_set, "both are within what the allocator takes");
 }
 
+void return_freed_memory() { ::malloc_trim(0); }
+
 }  // namespace quorate::os

@@ -18,4 +18,8 @@ namespace quorate::os {
 // its program's.
 void keep_freed_memory();
 
+// Returns the unused pages of the heap to the system. This blocks for about a millisecond for each
+// 10 MiB that were freed since the last call.
+void return_freed_memory();
+
 }  // namespace quorate::os

@@ -76,6 +76,7 @@ class Net::Core final : public LinkOwner {
   ~Core() override;
 
   [[nodiscard]] Status open();
+  [[nodiscard]] Status load_tls();
   void set_peer(NodeId id, const std::string& address);
   void remove_peer(NodeId id);
   bool send(NodeId id, std::string frame, Link::Order order);
@@ -155,15 +156,20 @@ Status Net::Core::open() {
   if (options_.self.none()) {
     return Status(Code::kInvalidArgument, "a node needs a number above zero");
   }
+  RETURN_IF_ERROR(load_tls());
+  if (!options_.listen.empty()) {
+    RETURN_IF_ERROR(listen());
+  }
+  tick_timer_ = loop_.start(loop_.clock().now() + options_.keepalive, [this] { tick(); });
+  return {};
+}
+
+Status Net::Core::load_tls() {
   if (options_.tls.has_value()) {
     Result<std::shared_ptr<asio::ssl::context>> tls = make_tls(*options_.tls);
     RETURN_IF_ERROR(tls);
     tls_ = std::move(tls).value();
   }
-  if (!options_.listen.empty()) {
-    RETURN_IF_ERROR(listen());
-  }
-  tick_timer_ = loop_.start(loop_.clock().now() + options_.keepalive, [this] { tick(); });
   return {};
 }
 
@@ -570,6 +576,7 @@ uint16_t Net::port() const {
 }
 
 const Net::Counters& Net::counters() const { return core_->counters_; }
+Status Net::reload_tls() { return core_->load_tls(); }
 void Net::set_cluster(uint64_t cluster) { core_->options_.cluster = cluster; }
 
 }  // namespace quorate::os

@@ -93,6 +93,8 @@ class Net final : public env::Net {
   [[nodiscard]] const Counters& counters() const;
   // For a node that has learnt the id of its cluster.
   void set_cluster(uint64_t cluster);
+  // Reads the files of TLS again, for new links. After a failure nothing has changed.
+  [[nodiscard]] Status reload_tls();
 
  private:
   class Core;

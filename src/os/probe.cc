@@ -4,6 +4,7 @@
 #include <dirent.h>
 #include <fcntl.h>
 #include <sys/resource.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -86,6 +87,14 @@ Result<SyncProbe> measure_sync(const std::string& directory, int samples) {
   std::sort(times->begin(), times->end());
   const auto at = [&](size_t per_mille) { return (*times)[times->size() * per_mille / 1000]; };
   return SyncProbe{samples, at(500), at(900), at(990)};
+}
+
+Result<DiskSpace> disk_space(const std::string& directory) {
+  struct statvfs system = {};
+  if (::statvfs(directory.c_str(), &system) != 0) {
+    return Status(Code::kUnavailable, "the free space of " + directory + " cannot be read");
+  }
+  return DiskSpace{system.f_bavail * system.f_frsize, system.f_blocks * system.f_frsize};
 }
 
 ProcessUsage process_usage() {

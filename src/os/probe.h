@@ -30,6 +30,13 @@ struct ProcessUsage {
   uint64_t descriptors = 0;
 };
 
+struct DiskSpace {
+  uint64_t free_bytes = 0;  // for users other than root
+  uint64_t total_bytes = 0;
+};
+// The space of the file system that has the directory.
+[[nodiscard]] Result<DiskSpace> disk_space(const std::string& directory);
+
 // Values that cannot be read are zero.
 [[nodiscard]] ProcessUsage process_usage();
 

@@ -2,6 +2,8 @@
 #include "server/admin.h"
 
 #include <algorithm>
+#include <cinttypes>
+#include <cstdio>
 #include <utility>
 
 #include "meta/state.h"
@@ -9,6 +11,8 @@
 #include "server/access/certificates.h"
 #include "server/cache_metrics.h"
 #include "server/console/transfer.h"
+#include "server/figures.h"
+#include "server/must_run.h"
 #include "server/version.h"
 
 namespace quorate::server {
@@ -20,6 +24,8 @@ namespace {
 
 // Long enough for several elections, so that a normal failover is not reported as an outage.
 constexpr Duration kLeaderlessGrace = Duration::seconds(2);
+// A follower that is late under load gets so long to reach what its leader had.
+constexpr Duration kBehindGrace = Duration::seconds(5);
 constexpr Duration kTransferPatience = Duration::seconds(2);
 
 std::string name_of(raft::Role role) {
@@ -93,18 +99,33 @@ Result<http::Changed> changed_of(const meta::Answer& answer) {
   return changed;
 }
 
-// A counter that mirrors another one, which never decreases.
-void mirror(Metrics& metrics, std::string_view name, std::string_view help, uint64_t value) {
-  Counter& counter = metrics.counter(name, help);
-  counter.add(value - counter.value());
-}
-
 }  // namespace
 
 NodeAdmin::NodeAdmin(const Parts& parts)
     : parts_(parts),
       begun_(parts.clock.now()),
-      certificate_end_(end_of_certificate(parts.config.tls_certificate)) {}
+      certificate_end_(end_of_certificate(parts.config.tls_certificate)),
+      catch_up_(parts.node) {}
+
+void NodeAdmin::note_certificate() {
+  certificate_end_ = end_of_certificate(parts_.config.tls_certificate);
+}
+
+// The node forgets this at a restart. The alert relies on the history of the metric.
+void NodeAdmin::note_backup() {
+  set_figure(parts_.metrics, "quorate_backup_completed_seconds",
+             "When the last backup through this node was completed, in seconds since 1970.",
+             static_cast<uint64_t>(parts_.clock.wall().millis() / 1'000));
+}
+
+std::string NodeAdmin::identity() const {
+  const meta::Map* const known = map();
+  char text[17] = {};
+  if (known != nullptr) {
+    std::snprintf(text, sizeof(text), "%016" PRIx64, known->settings.identity);
+  }
+  return text;
+}
 
 NodeId NodeAdmin::leader_of(GroupId group) const {
   const node::Group* here = parts_.node.group(group);
@@ -190,7 +211,7 @@ http::ClusterStatus NodeAdmin::status() {
   http::ClusterStatus status;
   status.node = parts_.node.id();
   status.version = kVersion;
-  status.cluster_id = parts_.node.identity().cluster_id;
+  status.identity = identity();
   const meta::Map* known = map();
   status.generation = known == nullptr ? 0 : known->generation;
   status.partitions = parts_.node.identity().partitions;
@@ -202,7 +223,26 @@ http::ClusterStatus NodeAdmin::status() {
   status.start_damages = parts_.node.counters().start_damages;
   list_groups(status);
   list_nodes(status);
+  judge_nodes(status);
   return status;
+}
+
+void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
+  // A peer that has restarted may have lost its data, whatever it said before.
+  if (const uint64_t links = parts_.net.counters().links_up; links != links_seen_) {
+    links_seen_ = links;
+    links_changed_at_ = parts_.clock.now();
+  }
+  for (http::NodeStatus& node : status.nodes) {
+    const NodeSample* const said =
+        view_ == nullptr ? nullptr : view_->of(node.id, links_changed_at_);
+    node.ready_why = node.id == status.node ? status.ready_why
+                     : !node.alive          ? "it does not respond"
+                     : said == nullptr      ? "it has not reported yet"
+                                            : said->unready;
+    node.ready = node.ready_why.empty();
+  }
+  find_must_run(status);
 }
 
 // A replica that is being moved here or away knows no leader for a while. Requests for its group
@@ -284,26 +324,37 @@ bool NodeAdmin::serves(std::string& why) {
   for (const auto& [id, since] : parts_.node.leaderless()) {
     if ((since == Instant() || now - since > kLeaderlessGrace) && is_member(*known, id)) {
       why = "group " + std::to_string(id.value()) + " has no leader";
+      if (parts_.node.group(id) != nullptr && parts_.node.group(id)->raft().suspect()) {
+        why += ", and this node has lost its data of it. Do not delete the directories of others";
+      }
+      has_served_ = false;
       return false;
     }
   }
-  // Later replicas come by moves, during which their groups have all their votes elsewhere.
-  is_rebuilt_ = is_rebuilt_ || has_rebuilt(*known, why);
-  return is_rebuilt_;
+  return is_level(*known, why);
 }
 
-// A node that has lost data does not vote until a leader has sent the data again. If the next node
-// stopped before that, the group would have no majority.
-bool NodeAdmin::has_rebuilt(const meta::Map& known, std::string& why) const {
+// If the next node stopped while this one lacks data, their groups would have no majority. A node
+// that has lost data does not even vote until a leader has sent it again.
+bool NodeAdmin::is_level(const meta::Map& known, std::string& why) {
+  const Instant now = parts_.clock.now();
+  if (!std::exchange(has_served_, true)) {
+    catch_up_.doubt(parts_.node.group_ids(), now);
+  }
   size_t lacking = 0;
-  for (uint32_t number = 0; number < known.groups.size(); ++number) {
+  // Later replicas come by moves, during which their groups have all their votes elsewhere.
+  for (uint32_t number = 0; !is_rebuilt_ && number < known.groups.size(); ++number) {
     const node::Group* const here = parts_.node.group(GroupId(number));
     const bool is_named = meta::names(known.groups[number].reported.members, parts_.node.id());
     lacking += (here == nullptr ? is_named : here->raft().suspect()) ? 1 : 0;
   }
+  is_rebuilt_ = lacking == 0;
+  lacking = std::max(lacking, catch_up_.behind(now));
   if (lacking != 0) {
-    why = "this node is still receiving the data of " + std::to_string(lacking) +
-          (lacking == 1 ? " group" : " groups") + "; do not stop another node";
+    why = "this node is still receiving the data of " + std::to_string(lacking) + " of its " +
+          std::to_string(std::max(lacking, parts_.node.group_ids().size())) + " groups (" +
+          std::to_string(parts_.net.counters().bytes_received >> 20) +
+          " MiB since its start); do not stop another node";
   }
   return lacking == 0;
 }
@@ -317,49 +368,53 @@ void NodeAdmin::collect() {
     metrics.gauge("quorate_tls_certificate_days", "Days until the certificate in use expires.")
         .set(days_until(*certificate_end_, parts_.clock.wall()));
   }
-  mirror(metrics, "quorate_node_turns_total", "Turns of the node's loop.", node.turns);
-  mirror(metrics, "quorate_node_proposals_total", "Commands proposed here.", node.proposals);
-  mirror(metrics, "quorate_node_commands_applied_total", "Commands applied.",
-         node.commands_applied);
-  mirror(metrics, "quorate_node_entries_applied_total", "Log entries applied.",
-         node.entries_applied);
-  mirror(metrics, "quorate_node_reads_local_total", "Reads served under a lease or locally.",
-         node.reads_local);
-  mirror(metrics, "quorate_node_reads_by_round_total", "Reads that asked a quorum.",
-         node.reads_by_round);
-  mirror(metrics, "quorate_node_forwarded_total", "Requests passed to another node.",
-         node.forwarded);
-  mirror(metrics, "quorate_node_leader_changes_total", "Changes of leader seen by a group.",
-         node.leader_changes);
-  mirror(metrics, "quorate_node_snapshots_taken_total", "Snapshots taken.", node.snapshots_taken);
-  mirror(metrics, "quorate_node_snapshots_installed_total", "Snapshots received and installed.",
-         node.snapshots_installed);
+  count_figure(metrics, "quorate_node_turns_total", "Turns of the node's loop.", node.turns);
+  count_figure(metrics, "quorate_node_proposals_total", "Commands proposed here.", node.proposals);
+  count_figure(metrics, "quorate_node_commands_applied_total", "Commands applied.",
+               node.commands_applied);
+  count_figure(metrics, "quorate_node_entries_applied_total", "Log entries applied.",
+               node.entries_applied);
+  count_figure(metrics, "quorate_node_reads_local_total", "Reads served under a lease or locally.",
+               node.reads_local);
+  count_figure(metrics, "quorate_node_reads_by_round_total", "Reads that asked a quorum.",
+               node.reads_by_round);
+  count_figure(metrics, "quorate_node_forwarded_total", "Requests passed to another node.",
+               node.forwarded);
+  count_figure(metrics, "quorate_node_leader_changes_total", "Changes of leader seen by a group.",
+               node.leader_changes);
+  count_figure(metrics, "quorate_node_snapshots_taken_total", "Snapshots taken.",
+               node.snapshots_taken);
+  count_figure(metrics, "quorate_node_snapshots_installed_total",
+               "Snapshots received and installed.", node.snapshots_installed);
   collect_damage();
+  collect_room();
   const wal::Stats wal = parts_.node.wal_stats();
-  mirror(metrics, "quorate_wal_flushes_total", "Writes of the log.", wal.flushes);
-  mirror(metrics, "quorate_wal_syncs_total", "Syncs of the log.", wal.syncs);
-  mirror(metrics, "quorate_wal_written_bytes_total", "Bytes written to the log.", wal.bytes);
+  count_figure(metrics, "quorate_wal_flushes_total", "Writes of the log.", wal.flushes);
+  count_figure(metrics, "quorate_wal_syncs_total", "Syncs of the log.", wal.syncs);
+  count_figure(metrics, "quorate_wal_written_bytes_total", "Bytes written to the log.", wal.bytes);
   metrics.histogram("quorate_disk_sync_seconds", "How long the disk took to make writes durable.",
                     Unit::kNanos) = parts_.disk.counters().syncs_took;
   metrics.gauge("quorate_wal_segments", "Files of the log in use.")
       .set(static_cast<int64_t>(wal.segments));
   const os::Net::Counters& net = parts_.net.counters();
-  mirror(metrics, "quorate_net_sent_bytes_total", "Bytes sent to other nodes.", net.bytes_sent);
-  mirror(metrics, "quorate_net_received_bytes_total", "Bytes received from other nodes.",
-         net.bytes_received);
-  mirror(metrics, "quorate_net_links_down_total", "Links to other nodes that broke.",
-         net.links_down);
-  mirror(metrics, "quorate_net_dropped_total",
-         "Messages to other nodes that had no link or no room; they are sent again.",
-         net.dropped_no_link + net.dropped_full + net.dropped_size);
-  mirror(metrics, "quorate_net_damaged_total",
-         "Links closed for bytes that were not what was sent.", net.corrupt + net.oversized);
-  mirror(metrics, "quorate_net_refused_total",
-         "Links to nodes of another cluster, or without the right certificate.",
-         net.refused_hello + net.refused_tls);
-  mirror(metrics, "quorate_net_twins_refused_total",
-         "Links that were refused here or by a peer, for another process with the same number.",
-         net.refused_twins);
+  count_figure(metrics, "quorate_net_sent_bytes_total", "Bytes sent to other nodes.",
+               net.bytes_sent);
+  count_figure(metrics, "quorate_net_received_bytes_total", "Bytes received from other nodes.",
+               net.bytes_received);
+  count_figure(metrics, "quorate_net_links_down_total", "Links to other nodes that broke.",
+               net.links_down);
+  count_figure(metrics, "quorate_net_dropped_total",
+               "Messages to other nodes that had no link or no room; they are sent again.",
+               net.dropped_no_link + net.dropped_full + net.dropped_size);
+  count_figure(metrics, "quorate_net_damaged_total",
+               "Links closed for bytes that were not what was sent.", net.corrupt + net.oversized);
+  count_figure(metrics, "quorate_net_refused_total",
+               "Links to nodes of another cluster, or without the right certificate.",
+               net.refused_hello + net.refused_tls);
+  count_figure(
+      metrics, "quorate_net_twins_refused_total",
+      "Links that were refused here or by a peer, for another process with the same number.",
+      net.refused_twins);
   parts_.services.collect(metrics);
   collect_cache(parts_.node.cache(), metrics);
   metrics
@@ -371,8 +426,8 @@ void NodeAdmin::collect() {
       .set(static_cast<int64_t>(usage.resident_bytes));
   metrics.gauge("quorate_process_descriptors", "Open descriptors.")
       .set(static_cast<int64_t>(usage.descriptors));
-  mirror(metrics, "quorate_process_cpu_micros_total", "Processor time used, in microseconds.",
-         static_cast<uint64_t>((usage.user + usage.system).micros()));
+  count_figure(metrics, "quorate_process_cpu_micros_total", "Processor time used, in microseconds.",
+               static_cast<uint64_t>((usage.user + usage.system).micros()));
   metrics.gauge("quorate_process_uptime_seconds", "Since the process started.")
       .set((parts_.clock.now() - begun_).millis() / 1'000);
 }
@@ -382,18 +437,38 @@ void NodeAdmin::collect() {
 void NodeAdmin::collect_damage() {
   Metrics& metrics = parts_.metrics;
   const node::Counters& node = parts_.node.counters();
-  mirror(metrics, "quorate_node_holes_found_total", "Log entries found damaged.", node.holes_found);
-  mirror(metrics, "quorate_node_replicas_diverged_total",
-         "Replicas replaced because their leader lacked writes that were acknowledged.",
-         node.replicas_diverged);
-  mirror(metrics, "quorate_node_states_unequal_total",
-         "Replicas whose state was equal to their leader's, and is not any more.",
-         node.states_unequal);
+  count_figure(metrics, "quorate_node_holes_found_total", "Log entries found damaged.",
+               node.holes_found);
+  count_figure(metrics, "quorate_node_replicas_diverged_total",
+               "Replicas replaced because their leader lacked writes that were acknowledged.",
+               node.replicas_diverged);
+  count_figure(metrics, "quorate_node_states_unequal_total",
+               "Replicas whose state was equal to their leader's, and is not any more.",
+               node.states_unequal);
+  for (const auto& [work, kind] : parts_.node.retries().kinds) {
+    Counter& counter = metrics.counter("quorate_node_retries_total",
+                                       "Failures of work in the background, which is tried again.",
+                                       {{"work", std::string(work)}});
+    counter.add(kind.count - counter.value());
+  }
   metrics.gauge("quorate_node_start_damages", "Damaged places of the disk that the start found.")
       .set(static_cast<int64_t>(node.start_damages));
 }
 
+void NodeAdmin::collect_room() {
+  if (const Result<os::DiskSpace> space = os::disk_space(parts_.config.data); space.ok()) {
+    set_figure(parts_.metrics, "quorate_disk_free_bytes",
+               "Free space of the file system with the data directory.", space->free_bytes);
+    set_figure(parts_.metrics, "quorate_disk_bytes", "Size of that file system.",
+               space->total_bytes);
+  }
+}
+
 void NodeAdmin::look_at_lag() {
+  if (view_ != nullptr) {  // what leaders say is a second old, so it is only a reason to look
+    const std::set<GroupId> behind = view_->behind_of(parts_.node.id());
+    catch_up_.doubt({behind.begin(), behind.end()}, parts_.clock.now() + kBehindGrace);
+  }
   lag_.begin(parts_.clock.now());
   for (const GroupId id : parts_.node.group_ids()) {
     const node::Group& group = *parts_.node.group(id);

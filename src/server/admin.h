@@ -14,7 +14,9 @@
 #include "os/disk.h"
 #include "os/loop.h"
 #include "os/net.h"
+#include "server/catch_up.h"
 #include "server/config.h"
+#include "server/console/cluster_view.h"
 #include "server/console/lag_watch.h"
 #include "server/services.h"
 
@@ -40,6 +42,13 @@ class NodeAdmin final : public edge::http::Admin {
   [[nodiscard]] bool ready(std::string& why) override;
   [[nodiscard]] const Metrics& metrics() override;
   [[nodiscard]] std::string leader_http(GroupId group) override;
+  void note_backup() override;
+  // The identity of the cluster; empty while this node does not know it.
+  [[nodiscard]] std::string identity() const;
+  // Sets the source of what other nodes say of themselves; it must outlive every later call.
+  void set_view(const ClusterView& view) { view_ = &view; }
+  // The node has loaded its certificate again.
+  void note_certificate();
   // Updates for how long followers have been behind. Must be called about once a second.
   void look_at_lag();
   [[nodiscard]] const LagWatch& lag() const { return lag_; }
@@ -57,7 +66,8 @@ class NodeAdmin final : public edge::http::Admin {
  private:
   // Like ready(), but without the reasons that lie in this process alone.
   [[nodiscard]] bool serves(std::string& why);
-  [[nodiscard]] bool has_rebuilt(const service::meta::Map& known, std::string& why) const;
+  [[nodiscard]] bool is_level(const service::meta::Map& known, std::string& why);
+  void judge_nodes(edge::http::ClusterStatus& status);
   // Null while this node has no copy of the meta group, or that is not bootstrapped yet.
   [[nodiscard]] const service::meta::Map* map() const { return parts_.placement.map(); }
   [[nodiscard]] NodeId leader_of(GroupId group) const;
@@ -67,13 +77,19 @@ class NodeAdmin final : public edge::http::Admin {
   void command(const service::meta::Command& command, Done done);
   void collect();
   void collect_damage();
+  void collect_room();
 
   Parts parts_;
   const Instant begun_;
   // The end of the certificate that the node has loaded. The file may have been replaced since.
-  const Result<Stamp> certificate_end_;
+  Result<Stamp> certificate_end_;
   bool stopping_ = false;
   bool is_rebuilt_ = false;
+  bool has_served_ = false;  // since the start, or since a group was last without a leader
+  CatchUp catch_up_;
+  const ClusterView* view_ = nullptr;
+  uint64_t links_seen_ = 0;
+  Instant links_changed_at_;
   LagWatch lag_;
   Metrics shown_;  // those of the node, and of objects that come and go
 };

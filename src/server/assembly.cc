@@ -21,10 +21,12 @@
 #include "server/access/node_access.h"
 #include "server/access/password_worker.h"
 #include "server/access/root_token.h"
+#include "server/access/start_files.h"
 #include "server/admin.h"
 #include "server/all_edges.h"
 #include "server/all_services.h"
 #include "server/console/console.h"
+#include "server/memory_watch.h"
 #include "server/node_caches.h"
 #include "server/paced_proposer.h"
 #include "server/resp_topology.h"
@@ -76,6 +78,10 @@ std::string advertised(const std::optional<Address>& told, const Address& listen
 edge::TlsFiles client_tls(const Config& config) {
   const bool required = config.tls_clients == "required";
   return {config.tls_certificate, config.tls_key, required ? config.tls_authority : ""};
+}
+
+uint64_t memory_limit(const Config& config) {
+  return config.state_memory_max > 0 ? config.state_memory_max : os::memory_for_process() / 2;
 }
 
 // The nodes of an older cluster connect to this one again at least every second, and need up to
@@ -132,6 +138,11 @@ Result<std::unique_ptr<Assembly>> Assembly::open(const Config& config, const Log
   std::unique_ptr<Assembly> assembly(new Assembly(config, log, options));
   RETURN_IF_ERROR(assembly->open_node());
   RETURN_IF_ERROR(assembly->open_access());
+  if (config.tls()) {
+    Result<std::shared_ptr<edge::Tls>> tls = edge::Tls::load(client_tls(config));
+    RETURN_IF_ERROR(tls);
+    assembly->tls_ = std::move(*tls);
+  }
   if (options.http) {
     RETURN_IF_ERROR(assembly->open_http());
   }
@@ -197,8 +208,8 @@ Status Assembly::open_node() {
   paced_ = std::make_unique<PacedProposer>(*node_, clock_, *loop_);
   kv_ = std::make_unique<service::kv::Api>(*paced_);
   key_groups_ = std::make_unique<KeyGroups>(*node_, *kv_);
-  state_memory_max_ =
-      config_.state_memory_max > 0 ? config_.state_memory_max : os::memory_for_process() / 2;
+  memory_ = std::make_unique<MemoryWatch>(MemoryWatch::Parts{*node_, *paced_, metrics_, log_},
+                                          memory_limit(config_), options_.owns_heap);
   keyspaces_ = std::make_unique<service::kv::Keyspaces>(*kv_, *node_);
   services_ = std::make_unique<Services>(*node_, *paced_, node_->clock(), *loop_);
   admin_ = std::make_unique<NodeAdmin>(NodeAdmin::Parts{config_, clock_, *loop_, *disk_, *net_,
@@ -209,6 +220,7 @@ Status Assembly::open_node() {
   console_ = std::make_unique<Console>(
       Sampler::Parts{clock_, *disk_, *node_, admin_->lag(), metrics_, router_, kVersion}, *loop_,
       *admin_, services_->apis());
+  admin_->set_view(console_->view());
   log_.info("open", {{"node", config_.node},
                      {"data", config_.data},
                      {"raft", Address{config_.raft_listen.host, net_->port()}.text()},
@@ -280,6 +292,7 @@ Status Assembly::open_http() {
     options.idle_timeout = Duration::seconds(10LL * 366 * 86'400);  // "never" to every timer
   }
   options.gate = gate_.get();
+  options.identity = [this] { return admin_->identity(); };
   if (gate_ == nullptr && !config_.tls()) {  // else a page gets in by neither name
     options.hosts.emplace(host_names(config_));
   }
@@ -289,7 +302,7 @@ Status Assembly::open_http() {
   edge::ListenOptions listen;
   listen.address = config_.http_listen.host;
   listen.port = config_.http_listen.port;
-  listen.tls = client_tls(config_);
+  listen.tls = tls_;
   const Result<uint16_t> port = http_->listen(listen);
   RETURN_IF_ERROR(port);
   http_port_ = *port;
@@ -310,9 +323,10 @@ Status Assembly::open_resp() {
   options.server.at_end_of_turn = at_end_of_turn();
   options.version = kVersion;
   options.process = static_cast<uint64_t>(getpid());
-  options.process_figures = [] {
+  options.process_figures = [this] {
     const os::ProcessUsage usage = os::process_usage();
-    return edge::resp::ProcessFigures{usage.resident_bytes, usage.user, usage.system};
+    return edge::resp::ProcessFigures{usage.resident_bytes, usage.user, usage.system,
+                                      memory_->bytes_max()};
   };
   options.gate = gate_.get();
   resp_topology_ = std::make_unique<RespTopology>(*node_, *placement_, resp_address());
@@ -323,11 +337,11 @@ Status Assembly::open_resp() {
   edge::ListenOptions listen;
   listen.address = config_.resp_listen->host;
   listen.port = config_.resp_listen->port;
-  listen.tls = client_tls(config_);
+  listen.tls = tls_;
   const Result<uint16_t> port = resp_->listen(listen);
   RETURN_IF_ERROR(port);
   resp_port_ = *port;
-  log_.info("listen", {{"protocol", listen.tls.enabled() ? "resps" : "resp"},
+  log_.info("listen", {{"protocol", config_.tls() ? "resps" : "resp"},
                        {"address", Address{listen.address, resp_port_}.text()}});
   return Status::success();
 }
@@ -360,15 +374,19 @@ void Assembly::watch() {
     admin_->look_at_lag();
     tell_refusals(now);
     tell_lost_writes();
-    look_at_memory();
+    chronicle_.look(admin_->status());
+    chronicle_.look(node_->counters(), node_->retries(), now);
   }
+  memory_->look(now);
   loop_->start(now + kWatchInterval, [this] { watch(); });
 }
 
 // A reason that only holds for a moment during startup is not logged; a lasting one is.
 void Assembly::tell_ready(bool ready, const std::string& why) {
   const Instant now = clock_.now();
-  if (why != why_) {
+  // The progress of a rebuild is part of the reason, and is logged every few seconds.
+  const bool is_same = why == why_ || (!ready && !why_.empty() && !is_told_);
+  if (!is_same) {
     why_ = why;
     why_since_ = now;
     is_told_ = false;
@@ -405,33 +423,23 @@ void Assembly::tell_refusals(Instant now) {
 void Assembly::tell_lost_writes() {
   const uint64_t lost = node_->cache().store().lost_writes();
   if (lost != lost_writes_told_) {
-    log_.warning("cache", {{"lost_writes", lost - std::exchange(lost_writes_told_, lost)},
-                           {"what",
-                            "the store behind a cache did not take what this node had not saved "
-                            "when another one became the leader"}});
+    log_.warning(
+        "cache",
+        {{"lost_writes", lost - std::exchange(lost_writes_told_, lost)},
+         {"what", "values with write_back were given up before their backing had taken them"}});
   }
 }
 
-// Freed memory stays with the process, so its resident size does not show how much memory is left.
-// The size of the state does.
-void Assembly::look_at_memory() {
-  uint64_t bytes = 0;
-  for (const GroupId id : node_->group_ids()) {
-    bytes += std::as_const(*node_).group(id)->machine().memory_bytes();
+Status Assembly::reload_certificates() {
+  if (tls_ == nullptr) {
+    return Status(Code::kPreconditionFailed, "this node has no certificate");
   }
-  const bool is_full = bytes > state_memory_max_;
-  if (is_full != is_full_) {
-    is_full_ = is_full;
-    kv_->refuse_growth(is_full);
-    caches_->refuse_growth(is_full);
-    const char* const what =
-        is_full ? "writes of keys that need more memory are refused" : "all writes are taken again";
-    log_.warning("memory", {{"state_bytes", bytes}, {"limit", state_memory_max_}, {"what", what}});
-  }
-  metrics_.gauge("quorate_state_bytes", "Memory of all that the replicas of this node hold.")
-      .set(static_cast<int64_t>(bytes));
-  metrics_.gauge("quorate_state_bytes_max", "With more, writes that need memory are refused.")
-      .set(static_cast<int64_t>(state_memory_max_));
+  RETURN_IF_ERROR(check_files(
+      {config_.data, config_.tls_authority, config_.tls_certificate, config_.tls_key, {}}));
+  RETURN_IF_ERROR(net_->reload_tls());
+  RETURN_IF_ERROR(tls_->reload());
+  admin_->note_certificate();
+  return Status::success();
 }
 
 void Assembly::stop(Others others) {
@@ -484,6 +492,10 @@ void Assembly::finish_stop(Instant deadline) {
   }
   keep_leading_nothing();
   const auto end = [this] {
+    if (const uint64_t unsaved = node_->cache().store().unsaved(); unsaved != 0) {
+      log_.error("cache", {{"lost_writes", unsaved},
+                           {"what", "the node stops with values that write_back could not save"}});
+    }
     log_.info("stopped", {{"node", config_.node}, {"leads", node_->led_groups()}});
     loop_->stop();
   };

@@ -25,6 +25,7 @@
 #include "os/disk.h"
 #include "os/loop.h"
 #include "os/net.h"
+#include "server/chronicle.h"
 #include "server/config.h"
 #include "server/key_groups.h"
 #include "server/log.h"
@@ -38,6 +39,7 @@ namespace quorate::server {
 
 class Audit;
 class Console;
+class MemoryWatch;
 class NodeAccess;
 class NodeAdmin;
 class NodeCaches;
@@ -56,6 +58,7 @@ class Assembly {
     // If true, run() returns when the node has failed or was removed from the cluster. Otherwise
     // the process stays, and reports why it does not serve.
     bool ends_by_itself = false;
+    bool owns_heap = false;  // the process is only this node, which may return freed memory
     coherence::Exclusion* shared_cache = nullptr;  // see node::Options
   };
 
@@ -72,6 +75,9 @@ class Assembly {
   // Hands leaderships over, unless the others stop at the same time, finishes requests under way,
   // then ends run(). At most Config::stop_timeout; called again, at once.
   void stop(Others others = Others::kGoOn);
+  // Reads the certificate, its key and the authority again. Open connections stay. After a failure
+  // the node goes on with the old ones.
+  [[nodiscard]] Status reload_certificates();
 
   [[nodiscard]] os::Loop& loop() { return *loop_; }
   [[nodiscard]] node::Node& node() { return *node_; }
@@ -106,7 +112,6 @@ class Assembly {
   void tell_ready(bool ready, const std::string& why);
   void tell_refusals(Instant now);
   void tell_lost_writes();
-  void look_at_memory();
   void finish_stop(Instant deadline);
   void keep_leading_nothing();
   void drain_edges(UniqueFunction<void()> done);
@@ -125,6 +130,7 @@ class Assembly {
   service::Registry registry_;
   std::unique_ptr<node::Node> node_;
   std::unique_ptr<PacedProposer> paced_;  // how clients reach the node
+  std::unique_ptr<MemoryWatch> memory_;
   std::unique_ptr<node::Placement> placement_;
   std::unique_ptr<Services> services_;
   std::unique_ptr<NodeCaches> caches_;
@@ -137,12 +143,14 @@ class Assembly {
   std::unique_ptr<service::kv::Api> kv_;
   std::unique_ptr<KeyGroups> key_groups_;  // tells kv_ where the keys are
   std::unique_ptr<service::kv::Keyspaces> keyspaces_;
+  std::shared_ptr<edge::Tls> tls_;  // for clients; null: in the clear
   edge::http::Router router_;
   std::unique_ptr<edge::http::Server> http_;
   uint16_t http_port_ = 0;
   std::unique_ptr<RespTopology> resp_topology_;
   std::unique_ptr<edge::resp::Face> resp_;
   uint16_t resp_port_ = 0;
+  Chronicle chronicle_{log_};
   bool ready_ = false;       // as told last
   std::string why_ = "new";  // ... or about to be told; empty: it is ready
   Instant why_since_;
@@ -152,8 +160,6 @@ class Assembly {
   uint64_t lost_writes_told_ = 0;
   uint64_t diverged_told_ = 0;  // replicas, as far as the log says
   Instant refusals_at_;         // when they may be told again
-  uint64_t state_memory_max_ = 0;
-  bool is_full_ = false;
   bool stopping_ = false;
   bool hands_over_ = false;
   Instant save_until_;

@@ -377,7 +377,7 @@ constexpr ConfigKey kKeys[] = {
      "restarts shorter and writes more to the disk.",
      count<&Config::snapshot_state_percent, 0, 1'000>},
     {"memory.state_max", "size", "auto",
-     "Above this size of keys, locks and messages, the node refuses writes of keys that need more "
+     "Above this size of the state of all services, the node refuses writes that need more "
      "memory. auto: half of the machine's or container's memory.",
      set_state_memory},
     {"loop.spin", "duration", "200us",

@@ -19,8 +19,6 @@ class NodeCaches {
   NodeCaches(service::cache::Caches& caches, node::Node& node, const RedisLink::World& world,
              std::function<std::vector<NodeId>()> peers);
 
-  // See kv::Api.
-  void refuse_growth(bool refuses) { caches_.keys().refuse_growth(refuses); }
   // Saves the values that only this node has, because the next leader would not have them.
   void save_all() { caches_.save_all(); }
   [[nodiscard]] bool is_saved() const { return caches_.is_saved(); }

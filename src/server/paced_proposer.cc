@@ -7,6 +7,7 @@
 
 #include "server/kv_work.h"
 #include "service/cache/kv_rule.h"
+#include "state/routing.h"
 
 namespace quorate::server {
 namespace {
@@ -22,7 +23,7 @@ constexpr Duration kTimeToEnd = Duration::seconds(3);
 coherence::TouchedLines touched_by(const service::Command& command) {
   coherence::TouchedLines touched;
   if (command.service == service::ServiceId::kKv) {
-    service::cache::kv_rule().add_touched(command.body, touched);
+    service::cache::kv_rule().add_touched(service::without_routing(command.body), touched);
   }
   return touched;
 }

@@ -5,6 +5,7 @@
 #pragma once
 
 #include <array>
+#include <bitset>
 #include <cstdint>
 #include <memory>
 #include <string>
@@ -34,6 +35,14 @@ class PacedProposer final : public service::Proposer {
   [[nodiscard]] service::LocalRead read_here(GroupId group, service::ServiceId service,
                                              service::ReadMode mode) override {
     return node_.read_here(group, service, mode);
+  }
+  void note_retry(std::string_view work, const Status& status) override {
+    node_.note_retry(work, status);
+  }
+  using ServiceSet = std::bitset<service::kServicesMax>;
+  void set_short_of_memory(ServiceSet services) { short_of_memory_ = services; }
+  [[nodiscard]] bool is_short_of_memory(service::ServiceId service) const override {
+    return short_of_memory_[static_cast<size_t>(service)];
   }
   [[nodiscard]] uint32_t groups() const override { return node_.groups(); }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
@@ -70,6 +79,7 @@ class PacedProposer final : public service::Proposer {
   using Searches = std::array<uint32_t, 64>;
   const std::shared_ptr<Searches> searches_ = std::make_shared<Searches>();
   bool has_timer_ = false;
+  ServiceSet short_of_memory_;
 };
 
 }  // namespace quorate::server

@@ -9,11 +9,15 @@
 #include <string>
 #include <vector>
 
+#include "edge/http/testing.h"
 #include "edge/resp/testing.h"
 #include "edge/testing.h"
 #include "meta/state.h"
 #include "server/all_edges.h"
+#include "server/all_services.h"
 #include "service/cache/caches.h"
+#include "service/kv/edge/http.h"
+#include "service/kv/edge/http_keyspaces.h"
 #include "service/kv/edge/resp/face.h"
 #include "service/kv/founded_test.h"
 #include "service/kv/state.h"
@@ -124,11 +128,7 @@ class TwoGroups final : public service::Proposer, public Topology {
   }
   static service::Registry registry() {
     service::Registry registry;
-    registry.add(service::ServiceId::kKv, [] { return service::host<service::kv::State>(); });
-    registry.add(service::ServiceId::kLock, [] { return service::host<service::lock::State>(); });
-    registry.add(service::ServiceId::kQueue, [] { return service::host<service::queue::State>(); });
-    registry.add(service::ServiceId::kTask, [] { return service::host<service::task::State>(); });
-    registry.add(service::ServiceId::kMeta, [] { return service::host<service::meta::State>(); });
+    service::add_all(registry, nullptr);
     return registry;
   }
 
@@ -136,6 +136,14 @@ class TwoGroups final : public service::Proposer, public Topology {
   service::Machines machines_;
   std::deque<Held> held_;
 };
+
+[[nodiscard]] inline std::string command_of(const std::vector<std::string>& words) {
+  std::string bytes = "*" + std::to_string(words.size()) + "\r\n";
+  for (const std::string& word : words) {
+    bytes += "$" + std::to_string(word.size()) + "\r\n" + word + "\r\n";
+  }
+  return bytes;
+}
 
 // A face, and peers of it.
 struct Rig {
@@ -147,6 +155,15 @@ struct Rig {
     return *made;
   }
   std::string ask(std::string_view line) { return peer("a").ask(std::string(line) + "\r\n"); }
+  // The same services over HTTP.
+  http::Router& router() {
+    if (routes.routes().empty()) {
+      http::bind_kv({kv, keyspaces, clock, timer}, routes);
+      http::bind_keyspaces(keyspaces, kv, routes);
+      bind_services({services, clock, timer}, routes);
+    }
+    return routes;
+  }
 
   boost::asio::io_context loop;
   TestClock clock;
@@ -167,6 +184,7 @@ struct Rig {
       {.server = {}, .version = "1.2.3", .process = 77, .process_figures = [] {
          return ProcessFigures{uint64_t{3} << 19, Duration::millis(1'500), Duration::micros(20)};
        }}};
+  http::Router routes;
   std::map<std::string, std::unique_ptr<TestPeer>> peers;
 };
 

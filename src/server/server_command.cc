@@ -29,6 +29,7 @@ constexpr std::string_view kServerHelp =
 
 Runs one node in the foreground. SIGTERM and SIGINT stop it gracefully; a second
 signal stops it at once. To stop all nodes of a cluster together, use SIGUSR1.
+SIGHUP reads the certificate, its key and the authority again.
 Flags override the environment, and the environment overrides the file:
 
   quorate server --config /etc/quorate.conf
@@ -139,7 +140,8 @@ int run(Config config, const std::vector<std::string>& doubts) {
     log.error("failed", {{"why", "cannot join: " + joined.to_string()}});
     return exit_code_of(joined);
   }
-  Result<std::unique_ptr<Assembly>> opened = Assembly::open(config, log, {.ends_by_itself = true});
+  Result<std::unique_ptr<Assembly>> opened =
+      Assembly::open(config, log, {.ends_by_itself = true, .owns_heap = true});
   if (!opened.ok()) {
     log.error("failed", {{"why", opened.status().message()}});
     return exit_code_of(opened.status());
@@ -152,10 +154,10 @@ int run(Config config, const std::vector<std::string>& doubts) {
   }
   const os::Signals signals(assembly.loop(), {SIGTERM, SIGINT, SIGUSR1, SIGHUP}, [&](int signal) {
     if (signal == SIGHUP) {  // hooks that renew certificates send it
-      log.warning(
-          "signal",
-          {{"what",
-            "SIGHUP reloads nothing: restart the node to use new settings or certificates"}});
+      const Status reloaded = assembly.reload_certificates();
+      reloaded.ok()
+          ? log.info("reload", {{"certificate", config.tls_certificate}})
+          : log.warning("reload", {{"what", "nothing was reloaded"}, {"why", reloaded.message()}});
       return;
     }
     assembly.stop(signal == SIGUSR1 ? Assembly::Others::kStopToo : Assembly::Others::kGoOn);
@@ -187,7 +189,7 @@ std::vector<std::string> doubts_of(const Config& config, const ConfigSources& so
     doubts.push_back("the certificate " + config.tls_certificate +
                      (*days < 0 ? " has expired: other nodes and clients refuse it. Create"
                                 : " expires in " + std::to_string(*days) + " days: create") +
-                     " a new one with 'quorate certs', and restart node by node");
+                     " a new one with 'quorate certs', and send SIGHUP to the node");
   }
   return doubts;
 }

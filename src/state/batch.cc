@@ -38,6 +38,15 @@ CommandKey CommandKey::from_bytes(std::string_view bytes) {
   return key;
 }
 
+CommandKey CommandKey::in_epoch(uint64_t epoch) const {
+  if (none()) {
+    return *this;
+  }
+  CommandKey key = of(std::string(name()) + std::to_string(epoch));
+  std::copy(bytes_.end() - kAgeBytes, bytes_.end(), key.bytes_.end() - kAgeBytes);
+  return key;
+}
+
 uint8_t BatchWriter::level() const {
   return empty() ? 0 : static_cast<uint8_t>(static_cast<uint8_t>(payload_.front()) - kFirstLevel);
 }

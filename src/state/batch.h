@@ -34,6 +34,9 @@ class CommandKey {
   // Before: bytes.size() == kBytes.
   [[nodiscard]] static CommandKey from_bytes(std::string_view bytes);
 
+  // Another key of the same age, for a command that is encoded differently in each epoch.
+  [[nodiscard]] CommandKey in_epoch(uint64_t epoch) const;
+
   // All zeros mean that there is no key; of() never returns that.
   [[nodiscard]] bool none() const { return bytes_ == std::array<char, kBytes>{}; }
   [[nodiscard]] std::string_view view() const { return {bytes_.data(), bytes_.size()}; }

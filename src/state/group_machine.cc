@@ -219,7 +219,9 @@ static bool is_for_now(std::string_view answer) {
   return row_of(code).retry == Retry::kSafe || code == Code::kQuotaExceeded;
 }
 
-Status GroupMachine::apply_one(const BatchCommand& command, const Moment& moment, bool is_heard) {
+Status GroupMachine::apply_one(BatchCommand& command, const Moment& moment, bool is_heard) {
+  // A retry may carry another epoch than the first attempt, and is still the same command.
+  const Routing routing = take_routing(command.body);
   const bool gated = !command.session.none() || !command.key.none();
   if (gated) {
     Sessions::Verdict verdict = sessions_.admit(command, moment, answer_);
@@ -227,7 +229,9 @@ Status GroupMachine::apply_one(const BatchCommand& command, const Moment& moment
       return std::move(verdict.refusal);
     }
   }
-  if (command.service == ServiceId::kNode) {
+  if (!routing.none() && !is_current(routing)) {
+    encode_status(misrouted(), answer_);
+  } else if (command.service == ServiceId::kNode) {
     sessions_.apply(command.body, moment, answer_);
   } else {
     Hosted* const machine = own(command.service);
@@ -237,7 +241,9 @@ Status GroupMachine::apply_one(const BatchCommand& command, const Moment& moment
     }
     last_ = command.service;
     // The gate stores the answer as state, even if no client waits for it here.
+    const uint64_t work = machine->work();
     is_known_ = machine->apply(command.body, moment, is_heard || gated ? &answer_ : nullptr);
+    work_max_ = std::max(work_max_, machine->work() - work);
     if (!is_known_ && MUTANT(unknown_commands_are_refused)) {
       is_known_ = true;
       return Status(Code::kInvalidArgument, "not a command");
@@ -259,10 +265,20 @@ Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
   if (machine == nullptr) {
     return Status(Code::kInvalidArgument, "this group has no such service");
   }
-  if (!answer_ready_query(query, *machine, answer)) {
+  if (!is_current(take_routing(query))) {
+    encode_status(misrouted(), answer);
+  } else if (!answer_ready_query(query, *machine, answer)) {
     machine->query(query, now, answer);
   }
   return Status::success();
+}
+
+bool GroupMachine::is_current(const Routing& routing) const {
+  if (routing.none()) {
+    return true;
+  }
+  const Hosted* const owner = service(routing.owner);
+  return routing.epoch == (owner == nullptr ? 0 : owner->epoch_of(routing.subject));
 }
 
 const Hosted* GroupMachine::service(ServiceId service) const {
@@ -487,6 +503,7 @@ uint64_t GroupMachine::digest() const {
 }
 
 void GroupMachine::check_invariants() const {
+  ASSERT(work_max_ <= kCommandWorkMax, "every command keeps to the budget");
   sessions_.check_invariants();
   for (const auto& machine : machines_) {
     if (machine != nullptr) {

@@ -8,6 +8,8 @@
 //   1. Equal payloads and moments in equal order give equal digests and equal snapshot bytes.
 //   2. A command is applied at most once per (session, sequence) and per key while those are kept.
 //   3. A refusal by the gate applies nothing.
+//   4. A request with an outdated epoch (routing.h) is refused, and its refusal is not kept.
+//   5. No command needs more than kCommandWorkMax (check_invariants).
 //
 // Image: magic "QGM1", the format level of the newest command in it u8, then frames (service u8,
 // length u32, bytes), parts in the order of their service numbers, then 0xff and the digest u64.
@@ -24,6 +26,7 @@
 #include "state/batch.h"
 #include "state/machine.h"
 #include "state/registry.h"
+#include "state/routing.h"
 #include "state/sessions.h"
 
 namespace quorate::service {
@@ -69,6 +72,9 @@ class GroupMachine {
   [[nodiscard]] Status query(ServiceId service, std::string_view query, Stamp now,
                              std::string& answer) const;
 
+  // True if the group has the epoch that a request carries.
+  [[nodiscard]] bool is_current(const Routing& routing) const;
+
   // The machine of a service for reads in place, valid until the next command. It may be one that
   // is always empty. Null if the group has no such service.
   [[nodiscard]] const Hosted* service(ServiceId service) const;
@@ -98,6 +104,8 @@ class GroupMachine {
   [[nodiscard]] uint64_t digest() const;
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const;
+  // The work of the costliest command that this replica has applied.
+  [[nodiscard]] uint64_t work_max() const { return work_max_; }
 
  private:
   // The position of the restore in the image.
@@ -120,7 +128,7 @@ class GroupMachine {
     return {machines_.data(), machines_end_};
   }
   // Sets is_known_ to false if this release does not know the command.
-  [[nodiscard]] Status apply_one(const BatchCommand& command, const Moment& moment, bool is_heard);
+  [[nodiscard]] Status apply_one(BatchCommand& command, const Moment& moment, bool is_heard);
   [[nodiscard]] Status restore_header(std::string_view& piece);
   [[nodiscard]] Status restore_part(uint8_t part, std::string_view bytes);
   [[nodiscard]] Status restore_fail(std::string message);
@@ -131,6 +139,7 @@ class GroupMachine {
   std::array<std::unique_ptr<Hosted>, kServicesMax> machines_;
   size_t machines_end_ = 0;            // behind the last that is there
   ServiceId last_ = ServiceId::kNode;  // of the newest command: likely that of the next; no state
+  uint64_t work_max_ = 0;
   bool is_known_ = true;
   uint8_t level_ = 0;   // the highest of all payloads so far (machine.h)
   std::string answer_;  // of the command at hand; reused, so that no command allocates

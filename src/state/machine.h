@@ -51,6 +51,12 @@ inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 //     the entry and differing from the others from then on.
 inline constexpr uint8_t kFormatLevel = 0;
 
+// The budget of one command of any service, in lookups and steps of its table (Table::work()): a
+// replica yields to other groups only between two commands, and this is about a tenth of a second.
+// A verb that could need more must run in steps, or have limits that refuse such a request. The
+// simulator and the fuzzer of the machines fail if a command has needed more.
+inline constexpr uint64_t kCommandWorkMax = 500'000;
+
 // The position of a command in the history.
 //
 // Stamps come from the clock of the present leader, so they may leap when the leader changes, and
@@ -129,6 +135,10 @@ class Hosted {
   [[nodiscard]] virtual uint64_t news() const { return 0; }
   // The number of clients waiting for this subject (a queue, say) that may continue now.
   [[nodiscard]] virtual uint64_t ready(std::string_view) const { return 0; }
+  // Grows with the work of commands and queries; see kCommandWorkMax.
+  [[nodiscard]] virtual uint64_t work() const { return 0; }
+  // The epoch that requests about this subject must carry (routing.h).
+  [[nodiscard]] virtual uint64_t epoch_of(uint64_t) const { return 0; }
   // There may be one source at a time.
   [[nodiscard]] virtual std::unique_ptr<SnapshotSource> freeze() = 0;
   // restore_begin() empties the machine; the pieces may have any size; restore_end() returns an

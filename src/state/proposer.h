@@ -88,6 +88,11 @@ class Proposer {
   // whose listener is never called must poll.
   virtual void add_listener(AppliedListener&) {}
   virtual void remove_listener(AppliedListener&) {}
+  // Work in the background has failed, and will be tried again. `work` is a literal of one word,
+  // which names it in the log and in a metric.
+  virtual void note_retry(std::string_view /*work*/, const Status&) {}
+  // True while commands that may make the state of this service larger must be refused.
+  [[nodiscard]] virtual bool is_short_of_memory(ServiceId) const { return false; }
   // The fast way to read, without a copy or a callback.
   [[nodiscard]] virtual LocalRead read_here(GroupId group, ServiceId service, ReadMode mode) = 0;
   // Data groups are numbered 1..groups(); group 0 is the meta group.

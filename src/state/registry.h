@@ -204,6 +204,18 @@ class HostedMachine final : public Hosted {
     }
     return 0;
   }
+  [[nodiscard]] uint64_t work() const override {
+    if constexpr (requires { machine_.work(); }) {
+      return machine_.work();
+    }
+    return 0;
+  }
+  [[nodiscard]] uint64_t epoch_of(uint64_t subject) const override {
+    if constexpr (requires { machine_.epoch_of(subject); }) {
+      return machine_.epoch_of(subject);
+    }
+    return 0;
+  }
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze() override { return machine_.freeze(); }
   void restore_begin() override { machine_.restore_begin(); }
   [[nodiscard]] Status restore_piece(std::string_view piece) override {

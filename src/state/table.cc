@@ -124,6 +124,7 @@ uint64_t Table::digest_of(std::string_view key, std::string_view record) {
 }
 
 Table::Place Table::locate(std::string_view key) const {
+  ++work_;
   ASSERT(key.size() <= kKeyBytesMax);
   Place place;
   place.key_ = key;

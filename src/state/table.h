@@ -101,28 +101,34 @@ class Table {
   class Cursor {
    public:
     [[nodiscard]] bool valid() const { return at_.valid(); }
-    [[nodiscard]] std::string_view key() const { return entries_->key(at_.ref()); }
-    [[nodiscard]] std::string_view record() const { return entries_->record(at_.ref()); }
-    void next() { at_.next(); }
-    void previous() { at_.previous(); }
+    [[nodiscard]] std::string_view key() const { return table_->entries_.key(at_.ref()); }
+    [[nodiscard]] std::string_view record() const { return table_->entries_.record(at_.ref()); }
+    void next() {
+      ++table_->work_;
+      at_.next();
+    }
+    void previous() {
+      ++table_->work_;
+      at_.previous();
+    }
 
    private:
     friend class Table;
-    Cursor(const Entries& entries, OrderedIndex::Cursor at) : entries_(&entries), at_(at) {}
-    const Entries* entries_;
+    Cursor(const Table& table, OrderedIndex::Cursor at) : table_(&table), at_(at) { ++table.work_; }
+    const Table* table_;
     OrderedIndex::Cursor at_;
   };
-  [[nodiscard]] Cursor first() const { return {entries_, order_.first()}; }
-  [[nodiscard]] Cursor last() const { return {entries_, order_.last()}; }
+  [[nodiscard]] Cursor first() const { return {*this, order_.first()}; }
+  [[nodiscard]] Cursor last() const { return {*this, order_.last()}; }
   [[nodiscard]] Cursor at_or_after(std::string_view key) const {
-    return {entries_, order_.at_or_after(key)};
+    return {*this, order_.at_or_after(key)};
   }
-  [[nodiscard]] Cursor before(std::string_view key) const { return {entries_, order_.before(key)}; }
+  [[nodiscard]] Cursor before(std::string_view key) const { return {*this, order_.before(key)}; }
 
   // A random entry with begin <= key < end, each with the same probability: see OrderedIndex.
   [[nodiscard]] Cursor any_between(std::string_view begin, std::string_view end,
                                    uint64_t chance) const {
-    return {entries_, order_.any_between(begin, end, chance)};
+    return {*this, order_.any_between(begin, end, chance)};
   }
 
   [[nodiscard]] size_t size() const { return order_.size(); }
@@ -130,6 +136,8 @@ class Table {
   [[nodiscard]] uint64_t bytes() const { return bytes_; }
   [[nodiscard]] size_t memory_bytes() const;
   [[nodiscard]] uint64_t digest() const { return digest_; }
+  // The lookups and steps of cursors so far (kCommandWorkMax). It is no part of the state.
+  [[nodiscard]] uint64_t work() const { return work_; }
 
   // Returns a source for the image of this moment, which is written while the table changes. There
   // may be one at a time; it must not outlive the table, nor a clear() or restore_begin().
@@ -192,6 +200,7 @@ class Table {
   OrderedIndex order_;
   uint64_t bytes_ = 0;
   uint64_t digest_ = 0;
+  mutable uint64_t work_ = 0;
   std::unique_ptr<Freeze> freeze_;
   Restore restore_;
 };

@@ -35,6 +35,11 @@ struct VerbInfo {
   void (*ask)(FieldSource& source) = nullptr;
   // An answer as an example.
   void (*show)(FieldSink& sink) = nullptr;
+
+  // True if it changes settings, or removes an object. The audit log records such calls.
+  [[nodiscard]] bool administers() const {
+    return !is_query && (verb.rights & rights::kAdmin) != 0;
+  }
 };
 
 namespace detail {

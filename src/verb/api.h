@@ -106,9 +106,9 @@ class Api : public AnyCalls {
   }
 
  protected:
-  // The refusal that call() gives before it sends anything: rights, fence, limits.
+  // The checks before anything is sent: rights, fence, memory, limits.
   template <class V>
-  [[nodiscard]] static Status refusal_of_call(const V& verb, const CallOptions& options);
+  [[nodiscard]] Result<Checked<V>> admit(const V& verb, const CallOptions& options) const;
   [[nodiscard]] Proposer& proposer() const { return proposer_; }
   // One kind of answer among the encoded answers of the machine.
   template <class Answer>
@@ -121,6 +121,8 @@ class Api : public AnyCalls {
   }
 
  private:
+  template <class V>
+  uint64_t route(Checked<V> checked, const CallOptions& options, DoneOf<V> done);
   template <class V>
   void propose(const V& verb, const CallOptions& options, DoneOf<V> done);
   template <class V>
@@ -175,17 +177,24 @@ class Api : public AnyCalls {
 template <class M>
 template <class V>
 uint64_t Api<M>::call(const V& verb, const CallOptions& options, DoneOf<V> done) {
-  const Status refusal = refusal_of_call(verb, options);
-  if (!refusal.ok()) {
-    done(Result<typename V::Answer>(refusal), Origin{});
+  const Result<Checked<V>> checked = admit(verb, options);
+  if (!checked.ok()) {
+    done(Result<typename V::Answer>(checked.status()), Origin{});
     return 0;
   }
+  return route(*checked, options, std::move(done));
+}
+
+template <class M>
+template <class V>
+uint64_t Api<M>::route(Checked<V> checked, const CallOptions& options, DoneOf<V> done) {
   if constexpr (Spreading<M>) {
     uint64_t waiting = 0;
-    if (spread_.take(verb, options, done, waiting)) {
+    if (spread_.take(checked, options, done, waiting)) {
       return waiting;
     }
   }
+  const V& verb = *checked;
   if constexpr (Waiting<V>) {
     return wait(verb, options, std::move(done));
   } else if constexpr (kIsQuery<V>) {
@@ -204,7 +213,7 @@ uint64_t Api<M>::call(const V& verb, const CallOptions& options, DoneOf<V> done)
 
 template <class M>
 template <class V>
-Status Api<M>::refusal_of_call(const V& verb, const CallOptions& options) {
+Result<Checked<V>> Api<M>::admit(const V& verb, const CallOptions& options) const {
   if (options.caller != nullptr) {
     RETURN_IF_ERROR(permit(options.caller, M::kService, verb));
     RETURN_IF_ERROR(permit_fence(options.caller, options.fence));
@@ -215,7 +224,10 @@ Status Api<M>::refusal_of_call(const V& verb, const CallOptions& options) {
     }
     RETURN_IF_ERROR(check(options.fence));
   }
-  return check(verb);
+  if (may_grow(verb) && proposer_.is_short_of_memory(M::kService)) {
+    return short_of_memory();
+  }
+  return Checked<V>::of(verb);
 }
 
 // ---- commands -----------------------------------------------------------------------------------
@@ -262,13 +274,19 @@ void Api<M>::propose_to(GroupId group, const Command& command, const CallOptions
   std::string body = std::exchange(scratch_, {});  // a callback may come back in meanwhile
   body.clear();
   const uint8_t level = write_verb<typename M::Command>(command, body);
+  // A node whose copy lags encodes a retry differently. Under the same key the group would refuse
+  // it for good, as another request; under its own it is refused as misplaced, and sent again.
+  CommandKey key = options.key;
+  if constexpr (requires { command.epoch(); }) {
+    key = key.in_epoch(command.epoch());
+  }
   proposer_.propose({.group = group,
                      .service = M::kService,
                      .session = options.session,
                      .sequence = options.sequence,
                      .body = body,
                      .timeout = options.timeout,
-                     .key = options.key,
+                     .key = key,
                      .level = level},
                     reader(std::move(done)));
   scratch_ = std::move(body);

@@ -21,7 +21,7 @@ struct Paint {
   using Answer = Done;
   static constexpr Verb kVerb = {.name = "paint", .text = "Paint a wall."};
   std::string_view wall = {};
-  static void fields(auto& self, auto& io) { io("wall", self.wall); }
+  static constexpr void fields(auto& self, auto& io) { io("wall", self.wall); }
   bool operator==(const Paint&) const = default;
 };
 
@@ -35,7 +35,7 @@ struct NewPaint {
   std::string_view wall = {};
   uint64_t colour = 0;
   uint64_t coats = 0;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("wall", self.wall);
     io("colour", self.colour, kColour);
     io("coats", self.coats, kCoats);
@@ -83,7 +83,7 @@ struct PaintAll {
   static constexpr Verb kVerb = {
       .name = "paint_all", .text = "Paint walls.", .version = 2, .levels = {0, 3, 5}};
   std::vector<NewPaint> walls = {};
-  static void fields(auto& self, auto& io) { io("walls", self.walls); }
+  static constexpr void fields(auto& self, auto& io) { io("walls", self.walls); }
   bool operator==(const PaintAll&) const = default;
 };
 

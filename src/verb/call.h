@@ -11,6 +11,8 @@
 //                                          did not receive
 //   subject()                              what a waiting client waits for, as ready() of the
 //                                          machine takes it; else the name that the verb is about
+//   kMayGrow, or may_grow()                the command may make the state larger, and is refused
+//                                          while the node is short of memory
 //   kIsHeartbeat                           a query that keeps whom it names alive: only the leader
 //                                          answers it
 //
@@ -50,6 +52,20 @@ template <class Answer>
 using OnAnswer = UniqueFunction<void(const Result<Answer>&, const Origin&)>;
 template <class V>
 using DoneOf = OnAnswer<typename V::Answer>;
+
+template <class V>
+[[nodiscard]] bool may_grow(const V& verb) {
+  if constexpr (requires { verb.may_grow(); }) {
+    return verb.may_grow();
+  } else {
+    return requires { V::kMayGrow; };
+  }
+}
+[[nodiscard]] inline Status short_of_memory() {
+  return Status(Code::kResourceExhausted,
+                "this node is short of memory and takes no writes that need more; delete data, or "
+                "try later");
+}
 
 template <class V>
 concept Stepwise = requires(V& verb, const typename V::Answer& step, typename V::Answer& total) {

@@ -171,4 +171,25 @@ template <class T>
   return explain.status();
 }
 
+// Checked: a view of a verb that is within its limits. Only of() makes one. Code that routes a
+// request, or looks something up for it, takes this type, and so cannot run before the check.
+template <class V>
+class Checked {
+ public:
+  // The verb must outlive the result.
+  [[nodiscard]] static Result<Checked> of(const V& verb) {
+    RETURN_IF_ERROR(check(verb));
+    return Checked(verb);
+  }
+  static Result<Checked> of(const V&&) = delete;
+
+  const V& operator*() const { return *verb_; }
+  const V* operator->() const { return verb_; }
+
+ private:
+  explicit Checked(const V& verb) : verb_(&verb) {}
+
+  const V* verb_;
+};
+
 }  // namespace quorate::service

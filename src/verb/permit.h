@@ -86,8 +86,52 @@ template <class V>
 [[nodiscard]] Status not_permitted(const Caller& caller, std::string_view verb,
                                    std::string_view name);
 
-// Needs: what a verb needs, held against what the caller may do. A verb whose fields need different
-// rights, or that is about a range of names, says so by a method `void need(auto& needs) const`.
+// Finds out at compile time whether a verb has a field that is marked as a resource.
+struct HasResource {
+  template <class T>
+  constexpr void operator()(std::string_view, const T&, const Rule& rule = kAnyValue) {
+    found = found || rule.resource == Resource::kName;
+  }
+  // A part without a name of its own, such as the owner of a lock, has its fields among the others.
+  template <class T>
+  requires requires(const T& part, HasResource& io) { T::fields(part, io); }
+  constexpr void operator()(const char (&)[1], const T& part) { T::fields(part, *this); }
+
+  bool found = false;
+};
+
+template <class V>
+consteval bool has_resource() {
+  const V verb;
+  HasResource io;
+  V::fields(verb, io);
+  return io.found;
+}
+
+// Tells `needs` each right that a declared verb needs. A verb whose fields need different rights,
+// or that is about a range of names, says so by a method `void need(auto& needs) const`. A verb
+// that would need nothing, and so be open to every caller, does not compile.
+template <class V, class Sink>
+void state_needs(const V& verb, Sink& needs) {
+  if constexpr (requires { verb.need(needs); }) {
+    verb.need(needs);
+  } else {
+    static_assert(has_resource<V>(), "mark a field as Resource::kName, or declare need()");
+    uint8_t wanted = V::kVerb.rights;
+    if constexpr (requires { verb.rights(); }) {
+      wanted = verb.rights();
+    } else {
+      static_assert(V::kVerb.rights != 0, "kVerb must name the rights that the verb needs");
+    }
+    auto visit = [&](uint64_t scope, std::string_view name) {
+      needs.name(wanted, Strong<struct ScopeTag, uint64_t>(scope), name);
+    };
+    ResourcesOf io(visit);
+    V::fields(verb, io);
+  }
+}
+
+// Needs: what a verb needs, held against what the caller may do.
 class Needs {
  public:
   Needs(const Caller& caller, ServiceId service) : caller_(caller), service_(service) {}
@@ -101,17 +145,7 @@ class Needs {
       refuse("");
     } else {
       verb_ = V::kVerb.name;
-      if constexpr (requires { verb.need(*this); }) {
-        verb.need(*this);
-      } else {
-        uint8_t wanted = V::kVerb.rights;
-        if constexpr (requires { verb.rights(); }) {
-          wanted = verb.rights();
-        }
-        auto visit = [&](uint64_t scope, std::string_view name) { may(wanted, scope, name); };
-        ResourcesOf io(visit);
-        V::fields(verb, io);
-      }
+      state_needs(verb, *this);
     }
   }
 

@@ -125,6 +125,7 @@ class Effort:
     def patience(self) -> float:
         """Seconds for the next try, which the node is told: then it says why it cannot do it in
         time, while somebody still listens."""
+        self._call.headers["Quorate-Cluster"] = self._route.cluster
         left = self._deadline - time.monotonic()
         timeout = max(left if self._call.once else min(left, self._try_timeout), 0.001)
         if not self._call.once and "timeout=" not in self._call.path:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Iterable, List, NamedTuple, Optional, Tuple, Union
+from typing import Dict, Iterable, List, NamedTuple, Optional, Tuple, Union
 
 Nodes = Union[str, Iterable[str]]
 
@@ -48,6 +48,17 @@ class Route:
     def __init__(self, nodes: List[Node]) -> None:
         self._nodes, self._position = nodes, 0
         self.node = nodes[0]
+        self.cluster = "any"  # the identity that requests ask for; nodes of others refuse them
+        self._said: Dict[Node, str] = {}
+
+    def learn(self, node: Node, cluster: Optional[str]) -> None:
+        """The first response says which cluster this is. If most nodes belong to one other cluster
+        later, that one has replaced it, as after a restore."""
+        if not cluster or self._said.get(node) == cluster:
+            return
+        self._said[node] = cluster
+        if self.cluster == "any" or 2 * list(self._said.values()).count(cluster) > len(self._nodes):
+            self.cluster = cluster
 
     def leave(self, node: Node) -> None:
         """Goes to the next node, if `node` is still the one."""

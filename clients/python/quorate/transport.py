@@ -76,6 +76,7 @@ class Transport:
             node = self._route.node
             try:
                 answer = self._try(node, call, effort.patience())
+                self._route.learn(node, answer.header("quorate-cluster"))
                 if is_good(call, answer):
                     return call.parse(answer)
                 pause = effort.failed(node, answer)

@@ -27,6 +27,10 @@ struct NodeStatus {
   uint32_t weight = 0;
   uint32_t replicas = 0;  // groups that it holds a replica of
   uint32_t leaders = 0;   // groups that it leads
+  bool ready = false;     // as it has said within the last seconds
+  std::string ready_why = {};
+  // Empty if every group would keep a majority of ready nodes without it; otherwise the reason.
+  std::string must_run = {};
 };
 
 struct PeerStatus {
@@ -63,8 +67,8 @@ struct GroupStatus {
 struct ClusterStatus {
   NodeId node;  // who answers
   std::string version = {};
-  uint64_t cluster_id = 0;
-  uint64_t generation = 0;  // of the cluster's map
+  std::string identity = {};  // of the cluster; empty while this node does not know it
+  uint64_t generation = 0;    // of the cluster's map
   NodeId meta_leader;
   uint32_t replication = 0;
   uint32_t partitions = 0;  // of the default keyspace
@@ -116,6 +120,9 @@ class Admin {
   [[nodiscard]] virtual const Metrics& metrics() = 0;
   // The HTTP address of the node that leads a group; empty if that is not known.
   [[nodiscard]] virtual std::string leader_http(GroupId group) = 0;
+
+  // A client has completed a backup just now.
+  virtual void note_backup() = 0;
 
   virtual void add_node(const NodeRequest& request, Done done) = 0;
   // Moves the node's replicas away first; with `force`, removes it at once, for a machine that will

@@ -46,11 +46,12 @@ std::string deed_of(std::string_view method, std::string_view target) {
   return std::string(method).append(" ").append(target.substr(0, target.find('?')));
 }
 
-// True for requests that change the cluster itself. The audit log records them.
+// True for requests that change the cluster itself, or the settings of an object. The audit log
+// records them.
 bool changes_cluster(const LiveExchange& exchange) {
   const Router::Route* const route = exchange.route();
-  return route != nullptr && route->text.access == Access::kAdmin && !route->text.reads &&
-         exchange.request().method != Method::kGet;
+  return route != nullptr && (route->text.access == Access::kAdmin || route->text.administers) &&
+         !route->text.reads && exchange.request().method != Method::kGet;
 }
 
 }  // namespace

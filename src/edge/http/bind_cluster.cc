@@ -20,7 +20,9 @@ void write_node(const NodeStatus& node, JsonWriter& json) {
   json.field("alive", node.alive).field("raft", node.raft_address);
   json.field("http", node.http_address).field("resp", node.resp_address);
   json.field("label", node.label).field("weight", node.weight);
-  json.field("replicas", node.replicas).field("leaders", node.leaders).end_object();
+  json.field("replicas", node.replicas).field("leaders", node.leaders);
+  json.field("ready", node.ready).field("ready_why", node.ready_why);
+  json.field("may_stop", node.must_run.empty()).field("may_stop_why", node.must_run).end_object();
 }
 
 void write_ids(std::string_view name, const std::vector<NodeId>& nodes, JsonWriter& json) {
@@ -63,7 +65,7 @@ void write_group(const GroupStatus& group, JsonWriter& json) {
 
 void write_status(const ClusterStatus& status, JsonWriter& json) {
   json.field("node", status.node.value()).field("version", status.version);
-  json.field("cluster", std::to_string(status.cluster_id)).field("generation", status.generation);
+  json.field("cluster", status.identity).field("generation", status.generation);
   json.field("leader", status.meta_leader.value()).field("replication", status.replication);
   json.field("partitions", status.partitions);
   json.field("uptime_seconds", status.uptime.millis() / 1000).field("ready", status.ready);
@@ -285,6 +287,12 @@ Status transfer(Admin& admin, const Request& request, const Responder& responder
   return Status::success();
 }
 
+Status note_backup(Admin& admin, const Request&, const Responder& responder) {
+  admin.note_backup();
+  send_object(responder, [](JsonWriter&) {});
+  return Status::success();
+}
+
 Status rebalance(Admin& admin, const Request&, const Responder& responder) {
   admin.rebalance(answer_with(responder));
   return Status::success();
@@ -332,8 +340,9 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/readyz",
       .group = "Cluster",
-      .summary = "200 when this node can serve linearizable requests, else 503 and the reason; "
-                 "for load balancers.",
+      .summary = "200 when this node serves linearizable requests and has caught up, else 503 and "
+                 "the reason; "
+                 "for load balancers and rolling restarts.",
       .answer_example = "ready",
       .access = Access::kAnyone},
      get_ready,
@@ -398,6 +407,13 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
       .answer_example = kChangedExample,
       .access = Access::kAdmin},
      rebalance},
+    {{.method = Method::kPost,
+      .pattern = "/cluster/backups",
+      .group = "Cluster",
+      .summary = "Record that a backup was completed now, for the metric of its age.",
+      .answer_example = "{}",
+      .access = Access::kAdmin},
+     note_backup},
     {{.method = Method::kPost,
       .pattern = "/cluster/replication",
       .group = "Cluster",

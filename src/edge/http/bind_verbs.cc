@@ -135,7 +135,8 @@ void bind(std::shared_ptr<Route> route, Router& router) {
                           .body = route->body.empty() ? Body::kNone : Body::kJson,
                           .body_example = route->body,
                           .answer_example = route->answer,
-                          .waits = route->verb.may_wait || verb.waits};
+                          .waits = route->verb.may_wait || verb.waits,
+                          .administers = route->verb.administers()};
   router.add(text, [route, text](const Request& request, const Responder& responder) {
     const Status status = check_query(request, text.parameters);
     status.ok() ? run(*route, request, responder) : responder.fail(status);

@@ -56,6 +56,7 @@ class RecordingAdmin final : public Admin {
     said = "transfer " + std::to_string(group.value()) + " " + std::to_string(target.value());
     done(Changed());
   }
+  void note_backup() override {}
   void rebalance(Done done) override {
     said = "rebalance";
     done(Changed());

@@ -55,6 +55,19 @@ Status check_once_each(const Request& request) {
   return Status::success();
 }
 
+// An address may lead to another cluster than before. A node that does not know its own yet would
+// keep the request until it does.
+Status check_cluster(const Request& request, const ServerOptions& options) {
+  const std::string_view wanted = request.header(kClusterHeader).value_or("any");
+  const std::string own = wanted == "any" ? std::string() : options.identity();
+  if (wanted == "any" || wanted == own) {
+    return Status::success();
+  }
+  return Status(Code::kUnavailable,
+                own.empty() ? "this node does not know yet which cluster it belongs to"
+                            : "this node belongs to another cluster than the client has used");
+}
+
 }  // namespace
 
 Connection::Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<Stream> stream,
@@ -262,6 +275,8 @@ void Connection::route(const std::shared_ptr<LiveExchange>& exchange) {
   } else if (match.bad_encoding) {
     exchange->send(error_response(Status(
         Code::kInvalidArgument, "a percent sign in a path must be followed by two hex digits")));
+  } else if (const Status own = check_cluster(exchange->request(), shared_->options); !own.ok()) {
+    exchange->send(error_response(own));
   } else {
     Router::Route* found = match.route;
     exchange->set_match(found, std::move(*target), std::move(match));

@@ -39,6 +39,12 @@ void encode_body(const Request& request, Response& response) {
   }
 }
 
+void name_cluster(const Request& request, const ServerOptions& options, Response& response) {
+  if (request.header(kClusterHeader).has_value()) {
+    response.headers.emplace_back(kClusterHeader, options.identity());
+  }
+}
+
 }  // namespace
 
 void Connection::append_head(const Response& response, bool keep_alive, Length length) {
@@ -80,6 +86,7 @@ void Connection::answer(const LiveExchange& exchange, Response response) {
         Status(Code::kResourceExhausted,
                "too many responses of this node wait for clients that do not read them"));
   }
+  name_cluster(exchange.request(), shared_->options, response);
   append_head(response, keep_alive, Length::kKnown);
   if (exchange.request().method != Method::kHead && !has_no_body(response.status)) {
     output().add(std::move(response.body));
@@ -120,6 +127,7 @@ bool Connection::begin_stream(LiveExchange& exchange, Response response,
   admit_at_ = exchange.request().caller == nullptr ? Instant::never() : shared_->now();
   const std::string first = std::move(response.body);
   response.body.clear();
+  name_cluster(exchange.request(), shared_->options, response);
   append_head(response, stream_keep_alive_,
               stream_chunked_ ? Length::kChunked : Length::kUntilClose);
   state_ = State::kStreaming;

@@ -51,6 +51,7 @@ struct RouteText {
   bool changes = false;      // though it is a GET
   bool waits = false;  // for something to happen: how long it takes says nothing about the server
   bool reads = false;  // and changes nothing, though it is a POST
+  bool administers = false;  // an object of a service, so that the audit log records it
 };
 [[nodiscard]] constexpr RouteText waiting(RouteText text) {
   text.waits = true;

@@ -14,6 +14,7 @@
 
 #include <boost/asio/io_context.hpp>
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -34,6 +35,10 @@
 
 namespace quorate::edge::http {
 
+// A request with this header is only for the cluster with that identity, or with "any" for every
+// cluster. Its response has the header too, with the identity of this one.
+inline constexpr std::string_view kClusterHeader = "Quorate-Cluster";
+
 struct ServerOptions {
   size_t connections_max = limits::kConnectionsMax;
   size_t header_bytes_max = limits::kHttpHeaderBytesMax;
@@ -48,6 +53,8 @@ struct ServerOptions {
   Gate* gate = nullptr;                             // null: access is not controlled
   // The allowed host names of requests if there is no gate. None: any name.
   std::optional<Hosts> hosts;
+  // Returns the identity of the cluster, or an empty text while this node does not know it.
+  std::function<std::string()> identity = [] { return std::string(); };
 };
 
 class Server {

@@ -80,7 +80,7 @@ class HttpsServer : public ::testing::Test {
   uint16_t start(const std::string& client_authority = {}) {
     server_ = std::make_unique<Server>(loop_, clock_, router_, ServerOptions(), nullptr);
     ListenOptions options;
-    options.tls = {certificate_, key_, client_authority};
+    options.tls = *Tls::load({certificate_, key_, client_authority});
     const Result<uint16_t> port = server_->listen(options);
     EXPECT_TRUE(port.ok()) << port.status().to_string();
     thread_ = std::thread([this] { loop_.run(); });
@@ -157,7 +157,7 @@ TEST_F(HttpsServer, says_which_file_is_wrong) {
                             {certificate_, certificate_, ""},
                             {certificate_, key_, directory_ + "/none.pem"}};
   for (const TlsFiles& files : wrong) {
-    const auto loaded = load_tls(files);
+    const auto loaded = Tls::load(files);
     ASSERT_FALSE(loaded.ok());
     EXPECT_FALSE(loaded.status().message().empty());
   }

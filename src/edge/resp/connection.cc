@@ -14,6 +14,8 @@ namespace {
 constexpr size_t kInputBytesIdle = 4 * 1024;
 constexpr size_t kInputBytesBusy = 16 * 1024;
 constexpr size_t kSlotsFirst = 16;
+// Commands of other clients wait in the same logs behind those that a connection has under way.
+constexpr size_t kAskedBytesMax = 2 * 1024 * 1024;
 
 // Redis's limits for clients that are not logged in. An AUTH or HELLO with a token or the longest
 // password is much smaller.
@@ -61,7 +63,8 @@ void Connection::set_known(bool known) {
 
 // The limits for input after an AUTH depend on its outcome, so that input must wait.
 bool Connection::may_take() const {
-  return (is_known_ || in_flight() == 0) && in_flight() < limits::kRespInFlightMax;
+  return (is_known_ || in_flight() == 0) && in_flight() < limits::kRespInFlightMax &&
+         asked_bytes_ < kAskedBytesMax;
 }
 
 bool Connection::take_next() {
@@ -88,10 +91,15 @@ void Connection::offer(Arguments arguments) {
   if (skip_ == Skip::kNext) {
     skip_ = Skip::kThis;
   }
+  const Ticket first = next_;
   held_ = session_->take(arguments) == Session::Taken::kLater;
   ASSERT(!held_ || in_flight() > 0, "who waits, waits for something");
   if (held_) {
     return;
+  }
+  if (next_ != first && is_awaited(next_ - 1)) {
+    slot(next_ - 1).asked = parser_.consumed();
+    asked_bytes_ += parser_.consumed();
   }
   set_deadline(Instant::never());
   if (skip_ == Skip::kThis) {
@@ -193,6 +201,7 @@ void Connection::pushed() {
 void Connection::finished(Ticket ticket) {
   slot(ticket).done = true;
   expected_bytes_ -= slot(ticket).expected;
+  asked_bytes_ -= std::exchange(slot(ticket).asked, 0);
   wake();
   if (const CallFigures* const figures = slot(ticket).figures;
       figures != nullptr && figures->seconds != nullptr) {

@@ -105,6 +105,7 @@ class Connection final : public edge::Connection {
   struct Slot {
     std::string bytes;
     size_t expected = 0;
+    size_t asked = 0;  // bytes of the command
     CallFigures* figures = nullptr;
     Instant begun;
     bool done = false;
@@ -152,7 +153,8 @@ class Connection final : public edge::Connection {
   std::vector<Slot> slots_;  // a ring; its size is a power of two, or zero
   Ticket head_ = 0;
   Ticket next_ = 0;
-  std::string dropped_;  // what a muted command says, until it is thrown away
+  size_t asked_bytes_ = 0;  // of the commands that have no reply yet
+  std::string dropped_;     // what a muted command says, until it is thrown away
 };
 
 }  // namespace quorate::edge::resp

@@ -49,7 +49,7 @@ Status check_files(const StartFiles& files) {
            "tls: ");
     }
     if (between.ok()) {
-      look(edge::load_tls({files.certificate, files.key, files.authority}).status(), "tls: ");
+      look(edge::Tls::load({files.certificate, files.key, files.authority}).status(), "tls: ");
     }
   }
   if (files.root_token.has_value()) {

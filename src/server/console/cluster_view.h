@@ -30,6 +30,13 @@ class ClusterView {
   void forget_silent(Instant now);
   // Null if there is no recent sample.
   [[nodiscard]] const NodeSample* of(NodeId node) const;
+  // The same, but only one that came after `since`.
+  [[nodiscard]] const NodeSample* of(NodeId node, Instant since) const {
+    const auto found = nodes_.find(node);
+    return found != nodes_.end() && found->second.at > since ? &found->second.sample : nullptr;
+  }
+  // The groups whose leaders say that the node lacks entries.
+  [[nodiscard]] std::set<GroupId> behind_of(NodeId node) const;
 
   [[nodiscard]] TrafficPoints traffic() const;
   // Nodes that are behind, by how long.
@@ -45,7 +52,6 @@ class ClusterView {
   void put_nodes(const edge::http::ClusterStatus& status, Values& values) const;
   void put_services(Values& values) const;
   [[nodiscard]] std::string cells_of(NodeId node, const edge::http::ClusterStatus& status) const;
-  [[nodiscard]] std::set<GroupId> behind_of(NodeId node) const;
   [[nodiscard]] Histogram latency_of(service::ServiceId service) const;
 
   std::map<NodeId, Heard> nodes_;

@@ -31,7 +31,6 @@ Console::Console(const Sampler::Parts& parts, env::Timer& timer, http::Admin& ad
       live_(board_),
       busy_locks_(parts.node, admin, services) {
   board_.node = parts.node.id();
-  board_.cluster = std::to_string(parts.node.identity().cluster_id);
   parts_.node.set_answerer([this](std::string_view question) { return answer(question); });
   run_at({}, &Console::sample);
 }
@@ -76,6 +75,7 @@ std::string Console::answer(std::string_view question) const {
   }
   const Result<SampleQuestion> asked = decode_question(question);
   NodeSample sample = sampler_.sample();
+  (void)admin_.ready(sample.unready);
   const bool is_same_process = asked.ok() && asked->started == sample.started;
   const uint64_t known = is_same_process ? asked->known : 0;
   for (const Event& event : board_.events.events()) {
@@ -104,6 +104,7 @@ void Console::take(NodeSample sample) {
 void Console::publish() {
   view_.forget_silent(parts_.clock.now());
   const http::ClusterStatus status = admin_.status();
+  board_.cluster = status.identity;
   peers_ = live_peers(status);
   const int64_t second = parts_.clock.wall().millis() / 1'000;
   if (second >

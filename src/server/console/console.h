@@ -32,6 +32,7 @@ class Console {
   Console(const Sampler::Parts& parts, env::Timer& timer, edge::http::Admin& admin,
           std::span<const service::AnyApi> services);
 
+  [[nodiscard]] const ClusterView& view() const { return view_; }
   // Adds its routes.
   void bind(edge::http::Router& router) {
     live_.bind(router);

@@ -9,7 +9,7 @@
 namespace quorate::server {
 namespace {
 
-constexpr uint8_t kSampleVersion = 1;
+constexpr uint8_t kSampleVersion = 2;
 
 void encode_histogram(const Histogram& histogram, Writer& writer) {
   size_t buckets = 0;
@@ -107,6 +107,7 @@ std::string encode(const NodeSample& sample) {
   writer.varint(sample.cpu_permille);
   writer.varint(sample.memory_bytes);
   writer.varint(static_cast<uint64_t>(sample.sync.micros()));
+  writer.bytes(sample.unready);
   writer.varint(sample.services.size());
   for (const ServiceSample& service : sample.services) {
     encode_service(service, writer);
@@ -133,6 +134,7 @@ Result<NodeSample> decode_sample(std::string_view bytes) {
   sample.memory_bytes = reader.varint();
   sample.sync =
       Duration::micros(static_cast<int64_t>(std::min<uint64_t>(reader.varint(), INT32_MAX)));
+  sample.unready = std::string(reader.bytes());
   for (uint64_t left = reader.count(4); left > 0; --left) {
     decode_service(reader, sample.services.emplace_back());
   }

@@ -43,7 +43,8 @@ struct NodeSample {
   Stamp started;
   uint32_t cpu_permille = 0;  // 1,000: one core
   uint64_t memory_bytes = 0;
-  Duration sync;  // p99 of the disk's syncs in the last ten seconds
+  Duration sync;        // p99 of the disk's syncs in the last ten seconds
+  std::string unready;  // why the node is not ready, at the moment of its answer; empty: it is
   std::vector<ServiceSample> services;
   std::vector<LagSample> lags;
   std::vector<Event> events;  // those that the asking node does not have yet

@@ -13,12 +13,20 @@
 namespace quorate::service::cache {
 namespace {
 
-kv::ReadOptions reading(const CallOptions& options) {
-  return {.mode = options.mode, .timeout = options.timeout, .caller = options.caller};
+Routing to_log(kv::KeyspaceId keyspace) { return Region{.keyspace = keyspace}.routing(); }
+
+kv::ReadOptions reading(const Region& region, const CallOptions& options) {
+  return {.mode = options.mode,
+          .timeout = options.timeout,
+          .caller = options.caller,
+          .routing = region.routing()};
 }
 
-kv::WriteOptions writing(const CallOptions& options) {
-  return {.key = options.key, .timeout = options.timeout, .caller = options.caller};
+kv::WriteOptions writing(const Region& region, const CallOptions& options) {
+  return {.key = options.key,
+          .timeout = options.timeout,
+          .caller = options.caller,
+          .routing = region.routing()};
 }
 
 kv::Lifetime lifetime_of(Duration ttl, const Region& region) {
@@ -66,10 +74,11 @@ Caches::Caches(Proposer& proposer)
       reader_(proposer),
       keys_(reader_),
       keyspaces_(keys_, reader_),
-      regions_(proposer, keyspaces_),
       homes_(keys_),
+      moves_(keys_, homes_),
+      regions_(proposer, keyspaces_, moves_),
       keyspace_backing_(keys_, regions_),
-      savings_(regions_, homes_) {
+      savings_(proposer, regions_, homes_) {
   homes_.set_backing(BackingKind::kKeyspace, keyspace_backing_);
 }
 
@@ -77,7 +86,7 @@ Caches::Caches(Proposer& proposer)
 
 uint64_t Caches::run(const Get& verb, const Region& region, const CallOptions& options,
                      Done<Get> done) {
-  keys_.get({region.keyspace, verb.key}, reading(options),
+  keys_.get({region.keyspace, verb.key}, reading(region, options),
             [done = std::move(done)](const Status& outcome, const kv::Found& found,
                                      const Origin& origin) mutable {
               const Status status = check_kind(outcome, found.item);
@@ -92,7 +101,7 @@ uint64_t Caches::run(const Get& verb, const Region& region, const CallOptions& o
 
 uint64_t Caches::run(const GetMany& verb, const Region& region, const CallOptions& options,
                      Done<GetMany> done) {
-  keys_.get_many({region.keyspace, verb.keys}, reading(options),
+  keys_.get_many({region.keyspace, verb.keys}, reading(region, options),
                  [kept = OwnedVerb<GetMany>(verb), done = std::move(done)](
                      const Status& status, const kv::Items& items, const Origin& origin) mutable {
                    Entries entries;
@@ -112,7 +121,7 @@ uint64_t Caches::run(const Put& verb, const Region& region, const CallOptions& o
               .key = verb.key,
               .value = verb.value,
               .lifetime = lifetime_of(verb.ttl, region)},
-      writing(options),
+      writing(region, options),
       [done = std::move(done)](const Status& status, const kv::Written& written,
                                const Origin& origin) mutable {
         done(status.ok() ? Result<Written>(Written{written.version}) : Result<Written>(status),
@@ -131,7 +140,7 @@ uint64_t Caches::run(const Cas& verb, const Region& region, const CallOptions& o
                       .value = verb.value,
                       .lifetime = lifetime_of(verb.ttl, region),
                       .condition = condition},
-              writing(options),
+              writing(region, options),
               [done = std::move(done)](const Status& status, const kv::Written& written,
                                        const Origin& origin) mutable {
                 const bool has_changed = status.code() == Code::kPreconditionFailed ||
@@ -191,18 +200,18 @@ uint64_t Caches::run(const PutMany& verb, const Region& region, const CallOption
   for (const PutMany::Item& item : verb.items) {
     many.items.push_back({item.key, item.value, lifetime_of(item.ttl, region)});
   }
-  keys_.put_many(many, writing(options), counting<kv::Stored>(std::move(done)));
+  keys_.put_many(many, writing(region, options), counting<kv::Stored>(std::move(done)));
   return 0;
 }
 
 uint64_t Caches::run(const Delete& verb, const Region& region, const CallOptions& options,
                      Done<Delete> done) {
   if (verb.keys.size() == 1) {
-    keys_.write(kv::Delete{.keyspace = region.keyspace, .key = verb.keys.front()}, writing(options),
-                counting<kv::Removed>(std::move(done)));
+    keys_.write(kv::Delete{.keyspace = region.keyspace, .key = verb.keys.front()},
+                writing(region, options), counting<kv::Removed>(std::move(done)));
     return 0;
   }
-  keys_.delete_many({region.keyspace, verb.keys}, writing(options),
+  keys_.delete_many({region.keyspace, verb.keys}, writing(region, options),
                     counting<kv::Removed>(std::move(done)));
   return 0;
 }
@@ -241,21 +250,21 @@ uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> d
 }
 
 void Caches::find_region(uint64_t id, const std::shared_ptr<Loading>& loading) {
-  regions_.find(loading->verb->region, [this, id, loading](const Status& found,
-                                                           const Region& region) {
-    const std::string_view key = loading->verb->key;
-    const bool is_at_home = found.ok() && region.settings.is_at_home();
-    const Status status = is_at_home ? kv::permit(loading->caller.get(),
-                                                  kv::Put{.keyspace = region.keyspace, .key = key})
-                                     : found;
-    if (!status.ok()) {
-      settle(id, loading, Result<Loaded>(status), Origin{});
-      return;
-    }
-    loading->keyspace = region.keyspace;
-    loading->place = is_at_home ? homes_.place_of(region, key, loading->timeout) : nullptr;
-    look(id, loading);
-  });
+  regions_.find(
+      loading->verb->region, [this, id, loading](const Status& found, const Region& region) {
+        const std::string_view key = loading->verb->key;
+        const bool is_at_home = found.ok() && region.settings.is_at_home();
+        const Status status =
+            found.ok() ? KeyNeeds::permit(loading->caller.get(), region.keyspace, *loading->verb)
+                       : found;
+        if (!status.ok()) {
+          settle(id, loading, Result<Loaded>(status), Origin{});
+          return;
+        }
+        loading->keyspace = region.keyspace;
+        loading->place = is_at_home ? homes_.place_of(region, key, loading->timeout) : nullptr;
+        look(id, loading);
+      });
 }
 
 void Caches::look(uint64_t id, const std::shared_ptr<Loading>& loading) {
@@ -266,7 +275,9 @@ void Caches::look(uint64_t id, const std::shared_ptr<Loading>& loading) {
     return load_at_home(id, loading);
   }
   keys_.get({*loading->keyspace, loading->verb->key},
-            {.timeout = loading->timeout, .caller = loading->caller.get()},
+            {.timeout = loading->timeout,
+             .caller = loading->caller.get(),
+             .routing = to_log(*loading->keyspace)},
             [this, id, loading, alive = waiters_.alive()](
                 const Status& outcome, const kv::Found& found, const Origin& origin) {
               const Status status = check_kind(outcome, found.item);
@@ -323,7 +334,9 @@ void Caches::claim(uint64_t id, const std::shared_ptr<Loading>& loading) {
                       .value = kLoadingMark,
                       .lifetime = kv::Lifetime::lasting(loading->verb->lease),
                       .condition = {.kind = kv::Condition::Kind::kAbsent}},
-              {.timeout = loading->timeout, .caller = loading->caller.get()},
+              {.timeout = loading->timeout,
+               .caller = loading->caller.get(),
+               .routing = to_log(*loading->keyspace)},
               [this, id, loading, alive = waiters_.alive()](
                   const Status& status, const kv::Written& written, const Origin& origin) {
                 if (!*alive) {
@@ -340,6 +353,9 @@ void Caches::claim(uint64_t id, const std::shared_ptr<Loading>& loading) {
 
 void Caches::settle(uint64_t id, const std::shared_ptr<Loading>& loading,
                     const Result<Loaded>& answer, const Origin& origin) {
+  if (is_misrouted(answer.status()) && loading->keyspace.has_value()) {
+    regions_.learn(*std::exchange(loading->keyspace, std::nullopt), answer.status());
+  }
   const bool is_busy = answer.ok() && Load::is_empty(*answer);
   const Waiters::Next next = waiters_.settle(
       id, is_busy ? Waiters::Outcome::kFailed : Waiters::Outcome::kServed, origin.index);
@@ -366,7 +382,7 @@ uint64_t Caches::run(const Store& verb, const Region& region, const CallOptions&
               .value = verb.value,
               .lifetime = lifetime_of(verb.ttl, region),
               .condition = {.kind = kv::Condition::Kind::kModified, .number = verb.load.value()}},
-      writing(options),
+      writing(region, options),
       [done = std::move(done)](const Status& status, const kv::Written& written,
                                const Origin& origin) mutable {
         const bool is_void = status.code() == Code::kPreconditionFailed;
@@ -399,7 +415,7 @@ uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOpt
   steps->step = [this](const std::shared_ptr<Sweep>& all, const Caller* caller) {
     keys_.delete_range(
         {.keyspace = all->keyspace, .range = {all->begin, all->end}},
-        {.timeout = all->timeout, .caller = caller},
+        {.timeout = all->timeout, .caller = caller, .routing = to_log(all->keyspace)},
         [all, alive = waiters().alive()](const Status& status, const kv::Removed& removed,
                                          const Origin& origin) {
           all->count += removed.count;
@@ -416,13 +432,6 @@ uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOpt
 }
 
 // ---- regions ------------------------------------------------------------------------------------
-
-uint64_t Caches::run(const Drop& verb, const Region&, const CallOptions&, Done<Drop> done) {
-  regions_.drop(verb.region, [done = std::move(done)](const Status& status, bool) mutable {
-    done(status.ok() ? Result<Removed>(Removed()) : Result<Removed>(status), Origin{});
-  });
-  return 0;
-}
 
 Usage usage_of(const coherence::Front& front, kv::KeyspaceId region) {
   const coherence::NodeStats stats = front.stats();

@@ -22,7 +22,9 @@
 #include <vector>
 
 #include "service/cache/home_regions.h"
+#include "service/cache/key_needs.h"
 #include "service/cache/keyspace_backing.h"
+#include "service/cache/moves.h"
 #include "service/cache/reader.h"
 #include "service/cache/regions.h"
 #include "service/cache/savings.h"
@@ -75,8 +77,9 @@ class Caches final : public AnyCalls {
 
   template <class V, class F>
   uint64_t call(const V& verb, const CallOptions& options, F done) {
-    if (const Status refusal = refusal_of_call(verb, options); !refusal.ok()) {
-      done(Result<typename V::Answer>(refusal), Origin{});
+    const Result<Checked<V>> checked = admit(verb, options);
+    if (!checked.ok()) {
+      done(Result<typename V::Answer>(checked.status()), Origin{});
       return 0;
     }
     if constexpr (std::same_as<V, Load>) {
@@ -88,11 +91,16 @@ class Caches final : public AnyCalls {
                  Origin{});
           });
       return 0;
+    } else if constexpr (std::same_as<V, Drop>) {
+      regions_.drop(verb, [done = std::move(done)](const Status& status, bool) mutable {
+        done(status.ok() ? Result<Removed>(Removed()) : Result<Removed>(status), Origin{});
+      });
+      return 0;
     } else if constexpr (std::same_as<V, ListSettings>) {
       regions_.list(verb, options.mode, Done<V>(std::move(done)));
       return 0;
     } else {
-      return look_up(verb, options, std::move(done));
+      return look_up(*checked, options, std::move(done));
     }
   }
 
@@ -134,16 +142,30 @@ class Caches final : public AnyCalls {
 
  private:
   template <class V>
-  [[nodiscard]] static Status refusal_of_call(const V& verb, const CallOptions& options) {
+  [[nodiscard]] static Result<Checked<V>> admit(const V& verb, const CallOptions& options) {
     RETURN_IF_ERROR(permit(options.caller, Verbs::kService, verb));
-    return options.fence.none() ? check(verb)
-                                : Status(Code::kInvalidArgument, "a fence cannot guard a cache");
+    if (!options.fence.none()) {
+      return Status(Code::kInvalidArgument, "a fence cannot guard a cache");
+    }
+    return Checked<V>::of(verb);
+  }
+  // Lets regions_ see the outcome first.
+  template <class V, class F>
+  Done<V> heeded(const Region& region, F done) {
+    return [this, keyspace = region.keyspace, alive = waiters_.alive(), done = std::move(done)](
+               const Result<typename V::Answer>& answer, const Origin& origin) mutable {
+      if (!answer.ok() && *alive) {
+        regions_.learn(keyspace, answer.status());
+      }
+      done(answer, origin);
+    };
   }
   template <class V, class F>
-  uint64_t look_up(const V& verb, const CallOptions& options, F done) {
+  uint64_t look_up(Checked<V> checked, const CallOptions& options, F done) {
+    const V& verb = *checked;
     static_assert(!Waiting<V>, "a client could not give up the wait while the region is looked up");
     if (const Region* const here = regions_.find_here(verb.region)) {
-      return serve(verb, Region(*here), options, Done<V>(std::move(done)));
+      return serve(verb, Region(*here), options, heeded<V>(*here, std::move(done)));
     }
     // The region has to be looked up, and `caller` is only valid until this function returns.
     auto caller = options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller);
@@ -152,7 +174,7 @@ class Caches final : public AnyCalls {
                                    const Status& status, const Region& region) mutable {
       options.caller = caller.get();
       if (status.ok()) {
-        serve(*kept, region, options, Done<V>(std::move(done)));
+        serve(*kept, region, options, heeded<V>(region, std::move(done)));
       } else {
         done(Result<typename V::Answer>(status), Origin{});
       }
@@ -164,6 +186,10 @@ class Caches final : public AnyCalls {
   template <class V>
   uint64_t serve(const V& verb, const Region& region, const CallOptions& options, Done<V> done) {
     if constexpr (kIsAlternative<V, HomeVerb>) {
+      if (Status status = KeyNeeds::permit(options.caller, region.keyspace, verb); !status.ok()) {
+        done(Result<typename V::Answer>(std::move(status)), Origin{});
+        return 0;
+      }
       if (region.settings.is_at_home()) {
         run_at_home(verb, region, options, std::move(done));
         return 0;
@@ -202,7 +228,6 @@ class Caches final : public AnyCalls {
                Done<Store> done);
   uint64_t run(const Invalidate& verb, const Region& region, const CallOptions& options,
                Done<Invalidate> done);
-  uint64_t run(const Drop& verb, const Region& region, const CallOptions& options, Done<Drop> done);
   uint64_t run(const Get& verb, const Region& region, const CallOptions& options, Done<Get> done);
   uint64_t run(const GetMany& verb, const Region& region, const CallOptions& options,
                Done<GetMany> done);
@@ -221,8 +246,9 @@ class Caches final : public AnyCalls {
   Reader reader_;
   kv::Api keys_;
   kv::Keyspaces keyspaces_;
-  Regions regions_;
   HomeRegions homes_;
+  Moves moves_;
+  Regions regions_;
   KeyspaceBacking keyspace_backing_;
   Savings savings_;
   Gather gather_;

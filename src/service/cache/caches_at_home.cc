@@ -8,7 +8,6 @@
 #include "base/hash.h"
 #include "service/cache/caches.h"
 #include "service/cache/many_reads.h"
-#include "service/kv/commands.h"
 
 namespace quorate::service::cache {
 namespace {
@@ -113,25 +112,10 @@ class HomeReads final : public ManyReads, public std::enable_shared_from_this<Ho
   Finish done_;
 };
 
-// Asks for the right to each key.
-template <class Verb, class Keys, class Make>
-Status permit_all(const Caller* caller, const Keys& keys, const Make& make) {
-  Status status;
-  for (const auto& key : keys) {
-    status = status.ok() ? kv::permit(caller, Verb(make(key))) : status;
-  }
-  return status;
-}
-
 }  // namespace
 
 void Caches::run_at_home(const Get& verb, const Region& region, const CallOptions& options,
                          Done<Get> done) {
-  const kv::Get right{region.keyspace, verb.key};
-  if (Status status = kv::permit(options.caller, right); !status.ok()) {
-    done(Result<Entry>(std::move(status)), Origin{});
-    return;
-  }
   homes_.get(homes_.place_of(region, verb.key, options.timeout),
              [done = std::move(done)](const Status& status, const HomeAnswer& answer,
                                       const Origin& origin) mutable {
@@ -144,21 +128,11 @@ void Caches::run_at_home(const Get& verb, const Region& region, const CallOption
 
 void Caches::run_at_home(const GetMany& verb, const Region& region, const CallOptions& options,
                          Done<GetMany> done) {
-  const auto right = [&](std::string_view key) { return kv::Get{region.keyspace, key}; };
-  if (Status status = permit_all<kv::Get>(options.caller, verb.keys, right); !status.ok()) {
-    done(Result<Entries>(std::move(status)), Origin{});
-    return;
-  }
   std::make_shared<HomeReads>(homes_, region, verb, options.timeout, std::move(done))->go_on();
 }
 
 void Caches::run_at_home(const Put& verb, const Region& region, const CallOptions& options,
                          Done<Put> done) {
-  const kv::Put right{.keyspace = region.keyspace, .key = verb.key};
-  if (Status status = kv::permit(options.caller, right); !status.ok()) {
-    done(Result<Written>(std::move(status)), Origin{});
-    return;
-  }
   homes_.write(
       homes_.place_of(region, verb.key, options.timeout),
       {.value = verb.value,
@@ -173,13 +147,6 @@ void Caches::run_at_home(const Put& verb, const Region& region, const CallOption
 
 void Caches::run_at_home(const PutMany& verb, const Region& region, const CallOptions& options,
                          Done<PutMany> done) {
-  const auto right = [&](const PutMany::Item& item) {
-    return kv::Put{.keyspace = region.keyspace, .key = item.key};
-  };
-  if (Status status = permit_all<kv::Put>(options.caller, verb.items, right); !status.ok()) {
-    done(Result<Counted>(std::move(status)), Origin{});
-    return;
-  }
   const auto all = std::make_shared<Joined<Counted>>(verb.items.size(), std::move(done));
   size_t at = 0;
   for (const PutMany::Item& item : verb.items) {
@@ -196,11 +163,6 @@ void Caches::run_at_home(const PutMany& verb, const Region& region, const CallOp
 
 void Caches::run_at_home(const Delete& verb, const Region& region, const CallOptions& options,
                          Done<Delete> done) {
-  const auto right = [&](std::string_view key) { return kv::Delete{region.keyspace, key}; };
-  if (Status status = permit_all<kv::Delete>(options.caller, verb.keys, right); !status.ok()) {
-    done(Result<Counted>(std::move(status)), Origin{});
-    return;
-  }
   const auto all = std::make_shared<Joined<Counted>>(verb.keys.size(), std::move(done));
   for (const std::string_view key : verb.keys) {
     homes_.write(homes_.place_of(region, key, options.timeout),
@@ -214,11 +176,6 @@ void Caches::run_at_home(const Delete& verb, const Region& region, const CallOpt
 
 void Caches::run_at_home(const Cas& verb, const Region& region, const CallOptions& options,
                          Done<Cas> done) {
-  const kv::Put right{.keyspace = region.keyspace, .key = verb.key};
-  if (Status status = kv::permit(options.caller, right); !status.ok()) {
-    done(Result<Swapped>(std::move(status)), Origin{});
-    return;
-  }
   using Condition = HomeRequest::Condition;
   homes_.write(homes_.place_of(region, verb.key, options.timeout),
                {.value = verb.value,
@@ -235,11 +192,6 @@ void Caches::run_at_home(const Cas& verb, const Region& region, const CallOption
 
 void Caches::run_at_home(const Store& verb, const Region& region, const CallOptions& options,
                          Done<Store> done) {
-  const kv::Put right{.keyspace = region.keyspace, .key = verb.key};
-  if (Status status = kv::permit(options.caller, right); !status.ok()) {
-    done(Result<Written>(std::move(status)), Origin{});
-    return;
-  }
   homes_.write(homes_.place_of(region, verb.key, options.timeout),
                {.value = verb.value,
                 .ttl = home_ttl(verb.ttl, region),
@@ -258,13 +210,7 @@ void Caches::run_at_home(const Store& verb, const Region& region, const CallOpti
 
 void Caches::run_at_home(const Invalidate& verb, const Region& region, const CallOptions& options,
                          Done<Invalidate> done) {
-  const std::string end = kv::prefix_end(verb.prefix);
-  const kv::DeleteRange right{.keyspace = region.keyspace, .range = {verb.prefix, end}};
-  if (Status status = kv::permit(options.caller, right); !status.ok()) {
-    done(Result<Counted>(std::move(status)), Origin{});
-    return;
-  }
-  homes_.sweep(region, verb.prefix, options.timeout,
+  homes_.sweep(region, {.verb = HomeRequest::Verb::kSweep, .key = verb.prefix}, options.timeout,
                [done = std::move(done)](const Status& status, const HomeAnswer& answer,
                                         const Origin& origin) mutable {
                  done(

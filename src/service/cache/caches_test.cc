@@ -8,7 +8,7 @@
 #include <string>
 #include <vector>
 
-#include "service/kv/cluster_test.h"
+#include "service/cache/home_front_test.h"
 #include "service/kv/hash_value.h"
 
 namespace quorate::service::cache {
@@ -47,7 +47,7 @@ class CachesTest : public ::testing::Test {
                [](const Written&) { return std::string("stored"); });
   }
 
-  kv::Cluster cluster;
+  kv::Cluster cluster{{}, with_places()};
   Caches caches{cluster};
   LoadNumber number;
 };

@@ -5,6 +5,7 @@
 #include <climits>
 #include <deque>
 #include <map>
+#include <optional>
 #include <string>
 #include <utility>
 
@@ -15,6 +16,52 @@
 #include "service/kv/cluster_test.h"
 
 namespace quorate::service::cache {
+
+inline Registry with_places() {
+  Registry registry;
+  registry.add(ServiceId::kCache, [] { return host<coherence::State>(); });
+  return registry;
+}
+
+// The cluster as one node sees it, whose copy of the catalogue stands still while it is paused.
+class Follower final : public Proposer {
+ public:
+  explicit Follower(kv::Cluster& cluster) : cluster_(cluster) {}
+
+  void pause() {
+    std::string image;
+    for (const auto source = cluster_.machine(GroupId()).freeze(); source->next(4'096, image);) {
+    }
+    Registry registry;
+    registry.add(ServiceId::kMeta, [] { return host<meta::State>(); });
+    copy_.emplace(registry, GroupId());
+    copy_->restore_begin();
+    ASSERT_TRUE(copy_->restore_piece(image).ok() && copy_->restore_end().ok());
+    paused_at_ = cluster_.index;
+  }
+
+  void propose(const service::Command& command, Done done) override {
+    cluster_.propose(command, std::move(done));
+  }
+  void query(const service::Query& query, Done done) override {
+    cluster_.query(query, std::move(done));
+  }
+  LocalRead read_here(GroupId group, ServiceId service, ReadMode mode) override {
+    if (!group.none() || !copy_.has_value()) {
+      return cluster_.read_here(group, service, mode);
+    }
+    return {copy_->service(service), cluster_.now, {group, paused_at_, {}, NodeId(2)}};
+  }
+  [[nodiscard]] uint32_t groups() const override { return cluster_.groups(); }
+  [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
+    return cluster_.group_of_slot(slot);
+  }
+
+ private:
+  kv::Cluster& cluster_;
+  std::optional<GroupMachine> copy_;
+  Index paused_at_;
+};
 
 class HomeFront final : public coherence::Front {
  public:
@@ -34,6 +81,9 @@ class HomeFront final : public coherence::Front {
       return cluster_.query(read.query, std::move(done));
     }
     const auto request = coherence::decode_home_request(read.query.body);
+    if (const Status status = refusal(read.query.group, *request); !status.ok()) {
+      return done(status, {}, {});
+    }
     std::string answer;
     coherence::encode(store_.get(read.query.group, *request, cluster_.now), answer);
     done(Status(), answer, {});
@@ -48,6 +98,11 @@ class HomeFront final : public coherence::Front {
       Waiting each = std::move(waiting_.front());
       waiting_.pop_front();
       const auto request = coherence::decode_home_request(each.body);
+      if (const Status status = refusal(each.group, *request); !status.ok()) {
+        each.done(status, {}, {});
+        left = waiting_.size() + 1;
+        continue;
+      }
       if (store_.check(each.group, *request, cluster_.now) ==
           coherence::HomeStore::Readiness::kBusy) {
         waiting_.push_back(std::move(each));
@@ -76,6 +131,11 @@ class HomeFront final : public coherence::Front {
     Done done;
   };
 
+  Status refusal(GroupId group, const coherence::HomeRequest& request) {
+    const auto* const state =
+        typed<coherence::State>(cluster_.machine(group).service(ServiceId::kCache));
+    return store_.refusal(group, request, state->place_of(request.region), cluster_.now);
+  }
   void tell_unsaved() {
     if (wake_ && store_.has_unsaved()) {
       wake_();

@@ -46,6 +46,7 @@ HomeRegions::PlaceRef HomeRegions::place_of(const Region& region, std::string_vi
 void HomeRegions::ask(const PlaceRef& place, HomeRequest request, Done done) {
   const Settings& settings = place->region.settings;
   request.region = place->region.keyspace.value();
+  request.epoch = place->region.epoch();
   request.key = place->key;
   request.room = {settings.entries_max, settings.bytes_max, settings.eviction};
   std::string body;
@@ -63,7 +64,8 @@ void HomeRegions::ask(const PlaceRef& place, HomeRequest request, Done done) {
   auto decode = [done = std::move(done)](const Status& status, std::string_view bytes,
                                          const Origin& origin) mutable {
     const Result<HomeAnswer> answer =
-        status.ok() ? coherence::decode_home_answer(bytes) : Result<HomeAnswer>(status);
+        status.ok() ? coherence::decode_home_answer(bytes)
+                    : Result<HomeAnswer>(is_misrouted(status) ? misrouted() : status);
     done(answer.status(), answer.ok() ? *answer : HomeAnswer(), origin);
   };
   if (request.changes()) {
@@ -130,13 +132,17 @@ void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
                      const Duration ttl = place->region.settings.ttl;
                      const bool is_shorter =
                          ttl != Duration() && (value.left == Duration() || ttl < value.left);
-                     keep(place, {.value = value.value, .ttl = is_shorter ? ttl : value.left},
+                     keep(place,
+                          {.value = value.value,
+                           .ttl = is_shorter ? ttl : value.left,
+                           .is_loaded = true},
                           claim, std::move(done));
                    });
       });
 }
 
-// The store has the value, so the caller does not depend on whether the home accepts it.
+// The store has the value, so the caller does not depend on whether the home accepts it, unless
+// the region has moved: then readers may not look into this store any more.
 void HomeRegions::keep(const PlaceRef& place, const Write& write, uint64_t claim, Done done) {
   ask(place,
       {.verb = Step::kPut,
@@ -145,8 +151,13 @@ void HomeRegions::keep(const PlaceRef& place, const Write& write, uint64_t claim
        .condition = HomeRequest::Condition::kNumber,
        .number = claim,
        .once = write.once},
-      [value = std::string(write.value), claim, done = std::move(done)](
-          const Status& status, const HomeAnswer& kept, const Origin& origin) mutable {
+      [value = std::string(write.value), is_loaded = write.is_loaded, claim,
+       done = std::move(done)](const Status& status, const HomeAnswer& kept,
+                               const Origin& origin) mutable {
+        if (is_misrouted(status)) {
+          return done(is_loaded ? status : Status(Code::kUnknownOutcome, status.message()), {},
+                      origin);
+        }
         const bool is_kept = status.ok() && kept.is_done;
         done(Status(),
              {.state = Known::kValue,
@@ -338,8 +349,9 @@ void HomeRegions::end_claim(const PlaceRef& place, HomeRequest::Verb how, uint64
       [](const Status&, const HomeAnswer&, const Origin&) {});
 }
 
-void HomeRegions::sweep(const Region& region, std::string_view prefix, Duration timeout,
+void HomeRegions::sweep(const Region& region, const HomeRequest& request, Duration timeout,
                         Done done) {
+  const std::string_view prefix = request.key;
   struct Sweep {
     size_t left = 0;
     uint64_t count = 0;
@@ -352,8 +364,9 @@ void HomeRegions::sweep(const Region& region, std::string_view prefix, Duration 
   const auto all = std::make_shared<Sweep>();
   all->left = groups.size();
   all->done = std::move(done);
-  all->step = [this, weak = std::weak_ptr<Sweep>(all)](const PlaceRef& place) {
-    ask(place, {.verb = Step::kSweep},
+  all->step = [this, weak = std::weak_ptr<Sweep>(all), verb = request.verb,
+               waits = request.waits](const PlaceRef& place) {
+    ask(place, {.verb = verb, .waits = waits},
         [place, all = weak.lock()](const Status& status, const HomeAnswer& answer,
                                    const Origin& origin) {
           all->count += answer.count;

@@ -64,16 +64,18 @@ class HomeRegions {
     bool removes = false;
     HomeRequest::Condition condition = HomeRequest::Condition::kNone;
     uint64_t number = 0;
-    CommandKey once = {};  // none: it has no idempotency key
-    int overtaken = 0;     // so often an access with a larger number came to the store before
+    CommandKey once = {};    // none: it has no idempotency key
+    bool is_loaded = false;  // the value comes from the store
+    int overtaken = 0;       // so often an access with a larger number came to the store before
   };
   // `is_done` of the answer says whether the condition held.
   void write(const PlaceRef& place, const Write& write, Done done);
   // Requests the right to load a value that does not exist; refused while another client has it.
   void claim(const PlaceRef& place, Duration lease, Done done);
   void release(const PlaceRef& place, uint64_t claim);
-  // Forgets all values whose keys begin with the prefix; a store behind the region keeps them.
-  void sweep(const Region& region, std::string_view prefix, Duration timeout, Done done);
+  // Sends a kSweep or kDrain to each home, until it has forgotten all values whose keys begin with
+  // the key of the request. A store behind the region keeps them.
+  void sweep(const Region& region, const HomeRequest& request, Duration timeout, Done done);
 
  private:
   void ask(const PlaceRef& place, HomeRequest request, Done done);

@@ -2,6 +2,8 @@
 // Regions whose values live at their homes: without a store behind them, write-through, write-back.
 #include <gtest/gtest.h>
 
+#include <functional>
+#include <memory>
 #include <string>
 #include <vector>
 
@@ -16,6 +18,8 @@ namespace {
 class AtHome : public ::testing::Test {
  protected:
   AtHome() {
+    far.set_front(front);
+    far.set_backing(BackingKind::kRedis, redis);
     caches.set_front(front);
     caches.set_backing(BackingKind::kRedis, redis);
     EXPECT_EQ(configure({.region = "plain", .backing = BackingKind::kNone}), "created");
@@ -27,7 +31,7 @@ class AtHome : public ::testing::Test {
   template <class V, class Show>
   std::string ask(const V& verb, Show show, const CallOptions& options = {}) {
     std::string said = "nothing";
-    caches.call(verb, options, [&](const Result<typename V::Answer>& answer, const Origin&) {
+    node->call(verb, options, [&](const Result<typename V::Answer>& answer, const Origin&) {
       said = answer.ok() ? show(*answer) : std::string(row_of(answer.status().code()).name);
     });
     return said;
@@ -64,6 +68,16 @@ class AtHome : public ::testing::Test {
     return ask(Store{region, "k", value, number},
                [](const Written&) { return std::string("stored"); });
   }
+  // The removal may have to wait until values are saved.
+  std::string drop(std::string_view region, bool force = false) {
+    const auto said = std::make_shared<std::string>("waits");
+    node->call(Drop{region, force}, {}, [said](const Result<Removed>& answer, const Origin&) {
+      *said = answer.ok() ? "removed" : row_of(answer.status().code()).name;
+    });
+    pass(Duration::millis(20));
+    front.advance();
+    return *said;
+  }
   void pass(Duration time) {
     cluster.now = cluster.now + time;
     polled = polled + time;
@@ -72,10 +86,13 @@ class AtHome : public ::testing::Test {
   }
 
   static constexpr std::string_view kServer = "redis://localhost";
-  kv::Cluster cluster;
+  kv::Cluster cluster{{}, with_places()};
   HomeFront front{cluster};
   FakeStore redis;
   Caches caches{cluster};
+  Follower follower{cluster};
+  Caches far{follower};
+  Caches* node = &caches;  // which the test asks
   Instant polled = Instant() + Duration::seconds(1);
   uint64_t version = 0;
   LoadNumber number;
@@ -335,6 +352,125 @@ TEST_F(AtHome, what_was_given_up_as_lost_does_not_come_back) {
   EXPECT_EQ(put("later", "2"), "stored");
   EXPECT_EQ(get("later"), "2");
   EXPECT_EQ(front.store().lost_writes(), 1u);
+}
+
+TEST_F(AtHome, a_removal_of_settings_saves_first_and_nothing_afterwards) {
+  EXPECT_EQ(put("later", "old"), "stored");
+  EXPECT_EQ(drop("later"), "removed");
+  EXPECT_EQ(get("later"), "old");
+  EXPECT_EQ(put("later", "new"), "stored");
+  pass(Duration::seconds(2));
+  EXPECT_EQ(get("later"), "new");
+}
+
+TEST_F(AtHome, values_do_not_outlive_their_settings) {
+  EXPECT_EQ(put("plain", "old"), "stored");
+  EXPECT_EQ(drop("plain"), "removed");
+  EXPECT_EQ(put("plain", "new"), "stored");
+  EXPECT_EQ(configure({.region = "plain", .backing = BackingKind::kNone}), "created");
+  EXPECT_EQ(get("plain"), "not_found");
+}
+
+TEST_F(AtHome, a_node_with_outdated_settings_is_refused_once_and_then_is_right) {
+  const std::vector<std::function<std::string()>> requests = {
+      [this] { return get("moved"); }, [this] { return put("moved", "new"); },
+      [this] { return load("moved"); },
+      [this] {
+        return ask(GetMany{"moved", {"k"}},
+                   [](const Entries& all) { return std::string(all.entries[0].value); });
+      }};
+  EXPECT_EQ(configure({.region = "moved"}), "created");
+  EXPECT_EQ(drop("moved"), "removed");
+  for (const bool reads_here : {true, false}) {
+    for (size_t round = 0; round < 2 * requests.size(); ++round) {
+      node = &far;
+      follower.pause();
+      EXPECT_EQ(put("moved", "old"), "stored");
+      node = &caches;
+      const Configure at_home{.region = "moved", .backing = BackingKind::kNone};
+      EXPECT_EQ(round % 2 == 0 ? configure(at_home) : drop("moved"),
+                round % 2 == 0 ? "created" : "removed");
+      EXPECT_EQ(put("moved", "new"), "stored");
+      node = &far;
+      cluster.reads_here = reads_here;
+      EXPECT_EQ(requests[round / 2](), "unavailable") << round;
+      EXPECT_EQ(get("moved"), "new") << round;
+      cluster.reads_here = true;
+    }
+  }
+}
+
+TEST_F(AtHome, any_node_finishes_a_change_that_was_cut_off) {
+  const Status down(Code::kUnavailable, "down");
+  for (uint32_t group = 1; group <= kv::kGroups; ++group) {
+    cluster.weather[GroupId(group)] = down;
+  }
+  EXPECT_EQ(configure({.region = "default", .backing = BackingKind::kNone}), "unavailable");
+  EXPECT_EQ(drop("plain"), "unavailable");
+  cluster.weather.clear();
+  node = &far;
+  EXPECT_EQ(put("default", "v"), "unavailable");
+  EXPECT_EQ(put("default", "v"), "stored");
+  EXPECT_EQ(put("plain", "in the log"), "stored");
+  front.elect();
+  EXPECT_EQ(get("default"), "not_found");
+  EXPECT_EQ(get("plain"), "in the log");
+}
+
+TEST_F(AtHome, a_store_that_refuses_values_is_reported_and_gets_no_more) {
+  kv::Keyspaces keyspaces(caches.keys(), cluster);
+  const auto set_quota = [&keyspaces](uint64_t bytes) {
+    keyspaces.change("later", {.bytes_max = bytes},
+                     [](const Status& status, const kv::Keyspace&) { EXPECT_TRUE(status.ok()); });
+  };
+  set_quota(1);
+  EXPECT_EQ(put("later", "too long"), "stored");
+  pass(Duration::seconds(2));
+  ASSERT_EQ(cluster.retries.size(), 1u);
+  EXPECT_TRUE(cluster.retries[0].starts_with("cache_save: region later: "));
+  EXPECT_EQ(put("later", "v", "other"), "precondition_failed");
+  set_quota(0);
+  pass(Duration::seconds(2));
+  EXPECT_EQ(put("later", "v", "other"), "stored");
+  EXPECT_EQ(front.store().lost_writes(), 0u);
+}
+
+TEST_F(AtHome, only_force_removes_settings_whose_values_cannot_be_saved) {
+  EXPECT_EQ(configure({.region = "both",
+                       .backing = BackingKind::kRedis,
+                       .redis = kServer,
+                       .write_back = Duration::seconds(1)}),
+            "created");
+  EXPECT_EQ(put("both", "v"), "stored");
+  redis.is_gone = true;
+  EXPECT_EQ(drop("both"), "waits");
+  EXPECT_EQ(drop("both", true), "removed");
+  EXPECT_EQ(front.store().lost_writes(), 1u);
+  EXPECT_FALSE(front.store().has_unsaved());
+}
+
+TEST_F(AtHome, nobody_else_can_raise_the_fence_of_write_back_or_drop_its_keyspace) {
+  Status status;
+  caches.keys().write(
+      kv::Put{.key = "k"}, {.fence = {kv::kCacheFences, "any", Token(9)}},
+      [&](const Status& said, const kv::Written&, const Origin&) { status = said; });
+  EXPECT_EQ(status.code(), Code::kInvalidArgument);
+  kv::Keyspaces(caches.keys(), cluster).drop("later", [&](const Status& said, const kv::Keyspace&) {
+    status = said;
+  });
+  EXPECT_EQ(status.code(), Code::kPreconditionFailed);
+}
+
+TEST_F(AtHome, a_caller_that_may_only_write_cannot_read_by_loading) {
+  const Caller writer("ada", {{.every_scope = true, .prefix = "", .rights = rights::kWrite}});
+  EXPECT_EQ(put("plain", "secret"), "stored");
+  const auto show = [](const Loaded& loaded) { return std::string(loaded.value); };
+  EXPECT_EQ(ask(Load{"plain", "k"}, show, {.caller = &writer}), "permission_denied");
+}
+
+TEST_F(AtHome, the_password_of_a_server_may_change_but_not_the_server) {
+  EXPECT_EQ(configure({.region = "redis", .redis = "redis://:secret@localhost"}), "changed");
+  EXPECT_EQ(configure({.region = "redis", .redis = "redis://localhost/1"}), "precondition_failed");
 }
 
 TEST_F(AtHome, settings_that_make_no_sense_are_refused) {

@@ -17,7 +17,9 @@ Fence fence_for(uint64_t number) {
   if (MUTANT(cache_stores_take_late_writes)) {
     return {};
   }
-  return {.lock = kWriteBackFence, .token = Token(coherence::term_of_number(number).value())};
+  return {.domain = kv::kCacheFences,
+          .lock = kWriteBackFence,
+          .token = Token(coherence::term_of_number(number).value())};
 }
 
 }  // namespace
@@ -34,7 +36,7 @@ void KeyspaceBacking::load(const Access& access, Loaded done) {
       kv::Delete{.keyspace = access.region.keyspace,
                  .key = access.key,
                  .condition = {kv::Condition::Kind::kVersion, UINT64_MAX}},
-      {.fence = fence},
+      {.fence = fence, .routing = access.region.routing()},
       [this, part, key = std::string(access.key), token = fence.token.value(),
        done = std::move(done)](const Status& status, const kv::Removed&, const Origin&) mutable {
         const bool is_answer = status.ok() || status.code() == Code::kNotFound ||
@@ -65,7 +67,8 @@ void KeyspaceBacking::read(kv::KeyspaceId keyspace, std::string_view key, Loaded
 }
 
 void KeyspaceBacking::save(const Access& access, const Value& value, Saved done) {
-  const kv::WriteOptions options{.fence = fence_for(access.number)};
+  const kv::WriteOptions options{.fence = fence_for(access.number),
+                                 .routing = access.region.routing()};
   if (!value.found) {
     keys_.write(kv::Delete{.keyspace = access.region.keyspace, .key = access.key}, options,
                 [done = std::move(done)](const Status& status, const kv::Removed& removed,

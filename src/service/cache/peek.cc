@@ -45,8 +45,10 @@ Peeked peek(coherence::Front& front, const Region& region, std::string_view key,
   const uint32_t number = region.keyspace.value();
   scratch.clear();
   if (is_at_home) {
-    coherence::encode(coherence::HomeRequest{.region = number, .key = key}, scratch);
+    coherence::encode(coherence::HomeRequest{.region = number, .key = key, .epoch = region.epoch()},
+                      scratch);
   } else {
+    begin_routed(region.routing(), scratch);
     kv::encode(kv::Get{region.keyspace, key}, scratch);
   }
   coherence::Read read;

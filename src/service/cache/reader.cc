@@ -10,6 +10,7 @@
 #include "service/cache/many_reads.h"
 #include "service/kv/answers.h"
 #include "service/kv/commands.h"
+#include "state/routing.h"
 
 namespace quorate::service::cache {
 namespace {
@@ -24,7 +25,9 @@ class Gathering final : public ManyReads, public std::enable_shared_from_this<Ga
   // Before: `keys` is as many as the query in `body` has.
   Gathering(coherence::Front& front, const service::Query& query, size_t keys, Done done)
       : ManyReads(keys), front_(front), query_(query), body_(query.body), done_(std::move(done)) {
-    const Result<kv::Query> decoded = kv::decode_query(body_);
+    std::string_view bytes = body_;
+    routing_ = take_routing(bytes);
+    const Result<kv::Query> decoded = kv::decode_query(bytes);
     many_ = std::get<kv::GetMany>(*decoded);
     answers_.resize(keys);
   }
@@ -33,13 +36,15 @@ class Gathering final : public ManyReads, public std::enable_shared_from_this<Ga
   void start(size_t at) override {
     const kv::Get each{many_.keyspace, many_.keys[at], many_.with_values};
     std::string body;
+    begin_routed(routing_, body);
     kv::encode(each, body);
     service::Query single = query_;
     single.body = body;
     front_.read(read_of(single, each),
                 [all = shared_from_this(), at](const Status& status, std::string_view answer,
                                                const Origin& origin) {
-                  if (all->take(status, answer.size())) {
+                  const bool is_refused = status.ok() && code_of(answer) == Code::kUnavailable;
+                  if (all->take(is_refused ? misrouted() : status, answer.size())) {
                     all->answers_[at] = answer;
                     all->origin_ = origin;
                   }
@@ -65,6 +70,7 @@ class Gathering final : public ManyReads, public std::enable_shared_from_this<Ga
   coherence::Front& front_;
   service::Query query_;
   const std::string body_;  // which the keys view
+  Routing routing_;
   kv::GetMany many_;
   std::vector<std::string> answers_;
   Origin origin_;
@@ -78,7 +84,7 @@ void Reader::query(const service::Query& query, Done done) {
       query.mode.consistency != Consistency::kLinearizable) {
     return cluster_.query(query, std::move(done));
   }
-  const Result<kv::Query> decoded = kv::decode_query(query.body);
+  const Result<kv::Query> decoded = kv::decode_query(without_routing(query.body));
   const auto* const get = decoded.ok() ? std::get_if<kv::Get>(&*decoded) : nullptr;
   if (get != nullptr) {
     return front_->read(read_of(query, *get), std::move(done));

@@ -30,6 +30,9 @@ class Reader final : public Proposer {
   }
   void add_listener(AppliedListener& listener) override { cluster_.add_listener(listener); }
   void remove_listener(AppliedListener& listener) override { cluster_.remove_listener(listener); }
+  [[nodiscard]] bool is_short_of_memory(ServiceId service) const override {
+    return cluster_.is_short_of_memory(service);
+  }
   [[nodiscard]] LocalRead read_here(GroupId group, ServiceId service, ReadMode mode) override {
     return cluster_.read_here(group, service, mode);
   }

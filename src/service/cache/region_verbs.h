@@ -91,13 +91,18 @@ struct Drop {
   using Answer = Removed;
   static constexpr Verb kVerb = {
       .name = "drop",
-      .text = "Forget the settings of a region. Its keyspace and its values stay.",
+      .text = "Forget the settings of a region. Its keyspace and its saved values stay.",
       .rights = rights::kAdmin,
       .http = "DELETE /v1/caches/{region}",
       .reply = "ok",
       .said = "removed"};
+  static constexpr Rule kForce = {.text = "Give up values that write_back cannot save."};
   std::string_view region = {};
-  static void fields(auto& self, auto& io) { io("region", self.region, kOwnRegion); }
+  bool force = false;
+  static void fields(auto& self, auto& io) {
+    io("region", self.region, kOwnRegion);
+    io("force", self.force, kForce);
+  }
   void need(auto& needs) const { need_all_regions(needs); }
   bool operator==(const Drop&) const = default;
 };
@@ -110,7 +115,7 @@ struct Info {
       .rights = rights::kRead,
       .http = "GET /v1/caches/{region}"};
   std::string_view region = {};
-  static void fields(auto& self, auto& io) { io("region", self.region, kOwnRegion); }
+  static constexpr void fields(auto& self, auto& io) { io("region", self.region, kOwnRegion); }
   bool operator==(const Info&) const = default;
 };
 

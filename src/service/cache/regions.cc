@@ -6,31 +6,57 @@
 #include <utility>
 
 #include "meta/state.h"
+#include "service/cache/moves.h"
 #include "service/cache/redis_address.h"
 #include "verb/bytes.h"
 
 namespace quorate::service::cache {
 namespace {
 
-constexpr char kSettingsVersion = 1;
+constexpr char kSettingsVersion = 2;
 
-// Returns the object with this name in the catalogue; its options are empty if there is none.
-meta::Object object_of(const meta::State* catalogue, std::string_view name) {
-  const std::optional<meta::Object> object =
-      catalogue == nullptr ? std::nullopt : catalogue->object(ServiceId::kCache, name);
-  return object.value_or(meta::Object());
+Region region_of(const std::string& name, kv::KeyspaceId keyspace, const meta::Object& object) {
+  const Result<Settings> settings = decode_settings(object.options);
+  return {keyspace, settings.ok() ? *settings : Settings(), name,
+          static_cast<uint64_t>(object.created_at.micros()), object.id};
 }
 
-// Nodes learn of a change one after the other, and would meanwhile look for the values in different
-// places.
+const meta::Object* object_in(const meta::Answer& answer) {
+  const auto* const found = answer.ok() ? std::get_if<meta::ObjectFound>(&*answer) : nullptr;
+  return found == nullptr ? nullptr : &found->object;
+}
+
+meta::ChangeObject change_of(const Region& region) {
+  return {.kind = ServiceId::kCache,
+          .name = region.name,
+          .id = region.object,
+          .expected = encode(region.settings),
+          .options = {}};
+}
+
+// The user and the password may change, because the values stay where they are.
+bool is_same_server(std::string_view left, std::string_view right) {
+  const Result<RedisAddress> one = parse_redis(left);
+  const Result<RedisAddress> other = parse_redis(right);
+  return !one.ok() || !other.ok() ||
+         (one->host == other->host && one->port == other->port && one->database == other->database);
+}
+
+// One set of settings has one epoch, and so one place for its values.
 Status check_backing(const Configure& wishes, const Settings& before, bool is_new) {
+  if (before.is_leaving) {
+    return Status(Code::kPreconditionFailed,
+                  "the settings of the region are being removed: repeat 'quorate cache rm' first");
+  }
   const BackingKind backing = wishes.backing.value_or(before.backing);
   const Duration write_back = wishes.write_back.value_or(before.write_back);
-  const bool moves =
-      backing != before.backing || (write_back == Duration()) != (before.write_back == Duration());
+  const bool moves = backing != before.backing ||
+                     (write_back == Duration()) != (before.write_back == Duration()) ||
+                     !is_same_server(wishes.redis.value_or(before.redis), before.redis);
   if (!is_new && moves) {
     return Status(Code::kPreconditionFailed,
-                  "the backing of a region cannot change, nor whether it writes back: drop its "
+                  "the backing of a region cannot change, nor its server, nor whether it writes "
+                  "back: drop its "
                   "settings first");
   }
   if (backing == BackingKind::kNone && write_back != Duration()) {
@@ -87,22 +113,40 @@ const Region* Regions::find_here(std::string_view name) {
   return found == known_.end() ? nullptr : &found->second;
 }
 
-const Region& Regions::keep(std::string_view name, kv::KeyspaceId keyspace,
-                            const meta::Object& object) {
-  Region region{keyspace, {}, std::string(name), static_cast<uint64_t>(object.created_at.micros())};
-  if (const Result<Settings> settings = decode_settings(object.options); settings.ok()) {
-    region.settings = *settings;
-  }
+Region Regions::here(const std::string& name, kv::KeyspaceId keyspace) const {
+  const meta::State* const state = typed<meta::State>(catalogue().machine);
+  const std::optional<meta::Object> object =
+      state == nullptr ? std::nullopt : state->object(ServiceId::kCache, name);
+  return region_of(name, keyspace, object.value_or(meta::Object()));
+}
+
+void Regions::fetch(const std::string& name, kv::KeyspaceId keyspace, Found found) {
+  meta_.query(meta::GetObject{ServiceId::kCache, name}, {},
+              [name, keyspace, alive = alive_, found = std::move(found)](const meta::Answer& answer,
+                                                                         const Origin&) mutable {
+                const meta::Object* const object = object_in(answer);
+                if (!*alive) {
+                  return;
+                }
+                if (object == nullptr && answer.status().code() != Code::kNotFound) {
+                  return found(answer.status(), {});
+                }
+                found({}, region_of(name, keyspace, object == nullptr ? meta::Object() : *object));
+              });
+}
+
+void Regions::keep(const Region& region) {
   if (front_ != nullptr) {
-    front_->set_region(keyspace.value(), {region.settings.entries_max, region.settings.bytes_max,
-                                          region.settings.eviction});
+    front_->set_region(
+        region.keyspace.value(),
+        {region.settings.entries_max, region.settings.bytes_max, region.settings.eviction});
   }
-  return known_.insert_or_assign(std::string(name), region).first->second;
+  known_.insert_or_assign(region.name, region);
 }
 
 void Regions::find(std::string_view name, Found found) {
-  if (const Region* const here = find_here(name)) {
-    const Region region = *here;  // `found` may change what is known
+  if (const Region* const known = find_here(name)) {
+    const Region region = *known;  // `found` may change what is known
     found({}, region);
     return;
   }
@@ -110,27 +154,59 @@ void Regions::find(std::string_view name, Found found) {
   keyspaces_.resolve(text, [this, text, found = std::move(found)](const Status& status,
                                                                   kv::KeyspaceId keyspace) mutable {
     if (!status.ok()) {
-      found(status, {});
-      return;
+      return found(status, {});
     }
-    const meta::Object here = object_of(typed<meta::State>(catalogue().machine), text);
-    if (!here.options.empty()) {
-      found({}, Region(keep(text, keyspace, here)));
-      return;
+    // A region that seems to have no settings may have new ones.
+    const Region region = here(text, keyspace);
+    if (region.object != 0 && !region.settings.is_leaving && !doubted_.contains(keyspace)) {
+      keep(region);
+      return found({}, region);
     }
-    // This node may not know the region's settings yet, and would look in the wrong place.
-    meta_.query(meta::GetObject{ServiceId::kCache, text}, {},
-                [this, text, keyspace, found = std::move(found)](const meta::Answer& answer,
-                                                                 const Origin&) mutable {
-                  const auto* const there =
-                      answer.ok() ? std::get_if<meta::ObjectFound>(&*answer) : nullptr;
-                  if (there == nullptr && answer.status().code() != Code::kNotFound) {
-                    found(answer.status(), {});
-                    return;
-                  }
-                  found({}, Region(keep(text, keyspace,
-                                        there == nullptr ? meta::Object() : there->object)));
-                });
+    std::vector<Found>& waiting = asking_[text];
+    waiting.push_back(std::move(found));
+    if (waiting.size() == 1) {
+      refresh(text, keyspace);
+    }
+  });
+}
+
+void Regions::refresh(const std::string& name, kv::KeyspaceId keyspace) {
+  fetch(name, keyspace, [this, name](const Status& status, const Region& region) {
+    if (status.ok() && region.settings.is_leaving) {
+      remove(region, false, [this, name, keyspace = region.keyspace](const Status& removed, bool) {
+        removed.ok() ? refresh(name, keyspace)
+                     : tell_found(name, Status(Code::kUnavailable, removed.message()), {});
+      });
+    } else if (status.ok() && region.epoch() != 0 && doubted_.contains(region.keyspace)) {
+      moves_.open(region, [this, region](const Status& opened) {
+        tell_found(region.name, opened.ok() ? opened : Status(Code::kUnavailable, opened.message()),
+                   region);
+      });
+    } else {
+      tell_found(name, status, region);
+    }
+  });
+}
+
+void Regions::tell_found(const std::string& name, const Status& status, const Region& region) {
+  if (status.ok()) {
+    doubted_.erase(region.keyspace);
+    keep(region);
+  }
+  auto waiting = asking_.extract(name);
+  for (Found& found : waiting.mapped()) {
+    found(status, region);
+  }
+}
+
+void Regions::find_since(const std::string& name, uint64_t epoch, Found found) {
+  keyspaces_.resolve(name, [this, name, epoch, found = std::move(found)](
+                               const Status& status, kv::KeyspaceId keyspace) mutable {
+    const Region region = status.ok() ? here(name, keyspace) : Region();
+    if (!status.ok() || region.object >= epoch) {
+      return found(status, region);
+    }
+    fetch(name, keyspace, std::move(found));
   });
 }
 
@@ -139,63 +215,65 @@ void Regions::find(std::string_view name, Found found) {
 void Regions::configure(const Configure& verb, Configured done) {
   const auto wishes = std::make_shared<const OwnedVerb<Configure>>(verb);
   const std::string name(verb.region);
-  keyspaces_.resolve(name, [this, name, wishes, done = std::move(done)](const Status& status,
-                                                                        kv::KeyspaceId) mutable {
+  keyspaces_.resolve(name, [this, name, wishes, done = std::move(done)](
+                               const Status& status, kv::KeyspaceId keyspace) mutable {
     if (status.code() != Code::kNotFound) {
-      status.ok() ? write_settings(wishes, std::move(done)) : done(status, false);
+      status.ok() ? change(wishes, keyspace, std::move(done)) : done(status, false);
       return;
     }
     if (const Status refusal = check_backing(**wishes, Settings(), true); !refusal.ok()) {
       done(refusal, false);
       return;
     }
-    keyspaces_.create(
-        {.name = name, .partitions = cluster_.groups()},
-        [this, wishes, done = std::move(done)](const Status& created, const kv::Keyspace&) mutable {
-          // Another client may have created the keyspace at the same time.
-          created.ok() || created.code() == Code::kAlreadyExists
-              ? write_settings(wishes, std::move(done))
-              : done(created, false);
-        });
+    keyspaces_.create({.name = name, .partitions = cluster_.groups()},
+                      [this, wishes, done = std::move(done)](const Status& created,
+                                                             const kv::Keyspace& made) mutable {
+                        if (created.code() == Code::kAlreadyExists) {  // by another client
+                          return configure(**wishes, std::move(done));
+                        }
+                        created.ok() ? change(wishes, made.id, std::move(done))
+                                     : done(created, false);
+                      });
   });
 }
 
-void Regions::write_settings(const Wishes& wishes, Configured done) {
-  const std::string name((*wishes)->region);
-  const auto shared = std::make_shared<Configured>(std::move(done));
-  meta_.query(
-      meta::GetObject{ServiceId::kCache, name}, {},
-      [this, name, wishes, shared](const meta::Answer& answer, const Origin&) {
-        const auto* const found = answer.ok() ? std::get_if<meta::ObjectFound>(&*answer) : nullptr;
-        if (found == nullptr && answer.status().code() != Code::kNotFound) {
-          (*shared)(answer.status(), false);
-          return;
-        }
-        const bool is_new = found == nullptr;
-        Settings settings;
-        if (!is_new) {
-          const Result<Settings> before = decode_settings(found->object.options);
-          settings = before.ok() ? *before : settings;
-        }
-        if (const Status status = check_backing(**wishes, settings, is_new); !status.ok()) {
-          (*shared)(status, false);
-          return;
-        }
-        apply_wishes(**wishes, settings);
-        const auto finish = [is_new, shared](const meta::Answer& written, const Origin&) {
-          (*shared)(written.status(), is_new);
-        };
-        if (is_new) {
-          meta_.apply(meta::CreateObject{ServiceId::kCache, name, 1, encode(settings)}, finish);
-          return;
-        }
-        meta_.apply(meta::ChangeObject{.kind = ServiceId::kCache,
-                                       .name = name,
-                                       .id = found->object.id,
-                                       .expected = found->object.options,
-                                       .options = encode(settings)},
-                    finish);
-      });
+void Regions::change(const Wishes& wishes, kv::KeyspaceId keyspace, Configured done) {
+  fetch(std::string((*wishes)->region), keyspace,
+        [this, wishes, done = std::move(done)](const Status& read, const Region& before) mutable {
+          const bool is_new = before.object == 0;
+          const Status status = read.ok() ? check_backing(**wishes, before.settings, is_new) : read;
+          if (!status.ok()) {
+            return done(status, false);
+          }
+          Settings settings = before.settings;
+          apply_wishes(**wishes, settings);
+          write(before, settings,
+                [this, is_new, done = std::move(done)](const Status& written,
+                                                       const Region& region) mutable {
+                  if (!written.ok() || region.epoch() == 0) {
+                    return done(written, is_new);
+                  }
+                  moves_.open(region, [is_new, done = std::move(done)](
+                                          const Status& opened) mutable { done(opened, is_new); });
+                });
+        });
+}
+
+void Regions::write(const Region& before, const Settings& settings, Found written) {
+  meta::ChangeObject change = change_of(before);
+  change.options = encode(settings);
+  const meta::Command command =
+      before.object == 0
+          ? meta::Command(meta::CreateObject{ServiceId::kCache, before.name, 1, change.options})
+          : meta::Command(change);
+  meta_.apply(command, [before, alive = alive_, written = std::move(written)](
+                           const meta::Answer& answer, const Origin&) mutable {
+    const meta::Object* const object = object_in(answer);
+    if (*alive) {
+      written(answer.status(),
+              object == nullptr ? Region() : region_of(before.name, before.keyspace, *object));
+    }
+  });
 }
 
 void Regions::list(const ListSettings& verb, ReadMode mode, Listed listed) {
@@ -224,11 +302,52 @@ void Regions::list(const ListSettings& verb, ReadMode mode, Listed listed) {
       });
 }
 
-void Regions::drop(std::string_view name, Configured done) {
-  meta_.apply(meta::DeleteObject{ServiceId::kCache, std::string(name)},
-              [done = std::move(done)](const meta::Answer& answer, const Origin&) mutable {
-                done(answer.status(), false);
-              });
+void Regions::drop(const Drop& verb, Configured done) {
+  Found begin = [this, force = verb.force, done = std::move(done)](const Status& status,
+                                                                   const Region& region) mutable {
+    if (!status.ok() || region.object == 0) {
+      return done(status.ok() ? Status(Code::kNotFound, "the region has no settings") : status,
+                  false);
+    }
+    if (region.epoch() == 0 || region.settings.is_leaving) {
+      return remove(region, force, std::move(done));
+    }
+    Settings settings = region.settings;
+    settings.is_leaving = true;
+    write(region, settings,
+          [this, force, done = std::move(done)](const Status& written,
+                                                const Region& leaving) mutable {
+            written.ok() ? remove(leaving, force, std::move(done)) : done(written, false);
+          });
+  };
+  const std::string name(verb.region);
+  keyspaces_.resolve(name, [this, name, begin = std::move(begin)](const Status& status,
+                                                                  kv::KeyspaceId keyspace) mutable {
+    status.ok() ? fetch(name, keyspace, std::move(begin)) : begin(status, {});
+  });
+}
+
+// Before: the values are in the log, or the settings are marked as leaving.
+void Regions::remove(const Region& region, bool force, Configured done) {
+  auto forget = [this, region, done = std::move(done)](const Status& closed) mutable {
+    if (!closed.ok()) {
+      return done(closed, false);
+    }
+    meta::ChangeObject change = change_of(region);
+    change.remove = true;
+    meta_.apply(change,
+                [is_leaving = region.settings.is_leaving, alive = alive_, done = std::move(done)](
+                    const meta::Answer& answer, const Origin&) mutable {
+                  // Any node may finish the removal, and another one may have been faster.
+                  const Code code = answer.status().code();
+                  const bool is_gone =
+                      is_leaving && (code == Code::kNotFound || code == Code::kPreconditionFailed);
+                  if (*alive) {
+                    done(is_gone ? Status() : answer.status(), false);
+                  }
+                });
+  };
+  region.epoch() == 0 ? forget(Status()) : moves_.close(region, force, std::move(forget));
 }
 
 }  // namespace quorate::service::cache

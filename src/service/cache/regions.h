@@ -4,12 +4,18 @@
 // The settings are an object of the catalogue, of which each node has a copy. A region without one
 // has the default settings, so every keyspace is a region. When a node uses a region whose settings
 // have changed, it first passes them to its memory.
+//
+// A copy may lag, so the groups have the last word on where the values are (moves.h). A node whose
+// request was refused asks the meta group, and finishes a change that it finds half done.
 #pragma once
 
+#include <map>
 #include <memory>
+#include <set>
 #include <string>
 #include <string_view>
 #include <unordered_map>
+#include <vector>
 
 #include "base/function.h"
 #include "coherence/front.h"
@@ -17,6 +23,7 @@
 #include "service/cache/verbs.h"
 #include "service/kv/keyspaces.h"
 #include "state/proposer.h"
+#include "state/routing.h"
 #include "verb/bytes.h"
 
 namespace quorate::service::cache {
@@ -30,6 +37,7 @@ struct Settings {
   BackingKind backing = BackingKind::kKeyspace;
   std::string redis = {};    // the address of the server
   Duration write_back = {};  // zero: write-through
+  bool is_leaving = false;   // the settings are being removed, and never change again
 
   // True if the values live in the memory of the leaders of their groups, and get into a log later
   // or never.
@@ -44,6 +52,7 @@ struct Settings {
     io("backing", self.backing);
     io("redis", self.redis);
     io("write_back", self.write_back);
+    io("leaving", self.is_leaving);
   }
   bool operator==(const Settings&) const = default;
 };
@@ -54,8 +63,15 @@ struct Region {
   kv::KeyspaceId keyspace = {};
   Settings settings = {};
   std::string name = {};
-  uint64_t birth = 0;  // when it got its settings, in microseconds: no two regions have the same
+  uint64_t birth = 0;   // when it got its settings, in microseconds: no two regions have the same
+  uint64_t object = 0;  // the number of its settings in the catalogue, which is never used again
+
+  // Zero if the values are in the log.
+  [[nodiscard]] uint64_t epoch() const { return settings.is_at_home() ? object : 0; }
+  [[nodiscard]] Routing routing() const { return {ServiceId::kCache, keyspace.value(), epoch()}; }
 };
+
+class Moves;
 
 class Regions {
  public:
@@ -63,8 +79,11 @@ class Regions {
   using Configured = UniqueFunction<void(const Status&, bool created)>;
 
   // All of them must outlive this object and every call.
-  Regions(Proposer& cluster, kv::Keyspaces& keyspaces)
-      : cluster_(cluster), keyspaces_(keyspaces), meta_(cluster) {}
+  Regions(Proposer& cluster, kv::Keyspaces& keyspaces, Moves& moves)
+      : cluster_(cluster), keyspaces_(keyspaces), moves_(moves), meta_(cluster) {}
+  ~Regions() { *alive_ = false; }
+  Regions(const Regions&) = delete;
+  Regions& operator=(const Regions&) = delete;
 
   // Sets the memory that receives the settings.
   void set_front(coherence::Front& front) { front_ = &front; }
@@ -73,6 +92,15 @@ class Regions {
   void find(std::string_view name, Found found);
   // Returns the region at once, or null if only find() can get it.
   [[nodiscard]] const Region* find_here(std::string_view name);
+  // Returns the region with settings at least as new as `epoch`, also while they are being removed.
+  void find_since(const std::string& name, uint64_t epoch, Found found);
+  // Must be called with the outcome of each request that was routed by a region of this keyspace.
+  void learn(kv::KeyspaceId keyspace, const Status& outcome) {
+    if (!outcome.ok() && is_misrouted(outcome)) {
+      doubted_.insert(keyspace);
+      known_.clear();
+    }
+  }
 
   // The time by the clock with which this node stamps entries.
   [[nodiscard]] Stamp now() const { return catalogue().now; }
@@ -83,7 +111,7 @@ class Regions {
   using Listed = UniqueFunction<void(const Result<SettingsPage>&, const Origin&)>;
   void list(const ListSettings& verb, ReadMode mode, Listed listed);
   // Returns not_found if the region has default settings.
-  void drop(std::string_view name, Configured done);
+  void drop(const Drop& verb, Configured done);
 
  private:
   struct Hash {
@@ -92,17 +120,29 @@ class Regions {
   };
 
   [[nodiscard]] LocalRead catalogue() const;
-  const Region& keep(std::string_view name, kv::KeyspaceId keyspace, const meta::Object& object);
+  [[nodiscard]] Region here(const std::string& name, kv::KeyspaceId keyspace) const;
+  // Reads the settings from the meta group.
+  void fetch(const std::string& name, kv::KeyspaceId keyspace, Found found);
+  void refresh(const std::string& name, kv::KeyspaceId keyspace);
+  void tell_found(const std::string& name, const Status& status, const Region& region);
+  void keep(const Region& region);
   using Wishes = std::shared_ptr<const OwnedVerb<Configure>>;
-  void write_settings(const Wishes& wishes, Configured done);
+  void change(const Wishes& wishes, kv::KeyspaceId keyspace, Configured done);
+  // Replaces the settings of `before`, if the catalogue still has them.
+  void write(const Region& before, const Settings& settings, Found written);
+  void remove(const Region& region, bool force, Configured done);
 
   Proposer& cluster_;
   coherence::Front* front_ = nullptr;
   kv::Keyspaces& keyspaces_;
+  Moves& moves_;
   meta::Api meta_;
   // The regions according to the catalogue at index known_at_.
   std::unordered_map<std::string, Region, Hash, std::equal_to<>> known_;
   Index known_at_;
+  std::set<kv::KeyspaceId> doubted_;                  // a group has refused their settings
+  std::map<std::string, std::vector<Found>> asking_;  // who waits for refresh(), by region
+  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 
 }  // namespace quorate::service::cache

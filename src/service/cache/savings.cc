@@ -12,6 +12,10 @@ constexpr Duration kLookEvery = Duration::millis(20);
 // Writes of a region that are on their way at once, at most twice as many in a burst.
 constexpr size_t kSavedTogether = 500;
 constexpr int kOrphanTries = 3;
+// A refusal, such as that of a quota, lasts until somebody does something about it.
+constexpr Duration kPauseAfterRefusal = Duration::seconds(1);
+
+constexpr std::string_view kSavingWork = "cache_save";
 
 }  // namespace
 
@@ -38,15 +42,21 @@ void Savings::poll(Instant now) {
   if (now < next_ || front_ == nullptr) {
     return;
   }
+  now_ = now;
+  std::erase_if(paused_until_, [now](const auto& pause) { return pause.second <= now; });
   for (const Unsaved& write : front_->store().take_orphans()) {
     save_orphan(write, kOrphanTries);
   }
-  for (const auto& [number, name] : front_->store().unsaved_regions()) {
-    regions_.find(name, [this, alive = alive_](const Status& status, const Region& region) {
-      if (*alive && status.ok()) {
-        save_region(region);
-      }
-    });
+  for (const auto& [number, name, epoch] : front_->store().unsaved_regions()) {
+    if (paused_until_.contains(number)) {
+      continue;
+    }
+    regions_.find_since(
+        name, epoch, [this, alive = alive_](const Status& status, const Region& region) {
+          if (*alive) {
+            status.ok() ? save_region(region) : node_.note_retry(kSavingWork, status);
+          }
+        });
   }
   next_ = front_->store().has_unsaved() ? now + kLookEvery : Instant::never();
 }
@@ -54,7 +64,7 @@ void Savings::poll(Instant now) {
 void Savings::save_region(const Region& region) {
   const Backing* const backing = homes_.backing_of(region);
   const Stamp now = regions_.now();
-  const Stamp old = hurries_ ? now : now - region.settings.write_back;
+  const Stamp old = hurries_ || region.settings.is_leaving ? now : now - region.settings.write_back;
   if (backing == nullptr) {
     return;
   }
@@ -62,37 +72,58 @@ void Savings::save_region(const Region& region) {
        front_->store().take_unsaved(region.keyspace.value(), old, kSavedTogether)) {
     save(region, write, [this, write, alive = alive_](const Status& status, bool) {
       if (*alive) {
-        front_->store().saved(write, status.ok());
+        note(write, status);
       }
     });
   }
 }
 
-// The next home waits for a lease before it looks at the store, and refuses later ones. A region
-// that was removed meanwhile needs no values.
+void Savings::note(const Unsaved& write, const Status& status) {
+  using Saving = coherence::HomeStore::Saving;
+  if (status.ok()) {
+    return front_->store().saved(write, Saving::kSaved);
+  }
+  // A write that another one has overtaken fails its precondition, and succeeds the next time.
+  const bool is_refused =
+      status.code() == Code::kResourceExhausted ||
+      (row_of(status.code()).retry == Retry::kNo && status.code() != Code::kPreconditionFailed);
+  if (is_refused) {
+    paused_until_[write.region] = now_ + kPauseAfterRefusal;
+  }
+  node_.note_retry(kSavingWork,
+                   Status(status.code(), "region " + write.region_name + ": " + status.message()));
+  front_->store().saved(write, is_refused ? Saving::kRefused : Saving::kFailed, status.message());
+}
+
+// The next home waits for a lease before it looks at the store, and refuses later ones.
 void Savings::save_orphan(const Unsaved& write, int tries_left) {
-  regions_.find(write.region_name, [this, write, tries_left, alive = alive_](const Status& status,
-                                                                             const Region& region) {
-    if (!*alive || status.code() == Code::kNotFound) {
-      return;
-    }
-    if (!status.ok() || homes_.backing_of(region) == nullptr) {
-      return front_->store().lost();
-    }
-    save(region, write, [this, write, tries_left, alive](const Status& saved, bool) {
-      if (!*alive || saved.ok()) {
-        return;
-      }
-      if (row_of(saved.code()).retry != Retry::kNo && tries_left > 1) {
-        save_orphan(write, tries_left - 1);
-      } else {
-        front_->store().lost();
-      }
-    });
-  });
+  regions_.find_since(
+      write.region_name, write.epoch,
+      [this, write, tries_left, alive = alive_](const Status& status, const Region& region) {
+        if (!*alive) {
+          return;
+        }
+        if (!status.ok() || homes_.backing_of(region) == nullptr) {
+          return front_->store().lost();
+        }
+        save(region, write, [this, write, tries_left, alive](const Status& saved, bool) {
+          if (!*alive || saved.ok()) {
+            return;
+          }
+          if (row_of(saved.code()).retry != Retry::kNo && tries_left > 1) {
+            save_orphan(write, tries_left - 1);
+          } else {
+            front_->store().lost();
+          }
+        });
+      });
 }
 
 void Savings::save(const Region& region, const Unsaved& write, Backing::Saved done) {
+  // Only a node that has yet to learn that it leads no more has writes of earlier settings.
+  if (write.epoch != region.epoch()) {
+    return done(misrouted(), false);
+  }
   const bool is_forever = write.expires == Stamp::never();
   const Duration left = is_forever ? Duration() : write.expires - regions_.now();
   const bool is_removal = write.is_removal || (!is_forever && left <= Duration());

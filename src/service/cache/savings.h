@@ -4,6 +4,7 @@
 #pragma once
 
 #include <cstddef>
+#include <map>
 #include <memory>
 
 #include "coherence/front.h"
@@ -16,7 +17,8 @@ namespace quorate::service::cache {
 
 class Savings final : public Polled {
  public:
-  Savings(Regions& regions, HomeRegions& homes) : regions_(regions), homes_(homes) {}
+  Savings(Proposer& node, Regions& regions, HomeRegions& homes)
+      : node_(node), regions_(regions), homes_(homes) {}
   ~Savings() override { *alive_ = false; }
   Savings(const Savings&) = delete;
   Savings& operator=(const Savings&) = delete;
@@ -35,14 +37,18 @@ class Savings final : public Polled {
   using Unsaved = coherence::HomeStore::Unsaved;
 
   void save_region(const Region& region);
+  void note(const Unsaved& write, const Status& status);
   void save_orphan(const Unsaved& write, int tries_left);
   void save(const Region& region, const Unsaved& write, Backing::Saved done);
 
+  Proposer& node_;
   Regions& regions_;
   HomeRegions& homes_;
   coherence::Front* front_ = nullptr;
   UniqueFunction<void()> wake_;
   Instant next_ = Instant::never();
+  Instant now_;                               // of the last poll
+  std::map<uint32_t, Instant> paused_until_;  // regions whose store has refused a value
   size_t in_flight_ = 0;
   bool hurries_ = false;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);

@@ -6,6 +6,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/caller.h"
 #include "base/limits.h"
 #include "service/cache/answers.h"
 #include "verb/rules.h"
@@ -24,6 +25,19 @@ inline constexpr Rule kValue = {
     .max = limits::kValueBytesMax, .text = "The value: any bytes.", .example = R"("ada")"};
 inline constexpr Rule kTtl = {
     .text = "How long the value is valid. Default: the TTL of the region.", .example = R"("10m")"};
+
+// The rights over a value are those over its key in the keyspace of the region, and so can only be
+// checked once the region is found. `needs` has key() and prefix() then, and not before.
+inline void need_key(auto& needs, int wanted, std::string_view key) {
+  if constexpr (requires { needs.key(wanted, key); }) {
+    needs.key(wanted, key);
+  }
+}
+inline void need_prefix(auto& needs, int wanted, std::string_view prefix) {
+  if constexpr (requires { needs.prefix(wanted, prefix); }) {
+    needs.prefix(wanted, prefix);
+  }
+}
 
 // ---- values -------------------------------------------------------------------------------------
 
@@ -45,6 +59,7 @@ struct Put {
     io("value", self.value, kValue);
     io("ttl", self.ttl, kTtl);
   }
+  void need(auto& needs) const { need_key(needs, rights::kWrite, key); }
   bool operator==(const Put&) const = default;
 };
 
@@ -60,6 +75,11 @@ struct Delete {
   static void fields(auto& self, auto& io) {
     io("region", self.region, kRegion);
     io("keys", self.keys, kKeys);
+  }
+  void need(auto& needs) const {
+    for (const std::string_view key : keys) {
+      need_key(needs, rights::kWrite, key);
+    }
   }
   bool operator==(const Delete&) const = default;
 };
@@ -87,6 +107,7 @@ struct Cas {
     io("version", self.version, kVersion);
     io("ttl", self.ttl, kTtl);
   }
+  void need(auto& needs) const { need_key(needs, rights::kWrite, key); }
   bool operator==(const Cas&) const = default;
 };
 
@@ -119,6 +140,11 @@ struct CasMany {
     io("region", self.region, kRegion);
     io("items", self.items, kItems);
   }
+  void need(auto& needs) const {
+    for (const Item& item : items) {
+      need_key(needs, rights::kWrite, item.key);
+    }
+  }
   bool operator==(const CasMany&) const = default;
 };
 
@@ -149,6 +175,11 @@ struct PutMany {
     io("region", self.region, kRegion);
     io("items", self.items, kItems);
   }
+  void need(auto& needs) const {
+    for (const Item& item : items) {
+      need_key(needs, rights::kWrite, item.key);
+    }
+  }
   bool operator==(const PutMany&) const = default;
 };
 
@@ -177,6 +208,7 @@ struct Load {
   [[nodiscard]] static bool is_empty(const Loaded& answer) {
     return !answer.found && answer.load.none();
   }
+  void need(auto& needs) const { need_key(needs, rights::kRead | rights::kWrite, key); }
   bool operator==(const Load&) const = default;
 };
 
@@ -204,6 +236,7 @@ struct Store {
     io("load", self.load, kLoad);
     io("ttl", self.ttl, kTtl);
   }
+  void need(auto& needs) const { need_key(needs, rights::kWrite, key); }
   bool operator==(const Store&) const = default;
 };
 
@@ -224,6 +257,7 @@ struct Invalidate {
     io("region", self.region, kRegion);
     io("prefix", self.prefix, kPrefix);
   }
+  void need(auto& needs) const { need_prefix(needs, rights::kWrite, prefix); }
   bool operator==(const Invalidate&) const = default;
 };
 
@@ -240,6 +274,7 @@ struct Get {
     io("region", self.region, kRegion);
     io("key", self.key, kKey);
   }
+  void need(auto& needs) const { need_key(needs, rights::kRead, key); }
   bool operator==(const Get&) const = default;
 };
 
@@ -255,6 +290,11 @@ struct GetMany {
   static void fields(auto& self, auto& io) {
     io("region", self.region, kRegion);
     io("keys", self.keys, kKeys);
+  }
+  void need(auto& needs) const {
+    for (const std::string_view key : keys) {
+      need_key(needs, rights::kRead, key);
+    }
   }
   bool operator==(const GetMany&) const = default;
 };

@@ -176,8 +176,6 @@ inline constexpr char kWrongKind[] = "the key holds a value of another kind";
 // index already has, and a dropped keyspace.
 inline constexpr std::string_view kNotUnique = "another key has this value";  // begins it
 inline constexpr char kDropped[] = "the keyspace was dropped";
-inline constexpr char kShortOfMemory[] =
-    "this node is short of memory and takes no writes that need more; delete keys, or try later";
 inline constexpr char kBusy[] = "the group has more to write at once than it may; try again";
 [[nodiscard]] inline bool is_of_condition(const Status& status) {
   const std::string_view message = status.message();

@@ -54,6 +54,7 @@ struct GatherPart {
 void gather(Proposer& proposer, const Query& query, const ReadOptions& options, const Gather& all,
             GatherPart part) {
   std::string body;
+  begin_routed(options.routing, body);
   encode(query, body);
   service::gather(proposer,
                   {.group = part.group,
@@ -250,6 +251,23 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
             [join](const Status& status, const typename Verb::Answer& answer,
                    const Origin& origin) { join->on_part(status, answer, origin); });
   }
+}
+
+bool Api::shrinks(GroupId group, const Put& command) {
+  const LocalRead here = proposer_.read_here(group, ServiceId::kKv, {Consistency::kEventual, {}});
+  const State* const state = typed<State>(here.machine);
+  if (state == nullptr || !check(command).ok()) {
+    return false;
+  }
+  const Item before = state->get_more({command.keyspace, command.key, false}, here.now);
+  return before.found() && command.value.size() <= before.value_bytes;
+}
+
+// The caller has just found that this replica may be read.
+bool Api::is_current_here(GroupId group, const Routing& routing) {
+  const Hosted* const owner =
+      proposer_.read_here(group, routing.owner, {Consistency::kEventual, {}}).machine;
+  return owner != nullptr && owner->epoch_of(routing.subject) == routing.epoch;
 }
 
 void Api::put_many(const PutMany& command, const WriteOptions& options, DoneOf<PutMany> done) {

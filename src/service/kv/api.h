@@ -27,6 +27,8 @@
 #include "service/kv/state.h"
 #include "state/batch.h"
 #include "state/proposer.h"
+#include "state/routing.h"
+#include "verb/call.h"
 
 namespace quorate::service::kv {
 
@@ -37,12 +39,17 @@ struct WriteOptions {
   Duration timeout = Duration::seconds(10);
   Fence fence = {};                // viewed until the verb returns; for what Fenced::Op can be
   const Caller* caller = nullptr;  // asked before the verb returns; null: may do everything
+  Routing routing = {};  // of the cache, which may keep the values of a keyspace elsewhere
 };
+
+// The domain of the fences with which the cache saves its values. Only a routed write may have it.
+inline constexpr DomainId kCacheFences{UINT32_MAX};
 
 struct ReadOptions {
   ReadMode mode = {};
   Duration timeout = Duration::seconds(10);
   const Caller* caller = nullptr;  // as of WriteOptions
+  Routing routing = {};            // likewise
 };
 
 template <class Verb>
@@ -116,7 +123,8 @@ class Api {
     const GroupId group = group_of(query.keyspace, query.key);
     const LocalRead here = proposer_.read_here(group, ServiceId::kKv, options.mode);
     const State* const state = typed<State>(here.machine);
-    if (state == nullptr || query.key.empty() || query.key.size() > limits::kKeyBytesMax) {
+    if (state == nullptr || query.key.empty() || query.key.size() > limits::kKeyBytesMax ||
+        (!options.routing.none() && !is_current_here(group, options.routing))) {
       std::string body;
       encode(query, body);
       ask<Get>(group, body, options, std::forward<F>(done));
@@ -202,18 +210,16 @@ class Api {
   [[nodiscard]] std::vector<GroupId> groups_of(KeyspaceId keyspace, const Range& range) const;
   [[nodiscard]] Proposer& proposer() { return proposer_; }
 
-  // While the node is short of memory, writes that may make the state larger are refused with
-  // resource_exhausted. Reads, deletes and expiry continue.
-  void refuse_growth(bool refuses) { refuses_growth_ = refuses; }
-
  private:
   template <class V, class F>
   void propose(GroupId group, const V& command, const WriteOptions& options, F&& done) {
-    if (refuses_growth_ && may_grow(command)) {
-      return done(Status(Code::kResourceExhausted, kShortOfMemory), typename V::Answer{}, Origin{});
+    if (may_grow(command) && proposer_.is_short_of_memory(ServiceId::kKv) &&
+        !shrinks(group, command)) {
+      return done(short_of_memory(), typename V::Answer{}, Origin{});
     }
     std::string body = std::exchange(scratch_, {});  // a callback may come back in meanwhile
     body.clear();
+    begin_routed(options.routing, body);
     if (!options.fence.none()) {
       if (Status status = begin<V>(options, body); !status.ok()) {
         return done(status, typename V::Answer{}, Origin{});
@@ -228,6 +234,10 @@ class Api {
     send<typename V::Answer>(group, {body, level}, options, std::forward<F>(done));
     scratch_ = std::move(body);
   }
+  // True if the command replaces a value by one that is no longer, as far as this node knows.
+  [[nodiscard]] bool shrinks(GroupId group, const Put& command);
+  [[nodiscard]] static bool shrinks(GroupId, const auto&) { return false; }
+  [[nodiscard]] bool is_current_here(GroupId group, const Routing& routing);
   struct Encoded {
     std::string_view bytes;
     uint8_t level;  // the format level that every member must know
@@ -255,12 +265,20 @@ class Api {
     }
     RETURN_IF_ERROR(check(options.fence));
     RETURN_IF_ERROR(permit_fence(options.caller, options.fence));
+    if (options.fence.domain == kCacheFences && options.routing.none()) {
+      return Status(Code::kInvalidArgument, "there is no such domain of locks");
+    }
     begin_fenced(options.fence, out);
     return Status::success();
   }
   template <class Verb, class F>
   void ask(GroupId group, std::string_view body, const ReadOptions& options, F&& done) {
     using T = typename Verb::Answer;
+    std::string routed;
+    if (!options.routing.none()) {
+      begin_routed(options.routing, routed);
+      body = routed.append(body);
+    }
     proposer_.query({.group = group,
                      .service = ServiceId::kKv,
                      .mode = options.mode,
@@ -288,7 +306,6 @@ class Api {
   std::map<KeyspaceId, std::vector<GroupId>> partitions_;
   GroupId home_;         // the only group of the default keyspace; none: it has several
   std::string scratch_;  // a body in the making, kept for its capacity
-  bool refuses_growth_ = false;
 };
 
 }  // namespace quorate::service::kv

@@ -36,7 +36,7 @@ struct PutMany {
   KeyspaceId keyspace = {};
   bool if_all_absent = false;
   std::vector<Item> items = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("if_all_absent", self.if_all_absent);
     io("items", self.items, kPutItems);
@@ -49,7 +49,7 @@ struct DeleteMany {
   static constexpr Verb kVerb = {"delete_many", "Delete several keys.", rights::kWrite};
   KeyspaceId keyspace = {};
   std::vector<std::string_view> keys = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("keys", self.keys, kKeyNames);
   }
@@ -62,7 +62,7 @@ struct TouchMany {
   KeyspaceId keyspace = {};
   Lifetime lifetime = {};
   std::vector<std::string_view> keys = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("lifetime", self.lifetime);
     io("keys", self.keys, kKeyNames);

@@ -22,8 +22,8 @@ inline constexpr uint32_t kGroups = 4;
 
 class Cluster final : public Proposer, public AnswerSink {
  public:
-  explicit Cluster(const State::Options& options = {}) {
-    Registry registry;
+  // `registry` has further services.
+  explicit Cluster(const State::Options& options = {}, Registry registry = Registry()) {
     registry.add(ServiceId::kKv, [options] { return host<State>(options); });
     registry.add(ServiceId::kMeta, [] { return host<meta::State>(); });
     for (uint32_t number = 0; number <= kGroups; ++number) {
@@ -72,7 +72,14 @@ class Cluster final : public Proposer, public AnswerSink {
     status_ = status;
     answer_ = answer;
   }
+  void note_retry(std::string_view work, const Status& status) override {
+    retries.push_back(std::string(work) + ": " + status.message());
+  }
+  [[nodiscard]] bool is_short_of_memory(ServiceId) const override { return is_short; }
+  GroupMachine& machine(GroupId group) { return *machines_[group.value()]; }
 
+  std::vector<std::string> retries;
+  bool is_short = false;
   Stamp now = Stamp::from_millis(1'000);
   Index index;
   Duration staleness;
@@ -94,7 +101,6 @@ class Cluster final : public Proposer, public AnswerSink {
     const auto found = weather.find(group);
     return found == weather.end() ? Status() : found->second;
   }
-  GroupMachine& machine(GroupId group) { return *machines_[group.value()]; }
 
   std::vector<std::unique_ptr<GroupMachine>> machines_;
   Status status_;

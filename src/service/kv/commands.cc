@@ -11,6 +11,7 @@
 #include "service/kv/ordered.h"
 #include "state/decimal.h"
 #include "verb/bytes.h"
+#include "verb/call.h"
 #include "verb/machine_verbs.h"
 
 namespace quorate::service::kv {
@@ -216,7 +217,7 @@ Fault CreateIndex::error() const {
 
 bool Txn::may_grow() const {
   const auto grows = [](const Op& op) {
-    return std::visit([](const auto& verb) { return kv::may_grow(verb); }, op);
+    return std::visit([](const auto& verb) { return service::may_grow(verb); }, op);
   };
   return std::any_of(then.begin(), then.end(), grows) ||
          std::any_of(otherwise.begin(), otherwise.end(), grows);

@@ -76,14 +76,4 @@ template <class V>
   return service::permit(caller, ServiceId::kKv, verb);
 }
 
-// True if a command may make the state larger. Such commands are refused while memory is short.
-template <class V>
-[[nodiscard]] bool may_grow(const V& verb) {
-  if constexpr (requires { verb.may_grow(); }) {
-    return verb.may_grow();
-  } else {
-    return requires { V::kMayGrow; };
-  }
-}
-
 }  // namespace quorate::service::kv

@@ -37,7 +37,7 @@ struct Put {
                                 (with_previous ? rights::kRead : 0));
   }
   [[nodiscard]] Fault error() const { return fault_of(value); }
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
     io("value", self.value, kNewValue);
@@ -59,7 +59,7 @@ struct Delete {
     return static_cast<uint8_t>(rights::kWrite | condition.rights() |
                                 (with_previous ? rights::kRead : 0));
   }
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
     io("condition", self.condition);
@@ -85,7 +85,7 @@ struct Touch {
   std::string_view key = {};
   Lifetime lifetime = {};  // for ever: persist
   When when = When::kAlways;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
     io("lifetime", self.lifetime);
@@ -103,7 +103,7 @@ struct Increment {
   std::string_view key = {};
   int64_t delta = 1;
   Lifetime lifetime = Lifetime::keep();
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
     io("delta", self.delta);
@@ -120,7 +120,7 @@ struct Append {
   std::string_view key = {};
   std::string_view value = {};
   [[nodiscard]] Fault error() const { return fault_of(value); }
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
     io("value", self.value, kNewValue);
@@ -138,7 +138,7 @@ struct SetRange {
   uint64_t offset = 0;
   std::string_view value = {};
   [[nodiscard]] Fault error() const;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
     io("offset", self.offset);
@@ -182,7 +182,7 @@ struct AddDecimal {
   std::string_view key = {};
   std::string_view delta = {};
   [[nodiscard]] Fault error() const;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
     io("delta", self.delta);
@@ -212,7 +212,7 @@ struct HashWrite {
   }
   [[nodiscard]] bool may_grow() const { return verb != Verb::kDelete; }
   [[nodiscard]] Fault error() const;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
     io("verb", self.verb);
@@ -236,7 +236,7 @@ struct RateLimit {
   Duration period = Duration::seconds(1);
   uint64_t cost = 1;
   [[nodiscard]] Fault error() const;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("name", self.name, kKeyName);
     io("burst", self.burst, kTokenCount);

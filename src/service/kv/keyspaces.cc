@@ -17,6 +17,11 @@ Status no_such(const std::string& name) {
   return Status(Code::kNotFound, "there is no keyspace '" + name + "'");
 }
 
+Status has_region(const std::string& name) {
+  return Status(Code::kPreconditionFailed,
+                "the keyspace has cache settings; remove them first: quorate cache rm " + name);
+}
+
 bool is_default(std::string_view name) { return name == kDefaultKeyspace; }
 
 Keyspace default_keyspace() {
@@ -354,15 +359,26 @@ void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
       status.ok() ? finish_drop(found, shared) : (*shared)(status, {});
       return;
     }
-    KeyspaceSettings settings = found.settings;
-    settings.stage = KeyspaceSettings::Stage::kDropping;
-    write_down(found, settings, [this, shared](const Status& written, const Keyspace& dropping) {
-      if (written.ok()) {
-        finish_drop(dropping, shared);
-      } else {
-        (*shared)(written, {});
-      }
-    });
+    // A cache region may have values of the keyspace in memory, which it would serve and save.
+    meta_.query(meta::GetObject{ServiceId::kCache, found.name}, {},
+                [this, found, shared](const meta::Answer& region, const Origin&) {
+                  if (region.status().code() == Code::kNotFound) {
+                    return begin_drop(found, shared);
+                  }
+                  (*shared)(region.ok() ? has_region(found.name) : region.status(), {});
+                });
+  });
+}
+
+void Keyspaces::begin_drop(const Keyspace& keyspace, const Shared& done) {
+  KeyspaceSettings settings = keyspace.settings;
+  settings.stage = KeyspaceSettings::Stage::kDropping;
+  write_down(keyspace, settings, [this, done](const Status& written, const Keyspace& dropping) {
+    if (written.ok()) {
+      finish_drop(dropping, done);
+    } else {
+      (*done)(written, {});
+    }
   });
 }
 

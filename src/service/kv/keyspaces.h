@@ -103,6 +103,7 @@ class Keyspaces {
   void enter(const Keyspace& found, const Shared& done);
   void settle(const Keyspace& keyspace, const Shared& done);
   void finish_settling(const Keyspace& keyspace, const Shared& done);
+  void begin_drop(const Keyspace& keyspace, const Shared& done);
   void finish_drop(const Keyspace& keyspace, const Shared& done);
   void write_down(const Keyspace& keyspace, const KeyspaceSettings& settings, Done<Keyspace> done);
   void tell_groups(const Keyspace& keyspace, const Command& command,

@@ -50,7 +50,7 @@ struct Get {
   KeyspaceId keyspace = {};
   std::string_view key = {};
   bool with_value = true;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
     io("with_value", self.with_value);
@@ -64,7 +64,7 @@ struct GetMany {
   KeyspaceId keyspace = {};
   std::vector<std::string_view> keys = {};
   bool with_values = true;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("with_values", self.with_values);
     io("keys", self.keys, kKeyNames);
@@ -253,7 +253,7 @@ struct HashRead {
     return verb == Verb::kCount ? 0 : hash_bytes * (is_search ? 1 : kWorkOfMany);
   }
   static constexpr uint64_t kWorkOfMany = 8;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
     io("verb", self.verb);

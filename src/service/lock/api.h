@@ -143,7 +143,7 @@ template <class V>
 uint64_t Api::call(const V& verb, const CallOptions& options, DoneOf<V> done) {
   constexpr bool kIsWait = requires { verb.background; };
   if constexpr (kIsWait || std::same_as<V, Renew>) {
-    const Status refusal = refusal_of_call(verb, options);
+    const Status refusal = admit(verb, options).status();
     if (!refusal.ok()) {
       done(Result<typename V::Answer>(refusal), Origin{});
       return 0;

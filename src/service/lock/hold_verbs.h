@@ -17,6 +17,7 @@ namespace quorate::service::lock {
 // refused (wait zero), or queued.
 struct Acquire {
   using Answer = lock::Acquired;
+  static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "acquire",
       .text = "Take several locks, all or none.",
@@ -80,12 +81,12 @@ struct Acquire {
   // The wait whose end the client may have missed. Without it, an owner that repeats its request
   // after the grant would enter the lock a second time.
   Ticket ticket = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("", self.who);
     io("locks", self.items, kItems);
     options(self, io);
   }
-  static void options(auto& self, auto& io) {
+  static constexpr void options(auto& self, auto& io) {
     io("wait", self.wait, kWaitLimit);
     io("lease", self.lease, kLeaseIfMade);
     io("background", self.background, kInBackground);
@@ -136,7 +137,7 @@ struct Upgrade {
   std::string_view name = {};
   Duration wait = {};
   bool background = false;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("", self.who);
     io("name", self.name, kLockName);
     io("wait", self.wait, kWaitLimit);
@@ -156,7 +157,7 @@ struct Downgrade {
                                  .details = "The token stays. Readers who wait are let in."};
   OwnerRef who = {};
   std::string_view name = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("", self.who);
     io("name", self.name, kLockName);
   }
@@ -184,7 +185,7 @@ struct Release {
   std::string_view name = {};
   uint64_t count = 1;  // levels of re-entrance, or permits; 0: all
   Token token = {};    // if given: refused if the hold is later than it, or it was never given
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("", self.who);
     io("name", self.name, kLockName);
     io("count", self.count, kCount);
@@ -210,7 +211,7 @@ struct Break {
   DomainId domain = {};
   std::string_view name = {};
   std::string_view owner = {};  // empty: from all of them
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("domain", self.domain, kDomain);
     io("name", self.name, kLockName);
     io("owner", self.owner, kAnyOwner);

@@ -92,7 +92,7 @@ inline constexpr Rule kInBackground = {
 struct OwnerRef {
   DomainId domain = {};
   std::string_view owner = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("domain", self.domain, kDomain);
     io("owner", self.owner, kOwner);
   }
@@ -103,6 +103,7 @@ struct OwnerRef {
 // least this long after each time.
 struct Open {
   using Answer = lock::Owned;
+  static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "open",
       .text = "Create an owner, or renew it with this lease.",
@@ -114,7 +115,7 @@ struct Open {
           "lease."};
   OwnerRef who = {};
   Duration lease = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("", self.who);
     io("lease", self.lease, kOwnerLease);
   }
@@ -134,7 +135,7 @@ struct Renew {
           "The response is lease_lost if the owner has expired. `broken` counts the locks that "
           "others have taken from it by `break`."};
   OwnerRef who = {};
-  static void fields(auto& self, auto& io) { io("", self.who); }
+  static constexpr void fields(auto& self, auto& io) { io("", self.who); }
   bool operator==(const Renew&) const = default;
 };
 
@@ -148,7 +149,7 @@ struct Close {
                                  .reply = "released",
                                  .said = "released {released} lock(s)"};
   OwnerRef who = {};
-  static void fields(auto& self, auto& io) { io("", self.who); }
+  static constexpr void fields(auto& self, auto& io) { io("", self.who); }
   bool operator==(const Close&) const = default;
 };
 
@@ -164,7 +165,7 @@ struct Cancel {
   static constexpr Rule kTicket = {.text = "Only the wait with this ticket.", .example = "18"};
   OwnerRef who = {};
   Ticket ticket = {};  // none: whatever it waits for
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("", self.who);
     io("ticket", self.ticket, kTicket);
   }

@@ -25,7 +25,7 @@ struct WaitOf {
           "state is none, waiting, granted, timed_out, cancelled, broken, or deadlock with its "
           "cycle."};
   OwnerRef who = {};
-  static void fields(auto& self, auto& io) { io("", self.who); }
+  static constexpr void fields(auto& self, auto& io) { io("", self.who); }
   bool operator==(const WaitOf&) const = default;
 };
 
@@ -39,7 +39,7 @@ struct Info {
                                  .details = "not_found if nobody does either."};
   DomainId domain = {};
   std::string_view name = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("domain", self.domain, kDomain);
     io("name", self.name, kLockName);
   }
@@ -64,7 +64,7 @@ struct List {
   std::string_view prefix = {};
   std::string_view after = {};  // go on behind this name
   uint64_t limit = 0;           // 0: the greatest page
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("domain", self.domain, kDomain);
     io("prefix", self.prefix, kPrefix);
     io("after", self.after, kAfter);
@@ -83,7 +83,7 @@ struct OwnerOf {
   static constexpr Rule kAfter = {.text = "Of what it holds, continue after this name."};
   OwnerRef who = {};
   std::string_view after = {};  // of what it holds, go on behind this name
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("", self.who);
     io("after", self.after, kAfter);
   }
@@ -103,6 +103,7 @@ struct Stats {
                                   .resource = Resource::kScope};
   DomainId domain = {};  // only says which group is asked
   static void fields(auto& self, auto& io) { io("domain", self.domain, kWhere); }
+  void need(auto&) const {}  // it names nothing, and every caller may read the metrics
   bool operator==(const Stats&) const = default;
 };
 

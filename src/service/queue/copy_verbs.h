@@ -43,7 +43,7 @@ struct Copy {
   std::string_view after_id = {};
   MessageId through = {};
   uint64_t partition = 0;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("after", self.after, kAfter);
     io("after_id", self.after_id, kAfterId);
@@ -55,6 +55,7 @@ struct Copy {
 
 struct Restore {
   using Answer = Moved;
+  static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "restore",
       .text =
@@ -125,7 +126,7 @@ struct Restore {
   std::vector<Message> messages = {};
   std::vector<Id> ids = {};
   MessageId through = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("messages", self.messages, kMessages);
     io("ids", self.ids, kIds);

@@ -65,6 +65,7 @@ template <class Message>
 
 struct Produce {
   using Answer = Produced;
+  static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "produce",
       .text =
@@ -120,7 +121,7 @@ struct Produce {
 
   std::string_view queue = {};
   std::vector<Message> messages = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("messages", self.messages, kMessages);
   }
@@ -133,6 +134,7 @@ struct Produce {
 // outage. It sends in order: a number below the last one is always known.
 struct Append {
   using Answer = Produced;
+  static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "append",
       .text =
@@ -157,7 +159,7 @@ struct Append {
   std::string_view writer = {};
   uint64_t first = 0;
   std::vector<std::string_view> bodies = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("writer", self.writer, kWriter);
     io("first", self.first, kFirst);
@@ -207,7 +209,7 @@ struct Consume {
   std::string_view queue = {};
   uint64_t limit = 1;
   Duration lease = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("limit", self.limit, kLimit);
     io("lease", self.lease, kLease);
@@ -233,7 +235,7 @@ struct Ack {
 
   std::string_view queue = {};
   std::vector<Receipt> receipts = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("receipts", self.receipts, kReceipts);
   }
@@ -257,7 +259,7 @@ struct Nack {
   std::vector<Receipt> receipts = {};
   Duration delay = {};
   bool unheard = false;  // no consumer saw them: it does not count as a delivery
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("receipts", self.receipts, kReceipts);
     io("delay", self.delay, kDelay);
@@ -286,7 +288,7 @@ struct Extend {
   std::string_view queue = {};
   std::vector<Receipt> receipts = {};
   Duration lease = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("receipts", self.receipts, kReceipts);
     io("lease", self.lease, kLease);

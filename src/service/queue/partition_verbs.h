@@ -37,6 +37,7 @@ struct Partitioned {
     io("partitions", self.partitions, kPartitions);
     io("op", self.op);
   }
+  [[nodiscard]] uint64_t epoch() const { return partitions; }
   [[nodiscard]] Fault error() const {
     return partition < partitions ? Fault()
                                   : Fault{Code::kInvalidArgument, "there is no such partition"};
@@ -52,7 +53,7 @@ struct Partitions {
                                  .http = "GET /v1/queues/{queue...}/partitions"};
 
   std::string_view queue = {};
-  static void fields(auto& self, auto& io) { io("queue", self.queue, kQueueName); }
+  static constexpr void fields(auto& self, auto& io) { io("queue", self.queue, kQueueName); }
   bool operator==(const Partitions&) const = default;
 };
 

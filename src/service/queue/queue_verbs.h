@@ -75,7 +75,7 @@ struct Configure {
   std::optional<bool> drops_oldest = {};
   std::optional<bool> paused = {};
   std::optional<uint64_t> partitions = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("lease", self.lease, kOwnLease);
     io("deliveries_max", self.deliveries_max, kDeliveries);
@@ -105,7 +105,7 @@ struct Purge {
   std::string_view queue = {};
   bool dead = false;
   MessageId through = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("dead", self.dead, kDeadInstead);
     io("through", self.through, kThrough);
@@ -129,7 +129,7 @@ struct Redrive {
 
   std::string_view queue = {};
   MessageId through = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("through", self.through, kThrough);
   }
@@ -156,7 +156,7 @@ struct Drop {
   std::string_view queue = {};
   // The partition stays, but takes nothing any more until it is removed or configured again.
   bool prepares = false;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("prepares", self.prepares, kPrepares);
   }
@@ -183,7 +183,7 @@ struct Info {
                                  .http = "GET /v1/queues/{queue...}"};
 
   std::string_view queue = {};
-  static void fields(auto& self, auto& io) { io("queue", self.queue, kQueueName); }
+  static constexpr void fields(auto& self, auto& io) { io("queue", self.queue, kQueueName); }
   bool operator==(const Info&) const = default;
 };
 
@@ -204,7 +204,7 @@ struct List {
   std::string_view prefix = {};
   std::string_view after = {};
   uint64_t limit = 0;  // 0: as many as one answer may have
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("prefix", self.prefix, kPrefix);
     io("after", self.after, kAfter);
     io("limit", self.limit, kLimit);
@@ -251,7 +251,7 @@ struct Peek {
   bool dead = false;
   MessageId after = {};
   uint64_t limit = 10;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("dead", self.dead, kDeadInstead);
     io("after", self.after, kAfter);

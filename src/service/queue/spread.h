@@ -30,6 +30,7 @@
 #include "service/queue/partition_verbs.h"
 #include "verb/bytes.h"
 #include "verb/call.h"
+#include "verb/check.h"
 #include "verb/waiters.h"
 
 namespace quorate::service::queue {
@@ -60,7 +61,7 @@ class Spread {
 
   // False: the call is none of ours. Else `done` is taken, and `waiting` is what give_up() takes.
   template <class V>
-  [[nodiscard]] bool take(const V& verb, const CallOptions& options, DoneOf<V>& done,
+  [[nodiscard]] bool take(Checked<V> checked, const CallOptions& options, DoneOf<V>& done,
                           uint64_t& waiting);
   // After an attempt of a waiting client has failed. True: the queue has another number of
   // partitions than when it began to wait, and the client waits for those from now on.
@@ -165,11 +166,12 @@ typename Spread<Api>::Turns& Spread<Api>::turns_of(std::string_view queue) {
 
 template <class Api>
 template <class V>
-bool Spread<Api>::take(const V& verb, const CallOptions& options, DoneOf<V>& done,
+bool Spread<Api>::take(Checked<V> checked, const CallOptions& options, DoneOf<V>& done,
                        uint64_t& waiting) {
-  if constexpr (!requires { verb.queue; }) {
+  if constexpr (!requires { checked->queue; }) {
     return false;
   } else {
+    const V& verb = *checked;
     const bool may_spread = proposer_.groups() > 1;  // for partitions are in different groups
     if (!may_spread && !std::same_as<V, Partitions> && !std::same_as<V, Configure>) {
       return false;

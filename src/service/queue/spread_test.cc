@@ -113,6 +113,34 @@ class QueueSpreadTest : public ::testing::Test {
   Api<State> api{groups};
 };
 
+TEST_F(QueueSpreadTest, a_retry_at_a_node_that_lags_is_not_taken_for_another_request) {
+  groups.reads_here = false;
+  Api<State> lagging(groups);
+  (void)lagging.call(Produce{"q", {{.body = "learns of one partition"}}}, {},
+                     [](const Result<Produced>&, const Origin&) {});
+  ASSERT_TRUE(call(Purge{"q"}).ok());
+  make();
+  const Produce produce{"q",
+                        {{.body = "1", .key = "a"},
+                         {.body = "2", .key = "b"},
+                         {.body = "3", .key = "c"},
+                         {.body = "4", .key = "d"},
+                         {.body = "5", .key = "e"}}};
+  const CallOptions once{.key = CommandKey::of("once")};
+  const Result<Produced> first = call(produce, once);
+  ASSERT_TRUE(first.ok());
+  std::vector<Result<Produced>> again;
+  for (int tries = 0; tries < 2; ++tries) {
+    (void)lagging.call(produce, once, [&again](const Result<Produced>& answer, const Origin&) {
+      again.push_back(answer);
+    });
+  }
+  EXPECT_EQ(row_of(again.at(0).status().code()).retry, Retry::kSafe);
+  ASSERT_TRUE(again.at(1).ok());
+  EXPECT_EQ(*again[1], *first);
+  EXPECT_EQ(call(Info{"q"})->counts.waiting, 5u);
+}
+
 TEST_F(QueueSpreadTest, messages_of_a_key_stay_in_order_and_all_are_delivered) {
   make();
   Produce produce{"q", {}};

@@ -90,6 +90,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Status restore_end();
   [[nodiscard]] uint64_t digest() const { return table_.digest(); }
   void check_invariants() const;
+  [[nodiscard]] uint64_t work() const { return table_.work(); }
   [[nodiscard]] size_t memory_bytes() const;
 
  private:

@@ -66,7 +66,7 @@ struct Load {
   std::vector<SourceRows> sources = {};
   uint64_t late = 0;
   uint64_t skipped = 0;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("lag", self.lag, kLag);
     io("busy", self.busy, kBusy);
     io("blocked", self.blocked, kBlocked);

@@ -40,6 +40,7 @@ inline constexpr Rule kParallel = {.min = 1,
 // right to write to the pool. It sees the rows in the state of `from`.
 struct Submit {
   using Answer = Submitted;
+  static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "submit",
       .text = "Run a script of SQL until its input ends, or until it is cancelled.",
@@ -128,7 +129,7 @@ struct Rescale {
   std::string_view job = {};
   uint64_t parallel = 0;
   std::string_view pool = kDefaultPool;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("job", self.job, kJobName);
     io("parallel", self.parallel, kParallel);
     io("pool", self.pool, kPool);
@@ -147,7 +148,7 @@ struct Cancel {
                                  .said = "{state}"};
   std::string_view job = {};
   std::string_view pool = kDefaultPool;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("job", self.job, kJobName);
     io("pool", self.pool, kPool);
   }
@@ -165,7 +166,7 @@ struct Remove {
       .said = "removed"};
   std::string_view job = {};
   std::string_view pool = kDefaultPool;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("job", self.job, kJobName);
     io("pool", self.pool, kPool);
   }
@@ -186,7 +187,7 @@ struct Savepoint {
   std::string_view job = {};
   std::string_view pool = kDefaultPool;
   uint64_t drop = 0;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("job", self.job, kJobName);
     io("pool", self.pool, kPool);
     io("drop", self.drop, kDrop);
@@ -202,7 +203,7 @@ struct Info {
                                  .http = "GET /v1/jobs/{job...}"};
   std::string_view job = {};
   std::string_view pool = kDefaultPool;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("job", self.job, kJobName);
     io("pool", self.pool, kPool);
   }
@@ -223,7 +224,7 @@ struct GetState {
   std::string_view job = {};
   std::string_view pool = kDefaultPool;
   uint64_t savepoint = 0;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("job", self.job, kJobName);
     io("pool", self.pool, kPool);
     io("savepoint", self.savepoint, kSavepoint);
@@ -242,7 +243,7 @@ struct List {
                                    .text = "Only names that begin with this.",
                                    .resource = Resource::kName};
   std::string_view prefix = {};
-  static void fields(auto& self, auto& io) { io("prefix", self.prefix, kPrefix); }
+  static constexpr void fields(auto& self, auto& io) { io("prefix", self.prefix, kPrefix); }
   [[nodiscard]] JobPage merge(const std::vector<JobPage>& pages) const {
     return merge_pages(pages, &JobPage::jobs, [](const auto& left, const auto& right) {
       return std::tie(left.name, left.pool) < std::tie(right.name, right.pool);
@@ -261,7 +262,7 @@ struct Workers {
                                        .text = "Only pools whose names begin with this.",
                                        .resource = Resource::kName};
   std::string_view pool = {};
-  static void fields(auto& self, auto& io) { io("pool", self.pool, kPoolPrefix); }
+  static constexpr void fields(auto& self, auto& io) { io("pool", self.pool, kPoolPrefix); }
   [[nodiscard]] WorkerPage merge(const std::vector<WorkerPage>& pages) const {
     return merge_pages(pages, &WorkerPage::workers, [](const auto& left, const auto& right) {
       return std::tie(left.pool, left.name) < std::tie(right.pool, right.name);

@@ -55,7 +55,7 @@ struct Take {
   std::string_view pool = kDefaultPool;
   uint64_t slots = 1;
   Duration lease = Duration::seconds(1);
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);
     io("slots", self.slots, kSlots);
@@ -124,7 +124,7 @@ struct Complete {
   std::vector<Figures> partitions = {};
   std::vector<Figures> hot_keys = {};
   bool changes = false;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);
     io("job", self.job, kTakenJob);
@@ -186,7 +186,7 @@ struct End {
   Token token = {};
   Outcome outcome = Outcome::kFinished;
   std::string_view error = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);
     io("job", self.job, kTakenJob);
@@ -216,7 +216,7 @@ struct Leave {
                                  .reply = "jobs"};
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);
   }
@@ -235,7 +235,7 @@ struct Beat {
                                  .reply = "jobs"};
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);
   }

@@ -35,7 +35,7 @@ struct Info {
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
   }
@@ -55,7 +55,7 @@ struct Wait {
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
   }
@@ -83,7 +83,7 @@ struct List {
   std::string_view pool = {};
   uint64_t before = 0;
   uint64_t limit = 0;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("prefix", self.prefix, kPrefix);
     io("pool", self.pool, kOfPool);
     io("before", self.before, kBefore);
@@ -117,7 +117,7 @@ struct Results {
   bool details = false;
   uint64_t after = 0;
   uint64_t limit = 0;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
     io("which", self.which, kWhich);
@@ -150,7 +150,7 @@ struct Events {
   Sequence after = {};
   bool only_ends = false;
   uint64_t limit = 0;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
     io("after", self.after, kAfter);
@@ -181,7 +181,7 @@ struct Workers {
   std::string_view pool = {};
   std::string_view after = {};
   uint64_t limit = 0;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("pool", self.pool, kOfPool);
     io("after", self.after, kAfter);
     io("limit", self.limit, kLimitOfPage);
@@ -212,7 +212,7 @@ struct Audit {
   std::string_view pool = kDefaultPool;
   uint64_t after = 0;
   uint64_t limit = 0;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
     io("after", self.after, kAfterTask);
@@ -243,7 +243,7 @@ struct History {
   bool flaky = false;
   std::string_view after = {};
   uint64_t limit = 0;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("suite", self.suite, kSuite);
     io("pool", self.pool, kPool);
     io("flaky", self.flaky, kFlaky);

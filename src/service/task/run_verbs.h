@@ -75,7 +75,7 @@ struct Plan {
   std::optional<Duration> keep = {};
   std::optional<std::string_view> suite = {};
   std::optional<std::string_view> shared = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("priority", self.priority, kPriority);
     io("weight", self.weight, kWeight);
     io("failures_max", self.failures_max, kFailures);
@@ -94,6 +94,7 @@ struct Plan {
 // Without `first` the tasks are added at the end; repeat such a call with its idempotency key.
 struct Submit {
   using Answer = Submitted;
+  static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "submit",
       .text = "Add tasks to a run, which begins with the first of them. All are added, or none.",
@@ -194,7 +195,7 @@ struct Submit {
   std::vector<Task> tasks = {};
   bool last = false;
   Plan plan = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
     io("first", self.first, kFirst);
@@ -234,7 +235,7 @@ struct Configure {
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
   Plan plan = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
     io("", self.plan);
@@ -262,7 +263,7 @@ struct Cancel {
   std::string_view pool = kDefaultPool;
   std::vector<TaskNumber> tasks = {};
   std::string_view reason = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
     io("tasks", self.tasks, kTasks);

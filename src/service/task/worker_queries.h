@@ -28,7 +28,7 @@ struct Beat {
   std::string_view pool = kDefaultPool;
   Sequence instance = {};
   std::vector<Attempt> held = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);
     io("instance", self.instance, kInstance);
@@ -55,7 +55,7 @@ struct Next {
   std::string_view pool = kDefaultPool;
   Sequence instance = {};
   Sequence after = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);
     io("instance", self.instance, kInstance);

@@ -83,7 +83,7 @@ struct Register {
   std::vector<std::string_view> labels = {};
   Duration lease = Duration::seconds(10);
   std::string_view address = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);
     io("cpu", self.cpu, kCpu);
@@ -130,7 +130,7 @@ struct Take {
   uint64_t limit = 1;
   std::vector<Attempt> held = {};
   bool push = false;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);
     io("instance", self.instance, kInstance);
@@ -176,7 +176,7 @@ struct Return {
   std::vector<Attempt> attempts = {};
   bool unfit = false;
   std::string_view reason = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("pool", self.pool, kWorkPool);
     io("attempts", self.attempts, kAttempts);
     io("unfit", self.unfit, kUnfit);
@@ -209,7 +209,7 @@ struct Report {
 
   std::string_view pool = kDefaultPool;
   std::vector<TaskResult> results = {};
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("pool", self.pool, kWorkPool);
     io("results", self.results, kResults);
   }
@@ -239,7 +239,7 @@ struct Drain {
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
   bool undo = false;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);
     io("undo", self.undo, kUndo);
@@ -259,7 +259,7 @@ struct Leave {
 
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
-  static void fields(auto& self, auto& io) {
+  static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);
   }

@@ -111,8 +111,10 @@ std::string StoreJudge::happen(Case& it, uint64_t revision) const {
   }
   if (event.kind == Kind::kExpire) {
     const Duration life = before->second.life;
-    if (event.seen - value_of(before->second.value).made < life - life / kSlewShare - kApart) {
-      return event.key + " ended long before its time" + at(revision);
+    const Duration lived = event.seen - value_of(before->second.value).made;
+    if (lived < life - life / kSlewShare - kApart) {
+      return event.key + " ended long before its time, after " + std::to_string(lived.millis()) +
+             " of " + std::to_string(life.millis()) + " ms" + at(revision);
     }
   }
   if (before != it.keys.end()) {

@@ -15,6 +15,8 @@ constexpr uint64_t kSavedEntries = 4;
 constexpr Duration kSavedAfter = Duration::millis(50);
 constexpr Duration kSavedPatience = Duration::seconds(2);
 constexpr uint64_t kSavedReadsPercent = 70;
+constexpr service::cache::Configure kSavedSettings = {
+    .region = kSavedRegion, .entries_max = kSavedEntries, .write_back = kSavedAfter};
 
 }  // namespace
 
@@ -32,8 +34,7 @@ void WrittenBack::start() {
   }
 }
 
-// Repeats the request until it has succeeded. Only then do the clients begin: a node that knew the
-// region without its settings would look for the values elsewhere.
+// Repeats the request until it has succeeded. Only then do the clients begin.
 void WrittenBack::configure() {
   if (is_configured_ || stopped_) {
     return;
@@ -55,15 +56,39 @@ void WrittenBack::configure() {
     }
     service::meta::Api(*cluster_.node(id)).apply(cluster, [](const auto&, const auto&) {});
     cluster_.door<CacheDoor>(id)->api().call(
-        service::cache::Configure{
-            .region = kSavedRegion, .entries_max = kSavedEntries, .write_back = kSavedAfter},
-        {}, [this](const Result<service::cache::Configured>& done, const service::Origin&) {
+        kSavedSettings, {},
+        [this](const Result<service::cache::Configured>& done, const service::Origin&) {
           if (done.ok() && !std::exchange(is_configured_, true)) {
             for (Client& client : clients_) {
               rest(client);
             }
+            move();
           }
         });
+  });
+}
+
+// An administrator removes the settings and makes them again, at any node and whatever has become
+// of the last request. The values move between the homes and the log each time.
+void WrittenBack::move() {
+  if (stopped_) {
+    return;
+  }
+  world_.after(world_.between(kSavedAfter, kSavedPatience), [this] { move(); });
+  const NodeId id = cluster_.any_door(prng_);
+  if (!cluster_.running(id)) {
+    return;
+  }
+  world_.after(cluster_.life(id), Duration(), [this, id, removes = prng_.chance(1, 3)] {
+    if (!cluster_.speaks(id)) {
+      return;
+    }
+    const auto count = [this](const auto& done, const service::Origin&) {
+      world_.count(done.ok() ? "saved_later_moved" : "saved_later_not_moved");
+    };
+    auto& api = cluster_.door<CacheDoor>(id)->api();
+    removes ? api.call(service::cache::Drop{kSavedRegion}, {}, count)
+            : api.call(kSavedSettings, {}, count);
   });
 }
 
@@ -139,17 +164,22 @@ void WrittenBack::read(Client& client, CacheDoor& door) {
             owner.floors[term] = std::max(owner.floors[term], seen);
           }
         }
+        if (entry.status().code() == Code::kNotFound) {
+          judge(owner, floors, Term(), 0);
+        }
         world_.count(entry.ok() ? "saved_later_read" : "saved_later_missing");
         rest(client);
       });
 }
 
+// The version of a value in the log has the term zero. No later read may fall behind such a value.
 void WrittenBack::judge(const Client& owner, const Floors& floors, Term term, uint64_t seen) {
-  const auto floor = floors.find(term);
-  if (floor != floors.end() && seen < floor->second) {
-    complain("a cached value that is saved later went back: " + std::to_string(seen) +
-             " was read of client " + std::to_string(owner.number) + " after " +
-             std::to_string(floor->second) + ", in term " + std::to_string(term.value()));
+  for (const auto& [floor_term, floor] : floors) {
+    if ((floor_term == term || floor_term.none()) && seen < floor) {
+      complain("a cached value that is saved later went back: " + std::to_string(seen) +
+               " was read of client " + std::to_string(owner.number) + " after " +
+               std::to_string(floor) + ", in term " + std::to_string(term.value()));
+    }
   }
 }
 

@@ -42,6 +42,7 @@ class WrittenBack final : public Workload {
   };
 
   void configure();
+  void move();
   void rest(Client& client);
   void begin(Client& client);
   void write(Client& client, CacheDoor& door);

@@ -69,7 +69,7 @@ constexpr Parameter kParameters[] = {
     {"latency-monitor-threshold", [](Context&) { return std::string("0"); }},
     {"maxclients",
      [](Context& context) { return std::to_string(context.server.connections_max()); }},
-    {"maxmemory", [](Context&) { return std::string("0"); }},
+    {"maxmemory", [](Context& context) { return std::to_string(context.memory_limit()); }},
     {"maxmemory-policy", [](Context&) { return std::string("noeviction"); }},
     {"notify-keyspace-events", [](Context&) { return std::string(); }},
     {"proto-max-bulk-len", [](Context&) { return std::to_string(limits::kValueBytesMax); }},

@@ -262,10 +262,9 @@ std::string_view Client::turned_away(const Table::Entry& entry) {
   return {};
 }
 
-void Client::note_refusal() const {
+void Client::note_deed(std::string_view deed, std::string_view outcome) const {
   if (context_.gate != nullptr && caller_ != nullptr) {
-    context_.gate->note(caller_->name(), connection_.peer(), "resp " + std::string(last_command()),
-                        "403");
+    context_.gate->note(caller_->name(), connection_.peer(), "resp " + std::string(deed), outcome);
   }
 }
 

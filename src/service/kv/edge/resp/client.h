@@ -59,7 +59,8 @@ class Client final : public Session {
   void admit(const Credentials& credentials, UniqueFunction<void(const Status&)> done);
   [[nodiscard]] const Caller* caller() const { return caller_.get(); }
   // For the audit log: the present command was refused for lack of rights.
-  void note_refusal() const;
+  void note_refusal() const { note_deed(last_command(), "403"); }
+  void note_deed(std::string_view deed, std::string_view outcome) const;
   // Checks the credentials again once per second, so that changed rights affect open connections.
   void admit_again(Instant now);
   // True if the client is not logged in, or its user was deleted.

@@ -64,6 +64,9 @@ struct Context {
   std::string host = "127.0.0.1";  // where it listens
   uint64_t process = 0;
   std::function<ProcessFigures()> process_figures;  // of it; may be empty
+  [[nodiscard]] uint64_t memory_limit() const {
+    return process_figures ? process_figures().state_bytes_max : 0;
+  }
   Instant begun = {};
   Duration idle_timeout;  // of a connection; zero: none
   uint64_t commands = 0;

@@ -16,6 +16,7 @@ struct ProcessFigures {
   uint64_t resident_bytes = 0;
   Duration user;  // CPU time
   Duration system;
+  uint64_t state_bytes_max = 0;
 };
 
 // Reads by whether their key existed.

@@ -84,7 +84,7 @@ void add_memory(const Facts& facts, Page& page) {
     }
   }
   page.line("used_memory_dataset", facts.usage.bytes);
-  page.line("maxmemory", uint64_t{0});
+  page.line("maxmemory", facts.context.memory_limit());
   page.line("maxmemory_policy", "noeviction");
 }
 

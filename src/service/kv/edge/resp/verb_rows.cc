@@ -81,12 +81,23 @@ void answer(const Place& place, const VerbInfo& verb, const Result<service::Prin
   }
 }
 
+// The line is written before the call, whose outcome may never be known.
+void audit_verb(Client& client, const VerbCommand& command, Arguments arguments) {
+  if (command.verb->administers()) {
+    client.note_deed(
+        command.name + " " +
+            std::string(arguments.size() > 1 ? arguments[1].substr(0, limits::kNameBytesMax) : ""),
+        "asked");
+  }
+}
+
 Session::Taken flow_verb(Client& client, Arguments arguments) {
   const VerbCommand& command = command_of(client, arguments[0]);
   const std::optional<Ticket> ticket = begin_write_of(client, arguments[1]);
   if (!ticket.has_value()) {
     return Session::Taken::kLater;
   }
+  audit_verb(client, command, arguments);
   WordsSource source(arguments.subspan(1), command.fields);
   api_of(client, command)
       .call(*command.verb, source, call_options(client),
@@ -102,6 +113,7 @@ void start_verb(Client& client, Arguments arguments, Ticket ticket) {
   const VerbInfo& verb = *command.verb;
   const service::AnyApi& api = api_of(client, command);
   const Place place = place_of(client, ticket);
+  audit_verb(client, command, arguments);
   WordsSource source(arguments.subspan(1), command.fields);
   service::CallOptions options = call_options(client);
   if (verb.may_wait) {

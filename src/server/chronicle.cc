@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/chronicle.h"
+
+#include <utility>
+#include <vector>
+
+namespace quorate::server {
+namespace {
+
+// "1,4,7", or "1,2,3,4,5,6,7,8 and 90 more".
+std::string list_of_groups(const std::vector<GroupId>& groups) {
+  constexpr size_t kListed = 8;
+  std::string text;
+  for (size_t at = 0; at < groups.size() && at < kListed; ++at) {
+    text += (at == 0 ? "" : ",") + std::to_string(groups[at].value());
+  }
+  return groups.size() <= kListed
+             ? text
+             : text + " and " + std::to_string(groups.size() - kListed) + " more";
+}
+
+}  // namespace
+
+void Chronicle::look(const edge::http::ClusterStatus& status) {
+  if (!status.identity.empty()) {  // until then, the node only knows its configuration
+    look_at_peers(status);
+    look_at_leaders(status);
+  }
+}
+
+void Chronicle::look_at_peers(const edge::http::ClusterStatus& status) {
+  const bool is_first = peers_.empty();
+  for (const edge::http::NodeStatus& node : status.nodes) {
+    Peer& peer = peers_.try_emplace(node.id, Peer{is_first ? node.state : "", true}).first->second;
+    if (std::exchange(peer.state, node.state) != node.state) {
+      log_.info("member",
+                {{"node", node.id.value()}, {"state", node.state}, {"raft", node.raft_address}});
+    }
+    const bool is_expected = node.state == "active" || node.state == "draining";
+    if (!is_expected || std::exchange(peer.alive, node.alive) == node.alive) {
+      continue;
+    }
+    if (node.alive) {
+      log_.info("peer", {{"node", node.id.value()}, {"what", "it responds again"}});
+    } else {
+      log_.warning("peer", {{"node", node.id.value()},
+                            {"raft", node.raft_address},
+                            {"what", "it does not respond"}});
+    }
+  }
+}
+
+void Chronicle::look_at_leaders(const edge::http::ClusterStatus& status) {
+  std::map<std::pair<NodeId, NodeId>, std::vector<GroupId>> moved;  // from, to
+  for (const edge::http::GroupStatus& group : status.groups) {
+    if (group.leader.none()) {
+      continue;
+    }
+    const NodeId before = std::exchange(leaders_[group.id], group.leader);
+    if (!before.none() && before != group.leader) {
+      moved[{before, group.leader}].push_back(group.id);
+    }
+  }
+  for (const auto& [nodes, groups] : moved) {
+    log_.info("leader", {{"node", nodes.second.value()},
+                         {"before", nodes.first.value()},
+                         {"groups", list_of_groups(groups)}});
+  }
+}
+
+void Chronicle::look(const node::Counters& counters, const node::Retries& retries, Instant now) {
+  if (const uint64_t before = std::exchange(snapshots_installed_, counters.snapshots_installed);
+      before != snapshots_installed_) {
+    log_.info("rebuild", {{"replicas", snapshots_installed_ - before},
+                          {"what", "replaced by the snapshots of their leaders"}});
+  }
+  for (const auto& [work, kind] : retries.kinds) {
+    Told& told = retries_[work];
+    if (told.count != kind.count && now >= told.again) {
+      log_.warning(
+          "retry",
+          {{"work", work}, {"failures", kind.count - told.count}, {"why", kind.last.message()}});
+      told = {kind.count, now + kBetweenRetries};
+    }
+  }
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,199 @@
+// SPDX-License-Identifier: Apache-2.0
+// Every verb over every protocol, with each field at its limit and one step beyond. The requests
+// are made from the declarations, so a new verb or field is tested without more code.
+#include <gtest/gtest.h>
+
+#include <boost/json/parse.hpp>
+#include <boost/json/serialize.hpp>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/text.h"
+#include "edge/resp/words_source.h"
+#include "server/resp_rig_test.h"
+#include "verb/schema.h"
+
+namespace quorate::edge::resp {
+namespace {
+
+namespace json = boost::json;
+using service::FieldInfo;
+using service::FieldType;
+
+// Larger values are the subject of the tests of each protocol.
+constexpr uint64_t kTriedBytesMax = 1024 * 1024;
+
+bool has_limit(const FieldInfo& field) {
+  const bool is_sized = field.type == FieldType::kText || field.type == FieldType::kList;
+  return field.type != FieldType::kFlag && field.type != FieldType::kPairs &&
+         field.rule->max < (is_sized ? kTriedBytesMax : uint64_t{INT64_MAX});
+}
+
+json::value value_of_size(const FieldInfo& field, uint64_t size) {
+  switch (field.type) {
+    case FieldType::kText: return json::string(size, 'a');
+    case FieldType::kDuration: return json::string(std::to_string(size) + "ms");
+    case FieldType::kList: return json::array(size, json::parse(example_of(field)).at(0));
+    default: return size;
+  }
+}
+
+std::string plain(const json::value& value) {
+  return value.is_string() ? std::string(value.get_string()) : json::serialize(value);
+}
+
+// One verb, with the examples of its required fields and one field of a given size.
+struct Trial {
+  const service::ServiceInfo& service;
+  const service::VerbInfo& verb;
+  const std::vector<FieldInfo>& fields;
+  const FieldInfo& tried;
+  uint64_t size;
+
+  [[nodiscard]] std::optional<json::value> value_of(const FieldInfo& field) const {
+    if (&field == &tried) {
+      return value_of_size(field, size);
+    }
+    return field.is_required ? std::optional(json::parse(example_of(field))) : std::nullopt;
+  }
+};
+
+// These return the error, or an empty text.
+std::string ask_by_http(Rig& rig, const Trial& trial) {
+  const service::HttpRoute route = service::http_route_of(trial.service.name, trial.verb);
+  std::string path = route.pattern;
+  std::string query;
+  json::object body;
+  for (const FieldInfo& field : trial.fields) {
+    const std::optional<json::value> value = trial.value_of(field);
+    if (route.names(field.name)) {
+      const size_t begin = path.find("{" + std::string(field.name));
+      path.replace(begin, path.find('}', begin) + 1 - begin, plain(value.value_or("a")));
+    } else if (value.has_value() && route.asks(field)) {
+      const json::array all = value->is_array() ? value->get_array() : json::array{*value};
+      query += (query.empty() ? "?" : "&") + std::string(field.name) + "=";
+      query += percent_encode(plain(all.empty() ? "" : all.front()));
+    } else if (value.has_value()) {
+      body[field.name] = *value;
+    }
+  }
+  const http::Method method = route.method == "GET"    ? http::Method::kGet
+                              : route.method == "PUT"  ? http::Method::kPut
+                              : route.method == "POST" ? http::Method::kPost
+                                                       : http::Method::kDelete;
+  const http::Response response =
+      http::ask(rig.router(), method, path + query, route.has_body() ? json::serialize(body) : "");
+  return response.status >= 400 ? response.body : "";
+}
+
+std::string ask_by_words(Rig& rig, const Trial& trial) {
+  std::vector<std::string> words = {std::string(trial.service.name.one) + "." +
+                                    std::string(service::word_of(trial.verb.verb))};
+  for (const bool required : {true, false}) {
+    for (const FieldInfo& field : trial.fields) {
+      const std::optional<json::value> value = trial.value_of(field);
+      if (!value.has_value() || field.is_required != required) {
+        continue;
+      }
+      for (const json::value& each : value->is_array() ? value->get_array() : json::array{*value}) {
+        if (!required) {
+          words.emplace_back(word_of(field));
+        }
+        const bool is_time = field.type == FieldType::kDuration;
+        words.push_back(!is_time ? plain(each)
+                                 : std::to_string(&field == &trial.tried ? trial.size : 10'000));
+      }
+    }
+  }
+  const std::string reply = rig.peer("a").ask(command_of(words));
+  return reply.starts_with('-') ? reply : "";
+}
+
+// Returns true if the refusal was the one for this limit.
+bool expect_limit(Trial trial, std::string (*ask)(Rig&, const Trial&)) {
+  SCOPED_TRACE(std::string(trial.service.name.one) + " " + std::string(trial.verb.verb.name) + " " +
+               std::string(trial.tried.name));
+  Rig rig;
+  ++trial.size;
+  const std::string beyond = ask(rig, trial);
+  EXPECT_NE(beyond, "");
+  EXPECT_EQ(rig.groups.proposals, 0u) << beyond;
+  --trial.size;
+  return ask(rig, trial) != beyond;
+}
+
+TEST(limits, each_declared_field_is_taken_at_its_limit_and_refused_beyond_it) {
+  Rig rig;
+  size_t by_http = 0;
+  size_t by_words = 0;
+  for (const service::ServiceInfo& service : service::all_services()) {
+    for (const service::VerbInfo& verb : service.verbs()) {
+      const std::vector<FieldInfo> fields = service::fields_of(verb);
+      const service::HttpRoute route = service::http_route_of(service.name, verb);
+      // A command with code of its own has other words than its verb.
+      const Table::Entry* const entry = rig.face.context().table.find(
+          std::string(service.name.one) + "." + std::string(service::word_of(verb.verb)));
+      const bool has_words = entry != nullptr && entry->row->verb != nullptr;
+      for (const FieldInfo& field : fields) {
+        if (!has_limit(field)) {
+          continue;
+        }
+        const Trial trial{service, verb, fields, field, field.rule->max};
+        if (field.type != FieldType::kList || !route.asks(field)) {
+          by_http += expect_limit(trial, ask_by_http) ? 1 : 0;
+        }
+        by_words += has_words && expect_limit(trial, ask_by_words) ? 1 : 0;
+      }
+    }
+  }
+  // Requests that are refused for another reason would show nothing.
+  EXPECT_GT(by_http, 130u);
+  EXPECT_GT(by_words, 80u);
+}
+
+TEST(limits, a_pipeline_has_only_so_many_bytes_under_way) {
+  Rig rig;
+  rig.groups.holds = true;
+  const std::string set = command_of({"SET", "k", std::string(100'000, 'v')});
+  for (int count = 0; count < 100; ++count) {
+    rig.peer("a").say(set);
+  }
+  EXPECT_LT(rig.groups.held(), 25u);
+  std::string replies;
+  while (rig.groups.held() != 0) {
+    rig.groups.release(1);
+    replies += rig.peer("a").hear();
+  }
+  EXPECT_EQ(replies.size(), 100 * std::string_view("+OK\r\n").size());
+}
+
+// This includes keys, and the commands and routes that have code of their own.
+TEST(limits, no_command_or_route_stops_the_node_with_a_long_word_at_any_place) {
+  for (const size_t size : {limits::kKeyBytesMax, limits::kKeyBytesMax + 2}) {
+    const std::string word(size, 'a');
+    Rig rig;
+    for (const Table::Entry* const entry : rig.face.context().table.commands()) {
+      for (size_t count = 1; count <= 5; ++count) {
+        for (size_t place = 1; place <= count; ++place) {
+          std::vector<std::string> words(count + 1, "1");
+          words[0] = entry->name;
+          words[place] = word;
+          (void)rig.peer(entry->name).ask(command_of(words));
+        }
+      }
+    }
+    for (const http::Router::Route& route : rig.router().routes()) {
+      std::string target;
+      for (const std::string_view segment : route.segments) {
+        target += "/" + (segment.starts_with('{') ? word : std::string(segment));
+      }
+      (void)http::ask(rig.router(), route.text.method, target,
+                      std::string(route.text.body_example));
+    }
+    EXPECT_EQ(rig.peer("another").ask("PING\r\n"), "+PONG\r\n");
+  }
+}
+
+}  // namespace
+}  // namespace quorate::edge::resp

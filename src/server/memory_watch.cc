@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/memory_watch.h"
+
+#include <algorithm>
+#include <string>
+
+#include "os/heap.h"
+#include "server/all_services.h"
+#include "server/figures.h"
+
+namespace quorate::server {
+namespace {
+
+// Small enough that returning it does not block the loop for long.
+constexpr uint64_t kReturnedBytesMin = 32 * 1024 * 1024;
+
+// A look visits every group, so thousands of them are looked at less often.
+constexpr Duration kPausePerGroup = Duration::micros(250);
+
+}  // namespace
+
+// The resident size of the process does not show how much memory is left, because the heap keeps
+// some of what was freed. The size of the state does.
+void MemoryWatch::look(Instant now) {
+  if (now < look_at_) {
+    return;
+  }
+  const std::vector<GroupId> groups = parts_.node.group_ids();
+  look_at_ =
+      now + std::min(kPausePerGroup * static_cast<int64_t>(groups.size()), Duration::seconds(1));
+  uint64_t bytes = 0;
+  ByService of = {};
+  for (const GroupId id : groups) {
+    const service::GroupMachine& machine = parts_.node.group(id)->machine();
+    bytes += machine.memory_bytes();
+    for (const service::ServiceInfo& service : service::all_services()) {
+      const service::Hosted* const hosted = machine.service(service.id);
+      of[static_cast<size_t>(service.id)] += hosted == nullptr ? 0 : hosted->memory_bytes();
+    }
+  }
+  refuse_growth(bytes, of);
+  return_freed(bytes);
+  set_figure(parts_.metrics, "quorate_state_bytes",
+             "Memory of all that the replicas of this node hold.", bytes);
+  set_figure(parts_.metrics, "quorate_state_bytes_max",
+             "With more, writes that need memory are refused.", bytes_max_);
+}
+
+void MemoryWatch::refuse_growth(uint64_t bytes, const ByService& of) {
+  PacedProposer::ServiceSet refused;
+  std::string names;
+  for (const service::ServiceInfo& service : service::all_services()) {
+    const auto number = static_cast<size_t>(service.id);
+    parts_.metrics
+        .gauge("quorate_service_bytes", "The part of quorate_state_bytes that a service holds.",
+               {{"service", std::string(service.name.one)}})
+        .set(static_cast<int64_t>(of[number]));
+    if (bytes > bytes_max_ && of[number] > bytes_max_ / kReservedParts) {
+      refused.set(number);
+      names.append(names.empty() ? "" : ", ").append(service.name.one);
+    }
+  }
+  if (refused == refused_) {
+    return;
+  }
+  refused_ = refused;
+  parts_.clients.set_short_of_memory(refused);
+  const std::string what = refused.any() ? "writes that need more memory are refused for: " + names
+                                         : "all writes are taken again";
+  parts_.log.warning("memory", {{"state_bytes", bytes}, {"limit", bytes_max_}, {"what", what}});
+}
+
+void MemoryWatch::return_freed(uint64_t bytes) {
+  peak_ = std::max(peak_, bytes);
+  if (returns_memory_ && peak_ - bytes >= kReturnedBytesMin) {
+    os::return_freed_memory();
+    peak_ = bytes;
+  }
+}
+
+}  // namespace quorate::server

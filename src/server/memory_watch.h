@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+// MemoryWatch: keeps the state of a node within its limit, and returns freed memory to the system.
+//
+// While the state is larger than the limit, commands that need more memory are refused. A service
+// that holds little is exempt, so that the backlog of a queue stops neither locks nor small keys.
+#pragma once
+
+#include <array>
+#include <cstdint>
+
+#include "base/metrics.h"
+#include "node/node.h"
+#include "server/log.h"
+#include "server/paced_proposer.h"
+
+namespace quorate::server {
+
+class MemoryWatch {
+ public:
+  // A service may always grow to this part of the limit.
+  static constexpr uint64_t kReservedParts = 16;
+
+  struct Parts {
+    const node::Node& node;
+    PacedProposer& clients;
+    Metrics& metrics;
+    const Log& log;
+  };
+  // All parts must outlive it. `returns_memory` is false in a library: the heap is its program's.
+  MemoryWatch(const Parts& parts, uint64_t bytes_max, bool returns_memory)
+      : parts_(parts), bytes_max_(bytes_max), returns_memory_(returns_memory) {}
+
+  // Should be called several times a second.
+  void look(Instant now);
+  [[nodiscard]] uint64_t bytes_max() const { return bytes_max_; }
+
+ private:
+  using ByService = std::array<uint64_t, service::kServicesMax>;
+
+  void refuse_growth(uint64_t bytes, const ByService& of);
+  void return_freed(uint64_t bytes);
+
+  const Parts parts_;
+  const uint64_t bytes_max_;
+  const bool returns_memory_;
+  PacedProposer::ServiceSet refused_;
+  uint64_t peak_ = 0;  // since memory was last returned
+  Instant look_at_;
+};
+
+}  // namespace quorate::server

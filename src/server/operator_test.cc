@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+// An operator is told which nodes may stop, and finds changes of the cluster in the log.
+#include <gtest/gtest.h>
+
+#include <string>
+#include <utility>
+
+#include "edge/testing.h"
+#include "server/chronicle.h"
+#include "server/must_run.h"
+
+namespace quorate::server {
+namespace {
+
+using edge::http::ClusterStatus;
+
+// All nodes vote in the only group, which node 1 leads.
+ClusterStatus status_with(std::initializer_list<bool> ready) {
+  ClusterStatus status;
+  status.identity = "a";
+  status.groups.emplace_back().leader = NodeId(1);
+  for (const bool is_ready : ready) {
+    const NodeId id(static_cast<uint32_t>(status.nodes.size() + 1));
+    status.nodes.push_back({.id = id, .state = "active", .alive = true, .ready = is_ready});
+    status.groups[0].voters.push_back(id);
+  }
+  return status;
+}
+
+std::string who_may_stop(std::initializer_list<bool> ready) {
+  ClusterStatus status = status_with(ready);
+  find_must_run(status);
+  std::string nodes;
+  for (const edge::http::NodeStatus& node : status.nodes) {
+    nodes += node.must_run.empty() ? std::to_string(node.id.value()) : "";
+  }
+  return nodes;
+}
+
+TEST(must_run, a_node_may_stop_if_a_majority_is_ready_without_it) {
+  EXPECT_EQ(who_may_stop({true}), "");
+  EXPECT_EQ(who_may_stop({true, true}), "");
+  EXPECT_EQ(who_may_stop({true, true, true}), "123");
+  EXPECT_EQ(who_may_stop({true, false, true}), "2");
+  EXPECT_EQ(who_may_stop({true, false, true, true, true}), "12345");
+  EXPECT_EQ(who_may_stop({true, false, false, true, true}), "23");
+}
+
+TEST(chronicle, logs_each_change_once_and_repeated_failures_now_and_then) {
+  const Stamp wall;
+  const edge::StampClock clock(wall);
+  std::string lines;
+  const Log log(clock, LogLevel::kInfo,
+                [&lines](std::string_view line) { lines += line.substr(line.find(' ') + 1); });
+  Chronicle chronicle(log);
+  ClusterStatus status = status_with({true, true, true});
+  chronicle.look(status);
+  EXPECT_EQ(lines, "");
+
+  status.nodes[0].alive = false;
+  status.groups[0].leader = NodeId(2);
+  chronicle.look(status);
+  chronicle.look(status);
+  EXPECT_EQ(std::exchange(lines, {}),
+            "warn  peer node=1 raft=\"\" what=\"it does not respond\"\n"
+            "info  leader node=2 before=1 groups=0\n");
+
+  node::Retries retries;
+  for (const int64_t second : {0, 1, 2, 10, 30}) {
+    if (second < 10) {
+      retries.note("snapshot", Status(Code::kUnavailable, "full"));
+    }
+    chronicle.look({}, retries, Instant() + Duration::seconds(second));
+  }
+  EXPECT_EQ(lines,
+            "warn  retry work=snapshot failures=1 why=full\n"
+            "warn  retry work=snapshot failures=2 why=full\n");
+}
+
+}  // namespace
+}  // namespace quorate::server

@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/cache/moves.h"
+
+#include <string>
+#include <utility>
+#include <vector>
+
+namespace quorate::service::cache {
+namespace {
+
+using Stage = coherence::Place::Stage;
+
+// Shorter than the time for which a client waits, so that it learns the reason.
+constexpr Duration kDrainPatience = Duration::seconds(3);
+
+}  // namespace
+
+void Moves::open(const Region& region, Done done) {
+  tell_groups(region, Stage::kOpen, std::move(done));
+}
+
+void Moves::close(const Region& region, bool force, Done done) {
+  tell_groups(region, Stage::kClosing,
+              [this, region, force, done = std::move(done)](const Status& status) mutable {
+                status.ok() ? drain(region, force, std::move(done)) : done(status);
+              });
+}
+
+void Moves::drain(const Region& region, bool force, Done done) {
+  homes_.sweep(
+      region, {.verb = coherence::HomeRequest::Verb::kDrain, .waits = !force}, kDrainPatience,
+      [this, region, alive = alive_, done = std::move(done)](
+          const Status& status, const coherence::HomeAnswer&, const Origin&) mutable {
+        if (!*alive) {
+          return;
+        }
+        // A group is closed only after all have been drained, here by another node. Without leases
+        // a home refuses everything, and has nothing.
+        if (status.ok() || is_misrouted(status) || status.code() == Code::kPreconditionFailed) {
+          return tell_groups(region, Stage::kClosed, std::move(done));
+        }
+        done(Status(Code::kUnavailable,
+                    "the settings of the region are being removed, and some of its values are not "
+                    "saved yet; wait for its backing, or give them up: quorate cache rm --force " +
+                        region.name));
+      });
+}
+
+void Moves::tell_groups(const Region& region, Stage stage, Done done) {
+  struct Told {
+    size_t left;
+    Status failure;
+    Done done;
+  };
+  const std::vector<GroupId> groups = keys_.groups_of(region.keyspace, {});
+  const auto all = std::make_shared<Told>(Told{groups.size(), {}, std::move(done)});
+  const std::string body = coherence::State::encode_command(
+      {.region = region.keyspace.value(), .place = coherence::Place{region.epoch(), stage}});
+  for (const GroupId group : groups) {
+    keys_.proposer().propose(
+        {.group = group, .service = ServiceId::kCache, .session = {}, .body = body},
+        [all, alive = alive_](const Status& status, std::string_view, const Origin&) {
+          all->failure = status.ok() ? all->failure : status;
+          if (--all->left == 0 && *alive) {
+            all->done(all->failure);
+          }
+        });
+  }
+}
+
+}  // namespace quorate::service::cache

@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "state/routing.h"
+
+#include "base/codec.h"
+
+namespace quorate::service {
+namespace {
+
+// No verb has this tag: it would be the 63rd of its service.
+constexpr uint8_t kRoutedMark = 0xfe;
+constexpr char kMisrouted[] = "the settings have just changed; send the request again";
+
+}  // namespace
+
+void begin_routed(const Routing& routing, std::string& out) {
+  if (routing.none()) {
+    return;
+  }
+  Writer writer(out);
+  writer.u8(kRoutedMark);
+  writer.u8(static_cast<uint8_t>(routing.owner));
+  writer.varint(routing.subject);
+  writer.varint(routing.epoch);
+}
+
+Routing take_routing(std::string_view& body) {
+  if (body.empty() || static_cast<uint8_t>(body.front()) != kRoutedMark) [[likely]] {
+    return {};
+  }
+  Reader reader(body.substr(1));
+  const Routing routing{static_cast<ServiceId>(reader.u8()), reader.varint(), reader.varint()};
+  if (!reader.ok()) {
+    return {};  // the machine refuses these bytes
+  }
+  body = reader.rest();
+  return routing;
+}
+
+Status misrouted() { return Status(Code::kUnavailable, kMisrouted); }
+
+bool is_misrouted(const Status& status) {
+  return !status.ok() && std::string_view(status.message()).ends_with(kMisrouted);
+}
+
+}  // namespace quorate::service
