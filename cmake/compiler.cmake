@@ -7,7 +7,7 @@ if(NOT CMAKE_BUILD_TYPE)
   set(CMAKE_BUILD_TYPE Release)
 endif()
 
-set(QUORATE_SANITIZE "" CACHE STRING "address or thread")
+set(QUORATE_SANITIZE "" CACHE STRING "address, thread, or fuzzer (which needs Clang)")
 option(QUORATE_JOIN "compile the sources of a folder as one" ON)
 # Cold code is code in which no request spends its time: commands, set-up, tests. The compiler
 # needs about half as long for it with these options.
@@ -24,6 +24,12 @@ add_compile_options(-Wno-restrict -Wno-maybe-uninitialized -Wno-stringop-overflo
 if(QUORATE_SANITIZE STREQUAL "address")
   add_compile_options(-fsanitize=address,undefined -fno-sanitize-recover=undefined)
   add_link_options(-fsanitize=address,undefined)
+elseif(QUORATE_SANITIZE STREQUAL "fuzzer")
+  # Only the fuzzers are built with Clang, so its warnings are not kept in order.
+  add_compile_options(-w -Xclang -fno-pch-timestamp
+                      -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=undefined
+                      -fprofile-instr-generate -fcoverage-mapping)
+  add_link_options(-fsanitize=address,undefined -fprofile-instr-generate)
 elseif(QUORATE_SANITIZE STREQUAL "thread")
   # Asio has fences, which the thread sanitizer does not follow; its locks say the same.
   add_compile_options(-fsanitize=thread -Wno-tsan)

@@ -34,7 +34,7 @@ PARTS = {
                 r"^FAILED seed (\d+) plan (\w+)", "./dev sim --seed {} --plan {}"),
     "raft": Part("random histories of Raft, with fresh seeds",
                  "RAFT_SEED={seed} RAFT_SEEDS=1000 ./dev test raft random_histories"),
-    "fuzzers": Part("the unit tests that feed random bytes and commands, with fresh seeds",
+    "seeds": Part("the unit tests that feed random bytes and commands, with fresh seeds",
                     f"QUORATE_SEED={{seed}} ./dev test '^({FUZZED})'",
                     UNIT_TEST, "QUORATE_SEED={seed} ./dev test {}"),
     "unit": Part("the unit tests with the label soak", "./dev test --soak",
@@ -51,6 +51,8 @@ PARTS = {
                     "./dev bench $name --quick --dir build/bench-data || "
                     '{ status=1; echo "FAILED bench $name"; }; done; exit $status',
                     r"^FAILED bench (\w+)", "./dev bench {} --quick"),
+    "fuzzers": Part("each coverage-guided fuzzer, for a minute", "./dev fuzz",
+                    r"^FAILED fuzzer (\w+)", "./dev fuzz {}"),
     "alone": Part("each source and each header compiled alone", "./dev build alone"),
     "asan": Part("the unit tests under the address and undefined-behaviour sanitizers",
                  "./dev test --preset asan", UNIT_TEST, "./dev test --preset asan {}"),

@@ -1,0 +1,99 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Runs the targets of build/fuzz/quorate-fuzz, and reports what they found and reached."""
+import argparse
+import collections
+import concurrent.futures
+import json
+import os
+import pathlib
+import re
+import subprocess
+import sys
+
+ROOT = pathlib.Path(__file__).resolve().parent.parent
+BUILD = ROOT / "build" / "fuzz"
+PROGRAM = BUILD / "quorate-fuzz"
+# One input may take so long under the sanitizers, on a busy machine.
+SECONDS_FOR_INPUT = 30
+
+
+def start(target, *arguments, profile=os.devnull):
+    environment = {**os.environ, "LLVM_PROFILE_FILE": str(profile),
+                   "ASAN_SYMBOLIZER_PATH": "/usr/lib/llvm-16/bin/llvm-symbolizer",
+                   "UBSAN_OPTIONS": "print_stacktrace=1",
+                   **({"QUORATE_FUZZ": target} if target else {})}
+    return subprocess.run([PROGRAM, *arguments], cwd=ROOT, env=environment, text=True,
+                          errors="replace", capture_output=True, check=False)
+
+
+def corpus_of(target):
+    folder = BUILD / "corpus" / target
+    folder.mkdir(parents=True, exist_ok=True)
+    return folder
+
+
+def fuzz(target, seconds):
+    """Prints one line, or what was found. Returns whether all went well."""
+    found = BUILD / f"found-{target}"
+    found.unlink(missing_ok=True)
+    done = start(target, corpus_of(target), f"-max_total_time={seconds}", "-max_len=1500",
+                 f"-timeout={SECONDS_FOR_INPUT}", "-rss_limit_mb=4096", "-print_final_stats=1",
+                 f"-exact_artifact_path={found}", f"-report_slow_units={SECONDS_FOR_INPUT}")
+    lines = [line for line in done.stderr.splitlines() if not re.match(r"#\d+\t|INFO:", line)]
+    if done.returncode == 0:
+        runs = re.search(r"number_of_executed_units: (\d+)", done.stderr)[1]
+        print(f"ok     {target}: {int(runs):,} inputs in {seconds} s", flush=True)
+        return True
+    report = [f"FAILED fuzzer {target}", *(line[:200] for line in lines[:40])]
+    if found.exists():
+        report += [f"Repeat it by: QUORATE_FUZZ={target} {PROGRAM.relative_to(ROOT)} "
+                   f"{found.relative_to(ROOT)}",
+                   "With the fix, add this line to src/fuzz/testdata/found.txt:",
+                   f"{target} {found.read_bytes().hex()}"]
+    print("\n".join(report), flush=True)
+    return False
+
+
+def print_coverage(targets):
+    profiles = [BUILD / f"{target}.profraw" for target in targets]
+    for target, profile in zip(targets, profiles):
+        start(target, corpus_of(target), "-runs=0", profile=profile)
+    merged = BUILD / "all.profdata"
+    subprocess.run(["llvm-profdata-16", "merge", "-o", merged, *profiles], check=True)
+    report = subprocess.run(["llvm-cov-16", "export", "-summary-only", f"-instr-profile={merged}",
+                             PROGRAM], check=True, capture_output=True).stdout
+    covered, lines = collections.Counter(), collections.Counter()
+    for file in json.loads(report)["data"][0]["files"]:
+        folder = re.search(r"\bsrc/(.+)/[^/]+$", file["filename"])
+        if folder and not re.search(r"_test\.|/cli[^/]*$", file["filename"]):
+            covered[folder[1]] += file["summary"]["lines"]["covered"]
+            lines[folder[1]] += file["summary"]["lines"]["count"]
+    print(f"\n{'folder':28}{'lines':>7}  reached")
+    for folder in sorted(name for name in lines if covered[name]):
+        print(f"{folder:28}{lines[folder]:7}  {100 * covered[folder] // lines[folder]:5} %")
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="./dev fuzz", description=__doc__)
+    parser.add_argument("targets", nargs="*")
+    parser.add_argument("--seconds", type=int, default=60, help="for each target; 0: do not fuzz")
+    parser.add_argument("--coverage", action="store_true")
+    parser.add_argument("--jobs", type=int, default=1)
+    options = parser.parse_args()
+    known = start(None).stdout.split()
+    if not known:
+        sys.exit(f"{PROGRAM} does not start")
+    if unknown := set(options.targets) - set(known):
+        parser.error(f"there is no target {min(unknown)}; there are: {' '.join(known)}")
+    targets = options.targets or known
+    with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
+        results = list(pool.map(lambda target: fuzz(target, options.seconds),
+                                targets if options.seconds > 0 else []))
+    if options.coverage:
+        print_coverage(targets)
+    return 0 if all(results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
