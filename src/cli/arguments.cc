@@ -33,6 +33,14 @@ Status unknown(std::string_view name, std::span<const Flag> own, std::span<const
                     (meant.empty() ? "" : "; did you mean " + std::string(meant) + "?"));
 }
 
+// A list that is given twice has the items of both. Of any other flag the last value counts, so
+// that one can override the flags of an alias or a script.
+void set_flag(const Flag& flag, std::string_view value, Arguments& arguments) {
+  std::string& kept = arguments.flags[std::string(flag.name)];
+  const bool adds = flag.value.ends_with(",...") && !kept.empty();
+  kept = (adds ? kept + "," : "") + std::string(value);
+}
+
 }  // namespace
 
 std::optional<std::string> Arguments::value(std::string_view flag) const {
@@ -71,9 +79,9 @@ Result<Arguments> parse_arguments(const std::vector<std::string>& words, std::sp
     if (flag->value.empty()) {
       arguments.flags[name] = "";
     } else if (equals != std::string::npos) {
-      arguments.flags[name] = word.substr(equals + 1);
+      set_flag(*flag, word.substr(equals + 1), arguments);
     } else if (i + 1 < words.size()) {
-      arguments.flags[name] = words[++i];
+      set_flag(*flag, words[++i], arguments);
     } else {
       return Status(Code::kInvalidArgument, name + " needs a value");
     }

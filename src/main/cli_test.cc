@@ -41,6 +41,15 @@ TEST(arguments, flags_stand_anywhere_and_end_at_two_dashes) {
   EXPECT_FALSE(parsed->has("--json"));
 }
 
+TEST(arguments, a_list_that_is_given_twice_has_the_items_of_both) {
+  constexpr Flag kGrant[] = {{"--grant", "GRANT,...", ""}};
+  const Result<Arguments> parsed = parse_arguments(
+      {"--grant", "a,b", "--ttl", "1s", "--grant=c", "--ttl", "2s"}, kFlags, kGrant);
+  ASSERT_TRUE(parsed.ok());
+  EXPECT_EQ(parsed->value("--grant"), "a,b,c");
+  EXPECT_EQ(parsed->value("--ttl"), "2s");
+}
+
 struct WrongRow {
   std::vector<std::string> words;
   const char* error;
