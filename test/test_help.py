@@ -70,7 +70,7 @@ BEFORE = {
     "cache load": "quorate cache put default user-7 ada",
     "cache rm": "quorate cache set sessions",
     "runs ls": RUN, "runs show": RUN, "runs results": RUN, "runs audit": RUN, "runs cancel": RUN,
-    "runs rm": RUN,
+    "runs rm": RUN, "runs retry": RUN,
     "runs wait": "quorate runs submit convert commands.txt",
     "runs follow": "quorate runs submit convert commands.txt",
     "keyspace create": "quorate keyspace drop orders; quorate keyspace drop sessions",

@@ -222,7 +222,7 @@ def test_the_command_line_works_as_its_help_says(shared):
                         input=commands)
     assert submitted.stdout == "submitted 2\n", submitted
     shown = run_cli(shared, "runs", "show", "cli", "--pool", "none").stdout
-    assert shown == "cli: sealed\n2 tasks: 2 waiting\n"
+    assert shown == "cli: sealed\n2 tasks: 2 waiting\n2 tasks wait: the pool none has no worker\n"
     assert run_cli(shared, "runs", "ls", "cli").stdout.split()[7:13] == [
         "cli", "none", "sealed", "2", "2", "0"]
     assert "waiting    make lint" in run_cli(shared, "runs", "results", "cli", "--pool",

@@ -44,6 +44,13 @@ struct Cancelled {
   bool operator==(const Cancelled&) const = default;
 };
 
+struct Retried {
+  static constexpr Rule kRun = {.text = "Name of the new run."};
+  std::string_view run = {};
+  static void fields(auto& self, auto& io) { io("run", self.run, kRun); }
+  bool operator==(const Retried&) const = default;
+};
+
 struct Dropped {
   bool removed = true;
   static void fields(auto& self, auto& io) { io("removed", self.removed); }
@@ -186,8 +193,9 @@ struct Usage {
 };
 
 // The bytes of an answer contain its position here, so alternatives may only be added at the end.
-using Answer = std::variant<Status, Submitted, Configured, Cancelled, Dropped, Registered, Taken,
-                            Returned, Reported, Drained, Left, Ran, Beaten, RunView, Ended, RunPage,
-                            TaskPage, EventPage, WorkerPage, ProofPage, HistoryPage, Usage>;
+using Answer =
+    std::variant<Status, Submitted, Configured, Cancelled, Dropped, Registered, Taken, Returned,
+                 Reported, Drained, Left, Ran, Beaten, RunView, Ended, RunPage, TaskPage, EventPage,
+                 WorkerPage, ProofPage, HistoryPage, Usage, Retried>;
 
 }  // namespace quorate::service::task

@@ -14,11 +14,15 @@ inline constexpr size_t kTaskPayloadBytesMax = 256 * 1024;
 inline constexpr size_t kTaskSharedBytesMax = 256 * 1024;
 // Names of tests are long: a path, a class, a function and its parameters.
 inline constexpr size_t kTaskNameBytesMax = 1024;
+// The arguments of a task as people see them in a list: one line.
+inline constexpr size_t kTaskArgumentsBytesMax = 256;
 // Locks, labels, named slots and predecessors of one task: each is checked for every lease.
 inline constexpr size_t kTaskNeedsMax = 64;
 inline constexpr size_t kTaskAfterMax = 1'000;
 // The first and last part of a task's output, compressed by the worker; the worker keeps the rest.
 inline constexpr size_t kTaskOutputBytesMax = 64 * 1024;
+// The value of a task may be the argument of another one, so it is as large as a payload.
+inline constexpr size_t kTaskValueBytesMax = kTaskPayloadBytesMax;
 // The reason of a task's failure, in a few lines.
 inline constexpr size_t kTaskMessageBytesMax = 4 * 1024;
 // Tasks that one command may submit or cancel. Each takes about 10 microseconds, in which the node
@@ -54,6 +58,10 @@ inline constexpr uint64_t kTaskStepMax = 1'000;
 inline constexpr uint64_t kTaskShapesSeenMax = 20'000;
 // Other workers that are asked whether they could run a task which has failed on this one.
 inline constexpr size_t kTaskOthersSeenMax = 256;
+// Workers and labels that one query looks at to say why tasks wait; the others get no reason.
+inline constexpr uint64_t kTaskWhySeenMax = 100'000;
+// Different reasons to wait that are shown for one run.
+inline constexpr size_t kTaskWhyMax = 8;
 // Tasks that a query examines to find the requested ones: a page may be empty, and then says where
 // to continue.
 inline constexpr uint64_t kTaskLookedAtMax = 20'000;

@@ -67,6 +67,7 @@ struct Wait {
 // Names are in order within a pool; pools are merged by name of pool, then of run.
 struct List {
   using Answer = RunPage;
+  enum class Which : uint8_t { kAll, kRunning, kFailed, kPassed, kCancelled };
   static constexpr Verb kVerb = {.name = "list",
                                  .text = "Runs of all pools, the newest first.",
                                  .rights = rights::kRead,
@@ -78,16 +79,21 @@ struct List {
       .max = limits::kNameBytesMax, .text = "Only of this pool.", .resource = Resource::kName};
   static constexpr Rule kBefore = {
       .text = "Continue behind the run that was created then, in milliseconds (created_at_ms)."};
+  static constexpr Rule kWhich = {
+      .text =
+          "all, running, failed (also if it still runs, or timed out), passed or cancelled (all)."};
 
   std::string_view prefix = {};
   std::string_view pool = {};
   uint64_t before = 0;
   uint64_t limit = 0;
+  Which which = Which::kAll;
   static void fields(auto& self, auto& io) {
     io("prefix", self.prefix, kPrefix);
     io("pool", self.pool, kOfPool);
     io("before", self.before, kBefore);
     io("limit", self.limit, kLimitOfPage);
+    io("which", self.which, kWhich);
   }
   [[nodiscard]] RunPage merge(const std::vector<RunPage>& pages) const {
     return merge_pages(
@@ -100,16 +106,18 @@ struct List {
 
 struct Results {
   using Answer = TaskPage;
-  enum class Which : uint8_t { kAll, kFailed, kFlaky, kRunning, kEnded };
+  enum class Which : uint8_t { kAll, kFailed, kFlaky, kRunning, kEnded, kWaiting };
   static constexpr Verb kVerb = {.name = "results",
                                  .text = "Tasks of a run with their results, in their order.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/runs/{run...}/tasks",
                                  .reply = "tasks"};
-  static constexpr Rule kWhich = {
-      .text = "all, failed (not passed, skipped or cancelled), flaky, running or ended (all)."};
-  static constexpr Rule kDetails = {.text =
-                                        "Also the output, and attempts that do not count (no)."};
+  static constexpr Rule kWhich = {.text =
+                                      "all, failed (not passed, skipped or cancelled), flaky, "
+                                      "waiting, running or ended (all)."};
+  static constexpr Rule kDetails = {
+      .text = "Also output and value, and attempts that do not count (no)."};
+  static constexpr Rule kPayloads = {.text = "Also what each task is to do (no)."};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -117,6 +125,7 @@ struct Results {
   bool details = false;
   uint64_t after = 0;
   uint64_t limit = 0;
+  bool payloads = false;
   static void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
@@ -124,6 +133,7 @@ struct Results {
     io("details", self.details, kDetails);
     io("after", self.after, kAfterTask);
     io("limit", self.limit, kLimitOfPage);
+    io("payloads", self.payloads, kPayloads);
   }
   bool operator==(const Results&) const = default;
 };
@@ -144,18 +154,21 @@ struct Events {
   static constexpr Rule kAfter = {
       .text = "The last sequence that was seen; 0: from the beginning (0)."};
   static constexpr Rule kOnlyEnds = {.text = "Only tasks that have ended (no)."};
+  static constexpr Rule kValues = {.text = "Also what the tasks have returned (no)."};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
   Sequence after = {};
   bool only_ends = false;
   uint64_t limit = 0;
+  bool values = false;
   static void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
     io("after", self.after, kAfter);
     io("only_ends", self.only_ends, kOnlyEnds);
     io("limit", self.limit, kLimitOfPage);
+    io("values", self.values, kValues);
   }
   [[nodiscard]] std::string subject() const {
     return subject_of(only_ends ? kFollowsEnds : kFollows, pool, run, after);
@@ -264,6 +277,9 @@ struct Stats {
 
 namespace quorate::service {
 template <>
-inline constexpr std::array<std::string_view, 5> kNamesOf<task::Results::Which> = {
-    "all", "failed", "flaky", "running", "ended"};
+inline constexpr std::array<std::string_view, 6> kNamesOf<task::Results::Which> = {
+    "all", "failed", "flaky", "running", "ended", "waiting"};
+template <>
+inline constexpr std::array<std::string_view, 5> kNamesOf<task::List::Which> = {
+    "all", "running", "failed", "passed", "cancelled"};
 }  // namespace quorate::service

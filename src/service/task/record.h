@@ -122,6 +122,7 @@ struct Settings {
   Duration backoff = {};
   Duration keep = Duration::seconds(86'400);
   std::string_view suite = {};
+  Duration seal_after = {};
   static void fields(auto& self, auto& io) {
     io("priority", self.priority);
     io("weight", self.weight);
@@ -131,6 +132,7 @@ struct Settings {
     io("backoff", self.backoff);
     io("keep", self.keep);
     io("suite", self.suite);
+    io("seal_after", self.seal_after);
   }
   bool operator==(const Settings&) const = default;
 };
@@ -150,6 +152,7 @@ struct RunRecord {
   Sequence last = {};   // of its tokens and events
   Stamp created_at = {};
   Stamp ended_at = {};
+  Stamp changed_at = {};  // of any of its tasks, for Settings::seal_after
   static void fields(auto& self, auto& io) {
     io("pool", self.pool);
     io("name", self.name);
@@ -165,6 +168,7 @@ struct RunRecord {
     io("last", self.last);
     io("created_at", self.created_at);
     io("ended_at", self.ended_at);
+    io("changed_at", self.changed_at);
   }
   bool operator==(const RunRecord&) const = default;
 };
@@ -193,6 +197,7 @@ struct Try {
   std::string_view message = {};
   std::string_view output = {};
   uint64_t output_size = 0;
+  std::string_view value = {};
   static void fields(auto& self, auto& io) {
     io("token", self.token);
     io("worker", self.worker);
@@ -206,6 +211,7 @@ struct Try {
     io("message", self.message);
     io("output", self.output);
     io("output_size", self.output_size);
+    io("value", self.value);
   }
   bool operator==(const Try&) const = default;
 };

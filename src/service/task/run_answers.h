@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <string>
 #include <string_view>
 #include <vector>
 
@@ -74,6 +75,32 @@ struct Counts {
   bool operator==(const Counts&) const = default;
 };
 
+// Text that a query composes. All other texts of answers are views of the machine.
+struct Sentence {
+  std::string text = {};
+  [[nodiscard]] static Result<Sentence> parse(std::string_view text) {
+    return Sentence{std::string(text)};
+  }
+  static void fields(auto& self, auto& io) { io("text", self.text); }
+  bool operator==(const Sentence&) const = default;
+};
+[[nodiscard]] inline std::string text_of(const Sentence& sentence) { return sentence.text; }
+
+// Tasks of a run that wait for the same reason.
+struct Holdup {
+  static constexpr Rule kStuck = {
+      .text = "No worker of the pool could run them, however long they wait."};
+  Sentence why = {};
+  bool is_stuck = false;
+  uint64_t tasks = 0;
+  static void fields(auto& self, auto& io) {
+    io("why", self.why);
+    io("stuck", self.is_stuck, kStuck);
+    io("tasks", self.tasks);
+  }
+  bool operator==(const Holdup&) const = default;
+};
+
 inline constexpr Rule kCreated = {.age = "age"};
 inline constexpr Rule kWhenEnded = {.omit_default = true};  // of a stamp that is not set yet
 struct RunView {
@@ -91,6 +118,7 @@ struct RunView {
   Stamp created_at = {};
   Stamp ended_at = {};
   std::vector<std::string_view> unfit = {};  // workers that cannot run it: "build-4: no /src"
+  std::vector<Holdup> waits = {};            // those that are stuck come first
   static void fields(auto& self, auto& io) {
     io("name", self.name);
     io("pool", self.pool);
@@ -106,6 +134,7 @@ struct RunView {
     io("created_at", self.created_at, kCreated);
     io("ended_at", self.ended_at, kWhenEnded);
     io("unfit", self.unfit, kShownIfSet);
+    io("waits", self.waits, kShownIfSet);
   }
   bool operator==(const RunView&) const = default;
 };
@@ -150,6 +179,8 @@ struct AttemptView {
 struct TaskView {
   static constexpr Rule kSequence = {
       .text = "Number of its last change, for events; larger than that of every earlier change."};
+  static constexpr Rule kWhy = {.text = "Why it waits.", .omit_default = true};
+  static constexpr Rule kRetryAt = {.left = "retry_in", .omit_default = true};
   TaskNumber task = {};
   std::string_view name = {};
   TaskState state = TaskState::kBlocked;
@@ -159,10 +190,14 @@ struct TaskView {
   std::string_view worker = {};   // of the newest attempt
   std::string_view address = {};  // of that worker, while it is there: for the whole output
   Stamp started_at = {};          // when the newest attempt was leased
-  // The result of the newest attempt; for a finished task, the one that counts. The output is only
-  // included on request.
+  // The result of the newest attempt; for a finished task, the one that counts. Output and value
+  // are only included on request.
   TaskResult result = {};
   std::vector<AttemptView> others = {};  // only if asked for
+  std::string_view arguments = {};
+  std::string_view payload = {};  // only if asked for
+  Sentence why = {};
+  Stamp retry_at = {};  // the end of the pause before its next attempt
   static void fields(auto& self, auto& io) {
     io("task", self.task);
     io("name", self.name);
@@ -175,6 +210,10 @@ struct TaskView {
     io("started_at", self.started_at, kWhenEnded);
     io("", self.result);
     io("others", self.others, kShownIfSet);
+    io("arguments", self.arguments, kShownIfSet);
+    io("payload", self.payload, kShownIfSet);
+    io("why", self.why, kWhy);
+    io("retry_at", self.retry_at, kRetryAt);
   }
   bool operator==(const TaskView&) const = default;
 };

@@ -65,6 +65,9 @@ struct Plan {
       .max = limits::kTaskSharedBytesMax,
       .text = "What all tasks have in common; workers get it beside each task.",
       .example = R"("{\"folder\":\"/src\"}")"};
+  static constexpr Rule kSealAfter = {
+      .text = "An open run ends when it has had no task to run for this long; 0: never (0).",
+      .example = R"("1m")"};
 
   std::optional<uint64_t> priority = {};
   std::optional<uint64_t> weight = {};
@@ -75,6 +78,7 @@ struct Plan {
   std::optional<Duration> keep = {};
   std::optional<std::string_view> suite = {};
   std::optional<std::string_view> shared = {};
+  std::optional<Duration> seal_after = {};
   static void fields(auto& self, auto& io) {
     io("priority", self.priority, kPriority);
     io("weight", self.weight, kWeight);
@@ -85,6 +89,7 @@ struct Plan {
     io("keep", self.keep, kKeep);
     io("suite", self.suite, kSuite);
     io("shared", self.shared, kShared);
+    io("seal_after", self.seal_after, kSealAfter);
   }
   bool operator==(const Plan&) const = default;
 };
@@ -146,6 +151,10 @@ struct Submit {
     static constexpr Rule kOwnRetries = {.max = limits::kTaskRetriesMax,
                                          .text = "Repeat it so many times (as the run says).",
                                          .example = "0"};
+    static constexpr Rule kArguments = {
+        .max = limits::kTaskArgumentsBytesMax,
+        .text = "For people: what tells it from other tasks of its name.",
+        .example = R"("a.png, 100")"};
 
     std::string_view name = {};
     std::string_view payload = {};
@@ -161,6 +170,7 @@ struct Submit {
     Duration expected = {};
     Duration time_limit = {};
     std::optional<uint64_t> retries = {};
+    std::string_view arguments = {};
     static void fields(auto& self, auto& io) {
       io("name", self.name, kName);
       io("payload", self.payload, kPayload);
@@ -176,6 +186,7 @@ struct Submit {
       io("expected", self.expected, kExpected);
       io("time_limit", self.time_limit, kLimit);
       io("retries", self.retries, kOwnRetries);
+      io("arguments", self.arguments, kArguments);
     }
     bool operator==(const Task&) const = default;
   };
@@ -206,7 +217,7 @@ struct Submit {
     size_t bytes = 0;
     size_t others = 0;
     for (const Task& task : tasks) {
-      bytes += task.name.size() + task.payload.size();
+      bytes += task.name.size() + task.payload.size() + task.arguments.size();
       others += task.after.size() + task.after_success.size();
     }
     if (others > limits::kTaskAfterOfBatchMax) {
@@ -257,18 +268,58 @@ struct Cancel {
   static constexpr Rule kReason = {.max = limits::kNameBytesMax,
                                    .text = "Why, for those who look at the run.",
                                    .example = R"("a newer commit")"};
+  static constexpr Rule kUnstarted = {
+      .text = "Of these tasks, only those that no worker has got yet (no).", .example = "false"};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
   std::vector<TaskNumber> tasks = {};
   std::string_view reason = {};
+  bool unstarted = false;
   static void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
     io("tasks", self.tasks, kTasks);
     io("reason", self.reason, kReason);
+    io("unstarted", self.unstarted, kUnstarted);
+  }
+  [[nodiscard]] Fault error() const {
+    return unstarted && tasks.empty()
+               ? Fault{Code::kInvalidArgument, "'unstarted' needs a list of 'tasks'"}
+               : Fault();
   }
   bool operator==(const Cancel&) const = default;
+};
+
+// The tasks are copied, because a verdict never changes: clients have acted on it, and so have the
+// tasks that waited for it. The name of the new run begins with that of the old one, so the same
+// rights cover it.
+struct Rerun {
+  using Answer = Retried;
+  static constexpr Verb kVerb = {
+      .name = "retry",
+      .text =
+          "Run tasks that have ended once more, as a new run with the same settings. Their "
+          "verdicts in the old run stay.",
+      .rights = rights::kWrite,
+      .http = "POST /v1/runs/{run...}/retry",
+      .reply = "run",
+      .said = "{run}"};
+  static constexpr Rule kTasks = {.min = 1,
+                                  .max = limits::kTaskBatchMax,
+                                  .text = "The tasks, by their places.",
+                                  .example = "[1]",
+                                  .each = &kPosition};
+
+  std::string_view run = {};
+  std::string_view pool = kDefaultPool;
+  std::vector<TaskNumber> tasks = {};
+  static void fields(auto& self, auto& io) {
+    io("run", self.run, kRunName);
+    io("pool", self.pool, kPool);
+    io("tasks", self.tasks, kTasks);
+  }
+  bool operator==(const Rerun&) const = default;
 };
 
 // The name is free at once; the tasks are removed in steps.

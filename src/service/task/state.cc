@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Runs: creating, changing and cancelling them.
+// Runs: creating, changing, retrying and cancelling them.
 #include "service/task/state.h"
 
 #include <algorithm>
@@ -38,7 +38,7 @@ size_t followers_of(const Run& run, TaskNumber number) {
 
 size_t size_of_task(const Submit::Task& task) {
   constexpr size_t kRest = 64;  // the key, and fields that are short
-  return kRest + task.name.size() + task.payload.size();
+  return kRest + task.name.size() + task.payload.size() + task.arguments.size();
 }
 
 }  // namespace
@@ -110,7 +110,8 @@ Result<Run*> State::find_or_make(std::string_view pool, std::string_view name,
   Run& run = runs_[totals_.last_run];
   run.number = totals_.last_run;
   run.pool = &pool_of(pool);
-  run.record = OwnedVerb<RunRecord>({.pool = pool, .name = name, .created_at = moment.at});
+  run.record = OwnedVerb<RunRecord>(
+      {.pool = pool, .name = name, .created_at = moment.at, .changed_at = moment.at});
   run.pool->names.emplace(name, run.number);
   ++run.pool->runs;
   return &run;
@@ -283,6 +284,7 @@ void State::configure(Run& run, const Plan& plan) {
   set_if(plan.backoff, settings.backoff);
   set_if(plan.keep, settings.keep);
   set_if(plan.suite, settings.suite);
+  set_if(plan.seal_after, settings.seal_after);
   run.record = OwnedVerb<RunRecord>(record);
   stand(run);
   schedule(run);
@@ -300,6 +302,78 @@ Answer State::run(const Configure& command, const Moment& moment) {
   configure(**made, command.plan);
   ++news_;
   return Configured{is_new};
+}
+
+// ---- retrying -----------------------------------------------------------------------------------
+
+Answer State::run(const Rerun& command, const Moment& moment) {
+  const Run* const old = find_run(command.pool, command.run);
+  if (old == nullptr) {
+    return no_such_run();
+  }
+  const std::string name =
+      std::string(command.run) + "-retry-" + std::to_string(totals_.last_run.next().value());
+  if (name.size() > limits::kNameBytesMax) {
+    return Status(Code::kTooLarge, "the name of the run is too long to name a retry after it");
+  }
+  if (find_run(command.pool, name) != nullptr) {
+    return Status(Code::kAlreadyExists, "the name for the retry is taken: drop the run " + name);
+  }
+  const Settings& settings = old->record->settings;
+  Submit submit = {.run = name,
+                   .pool = command.pool,
+                   .last = true,
+                   .plan = {.priority = settings.priority,
+                            .weight = settings.weight,
+                            .failures_max = settings.failures_max,
+                            .time_limit = settings.time_limit,
+                            .retries = settings.retries,
+                            .backoff = settings.backoff,
+                            .keep = settings.keep,
+                            .suite = settings.suite,
+                            .shared = table_.find(run_key(Kind::kShared, old->number))}};
+  size_t others = 0;
+  for (const TaskNumber number : std::set(command.tasks.begin(), command.tasks.end())) {
+    Result<Submit::Task> task = task_to_retry(*old, number);
+    RETURN_IF_ERROR(task);
+    others += task->after.size() + task->after_success.size();
+    if (others > limits::kTaskAfterOfBatchMax) {
+      return Status(Code::kTooLarge, "these tasks wait for too many others: retry fewer at a time");
+    }
+    task->after = task->after_success = {};
+    submit.tasks.push_back(std::move(*task));
+  }
+  if (const Fault fault = submit.error(); fault.code != Code::kOk) {
+    return Status(fault.code, std::string(fault.text));
+  }
+  // The tasks view the table, which is about to change.
+  const Answer answer = run(*OwnedVerb<Submit>(submit), moment);
+  return std::holds_alternative<Status>(answer)
+             ? answer
+             : Answer(Retried{find_run(command.pool, name)->record->name});
+}
+
+Result<Submit::Task> State::task_to_retry(const Run& run, TaskNumber number) const {
+  if (!has_task(run, number)) {
+    return Status(Code::kNotFound, "the run has no such task");
+  }
+  Task task = task_of(run, number);
+  const std::string title = "task " + std::to_string(number.value());
+  if (task.course.state != TaskState::kEnded) {
+    return Status(Code::kPreconditionFailed, title + " has not ended");
+  }
+  for (const auto* const list : {&task.spec.after_success, &task.spec.after}) {
+    for (const TaskNumber other : *list) {
+      const Course course = course_of(run.number, other);
+      const bool has_ended = course.state == TaskState::kEnded;
+      if (!has_ended || (list == &task.spec.after_success && !is_success(course.last.verdict))) {
+        return Status(Code::kPreconditionFailed,
+                      title + " needs task " + std::to_string(other.value()) + ", which has not " +
+                          (has_ended ? "succeeded" : "ended"));
+      }
+    }
+  }
+  return std::move(task.spec);
 }
 
 // ---- cancelling ---------------------------------------------------------------------------------
@@ -336,7 +410,8 @@ Answer State::run(const Cancel& command, const Moment& moment) {
   }
   uint64_t count = 0;
   for (const TaskNumber task : command.tasks) {
-    if (course_of(run->number, task).state != TaskState::kEnded) {
+    const Course course = course_of(run->number, task);
+    if (course.state != TaskState::kEnded && (!command.unstarted || course.tries == 0)) {
       end_unrun(*run, task, Verdict::kCancelled, moment);
       ++count;
     }

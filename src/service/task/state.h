@@ -35,6 +35,8 @@
 
 namespace quorate::service::task {
 
+class Holdups;
+
 class State : public MachineVerbs<Command, Query, Answer>, private Table::RestoreObserver {
  public:
   static constexpr ServiceId kService = ServiceId::kTask;
@@ -60,6 +62,13 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Grows with each change that a client may wait for. It belongs to this process and is not part
   // of the state.
   [[nodiscard]] uint64_t news() const { return news_; }
+  // Workers whose leases have expired since this process began. They are not part of the state.
+  struct LostWorkers {
+    uint64_t count = 0;
+    std::string last_name;
+    std::string last_pool;
+  };
+  [[nodiscard]] const LostWorkers& lost_workers() const { return lost_workers_; }
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
@@ -88,6 +97,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Answer run(const Submit& command, const Moment& moment);
   Answer run(const Configure& command, const Moment& moment);
   Answer run(const Cancel& command, const Moment& moment);
+  Answer run(const Rerun& command, const Moment& moment);
   Answer run(const Drop& command, const Moment& moment);
   Answer run(const Register& command, const Moment& moment);
   Answer run(const Take& command, const Moment& moment);
@@ -126,6 +136,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Status check_shared(const Run* run, const Plan& plan) const;
   [[nodiscard]] std::string_view fitting(std::string_view text) const;
   void add(Run& run, TaskNumber number, const Submit::Task& task);
+  // Refuses a task that has not ended, or that could not begin now because of its predecessors.
+  [[nodiscard]] Result<Submit::Task> task_to_retry(const Run& run, TaskNumber number) const;
   // `reason`: as a client gave it.
   void stop(Run& run, RunOutcome outcome, std::string_view reason = {});
   void drop(Run& run, const Moment& moment);
@@ -168,7 +180,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void charge(Run& run, const Submit::Task& task, Duration worked, Duration before);
   void lease(Run& run, TaskNumber number, const Worker& worker, Sequence token,
              const Moment& moment);
-  [[nodiscard]] Fate settle(Run& run, const Task& task, const Try& result, const Moment& moment);
+  // `is_final`: a failure is not repeated.
+  [[nodiscard]] Fate settle(Run& run, const Task& task, const Try& result, const Moment& moment,
+                            bool is_final = false);
   void end_unrun(Run& run, TaskNumber number, Verdict verdict, const Moment& moment);
   [[nodiscard]] bool give_back(const Attempt& attempt, const Moment& moment);
   [[nodiscard]] Fate report(const TaskResult& result, const Moment& moment);
@@ -216,8 +230,10 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Taken taken_of(const std::vector<Attempt>& attempts, uint64_t last) const;
   uint64_t remove_worker(std::string_view pool, std::string_view name, const Moment& moment);
 
-  [[nodiscard]] RunView view_of(const Run& run) const;
+  [[nodiscard]] RunView view_of(const Run& run, Holdups& holdups) const;
   [[nodiscard]] TaskView view_of(const Run& run, const Task& task, bool details) const;
+  // Empty if the task does not wait.
+  [[nodiscard]] Sentence why_of(const Run& run, const Task& task, Holdups& holdups) const;
   // Its texts, which can be long.
   [[nodiscard]] static size_t size_of(const TaskView& task);
 
@@ -239,6 +255,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   size_t workers_ = 0;
   size_t tests_ = 0;
   uint64_t news_ = 0;
+  LostWorkers lost_workers_;
   uint64_t steps_left_ = 0;  // of the command at hand, as the following
   bool totals_touched_ = false;
   std::vector<Run*> touched_runs_;

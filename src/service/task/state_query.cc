@@ -8,6 +8,7 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/limits.h"
+#include "service/task/fit.h"
 #include "service/task/state.h"
 
 namespace quorate::service::task {
@@ -53,6 +54,21 @@ bool is_wanted(const TaskView& task, Results::Which which) {
     case Results::Which::kFlaky: return task.flaky;
     case Results::Which::kRunning: return task.state == TaskState::kRunning;
     case Results::Which::kEnded: return task.state == TaskState::kEnded;
+    case Results::Which::kWaiting: return task.state < TaskState::kRunning;
+  }
+  return false;
+}
+
+bool is_wanted(const RunRecord& run, List::Which which) {
+  switch (which) {
+    case List::Which::kAll: return true;
+    case List::Which::kRunning: return run.state != RunState::kEnded;
+    case List::Which::kFailed:
+      return run.outcome == RunOutcome::kNone
+                 ? run.counts.failed + run.counts.lost > 0
+                 : run.outcome == RunOutcome::kFailed || run.outcome == RunOutcome::kTimedOut;
+    case List::Which::kPassed: return run.outcome == RunOutcome::kPassed;
+    case List::Which::kCancelled: return run.outcome == RunOutcome::kCancelled;
   }
   return false;
 }
@@ -104,7 +120,7 @@ bool State::has_work(const Pool& pool, const Worker& worker) const {
 
 // ---- runs ---------------------------------------------------------------------------------------
 
-RunView State::view_of(const Run& run) const {
+RunView State::view_of(const Run& run, Holdups& holdups) const {
   const RunRecord& record = *run.record;
   RunView view = {.name = record.name,
                   .pool = record.pool,
@@ -118,7 +134,8 @@ RunView State::view_of(const Run& run) const {
                   .counts = record.counts,
                   .expected_left = record.expected_left,
                   .created_at = record.created_at,
-                  .ended_at = record.ended_at};
+                  .ended_at = record.ended_at,
+                  .waits = holdups.of(run)};
   for (const auto& [worker, instance] : run.unfit) {
     view.unfit.push_back(parsed<UnfitRecord>(*table_.find(unfit_key(run.number, worker))).text);
   }
@@ -127,7 +144,8 @@ RunView State::view_of(const Run& run) const {
 
 Answer State::answer(const Info& query) const {
   const Run* const run = find_run(query.pool, query.run);
-  return run == nullptr ? Answer(run_not_found()) : Answer(view_of(*run));
+  Holdups holdups;
+  return run == nullptr ? Answer(run_not_found()) : Answer(view_of(*run, holdups));
 }
 
 Answer State::answer(const Wait& query) const {
@@ -143,12 +161,13 @@ Answer State::answer(const Wait& query) const {
 // that time.
 Answer State::answer(const List& query) const {
   RunPage page;
+  Holdups holdups;
   for (auto at = runs_.rbegin(); at != runs_.rend(); ++at) {
     const RunRecord& record = *at->second.record;
     const auto created = static_cast<uint64_t>(record.created_at.millis());
     if (record.dropped || !record.name.starts_with(query.prefix) ||
         (!query.pool.empty() && record.pool != query.pool) ||
-        (query.before != 0 && created >= query.before)) {
+        (query.before != 0 && created >= query.before) || !is_wanted(record, query.which)) {
       continue;
     }
     if (page.runs.size() >= page_of(query.limit) &&
@@ -156,7 +175,7 @@ Answer State::answer(const List& query) const {
       page.more = true;
       break;
     }
-    page.runs.push_back(view_of(at->second));
+    page.runs.push_back(view_of(at->second, holdups));
   }
   return page;
 }
@@ -175,13 +194,16 @@ TaskView State::view_of(const Run& run, const Task& task, bool details) const {
                    .sequence = course.changed,
                    .worker = last.worker,
                    .started_at = last.started_at,
-                   .result = result_of({run.number, task.number, last.token}, last, details)};
+                   .result = result_of({run.number, task.number, last.token}, last, details),
+                   .arguments = task.spec.arguments,
+                   .retry_at = course.state == TaskState::kDelayed ? course.until : Stamp()};
   if (const Worker* const worker = find_worker(run.pool->name, last.worker)) {
     view.address = worker->record->address;
   }
   if (!details) {
     return view;
   }
+  view.result.value = last.value;
   const std::string tries = task_key(run.number, task.number, Part::kTry);
   for (Table::Cursor at = table_.at_or_after(tries); at.valid() && at.key().starts_with(tries);
        at.next()) {
@@ -192,12 +214,41 @@ TaskView State::view_of(const Run& run, const Task& task, bool details) const {
   return view;
 }
 
+Sentence State::why_of(const Run& run, const Task& task, Holdups& holdups) const {
+  constexpr size_t kNamedMax = 8;  // each of them is looked up
+  if (task.course.state == TaskState::kDelayed) {
+    return {std::string(kWhyDelayed)};
+  }
+  if (task.course.state != TaskState::kWaiting || run.doomed.contains(task.number)) {
+    return {};
+  }
+  const auto blocked = run.blocked.find(task.number);
+  if (blocked == run.blocked.end()) {
+    return holdups.of(run, run.pool->shapes.find(needs_key(task.spec))->second).why;
+  }
+  const bool is_one = blocked->second == 1;
+  if (task.spec.after.size() + task.spec.after_success.size() > kNamedMax) {
+    return {std::to_string(blocked->second) + " earlier " + (is_one ? "task" : "tasks") +
+            " must end first"};
+  }
+  std::set<TaskNumber> others(task.spec.after.begin(), task.spec.after.end());
+  others.insert(task.spec.after_success.begin(), task.spec.after_success.end());
+  std::string numbers;
+  for (const TaskNumber other : others) {
+    if (course_of(run.number, other).state != TaskState::kEnded) {
+      numbers += (numbers.empty() ? "" : ", ") + std::to_string(other.value());
+    }
+  }
+  return {(is_one ? "task " : "tasks ") + numbers + " must end first"};
+}
+
 Answer State::answer(const Results& query) const {
   const Run* const run = find_run(query.pool, query.run);
   if (run == nullptr) {
     return run_not_found();
   }
   TaskPage page;
+  Holdups holdups;
   size_t bytes = 0;
   uint64_t looked_at = 0;
   for (uint64_t at = query.after + 1; at > query.after && at <= run->record->tasks; ++at) {
@@ -210,6 +261,8 @@ Answer State::answer(const Results& query) const {
     const Task task = task_of(*run, TaskNumber(static_cast<uint32_t>(at)));
     TaskView view = view_of(*run, task, query.details);
     if (is_wanted(view, query.which)) {
+      view.why = why_of(*run, task, holdups);
+      view.payload = query.payloads ? task.spec.payload : std::string_view();
       bytes += size_of(view);
       page.tasks.push_back(std::move(view));
     }
@@ -218,7 +271,9 @@ Answer State::answer(const Results& query) const {
 }
 
 size_t State::size_of(const TaskView& task) {
-  size_t bytes = task.name.size() + task.result.message.size() + task.result.output.size();
+  size_t bytes = task.name.size() + task.arguments.size() + task.payload.size() +
+                 task.why.text.size() + task.result.message.size() + task.result.output.size() +
+                 task.result.value.size();
   for (const AttemptView& other : task.others) {
     bytes += other.result.message.size() + other.result.output.size();
   }
@@ -239,8 +294,10 @@ Answer State::answer(const Events& query) const {
     const bool is_end = changed == run->changed.end() ||
                         (ended != run->ended.end() && ended->first < changed->first);
     const TaskNumber number = is_end ? (ended++)->second : (changed++)->second;
-    page.tasks.push_back(view_of(*run, task_of(*run, number), false));
-    bytes += size_of(page.tasks.back());
+    const Task task = task_of(*run, number);
+    TaskView& view = page.tasks.emplace_back(view_of(*run, task, false));
+    view.result.value = query.values ? task.course.last.value : std::string_view();
+    bytes += size_of(view);
   }
   page.ended = run->record->state == RunState::kEnded && ended == run->ended.end();
   return page;

@@ -374,7 +374,8 @@ void State::lease(Run& run, TaskNumber number, const Worker& worker, Sequence to
 }
 
 // The newest attempt of a task has ended. So has the task, unless it is repeated.
-Fate State::settle(Run& run, const Task& task, const Try& result, const Moment& moment) {
+Fate State::settle(Run& run, const Task& task, const Try& result, const Moment& moment,
+                   bool is_final) {
   const Settings& settings = run.record->settings;
   const bool is_lost = result.verdict == Verdict::kLost;
   const bool has_failed = is_failure(result.verdict);
@@ -390,8 +391,8 @@ Fate State::settle(Run& run, const Task& task, const Try& result, const Moment& 
   totals_touched_ = true;
   const TaskNumber number = task.number;
   const uint64_t retries = task.spec.retries.value_or(settings.retries);
-  const bool runs_again =
-      is_lost ? next.losses < limits::kTaskLossesMax : has_failed && next.failures <= retries;
+  const bool runs_again = is_lost ? next.losses < limits::kTaskLossesMax
+                                  : has_failed && !is_final && next.failures <= retries;
   if (runs_again && run.record->outcome == RunOutcome::kNone) {
     const Duration pause = MUTANT(task_loses_tasks_of_lost_workers) && is_lost
                                ? Duration::seconds(86'400)
@@ -518,12 +519,13 @@ Fate State::report(const TaskResult& result, const Moment& moment) {
   now.output = fitting(result.output);
   now.output_size = result.output_size;
   if (counts || MUTANT(task_counts_late_results)) {
+    now.value = fitting(result.value);
     if (Worker* const worker = find_worker(run->pool->name, now.worker)) {
       ++worker->record->done;
       worker->record->failed += is_failure(result.verdict) ? 1 : 0;
       touch(*worker, *run->pool);
     }
-    const Fate fate = settle(*run, task, now, moment);
+    const Fate fate = settle(*run, task, now, moment, result.is_final);
     work(*run, moment);
     return fate;
   }

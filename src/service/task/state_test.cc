@@ -87,6 +87,9 @@ class TaskScript final : public MachineScript<State> {
     if (line.verb == "work") {
       return work(line);
     }
+    if (line.verb == "why") {
+      return why(line.arg(0));
+    }
     if (line.verb == "ready") {
       return text(machine().ready(subject_of(line.arg(0).front(), kDefaultPool, line.arg(1),
                                              Sequence(line.option_number("after", 0)))));
@@ -117,6 +120,21 @@ class TaskScript final : public MachineScript<State> {
     return said;
   }
 
+  // why RUN: the reasons of the run, then that of each task that waits.
+  std::string why(std::string_view run) {
+    std::string said;
+    const Answer info = ask(Info{.run = run});
+    for (const Holdup& holdup : std::get<RunView>(info).waits) {
+      said +=
+          text(holdup.tasks) + (holdup.is_stuck ? " stuck: " : " wait: ") + holdup.why.text + "\n";
+    }
+    const Answer page = ask(Results{.run = run, .which = Results::Which::kWaiting});
+    for (const TaskView& task : std::get<TaskPage>(page).tasks) {
+      said += "  " + std::string(task.name) + ": " + task.why.text + "\n";
+    }
+    return said + "end";
+  }
+
   // --- From a line to a verb -----------------------------------------------------------------
 
   static Plan plan_of(const Line& line) {
@@ -128,7 +146,8 @@ class TaskScript final : public MachineScript<State> {
             .backoff = given<Duration>(line, "backoff"),
             .keep = given<Duration>(line, "keep"),
             .suite = given<std::string_view>(line, "suite"),
-            .shared = given<std::string_view>(line, "shared")};
+            .shared = given<std::string_view>(line, "shared"),
+            .seal_after = given<Duration>(line, "seal_after")};
   }
 
   // submit RUN TASK... [last] [alone], with options that all these tasks have.
@@ -183,7 +202,9 @@ class TaskScript final : public MachineScript<State> {
       report.results.push_back({.attempt = attempt,
                                 .verdict = verdict,
                                 .duration = duration_of(line, "time"),
-                                .message = option_text(line, "message")});
+                                .message = option_text(line, "message"),
+                                .value = option_text(line, "value"),
+                                .is_final = line.has("final")});
       forget(attempt);
     }
     return report;
@@ -215,7 +236,11 @@ class TaskScript final : public MachineScript<State> {
     if (line.verb == "cancel") {
       return Cancel{.run = line.arg(0),
                     .tasks = tasks_of(line, "tasks"),
-                    .reason = option_text(line, "reason")};
+                    .reason = option_text(line, "reason"),
+                    .unstarted = is_set(line, "unstarted")};
+    }
+    if (line.verb == "retry") {
+      return Rerun{.run = line.arg(0), .tasks = tasks_of(line, "tasks")};
     }
     if (line.verb == "drop") {
       return Drop{.run = line.arg(0)};
@@ -256,7 +281,7 @@ class TaskScript final : public MachineScript<State> {
       return Wait{.run = line.arg(0)};
     }
     if (line.verb == "list") {
-      return List{};
+      return List{.which = value_named<List::Which>(line.option("which", "all"))};
     }
     if (line.verb == "results") {
       return Results{.run = line.arg(0),
@@ -269,7 +294,8 @@ class TaskScript final : public MachineScript<State> {
       return Events{.run = line.arg(0),
                     .after = Sequence(line.option_number("after", 0)),
                     .only_ends = is_set(line, "ends"),
-                    .limit = line.option_number("limit", 0)};
+                    .limit = line.option_number("limit", 0),
+                    .values = is_set(line, "values")};
     }
     if (line.verb == "workers") {
       return Workers{};
@@ -306,6 +332,7 @@ class TaskScript final : public MachineScript<State> {
   }
   static std::string show(const Configured& answer) { return answer.created ? "made" : "changed"; }
   static std::string show(const Cancelled& answer) { return "cancelled " + text(answer.count); }
+  static std::string show(const Retried& answer) { return std::string(answer.run); }
   static std::string show(const Dropped&) { return "gone"; }
   static std::string show(const Registered& answer) {
     return "instance " + text(answer.instance.value());
@@ -378,6 +405,7 @@ class TaskScript final : public MachineScript<State> {
     said += task.worker.empty() ? "" : " on " + std::string(task.worker);
     said += task.tries < 2 ? "" : " in " + text(task.tries) + " tries";
     said += task.result.message.empty() ? "" : " (" + std::string(task.result.message) + ")";
+    said += task.result.value.empty() ? "" : " = " + std::string(task.result.value);
     for (const AttemptView& other : task.others) {
       said += "; " + text_of_attempt(other.result.attempt) + " " + named(other.result.verdict) +
               " on " + std::string(other.worker) + (other.superseded ? " superseded" : "");

@@ -15,17 +15,25 @@ namespace {
 // The item of Due under which the work of a run is due at once. No other item is like it.
 std::string work_item(RunNumber run) { return run_key(Kind::kShared, run); }
 
+Stamp end_of_time(const RunRecord& run) {
+  const Duration limit = run.settings.time_limit;
+  return limit == Duration() ? Stamp::never() : run.created_at + limit;
+}
+
+Stamp end_of_idleness(const RunRecord& run) {
+  const Duration limit = run.settings.seal_after;
+  return limit == Duration() || run.counts.living() != 0 ? Stamp::never() : run.changed_at + limit;
+}
+
 Stamp deadline_of(const RunRecord& run) {
-  const Settings& settings = run.settings;
   if (run.dropped) {
     return Stamp::never();
   }
   if (run.state == RunState::kEnded) {
-    return run.ended_at + settings.keep;
+    return run.ended_at + run.settings.keep;
   }
-  return settings.time_limit == Duration() || run.outcome != RunOutcome::kNone
-             ? Stamp::never()
-             : run.created_at + settings.time_limit;
+  return run.outcome != RunOutcome::kNone ? Stamp::never()
+                                          : std::min(end_of_time(run), end_of_idleness(run));
 }
 
 RunOutcome outcome_of(const Counts& counts) {
@@ -58,6 +66,7 @@ void State::work(Run& run, const Moment& moment) {
   ++news_;
   ++run.pool->changes;
   touch(run);
+  run.record->changed_at = moment.at;
   if (run.record->dropped) {
     if (!run.stopping.empty() || !purge(run)) {
       schedule(run);
@@ -175,6 +184,7 @@ std::string State::run_first_due(const RenewedLeases& renewed, const Moment& mom
     if (lease_end.has_value() && !MUTANT(task_ignores_heartbeats)) {
       extend(worker, pools_.find(parts.pool)->second, *lease_end);
     } else {
+      lost_workers_ = {lost_workers_.count + 1, std::string(parts.name), std::string(parts.pool)};
       (void)remove_worker(parts.pool, parts.name, moment);
     }
     return std::string(parts.pool);
@@ -197,6 +207,8 @@ std::string State::run_first_due(const RenewedLeases& renewed, const Moment& mom
   } else if (parts.kind == Kind::kRun && run.record->state == RunState::kEnded) {
     drop(run, moment);
     return pool;
+  } else if (parts.kind == Kind::kRun && run.deadline < end_of_time(*run.record)) {
+    run.record->state = RunState::kSealed;
   } else if (parts.kind == Kind::kRun) {
     stop(run, RunOutcome::kTimedOut);
   }

@@ -9,6 +9,7 @@
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "base/prng.h"
+#include "service/task/fit.h"
 #include "service/task/state.h"
 
 namespace quorate::service::task {
@@ -33,56 +34,6 @@ constexpr size_t kBatchBytesMax = limits::kScanBytesMax / 2;
 
 Status no_such_worker() {
   return Status(Code::kNotFound, "there is no such worker: it was silent for too long, or left");
-}
-
-uint64_t slots_of(const std::vector<Slots>& all, std::string_view name) {
-  uint64_t count = 0;
-  for (const Slots& slots : all) {
-    count += slots.name == name ? slots.count : 0;
-  }
-  return count;
-}
-
-uint64_t slots_used(const Worker& worker, std::string_view name) {
-  const auto found = worker.slots_used.find(name);
-  return found == worker.slots_used.end() ? 0 : found->second;
-}
-
-// True if the worker could run it when idle.
-bool could_fit(const Worker& worker, const Needs& needs) {
-  const WorkerRecord& record = *worker.record;
-  const auto has_label = [&](std::string_view label) {
-    return label == worker.name ||
-           std::find(record.labels.begin(), record.labels.end(), label) != record.labels.end();
-  };
-  return needs.cpu <= record.cpu && (record.memory == 0 || needs.memory <= record.memory) &&
-         std::all_of(needs.slots.begin(), needs.slots.end(),
-                     [&record](const Slots& slots) {
-                       return slots.count <= slots_of(record.slots, slots.name);
-                     }) &&
-         std::all_of(needs.labels.begin(), needs.labels.end(), has_label);
-}
-
-// True if the worker has room for it now.
-bool fits_now(const Pool& pool, const Worker& worker, const Needs& needs) {
-  const WorkerRecord& record = *worker.record;
-  const bool is_taken =
-      !worker.batches.empty() && (needs.alone || worker.batches.begin()->second.shape->needs.alone);
-  const bool has_room =
-      (worker.cpu_used + needs.cpu <= record.cpu || needs.cpu == 0) &&
-      (worker.memory_used + needs.memory <= record.memory || record.memory == 0) &&
-      std::all_of(needs.slots.begin(), needs.slots.end(), [&](const Slots& slots) {
-        return slots_used(worker, slots.name) + slots.count <= slots_of(record.slots, slots.name);
-      });
-  return !is_taken && (has_room || MUTANT(task_overloads_workers)) &&
-         (MUTANT(task_ignores_locks) ||
-          std::none_of(needs.locks.begin(), needs.locks.end(),
-                       [&pool](std::string_view lock) { return pool.locks.contains(lock); }));
-}
-
-bool is_unfit(const Run& run, const Worker& worker) {
-  const auto found = run.unfit.find(worker.name);
-  return found != run.unfit.end() && found->second == worker.record->instance;
 }
 
 bool others_could_run(const Pool& pool, const Run& run, const Worker& worker, const Needs& needs) {

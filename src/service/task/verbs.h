@@ -23,7 +23,7 @@ namespace quorate::service::task {
 
 // The position of a verb is in its bytes: alternatives are only ever added at the end.
 using Command = std::variant<Submit, Configure, Cancel, Drop, Register, Take, Return, Report, Drain,
-                             Leave, RunDue>;
+                             Leave, RunDue, Rerun>;
 
 using Query =
     std::variant<Info, Wait, List, Results, Events, Workers, Audit, History, Beat, Stats, Next>;

@@ -37,23 +37,19 @@ Submit::Task full_task() {
           .after_success = {TaskNumber(2)},
           .expected = kSecond,
           .time_limit = kSecond,
-          .retries = 4};
+          .retries = 4,
+          .arguments = "a"};
 }
 
-TaskResult result() { return {kLeased, Verdict::kFailed, kSecond, 1, "m", "o", 5}; }
+TaskResult result() { return {kLeased, Verdict::kFailed, kSecond, 1, "m", "o", 5, "v", true}; }
 
 std::vector<Golden<Command>> commands() {
   return {
       {Submit{"r", "p", 4, {full_task()}, true, {.priority = 7}},
-       "0001720170040101740178016602030101670101016c0101620101010102c0843dc0843d0104010107000000000"
-       "0"
-       "000000"},
-      {Configure{"r", "p", {.weight = 2, .suite = "s"}},
-       "010172017000010200000000000101730"
-       "0"},
-      {Cancel{"r", "p", {TaskNumber(2)}, "w"},
-       "0201720170010201"
-       "77"},
+       "0001720170040101740178016602030101670101016c0101620101010102c0843dc0843d0104"
+       "0161010107000000000000000000"},
+      {Configure{"r", "p", {.weight = 2, .suite = "s"}}, "010172017000010200000000000101730000"},
+      {Cancel{"r", "p", {TaskNumber(2)}, "w", true}, "02017201700102017701"},
       {Drop{"r", "p"}, "0301720170"},
       {Register{"w", "p", 2, 3, {{"g", 1}}, {"b"}, kSecond, "a:1"},
        "0401770170020301016701010162c0843d03613a31"},
@@ -61,19 +57,20 @@ std::vector<Golden<Command>> commands() {
        "05017701700708090103"
        "11ac0201"},
       {Return{"p", {kLeased}, true, "y"}, "060170010311ac02010179"},
-      {Report{"p", {result()}}, "070170010311ac0205c0843d01016d016f05"},
+      {Report{"p", {result()}}, "070170010311ac0205c0843d01016d016f05017601"},
       {Drain{"w", "p", true}, "080177017001"},
       {Leave{"w", "p"}, "0901770170"},
       {RunDue{kAt, 5, {{"s", kSecond}}}, "0a630000000000000005010173c0843d"},
+      {Rerun{"r", "p", {TaskNumber(2)}}, "0b017201700102"},
   };
 }
 
 std::vector<Golden<Query>> queries() {
   return {{Info{"r", "p"}, "0001720170"},
           {Wait{"r", "p"}, "0101720170"},
-          {List{"r", "p", 3, 4}, "02017201700304"},
-          {Results{"r", "p", Results::Which::kFlaky, true, 3, 4}, "030172017002010304"},
-          {Events{"r", "p", Sequence(3), true, 4}, "0401720170030104"},
+          {List{"r", "p", 3, 4, List::Which::kFailed}, "0201720170030402"},
+          {Results{"r", "p", Results::Which::kFlaky, true, 3, 4, true}, "03017201700201030401"},
+          {Events{"r", "p", Sequence(3), true, 4, true}, "040172017003010401"},
           {Workers{"p", "w", 4}, "050170017704"},
           {Audit{"r", "p", 3, 4}, "06017201700304"},
           {History{"s", "p", true, "t", 4},
@@ -87,11 +84,23 @@ std::vector<Golden<Query>> queries() {
 std::vector<Answer> answers() {
   const Counts counts{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13};
   const RunView run{
-      "r",     "p", RunNumber(3), RunState::kEnded, RunOutcome::kFailed, "why", 4, 5, 6, counts,
-      kSecond, kAt, kAt,          {"w: no"}};
-  const TaskView view{
-      TaskNumber(1), "t",      TaskState::kEnded,           true, 2, Sequence(3), "w", "a",
-      kAt,           result(), {{result(), true, "w", kAt}}};
+      "r",     "p", RunNumber(3), RunState::kEnded, RunOutcome::kFailed,  "why", 4, 5, 6, counts,
+      kSecond, kAt, kAt,          {"w: no"},        {{{"busy"}, true, 2}}};
+  const TaskView view{TaskNumber(1),
+                      "t",
+                      TaskState::kEnded,
+                      true,
+                      2,
+                      Sequence(3),
+                      "w",
+                      "a",
+                      kAt,
+                      result(),
+                      {{result(), true, "w", kAt}},
+                      "a",
+                      "x",
+                      {"busy"},
+                      kAt};
   return {
       Status(Code::kLeaseLost, "it has ended"),
       Submitted{1, 2, 3},
@@ -119,7 +128,8 @@ std::vector<Answer> answers() {
                 {{TaskNumber(1), Verdict::kPassed, Sequence(3), Sequence(4), 1, 2}},
                 true},
       HistoryPage{{{"t", kSecond, 1, 2, 3, "pFf"}}, true, "t"},
-      Usage{1, 2, 3, counts}};
+      Usage{1, 2, 3, counts},
+      Retried{"r"}};
 }
 
 TEST(task_verbs, commands_have_their_bytes) { expect_golden(commands()); }
@@ -130,13 +140,13 @@ TEST(task_verbs, records_of_all_releases_are_read) {
   expect_record<WorkerRecord>(
       {"01020301016606010169016a0a0b00000000000000010d010f10111200000000000000"});
   expect_record<RunRecord>(
-      {"0162016303040506070809016b0204016e010f101112131415161718191a1b1c1d1e1f2000000000"
-       "0000002100000000000000"});
+      {"0162016303040506070809016b0b0204016f01101112131415161718191a1b1c1d1e1f20210000"
+       "000000000022000000000000002300000000000000"});
   expect_record<UnfitRecord>({"010163"});
-  expect_record<Submit::Task>({"01620163016404050101680801016b01016d01010f011112130115"});
+  expect_record<Submit::Task>({"01620163016404050101680801016b01016d01010f0111121301150177"});
   expect_record<Course>(
-      {"040103040506070000000000000008016a0a010c000000000000000a010f100172017313"});
-  expect_record<Try>({"010163030105000000000000000a010809016b016c0c"});
+      {"040103040506070000000000000008016a0a010c000000000000000a010f1001720173130175"});
+  expect_record<Try>({"010163030105000000000000000a010809016b016c0c016e"});
   expect_record<TestRecord>({"0102030401660600000000000000"});
 }
 
@@ -202,6 +212,7 @@ TEST(task_verbs, each_command_needs_its_rights) {
       {Submit{.run = "a/r", .pool = "a/p"}, rights::kWrite},
       {Configure{.run = "a/r", .pool = "a/p"}, rights::kWrite},
       {Cancel{.run = "a/r", .pool = "a/p"}, rights::kWrite},
+      {Rerun{.run = "a/r", .pool = "a/p"}, rights::kWrite},
       {Drop{.run = "a/r", .pool = "a/p"}, rights::kAdmin | rights::kWrite},
       {Register{.worker = "w", .pool = "a/p"}, kToWork},
       {Take{.worker = "w", .pool = "a/p"}, kToWork},
@@ -289,7 +300,8 @@ TEST(task_verbs, the_longest_texts_and_lists_fit_their_records) {
                        .results = {{.attempt = attempt,
                                     .verdict = Verdict::kFailed,
                                     .message = message,
-                                    .output = output}}}),
+                                    .output = output,
+                                    .value = payload}}}),
             Code::kOk);
   EXPECT_EQ(run(Take{.worker = name, .pool = name}), Code::kOk);
   const Attempt second{RunNumber(1), TaskNumber(1), Sequence(index)};

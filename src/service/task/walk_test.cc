@@ -27,7 +27,7 @@ class Fleet {
   void step() {
     const std::string worker = prng_.chance(1, 2) ? "v" : "w";
     now_ = now_ + Duration::millis(static_cast<int64_t>(prng_.below(200)));
-    switch (prng_.below(12)) {
+    switch (prng_.below(13)) {
       case 0:
       case 1: submit(); break;
       case 2: (void)apply(Cancel{.run = run()}); break;
@@ -39,9 +39,11 @@ class Fleet {
       case 8: next(worker); break;
       case 9: stop(worker); break;
       case 10: run_due(); break;
+      case 11: (void)apply(Rerun{.run = run(), .tasks = {TaskNumber(1)}}); break;
       default: report(worker); break;
     }
     state_.check_invariants();
+    (void)state_.query(List{}, now_);
     check_processes();
   }
   [[nodiscard]] uint64_t pushed() const { return pushed_; }

@@ -110,6 +110,14 @@ struct TaskResult {
   static constexpr Rule kOutputSize = {.text = "Bytes of the whole output, which the worker keeps.",
                                        .example = "0",
                                        .omit_default = true};
+  static constexpr Rule kValue = {
+      .max = limits::kTaskValueBytesMax,
+      .text = "What it returned or raised, encoded as the worker and its clients agree.",
+      .omit_default = true};
+  static constexpr Rule kFinal = {
+      .text = "It has failed in a way that no repetition can cure, so there is none (no).",
+      .example = "false",
+      .omit_default = true};
 
   Attempt attempt = {};
   Verdict verdict = Verdict::kNone;
@@ -118,6 +126,8 @@ struct TaskResult {
   std::string_view message = {};
   std::string_view output = {};
   uint64_t output_size = 0;
+  std::string_view value = {};
+  bool is_final = false;
   static void fields(auto& self, auto& io) {
     io("attempt", self.attempt, kAttempt);
     io("verdict", self.verdict, kVerdict);
@@ -126,6 +136,8 @@ struct TaskResult {
     io("message", self.message, kMessage);
     io("output", self.output, kOutput);
     io("output_size", self.output_size, kOutputSize);
+    io("value", self.value, kValue);
+    io("final", self.is_final, kFinal);
   }
   [[nodiscard]] Fault error() const {
     return verdict != Verdict::kNone && verdict < Verdict::kCancelled

@@ -63,7 +63,9 @@ struct Register {
   static constexpr Rule kSlots = {.max = limits::kTaskNeedsMax,
                                   .text = "Other things that tasks may need, such as GPUs."};
   static constexpr Rule kLabels = {.max = limits::kTaskNeedsMax,
-                                   .text = "What tasks may ask for: any texts.",
+                                   .text =
+                                       "What tasks may ask for. A worker with labels that begin "
+                                       "with task: or pickle: gets only tasks that ask for one.",
                                    .example = R"(["linux","x86"])",
                                    .each = &kNeedName};
   static constexpr Rule kLease = {.min = 1'000,
@@ -216,7 +218,7 @@ struct Report {
   [[nodiscard]] Fault error() const {
     size_t bytes = 0;
     for (const TaskResult& result : results) {
-      bytes += result.message.size() + result.output.size();
+      bytes += result.message.size() + result.output.size() + result.value.size();
     }
     return bytes <= limits::kScanBytesMax
                ? Fault()

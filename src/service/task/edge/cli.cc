@@ -50,6 +50,7 @@ Exit list_runs(Session& session) {
   const Arguments& arguments = session.arguments();
   target.add("prefix", arguments.words.empty() ? "" : arguments.words[0]);
   target.pass(arguments, "--pool", "pool").pass(arguments, "--limit", "limit");
+  target.pass(arguments, "--which", "which");
   return show(session, session.call({.target = target.text()}), [](const json::object& said) {
     std::vector<std::vector<std::string>> rows = {
         {"NAME", "POOL", "STATE", "TASKS", "LEFT", "FAILED", "AGE"}};
@@ -74,6 +75,11 @@ std::string describe_run(const json::object& run) {
       "\n" + std::to_string(get_number(run, "tasks")) + " tasks: " + describe_counts(run) + "\n";
   if (const uint64_t lost = get_number(run, "attempts_lost"); lost != 0) {
     text += std::to_string(lost) + " attempts lost their workers and were repeated\n";
+  }
+  for (const json::value& each : get_list(run, "waits")) {
+    const uint64_t tasks = get_number(each.as_object(), "tasks");
+    text += std::to_string(tasks) + (tasks == 1 ? " task waits: " : " tasks wait: ") +
+            shown(get_bytes(each.as_object(), "why")) + "\n";
   }
   for (const json::value& worker : get_list(run, "unfit")) {
     text += "cannot run it: " + shown(std::string_view(worker.as_string())) + "\n";
@@ -118,7 +124,9 @@ json::object body_of(const Session& session) {
   return body;
 }
 
-Exit cancel_run(Session& session) {
+// Sends the verb for the tasks whose numbers follow the name of the run.
+Exit act_on_tasks(Session& session, std::string_view verb,
+                  std::string (*describe)(const json::object&)) {
   json::object body = body_of(session);
   const std::vector<std::string>& words = session.arguments().words;
   json::array tasks;
@@ -132,10 +140,19 @@ Exit cancel_run(Session& session) {
   if (!tasks.empty()) {
     body["tasks"] = std::move(tasks);
   }
-  return show(session, post(session, run_path(session, "cancel"), body),
-              [](const json::object& said) {
-                return "cancelled " + std::to_string(get_number(said, "count")) + "\n";
-              });
+  return show(session, post(session, run_path(session, verb), body), describe);
+}
+
+Exit cancel_run(Session& session) {
+  return act_on_tasks(session, "cancel", [](const json::object& said) {
+    return "cancelled " + std::to_string(get_number(said, "count")) + "\n";
+  });
+}
+
+Exit retry_tasks(Session& session) {
+  return act_on_tasks(session, "retry", [](const json::object& said) {
+    return shown(get_bytes(said, "run")) + "\n";
+  });
 }
 
 Exit remove_run(Session& session) {
@@ -146,13 +163,15 @@ Exit remove_run(Session& session) {
 }
 
 constexpr Flag kPoolOnly[] = {kPoolFlag};
-constexpr Flag kListFlags[] = {{"--pool", "POOL", "only of this pool"},
-                               {"--limit", "N", "so many at most (1000)"}};
+constexpr Flag kListFlags[] = {
+    {"--pool", "POOL", "only of this pool"},
+    {"--which", "WHICH", "running, failed, passed, cancelled or all (all)"},
+    {"--limit", "N", "so many at most (1000)"}};
 constexpr Flag kCancelFlags[] = {kPoolFlag, {"--reason", "TEXT", "for those who look at the run"}};
 constexpr Flag kSubmitFlags[] = {
     kPoolFlag,
     {"--cpu", "N", "processors that each command needs (1)"},
-    {"--labels", "A,B", "only on workers that have all of these labels"},
+    {"--labels", "NAME,...", "only on workers that have all of these labels"},
     {"--lock", "NAME", "no two commands with the same lock run at a time"},
     {"--time-limit", "DURATION", "end each command after this time"},
     {"--retries", "N", "repeat a failed command so many times (0)"},
@@ -160,15 +179,15 @@ constexpr Flag kSubmitFlags[] = {
     {"--open", "", "more commands will follow: the run does not end with these"}};
 constexpr Flag kResultFlags[] = {
     kPoolFlag,
-    {"--which", "WHICH", "failed, flaky, running, ended or all (all)"},
-    {"--details", "", "with the output, and with attempts that do not count"}};
+    {"--which", "WHICH", "failed, flaky, waiting, running, ended or all (all)"},
+    {"--details", "", "with the output; with --json also attempts that do not count"}};
 constexpr Flag kTestFlags[] = {kPoolFlag, {"--flaky", "", "only tests that fail now and then"}};
 
 const Command kRunsCommands[] = {
     {"ls", "[PREFIX]", "Runs, the newest first.", "Example:\n  quorate runs ls nightly", kListFlags,
      0, 1, list_runs},
-    {"show", "RUN", "State and counts of a run.", "Example:\n  quorate runs show nightly-17",
-     kPoolOnly, 1, 1, show_run},
+    {"show", "RUN", "State and counts of a run, and why its tasks wait.",
+     "Example:\n  quorate runs show nightly-17", kPoolOnly, 1, 1, show_run},
     {"submit", "RUN [FILE|-]", "Run each line of a file as a command on some worker.",
      "The run is there from the first command on. 'quorate worker' runs them in a shell.\n"
      "Examples:\n  quorate runs submit convert commands.txt --retries 2\n"
@@ -193,6 +212,11 @@ const Command kRunsCommands[] = {
      "  quorate runs cancel nightly-17 --reason 'a newer commit'\n"
      "  quorate runs cancel nightly-17 3 4",
      kCancelFlags, 1, 1'001, cancel_run},
+    {"retry", "RUN TASK...", "Run tasks that have ended once more; prints the name of a new run.",
+     "The new run has copies of the tasks, and the settings of the old one, whose verdicts stay.\n"
+     "'quorate runs results' shows the numbers of the tasks. Example:\n"
+     "  quorate runs retry nightly-17 3 4",
+     kPoolOnly, 2, 1'001, retry_tasks},
     {"rm", "RUN", "Forget a run that has ended, with its results.",
      "Example:\n  quorate runs rm nightly-17", kPoolOnly, 1, 1, remove_run},
 };

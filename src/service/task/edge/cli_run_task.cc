@@ -20,6 +20,8 @@ using client::Answer;
 namespace {
 
 constexpr size_t kTasksOfBatch = 1'000;
+// The column of a task's name, behind its number and its verdict.
+constexpr size_t kIndentOfTask = 18;
 
 // Calls visit() for each task on all pages.
 Exit for_pages(Session& session, const Target& target,
@@ -49,13 +51,18 @@ Exit for_pages(Session& session, const Target& target,
   }
 }
 
-// "FAIL     parser.strings  2.1 s on build-3, 2 attempts"
+// "    7  failed     shrink(a.png)  2.1 s  on build-3, 2 attempts"
 std::string describe_task(const json::object& task) {
   const std::string state = get_bytes(task, "state");
   std::string word = state == "ended" ? get_bytes(task, "verdict") : state;
   word = get_flag(task, "flaky") ? "flaky" : word;
-  std::string text = word + std::string(std::max<size_t>(word.size() + 2, 11) - word.size(), ' ');
+  const std::string number = std::to_string(get_number(task, "task"));
+  std::string text = std::string(std::max<size_t>(number.size(), 5) - number.size(), ' ') + number;
+  text += "  " + word + std::string(std::max<size_t>(word.size() + 2, 11) - word.size(), ' ');
   text += shown(get_bytes(task, "name"));
+  if (const std::string arguments = get_bytes(task, "arguments"); !arguments.empty()) {
+    text += "(" + shown(arguments) + ")";
+  }
   if (const uint64_t millis = get_number(task, "duration_ms"); millis != 0) {
     text += "  " + shown_span(millis);
   }
@@ -63,8 +70,26 @@ std::string describe_task(const json::object& task) {
   text += worker.empty() ? "" : "  on " + shown(worker);
   const uint64_t tries = get_number(task, "tries");
   text += tries < 2 ? "" : ", " + std::to_string(tries) + " attempts";
-  const std::string message = get_bytes(task, "message");
-  return text + "\n" + (message.empty() ? "" : "           " + shown(message) + "\n");
+  for (const char* const field : {"message", "why"}) {
+    const std::string line = get_bytes(task, field);
+    text += line.empty() ? "" : "\n" + std::string(kIndentOfTask, ' ') + shown(line);
+  }
+  return text + "\n";
+}
+
+// The output of a task, below its line. Only `quorate test output` can unpack a compressed one.
+std::string describe_output(const json::object& task) {
+  const std::string output = get_bytes(task, "output");
+  const std::string indent(kIndentOfTask, ' ');
+  if (output.starts_with("\x1f\x8b")) {
+    return indent + "| (compressed: see the console, or quorate test output)\n";
+  }
+  std::string text;
+  for (size_t begin = 0, end = 0; begin < output.size(); begin = end + 1) {
+    end = std::min(output.find('\n', begin), output.size());
+    text += indent + "| " + shown(std::string_view(output).substr(begin, end - begin)) + "\n";
+  }
+  return text;
 }
 
 std::vector<std::string> lines_of(std::string_view text) {
@@ -168,7 +193,8 @@ Exit run_results(Session& session) {
   return for_pages(
       session, target, [](const json::object&) {},
       [&session](const json::object& task) {
-        session.print(session.json() ? json::serialize(task) + "\n" : describe_task(task));
+        session.print(session.json() ? json::serialize(task) + "\n"
+                                     : describe_task(task) + describe_output(task));
       });
 }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "service/task/edge/describe.h"
 
+#include "service/task/fit.h"
 #include "service/task/state.h"
 #include "verb/describe.h"
 
@@ -12,8 +13,17 @@ ServiceInfo describe_task() {
     const task::Usage usage = stats_of<task::State>(machine, now);
     return {{{"runs", usage.runs},
              {"running", usage.counts.running},
-             {"waiting", usage.counts.waiting + usage.counts.blocked}}};
+             {"waiting", usage.counts.waiting + usage.counts.blocked}},
+            typed<task::State>(&machine)->lost_workers().count};
   };
+  info.incidents = [](const Hosted& machine, Stamp) -> std::vector<Incident> {
+    const task::State::LostWorkers& lost = typed<task::State>(&machine)->lost_workers();
+    return {{.count = lost.count,
+             .detail = task::readable(lost.last_name) + " of the pool " +
+                       task::readable(lost.last_pool) + " sent no heartbeat within its lease"}};
+  };
+  info.incident_text = {
+      .kind = "worker_lost", .one = "A worker was lost", .many = "{count} workers were lost"};
   return info;
 }
 

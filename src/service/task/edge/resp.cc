@@ -126,7 +126,7 @@ constexpr Row kTaskCommands[] = {
      start_submit},
     {"task.report", -3, kChange, 1, 1, 1, "task", kSince,
      "Reports how an attempt ended: passed, failed or skipped, say; gives what became of the "
-     "result. Options: DURATION, CODE, MESSAGE, OUTPUT, POOL.",
+     "result. Options: DURATION, CODE, MESSAGE, OUTPUT, VALUE, FINAL, POOL.",
      start_report},
     {"task.register", -2, kChange, 1, 1, 1, "task", kSince,
      "Registers a worker; gives its instance. Options: POOL, CPU, MEMORY, LABEL, LEASE.",

@@ -1,0 +1,208 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/task/fit.h"
+
+#include <algorithm>
+
+#include "base/mutant.h"
+#include "base/text.h"
+
+namespace quorate::service::task {
+namespace {
+
+// A worker that has such labels runs functions of its own program, and cannot run commands.
+constexpr std::string_view kFunctionLabel = "task:";
+constexpr std::string_view kPickleLabel = "pickle:";
+
+// The first condition that a worker fails. A later one is closer to running the task.
+enum class Obstacle : uint8_t { kNoWorker, kLabels, kSize, kUnfit, kDraining, kRoom, kNone };
+
+bool has_functions(const std::vector<std::string_view>& labels) {
+  return std::any_of(labels.begin(), labels.end(), [](std::string_view label) {
+    return label.starts_with(kFunctionLabel) || label.starts_with(kPickleLabel);
+  });
+}
+
+bool has_label(const Worker& worker, std::string_view label) {
+  const std::vector<std::string_view>& labels = worker.record->labels;
+  return label == worker.name || std::find(labels.begin(), labels.end(), label) != labels.end();
+}
+
+bool has_labels(const Worker& worker, const Needs& needs) {
+  return std::all_of(needs.labels.begin(), needs.labels.end(),
+                     [&worker](std::string_view label) { return has_label(worker, label); }) &&
+         (has_functions(needs.labels) || !has_functions(worker.record->labels));
+}
+
+uint64_t slots_of(const std::vector<Slots>& all, std::string_view name) {
+  uint64_t count = 0;
+  for (const Slots& slots : all) {
+    count += slots.name == name ? slots.count : 0;
+  }
+  return count;
+}
+
+uint64_t slots_used(const Worker& worker, std::string_view name) {
+  const auto found = worker.slots_used.find(name);
+  return found == worker.slots_used.end() ? 0 : found->second;
+}
+
+bool is_large_enough(const WorkerRecord& record, const Needs& needs) {
+  return needs.cpu <= record.cpu && (record.memory == 0 || needs.memory <= record.memory) &&
+         std::all_of(needs.slots.begin(), needs.slots.end(), [&record](const Slots& slots) {
+           return slots.count <= slots_of(record.slots, slots.name);
+         });
+}
+
+auto held_lock(const Pool& pool, const Needs& needs) {
+  return std::find_if(needs.locks.begin(), needs.locks.end(),
+                      [&pool](std::string_view lock) { return pool.locks.contains(lock); });
+}
+
+Obstacle obstacle_of(const Run& run, const Worker& worker, const Needs& needs) {
+  return !has_labels(worker, needs)                ? Obstacle::kLabels
+         : !is_large_enough(*worker.record, needs) ? Obstacle::kSize
+         : is_unfit(run, worker)                   ? Obstacle::kUnfit
+         : worker.record->draining                 ? Obstacle::kDraining
+         : !fits_now(*run.pool, worker, needs)     ? Obstacle::kRoom
+                                                   : Obstacle::kNone;
+}
+
+// "2 processors, 512 MiB, 1 gpu"
+std::string size_text(const Needs& needs) {
+  constexpr uint64_t kMebibyte = uint64_t{1} << 20;
+  std::string text = std::to_string(needs.cpu) + (needs.cpu == 1 ? " processor" : " processors");
+  if (needs.memory != 0) {
+    text += ", " + std::to_string((needs.memory - 1) / kMebibyte + 1) + " MiB";
+  }
+  for (const Slots& slots : needs.slots) {
+    text += ", " + std::to_string(slots.count) + " " + readable(slots.name);
+  }
+  return text;
+}
+
+// `missing`: the labels of the task that no worker has.
+std::string labels_text(const Needs& needs, const std::vector<std::string_view>& missing) {
+  if (!missing.empty()) {
+    const std::string_view label = missing.front();
+    return label.starts_with(kFunctionLabel)
+               ? "no worker has the function " + readable(label.substr(kFunctionLabel.size()))
+           : label.starts_with(kPickleLabel) ? "no worker accepts pickled calls of Python " +
+                                                   readable(label.substr(kPickleLabel.size()))
+                                             : "no worker has the label " + readable(label);
+  }
+  std::string labels;
+  for (const std::string_view label : needs.labels) {
+    labels += (labels.empty() ? "" : ", ") + readable(label);
+  }
+  return has_functions(needs.labels) ? "no worker has all of the labels " + labels
+         : labels.empty()            ? "the workers of the pool run only their own functions"
+                                     : "no worker that runs commands has the labels " + labels;
+}
+
+std::string room_text(const Pool& pool, const Needs& needs) {
+  const auto lock = held_lock(pool, needs);
+  return lock != needs.locks.end() ? "another task holds the lock " + readable(*lock)
+         : needs.alone             ? "no worker is idle"
+                                   : "no worker has enough free slots (" + size_text(needs) + ")";
+}
+
+// A task may have 64 labels and slots with long names, and a page thousands of tasks.
+Holdup holdup_of(std::string why, bool is_stuck) {
+  constexpr size_t kBytesMax = 300;
+  if (why.size() > kBytesMax) {
+    why.resize(kBytesMax);
+    while (!is_utf8(why)) {
+      why.pop_back();
+    }
+    why += "...";
+  }
+  return {{std::move(why)}, is_stuck};
+}
+
+}  // namespace
+
+bool could_fit(const Worker& worker, const Needs& needs) {
+  return is_large_enough(*worker.record, needs) && has_labels(worker, needs);
+}
+
+bool fits_now(const Pool& pool, const Worker& worker, const Needs& needs) {
+  const WorkerRecord& record = *worker.record;
+  const bool is_taken =
+      !worker.batches.empty() && (needs.alone || worker.batches.begin()->second.shape->needs.alone);
+  const bool has_room =
+      (worker.cpu_used + needs.cpu <= record.cpu || needs.cpu == 0) &&
+      (worker.memory_used + needs.memory <= record.memory || record.memory == 0) &&
+      std::all_of(needs.slots.begin(), needs.slots.end(), [&](const Slots& slots) {
+        return slots_used(worker, slots.name) + slots.count <= slots_of(record.slots, slots.name);
+      });
+  return !is_taken && (has_room || MUTANT(task_overloads_workers)) &&
+         (MUTANT(task_ignores_locks) || held_lock(pool, needs) == needs.locks.end());
+}
+
+bool is_unfit(const Run& run, const Worker& worker) {
+  const auto found = run.unfit.find(worker.name);
+  return found != run.unfit.end() && found->second == worker.record->instance;
+}
+
+std::string readable(std::string_view name) {
+  return is_plain_text(name) ? std::string(name) : percent_encode(name);
+}
+
+std::vector<Holdup> Holdups::of(const Run& run) {
+  // The reasons that are stuck come first in this order.
+  std::map<std::pair<bool, std::string>, uint64_t> counts;
+  for (auto at = run.lines.begin(); at != run.lines.end() && seen_ < limits::kTaskWhySeenMax;
+       ++at) {
+    const Holdup& holdup = of(run, run.pool->shapes.find(at->first)->second);
+    for (const auto& [avoided, turns] : at->second) {
+      counts[{!holdup.is_stuck, holdup.why.text}] += turns.size();
+    }
+  }
+  counts[{true, std::string(kWhyDelayed)}] = run.delayed.size();
+  counts[{true, "earlier tasks must end first"}] = run.blocked.size();
+  std::vector<Holdup> all;
+  for (const auto& [reason, tasks] : counts) {
+    if (tasks != 0 && !reason.second.empty() && all.size() < limits::kTaskWhyMax) {
+      all.push_back({{reason.second}, !reason.first, tasks});
+    }
+  }
+  return all;
+}
+
+const Holdup& Holdups::of(const Run& run, const Shape& shape) {
+  const auto [place, is_new] = known_.try_emplace({run.number, shape.key});
+  if (is_new) {
+    place->second = look(run, shape.needs);
+  }
+  return place->second;
+}
+
+Holdup Holdups::look(const Run& run, const Needs& needs) {
+  constexpr uint64_t kCostOfSentence = 20;
+  seen_ += kCostOfSentence;
+  Obstacle least = Obstacle::kNoWorker;
+  std::vector<std::string_view> missing = needs.labels;
+  for (const auto& [name, worker] : run.pool->workers) {
+    seen_ += 1 + (needs.labels.size() + 1) * worker.record->labels.size() +
+             needs.slots.size() * worker.record->slots.size() + needs.locks.size();
+    if (seen_ > limits::kTaskWhySeenMax) {
+      return {};
+    }
+    least = std::max(least, obstacle_of(run, worker, needs));
+    std::erase_if(missing, [&worker](std::string_view label) { return has_label(worker, label); });
+  }
+  switch (least) {
+    case Obstacle::kNoWorker:
+      return holdup_of("the pool " + readable(run.pool->name) + " has no worker", true);
+    case Obstacle::kLabels: return holdup_of(labels_text(needs, missing), true);
+    case Obstacle::kSize:
+      return holdup_of("no worker is large enough (" + size_text(needs) + ")", true);
+    case Obstacle::kUnfit: return holdup_of("the workers that fit have refused the run", true);
+    case Obstacle::kDraining: return holdup_of("the workers that fit take no more tasks", true);
+    case Obstacle::kRoom: return holdup_of(room_text(*run.pool, needs), false);
+    case Obstacle::kNone: break;
+  }
+  return holdup_of("a worker has room, but has not taken the task yet", false);
+}
+
+}  // namespace quorate::service::task
