@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs of tasks from outside: workers are processes, and they, nodes and connections die."""
 import json
+import multiprocessing
 import os
 import pathlib
 import signal
@@ -174,7 +175,8 @@ def test_functions_run_on_workers(shared, workers):
         end = run.wait()
         assert (end.outcome, end.counts["flaky"], end.counts["failed"]) == ("failed", 1, 1)
         failed, = run.results("failed")
-        with pytest.raises(ValueError, match="fail.*RuntimeError"):
+        assert ends[3].value == 2
+        with pytest.raises(RuntimeError, match="not yet"):
             failed.value  # pylint: disable=pointless-statement
         assert b"Traceback" in failed.output
         run.drop()
@@ -236,7 +238,10 @@ def test_the_command_line_works_as_its_help_says(shared):
     followed = run_cli(shared, "runs", "follow", "cli", "--pool", "none")
     assert followed.returncode == 1 and followed.stdout.count("cancelled  make") == 2, followed
     assert run_cli(shared, "runs", "audit", "cli", "--pool", "none").stdout.endswith("audit ok\n")
+    again = run_cli(shared, "runs", "retry", "cli", "2", "--pool", "none").stdout.strip()
     assert run_cli(shared, "runs", "rm", "cli", "--pool", "none").stdout == "removed\n"
+    assert run_cli(shared, "runs", "results", again, "--pool", "none").stdout.split() == (
+        "1 waiting make lint the pool none has no worker".split())
     assert run_cli(shared, "runs", "show", "cli", "--pool", "none").returncode == 1
 
 
@@ -369,7 +374,7 @@ def test_a_worker_that_slept_does_not_count_twice(cluster, directory):
 
 @pytest.mark.parametrize("trouble", ["away", "refused"])
 def test_a_worker_ends_although_nobody_takes_its_last_result(shared, trouble):
-    began, goes_on = threading.Event(), threading.Event()
+    began, goes_on = multiprocessing.Event(), multiprocessing.Event()
 
     @quorate.task(name=f"last-{trouble}")
     def work():
@@ -409,7 +414,7 @@ class LostTasks(Proxy):
 
 
 def test_a_task_that_comes_while_its_worker_stops_is_done_by_another(shared):
-    began, goes_on = threading.Event(), threading.Event()
+    began, goes_on = multiprocessing.Event(), multiprocessing.Event()
 
     @quorate.task(name="stopped-long")
     def long():

@@ -5,8 +5,9 @@ from .caches import Cache
 from .client import Client
 from .errors import (AlreadyExists, Corrupted, Deadlock, Error, InvalidArgument, LeaseLost,
                      NotFound, PermissionDenied, PreconditionFailed, QuotaExceeded,
-                     ResourceExhausted, TimedOut, TooLarge, Unauthenticated, Unavailable,
-                     UnknownOutcome)
+                     ResourceExhausted, TaskFailed, TimedOut, TooLarge, Unauthenticated,
+                     Unavailable, UnknownOutcome)
+from .executor import Executor, Future, connect
 from .held import Held
 from .locks import LockSession
 from .queues import Message, Queue
@@ -14,12 +15,13 @@ from .recipes import Barrier, Election, ReadWriteLock, Semaphore
 from .tasks import Run, Tasks
 from .types import Change, Item, Rated, TxnResult
 from .work import RunEnd, Task, TaskResult, command, task
-from .workers import TaskWorker
+from .workers import TaskWorker, current_task
 
 __all__ = ["Cache", "Client", "Error", "AlreadyExists", "Change", "Corrupted", "Deadlock",
            "InvalidArgument", "Item", "Barrier", "Election", "Held", "LeaseLost", "LockSession",
            "Message", "Queue", "ReadWriteLock", "Run", "RunEnd", "Semaphore", "Task", "TaskResult",
            "TaskWorker", "Tasks", "command", "task",
+           "Executor", "Future", "TaskFailed", "connect", "current_task",
            "NotFound", "PermissionDenied", "PreconditionFailed", "QuotaExceeded", "Rated",
            "ResourceExhausted", "TimedOut", "TooLarge", "TxnResult", "Unauthenticated",
            "Unavailable", "UnknownOutcome"]

@@ -80,6 +80,16 @@ class Corrupted(Error):
     code = "corrupted"
 
 
+class TaskFailed(Error):
+    """A task has no value, and no exception of its own that could be raised here. `verdict` says
+    why: crashed, timed_out, lost, not_run, or failed with an exception of an unknown type."""
+    code = "task_failed"
+
+    def __init__(self, message: str, verdict: str = "failed") -> None:
+        super().__init__(message)
+        self.verdict = verdict
+
+
 _BY_CODE: Dict[str, Type[Error]] = {each.code: each for each in (
     NotFound, AlreadyExists, PreconditionFailed, InvalidArgument, TooLarge, ResourceExhausted,
     QuotaExceeded, Unavailable, TimedOut, UnknownOutcome, Deadlock, LeaseLost, Unauthenticated,

@@ -53,14 +53,15 @@ class Run:
                 raise TimedOut("the run has not ended")
 
     def results(self, which: str = "all") -> Iterator[TaskResult]:
-        """Tasks in the order of their places; `which`: failed, flaky, running, ended or all."""
+        """Tasks in the order of their places; `which`: failed, flaky, waiting, running, ended or
+        all."""
         after: Optional[int] = 0
         while after is not None:
             page, after = self._tasks.ask(self._tasks.calls.results(self.name, which, after))
             yield from page
 
     def follow(self) -> Iterator[TaskResult]:
-        """Each task when it ends, without its output, until the run has ended."""
+        """Each task when it ends, with its value but not its output, until the run has ended."""
         after, is_over = 0, False
         while not is_over:
             seen = after
@@ -77,6 +78,10 @@ class Run:
     def cancel(self, *places: int, reason: str = "") -> int:
         """Cancels these tasks, or all; returns how many had not ended."""
         return self._tasks.ask(self._tasks.calls.cancel(self.name, places, reason))
+
+    def retry(self, *places: int) -> Run:
+        """Runs copies of tasks that have ended, as a new run, which it returns."""
+        return Run(self._tasks, self._tasks.ask(self._tasks.calls.retry(self.name, places)), {})
 
     def drop(self) -> None:
         """Forgets a run that has ended, so that its name is free."""
@@ -111,7 +116,7 @@ class Tasks(Connected):
 
     def map(self, name: Text, works: Iterable[Work], **plan: Unpack[Plan]) -> List[Any]:
         """Submits a whole run, waits for it, and returns what the functions returned, in order.
-        ValueError names the first task that did not pass."""
+        Raises the exception of the first task that did not pass."""
         run = self.run(name, **plan)
         run.submit(*works, last=True)
         run.wait()

@@ -2,23 +2,37 @@
 """Runs of tasks: what is submitted, what comes back, and the calls. Both twins use this."""
 from __future__ import annotations
 
+import asyncio
 import inspect
 import json
 from dataclasses import dataclass, field
-from typing import (Any, Callable, Dict, Generic, Iterable, List, Mapping, Optional, Sequence,
-                    Tuple, TypedDict, TypeVar, Union, overload)
+from typing import (TYPE_CHECKING, Any, Awaitable, Callable, Coroutine, Dict, Generic, Iterable,
+                    List, Literal, Mapping, Optional, Sequence, Tuple, Type, TypedDict, TypeVar,
+                    Union, cast, overload)
 from urllib.parse import quote
 
 from .calls import Call
+from .errors import TaskFailed, TooLarge
 from .http import Answer
 from .keys import Keys, json_of, only
 from .types import Text, duration, put_bytes, take_bytes, to_bytes
+from .values import BYTES_MOST, Inputs, decode_error, decode_value, summary, to_json
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from .executor import Future
 
 T = TypeVar("T")
 R = TypeVar("R")
 
 # Of one request: more tasks than that go in several.
 BATCH = 1000
+
+Errors = Union[Type[BaseException], Tuple[Type[BaseException], ...]]
+# Other tasks: their places in a named run, or else their futures.
+Others = Sequence[Union[int, "Future[Any]"]]
+AFTER: Tuple[Literal["after", "after_success"], ...] = ("after", "after_success")
 
 
 class Needs(TypedDict, total=False):
@@ -29,10 +43,10 @@ class Needs(TypedDict, total=False):
     locks: Sequence[str]           # no two tasks with the same lock run at a time
     labels: Sequence[str]          # only a worker that has all of these runs it
     alone: bool                    # its worker runs nothing else meanwhile
-    after: Sequence[int]           # places of tasks that must have ended
-    after_success: Sequence[int]   # places of tasks that must have succeeded
+    after: Others                  # tasks that must have ended
+    after_success: Others          # tasks that must have succeeded
     expected: float                # how long it takes: the longest starts first
-    time_limit: float              # it is ended after so long; only commands and `async def`
+    time_limit: float              # it is ended after so long
     retries: int                   # repeat it so many times if it fails
 
 
@@ -46,9 +60,10 @@ class Plan(TypedDict, total=False):
     backoff: float                 # pause before a repetition, doubled each time
     keep: float                    # forget the run so long after its end (a day)
     suite: str                     # remember durations under this name
+    seal_after: float              # end the run when it has had no task to run for so long
 
 
-_TIMES = ("expected", "time_limit", "backoff", "keep")
+_TIMES = ("expected", "time_limit", "backoff", "keep", "seal_after")
 
 
 @dataclass(frozen=True)
@@ -57,6 +72,16 @@ class Work:
     name: str
     payload: Mapping[str, Any]
     needs: Needs = field(default_factory=Needs)
+    arguments: str = ""            # for people
+
+    def row(self) -> Dict[str, Any]:
+        """The task as the API has it."""
+        payload = json.dumps(self.payload, separators=(",", ":"))
+        if len(payload) > BYTES_MOST:
+            raise TooLarge(f"the call of {self.name} has {len(payload)} bytes, and must have at "
+                           f"most {BYTES_MOST}: store its data, and pass where they are")
+        return {**shown(self.needs), "name": self.name, "arguments": self.arguments,
+                "payload": payload}
 
 
 def command(*words: str, name: Optional[str] = None, **needs: Any) -> Work:
@@ -65,22 +90,15 @@ def command(*words: str, name: Optional[str] = None, **needs: Any) -> Work:
     return Work(name or " ".join(words), {"command": list(words)}, Needs(**needs))  # type: ignore
 
 
-def check_time_limit(function: Callable[..., Any], limit: Optional[float]) -> None:
-    """Refuses a time limit that a worker could not enforce."""
-    if limit and not inspect.iscoroutinefunction(function):
-        raise ValueError("time_limit needs an `async def` function or a command, because Python "
-                         "cannot stop a thread")
-
-
 class Task(Generic[R]):
     """A function that workers can run. To call it runs it here, as before."""
 
-    def __init__(self, function: Callable[..., R], name: str, needs: Needs) -> None:
-        check_time_limit(function, needs.get("time_limit"))
-        self.function, self.name, self.needs = function, name, needs
+    def __init__(self, function: Callable[..., R], name: str, needs: Needs,
+                 retry_on: Errors = BaseException) -> None:
+        self.function, self.name, self.needs, self.retry_on = function, name, needs, retry_on
         self.__doc__ = function.__doc__
 
-    def __call__(self, *args: Any, **kwargs: Any) -> R:
+    def __call__(self, /, *args: Any, **kwargs: Any) -> R:
         return self.function(*args, **kwargs)
 
     @property
@@ -88,11 +106,46 @@ class Task(Generic[R]):
         """Workers that know the function have this label."""
         return "task:" + self.name
 
-    def of(self, *args: Any, **kwargs: Any) -> Work:
-        """A call of the function, for Run.submit(). The arguments must be JSON."""
-        needs = Needs(**self.needs)
-        needs["labels"] = [*needs.get("labels", ()), self.label]
-        return Work(self.name, {"function": self.name, "args": args, "kwargs": kwargs}, needs)
+    @overload
+    def submit(self: Task[Coroutine[Any, Any, T]], /, *args: Any, **kwargs: Any) -> Future[T]: ...
+
+    @overload
+    def submit(self, /, *args: Any, **kwargs: Any) -> Future[R]: ...
+
+    def submit(self, /, *args: Any, **kwargs: Any) -> Future[Any]:
+        """Calls the function on a worker of the cluster that connect() has named."""
+        from .executor import connected  # pylint: disable=import-outside-toplevel  # a cycle
+        return connected().submit(self, *args, **kwargs)
+
+    def using(self, **needs: Unpack[Needs]) -> Task[R]:
+        """The same function with other needs: shrink.using(cpu=4, after=[first]).submit(path)."""
+        only(needs, Needs.__optional_keys__)
+        return Task(self.function, self.name, {**self.needs, **needs}, self.retry_on)
+
+    def of(self, /, *args: Any, **kwargs: Any) -> Work:
+        """A call of the function, for Run.submit()."""
+        work = self.work(args, kwargs, None)
+        if not all(isinstance(other, int) for kind in AFTER for other in work.needs.get(kind, ())):
+            raise TypeError("a task of a named run must name others by their places")
+        return work
+
+    def work(self, args: Sequence[Any], kwargs: Mapping[str, Any], inputs: Inputs) -> Work:
+        """A call whose arguments may be futures, which are appended to `inputs`."""
+        payload = {"function": self.name, "args": to_json(list(args), inputs),
+                   "kwargs": {name: to_json(value, inputs) for name, value in kwargs.items()}}
+        return Work(self.name, payload, with_label(self.needs, self.label), summary(args, kwargs))
+
+
+def complete(value: Any) -> Any:
+    """The value of a function, which is awaited if the function is `async def`."""
+    async def wait(awaitable: Awaitable[Any]) -> Any:
+        return await awaitable
+
+    return asyncio.run(wait(value)) if inspect.isawaitable(value) else value
+
+
+def with_label(needs: Needs, label: str) -> Needs:
+    return {**needs, "labels": [*needs.get("labels", ()), label]}
 
 
 @overload
@@ -100,18 +153,21 @@ def task(function: Callable[..., R]) -> Task[R]: ...
 
 
 @overload
-def task(function: None = None, *, name: Optional[str] = None,
+def task(function: None = None, *, name: Optional[str] = None, retry_on: Errors = BaseException,
          **needs: Any) -> Callable[[Callable[..., R]], Task[R]]: ...
 
 
-def task(function: Optional[Callable[..., R]] = None, *, name: Optional[str] = None,
-         **needs: Any) -> Union[Task[R], Callable[[Callable[..., R]], Task[R]]]:
+def task(function: Optional[Callable[..., Any]] = None, *, name: Optional[str] = None,
+         retry_on: Errors = BaseException, **needs: Any) -> Any:
     """Makes a function a Task: @task, or @task(retries=2, cpu=4). Client and worker know it by its
-    name."""
+    name. `retry_on`: other exceptions than these are not worth a retry."""
     only(needs, Needs.__optional_keys__)
+    for kind in retry_on if isinstance(retry_on, tuple) else (retry_on,):
+        if not (isinstance(kind, type) and issubclass(kind, BaseException)):
+            raise TypeError("retry_on must be a class of exceptions, or a tuple of them")
 
-    def make(made: Callable[..., R]) -> Task[R]:
-        return Task(made, name or made.__name__, Needs(**needs))  # type: ignore[typeddict-item]
+    def make(made: Callable[..., Any]) -> Task[Any]:
+        return Task(made, name or made.__name__, cast(Needs, needs), retry_on)
 
     return make if function is None else make(function)
 
@@ -130,6 +186,8 @@ class TaskResult:
     tries: int
     flaky: bool
     sequence: int
+    why: str                       # it waits
+    encoded: bytes = field(repr=False)  # what it returned or raised
 
     @property
     def passed(self) -> bool:
@@ -137,17 +195,31 @@ class TaskResult:
 
     @property
     def value(self) -> Any:
-        """What the function returned; ValueError if it did not."""
-        if self.verdict != "passed":
-            raise ValueError(f"task {self.place} ({self.name}): {self.verdict}: {self.message}")
-        return json.loads(self.output) if self.output else None
+        """What the function returned. Raises what it raised, or TaskFailed."""
+        return self.decode(may_unpickle=False)
+
+    def decode(self, *, may_unpickle: bool) -> Any:
+        """The value, also of a pickled call if its worker is trusted to run code here."""
+        title = f"task {self.place} ({self.name})"
+        if self.verdict == "passed" and self.encoded:
+            return decode_value(self.encoded, may_unpickle)
+        if self.verdict == "passed":
+            raise TaskFailed(f"{title} has passed without a value: it is a command, or the cluster "
+                             "had no room for it", self.verdict)
+        if self.state != "ended":
+            raise TaskFailed(f"{title} has not ended", self.verdict)
+        failed = TaskFailed(f"{title}: {self.verdict}" + (self.message and f": {self.message}"),
+                            self.verdict)
+        where = f"{title} on {self.worker}"
+        raise decode_error(self.encoded, may_unpickle, where, failed) if self.encoded else failed
 
     @classmethod
     def of(cls, row: Mapping[str, Any]) -> TaskResult:
         return cls(row["task"], _text(row, "name"), row["state"], row["verdict"],
                    _text(row, "message"), take_bytes(row, "output") or b"",
                    row.get("duration_ms", 0) / 1000, _text(row, "worker"), row["tries"],
-                   row.get("flaky", False), row["sequence"])
+                   row.get("flaky", False), row["sequence"], _text(row, "why"),
+                   take_bytes(row, "value") or b"")
 
 
 def _text(row: Mapping[str, Any], name: str) -> str:
@@ -181,14 +253,22 @@ class Runs:
 
     def submit(self, run: Text, works: Sequence[Work], last: bool, plan: Plan) -> Call[int]:
         """The place of the first of them."""
-        rows = [{**shown(work.needs), "name": work.name,
-                 **put_bytes({}, "payload", json.dumps(work.payload))} for work in works]
-        body = {"tasks": rows, "last": last, **shown(plan)}
+        return self.add(run, [work.row() for work in works], {"last": last, **shown(plan)})
+
+    def add(self, run: Text, rows: Sequence[Mapping[str, Any]],
+            more: Mapping[str, Any]) -> Call[int]:
+        body = {"tasks": rows, **more}
         return self.post(_path(run, "tasks"), body, lambda answer: int(answer.json()["first"]))
 
-    def cancel(self, run: Text, places: Iterable[int], reason: str) -> Call[int]:
-        return self.post(_path(run, "cancel"), {"tasks": list(places), "reason": reason},
-                         lambda answer: int(answer.json()["count"]))
+    def cancel(self, run: Text, places: Iterable[int], reason: str,
+               unstarted: bool = False) -> Call[int]:
+        body = {"tasks": list(places), "reason": reason, "unstarted": unstarted}
+        return self.post(_path(run, "cancel"), body, lambda answer: int(answer.json()["count"]))
+
+    def retry(self, run: Text, places: Iterable[int]) -> Call[bytes]:
+        """The name of the new run."""
+        return self.post(_path(run, "retry"), {"tasks": list(places)},
+                         lambda answer: take_bytes(answer.json(), "run") or b"")
 
     def drop(self, run: Text) -> Call[None]:
         return self._keys.write("DELETE", _path(run), lambda _: None, {"pool": self._pool})
@@ -196,18 +276,18 @@ class Runs:
     def info(self, run: Text) -> Call[Dict[str, Any]]:
         return self.get(_path(run), {}, json_of)
 
-    def results(self, run: Text, which: str,
-                after: int) -> Call[Tuple[List[TaskResult], Optional[int]]]:
+    def results(self, run: Text, which: str, after: int,
+                limit: int = BATCH) -> Call[Tuple[List[TaskResult], Optional[int]]]:
         """A page, and behind which place the next one begins."""
-        return self.get(_path(run, "tasks"), {"which": which, "after": after, "details": "true"},
-                        _page)
+        query = {"which": which, "after": after, "limit": limit, "details": "true"}
+        return self.get(_path(run, "tasks"), query, _page)
 
     def end(self, run: Text, wait: float) -> Call[Optional[RunEnd]]:
         return self.get(_path(run, "end"), {"wait": duration(wait)}, _end)
 
     def ends(self, run: Text, after: int, wait: float) -> Call[Tuple[List[TaskResult], bool]]:
         """Tasks that ended after that sequence, and whether these are the last."""
-        query = {"after": after, "only_ends": "true", "wait": duration(wait)}
+        query = {"after": after, "only_ends": "true", "values": "true", "wait": duration(wait)}
         return self.get(_path(run, "events"), query, lambda answer: (
             [TaskResult.of(row) for row in answer.json()["tasks"]], answer.json()["ended"]))
 

@@ -1,40 +1,44 @@
 # SPDX-License-Identifier: Apache-2.0
-"""TaskWorker: runs the tasks that are functions of this program."""
+"""TaskWorker: runs the tasks that are functions of this program, or that come pickled."""
 from __future__ import annotations
 
-import asyncio
-import inspect
+import base64
+import contextlib
 import json
+import logging
 import math
 import os
+import queue
 import socket
 import threading
 import time
 import traceback
-from concurrent.futures import ThreadPoolExecutor
-from typing import (TYPE_CHECKING, Any, Awaitable, Dict, Iterable, List, Mapping, Optional,
-                    Sequence, Set, Tuple)
+from dataclasses import dataclass
+from typing import (TYPE_CHECKING, Any, Callable, Dict, Iterable, List, Mapping, Optional, Sequence,
+                    Set, Tuple)
 
+from . import values
 from .calls import Call, Settings
-from .errors import (Error, LeaseLost, NotFound, ResourceExhausted, Unavailable,
+from .errors import (Error, LeaseLost, NotFound, ResourceExhausted, TaskFailed, Unavailable,
                      UnknownOutcome)
+from .executor import connected
 from .keys import Keys, Options, split
 from .nodes import Nodes
+from .slots import Outcome, Slot
 from .transport import Transport
-from .types import Text, duration, take_bytes
-from .work import Runs, Task, check_time_limit
+from .types import Text, duration, put_bytes, take_bytes
+from .work import BATCH, Errors, Runs, Task, complete, shown
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 _WAIT = 20.0
 _BEAT = 1.0
-_OUTPUT_MOST = 64 << 10
+_PAUSE = 0.1
 _MESSAGE_MOST = 4 << 10
-_RESULTS_MOST = 1000
-_REPORT_MOST = 4 << 20
-# A later report of the same results may succeed after these.
+# A later call may succeed after these.
 _PASSING = (Unavailable, UnknownOutcome, ResourceExhausted)
+_LOG = logging.getLogger("quorate")
 
 
 class WorkerOptions(Options, total=False):
@@ -42,43 +46,79 @@ class WorkerOptions(Options, total=False):
     name: str                      # another one for each process (host and process id)
     pool: Text                     # whose tasks it runs ("default")
     cpu: int                       # how many tasks it runs at a time (processors of the machine)
+    memory: int                    # bytes that its tasks may ask for together (no limit)
+    slots: Mapping[str, int]       # other things that tasks may ask for: {"gpu": 2}
     labels: Sequence[str]          # what tasks may ask for, beside the functions
     lease: float                   # seconds of silence after which it is lost (10)
+    pickle: bool                   # also run any code that an Executor sends (no)
+    initializer: Callable[[], object]  # called in each child process before its first task
+
+
+@dataclass(frozen=True)
+class Attempt:
+    """The attempt of a task that this process runs."""
+    run: str
+    place: int
+    name: str
+    tries: int                     # attempts before this one
+    worker: str
+
+
+@dataclass(frozen=True)
+class _Job:
+    attempt: Attempt
+    payload: bytes
+    inputs: List[bytes]            # the encoded values of other tasks
+
+
+_current: Optional[Attempt] = None
+
+
+def current_task() -> Optional[Attempt]:
+    """Inside a task: which one it is. Run and place are the same in all its attempts."""
+    return _current
 
 
 class TaskWorker:
-    """Runs tasks until stop() is called, `cpu` of them at a time, in threads.
+    """Runs tasks until stop() is called, `cpu` of them at a time, each in a child process.
 
         worker = quorate.TaskWorker([resize], nodes)
         signal.signal(signal.SIGTERM, lambda *_: worker.stop())
         worker.run()
 
-    If the process dies, its tasks run elsewhere after `lease` seconds: a function may run twice,
-    but its result counts once. An `async def` function runs in an event loop of its own, and is
-    cancelled at its `time_limit`; other functions cannot have one. After stop(), results that the
-    cluster does not take for `lease` seconds are given up.
+    The children are forks of this process as it is when run() begins, without its connections. If
+    this process dies, they end too, and its tasks run elsewhere after `lease` seconds: a function
+    may run twice, but its result counts once. After stop(), results that the cluster does not take
+    for `lease` seconds are given up.
     """
 
     def __init__(self, tasks: Iterable[Task[Any]], nodes: Nodes = "127.0.0.1:8001",
                  **options: Unpack[WorkerOptions]) -> None:
-        self._tasks = {task.name: task for task in tasks}
+        if not hasattr(os, "fork"):
+            raise NotImplementedError("a TaskWorker needs a system with fork(), such as Linux")
         self.name = options.pop("name", f"{socket.gethostname()}-{os.getpid()}")
         self._cpu = options.pop("cpu", os.cpu_count() or 1)
         self._lease = options.pop("lease", 10.0)
-        self._offer = {"cpu": self._cpu, "lease": duration(self._lease), "labels": [
-            *options.pop("labels", ()), *(task.label for task in self._tasks.values())]}
+        self._functions = _Functions(tasks, options.pop("pickle", False),
+                                     options.pop("initializer", None))
+        self._offer = shown({"cpu": self._cpu, "lease": duration(self._lease),
+                             "memory": options.pop("memory", 0), "slots": options.pop("slots", {}),
+                             "labels": [*options.pop("labels", ()), *self._functions.labels()]})
         pool = options.pop("pool", "default")
+        nodes = nodes if isinstance(nodes, str) else list(nodes)
+        self._functions.cluster = {"nodes": nodes, "pool": pool, **options}
         reading, connecting = split(options)
         self._calls = Runs(pool, Keys(reading))
         self._settings = Settings(nodes, connecting)
         self._transport = Transport(self._settings)
-        self._stopping = threading.Event()
-        self._changed = threading.Condition()  # guards what follows
+        self._stopping, self._ended = threading.Event(), threading.Event()
+        # Leases with the names of their runs; None ends a thread.
+        self._leases: queue.SimpleQueue[Optional[Tuple[Dict[str, Any], str]]] = queue.SimpleQueue()
+        self._lock = threading.Lock()
         self._held: Set[str] = set()           # attempts whose results are not acknowledged
-        self._running = 0
-        self._results: List[Dict[str, Any]] = []
-        self._instance = 0
-        self._give_up_at = math.inf            # known once all tasks have ended
+        self._unwanted: Set[str] = set()       # as the last heartbeat was told
+        self._instance = 0                     # that has told the cluster what it holds
+        self._takes = 0
 
     def stop(self) -> None:
         """Takes no more tasks; run() returns when those under way have ended. May be called by a
@@ -87,161 +127,238 @@ class TaskWorker:
         self._transport.interrupt()
 
     def run(self) -> None:
-        self._register()
-        teller = threading.Thread(target=self._tell, name="quorate-worker", daemon=True)
-        teller.start()
-        try:
-            self._take_all()
-        finally:
-            with self._changed:
-                self._give_up_at = time.monotonic() + self._lease
-                self._changed.notify_all()
-        teller.join()
-        try:
-            left = self._give_up_at - time.monotonic()
-            self._transport.ask(self._calls.leave(self.name), max(left, _BEAT))
-        except Error:
-            pass  # it is lost by itself after its lease
-        self._transport.close()
-
-    # ---- the main thread ------------------------------------------------------------------------
-
-    def _take_all(self) -> None:
-        number = 0
-        with ThreadPoolExecutor(self._cpu) as threads:
-            while not self._stopping.is_set():
-                free = self._wait_for_room()
-                number += 1
-                for lease in self._take(number, free) if free else []:
-                    with self._changed:
-                        self._running += 1
-                    threads.submit(self._do, lease)
-            self._take_no_more(number + 1)
-
-    def _take_no_more(self, number: int) -> None:
-        """stop() may have cut off a response that had tasks. Other workers get them now, instead of
-        when the last task of this one has ended."""
-        try:
-            self._transport.ask(self._call_to_take(number, 0), self._lease)
-        except Error:
-            pass  # they come back when this worker leaves, or is lost
-
-    def _register(self) -> None:
-        self._instance = self._transport.ask(self._calls.register(self.name, self._offer))
-
-    def _wait_for_room(self) -> int:
-        with self._changed:
-            self._changed.wait_for(lambda: self._running < self._cpu, timeout=0.2)
-            return self._cpu - self._running
-
-    def _take(self, number: int, free: int) -> List[Dict[str, Any]]:
-        try:
-            if not self._instance:
-                self._register()
-            leases = self._ask_for_tasks(number, free)
-        except (NotFound, LeaseLost):
-            self._instance = 0
-            return []
-        except (Unavailable, UnknownOutcome):
-            self._stopping.wait(0.1)
-            return []
-        with self._changed:
-            self._held.update(lease["attempt"] for lease in leases)
-        return leases
-
-    def _ask_for_tasks(self, number: int, free: int) -> List[Dict[str, Any]]:
-        call = self._call_to_take(number, free)
-        call.once, call.stop = True, self._stopping
-        return list(self._transport.ask(call, _WAIT + self._settings.timeout)["tasks"])
-
-    def _call_to_take(self, number: int, free: int) -> Call[Dict[str, Any]]:
-        with self._changed:
-            held = list(self._held)
-        call: Call[Dict[str, Any]] = self._calls.worker(self.name, "take", {
-            "instance": self._instance, "number": number, "limit": free, "held": held,
-            "wait": duration(_WAIT if free else 0)})
-        del call.headers["Idempotency-Key"]  # what is lost on its way is given back by the next one
-        return call
-
-    # ---- one task, in a thread of its own -------------------------------------------------------
-
-    def _do(self, lease: Mapping[str, Any]) -> None:
-        begun = time.monotonic()
-        limit = lease.get("time_limit_ms", 0) / 1000 or None
-        verdict, message, output = self._call(take_bytes(lease, "payload") or b"", limit)
-        if limit and time.monotonic() - begun >= limit:  # also if it could not be cancelled
-            verdict, message = "timed_out", f"it did not end within {limit:g} s"
-        result: Dict[str, Any] = {"attempt": lease["attempt"], "verdict": verdict,
-                                  "duration": duration(time.monotonic() - begun),
-                                  "message": message, "output": output, "output_size": len(output)}
-        with self._changed:
-            self._running -= 1
-            self._results.append(result)
-            self._changed.notify_all()
-
-    def _call(self, payload: bytes, limit: Optional[float]) -> Tuple[str, str, str]:
-        try:
-            work = json.loads(payload)
-            task = self._tasks[work["function"]]
-            check_time_limit(task.function, limit)
-            value = task(*work["args"], **work["kwargs"])
-            if inspect.isawaitable(value):
-                value = asyncio.run(_within(value, limit))
-            output = json.dumps(value)
-            if len(output) > _OUTPUT_MOST:
-                raise ValueError(f"the result has {len(output)} bytes; at most {_OUTPUT_MOST} are "
-                                 "kept: store it, and return where it is")
-            return "passed", "", output
-        except BaseException as error:  # pylint: disable=broad-except  # also of sys.exit()
-            message = _sendable(f"{type(error).__name__}: {error}")[:_MESSAGE_MOST]
-            trace = _sendable(traceback.format_exc())[-_OUTPUT_MOST:]
-            return "failed", message.decode(errors="ignore"), trace.decode(errors="ignore")
-
-    def _report(self, results: List[Dict[str, Any]]) -> None:
-        self._transport.ask(self._calls.report(results), self._lease)
-        with self._changed:
-            del self._results[:len(results)]
-            self._held.difference_update(result["attempt"] for result in results)
-
-    # ---- a thread that tells results, and that the worker is alive ------------------------------
-
-    def _tell(self) -> None:
-        beat_at = 0.0
-        while True:
-            with self._changed:
-                self._changed.wait_for(lambda: self._results or self._give_up_at < math.inf,
-                                       timeout=_BEAT)
-                results, is_over = _first(self._results), self._give_up_at < math.inf
-                if is_over and (not results or time.monotonic() >= self._give_up_at):
-                    return
+        with contextlib.ExitStack() as stack:
+            stack.callback(self._transport.close)
+            slots = []
+            for _ in range(self._cpu):  # before the first thread, whose locks a fork would inherit
+                slots.append(Slot(self._functions.perform))
+                stack.callback(slots[-1].close)
+            instance = self._register()
+            stack.callback(self._leave)
+            stack.callback(self._ended.set)
+            threading.Thread(target=self._beat, args=(slots,), name="quorate-beat",
+                             daemon=True).start()
+            threads = [threading.Thread(target=self._serve, args=(slot,), name="quorate-slot",
+                                        daemon=True) for slot in slots]
+            for thread in threads:
+                thread.start()
             try:
-                if results:
-                    self._report(results)
-                if time.monotonic() >= beat_at:
-                    self._transport.ask(self._calls.worker(
-                        self.name, "beat", {"instance": self._instance}), self._lease)
-                    beat_at = time.monotonic() + min(_BEAT, self._lease / 3)
+                self._take_all(instance)
+            finally:
+                self._stopping.set()
+                self._take_no_more()
+                for _ in threads:
+                    self._leases.put(None)
+                for thread in threads:
+                    thread.join()
+
+    # ---- the thread of run() --------------------------------------------------------------------
+
+    def _register(self) -> int:
+        return self._transport.ask(self._calls.register(self.name, self._offer))
+
+    def _leave(self) -> None:
+        with contextlib.suppress(Error):  # it is lost by itself after its lease
+            self._transport.ask(self._calls.leave(self.name), self._lease)
+
+    def _take_all(self, instance: int) -> None:
+        while not self._stopping.is_set():
+            try:
+                instance = instance or self._register()
+                last = self._take(instance, push=True)
+                self._instance = instance
+                # A take now and then also returns what the cluster wrongly thinks to be here.
+                until = time.monotonic() + _WAIT
+                while time.monotonic() < until and not self._stopping.is_set():
+                    last = self._receive(last)
+            except (NotFound, LeaseLost):
+                instance = 0
+            except _PASSING:
+                self._stopping.wait(_PAUSE)
+
+    def _take(self, instance: int, push: bool) -> int:
+        """Says what the worker holds, and whether it wants more. Returns its last lease."""
+        self._takes += 1
+        with self._lock:
+            held = list(self._held)
+        call = self._calls.worker(self.name, "take", {
+            "instance": instance, "number": self._takes, "limit": 0, "held": held, "push": push})
+        return int((self._wait_for(call, 0) if push else
+                    self._transport.ask(call, self._lease))["last"])
+
+    def _receive(self, after: int) -> int:
+        taken = self._wait_for(self._calls.worker(self.name, "next", {
+            "instance": self._instance, "after": after, "wait": duration(_WAIT)}), _WAIT)
+        runs = {str(run["run"]): take_bytes(run, "name") or b"" for run in taken["runs"]}
+        for lease in taken["tasks"]:
+            with self._lock:
+                self._held.add(lease["attempt"])
+            self._leases.put((lease, runs[lease["attempt"].split("-")[0]].decode(errors="replace")))
+        return max(after, int(taken["last"]))
+
+    def _wait_for(self, call: Call[Dict[str, Any]], wait: float) -> Dict[str, Any]:
+        """One try, which stop() interrupts. The next take makes up for a response that is lost."""
+        del call.headers["Idempotency-Key"]
+        call.once, call.stop = True, self._stopping
+        return self._transport.ask(call, wait + self._settings.timeout)
+
+    def _take_no_more(self) -> None:
+        """Other workers get the tasks that have not begun here, also those of a response that
+        stop() has cut off. They need not wait until the last task of this worker has ended."""
+        with self._lock, contextlib.suppress(queue.Empty):
+            while (waiting := self._leases.get_nowait()) is not None:
+                self._held.discard(waiting[0]["attempt"])
+        with contextlib.suppress(Error):  # they come back when this worker leaves, or is lost
+            self._take(self._instance, push=False)
+
+    # ---- a thread for each slot -----------------------------------------------------------------
+
+    def _serve(self, slot: Slot) -> None:
+        while (next_one := self._leases.get()) is not None:
+            attempt, begun = next_one[0]["attempt"], time.monotonic()
+            try:
+                outcome = self._do(slot, *next_one)
+            except (OSError, *_PASSING) as error:  # no process, or no cluster: not the task's fault
+                outcome = Outcome("lost", _message_of(error))
+            except Exception as error:  # pylint: disable=broad-except
+                outcome = Outcome("failed", _message_of(error))
+            result = {"attempt": attempt, "verdict": outcome.verdict, "message": outcome.message,
+                      "duration": duration(time.monotonic() - begun), "code": outcome.code,
+                      "output_size": outcome.output_size, "final": outcome.is_final}
+            put_bytes(put_bytes(result, "output", outcome.output), "value", outcome.value)
+            self._report(result)
+            with self._lock:
+                self._held.discard(attempt)
+
+    def _do(self, slot: Slot, lease: Mapping[str, Any], run: str) -> Outcome:
+        payload = take_bytes(lease, "payload") or b""
+        inputs = self._inputs_of(json.loads(payload))
+        if lease["attempt"] in self._unwanted:
+            return Outcome("lost", "it was stopped")
+        name = (take_bytes(lease, "name") or b"").decode(errors="replace")
+        attempt = Attempt(run, int(lease["attempt"].split("-")[1]), name, lease["tries"], self.name)
+        return slot.run(lease["attempt"], _Job(attempt, payload, inputs),
+                        lease.get("time_limit_ms", 0) / 1000)
+
+    def _inputs_of(self, work: Mapping[str, Any]) -> List[bytes]:
+        """Each input is the place of a task in the run that the call names, or a value itself."""
+        inputs = work.get("inputs", ())
+        missing, found = {each for each in inputs if isinstance(each, int)}, {}
+        while missing:
+            first, count = min(missing), 1
+            while first + count in missing and count < BATCH:
+                count += 1
+            page, _ = self._transport.ask(self._calls.results(work["run"], "all", first - 1, count))
+            found.update({result.place: result.encoded for result in page if result.passed})
+            if not found.get(first):
+                raise TaskFailed(f"task {first} of the run {work['run']} has no value")
+            missing -= {place for place in range(first, first + count) if found.get(place)}
+        return [found[each] if isinstance(each, int) else take_bytes(each, "value") or b""
+                for each in inputs]
+
+    def _report(self, result: Mapping[str, Any]) -> None:
+        give_up_at = math.inf
+        while time.monotonic() < give_up_at:
+            if self._stopping.is_set():
+                give_up_at = min(give_up_at, time.monotonic() + self._lease)
+            try:
+                self._transport.ask(self._calls.report([result]), self._lease)
+                return
+            except _PASSING:
+                time.sleep(_PAUSE)
             except Error as error:
-                if is_over and not isinstance(error, _PASSING):
-                    return  # the cluster would refuse the results again
-                if isinstance(error, (NotFound, LeaseLost)):
-                    beat_at = time.monotonic() + _BEAT  # the next take registers again
-                time.sleep(0.1)
+                _LOG.warning("the cluster refuses the result of %s: %s", result["attempt"], error)
+                if self._stopping.wait(_BEAT):
+                    return
+
+    # ---- a thread that says that the worker is alive --------------------------------------------
+
+    def _beat(self, slots: Sequence[Slot]) -> None:
+        while not self._ended.wait(min(_BEAT, self._lease / 4)):
+            # The instance is read first: one that has not taken yet would be told to stop all.
+            instance = self._instance
+            with self._lock:
+                held = list(self._held)
+            with contextlib.suppress(Error):  # if the worker is lost, run() registers it again
+                if instance:
+                    beat = self._calls.worker(self.name, "beat",
+                                              {"instance": instance, "held": held})
+                    self._stop_all(self._transport.ask(beat, self._lease)["stop"], slots)
+
+    def _stop_all(self, attempts: Sequence[str], slots: Sequence[Slot]) -> None:
+        """An attempt keeps its room until it is reported, also one that has never arrived."""
+        self._unwanted = set(attempts)
+        with self._lock:
+            here = self._unwanted & self._held
+        for attempt in here:
+            for slot in slots:
+                slot.stop(attempt)
+        absent = [{"attempt": each, "verdict": "lost"} for each in self._unwanted - here]
+        if absent:
+            self._transport.ask(self._calls.report(absent[:BATCH]), self._lease)
 
 
-async def _within(value: Awaitable[Any], limit: Optional[float]) -> Any:
-    return await asyncio.wait_for(value, limit)
+class _Functions:
+    """All that a worker is willing to run. perform() is called in its child processes."""
+
+    def __init__(self, tasks: Iterable[Task[Any]], may_unpickle: bool,
+                 initializer: Optional[Callable[[], object]]) -> None:
+        self._tasks: Dict[str, Task[Any]] = {}
+        for task in tasks:
+            if not isinstance(task, Task):
+                raise TypeError(f"{task!r} is no task: put @quorate.task above it")
+            if self._tasks.setdefault(task.name, task).function is not task.function:
+                raise ValueError(f"two functions are called {task.name}: give one @task(name=...)")
+        if may_unpickle:
+            values.cloudpickle()
+        elif not self._tasks:
+            raise ValueError("a worker must have a task, or accept pickled calls")
+        self._may_unpickle, self._initializer = may_unpickle, initializer
+        self.cluster: Dict[str, Any] = {}      # where the tasks of its tasks go
+        self._is_ready = False
+
+    def labels(self) -> List[str]:
+        named = [task.label for task in self._tasks.values()]
+        return [*named, values.PICKLE_LABEL] if self._may_unpickle else named
+
+    def perform(self, job: _Job) -> Outcome:
+        global _current  # pylint: disable=global-statement
+        _current = job.attempt
+        pickled = False
+        retry_on: Errors = BaseException
+        try:
+            self._prepare()
+            pickled = "pickle" in json.loads(job.payload) and self._may_unpickle
+            function, args, kwargs = self._decode(job, pickled)
+            retry_on = function.retry_on if isinstance(function, Task) else retry_on
+            value = values.encode_value(complete(function(*args, **kwargs)), pickled)
+            return Outcome("passed", value=value)
+        except BaseException as error:  # pylint: disable=broad-except  # also of sys.exit()
+            with contextlib.suppress(Exception):  # the task may have closed its output
+                traceback.print_exc()
+            return Outcome("failed", _message_of(error), values.encode_error(error, pickled),
+                           is_final=not isinstance(error, retry_on))
+
+    def _prepare(self) -> None:
+        if not self._is_ready:
+            connected(**self.cluster)
+            if self._initializer is not None:
+                self._initializer()
+            self._is_ready = True
+
+    def _decode(self, job: _Job, pickled: bool) -> Any:
+        inputs = [values.decode_value(data, pickled) for data in job.inputs]
+        if pickled:
+            return values.from_pickle(base64.b64decode(json.loads(job.payload)["pickle"]), inputs)
+        work = values.from_json(job.payload, inputs)
+        if "pickle" in work:
+            raise PermissionError("this worker does not accept pickled calls")
+        if work.get("function") not in self._tasks:
+            raise LookupError(f"this worker has no function {work.get('function')!r}")
+        return self._tasks[work["function"]], work.get("args", ()), work.get("kwargs", {})
 
 
-def _sendable(text: str) -> bytes:
+def _message_of(error: BaseException) -> str:
     """A message may name a file whose name is no UTF-8. The cluster would refuse it."""
-    return text.encode(errors="backslashreplace")
-
-
-def _first(results: List[Dict[str, Any]]) -> List[Dict[str, Any]]:
-    """As many as one request may have."""
-    count = size = 0
-    while count < min(len(results), _RESULTS_MOST) and size < _REPORT_MOST:
-        size += results[count]["output_size"]
-        count += 1
-    return results[:count]
+    text = f"{type(error).__name__}: {values.text_of(error)}".encode(errors="backslashreplace")
+    return text[:_MESSAGE_MOST].decode(errors="ignore")

@@ -73,6 +73,10 @@ class Run:
     async def cancel(self, *places: int, reason: str = "") -> int:
         return await self._tasks.ask(self._tasks.calls.cancel(self.name, places, reason))
 
+    async def retry(self, *places: int) -> Run:
+        name = await self._tasks.ask(self._tasks.calls.retry(self.name, places))
+        return Run(self._tasks, name, {})
+
     async def drop(self) -> None:
         await self._tasks.ask(self._tasks.calls.drop(self.name))
 

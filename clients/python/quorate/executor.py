@@ -1,0 +1,505 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Executor: calls on the workers of a cluster, behind the interface of concurrent.futures.
+
+The calls are tasks of a run that the executor names. submit() returns when the cluster has the
+task, and a thread follows the run and ends the futures. The cluster seals a run that is idle, so a
+client that is killed leaves none open; the next call then begins another one.
+
+A future among the arguments becomes a predecessor in the cluster if it is a task of the same run.
+Otherwise the call is held here until that future has ended, and is sent with its value.
+"""
+from __future__ import annotations
+
+import asyncio
+import atexit
+import base64
+import collections
+import concurrent.futures
+import contextlib
+import functools
+import itertools
+import logging
+import os
+import pathlib
+import sys
+import threading
+import time
+import weakref
+from typing import (TYPE_CHECKING, Any, Callable, Deque, Dict, Generator, Iterable, Iterator, List,
+                    Mapping, Optional, Sequence, Set, Tuple, TypeVar, Union, cast)
+
+from .errors import (Error, PreconditionFailed, ResourceExhausted, TaskFailed, Unavailable,
+                     UnknownOutcome)
+from .keys import Options, only
+from .nodes import Nodes
+from .tasks import Tasks
+from .types import Text, put_bytes
+from .values import PICKLE_LABEL, summary, to_pickle
+from .work import AFTER, BATCH, Needs, Plan, Task, TaskResult, Work, complete, shown, with_label
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+R = TypeVar("R")
+
+# Seconds without news after which a follower asks why, or ends if no future waits.
+_WAIT = 5.0
+# A run frees its memory only when it has ended, so a busy executor must begin another one.
+_TASKS_OF_RUN = 100_000
+# Limits of the cluster: predecessors of a task, and bytes and predecessors of a request.
+_OTHERS_MOST = 1000
+_BATCH_BYTES, _BATCH_OTHERS = 4 << 20, 90_000
+_LOG = logging.getLogger("quorate")
+
+
+class Future(concurrent.futures.Future[R]):
+    """A call on a worker. It can also be awaited, and be an argument of another call."""
+
+    def __init__(self, executor: Executor, work: Work, inputs: List[Future[Any]]) -> None:
+        super().__init__()
+        self.name = work.name
+        self.run, self.place = "", 0           # its task, once the cluster has it
+        self._executor, self._is_pickled = executor, "pickle" in work.payload
+        self._work: Optional[Work] = work      # until it is sent, or will never be
+        self._inputs = inputs
+        self._needed = [*inputs, *cast(List[Future[Any]], work.needs.get("after_success", []))]
+        self._encoded = b""                    # its value
+
+    def cancel(self) -> bool:
+        """Asks the cluster. True only if the call has not begun and never will."""
+        self._executor._cancel([self])
+        return self.cancelled()
+
+    def running(self) -> bool:
+        """Asks the cluster."""
+        return not self.done() and self.place != 0 and self.details().state == "running"
+
+    def details(self) -> TaskResult:
+        """The task as the cluster has it now: why it waits, or its output, worker and attempts."""
+        if not self.place:
+            raise PreconditionFailed("the call was not sent to the cluster")
+        tasks = self._executor._tasks
+        return tasks.ask(tasks.calls.results(self.run, "all", self.place - 1, 1))[0][0]
+
+    def __await__(self) -> Generator[Any, None, R]:
+        return asyncio.wrap_future(self).__await__()
+
+    def _has_failed(self) -> bool:
+        return self.done() and (self.cancelled() or self.exception() is not None)
+
+    def _work_in(self, run: _Run) -> Union[Work, Future[Any]]:
+        """The call as a task of that run, or else a future that it needs and that the cluster
+        cannot follow: one that has not ended, or that has failed."""
+        assert self._work is not None
+        if not self._needed and not self._work.needs.get("after"):
+            return self._work
+        needs = Needs(**self._work.needs)
+        after = cast(List[Future[Any]], needs.get("after", []))
+        lists: Dict[str, List[Future[Any]]] = {"after": after, "after_success": self._needed}
+        for kind in AFTER:
+            places = {other.place for other in lists[kind] if other.run == run.name}
+            needs[kind] = followed = sorted(places)[:_OTHERS_MOST]
+            # The last one is likely to end last, so that the call is not looked at again and again.
+            for other in lists[kind][::-1]:
+                if (other.run != run.name or other.place > followed[-1]) and (
+                        not other.done() or (kind == "after_success" and other._has_failed())):
+                    return other
+        known = set(needs["after_success"])
+        inputs = [other.place if other.run == run.name and other.place in known
+                  else put_bytes({}, "value", other._encoded) for other in self._inputs]
+        payload = {**self._work.payload, "run": run.name, "inputs": inputs}
+        return Work(self.name, payload, needs, self._work.arguments)
+
+    def _not_run(self) -> TaskFailed:
+        other = next((other for other in self._needed if other._has_failed()), None)
+        error = TaskFailed(f"{self.name} was not run, because it needs "
+                           f"{other.name if other else 'a task'}, which has not passed", "not_run")
+        error.__cause__ = other.exception() if other and not other.cancelled() else None
+        return error
+
+
+class _Run:
+    def __init__(self, name: str) -> None:
+        self.name, self.count, self.sequence = name, 0, 0
+        self.pending: Dict[int, Future[Any]] = {}  # the thread that removes a future ends it
+        self.follower: Optional[threading.Thread] = None
+        self.warned: Set[str] = set()
+
+
+class ExecutorOptions(Options, total=False):
+    """How an executor connects, and how its tasks are treated."""
+    pool: Text                     # whose workers run the calls ("default")
+    prefix: str                    # of the names of its runs ("python-" and the program)
+    needs: Needs                   # of each call, unless its Task says otherwise
+    plan: Plan                     # of its runs; they are kept for an hour
+
+
+class Executor(concurrent.futures.Executor):
+    """Takes the place of a ProcessPoolExecutor. Threads may share it.
+
+        with quorate.Executor(nodes) as executor:
+            print(list(executor.map(pow, [2, 3], [10, 10])))
+
+    A function with @task is called by its name, with JSON. Any other callable is pickled, for
+    workers that accept that; its results are unpickled here, so the pool must be trusted.
+    Without `nodes`, the environment names the cluster, as for the command line.
+    """
+
+    def __init__(self, nodes: Optional[Nodes] = None, **options: Unpack[ExecutorOptions]) -> None:
+        program = pathlib.Path(sys.argv[0] if sys.argv else "").stem.strip("-_")[:40]
+        self._prefix = options.pop("prefix", f"python-{program}".encode(errors="replace").decode())
+        self._needs = options.pop("needs", {})
+        self._plan: Plan = {"keep": 3600, "seal_after": 60, **options.pop("plan", {})}
+        only(self._needs, Needs.__optional_keys__)
+        only(self._plan, Plan.__optional_keys__)
+        cluster = environment() if nodes is None else {"nodes": nodes}
+        self._tasks = Tasks(**{**cluster, **options})
+        self._is_shut = False
+        self._waits_at_exit = True
+        self._reset()
+        _EXECUTORS.add(self)
+
+    def _reset(self) -> None:
+        self._sending = threading.Lock()       # guards the run, and which futures are sent
+        self._run: Optional[_Run] = None
+        self._changed = threading.Condition()  # guards the next one
+        self._unfinished: Set[Future[Any]] = set()  # until their callbacks have returned
+        self._releasing = threading.Lock()
+        self._released: Deque[Tuple[Future[Any], Future[Any]]] = collections.deque()
+
+    def submit(self, fn: Callable[..., R], /, *args: Any, **kwargs: Any) -> Future[R]:
+        """Returns when the task is on the disks of a majority."""
+        future = self._future_of(fn, args, kwargs)
+        self._begin([future])
+        return future
+
+    def map(self, fn: Callable[..., R], *iterables: Iterable[Any], timeout: Optional[float] = None,
+            chunksize: int = 1) -> Iterator[R]:
+        """Submits a thousand calls with each request. `chunksize` calls of a function that is
+        pickled are one task."""
+        if chunksize < 1:
+            raise ValueError("chunksize must be >= 1.")
+        end = None if timeout is None else time.monotonic() + timeout
+        calls = zip(*iterables)
+        is_chunked = chunksize > 1 and not isinstance(fn, Task)
+        if is_chunked:
+            chunks = iter(lambda: list(itertools.islice(calls, chunksize)), [])
+            futures = [self._future_of(_Chunk(fn), chunk, {}) for chunk in chunks]
+        else:
+            futures = [self._future_of(fn, args, {}) for args in calls]
+        try:
+            self._begin(futures)
+        except Error:
+            self._cancel(futures)
+            raise
+        values = self._values_of(collections.deque(futures), end)
+        return (value for chunk in values for value in chunk) if is_chunked else values
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        with self._changed:
+            self._is_shut = True
+            unfinished = list(self._unfinished)
+        if cancel_futures:
+            self._cancel(unfinished)
+        with self._changed:
+            self._changed.wait_for(lambda: not wait or not self._unfinished)
+        with self._sending:
+            follower = self._run and self._run.follower
+            is_sealed = self._seal()
+        if wait and follower and is_sealed:
+            follower.join()
+        self._tasks.close()
+
+    # ---- sending --------------------------------------------------------------------------------
+
+    def _future_of(self, function: Callable[..., Any], args: Sequence[Any],
+                   kwargs: Mapping[str, Any]) -> Future[Any]:
+        inputs: List[Any] = []
+        if isinstance(function, Task):
+            needs: Needs = {**self._needs, **function.needs}
+            work = function.using(**needs).work(args, kwargs, inputs)
+        else:
+            pickled = base64.b64encode(to_pickle((function, args, kwargs), inputs)).decode()
+            work = Work(_name_of(function), {"pickle": pickled},
+                        with_label(self._needs, PICKLE_LABEL), summary(args, kwargs))
+        for other in itertools.chain(inputs, *(work.needs.get(kind, ()) for kind in AFTER)):
+            if not isinstance(other, Future):
+                raise TypeError(f"a call can only wait for a quorate.Future, not for {other!r}")
+        if isinstance(function, Task) and any(other._is_pickled for other in inputs):
+            raise TypeError(f"{function.name} takes JSON, not the value of a pickled call")
+        return Future(self, work, inputs)
+
+    def _begin(self, futures: Sequence[Future[Any]]) -> None:
+        with self._changed:
+            if self._is_shut:
+                raise RuntimeError("cannot schedule new futures after shutdown")
+            self._unfinished.update(futures)
+        self._send(futures)
+
+    def _send(self, futures: Sequence[Future[Any]]) -> None:
+        """If it raises, so do the futures that were not sent."""
+        held: Dict[Future[Any], Future[Any]] = {}
+        try:
+            with self._sending:
+                left = collections.deque(future for future in futures if future._work)
+                while left:
+                    self._send_batch(left, held)
+        except BaseException as error:
+            for future in filter(self._withdraw, futures):
+                self._end(future, error)
+            raise
+        for future, other in held.items():
+            other.add_done_callback(functools.partial(self._release, future))
+
+    def _send_batch(self, left: Deque[Future[Any]], held: Dict[Future[Any], Future[Any]]) -> None:
+        if self._run is not None and self._run.count >= _TASKS_OF_RUN:
+            self._seal()
+        run = self._run = self._run or _Run(f"{self._prefix.rstrip('-')}-{os.urandom(6).hex()}")
+        batch: List[Future[Any]] = []
+        rows: List[Dict[str, Any]] = []
+        size = others = 0
+        while left and len(rows) < BATCH and size < _BATCH_BYTES and others < _BATCH_OTHERS:
+            future = left.popleft()
+            work = future._work_in(run)
+            if isinstance(work, Future):
+                held[future] = work
+                continue
+            batch.append(future)
+            rows.append(work.row())
+            size += len(rows[-1]["payload"])
+            others += sum(len(work.needs.get(kind, ())) for kind in AFTER)
+        try:
+            if batch:
+                self._add(run, batch, rows)
+        except PreconditionFailed:  # the run was idle for long, or somebody has cancelled it
+            if run.count == 0:
+                raise
+            left.extendleft(reversed(batch))
+
+    def _add(self, run: _Run, batch: List[Future[Any]], rows: List[Dict[str, Any]]) -> None:
+        # A task may end before the response to its submission arrives.
+        places = dict(enumerate(batch, run.count + 1))
+        for place, future in places.items():
+            future.run, future.place = run.name, place
+        run.pending.update(places)
+        try:
+            more = {"first": run.count + 1, **shown(self._plan)}
+            self._tasks.ask(self._tasks.calls.add(run.name, rows, more))
+        except BaseException:
+            self._run = None  # nobody knows how many tasks it has
+            for place, future in places.items():
+                if run.pending.pop(place, None) is not None:
+                    future.run, future.place = "", 0
+            raise
+        run.count += len(batch)
+        for future in batch:
+            future._work = None
+        if run.follower is None:
+            run.follower = threading.Thread(target=self._follow, args=(run,), daemon=True,
+                                            name="quorate-executor")
+            run.follower.start()
+        with self._changed:
+            self._changed.notify_all()
+
+    def _release(self, future: Future[Any], other: Future[Any]) -> None:
+        """Goes on with a call that was held until the other one had ended. Its failure may release
+        the next call of a long chain, which must not be a recursion."""
+        self._released.append((future, other))
+        while self._released and self._releasing.acquire(blocking=False):
+            try:
+                # IndexError: another thread was first. The future has any other exception.
+                with contextlib.suppress(Exception):
+                    future, other = self._released.popleft()
+                    if not (other._has_failed() and other in future._needed):
+                        self._send([future])
+                    elif self._withdraw(future):
+                        self._end(future, future._not_run())
+            finally:
+                self._releasing.release()
+
+    def _withdraw(self, future: Future[Any]) -> bool:
+        """True if the call was not sent. It never will be, and the caller must end its future."""
+        with self._sending:
+            is_here, future._work = future._work is not None and not future.place, None
+            return is_here
+
+    def _seal(self) -> bool:
+        run, self._run = self._run, None
+        if run is None or run.count == 0:
+            return False
+        try:
+            seal = self._tasks.calls.add(run.name, [], {"first": run.count + 1, "last": True})
+            self._tasks.ask(seal)
+            return True
+        except Error:
+            return False  # the cluster seals it when it is idle
+
+    # ---- ending ---------------------------------------------------------------------------------
+
+    def _end(self, future: Future[Any], outcome: Union[TaskResult, BaseException, None]) -> None:
+        """Called once for each future, without a lock. None: it is cancelled."""
+        try:
+            if isinstance(outcome, BaseException):
+                future.set_exception(outcome)
+            elif outcome is None or outcome.verdict == "cancelled":
+                concurrent.futures.Future.cancel(future)
+                future.set_running_or_notify_cancel()  # wakes wait() and as_completed()
+            elif outcome.verdict == "not_run":
+                future.set_exception(future._not_run())
+            else:
+                _set_value(future, outcome)
+        finally:
+            future._inputs = future._needed = []
+            with self._changed:
+                self._unfinished.discard(future)
+                self._changed.notify_all()
+
+    def _cancel(self, futures: Iterable[Future[Any]]) -> None:
+        sent: Dict[str, List[Future[Any]]] = {}
+        for future in futures:
+            if future.done():
+                continue
+            if self._withdraw(future):
+                self._end(future, None)
+            elif future.place:
+                sent.setdefault(future.run, []).append(future)
+        for run, those in sent.items():
+            for begin in range(0, len(those), BATCH):
+                with contextlib.suppress(Error):  # they may still run, so they are not cancelled
+                    self._cancel_sent(run, those[begin:begin + BATCH])
+
+    def _cancel_sent(self, run: str, futures: Sequence[Future[Any]]) -> None:
+        places = [future.place for future in futures]
+        call = self._tasks.calls.cancel(run, places, "", unstarted=True)
+        if self._tasks.ask(call) == len(places):
+            # The follower ends them, but the caller must see at once that they are cancelled.
+            for future in futures:
+                concurrent.futures.Future.cancel(future)
+
+    def _values_of(self, futures: Deque[Future[Any]], end: Optional[float]) -> Iterator[Any]:
+        try:
+            while futures:
+                futures[0].exception(None if end is None else end - time.monotonic())
+                yield futures.popleft().result()  # no reference to a value stays here
+        finally:
+            self._cancel(futures)
+
+    # ---- a thread for each run that has futures -------------------------------------------------
+
+    def _follow(self, run: _Run) -> None:
+        while True:
+            lost: Optional[Exception] = None
+            try:
+                if self._hear(run):
+                    continue
+            except (Unavailable, UnknownOutcome, ResourceExhausted):
+                time.sleep(0.1)  # the tasks go on, however long the cluster is away
+            except Exception as error:  # pylint: disable=broad-except  # the run was dropped, say
+                lost = error
+            with self._sending:
+                if run.pending and lost is None:
+                    continue
+                futures, run.pending, run.follower = list(run.pending.values()), {}, None
+                if lost is not None and self._run is run:
+                    self._run = None
+            for future in futures:
+                self._end(future, None if future.cancelled() else lost)
+            return
+
+    def _hear(self, run: _Run) -> bool:
+        """True if tasks have ended, and more may come."""
+        call = self._tasks.calls.ends(run.name, run.sequence, _WAIT)
+        results, has_ended = self._tasks.linger(lambda: call, _WAIT)
+        for result in results:
+            run.sequence = result.sequence
+            if (future := run.pending.pop(result.place, None)) is not None:
+                self._end(future, result)
+        if not results and not has_ended and run.pending:
+            self._warn(run)
+        return bool(results) and not has_ended
+
+    def _warn(self, run: _Run) -> None:
+        for holdup in self._tasks.run(run.name).info().get("waits", ()):
+            if holdup["stuck"] and holdup.get("why") not in run.warned:
+                run.warned.add(holdup.get("why"))
+                _LOG.warning("tasks of the run %s wait: %s", run.name, holdup.get("why"))
+
+    def _at_exit(self) -> None:
+        """A call that is held here would be lost with the program."""
+        with self._changed:
+            self._changed.wait_for(lambda: all(future.place for future in self._unfinished))
+        self.shutdown(wait=self._waits_at_exit)
+
+
+def _set_value(future: Future[Any], result: TaskResult) -> None:
+    future._encoded = result.encoded
+    try:
+        value = result.decode(may_unpickle=future._is_pickled)
+    except BaseException as error:  # pylint: disable=broad-except  # the task's, also SystemExit
+        future.set_exception(error.with_traceback(None))
+    else:
+        future.set_result(value)
+
+
+class _Chunk:
+    """Several calls of a function as one."""
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        self.func = function
+
+    def __call__(self, *calls: Tuple[Any, ...]) -> List[Any]:
+        return [complete(self.func(*args)) for args in calls]
+
+
+def _name_of(function: Any) -> str:
+    while isinstance(function, (functools.partial, _Chunk)):
+        function = function.func
+    name = getattr(function, "__qualname__", None) or type(function).__qualname__
+    return str(name).rpartition("<locals>.")[2][:200]
+
+
+# ---- the cluster of Task.submit() ---------------------------------------------------------------
+
+_EXECUTORS: weakref.WeakSet[Executor] = weakref.WeakSet()
+_connected: Optional[Executor] = None
+
+
+def connect(nodes: Optional[Nodes] = None, **options: Unpack[ExecutorOptions]) -> Executor:
+    """Names the cluster of Task.submit(), which otherwise the environment does. These tasks are
+    kept for a day, and the program may end while they run."""
+    global _connected  # pylint: disable=global-statement
+    options["plan"] = {"keep": 86_400, **options.get("plan", {})}
+    executor = Executor(nodes, **options)
+    executor._waits_at_exit = False
+    _connected = executor
+    return executor
+
+
+def connected(**otherwise: Any) -> Executor:
+    return _connected or connect(**otherwise)
+
+
+def environment() -> Dict[str, Any]:
+    """The cluster and the options of a client, from the variables that the command line reads."""
+    names = {"nodes": "QUORATE_NODES", "token": "QUORATE_TOKEN", "user": "QUORATE_USER",
+             "password": "QUORATE_PASSWORD", "authority": "QUORATE_TLS_AUTHORITY"}
+    found = {option: os.environ[name] for option, name in names.items() if os.environ.get(name)}
+    if found.get("token", "").startswith("@"):
+        found["token"] = pathlib.Path(found["token"][1:]).read_text(encoding="utf-8").strip()
+    return found
+
+
+@atexit.register
+def _end_all() -> None:
+    for executor in list(_EXECUTORS):
+        executor._at_exit()
+
+
+def _after_fork() -> None:
+    """The run and the futures stay with the parent."""
+    for executor in _EXECUTORS:
+        executor._reset()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

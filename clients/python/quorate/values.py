@@ -1,0 +1,305 @@
+# SPDX-License-Identifier: Apache-2.0
+"""How the arguments, values and exceptions of tasks travel.
+
+A function that workers know by its name gets JSON, in which an object such as {"$date": "..."}
+stands for a type that JSON lacks. To decode JSON runs no code of its sender. Any other callable is
+pickled, and so are its results. To unpickle does run code of the sender, so each function here that
+decodes is told whether it may.
+"""
+from __future__ import annotations
+
+import base64
+import collections
+import concurrent.futures
+import contextlib
+import datetime
+import decimal
+import functools
+import importlib
+import io
+import json
+import pathlib
+import pickle
+import reprlib
+import sys
+import traceback
+import types
+import uuid
+import zlib
+from typing import Any, Callable, Dict, List, Mapping, Optional, Sequence, Tuple
+
+# The limit of the cluster for a call, and for a value.
+BYTES_MOST = 256 << 10
+# Pickled code runs only in the version of Python that has compiled it.
+PICKLE_LABEL = f"pickle:{sys.version_info.major}.{sys.version_info.minor}"
+
+_SUMMARY_MOST = 256
+# Characters of an exception. Each may become twelve in JSON, and both together must still fit.
+_TEXT_MOST = 4_000
+_TRACEBACK_MOST = 16_000
+# Bytes of one attribute of an exception.
+_PART_MOST = 32 << 10
+# The first byte of zlib's format. No JSON begins with it.
+_PICKLED = b"x"
+
+# The futures among the arguments of a call, in their order. None: there must not be any.
+Inputs = Optional[List[Any]]
+
+# Tag, type, and the ways to JSON and back. A subclass comes before its base.
+_TYPES: Tuple[Tuple[str, Any, Callable[[Any], Any], Callable[[Any], Any]], ...] = (
+    ("$tuple", tuple, list, tuple),
+    ("$set", set, list, set),
+    ("$frozenset", frozenset, list, frozenset),
+    ("$dict", dict, lambda value: [list(item) for item in value.items()], dict),
+    ("$bytes", bytes, lambda value: base64.b64encode(value).decode(), base64.b64decode),
+    ("$datetime", datetime.datetime, datetime.datetime.isoformat, datetime.datetime.fromisoformat),
+    ("$date", datetime.date, datetime.date.isoformat, datetime.date.fromisoformat),
+    ("$time", datetime.time, datetime.time.isoformat, datetime.time.fromisoformat),
+    ("$timedelta", datetime.timedelta, lambda span: [span.days, span.seconds, span.microseconds],
+     lambda parts: datetime.timedelta(*parts)),
+    ("$decimal", decimal.Decimal, str, decimal.Decimal),
+    ("$uuid", uuid.UUID, str, uuid.UUID),
+    ("$path", pathlib.Path, str, pathlib.Path))
+_READERS = {tag: read for tag, _, _, read in _TYPES}
+
+
+# ---- JSON ---------------------------------------------------------------------------------------
+
+def to_json(value: Any, inputs: Inputs = None) -> Any:
+    """The value in the types of JSON. As in the module json, a subclass becomes its base."""
+    if value is None or isinstance(value, (str, int, float)):
+        return value
+    if isinstance(value, list):
+        return [to_json(item, inputs) for item in value]
+    if isinstance(value, dict) and all(isinstance(key, str) and key[:1] != "$" for key in value):
+        return {key: to_json(item, inputs) for key, item in value.items()}
+    if isinstance(value, concurrent.futures.Future):
+        return {"$input": _add_input(value, inputs)}
+    for tag, kind, write, _ in _TYPES:
+        if isinstance(value, kind):
+            return {tag: to_json(write(value), inputs)}
+    raise TypeError(f"a {type(value).__qualname__} cannot be an argument or the value of a named "
+                    "task: use the types of JSON, or one of "
+                    + ", ".join(tag[1:] for tag in _READERS if tag != "$dict"))
+
+
+def from_json(text: bytes, inputs: Sequence[Any] = ()) -> Any:
+    def read(record: Dict[str, Any]) -> Any:
+        if len(record) != 1:
+            return record
+        (tag, content), = record.items()
+        if tag == "$input":
+            return inputs[content]
+        return _READERS[tag](content) if tag in _READERS else record
+
+    return json.loads(text, object_hook=read)
+
+
+def _add_input(future: Any, inputs: Inputs) -> int:
+    if inputs is None:
+        raise TypeError("a future can only be an argument of submit() or map()")
+    inputs.append(future)
+    return len(inputs) - 1
+
+
+# ---- pickle -------------------------------------------------------------------------------------
+
+def cloudpickle() -> Any:
+    """The module that pickles a function of the main program with its code."""
+    try:
+        return importlib.import_module("cloudpickle")
+    except ImportError as error:
+        raise ImportError("a function without @quorate.task travels by cloudpickle: "
+                          "pip install cloudpickle") from error
+
+
+def to_pickle(value: Any, inputs: Inputs = None) -> bytes:
+    file = io.BytesIO()
+    _pickler_class()(file, inputs).dump(value)
+    return zlib.compress(file.getbuffer(), 1)
+
+
+@functools.lru_cache(maxsize=None)
+def _pickler_class() -> Any:
+    base = cloudpickle().Pickler
+
+    def reduce_code(code: types.CodeType) -> Any:
+        """cloudpickle leaves out the name of the file, which a traceback needs."""
+        return _code_of, (*base.dispatch_table[types.CodeType](code), code.co_filename)
+
+    class Pickler(base):  # type: ignore[misc, valid-type]
+        dispatch_table = collections.ChainMap({types.CodeType: reduce_code}, base.dispatch_table)
+
+        def __init__(self, file: io.BytesIO, inputs: Inputs) -> None:
+            super().__init__(file)
+            self._inputs = inputs
+
+        def persistent_id(self, value: Any) -> Optional[int]:
+            is_input = isinstance(value, concurrent.futures.Future)
+            return _add_input(value, self._inputs) if is_input else None
+
+    return Pickler
+
+
+def _code_of(make: Callable[..., types.CodeType], args: Sequence[Any], file: str) -> types.CodeType:
+    return make(*args).replace(co_filename=file)
+
+
+def from_pickle(data: bytes, inputs: Sequence[Any] = ()) -> Any:
+    class Unpickler(pickle.Unpickler):
+        def persistent_load(self, pid: int) -> Any:
+            return inputs[pid]
+
+    return Unpickler(io.BytesIO(zlib.decompress(data))).load()
+
+
+# ---- values -------------------------------------------------------------------------------------
+
+def encode_value(value: Any, pickled: bool) -> bytes:
+    data = to_pickle(value) if pickled else json.dumps(to_json(value)).encode()
+    if len(data) > BYTES_MOST:
+        raise ValueError(f"the value of the task has {len(data)} bytes, and must have at most "
+                         f"{BYTES_MOST}: store it, and return where it is")
+    return data
+
+
+def decode_value(data: bytes, may_unpickle: bool) -> Any:
+    if not data.startswith(_PICKLED):
+        return from_json(data)
+    if not may_unpickle:
+        raise pickle.UnpicklingError("the value is pickled: only a pickled call, or the Executor "
+                                     "that has made it, unpickles a value")
+    return from_pickle(data)
+
+
+def summary(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
+    """The arguments for people, in one short line."""
+    words = [_BRIEF.repr(value) for value in args[:20]]
+    words += [f"{name}={_BRIEF.repr(value)}" for name, value in list(kwargs.items())[:20]]
+    line = ", ".join(words).replace("\n", " ").encode(errors="backslashreplace")
+    if len(line) > _SUMMARY_MOST or max(len(args), len(kwargs)) > 20:
+        line = line[:_SUMMARY_MOST - 3] + b"..."
+    return line.decode(errors="ignore")
+
+
+class _Brief(reprlib.Repr):
+    def __init__(self) -> None:
+        super().__init__()
+        self.maxlevel, self.maxstring, self.maxother = 3, 80, 80
+
+    def repr1(self, x: Any, level: int) -> str:
+        if isinstance(x, concurrent.futures.Future):
+            return f"<task {getattr(x, 'place', 0) or 'to come'}>"
+        try:
+            return super().repr1(x, level)
+        except ValueError:  # a number with more digits than Python prints
+            return "..."
+
+
+_BRIEF = _Brief()
+
+
+# ---- exceptions ---------------------------------------------------------------------------------
+
+class RemoteTraceback(Exception):
+    """The cause of an exception that a task has raised: its traceback at the worker."""
+
+    def __init__(self, where: str, tb: str) -> None:
+        super().__init__(where, tb)
+        self.where, self.tb = where, tb
+
+    def __str__(self) -> str:
+        return f"{self.where}\n{self.tb.rstrip()}"
+
+
+def text_of(error: BaseException) -> str:
+    try:
+        return str(error)[:_TEXT_MOST]
+    except Exception:  # pylint: disable=broad-except
+        return "<str() of the exception has failed>"
+
+
+def encode_error(error: BaseException, pickled: bool) -> bytes:
+    """Many exceptions do not survive their own __reduce__(), because their constructors take other
+    arguments than they pass on, or because they hold what cannot travel. So each also travels in
+    parts: its class, and those of its arguments and attributes that can."""
+    def travels(value: Any) -> bool:
+        with contextlib.suppress(Exception):
+            return len(encode_value(value, pickled)) <= _PART_MOST
+        return False
+
+    kind = type(error) if pickled else [type(error).__module__, type(error).__qualname__]
+    state = {name: value for name, value in vars(error).items() if travels(value)}
+    forms: Dict[str, Callable[[], Any]] = {
+        "parts": lambda: (kind, error.args if travels(error.args) else (text_of(error),), state),
+        "whole": lambda: error if pickled else (kind, error.__reduce__()[1], state)}
+    lines = traceback.format_exception(type(error), error, error.__traceback__)
+    record = {"text": text_of(error), "traceback": "".join(lines)[-_TRACEBACK_MOST:]}
+    for name, make in forms.items():
+        with contextlib.suppress(Exception):
+            more = {**record, name: base64.b64encode(encode_value(make(), pickled)).decode()}
+            if len(json.dumps(more)) <= BYTES_MOST:
+                record = more
+    return json.dumps(record).encode()
+
+
+def decode_error(data: bytes, may_unpickle: bool, where: str,
+                 otherwise: BaseException) -> BaseException:
+    """The exception of a task, with its text, or `otherwise` if its class is not known here."""
+    try:
+        record = json.loads(data)
+        text, cause = record["text"], RemoteTraceback(where, record["traceback"])
+    except (ValueError, TypeError, KeyError):
+        return otherwise  # a worker in another language has a format of its own
+
+    def form(name: str) -> Any:
+        return decode_value(base64.b64decode(record[name]), may_unpickle)
+
+    error = otherwise
+    builds: List[Callable[[], BaseException]] = [
+        lambda: _whole(form("whole")), lambda: _assembled(*form("parts")),
+        lambda: _assembled(*form("parts"), text=text)]
+    for build in builds:
+        with contextlib.suppress(Exception):
+            built = build()
+            getattr(built, "__notes__", None)  # a traceback asks so, which needs all parts of some
+            if text_of(built) == text:
+                error = built
+                break
+    error.__cause__ = cause
+    return error
+
+
+def _whole(form: Any) -> BaseException:
+    if isinstance(form, BaseException):
+        return form
+    kind, args, state = form
+    error: BaseException = _find_class(*kind)(*args)
+    vars(error).update(state)
+    return error
+
+
+def _assembled(kind: Any, args: Tuple[Any, ...], state: Dict[str, Any], *,
+               text: Optional[str] = None) -> BaseException:
+    """Calls no constructor. `text`: the methods of the class need a part that is missing, so the
+    exception is of a subclass that does not."""
+    if not isinstance(kind, type):
+        kind = _find_class(*kind)
+    if text is not None:
+        members = {"__str__": lambda _: text, "__getattr__": object.__getattribute__,
+                   "__module__": kind.__module__}
+        kind = type(kind.__name__, (kind,), members)
+    error: BaseException = kind.__new__(kind, *args)
+    error.args = args
+    vars(error).update(state)
+    return error
+
+
+def _find_class(module: str, name: str) -> Any:
+    """A name in JSON imports nothing, and stands for nothing but an ordinary exception."""
+    found: Any = sys.modules[module]
+    for part in name.split("."):
+        found = vars(found)[part]
+    if not issubclass(found, Exception):
+        raise TypeError(f"{name} is no exception")
+    return found
