@@ -85,12 +85,15 @@ test('queues', async () => {
   await type('Resume…', 'Pause…')
   await open('/ui/queues/mails?show=active')
   await type('Purge…', 'There are no messages.')
+  await type('Send a message…', "it's late", { fields: { Body: "it's late", Delay: '1h' } })
 })
 
 test('runs', async () => {
   await send('/v1/runs/nightly/tasks', { last: true, tasks: [{ name: 'parser', payload: '{"command":"true"}' }] })
   await open('/ui/runs/nightly')
   await type('Cancel…', /^The run was cancelled after/)
+  await open('/ui/runs/nightly?task=1')
+  assert.match(cluster.shell(await commandOf('Retry…')), /^nightly-retry-\d+\n$/)
 })
 
 test('streams', async () => {

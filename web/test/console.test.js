@@ -2,6 +2,7 @@
 // Each view and action of the page, in a real browser, against a cluster of three nodes.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
+import { gzipSync } from 'node:zlib'
 import { eventually, isSoak, openPage, pause, startBrowser, startCluster } from './cluster.js'
 
 let cluster
@@ -308,6 +309,26 @@ test('queues: dead messages are deleted alone', async () => {
   assert.deepEqual({ waiting, dead }, { waiting: 2, dead: 0 })
 })
 
+test('queues: a message is sent, found and read whole, and the charts show it', async () => {
+  await node.ask('/v1/queues/letters/produce', { json: { messages: [{ body: 'first', headers: { type: 'Invoice' } }] } })
+  await open('/ui/queues/letters')
+  await page.getByRole('figure', { name: 'Ready: 1' }).waitFor()
+  await button('Send a message…').click()
+  await page.getByRole('dialog').getByLabel('Body').fill('dear ada')
+  await page.getByRole('dialog').getByLabel('Key').fill('ada')
+  await confirm("quorate queue produce letters 'dear ada' --key ada", 'Send the message', 'Message 2 was sent.')
+  await page.getByRole('figure', { name: 'Ready: 2' }).waitFor()
+  await page.getByLabel('Find in body, key or headers').fill('invoice')
+  await page.getByText('1 of 2 messages').waitFor()
+  await button('first').click()
+  await page.getByRole('dialog').getByText('type: Invoice').waitFor()
+  const { messages } = await node.ask('/v1/queues/letters/consume', { json: { limit: 2 } })
+  assert.deepEqual(messages.map(({ body, key, deliveries }) => [body, key, deliveries]), [['first', undefined, 1], ['dear ada', 'ada', 1]])
+  const sending = setInterval(() => node.ask('/v1/queues/letters/messages', { method: 'POST', body: 'x' }).catch(() => {}), 200).unref()
+  await page.getByRole('figure', { name: /^In per second: [\d.]*[1-9]/ }).waitFor()
+  clearInterval(sending)
+})
+
 test('queues: the partitions of one, each with its leader', async () => {
   const queue = '/v1/queues/orders'
   await node.ask(queue, { method: 'PUT', json: { partitions: 3 } })
@@ -353,7 +374,7 @@ test('runs: a timeline by worker, the output of what failed, and a run is cancel
   await row('nightly').getByRole('link').click()
   await page.getByText(/^2 of 3 tasks ended, 1 failed\./).waitFor()
   await page.getByRole('img', { name: 'Timeline: 3 tasks on 1 worker' }).waitFor()
-  await page.getByRole('region', { name: 'Output' }).getByText('expected 3, found 4').waitFor()
+  await page.getByRole('region', { name: 'Task 2' }).getByText(/^expected 3, found 4$/m).waitFor()
   await button('Running').click()
   await row('slow').waitFor()
   await open('/')
@@ -361,7 +382,7 @@ test('runs: a timeline by worker, the output of what failed, and a run is cancel
   await open('/ui/runs/nightly')
   await button('All').click()
   await row('parser').getByRole('button').click()
-  await page.getByRole('region', { name: 'Output' }).getByText('fine').waitFor()
+  await page.getByRole('region', { name: 'Task 1' }).getByText('fine', { exact: true }).waitFor()
   await act('Cancel…', 'quorate runs cancel nightly', 'Cancel the run')
   await page.getByText(/^The run was cancelled after/).waitFor()
 
@@ -440,6 +461,38 @@ test('runs: the page gives the commands that run the failed tests again, and tho
   assert.match(inFolder(rest), /2 passed/)
   const failed = await afterFailure('Rerun failures…', 'quorate test --last-failed')
   assert.match(inFolder(`touch repaired && ${failed}`), /1 passed/)
+})
+
+test('runs: a task says why it waits, shows its arguments and is retried; runs are filtered', async () => {
+  const [pool, worker] = ['pictures', '/v1/workers/python-1']
+  const task = (name, file, more) => ({ name, arguments: `'${file}'`, labels: [`task:${name}`], payload: `{"args":["${file}"]}`, ...more })
+  await node.ask('/v1/runs/holiday/tasks', { json: { pool, last: true, tasks: [task('shrink', 'a.png'), task('shrnk', 'b.png'), task('shrink', 'c.png', { after: [2] })] } })
+  await open(`/ui/runs/holiday?pool=${pool}`)
+  await page.getByText('2 tasks cannot run: the pool pictures has no worker.').waitFor()
+  await node.ask(worker, { method: 'PUT', json: { pool, labels: ['task:shrink'], lease: '5m' } })
+  const { tasks: [{ attempt }] } = await node.ask(`${worker}/take`, { json: { pool, number: 1 } })
+  await page.getByText('1 task cannot run: no worker has the function shrnk.').waitFor()
+  await button('Waiting').click()
+  await eventually(async () => (await words(row('c.png'))).trim() === "3 blocked shrink('c.png') task 2 must end first")
+
+  const output_base64 = gzipSync('a long story\n'.repeat(99)).toString('base64')
+  await node.ask('/v1/attempts/report', { json: { pool, results: [{ attempt, verdict: 'crashed', message: 'signal 11', output_base64 }] } })
+  await button('Problems').click()
+  const details = page.getByRole('region', { name: 'Task 1' })
+  await details.getByText('{"args":["a.png"]}').waitFor()
+  await details.getByText(/^signal 11\s+a long story/).waitFor()
+  await act('Retry…', 'quorate runs retry holiday 1 --pool pictures', 'Retry the task')
+  await page.waitForURL(/holiday-retry-\d+/)
+  await row("shrink('a.png')").getByText('waiting').waitFor()
+
+  await open(`/ui/runs?pool=${pool}`)
+  await row('holiday-retry').waitFor()
+  await button('Failed').click()
+  await page.getByText('1 run with failures.').waitFor()
+  await row('holiday').getByText('no worker has the function shrnk').waitFor()
+  await node.ask(worker, { method: 'PUT', json: { pool, lease: '1s' } })
+  await open('/ui/events')
+  await row('was lost').filter({ hasText: 'python-1 of the pool pictures' }).waitFor()
 })
 
 test('streams: a job that failed says why, and one that runs shows its bottleneck', async () => {

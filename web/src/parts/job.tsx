@@ -13,6 +13,7 @@ import { Fact } from './fact'
 import { useFetched } from './fetched'
 import { Flow } from './flow'
 import { Amount, Bad, Page, Section, Warn } from './page'
+import { extended, lineIn, type Series } from './series'
 import { Sql } from './sql'
 
 export interface Job {
@@ -78,50 +79,27 @@ export const usualPool = 'default'
 export const idOf = (job: { name: string; pool: string }) => `${job.pool}\n${job.name}`
 const isActive = (job: Job) => job.state === 'running' || job.state === 'waiting'
 
-type Points = (number | null)[]
-interface Seen {
-  end: number
-  rates: Points
-  delays: Points
-  checkpoints: Points
-}
-
-const step = every / 1000
-const pointsKept = 300
-/** So many points may be missing before the line has a gap. */
-const gapFrom = 6
+type Seen = Series<'rates' | 'delays' | 'checkpoints'>
 
 /** What any view has shown of the running jobs since the page was loaded. */
 const allSeen = new Map<string, Seen>()
 
 export function remember(jobs: Job[]) {
-  const end = Math.floor(Date.now() / every) * step
   for (const job of jobs.filter(({ state }) => state === 'running')) {
-    const before = allSeen.get(idOf(job)) ?? { end: 0, rates: [], delays: [], checkpoints: [] }
-    const missing = before.end ? (end - before.end) / step - 1 : 0
-    const add = (points: Points, value: number | null = null) => {
-      const between = Array(Math.min(pointsKept, Math.max(0, missing))).fill(missing < gapFrom ? value : null)
-      return [...(missing < 0 ? points.slice(0, -1) : points), ...between, value].slice(-pointsKept)
-    }
-    allSeen.set(idOf(job), {
-      end,
-      rates: add(before.rates, job.checkpoint ? job.rows_per_second : null),
-      delays: add(before.delays, job.event_time_lag_ms),
-      checkpoints: add(before.checkpoints, job.checkpoint_time_ms),
-    })
+    const values = { rates: job.checkpoint ? job.rows_per_second : null, delays: job.event_time_lag_ms, checkpoints: job.checkpoint_time_ms }
+    allSeen.set(idOf(job), extended(allSeen.get(idOf(job)), every, values))
   }
 }
 
 function Charts({ seen }: { seen: Seen }) {
-  const delay = seen.delays.at(-1)
-  const shared = { end: seen.end, step, length: Math.max(30, seen.rates.length), marks: [] }
+  const delay = seen.points.delays.at(-1)
   const time = (millis: number | null): Quantity => ((millis ?? 0) < 60_000 ? latency(millis && 1000 * millis) : [duration(millis), ''])
   const times = { format: time, label: (millis: number) => text(time(millis)) }
   return (
     <div class="card charts low">
-      <Chart {...shared} title="Rows read per second" brief="Rows/s" points={seen.rates} now={seen.rates.at(-1) ?? null} format={(value) => [count(value), '']} label={short} />
-      {delay != null && delay < delayMax && <Chart {...shared} {...times} title="Delay of event time" brief="Delay" points={seen.delays} now={delay} />}
-      <Chart {...shared} {...times} title="Duration of a checkpoint" brief="Checkpoint" points={seen.checkpoints} now={seen.checkpoints.at(-1) ?? null} />
+      <Chart {...lineIn(seen, 'rates')} title="Rows read per second" brief="Rows/s" format={(value) => [count(value), '']} label={short} />
+      {delay != null && delay < delayMax && <Chart {...lineIn(seen, 'delays')} {...times} title="Delay of event time" brief="Delay" />}
+      <Chart {...lineIn(seen, 'checkpoints')} {...times} title="Duration of a checkpoint" brief="Checkpoint" />
     </div>
   )
 }

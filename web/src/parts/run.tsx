@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // One run: how far it is, what each worker did, and what failed, with its output.
 import { useEffect, useMemo, useState } from 'preact/hooks'
-import { ask, inPath, Refusal } from '../api'
-import { bytes, count, duration, plural, quoted, text } from '../format'
+import { ask, Refusal } from '../api'
+import { count, duration, plural, quoted } from '../format'
 import { copy } from '../keys'
 import { go, link, route } from '../router'
 import { Act, type Action } from './action'
 import { Nothing, Refused } from './empty'
 import { seen, useFetched } from './fetched'
-import { Bad, Legend, Page, Section, Warn } from './page'
-import { Table } from './table'
+import { Bad, Legend, Page, Warn } from './page'
+import { every, isBroken, linkTo, OneTask, pathOf, poolFlag, Tasks, type Attempt, type Task } from './task'
 import { Timeline, type Bar } from './timeline'
 
 export interface Run {
@@ -33,35 +33,15 @@ export interface Run {
   created_at_ms: number
   age_ms: number
   ended_at_ms?: number
+  /** Why its tasks wait; those that are stuck come first. */
+  waits?: { why: string; stuck: boolean; tasks: number }[]
+  unfit?: string[]
 }
 
-interface Attempt {
-  /** Three numbers: of the run, of the task, and of its batch. */
-  attempt?: string
-  verdict: string
-  worker?: string
-  started_at_ms?: number
-  duration_ms?: number
-  code?: number
-  message?: string
-  output?: string
-  output_base64?: string
-  output_size?: number
-}
-interface Task extends Attempt {
-  task: number
-  name: string
-  state: string
-  sequence: number
-  flaky?: boolean
-  tries: number
-  others?: Attempt[]
-}
-
-const every = 1000
-export const usualPool = 'default'
 export const ended = (run: Run) => run.passed + run.skipped + run.failed + run.lost + run.cancelled + run.not_run
 export const broken = (run: Run) => run.failed + run.lost
+/** The first reason why tasks cannot run until somebody acts. */
+export const stuck = (run: Run) => run.waits?.find((each) => each.stuck)
 
 /** How far a run is: ended tasks, and among them those that failed. */
 export function Progress({ run }: { run: Run }) {
@@ -81,9 +61,9 @@ function cancelling(run: Run, again: () => void): Action {
     verb: 'Cancel the run',
     danger: true,
     effect: `Ends the ${plural(run.running, 'task')} that ${run.running === 1 ? 'runs' : 'run'}, and does not start the ${plural(run.waiting + run.blocked, 'task')} that ${run.waiting + run.blocked === 1 ? 'waits' : 'wait'}.`,
-    command: `quorate runs cancel ${quoted(run.name)}${run.pool === usualPool ? '' : ` --pool ${quoted(run.pool)}`}`,
+    command: `quorate runs cancel ${quoted(run.name)}${poolFlag(run)}`,
     run: async (key) => {
-      await ask(`/v1/runs/${inPath(run.name)}/cancel`, { method: 'POST', json: { pool: run.pool }, headers: { 'Idempotency-Key': key } })
+      await ask(`${pathOf(run)}/cancel`, { method: 'POST', json: { pool: run.pool }, headers: { 'Idempotency-Key': key } })
       again()
     },
   }
@@ -91,6 +71,7 @@ function cancelling(run: Run, again: () => void): Action {
 
 /** "web-pytest-1f6b09c2": quorate test names its runs after the folder of the tests. */
 const testRun = /^(.+)-(?:pytest|ctest|gtest|list)-[0-9a-f]{8}$/
+const execRun = /^exec-[0-9a-f]{16}$/
 
 /** Tests start from their folder, which no node has. So the page only gives the command. */
 function repeating(run: Run, title: string, which: string, command: string): Action {
@@ -119,6 +100,8 @@ function Repeat({ run }: { run: Run }) {
 function storyOf(run: Run) {
   const failed = broken(run) > 0 && <Bad>{count(broken(run))} failed</Bad>
   if (run.state !== 'ended') {
+    const holdup = stuck(run)
+    if (holdup) return <><Warn>{plural(holdup.tasks, 'task')} cannot run</Warn>: {holdup.why}.{failed && <> {failed}.</>}</>
     const left = run.expected_left_ms && run.running ? ` About ${duration(run.expected_left_ms / run.running)} left.` : ''
     return <>{count(ended(run))} of {plural(run.tasks, 'task')} ended{failed && <>, {failed}</>}.{left}</>
   }
@@ -128,9 +111,18 @@ function storyOf(run: Run) {
   return <>{failed || <Bad>It failed</Bad>} of {plural(run.tasks, 'task')}, in {took}.</>
 }
 
+/** Why tasks wait, unless the sentence at the top has said it all. */
+function Waits({ run }: { run: Run }) {
+  const lines = [
+    ...(run.waits ?? []).filter((each) => each !== stuck(run)).map(({ tasks, why, stuck }) => ({ stuck, text: `${plural(tasks, 'task')} ${tasks === 1 ? 'waits' : 'wait'}: ${why}.` })),
+    ...(run.state === 'ended' ? [] : (run.unfit ?? [])).map((worker) => ({ stuck: true, text: `A worker has refused the run. ${worker}` })),
+  ]
+  return lines.length ? <ul class="holdups" aria-label="Why tasks wait">{lines.map(({ text, stuck }) => <li key={text} class={stuck ? 'warn' : 'second'}>{text}</li>)}</ul> : null
+}
+
 const pageSize = 2000
 
-/** All tasks. After the first time, only those that have changed are read. */
+/** The tasks that have begun or ended. After the first time, only those that have changed are read. */
 function useTasks(path: string, pool: string): Task[] | null {
   const [tasks, setTasks] = useState<Task[] | null>(null)
   useEffect(() => {
@@ -163,7 +155,6 @@ function useTasks(path: string, pool: string): Task[] | null {
   return tasks
 }
 
-const isBroken = (attempt: Attempt) => /^(failed|crashed|timed|lost)/.test(attempt.verdict)
 /** It ran to its end, but an earlier worker was lost with it. */
 const wasMoved = (task: Task) => task.tries > 1 && !task.flaky && !isBroken(task)
 /** Each of them is asked for. */
@@ -193,7 +184,7 @@ function barsOf(tasks: Task[], troubled: Task[], now: number): Bar[] {
 }
 
 export function OneRun({ name, pool }: { name: string; pool: string }) {
-  const path = `/v1/runs/${inPath(name)}`
+  const path = pathOf({ name, pool })
   const { data: run, refusal, again } = useFetched<Run>((signal) => ask(path, { query: { pool }, signal }), every, [name, pool])
   const over = run?.state === 'ended'
   const tasks = useTasks(path, pool)
@@ -208,15 +199,15 @@ export function OneRun({ name, pool }: { name: string; pool: string }) {
   const now = run ? (run.ended_at_ms ?? run.created_at_ms + run.age_ms) : 0
   const bars = useMemo(() => barsOf(tasks ?? [], troubled ?? [], now), [tasks, troubled, over ? 0 : now])
   const { query } = route.value
-  const which = query.get('show') ?? (trouble ? 'problems' : over ? 'all' : 'running')
+  const which = query.get('show') ?? (trouble ? 'problems' : run && stuck(run) ? 'waiting' : run?.state === 'sealed' ? 'running' : 'all')
   const to = (change: Record<string, string | undefined>) =>
-    go(link('runs', name, { pool: pool === usualPool ? undefined : pool, show: query.get('show') ?? undefined, task: query.get('task') ?? undefined, ...change }), true)
+    go(linkTo({ name, pool }, { show: query.get('show') ?? undefined, task: query.get('task') ?? undefined, ...change }), true)
   const selected = Number(query.get('task')) || (which === 'problems' ? (troubled?.[0]?.task ?? null) : null)
   return (
     <Page
       name={name}
       title={<><a href={link('runs')}>Runs</a> / <span>{name}</span></>}
-      command={`quorate runs results ${quoted(name)}${pool === usualPool ? '' : ` --pool ${quoted(pool)}`}`}
+      command={`quorate runs results ${quoted(name)}${poolFlag({ name, pool })}`}
       aside={run && (
         <>
           <span>{[`${count(run.passed)} passed`, run.skipped && `${count(run.skipped)} skipped`, run.flaky && `${count(run.flaky)} flaky`, run.cancelled && `${count(run.cancelled)} cancelled`, run.running && `${count(run.running)} running`, run.waiting + run.blocked && `${count(run.waiting + run.blocked)} waiting`].filter(Boolean).join(', ')}</span>
@@ -229,6 +220,7 @@ export function OneRun({ name, pool }: { name: string; pool: string }) {
       {refusal && !run && (missing ? <Nothing text="Runs are forgotten some time after their end." command="quorate runs ls" /> : <Refused refusal={refusal} />)}
       {run && (
         <>
+          <Waits run={run} />
           <Progress run={run} />
           <div class="card">
             <div class="title chartname">
@@ -242,95 +234,11 @@ export function OneRun({ name, pool }: { name: string; pool: string }) {
             )}
           </div>
           <div class={selected ? 'columns halves' : ''}>
-            <Tasks tasks={tasks ?? []} which={which} selected={selected} to={to} />
-            {selected && <Output key={selected} path={path} pool={pool} task={selected} run={name} />}
+            <Tasks run={run} tasks={tasks ?? []} which={which} selected={selected} to={to} />
+            {selected && <OneTask key={selected} run={run} number={selected} hasClient={testRun.test(name) || execRun.test(name)} />}
           </div>
         </>
       )}
     </Page>
   )
-}
-
-const choices: Record<string, { title: string; has: (task: Task) => boolean; empty: string }> = {
-  problems: { title: 'Problems', has: (task) => task.state === 'ended' && (task.flaky || isBroken(task)), empty: 'No task has failed.' },
-  running: { title: 'Running', has: (task) => task.state === 'running', empty: 'No task is running.' },
-  all: { title: 'All', has: () => true, empty: 'There are no tasks.' },
-}
-
-function Tasks({ tasks, which, selected, to }: { tasks: Task[]; which: string; selected: number | null; to: (change: Record<string, string>) => void }) {
-  const choice = choices[which] ?? choices.all!
-  const rows = useMemo(() => tasks.filter(choice.has), [tasks, choice])
-  return (
-    <div>
-      <Section
-        title="Tasks"
-        note={count(rows.length)}
-        aside={
-          <div class="choice small" role="group" aria-label="Tasks">
-            {Object.entries(choices).map(([value, { title }]) => <button key={value} aria-pressed={which === value} onClick={() => to({ show: value, task: '' })}>{title}</button>)}
-          </div>
-        }
-      />
-      <Table
-        label="Tasks"
-        rows={rows}
-        keyOf={(task) => String(task.task)}
-        selected={(task) => task.task === selected}
-        empty={choice.empty}
-        columns={[
-          { title: 'Result', class: 'narrow', cell: (task) => <Verdict task={task} /> },
-          { title: 'Task', class: 'grow', cell: (task) => <button class="plain mono cut" onClick={() => to({ task: String(task.task) })}>{task.name}</button> },
-          { title: 'Worker', wide: true, class: 'spare', cell: (task) => <span class="second">{task.worker ?? ''}</span> },
-          { title: 'Took', number: true, cell: (task) => (task.state === 'ended' ? exact(task.duration_ms) : '') },
-        ]}
-      />
-    </div>
-  )
-}
-
-/** Tests take fractions of a second. */
-const exact = (millis: number | undefined) => (millis !== undefined && millis < 10_000 ? `${(millis / 1000).toFixed(2)} s` : duration(millis))
-
-function Verdict({ task }: { task: Task }) {
-  if (task.state !== 'ended') return <span class="second">{task.state}</span>
-  if (task.flaky) return <span class="tag warnb">flaky</span>
-  const shown = task.verdict.replaceAll('_', ' ')
-  return isBroken(task) ? <span class="tag badb">{shown}</span> : <span class="second">{shown}</span>
-}
-
-function Output({ path, pool, task: number, run }: { path: string; pool: string; task: number; run: string }) {
-  const { data, refusal } = useFetched<{ tasks: Task[] }>(
-    (signal) => ask(`${path}/tasks`, { query: { pool, details: true, after: number - 1, limit: 1 }, signal }), 2 * every, [path, pool, number])
-  const task = data?.tasks.find((each) => each.task === number)
-  const attempts = task ? [...(task.others ?? []), task] : []
-  return (
-    <section aria-label="Output">
-      <Section title="Output" note={<span class="mono">{task?.name}</span>} />
-      {refusal && !data && <Refused refusal={refusal} />}
-      {task && (
-        <div class="card output">
-          {attempts.map((attempt, i) => (
-            <div key={i}>
-              <p class="second">
-                {isBroken(attempt) ? <Bad>{attempt.verdict.replaceAll('_', ' ')}</Bad> : task.state === 'ended' || i < attempts.length - 1 ? attempt.verdict : task.state}
-                {attempt.worker && ` on ${attempt.worker}`}{attempt.duration_ms !== undefined && `, ${exact(attempt.duration_ms)}`}
-                {attempt.code ? `, exit code ${attempt.code}` : ''}
-                {task.flaky && i === attempts.length - 1 && <Warn>, so it is flaky</Warn>}
-              </p>
-              <Text attempt={attempt} />
-            </div>
-          ))}
-          {(task.output_size ?? 0) > (task.output?.length ?? 0) && task.output && (
-            <p class="second">The cluster has a part of {text(bytes(task.output_size))}. All of it: <code>quorate test output {quoted(task.name)} {quoted(run)}</code></p>
-          )}
-        </div>
-      )}
-    </section>
-  )
-}
-
-function Text({ attempt }: { attempt: Attempt }) {
-  const shown = attempt.output ?? attempt.message
-  if (shown) return <pre tabIndex={0}>{shown.trimEnd()}</pre>
-  return isBroken(attempt) ? <p class="second">It has written nothing.</p> : null
 }

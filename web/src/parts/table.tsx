@@ -92,11 +92,13 @@ export function Table<Row>({ label, columns, rows, keyOf, selected, total, onEnd
 }
 
 /** The field that / focuses. It answers while somebody types. */
-export function Filter({ value, onChange, placeholder, note }: {
+export function Filter({ value, onChange, placeholder, note, children }: {
   value: string
   onChange: (value: string) => void
   placeholder: string
   note?: ComponentChildren
+  /** More filters. */
+  children?: ComponentChildren
 }) {
   return (
     <div class="filter">
@@ -114,6 +116,7 @@ export function Filter({ value, onChange, placeholder, note }: {
         />
         <kbd>/</kbd>
       </label>
+      {children}
       <span>{note}</span>
     </div>
   )

@@ -1,14 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-import { useMemo, useRef, useState } from 'preact/hooks'
+import { signal, type Signal } from '@preact/signals'
+import { useMemo, useState } from 'preact/hooks'
 import { ask, inPath } from '../api'
-import { bytes, count, duration, moment, plural, quoted, text, unknown } from '../format'
+import { valueWord } from '../commands'
+import { bytes, count, duration, moment, plural, quoted, short, text, unknown, type Maybe, type Quantity } from '../format'
 import { Act, type Action } from '../parts/action'
+import { Chart } from '../parts/chart'
 import { Nothing, Refused } from '../parts/empty'
 import { Fact } from '../parts/fact'
 import { useFetched } from '../parts/fetched'
+import { Overlay } from '../parts/overlays'
 import { Bad, Page, Section, Warn } from '../parts/page'
+import { extended, lineIn, type Series } from '../parts/series'
 import { Filter, Table } from '../parts/table'
-import { filter, go, link, route } from '../router'
+import { filter, link, route } from '../router'
 
 interface Counts {
   waiting: number
@@ -23,40 +28,56 @@ interface Row extends Counts {
   name: string
   paused: boolean
 }
-interface Rates {
-  in: number | null
-  out: number | null
-}
 
 const every = 2000
 
 export default function Queues() {
-  return route.value.name ? <OneQueue name={route.value.name} /> : <AllQueues />
+  return route.value.name ? <OneQueue key={route.value.name} name={route.value.name} /> : <AllQueues />
 }
 
-/** Messages per second, from two looks at what only grows. */
-function useRates(rows: (Counts & { name: string })[] | undefined): Map<string, Rates> {
-  const before = useRef({ at: 0, rows: new Map<string, Counts>() })
-  return useMemo(() => {
-    const rates = new Map<string, Rates>()
-    if (!rows) return rates
-    const now = Date.now()
-    const seconds = (now - before.current.at) / 1000
-    for (const row of rows) {
-      const old = before.current.rows.get(row.name)
-      const rate = (name: 'produced' | 'acknowledged') => (old && row[name] >= old[name] ? Math.round((row[name] - old[name]) / seconds) : null)
-      rates.set(row.name, { in: rate('produced'), out: rate('acknowledged') })
-    }
-    before.current = { at: now, rows: new Map(rows.map((row) => [row.name, row])) }
-    return rates
-  }, [rows])
+interface Seen {
+  at: number
+  counts: Counts
+  series: Series<'ready' | 'inFlight' | 'in' | 'out'>
+}
+
+/** What any view has shown of the queues since the page was loaded. */
+const allSeen = new Map<string, Seen>()
+
+/** Rates are messages per second, from two looks at what only grows. */
+function remember(name: string, counts: Counts) {
+  const before = allSeen.get(name)
+  const at = Date.now()
+  const span = at - (before?.at ?? 0)
+  // A second look right after an action would make one message a high rate.
+  const isEarly = span < every / 2
+  const rate = (of: 'produced' | 'acknowledged', line: 'in' | 'out') =>
+    isEarly ? before!.series.points[line].at(-1) : before && span < 5 * every && counts[of] >= before.counts[of] ? (1000 * (counts[of] - before.counts[of])) / span : null
+  const series = extended(before?.series, every, { ready: counts.waiting, inFlight: counts.in_flight, in: rate('produced', 'in'), out: rate('acknowledged', 'out') })
+  allSeen.set(name, isEarly ? { ...before!, series } : { at, counts, series })
+}
+
+/** One message in two seconds is not 0 or 1. */
+const rounded = (value: Maybe) => (value && value < 9.95 && !Number.isInteger(value) ? value.toFixed(1) : count(value))
+const rateOf = (name: string, line: 'in' | 'out') => rounded(allSeen.get(name)?.series.points[line].at(-1))
+
+function Charts({ series }: Seen) {
+  const numbers = { format: (value: number | null): Quantity => [rounded(value), ''], label: short }
+  return (
+    <div class="card charts low four">
+      <Chart {...lineIn(series, 'ready')} {...numbers} title="Ready" brief="Ready" />
+      <Chart {...lineIn(series, 'inFlight')} {...numbers} title="In flight" brief="In flight" />
+      <Chart {...lineIn(series, 'in')} {...numbers} title="In per second" brief="In/s" />
+      <Chart {...lineIn(series, 'out')} {...numbers} title="Done per second" brief="Done/s" />
+    </div>
+  )
 }
 
 function AllQueues() {
   const prefix = route.value.query.get('prefix') ?? ''
   const { data, refusal } = useFetched<{ queues: Row[]; more: boolean }>(
     (signal) => ask('/v1/queues', { query: { prefix }, signal }), every, [prefix])
-  const rates = useRates(data?.queues)
+  useMemo(() => data?.queues.forEach((row) => remember(row.name, row)), [data])
   const rows = useMemo(() => [...(data?.queues ?? [])].sort((a, b) => b.dead - a.dead || b.waiting - a.waiting), [data])
   const dead = rows.filter((row) => row.dead)
   const sum = (name: keyof Counts) => rows.reduce((all, row) => all + row[name], 0)
@@ -91,8 +112,8 @@ function AllQueues() {
             { title: 'In flight', number: true, cell: (row) => count(row.in_flight) },
             { title: 'Delayed', number: true, wide: true, class: 'spare', cell: (row) => count(row.delayed) },
             { title: 'Dead', number: true, cell: (row) => (row.dead ? <b class="warn">{count(row.dead)}</b> : <span class="faint">0</span>) },
-            { title: 'In per second', number: true, wide: true, cell: (row) => count(rates.get(row.name)?.in) },
-            { title: 'Done per second', number: true, wide: true, cell: (row) => count(rates.get(row.name)?.out) },
+            { title: 'In per second', number: true, wide: true, cell: (row) => rateOf(row.name, 'in') },
+            { title: 'Done per second', number: true, wide: true, cell: (row) => rateOf(row.name, 'out') },
             { title: 'Size', number: true, wide: true, class: 'spare', cell: (row) => text(bytes(row.bytes)) },
           ]}
         />
@@ -115,12 +136,40 @@ interface Message {
   body?: string
   body_base64?: string
   key?: string
+  headers?: Record<string, string>
   priority: number
   deliveries: number
   produced_at_ms: number
 }
 
 const noted = (key: string) => ({ 'Idempotency-Key': key })
+
+function sending(name: string, again: () => void): Action {
+  const body = signal('')
+  const options = { key: signal(''), priority: signal(''), delay: signal('') }
+  const given = () => Object.entries(options).filter(([, { value }]) => value).map(([flag, { value }]) => [flag, value] as const)
+  const field = (title: string, of: Signal<string>, placeholder: string) => (
+    <label class="field">{title}<input value={of.value} placeholder={placeholder} onInput={(event) => (of.value = event.currentTarget.value)} spellcheck={false} /></label>
+  )
+  return {
+    title: 'Send a message',
+    verb: 'Send the message',
+    fields: () => (
+      <>
+        <label class="field">Body<textarea rows={4} value={body.value} onInput={(event) => (body.value = event.currentTarget.value)} autofocus spellcheck={false} /></label>
+        {field('Key', options.key, 'messages of one key come in order')}
+        {field('Priority', options.priority, '0 to 9; empty: 0')}
+        {field('Delay', options.delay, '10m; empty: none')}
+      </>
+    ),
+    command: () => `quorate queue produce ${quoted(name)} ${valueWord(body.value)}${given().map(([flag, value]) => ` --${flag} ${quoted(value)}`).join('')}`,
+    run: async (key) => {
+      const { ids } = await ask<{ ids: number[] }>(`/v1/queues/${inPath(name)}/messages`, { method: 'POST', query: Object.fromEntries(given()), body: body.value, headers: noted(key) })
+      again()
+      return `Message ${ids[0]} was sent.`
+    },
+  }
+}
 
 function actions(name: string, info: Info, again: () => void): Record<'redrive' | 'purge' | 'purgeDead' | 'pause', Action> {
   const path = `/v1/queues/${inPath(name)}`
@@ -169,8 +218,7 @@ function OneQueue({ name }: { name: string }) {
   const { data: info, refusal, again } = useFetched<Info>((signal) => ask(path, { signal }), every, [name])
   const shown = route.value.query.get('show') ?? (info?.dead ? 'dead' : 'active')
   const dead = shown === 'dead'
-  const rows = useMemo(() => info && [{ ...info, name }], [info])
-  const rate = useRates(rows ?? undefined).get(name)
+  useMemo(() => info && remember(name, info), [info])
   const act = info && actions(name, info, again)
   const missing = refusal?.code === 'not_found'
   return (
@@ -180,6 +228,7 @@ function OneQueue({ name }: { name: string }) {
       command={dead ? `quorate queue peek ${quoted(name)} --dead` : `quorate queue info ${quoted(name)}`}
       aside={act && info && (
         <>
+          <Act of={sending(name, again)} />
           <Act of={act.redrive} disabled={!info.dead && ''} />
           <Act of={act.pause} />
           <Act of={dead ? act.purgeDead : act.purge} />
@@ -195,13 +244,12 @@ function OneQueue({ name }: { name: string }) {
       {missing && <Nothing text="A queue is made by its first message." command={`quorate queue produce ${quoted(name)} hello`} />}
       {info && (
         <>
+          <Charts {...allSeen.get(name)!} />
           <dl class="card facts">
             <Fact title="Ready" value={count(info.waiting)} />
             <Fact title="In flight" value={count(info.in_flight)} />
             <Fact title="Delayed" value={count(info.delayed)} />
             <Fact title="Dead" value={count(info.dead)} warn={info.dead > 0} />
-            <Fact title="In per second" value={count(rate?.in)} />
-            <Fact title="Done per second" value={count(rate?.out)} />
             <Fact title="Oldest message" value={info.oldest_age_ms ? duration(info.oldest_age_ms) : unknown} />
             <Fact title="Size" value={text(bytes(info.bytes))} />
             <Fact title="Time to acknowledge" value={duration(info.settings.lease_ms)} />
@@ -247,11 +295,21 @@ function Partitions({ name }: { name: string }) {
   )
 }
 
+/** A search reads so many messages at most, as does somebody who scrolls. */
+const messagesMax = 5000
+
+const bodyOf = (message: Message) => message.body ?? `(binary) ${message.body_base64}`
+const textsOf = (message: Message) => [message.body, message.key, ...Object.entries(message.headers ?? {}).flat()]
+
 function Messages({ name, dead }: { name: string; dead: boolean }) {
-  const [limit, setLimit] = useState(100)
+  const [scrolled, setScrolled] = useState(100)
+  const [opened, open] = useState<Message | null>(null)
+  const sought = route.value.query.get('find') ?? ''
+  const limit = sought ? messagesMax : scrolled
   const { data, refusal } = useFetched<{ messages: Message[]; more: boolean }>(
-    (signal) => ask(`/v1/queues/${inPath(name)}/messages`, { query: { dead: dead || undefined, limit }, signal }), every, [name, dead, limit])
-  const choose = (show: string) => go(link('queues', name, { show }), true)
+    (signal) => ask(`/v1/queues/${inPath(name)}/messages`, { query: { dead: dead || undefined, limit }, signal }), sought ? 5 * every : every, [name, dead, limit])
+  const rows = useMemo(() => data?.messages.filter((message) => !sought || textsOf(message).some((each) => each?.toLowerCase().includes(sought.toLowerCase()))) ?? [], [data, sought])
+  const searched = data && `${data.more ? 'the oldest ' : ''}${plural(data.messages.length, 'message')}`
   return (
     <>
       <Section
@@ -259,22 +317,23 @@ function Messages({ name, dead }: { name: string; dead: boolean }) {
         note="oldest first; showing them does not deliver them"
         aside={
           <div class="choice" role="group" aria-label="Messages">
-            <button aria-pressed={!dead} onClick={() => choose('active')}>Active</button>
-            <button aria-pressed={dead} onClick={() => choose('dead')}>Dead</button>
+            <button aria-pressed={!dead} onClick={() => filter('show', 'active')}>Active</button>
+            <button aria-pressed={dead} onClick={() => filter('show', 'dead')}>Dead</button>
           </div>
         }
       />
+      <Filter value={sought} onChange={(value) => filter('find', value)} placeholder="Find in body, key or headers" note={sought && data && `${count(rows.length)} of ${searched}`} />
       {refusal && !data && <Refused refusal={refusal} />}
       {data && (
         <Table
           label="Messages"
-          rows={data.messages}
+          rows={rows}
           keyOf={(message) => String(message.id)}
-          empty={dead ? 'No message is dead.' : 'There are no messages.'}
-          onEnd={data.more && limit < 5000 ? () => setLimit((before) => (before === data.messages.length ? before + 200 : before)) : undefined}
+          empty={sought && data.messages.length ? `It is not in ${searched}.` : dead ? 'No message is dead.' : 'There are no messages.'}
+          onEnd={data.more && limit < messagesMax ? () => setScrolled((before) => (before === data.messages.length ? before + 200 : before)) : undefined}
           columns={[
             { title: 'Number', number: true, class: 'narrow', cell: (message) => count(message.id) },
-            { title: 'Body', class: 'grow', cell: (message) => <span class="mono cut">{message.body ?? `(binary) ${message.body_base64}`}</span> },
+            { title: 'Body', class: 'grow', cell: (message) => <button class="plain mono cut" onClick={() => open(message)}>{bodyOf(message).slice(0, 300) || '(empty)'}</button> },
             { title: 'Key', wide: true, cell: (message) => <span class="mono">{message.key ?? ''}</span> },
             { title: 'State', wide: true, cell: (message) => message.state.replace('_', ' ') },
             { title: 'Deliveries', number: true, cell: (message) => count(message.deliveries) },
@@ -282,6 +341,24 @@ function Messages({ name, dead }: { name: string; dead: boolean }) {
           ]}
         />
       )}
+      {opened && <OneMessage message={opened} close={() => open(null)} />}
     </>
+  )
+}
+
+function OneMessage({ message, close }: { message: Message; close: () => void }) {
+  const facts = [
+    ['State', message.state.replace('_', ' ')], ['Sent', moment(message.produced_at_ms)], ['Key', message.key], ['Priority', message.priority], ['Deliveries', message.deliveries],
+    ...Object.entries(message.headers ?? {}).map(([name, value]) => ['Header', `${name}: ${value}`]),
+  ]
+  return (
+    <Overlay label={`Message ${message.id}`} close={close}>
+      <div class="panel key message">
+        <h2>Message {message.id}</h2>
+        <dl>{facts.filter(([, value]) => value !== undefined).flatMap(([title, value], i) => [<dt key={i}>{title}</dt>, <dd key={`of ${i}`}>{value}</dd>])}</dl>
+        <pre class="value" tabIndex={0} aria-label="Body">{bodyOf(message)}</pre>
+      </div>
+      <footer><button class="button" onClick={close} autofocus>Close</button></footer>
+    </Overlay>
   )
 }
