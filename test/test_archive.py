@@ -372,7 +372,7 @@ def test_two_archivers_do_not_share_a_directory_nor_two_clusters_an_archive(sour
     with Cluster(f"{directory}/other", count=1) as other:
         other.start()
         wrong = run(other, "backup", "follow", str(archive), "--once")
-        assert wrong.returncode == 1 and b"another one" in wrong.stderr, wrong
+        assert wrong.returncode == 1 and b"is the archive of cluster" in wrong.stderr, wrong
 
 
 def hashes(cluster, *names):

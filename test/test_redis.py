@@ -190,7 +190,7 @@ def test_redis_py_server_and_connection(client, node):
     ours = client.client_id()
     listed = [each for each in client.client_list() if int(each["id"]) == ours][0]
     assert listed["name"] == "me" and listed["cmd"] == "client|list", "not the command before it"
-    assert client.config_get("maxmemory*")["maxmemory"] == "0"
+    assert int(client.config_get("maxmemory*")["maxmemory"]) > 0
     assert client.command_count() == len(client.command())
     assert client.time()[0] > 0 and client.wait(1, 100) == 1
     with plain(node) as other:

@@ -212,6 +212,7 @@ http::ClusterStatus NodeAdmin::status() {
   status.node = parts_.node.id();
   status.version = kVersion;
   status.identity = identity();
+  status.cluster_id = parts_.node.identity().cluster_id;
   const meta::Map* known = map();
   status.generation = known == nullptr ? 0 : known->generation;
   status.partitions = parts_.node.identity().partitions;

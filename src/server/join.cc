@@ -65,7 +65,7 @@ Result<json::object> learn(const client::Answer& answer, Config& config) {
   if (error || !body.is_object()) {
     return odd;
   }
-  const json::value* cluster = body.get_object().if_contains("cluster");
+  const json::value* cluster = body.get_object().if_contains("cluster_id");
   const json::value* groups = body.get_object().if_contains("groups");
   if (cluster == nullptr || !cluster->is_string() || groups == nullptr || !groups->is_array() ||
       groups->get_array().size() < 2) {

@@ -21,7 +21,7 @@ namespace json = boost::json;
 using service::FieldInfo;
 using service::FieldType;
 
-// Larger values are the subject of the tests of each protocol.
+// The tests of each protocol cover larger values.
 constexpr uint64_t kTriedBytesMax = 1024 * 1024;
 
 bool has_limit(const FieldInfo& field) {

@@ -68,6 +68,7 @@ struct ClusterStatus {
   NodeId node;  // who answers
   std::string version = {};
   std::string identity = {};  // of the cluster; empty while this node does not know it
+  uint64_t cluster_id = 0;    // the setting `cluster.id`, which a node that joins must share
   uint64_t generation = 0;    // of the cluster's map
   NodeId meta_leader;
   uint32_t replication = 0;

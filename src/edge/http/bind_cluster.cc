@@ -65,7 +65,8 @@ void write_group(const GroupStatus& group, JsonWriter& json) {
 
 void write_status(const ClusterStatus& status, JsonWriter& json) {
   json.field("node", status.node.value()).field("version", status.version);
-  json.field("cluster", status.identity).field("generation", status.generation);
+  json.field("cluster", status.identity).field("cluster_id", std::to_string(status.cluster_id));
+  json.field("generation", status.generation);
   json.field("leader", status.meta_leader.value()).field("replication", status.replication);
   json.field("partitions", status.partitions);
   json.field("uptime_seconds", status.uptime.millis() / 1000).field("ready", status.ready);
