@@ -163,7 +163,9 @@ def test_arguments_and_values_keep_their_types(executor):
     given = (datetime.datetime(2026, 1, 2, 3, 4, 5, 6, datetime.timezone.utc), datetime.date.max,
              datetime.time(1, 2), datetime.timedelta(-1, 2, 3), decimal.Decimal("1.10"), b"\xff",
              uuid.UUID(int=7), pathlib.Path("a/b"), {1: (2,), (3, 4): {5}}, frozenset([1]), 2 ** 80,
-             {"$date": "no date"}, {"$input": 0}, "caf\udce9", float("inf"), None, True, [], {})
+             {"$date": "no date"}, {"$input": 0}, "caf\udce9", float("inf"), None, True, [], {},
+             datetime.datetime(2026, 10, 25, 2, 30, fold=1), datetime.time(2, 30, fold=1))
+    assert echo.submit(**{"$dict": [["a", 1]]}).result(WITHIN) == ((), {"$dict": [["a", 1]]})
     assert repr(echo.submit(*given, self=1).result(WITHIN)) == repr((given, {"self": 1}))
     with pytest.raises(TypeError, match="a Declined cannot be an argument"):
         echo.submit([Declined("visa", 51)])
@@ -206,6 +208,14 @@ def test_exceptions_of_other_programs_survive_the_way(code, pickled):
     assert type(error) is caught.type or (not pickled and ("yaml" in code or "urllib" in code))
     for name in ("errno", "filename2", "returncode", "code", "lineno", "pos"):
         assert getattr(error, name, None) == getattr(caught.value, name, None), name
+
+
+@pytest.mark.parametrize("pickled", [False, True])
+def test_a_group_of_exceptions_keeps_its_members(pickled):
+    group = ExceptionGroup("all", [KeyError(1), ExceptionGroup("some", [Declined("visa", 51)])])
+    sent = values.encode_error(group, pickled)
+    error = values.decode_error(sent, pickled, "there", quorate.TaskFailed("unknown"))
+    assert repr(error) == repr(group) and error.exceptions[1].exceptions[0].code == 51
 
 
 class Bomb:
@@ -352,16 +362,105 @@ if __name__ == "__main__":
 """
 
 
-def test_a_program_needs_one_other_line(shared, tmp_path):
+DEFINITIONS = """
+import abc, concurrent.futures, dataclasses, enum, functools, quorate, threading, typing
+
+RATE, seen = 1, []
+
+class Priced(abc.ABC):
+    made = 0
+    def price(self):
+        seen.append(self)
+        return RATE
+
+class Item(Priced, typing.Generic[typing.AnyStr]):
+    pass
+
+class Refused(Priced, Exception):
+    pass
+
+class Color(enum.Enum):
+    RED = 1
+    def price(self):
+        return RATE
+
+@dataclasses.dataclass(slots=True)
+class Point:
+    x: int
+
+class Pair(typing.NamedTuple):
+    x: int
+
+@functools.lru_cache(maxsize=None)
+def fibonacci(n):
+    return n if n < 2 else fibonacci(n - 1) + fibonacci(n - 2)
+
+def make(point):
+    Priced.made += 1
+    item = Item()
+    seen.append(threading.Lock())
+    return item, Color.RED, [Point(point.x), Pair(2), Item, make, fibonacci]
+
+def refuse():
+    raise Refused()
+
+with EXECUTOR as executor:
+    made, refused = executor.submit(make, Point(1)), executor.submit(refuse)
+    print(executor.submit(fibonacci, 80).result())
+    print(repr(executor.submit(abs, threading.Lock()).exception()))
+item, color, others = made.result()
+RATE = 2
+print(Priced.made, item.price(), refused.exception().price(), color.price(), len(seen))
+print(type(item) is Item, others == [Point(1), Pair(2), Item, make, fibonacci])
+"""
+
+
+@pytest.mark.parametrize("program, end", [(PROGRAM, "Root(value=3.0)\n"),
+                                          (DEFINITIONS, "0 2 2 2 2\nTrue True\n")],
+                         ids=["calls", "definitions"])
+def test_a_program_needs_one_other_line(shared, tmp_path, program, end):
     def output_of(executor):
-        (tmp_path / "program.py").write_text(PROGRAM.replace("EXECUTOR", executor))
+        (tmp_path / "program.py").write_text(program.replace("EXECUTOR", executor))
         return subprocess.run([sys.executable, tmp_path / "program.py"], text=True, check=True,
                               stdout=subprocess.PIPE, timeout=WITHIN,
                               env={**os.environ, "PYTHONPATH": PACKAGE,
                                    "QUORATE_NODES": nodes_of(shared)[0]}).stdout
 
     expected = output_of("concurrent.futures.ProcessPoolExecutor(2)")
-    assert output_of("quorate.Executor()") == expected and expected.endswith("Root(value=3.0)\n")
+    assert output_of("quorate.Executor()") == expected and expected.endswith(end)
+
+
+def test_each_call_has_its_own_copy_of_a_class(executor):
+    class Scale:
+        factor = 1
+
+        def get(self):
+            if not hasattr(Scale, "known"):
+                Scale.known = Scale.factor
+            return Scale.known
+
+    for Scale.factor in range(5):  # more calls than processes
+        assert executor.submit(Scale().get).result(WITHIN) == Scale.factor
+    made = executor.submit(Scale)
+    passed_on = executor.submit(lambda scale: scale, made)
+    Scale.factor = 7
+    check = executor.submit(lambda a, b: (type(a) is type(b) is Scale, a.get()), made, passed_on)
+    assert check.result(WITHIN) == (True, 7) and type(passed_on.result(WITHIN)) is Scale
+    assert Scale.factor == 7 and not hasattr(Scale, "known")
+
+
+def test_what_an_executor_cannot_do_is_explained(executor):
+    main = {"__name__": "__main__", "LOCK": threading.Lock(), "pickle": pickle}
+    exec("def locked(): return LOCK.locked()\n"  # pylint: disable=exec-used
+         "def dump(): return pickle.dumps(dump)", main)
+    locked = executor.submit(main["locked"])
+    assert "locked uses the global variable LOCK" in str(locked.exception(WITHIN))
+    assert executor.submit(abs, locked).exception(WITHIN).verdict == "not_run"
+    assert "is not on the worker" in str(executor.submit(main["dump"]).exception(WITHIN))
+    with pytest.raises(pickle.UnpicklingError, match="main of the main program"):
+        values.decode_value(zlib.compress(b"c__main__\nmain\n."), may_unpickle=True)
+    with pytest.raises(TypeError, match="no max_workers"):
+        quorate.Executor(2)
 
 
 @pytest.mark.soak

@@ -34,7 +34,7 @@ from .keys import Options, only
 from .nodes import Nodes
 from .tasks import Tasks
 from .types import Text, put_bytes
-from .values import PICKLE_LABEL, summary, to_pickle
+from .values import PICKLE_LABEL, Definitions, cloudpickle, pickle_call, summary
 from .work import AFTER, BATCH, Needs, Plan, Task, TaskResult, Work, complete, shown, with_label
 
 if TYPE_CHECKING:
@@ -64,6 +64,7 @@ class Future(concurrent.futures.Future[R]):
         self._inputs = inputs
         self._needed = [*inputs, *cast(List[Future[Any]], work.needs.get("after_success", []))]
         self._encoded = b""                    # its value
+        self._definitions: Definitions = {}    # that its value may refer to
 
     def cancel(self) -> bool:
         """Asks the cluster. True only if the call has not begun and never will."""
@@ -146,6 +147,9 @@ class Executor(concurrent.futures.Executor):
     """
 
     def __init__(self, nodes: Optional[Nodes] = None, **options: Unpack[ExecutorOptions]) -> None:
+        if isinstance(nodes, int) or "max_workers" in options:
+            raise TypeError("a quorate.Executor has no max_workers: leave it out, and start each "
+                            "worker with --cpu N")
         program = pathlib.Path(sys.argv[0] if sys.argv else "").stem.strip("-_")[:40]
         self._prefix = options.pop("prefix", f"python-{program}".encode(errors="replace").decode())
         self._needs = options.pop("needs", {})
@@ -215,25 +219,35 @@ class Executor(concurrent.futures.Executor):
     def _future_of(self, function: Callable[..., Any], args: Sequence[Any],
                    kwargs: Mapping[str, Any]) -> Future[Any]:
         inputs: List[Any] = []
+        definitions: Definitions = {}
         if isinstance(function, Task):
             needs: Needs = {**self._needs, **function.needs}
             work = function.using(**needs).work(args, kwargs, inputs)
         else:
-            pickled = base64.b64encode(to_pickle((function, args, kwargs), inputs)).decode()
-            work = Work(_name_of(function), {"pickle": pickled},
+            cloudpickle()  # that it is missing is not the failure of one call
+            try:
+                pickled = pickle_call((function, args, kwargs), inputs, definitions)
+            except Exception as error:  # pylint: disable=broad-except
+                failed: Future[Any] = Future(self, Work(_name_of(function), {"pickle": ""}), [])
+                failed._work = None
+                failed.set_exception(error)
+                return failed
+            work = Work(_name_of(function), {"pickle": base64.b64encode(pickled).decode()},
                         with_label(self._needs, PICKLE_LABEL), summary(args, kwargs))
         for other in itertools.chain(inputs, *(work.needs.get(kind, ()) for kind in AFTER)):
             if not isinstance(other, Future):
                 raise TypeError(f"a call can only wait for a quorate.Future, not for {other!r}")
         if isinstance(function, Task) and any(other._is_pickled for other in inputs):
             raise TypeError(f"{function.name} takes JSON, not the value of a pickled call")
-        return Future(self, work, inputs)
+        future: Future[Any] = Future(self, work, inputs)
+        future._definitions = definitions
+        return future
 
     def _begin(self, futures: Sequence[Future[Any]]) -> None:
         with self._changed:
             if self._is_shut:
                 raise RuntimeError("cannot schedule new futures after shutdown")
-            self._unfinished.update(futures)
+            self._unfinished.update(future for future in futures if not future.done())
         self._send(futures)
 
     def _send(self, futures: Sequence[Future[Any]]) -> None:

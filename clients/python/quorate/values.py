@@ -5,10 +5,15 @@ A function that workers know by its name gets JSON, in which an object such as {
 stands for a type that JSON lacks. To decode JSON runs no code of its sender. Any other callable is
 pickled, and so are its results. To unpickle does run code of the sender, so each function here that
 decodes is told whether it may.
+
+A definition is a class or a function that a worker cannot import, such as one of the main program.
+A call carries a copy of each, under a token. The copies serve that call alone, and its result has
+only their tokens, which the client takes for the originals.
 """
 from __future__ import annotations
 
 import base64
+import builtins
 import collections
 import concurrent.futures
 import contextlib
@@ -25,8 +30,11 @@ import sys
 import traceback
 import types
 import uuid
+import weakref
 import zlib
 from typing import Any, Callable, Dict, List, Mapping, Optional, Sequence, Tuple
+
+from .errors import TaskFailed
 
 # The limit of the cluster for a call, and for a value.
 BYTES_MOST = 256 << 10
@@ -44,6 +52,20 @@ _PICKLED = b"x"
 
 # The futures among the arguments of a call, in their order. None: there must not be any.
 Inputs = Optional[List[Any]]
+# Classes and functions by their tokens.
+Definitions = Dict[str, Any]
+
+_CACHED = type(functools.lru_cache(abs))
+_GROUP: Any = getattr(builtins, "BaseExceptionGroup", ())  # since Python 3.11
+
+
+def _clock(tag: str, kind: Any) -> Tuple[str, Any, Callable[[Any], Any], Callable[[Any], Any]]:
+    """ISO 8601 cannot say that a local time is the second one of a night that repeats an hour."""
+    mark = " fold"
+    return (tag, kind, lambda value: kind.isoformat(value) + mark * value.fold,
+            lambda text: kind.fromisoformat(text.removesuffix(mark)).replace(
+                fold=int(text.endswith(mark))))
+
 
 # Tag, type, and the ways to JSON and back. A subclass comes before its base.
 _TYPES: Tuple[Tuple[str, Any, Callable[[Any], Any], Callable[[Any], Any]], ...] = (
@@ -52,9 +74,9 @@ _TYPES: Tuple[Tuple[str, Any, Callable[[Any], Any], Callable[[Any], Any]], ...] 
     ("$frozenset", frozenset, list, frozenset),
     ("$dict", dict, lambda value: [list(item) for item in value.items()], dict),
     ("$bytes", bytes, lambda value: base64.b64encode(value).decode(), base64.b64decode),
-    ("$datetime", datetime.datetime, datetime.datetime.isoformat, datetime.datetime.fromisoformat),
+    _clock("$datetime", datetime.datetime),
     ("$date", datetime.date, datetime.date.isoformat, datetime.date.fromisoformat),
-    ("$time", datetime.time, datetime.time.isoformat, datetime.time.fromisoformat),
+    _clock("$time", datetime.time),
     ("$timedelta", datetime.timedelta, lambda span: [span.days, span.seconds, span.microseconds],
      lambda parts: datetime.timedelta(*parts)),
     ("$decimal", decimal.Decimal, str, decimal.Decimal),
@@ -113,9 +135,49 @@ def cloudpickle() -> Any:
                           "pip install cloudpickle") from error
 
 
-def to_pickle(value: Any, inputs: Inputs = None) -> bytes:
+# In a client, the definitions that it has sent, in both directions. In a worker, their copies.
+_TOKENS: weakref.WeakKeyDictionary[Any, str] = weakref.WeakKeyDictionary()
+_ORIGINALS: weakref.WeakValueDictionary[str, Any] = weakref.WeakValueDictionary()
+_COPIES: weakref.WeakKeyDictionary[Any, str] = weakref.WeakKeyDictionary()
+
+
+def pickle_call(call: Tuple[Any, Sequence[Any], Mapping[str, Any]], inputs: List[Any],
+                definitions: Definitions) -> bytes:
+    """Fills `inputs` and `definitions`. The caller keeps the latter while it needs the result."""
+    try:
+        # The definitions come last, when the pickler has met them all.
+        return _pickle((call, definitions), inputs, definitions, call[0])
+    except Exception as error:
+        for function in reversed(definitions.values()):
+            _blame_global(function, error)
+        _blame_global(call[0], error)
+        raise
+
+
+def _blame_global(function: Any, error: Exception) -> None:
+    for name in function.__code__.co_names if isinstance(function, types.FunctionType) else ():
+        value = function.__globals__.get(name)
+        try:
+            _pickle(None if callable(value) else value, [], {})
+        except Exception as again:  # pylint: disable=broad-except
+            if str(again) == str(error):
+                raise pickle.PicklingError(
+                    f"{function.__qualname__} uses the global variable {name}, which cannot travel "
+                    f"({error}): move it to a module that the workers have, and use it as "
+                    f"module.{name}") from error
+
+
+def unpickle_call(data: bytes, inputs: Sequence[bytes]) -> Any:
+    call, definitions = _Unpickler(data, {}, inputs).load()
+    _COPIES.update({copy: token for token, copy in definitions.items()})
+    return call
+
+
+def _pickle(value: Any, inputs: Inputs = None, definitions: Optional[Definitions] = None,
+            called: Any = None) -> bytes:
+    """Without `definitions`, the value is a result."""
     file = io.BytesIO()
-    _pickler_class()(file, inputs).dump(value)
+    _pickler_class()(file, inputs, definitions, called).dump(value)
     return zlib.compress(file.getbuffer(), 1)
 
 
@@ -130,46 +192,96 @@ def _pickler_class() -> Any:
     class Pickler(base):  # type: ignore[misc, valid-type]
         dispatch_table = collections.ChainMap({types.CodeType: reduce_code}, base.dispatch_table)
 
-        def __init__(self, file: io.BytesIO, inputs: Inputs) -> None:
+        def __init__(self, file: io.BytesIO, inputs: Inputs, definitions: Optional[Definitions],
+                     called: Any) -> None:
             super().__init__(file)
-            self._inputs = inputs
+            self._inputs, self._definitions, self._called = inputs, definitions, called
 
-        def persistent_id(self, value: Any) -> Optional[int]:
-            is_input = isinstance(value, concurrent.futures.Future)
-            return _add_input(value, self._inputs) if is_input else None
+        def persistent_id(self, value: Any) -> Any:
+            if isinstance(value, concurrent.futures.Future):
+                # Its value will have tokens, so their definitions must travel with this call.
+                return _add_input(value, self._inputs), dict(getattr(value, "_definitions", {}))
+            if self._definitions is None and issubclass(type(value),
+                                                        (type, types.FunctionType, _CACHED)):
+                return _COPIES.get(value)
+            return None
+
+        def reducer_override(self, value: Any) -> Any:
+            if type(value) is _CACHED and (value.__module__ == "__main__"
+                                           or "<" in getattr(value, "__qualname__", "<")):
+                reduced = _cached, (value.__wrapped__, value.cache_parameters())
+            elif (reduced := super().reducer_override(value)) is NotImplemented or len(reduced) < 3:
+                return reduced  # by its name
+            elif isinstance(value, type):
+                reduced = _anew(value, *reduced)
+            # In a chain of calls, the lambda of each would otherwise travel with all later ones.
+            is_passing = (value is self._called and isinstance(value, types.FunctionType)
+                          and "<" in value.__qualname__)
+            if self._definitions is not None and not is_passing:
+                token = _TOKENS.setdefault(value, uuid.uuid4().hex)
+                self._definitions[token] = _ORIGINALS[token] = value
+            return reduced
 
     return Pickler
+
+
+def _anew(kind: type, make: Callable[..., type], args: Sequence[Any], *rest: Any) -> Any:
+    """Takes cloudpickle's identifier out of its recipe for a class. With it, a process that already
+    has the class would keep that one, and overwrite its attributes."""
+    first, second, third, members, *more, _, extra = args
+    if vars(kind).get("__slots__") and not more:  # or its instances would not fit the original
+        members = {**members, "__slots__": vars(kind)["__slots__"]}
+    return make, (first, second, third, members, *more, None, extra), *rest
+
+
+def _cached(function: Callable[..., Any], parameters: Mapping[str, Any]) -> Any:
+    return functools.lru_cache(**parameters)(function)
 
 
 def _code_of(make: Callable[..., types.CodeType], args: Sequence[Any], file: str) -> types.CodeType:
     return make(*args).replace(co_filename=file)
 
 
-def from_pickle(data: bytes, inputs: Sequence[Any] = ()) -> Any:
-    class Unpickler(pickle.Unpickler):
-        def persistent_load(self, pid: int) -> Any:
-            return inputs[pid]
+class _Unpickler(pickle.Unpickler):
+    def __init__(self, data: bytes, definitions: Mapping[str, Any],
+                 inputs: Sequence[bytes] = ()) -> None:
+        super().__init__(io.BytesIO(zlib.decompress(data)))
+        self._definitions, self._inputs = definitions, inputs
 
-    return Unpickler(io.BytesIO(zlib.decompress(data))).load()
+    def persistent_load(self, pid: Any) -> Any:
+        if not isinstance(pid, str):
+            index, definitions = pid
+            return decode_value(self._inputs[index], True, definitions)
+        if pid not in self._definitions:
+            raise pickle.UnpicklingError("the value needs a class or a function of the program "
+                                         "that has made the call")
+        return self._definitions[pid]
+
+    def find_class(self, module: str, name: str, /) -> Any:
+        if module == "__main__":  # which is another program here
+            raise pickle.UnpicklingError(f"{name} of the main program travels only by its name: "
+                                         "move it to a module that client and workers have")
+        return super().find_class(module, name)
 
 
 # ---- values -------------------------------------------------------------------------------------
 
 def encode_value(value: Any, pickled: bool) -> bytes:
-    data = to_pickle(value) if pickled else json.dumps(to_json(value)).encode()
+    data = _pickle(value) if pickled else json.dumps(to_json(value)).encode()
     if len(data) > BYTES_MOST:
         raise ValueError(f"the value of the task has {len(data)} bytes, and must have at most "
                          f"{BYTES_MOST}: store it, and return where it is")
     return data
 
 
-def decode_value(data: bytes, may_unpickle: bool) -> Any:
+def decode_value(data: bytes, may_unpickle: bool,
+                 definitions: Mapping[str, Any] = _ORIGINALS) -> Any:
     if not data.startswith(_PICKLED):
         return from_json(data)
     if not may_unpickle:
         raise pickle.UnpicklingError("the value is pickled: only a pickled call, or the Executor "
                                      "that has made it, unpickles a value")
-    return from_pickle(data)
+    return _Unpickler(data, definitions).load()
 
 
 def summary(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
@@ -192,7 +304,7 @@ class _Brief(reprlib.Repr):
             return f"<task {getattr(x, 'place', 0) or 'to come'}>"
         try:
             return super().repr1(x, level)
-        except ValueError:  # a number with more digits than Python prints
+        except Exception:  # pylint: disable=broad-except  # a number too long to print, say
             return "..."
 
 
@@ -220,6 +332,10 @@ def text_of(error: BaseException) -> str:
 
 
 def encode_error(error: BaseException, pickled: bool) -> bytes:
+    return json.dumps(_record_of(error, pickled, _TRACEBACK_MOST)).encode()
+
+
+def _record_of(error: BaseException, pickled: bool, traceback_most: int) -> Dict[str, Any]:
     """Many exceptions do not survive their own __reduce__(), because their constructors take other
     arguments than they pass on, or because they hold what cannot travel. So each also travels in
     parts: its class, and those of its arguments and attributes that can."""
@@ -233,32 +349,48 @@ def encode_error(error: BaseException, pickled: bool) -> bytes:
     forms: Dict[str, Callable[[], Any]] = {
         "parts": lambda: (kind, error.args if travels(error.args) else (text_of(error),), state),
         "whole": lambda: error if pickled else (kind, error.__reduce__()[1], state)}
+    if isinstance(error, _GROUP):
+        share = traceback_most // len(error.exceptions) + 1
+        forms = {"group": lambda: (kind, error.message, state, [
+            _record_of(each, pickled, share) for each in error.exceptions]), **forms}
     lines = traceback.format_exception(type(error), error, error.__traceback__)
-    record = {"text": text_of(error), "traceback": "".join(lines)[-_TRACEBACK_MOST:]}
+    record = {"text": text_of(error), "traceback": "".join(lines)[-traceback_most:]}
     for name, make in forms.items():
         with contextlib.suppress(Exception):
             more = {**record, name: base64.b64encode(encode_value(make(), pickled)).decode()}
             if len(json.dumps(more)) <= BYTES_MOST:
                 record = more
-    return json.dumps(record).encode()
+    return record
 
 
 def decode_error(data: bytes, may_unpickle: bool, where: str,
                  otherwise: BaseException) -> BaseException:
     """The exception of a task, with its text, or `otherwise` if its class is not known here."""
     try:
-        record = json.loads(data)
-        text, cause = record["text"], RemoteTraceback(where, record["traceback"])
+        return _error_of(json.loads(data), may_unpickle, where, otherwise)
     except (ValueError, TypeError, KeyError):
         return otherwise  # a worker in another language has a format of its own
+
+
+def _error_of(record: Mapping[str, Any], may_unpickle: bool, where: str,
+              otherwise: BaseException) -> BaseException:
+    text, cause = record["text"], RemoteTraceback(where, record["traceback"])
 
     def form(name: str) -> Any:
         return decode_value(base64.b64decode(record[name]), may_unpickle)
 
+    def group(kind: Any, message: str, state: Dict[str, Any], records: List[Any]) -> Any:
+        members = [_error_of(each, may_unpickle, where, TaskFailed(each["text"]))
+                   for each in records]
+        made = _GROUP.__new__(kind if isinstance(kind, type) else _find_class(*kind), message,
+                              members)
+        vars(made).update(state)
+        return made
+
     error = otherwise
     builds: List[Callable[[], BaseException]] = [
-        lambda: _whole(form("whole")), lambda: _assembled(*form("parts")),
-        lambda: _assembled(*form("parts"), text=text)]
+        lambda: group(*form("group")), lambda: _whole(form("whole")),
+        lambda: _assembled(*form("parts")), lambda: _assembled(*form("parts"), text=text)]
     for build in builds:
         with contextlib.suppress(Exception):
             built = build()

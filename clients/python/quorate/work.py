@@ -132,7 +132,7 @@ class Task(Generic[R]):
     def work(self, args: Sequence[Any], kwargs: Mapping[str, Any], inputs: Inputs) -> Work:
         """A call whose arguments may be futures, which are appended to `inputs`."""
         payload = {"function": self.name, "args": to_json(list(args), inputs),
-                   "kwargs": {name: to_json(value, inputs) for name, value in kwargs.items()}}
+                   "kwargs": to_json(dict(kwargs), inputs)}
         return Work(self.name, payload, with_label(self.needs, self.label), summary(args, kwargs))
 
 

@@ -8,6 +8,7 @@ import json
 import logging
 import math
 import os
+import pickle
 import queue
 import socket
 import threading
@@ -334,6 +335,9 @@ class _Functions:
             value = values.encode_value(complete(function(*args, **kwargs)), pickled)
             return Outcome("passed", value=value)
         except BaseException as error:  # pylint: disable=broad-except  # also of sys.exit()
+            if pickled and isinstance(error, pickle.PicklingError) and "__main__" in str(error):
+                error.args = (f"{error}. The main program is not on the worker: what a call gives "
+                              "to pickle or multiprocessing must be in a module that it has",)
             with contextlib.suppress(Exception):  # the task may have closed its output
                 traceback.print_exc()
             return Outcome("failed", _message_of(error), values.encode_error(error, pickled),
@@ -347,9 +351,10 @@ class _Functions:
             self._is_ready = True
 
     def _decode(self, job: _Job, pickled: bool) -> Any:
-        inputs = [values.decode_value(data, pickled) for data in job.inputs]
         if pickled:
-            return values.from_pickle(base64.b64decode(json.loads(job.payload)["pickle"]), inputs)
+            call = base64.b64decode(json.loads(job.payload)["pickle"])
+            return values.unpickle_call(call, job.inputs)
+        inputs = [values.decode_value(data, may_unpickle=False) for data in job.inputs]
         work = values.from_json(job.payload, inputs)
         if "pickle" in work:
             raise PermissionError("this worker does not accept pickled calls")
