@@ -14,6 +14,7 @@ class Project:
 
     def __init__(self, folder):
         self.folder = folder
+        self.last = None  # the process of the last run()
         self.environment = {**os.environ, "XDG_CACHE_HOME": str(folder / "cache")}
 
     def write(self, name, text):
@@ -31,8 +32,10 @@ class Project:
     def run(self, *words, code=None):
         """The results by the name of the test, as the JSON report has them."""
         report = self.folder / "report.jsonl"
-        done = self.call(*words, "--json", report)
+        at = words.index("--") if "--" in words else len(words)
+        done = self.last = self.call(*words[:at], "--json", report, *words[at:])
         assert code is None or done.returncode == code, done.stdout + done.stderr
+        assert report.exists(), done.stdout + done.stderr
         lines = report.read_text().splitlines()
         report.unlink()
         results = [json.loads(line) for line in lines]

@@ -120,6 +120,7 @@ def test_pytest_has_the_verdicts_of_one_machine(project):
     assert outcomes(there) == here
     assert len(here) == 24 and here["tests/test_a.py::test_number[3]"] == "failed"
     assert "assert 3 != 3" in there["tests/test_a.py::test_number[3]"]["detail"]
+    assert "assert 3 != 3" in project.call("output", "tests/test_a.py::test_number[3]").stdout
     again = project.run("--last-failed", code=1)
     assert set(again) == {name for name, outcome in here.items() if outcome == "failed"}
 
@@ -194,11 +195,7 @@ def distant(shared, tmp_path):
     made = Project(hidden / "project")
     made.folder.mkdir(parents=True)
     made.environment["QUORATE_NODES"] = nodes_of(shared)
-    fleet = Fleet(shared, tmp_path, 2)
-    for worker in fleet.workers:
-        worker.command = ["unshare", "--mount", "sh", "-c",
-                          'mount -t tmpfs none "$0" && exec "$@"', str(hidden), *worker.command]
-    with fleet as made.fleet:
+    with Fleet(shared, tmp_path, 2).hide(hidden) as made.fleet:
         yield made
 
 

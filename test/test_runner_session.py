@@ -60,11 +60,7 @@ def remote(project, node, tmp_path):
     fleet = Fleet(node, tmp_path, 2, "--cpu", "1")
     for worker in fleet.workers:
         worker.command = ["env", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1", *worker.command]
-        if os.geteuid() == 0:
-            worker.command = ["unshare", "--mount", "sh", "-c",
-                              'mount -t tmpfs none "$0" && exec "$@"', str(tmp_path / "hidden"),
-                              *worker.command]
-    with fleet:
+    with fleet.hide(tmp_path / "hidden") if os.geteuid() == 0 else fleet as project.fleet:
         yield project
 
 
@@ -96,19 +92,47 @@ def test_the_controller_configures_the_workers_and_judges_their_output(anywhere)
     assert done.returncode == 0 and "weight 6 of 3" in done.stdout, done.stdout
 
 
-def test_a_check_fails_if_the_output_of_a_process_is_lost(project):
-    project.write("conftest.py", COUNTING)
-    project.write("test_a.py", """
+LEAKING = """
+import pytest
+@pytest.fixture(scope="session")
+def server():
+    yield
+    raise RuntimeError("has leaked")
+"""
+
+
+def test_a_session_runs_again_if_its_process_is_lost(project):
+    project.write("conftest.py", LEAKING + COUNTING)
+    for fixture, code, said in (("", 0, "weight 6 of 3"), ("server", 1, "has leaked")):
+        project.write("test_a.py", f"""
 import os
-def test_before(): pass
+def test_before({fixture}): pass
 def test_killed_once():
-    if not os.path.exists("killed"):
-        open("killed", "w"); os.kill(os.getpid(), 9)
-def test_2(): pass
-def test_3(): pass
+    if not os.path.exists("killed{code}"):
+        open("killed{code}", "w"); os.kill(os.getpid(), 9)
+def test_after(): pass
 """)
-    done = project.call(*PYTEST)
-    assert done.returncode == 1 and "of conftest are incomplete" in done.stdout, done.stdout
+        done = project.call(*PYTEST)
+        assert done.returncode == code and said in done.stdout, done.stdout
+        assert "Repeating 1 test:" in done.stdout
+
+
+def test_a_session_runs_again_if_its_worker_is_lost(remote, tmp_path):
+    """The test has passed. Then its worker dies while the session ends."""
+    remote.write("conftest.py", f"""
+import os, pytest
+@pytest.fixture(scope="session")
+def server():
+    yield
+    if not os.path.exists("{tmp_path}/killed"):
+        open("{tmp_path}/killed", "w"); os.kill(os.getppid(), 9); os.kill(os.getpid(), 9)
+    raise RuntimeError("has leaked")
+""")
+    remote.write("test_a.py", "def test_it(server): pass\n")
+    results = remote.run(*PYTEST, code=1)
+    assert outcomes(results) == {"test_a.py::test_it": "passed", "fixtures of session 1": "failed"}
+    assert "has leaked" in results["fixtures of session 1"]["message"]
+    assert remote.call("audit").returncode == 0
 
 
 def test_a_hook_may_fail_the_session_in_the_process_of_the_tests(anywhere):
@@ -171,11 +195,50 @@ def test_shards_agree_if_a_plugin_shuffles_the_files(project):
     assert list(project.run(*PYTEST, "--shard", "1/2", code=0)) == ["test_a.py::test_it"]
 
 
-def test_the_error_of_a_pytest_that_cannot_start_on_a_worker_is_shown(remote):
-    remote.write("conftest.py", "import os\nassert 'QUORATE_WORKER' not in os.environ, 'no disk'\n")
+@pytest.mark.parametrize("file", ["conftest.py", "test_a.py"])
+def test_a_worker_on_which_pytest_is_broken_leaves_the_run(remote, tmp_path, file):
+    """The first worker that gets the file is the broken one."""
     remote.write("test_a.py", "def test_it(): pass\n")
+    remote.write(file, f"""
+import os
+def test_it(): pass
+if "QUORATE_WORKER" in os.environ and not os.path.exists("{tmp_path}/broken"):
+    open("{tmp_path}/broken", "w").write(os.environ["QUORATE_WORKER"])
+    raise OSError("no" + " disk")
+""")
+    result, = remote.run(*PYTEST, code=0).values()
+    broken = (tmp_path / "broken").read_text()
+    assert f"Without {broken}: " in remote.last.stdout and "OSError: no disk" in remote.last.stdout
+    assert result["worker"] != broken
+
+
+@pytest.mark.soak
+def test_a_worker_without_a_plugin_of_the_client_leaves_the_run(remote):
+    """The plugin is installed in a folder that git ignores."""
+    remote.write("site/ours.py", "")
+    remote.write("site/ours-1.dist-info/METADATA", "Name: ours\nVersion: 1\n")
+    remote.write("site/ours-1.dist-info/entry_points.txt", "[pytest11]\nours = ours\n")
+    remote.write(".gitignore", "site\n")
+    remote.write("test_a.py", "def test_it(): pass\n")
+    subprocess.run(["git", "init", "-q"], cwd=remote.folder, check=True)
+    remote.environment["PYTHONPATH"] = str(remote.folder / "site")
     done = remote.call(*PYTEST)
-    assert done.returncode == 1 and "no disk" in done.stdout and " on w" in done.stdout
+    assert os.geteuid() != 0 or "not the client's plugins ours" in done.stdout, done.stdout
+
+
+@pytest.mark.soak
+def test_a_cluster_sets_up_the_fixtures_of_a_module_once(remote, tmp_path):
+    for name in "abc":
+        remote.write(f"test_{name}.py", f"""
+import pytest
+@pytest.fixture(scope="module")
+def module(): open("{tmp_path}/setups", "a").write(".")
+@pytest.mark.parametrize("number", range(12))
+def test_it(module, number): pass
+""")
+    for runs in (1, 2):
+        remote.run(*PYTEST, code=0)
+        assert len((tmp_path / "setups").read_text()) == 3 * runs
 
 
 # ---- plugins that only the soak installs --------------------------------------------------------

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """quorate worker and quorate exec: commands that run on another machine as if they ran here."""
+import contextlib
 import json
 import os
 import pathlib
@@ -7,6 +8,7 @@ import platform
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import time
 
@@ -264,6 +266,30 @@ def environment_of(pid):
         return pathlib.Path(f"/proc/{pid}/environ").read_text(errors="replace")
     except OSError:
         return ""
+
+
+def test_a_task_cannot_read_the_token_of_its_worker(shared, tmp_path):
+    fleet = Fleet(shared, tmp_path, 1)
+    worker, = fleet.workers
+    secret = os.urandom(8).hex()
+    worker.command = ["env", f"QUORATE_TOKEN={secret}", f"QUORATE_PASSWORD={secret}",
+                      *worker.command]
+    with fleet:
+        family = "$$ $PPID $(cat /proc/$PPID/task/*/children)"
+        done = fleet.exec("--", "sh", "-c", f"for each in {family}; do "
+                          "cat /proc/$each/environ /proc/$each/cmdline; done | tr -d '\\0'")
+    assert "QUORATE_WORKER=w1" in done.stdout and "--lease" in done.stdout
+    assert secret not in done.stdout
+
+
+def test_idle_connections_do_not_keep_clients_from_the_output(shared, tmp_path):
+    with Fleet(shared, tmp_path, 1, "--pool", "idle") as fleet, contextlib.ExitStack() as idle:
+        assert fleet.exec("--pool", "idle", "--", "true").returncode == 0
+        host, port = fleet.get("/v1/workers?pool=idle")["workers"][0]["address"].split(":")
+        for _ in range(100):
+            idle.enter_context(socket.create_connection((host, port)))
+        done = fleet.exec("--pool", "idle", "--", "seq", "300000")  # too much for the cluster
+    assert done.stdout.split() == [str(number) for number in range(1, 300_001)]
 
 
 def test_nothing_survives_a_killed_worker_and_its_task_runs_elsewhere(fleet, tmp_path):

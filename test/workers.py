@@ -68,6 +68,14 @@ class Fleet:
             if kind is not None:
                 print(f"---- {worker.name}\n" + worker.log.read_text(errors="replace")[-4000:])
 
+    def hide(self, folder):
+        """The workers will see this folder empty, as on another machine."""
+        rights = [] if os.geteuid() == 0 else ["--map-root-user"]
+        for worker in self.workers:
+            worker.command = ["unshare", *rights, "--mount", "sh", "-c",
+                              'mount -t tmpfs none "$0" && exec "$@"', str(folder), *worker.command]
+        return self
+
     def get(self, path):
         node = self.cluster.running()[0]
         with urllib.request.urlopen(f"http://127.0.0.1:{node.http}{path}", timeout=10) as answer:

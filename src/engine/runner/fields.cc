@@ -2,11 +2,48 @@
 #include "engine/runner/fields.h"
 
 #include <boost/json/array.hpp>
+#include <boost/json/parse.hpp>
 #include <cmath>
 
 namespace quorate::runner {
 
 namespace json = boost::json;
+
+namespace {
+
+// JavaScript writes half of a surrogate pair as "\ud800", which the parser refuses.
+std::string without_lone_surrogates(std::string text) {
+  constexpr size_t kEscapeBytes = 6;
+  const auto is_half = [&text](size_t at, std::string_view digits) {
+    return at + kEscapeBytes <= text.size() && text.compare(at, 3, "\\ud") == 0 &&
+           digits.find(text[at + 3]) != std::string_view::npos;
+  };
+  for (size_t at = text.find('\\'); at != std::string::npos; at = text.find('\\', at + 2)) {
+    if (is_half(at, "89ab") && is_half(at + kEscapeBytes, "cdef")) {
+      at += kEscapeBytes;
+    } else if (is_half(at, "89abcdef")) {
+      text.replace(at, kEscapeBytes, "\\ufffd");
+    }
+  }
+  return text;
+}
+
+}  // namespace
+
+json::object object_from(std::string_view text) {
+  json::parse_options options;
+  options.allow_invalid_utf8 = true;
+  options.max_depth = 1'000;  // a report of Jest has the values that a test compared
+  boost::system::error_code error;
+  json::value value = json::parse(without_lone_surrogates(std::string(text)), error, {}, options);
+  return !error && value.is_object() ? std::move(value.get_object()) : json::object();
+}
+
+const json::object& object_of(const json::object& object, std::string_view name) {
+  static const json::object kEmpty;
+  const json::value* value = object.if_contains(name);
+  return value != nullptr && value->is_object() ? value->get_object() : kEmpty;
+}
 
 std::string text_of(const json::object& object, std::string_view name) {
   const json::value* value = object.if_contains(name);

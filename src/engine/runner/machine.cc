@@ -12,6 +12,7 @@
 
 #include "engine/runner/command_task.h"
 #include "engine/runner/program_task.h"
+#include "engine/runner/suite_task.h"
 
 namespace quorate::runner {
 namespace {
@@ -70,11 +71,16 @@ void Machine::start(const Work& work) {
   }
   const std::string obstacle = find_obstacle(work.command);
   Result<std::unique_ptr<Task>> task =
-      obstacle.empty() ? make_task(work)
+      obstacle.empty() ? start_task(work)
                        : Result<std::unique_ptr<Task>>(Status(Code::kNotFound, obstacle));
   if (!task.ok()) {
     fail(work.id, task.status().message());
     return;
+  }
+  if (options_.on_output) {
+    (*task)->copy_output_to([this, id = work.id](Stream stream, std::string_view bytes) {
+      options_.on_output(id, stream, bytes);
+    });
   }
   Slot& slot = slots_[work.slot];
   slot.task = std::move(*task);
@@ -92,9 +98,12 @@ ChildOptions Machine::child_options(const Command& command) const {
   return options;
 }
 
-Result<std::unique_ptr<Task>> Machine::make_task(const Work& work) const {
+Result<std::unique_ptr<Task>> Machine::start_task(const Work& work) const {
   ChildOptions options = child_options(work.command);
   const std::string report_path = options_.folder + "/" + std::to_string(work.id) + ".json";
+  if (work.kind == Kind::kSuite) {
+    return SuiteTask::start(std::move(options), work, report_path, on_event_, now());
+  }
   if (work.kind == Kind::kGtest) {
     options.words = ProgramTask::words_of(work, report_path);
   }
@@ -106,11 +115,6 @@ Result<std::unique_ptr<Task>> Machine::make_task(const Work& work) const {
     task = std::make_unique<ProgramTask>(std::move(*child), on_event_, work, report_path, now());
   } else {
     task = std::make_unique<CommandTask>(std::move(*child), on_event_, work, now());
-  }
-  if (options_.on_output) {
-    task->copy_output_to([this, id = work.id](Stream stream, std::string_view bytes) {
-      options_.on_output(id, stream, bytes);
-    });
   }
   return task;
 }

@@ -75,7 +75,7 @@ class Machine {
   };
 
   [[nodiscard]] ChildOptions child_options(const Command& command) const;
-  [[nodiscard]] Result<std::unique_ptr<Task>> make_task(const Work& work) const;
+  [[nodiscard]] Result<std::unique_ptr<Task>> start_task(const Work& work) const;
   void fail(uint32_t work, const std::string& why) const;
   void wait(Instant until) const;
   // True if the task is over.

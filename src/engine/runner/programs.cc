@@ -6,6 +6,7 @@
 #include <filesystem>
 
 #include "engine/runner/fields.h"
+#include "engine/runner/glob.h"
 
 namespace quorate::runner {
 
@@ -78,6 +79,12 @@ Status read_field(std::string_view name, const json::value& value, size_t line, 
     test.command.time_limit = from_seconds(value.to_number<double>());
     return Status::success();
   }
+  const bool is_junit = name == "junit" && value.is_string() && is_inner_glob(value.get_string());
+  if ((is_junit || (name == "tap" && value == true)) && test.command.adapter.empty()) {
+    test.command.adapter = name;
+    test.command.reports = is_junit ? value.get_string() : "";
+    return Status::success();
+  }
   if (name == "env" && value.is_object()) {
     for (const auto& [key, text] : value.get_object()) {
       if (!text.is_string()) {
@@ -89,7 +96,8 @@ Status read_field(std::string_view name, const json::value& value, size_t line, 
   }
   return wrong_line(line, std::string(name) +
                               " is no field, or has a wrong value; the fields are name, command, "
-                              "cwd, env, timeout (seconds) and needs");
+                              "cwd, env, timeout (seconds), needs, and either junit (files below "
+                              "cwd) or tap (true)");
 }
 
 Status read_object(std::string_view text, size_t line, Test& test) {

@@ -28,8 +28,8 @@ struct ListedCase {
 };
 [[nodiscard]] Result<std::vector<ListedCase>> read_gtest_list(std::string_view text);
 
-// Each line is a shell command, or a JSON object with name, command, cwd, env, timeout and needs.
-// Exit code 0 means passed, 77 skipped.
+// Each line is a shell command, or a JSON object with name, command, cwd, env, timeout, needs,
+// and junit or tap. Exit code 0 means passed, 77 skipped.
 [[nodiscard]] Result<Found> read_list(std::string_view text, Duration time_limit);
 
 }  // namespace quorate::runner

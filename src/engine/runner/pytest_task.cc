@@ -236,6 +236,7 @@ void PytestTask::end(Ending ending, Instant now) {
   }
   // A file that the worker never began is not to blame, unless no worker gets that far.
   const bool is_to_blame = has_begun_ || !was_ready_;
+  ended.blames_machine = !was_ready_;
   for (size_t at = 0; at < works_.size(); ++at) {
     ended.work = works_[at].id;
     ended.type = at == 0 && is_to_blame ? Event::Type::kEnded : Event::Type::kReturned;

@@ -58,6 +58,7 @@ class Controller:
         self.is_remote, self.divides = "cluster" in role, "divide" in role
         self.config = None
         self.nodes = {}
+        self.logs = []
         self.given = {"workercount": settings["workers"], "testrunuid": settings["run"],
                       "mainargv": sys.argv}
 
@@ -157,11 +158,20 @@ class Controller:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session):
+        plugins = self.config.pluginmanager
+        is_in_project = sys.prefix.startswith(f"{self.config.rootpath}/")
         start = {"inputs": self._configure_nodes(), "remote": self.is_remote,
-                 "version": pytest.__version__}
+                 "version": pytest.__version__, "prefix": sys.prefix if is_in_project else "",
+                 "plugins": [plugins.get_name(each) for each, _ in plugins.list_plugin_distinfo()]}
         root = str(self.config.rootpath) if self.config.inipath else ""
         self.pipe.send("files", files=[ascii(start), root])
-        self.pipe.receive()  # returns when all tests have ended
+        self.pipe.send("ready")
+        while self.pipe.receive()["type"] != "quit":  # the client asks which logs are missing
+            self.pipe.send("found", names=[
+                result["test"] for result, outcome, attempt in self._results()
+                if attempt is None and outcome != "failed" and "::" in result["test"]])
+            self.pipe.send("ended")
+            self.pipe.send("ready")
         with self._silence():
             is_complete = self._replay(session)
         if not is_complete:
@@ -174,33 +184,37 @@ class Controller:
         with open(os.path.join(self.folder, name), encoding="utf-8") as file:
             return [line for line in file if line.strip()]
 
-    def _replay(self, session):
-        """Returns whether the log of every worker that ran a test has arrived."""
-        logs = [json.loads(zlib.decompress(base64.b64decode(line))) for line in self._lines("logs")]
-        nodes = [self._node_of(log, number) for number, log in enumerate(logs)]
-        attempts = {}
-        for node, log in zip(nodes, logs):
-            self._call("pytest_xdist_node_collection_finished", node=node, ids=log["ids"])
-            session.testscollected = max(session.testscollected, len(log["ids"]))
-            for attempt in log["attempts"]:
-                attempts[attempt["name"], attempt["failed"]] = node, attempt["reports"]
+    def _results(self):
+        """Yields each result, its outcome, and its attempt: the number of a log, and reports."""
+        self.logs += [json.loads(zlib.decompress(base64.b64decode(line)))
+                      for line in self._lines("logs")[len(self.logs):]]
+        attempts = {(attempt["name"], attempt["failed"]): (number, attempt["reports"])
+                    for number, log in enumerate(self.logs) for attempt in log["attempts"]}
         results = [json.loads(line) for line in self._lines("results")]
         # On a cluster, a result has the client's id, whose parameters may differ from the worker's.
         names, renamed = {result["test"] for result in results}, {}
         for (name, failed), attempt in attempts.items():
             if name not in names:
                 renamed.setdefault((name.partition("[")[0], failed), []).append(attempt)
-        is_complete, tests = True, 0
         # Only the attempt that counts is replayed: a test that passed in a retry has not failed.
         for result in results:
             outcome = SUCCESSES.get(result["outcome"], "failed")
             attempt = attempts.get((result["test"], outcome == "failed"))
             others = renamed.get((result["test"].partition("[")[0], outcome == "failed"))
-            if attempt is None and others:
-                attempt = others.pop(0)
+            yield result, outcome, others.pop(0) if attempt is None and others else attempt
+
+    def _replay(self, session):
+        """Returns whether the log of every worker that ran a test has arrived."""
+        results, logs = list(self._results()), self.logs
+        nodes = [self._node_of(log, number) for number, log in enumerate(logs)]
+        for node, log in zip(nodes, logs):
+            self._call("pytest_xdist_node_collection_finished", node=node, ids=log["ids"])
+            session.testscollected = max(session.testscollected, len(log["ids"]))
+        is_complete, tests = True, 0
+        for result, outcome, attempt in results:
             tests += "::" in result["test"]
             if attempt is not None:
-                self._replay_reports(*attempt)
+                self._replay_reports(nodes[attempt[0]], attempt[1])
             elif result["outcome"] != "not run":
                 is_complete = is_complete and outcome == "failed"
                 self._replay_result(result, outcome)

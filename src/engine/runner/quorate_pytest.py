@@ -234,13 +234,24 @@ class Worker:
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_load_initial_conftests(self, early_config):
         """pytest-cov erases data files when it starts, so each process needs its own folder."""
-        if START.get("version", pytest.__version__) != pytest.__version__:
-            raise pytest.UsageError(f"quorate: this worker has pytest {pytest.__version__} in "
-                                    f"{sys.prefix}, but the client has {START['version']}")
+        self._refuse_other_environment(early_config.pluginmanager)
         if getattr(early_config.known_args_namespace, "cov_source", None):
             self.log.coverage = tempfile.mkdtemp(prefix="coverage-", dir=FOLDER)
             os.environ["COVERAGE_FILE"] = os.path.join(self.log.coverage, ".coverage")
         yield
+
+    @staticmethod
+    def _refuse_other_environment(plugins):
+        """Without one of the client's plugins, tests may be skipped or checks left out."""
+        here = f"quorate: this worker has pytest {pytest.__version__} in {sys.prefix}, but"
+        if START.get("version", pytest.__version__) != pytest.__version__:
+            raise pytest.UsageError(f"{here} the client has {START['version']}")
+        if START.get("prefix", "") not in ("", sys.prefix):
+            raise pytest.UsageError(f"{here} the client uses {START['prefix']}; a set-up command "
+                                    "in quorate-test.json can create that on the workers")
+        missing = [name for name in START.get("plugins", []) if not plugins.has_plugin(name)]
+        if missing:
+            raise pytest.UsageError(f"{here} not the client's plugins {', '.join(missing)}")
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_cmdline_main(self, config):
@@ -250,10 +261,8 @@ class Worker:
         """
         self._become_worker(config)
         outcome = yield
-        if self.status is not None and outcome.excinfo is None:
-            self.pipe.send("log", log=self.log.pack(config, list(self.names.values())))
-            if outcome.get_result() == self.status:
-                outcome.force_result(0)
+        if outcome.excinfo is None and outcome.get_result() == self.status:
+            outcome.force_result(0)
 
     @staticmethod
     def _become_worker(config):
@@ -342,6 +351,8 @@ class Worker:
         session.config.workeroutput.update(exitstatus=int(exitstatus), shouldfail=False,
                                            shouldstop=False)
         yield
+        if self.status is not None:  # pytest_unconfigure may end the process without a return
+            self.pipe.send("log", log=self.log.pack(session.config, list(self.names.values())))
 
     def _wait_for_command(self):
         if self.command is None:

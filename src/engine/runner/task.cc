@@ -32,7 +32,7 @@ bool Task::read_output(Stream stream, Instant now) {
     if (on_output_) {
       on_output_(stream, *bytes);
     }
-    take_output(*bytes, now);
+    stream == Stream::kOutput ? take_output(*bytes, now) : take_errors(*bytes, now);
   }
   return false;
 }

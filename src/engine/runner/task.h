@@ -42,6 +42,8 @@ class Task {
 
  protected:
   virtual void take_output(std::string_view bytes, Instant now) = 0;
+  // Takes the standard error, if it is separate.
+  virtual void take_errors(std::string_view bytes, Instant now) { take_output(bytes, now); }
   // Reads from messages(). Returns false at its end.
   virtual bool read_messages(Instant /*now*/) { return false; }
 

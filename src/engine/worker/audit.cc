@@ -8,7 +8,7 @@
 
 #include "base/text.h"
 #include "engine/runner/plan/words.h"
-#include "engine/worker/fleet_drive.h"
+#include "engine/worker/fleet_choice.h"
 #include "engine/worker/live_output.h"
 
 namespace quorate::cli {
@@ -125,6 +125,10 @@ Result<TestExit> show_output(const runner::Store& store, const TestOptions& opti
   if (found == past->results.end() || found->attempt.empty()) {
     return Status(Code::kNotFound,
                   "no worker has run " + options.words[0] + " in the run " + past->id);
+  }
+  if (!past->words.empty() && past->words.front() == "pytest") {
+    std::cout << found->output;  // pytest captures the output, so the worker has no more of it
+    return TestExit::kPassed;
   }
   const Result<client::Options> cluster = cluster_of_run(options, *past);
   RETURN_IF_ERROR(cluster);

@@ -200,8 +200,12 @@ Status Calls::give_back(const std::string& pool, const std::vector<std::string>&
                         const std::string& why_unfit) {
   json::object body = {{"pool", pool}, {"attempts", texts(attempts)}};
   if (!why_unfit.empty()) {
+    std::string reason = why_unfit.substr(0, kReasonBytesMost);
+    for (int cuts = 0; cuts < 3 && !is_utf8(reason); ++cuts) {
+      reason.pop_back();  // the part of a character
+    }
     body["unfit"] = true;
-    body["reason"] = why_unfit.substr(0, kReasonBytesMost);
+    body["reason"] = is_utf8(reason) ? reason : "its error is not UTF-8";
   }
   return post("/v1/attempts/return", body);
 }
@@ -297,11 +301,12 @@ Result<std::vector<runner::WorkerState>> Calls::workers(const std::string& pool)
   return read_workers(*said);
 }
 
-Result<std::vector<std::string>> Calls::unfit_workers(const NewRun& run) {
+Result<Unfit> Calls::unfit_workers(const NewRun& run) {
   const Result<json::object> said =
       send({.target = path_of(run, "") + query_of(run), .idempotent = true});
   RETURN_IF_ERROR(said);
-  return runner::texts_of(array_of(*said, "unfit"));
+  return Unfit{std::to_string(whole_of(*said, "number")),
+               runner::texts_of(array_of(*said, "unfit"))};
 }
 
 Result<Audit> Calls::audit(const NewRun& run) {

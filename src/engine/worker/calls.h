@@ -58,6 +58,7 @@ struct TaskResult {
   std::string message = {};
   std::string output = {};  // packed
   uint64_t output_size = 0;
+  std::string whole_records = {};  // see pack_records(); they stay on the worker
 };
 
 struct Beaten {
@@ -98,6 +99,12 @@ struct RunEvents {
   std::vector<std::string> addresses;  // of the workers of these tasks, in the same order
   uint64_t last = 0;                   // continue after this
   bool has_ended = false;
+};
+
+// The workers that lack what a run needs.
+struct Unfit {
+  std::string run;                   // its number
+  std::vector<std::string> workers;  // with the reason: "build-4: there is no /src"
 };
 
 struct Audit {
@@ -164,8 +171,7 @@ class Calls {
   // Returns where the worker of the task serves its whole output, or nothing if it is gone.
   [[nodiscard]] Result<std::string> address_of_output(const NewRun& run, runner::TaskPosition task);
   [[nodiscard]] Result<std::vector<runner::WorkerState>> workers(const std::string& pool);
-  // Returns the workers that lack what the run needs, with the reason: "build-4: there is no /src".
-  [[nodiscard]] Result<std::vector<std::string>> unfit_workers(const NewRun& run);
+  [[nodiscard]] Result<Unfit> unfit_workers(const NewRun& run);
   [[nodiscard]] Result<Audit> audit(const NewRun& run);
   [[nodiscard]] Result<std::vector<TestHistory>> history(const std::string& pool,
                                                          const std::string& suite, bool flaky);

@@ -41,13 +41,15 @@ class Drive {
     } else {
       display_.open();
     }
-    for (start_all(); !run_.is_over(); start_all()) {
-      step();
-    }
-    machine_.quit();
-    while (!machine_.is_idle()) {
-      step();
-    }
+    do {
+      for (start_all(); !run_.is_over(); start_all()) {
+        step();
+      }
+      machine_.quit();
+      while (!machine_.is_idle()) {
+        step();
+      }
+    } while (repeat_unconfirmed());
     run_.record_rest();
     close_pytest();
     const Instant end = Machine::now();
@@ -74,6 +76,24 @@ class Drive {
       machine_.open_pytest(slot, command);
     }
     return std::nullopt;
+  }
+
+  // Returns whether tests must run again, because their process was lost before its session ended.
+  bool repeat_unconfirmed() {
+    if (!controller_ || exit_ != TestExit::kPassed || exit_of(run_) != TestExit::kPassed) {
+      return false;
+    }
+    const std::vector<std::string> tests = controller_->find_unconfirmed(run_.ledger());
+    if (tests.empty()) {
+      return false;
+    }
+    if (++repetitions_ > runner::kRepetitionsMost) {
+      run_.add_result(std::string(runner::kPytestSession), runner::loss_of_session(tests.size()));
+      return false;
+    }
+    display_.print(runner::repetition_in_words(tests.size()));
+    run_.repeat_tests(tests);
+    return true;
   }
 
   void close_pytest() {
@@ -202,6 +222,7 @@ class Drive {
   Instant deadline_;
   Instant kill_at_ = Instant::never();  // of processes that were asked to end
   TestExit exit_ = TestExit::kPassed;
+  int repetitions_ = 0;
   bool has_files_ = false;
   bool has_stopped_ = false;
 };

@@ -15,28 +15,17 @@ namespace quorate::tasks {
 namespace {
 
 constexpr std::string_view kContents = "contents ";
-constexpr std::string_view kRefused = "error ";
 constexpr std::string_view kEnded = "ended ";
 // Fixtures may take long to end. A worker that does not even accept a connection is gone.
 constexpr Duration kForSessions = Duration::seconds(5);
 constexpr int kWaitsForSessions = 8;
+constexpr Duration kForFiles = Duration::seconds(30);
 constexpr size_t kMessageBytes = 4 * 1024 * 1024;
 constexpr int kTriesMost = 20;
 constexpr Duration kPause = Duration::millis(300);
 constexpr Duration kBetweenLooks = Duration::seconds(5);
 // A worker may copy a large project before it responds.
 constexpr Duration kPatience = Duration::seconds(120);
-
-Result<std::string> ask(const KeyedStream& worker, std::string_view message) {
-  if (!worker.send(message)) {
-    return Status(Code::kUnavailable, "the connection was lost");
-  }
-  Result<std::string> answer = worker.receive();
-  if (answer.ok() && answer->starts_with(kRefused)) {
-    return Status(Code::kInternal, answer->substr(kRefused.size()));
-  }
-  return answer;
-}
 
 }  // namespace
 
@@ -95,6 +84,23 @@ SessionEnds FileSender::end_sessions() {
   return ends;
 }
 
+void FileSender::collect(Collector& collector) {
+  std::unique_lock lock(mutex_);
+  const std::set<std::string> addresses = supplied_;
+  const std::string run = run_;
+  for (const std::string& address : addresses) {
+    lock.unlock();
+    const Result<KeyedStream> worker =
+        KeyedStream::connect(address, run, key_, kForFiles, &hangup_);
+    const Status status = worker.ok() ? collector.fetch(*worker) : worker.status();
+    lock.lock();
+    if (!status.ok()) {
+      problems_.push_back("Files of the worker at " + address +
+                          " are missing: " + status.message());
+    }
+  }
+}
+
 std::vector<std::string> FileSender::take_problems() {
   const std::lock_guard lock(mutex_);
   return std::exchange(problems_, {});
@@ -139,7 +145,7 @@ void FileSender::forget(const Files& files) {
 Status FileSender::send(const std::string& address, const std::string& run) {
   const Result<KeyedStream> worker = KeyedStream::connect(address, run, key_, kPatience, &hangup_);
   RETURN_IF_ERROR(worker);
-  const Result<std::string> wish = ask(*worker, "wanted");
+  const Result<std::string> wish = worker->ask("wanted");
   if (!wish.ok() || *wish != "yes") {
     return wish.status();
   }
@@ -148,7 +154,7 @@ Status FileSender::send(const std::string& address, const std::string& run) {
     forget(files);  // the next try lists them again
     return files->status();
   }
-  const Result<std::string> answer = ask(*worker, "list " + to_json(**files));
+  const Result<std::string> answer = worker->ask("list " + to_json(**files));
   RETURN_IF_ERROR(answer);
   std::istringstream words(*answer);
   std::set<std::string> missing;
@@ -158,6 +164,9 @@ Status FileSender::send(const std::string& address, const std::string& run) {
   Status sent = send_contents(*worker, files, std::move(missing));
   if (!sent.ok()) {
     forget(files);  // a file may have changed, so the next try looks at all files again
+  } else {
+    const std::lock_guard lock(mutex_);
+    supplied_.insert(address);
   }
   return sent;
 }
@@ -180,12 +189,12 @@ Status FileSender::send_contents(const KeyedStream& worker, const Files& files,
       put_piece({file.digest, offset, {bytes.data(), static_cast<size_t>(count)}}, message);
       offset += static_cast<uint64_t>(std::max<ssize_t>(count, 1));
       if (message.size() >= kMessageBytes) {
-        const Result<std::string> answer = ask(worker, std::exchange(message, kContents));
+        const Result<std::string> answer = worker.ask(std::exchange(message, kContents));
         RETURN_IF_ERROR(answer);
       }
     }
   }
-  return message.size() > kContents.size() ? ask(worker, message).status() : Status::success();
+  return message.size() > kContents.size() ? worker.ask(message).status() : Status::success();
 }
 
 }  // namespace quorate::tasks

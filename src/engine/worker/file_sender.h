@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "engine/worker/bundle.h"
+#include "engine/worker/collector.h"
 #include "engine/worker/keyed_stream.h"
 
 namespace quorate::tasks {
@@ -38,6 +39,8 @@ class FileSender {
   void serve(const std::string& address, const std::string& attempt);
   // Ends the pytest processes of the run on all its workers.
   [[nodiscard]] SessionEnds end_sessions();
+  // Fetches files from the workers that got those of the project.
+  void collect(Collector& collector);
   // Returns what went wrong since the last call.
   [[nodiscard]] std::vector<std::string> take_problems();
 
@@ -60,8 +63,9 @@ class FileSender {
   Files files_;
   std::mutex mutex_;  // of everything below
   std::condition_variable ended_;
-  std::set<std::string> known_;  // addresses of all workers
-  std::string run_;              // its number
+  std::set<std::string> known_;     // addresses of all workers
+  std::set<std::string> supplied_;  // of those that have received the files
+  std::string run_;                 // its number
   std::vector<std::string> problems_;
   bool ends_ = false;
   std::vector<std::thread> threads_;

@@ -6,21 +6,19 @@
 
 #include <algorithm>
 #include <csignal>
-#include <cstdlib>
 #include <filesystem>
-#include <fstream>
 #include <iostream>
 #include <map>
 #include <memory>
 #include <set>
 #include <utility>
 
-#include "cli/session.h"
 #include "engine/runner/plan/conclusion.h"
 #include "engine/runner/plan/words.h"
 #include "engine/worker/display.h"
 #include "engine/worker/environment.h"
 #include "engine/worker/file_sender.h"
+#include "engine/worker/fleet_choice.h"
 #include "engine/worker/fleet_plan.h"
 #include "engine/worker/payload.h"
 #include "engine/worker/project_files.h"
@@ -48,30 +46,6 @@ constexpr Duration kForCancel = Duration::seconds(5);
 constexpr Duration kCancelPatience = Duration::seconds(1);
 // Tests that pytest has found are submitted together after this.
 constexpr Duration kGather = Duration::millis(50);
-
-// A hidden file in the project's folder. A worker that sees it has the same files.
-class Marker {
- public:
-  Marker() {
-    std::error_code error;
-    const fs::path path = fs::current_path(error) / (".quorate-" + client::new_idempotency_key());
-    if (std::ofstream(path)) {
-      path_ = path.string();
-    }
-  }
-  ~Marker() {
-    if (!path_.empty()) {
-      (void)unlink(path_.c_str());
-    }
-  }
-  Marker(const Marker&) = delete;
-  Marker& operator=(const Marker&) = delete;
-  // Empty if the folder cannot be written: then workers that do not have the files fail the tests.
-  [[nodiscard]] const std::string& path() const { return path_; }
-
- private:
-  std::string path_;
-};
 
 client::Options patient(client::Options options) {
   options.timeout = std::max(options.timeout, kPatience);
@@ -119,12 +93,16 @@ class FleetDrive {
     describe_run();
     if (wait_for_workers()) {
       prepare();
+      if (options_.pytest) {
+        run_pytest();
+      }
       while (!is_over()) {
         step();
       }
     }
     record_rest();
-    end_sessions();
+    close_pytest();
+    end_workers();
     end_lister();
     const Instant end = Machine::now();
     if (exit_ != TestExit::kUsage && exit_ != TestExit::kInfrastructure) {
@@ -157,6 +135,7 @@ class FleetDrive {
     shared.marker = marker_.path();
     shared.key = key_;
     shared.drops_output_of_successes = true;
+    shared.setup = options_.project.setup;
     if (options_.pytest) {
       shared.pytest_whole = !options_.test.lazy;
       shared.pytest_time_limit = options_.test.time_limit;
@@ -172,7 +151,20 @@ class FleetDrive {
     run_.failures_max = options_.test.failures_max;
     run_.time_limit = kAbsenceMost;
     run_.keep = kKeep;
-    follower_ = std::make_unique<RunFollower>(client_, run_, wake_.get(), files_);
+    follower_ = std::make_unique<RunFollower>(client_, run_, key_, wake_.get(), files_);
+  }
+
+  [[nodiscard]] Result<tasks::Bundle> list_files() const {
+    const TestOptions& test = options_.test;
+    const Project& project = options_.project;
+    std::vector<std::string> more = test.tool == "gtest" ? test.words : std::vector<std::string>();
+    for (const std::string& lock : project.setup.locks) {  // git may ignore them
+      more.push_back(project.setup.folder + "/" + lock);
+    }
+    const bool is_higher = controller_ && !controller_->root().empty() &&
+                           project.root.starts_with(controller_->root() + "/");
+    return tasks::list_project(build_tree_of(test), more,
+                               is_higher ? controller_->root() : project.root, project.setup.keeps);
   }
 
   // ---- begin ------------------------------------------------------------------------------------
@@ -210,7 +202,8 @@ class FleetDrive {
     learn_times();
     if (options_.pytest) {
       if (options_.test.only) {
-        submit(chosen_tests(), true);
+        submit(chosen_tests());
+        has_submitted_all_ = true;
       } else {
         runner::Command command = *options_.pytest;
         command.environment.push_back(controller_->variable());
@@ -222,7 +215,7 @@ class FleetDrive {
       for (auto& [name, report] : plan.refused) {
         tracker_.add_result(name, std::move(report));
       }
-      submit(std::move(plan.tasks), true);
+      submit(std::move(plan.tasks));
     }
     display_.open();
   }
@@ -244,7 +237,7 @@ class FleetDrive {
     for (const std::string& name : *options_.test.only) {
       const std::string file = name.substr(0, name.find("::"));
       if (name == file) {
-        all.push_back(plan_pytest_file(file, options_.test));
+        all.push_back(plan_pytest_file(file, options_.test, false));
       } else {
         all.push_back(plan_pytest(file, {name}, {}, options_.test).front());
       }
@@ -254,7 +247,9 @@ class FleetDrive {
 
   // ---- submission -------------------------------------------------------------------------------
 
-  void submit(std::vector<FleetTask> tasks, bool is_last) {
+  // A run of pytest stays open, because tests may have to be repeated.
+  void submit(std::vector<FleetTask> tasks, bool are_repeated = false) {
+    const bool is_last = !options_.pytest;
     std::vector<tasks::NewTask> batch;
     size_t bytes = 0;
     for (FleetTask& each : tasks) {
@@ -263,7 +258,11 @@ class FleetDrive {
         each.task.expected = known == times_.end() ? Duration() : known->second;
       }
       const runner::TaskPosition position =
-          tracker_.add_task(each.tests, each.task.expected, each.task.name);
+          are_repeated ? tracker_.add_repetition()
+                       : tracker_.add_task(each.tests, each.task.expected, each.task.name);
+      if (options_.pytest && !are_repeated) {
+        files_of_pytest_.push_back(each);
+      }
       if (each.has_many_results) {
         follower_->expect_many_results(position);
       }
@@ -316,10 +315,7 @@ class FleetDrive {
     if (lister_->is_over() || now - submitted_at_ > kGather) {
       submitted_at_ = now;
       has_submitted_all_ = lister_->is_over();
-      std::vector<FleetTask> tasks = lister_->take_tasks();
-      if (!tasks.empty() || has_submitted_all_) {
-        submit(std::move(tasks), has_submitted_all_);
-      }
+      submit(lister_->take_tasks());
     }
   }
 
@@ -328,6 +324,32 @@ class FleetDrive {
   [[nodiscard]] bool is_over() const {
     return has_ended_ || exit_ == TestExit::kUsage || exit_ == TestExit::kInfrastructure ||
            Machine::now() >= give_up_at_;
+  }
+
+  void run_pytest() {
+    for (int repetitions = 0;; ++repetitions) {
+      while (!is_over() && (!has_submitted_all_ || tracker_.has_open_tasks())) {
+        step();
+      }
+      if (exit_ != TestExit::kPassed) {
+        return;
+      }
+      end_sessions();
+      const std::vector<std::string> tests = exit_of(tracker_) == TestExit::kPassed
+                                                 ? controller_->find_unconfirmed(tracker_.ledger())
+                                                 : std::vector<std::string>();
+      if (!tests.empty() && repetitions == runner::kRepetitionsMost) {
+        tracker_.add_result(std::string(runner::kPytestSession),
+                            runner::loss_of_session(tests.size()));
+      }
+      if (tests.empty() || repetitions == runner::kRepetitionsMost) {
+        send({}, true);
+        return;
+      }
+      std::vector<FleetTask> again = tasks_with(files_of_pytest_, tests);
+      display_.print(runner::repetition_in_words(tests.size()));
+      submit(std::move(again), true);
+    }
   }
 
   void step() {
@@ -345,18 +367,12 @@ class FleetDrive {
     for (const std::string& problem : files_.take_problems()) {
       text += problem + "\n";
     }
-    for (const std::string& worker : news.unfit) {
-      text += unfit_.insert(worker).second ? "Without " + worker + "\n" : "";
+    text += news.unfit;
+    if (news.has_no_worker && !has_ended_ && exit_ == TestExit::kPassed) {
+      cancel("no worker can run the tests", TestExit::kInfrastructure);
+      text += "No worker of the pool can run these tests. To run them here: --local\n";
     }
     if (news.workers) {
-      const bool has_any = !news.workers->empty() && news.workers->size() > news.unfit.size();
-      if (!has_any && !news.unfit.empty()) {
-        cancel("no worker has the files", TestExit::kInfrastructure);
-        text +=
-            "No worker can show the files of this folder to the tests. Share it at the same path, "
-            "or "
-            "use --local.\n";
-      }
       for (const auto& [worker, tests] : tracker_.take_workers(std::move(*news.workers), now)) {
         text += display_.screen().lost(worker, tests);
       }
@@ -445,9 +461,6 @@ class FleetDrive {
 
   // The fixtures of a session and the checks of plugins may fail after the last test.
   void end_sessions() {
-    if (!options_.pytest || exit_ != TestExit::kPassed) {
-      return;
-    }
     size_t number = 0;
     const tasks::SessionEnds ends = files_.end_sessions();
     for (const std::string& error : ends.errors) {
@@ -459,6 +472,31 @@ class FleetDrive {
     }
     for (const std::string& log : ends.logs) {
       controller_->add_log(log);
+    }
+  }
+
+  // Fetches what only the workers have: files, and the reason if one has just left the run.
+  void end_workers() {
+    if (exit_ != TestExit::kPassed || next_position_ == 1) {
+      return;
+    }
+    follower_->look_at_workers(calls_);
+    std::string text = follower_->take().unfit;
+    if (!options_.test.collect.empty()) {
+      std::error_code error;
+      tasks::Collector collector(fs::current_path(error), options_.test.collect);
+      files_.collect(collector);
+      for (const std::string& problem : files_.take_problems()) {
+        text += problem + "\n";
+      }
+      text += "Collected " + runner::in_words(collector.count(), "file") + " from the workers.\n";
+    }
+    display_.show(Machine::now(), {}, std::move(text));
+  }
+
+  void close_pytest() {
+    if (!options_.pytest || exit_ != TestExit::kPassed) {
+      return;
     }
     exit_ = controller_->close(tracker_.ledger()).value_or(exit_);
     if (controller_->failure()) {
@@ -483,7 +521,7 @@ class FleetDrive {
   const FleetOptions& options_;
   const client::Options client_;
   const std::string key_;
-  const Marker marker_;
+  const tasks::Marker marker_;
   const Instant began_;
   Display display_;
   runner::Signals signals_;  // before the first thread, which inherits what is blocked
@@ -494,14 +532,8 @@ class FleetDrive {
   tasks::Calls calls_;
   tasks::NewRun run_;
   std::map<std::string, Duration> times_;
-  std::set<std::string> unfit_;  // workers that were mentioned
-  tasks::FileSender files_{key_, [this] {
-                             const TestOptions& test = options_.test;
-                             return tasks::list_project(
-                                 build_tree_of(test),
-                                 test.tool == "gtest" ? test.words : std::vector<std::string>(),
-                                 controller_ ? controller_->root() : "");
-                           }};
+  std::vector<FleetTask> files_of_pytest_;  // as they were submitted
+  tasks::FileSender files_{key_, [this] { return list_files(); }};
   std::unique_ptr<RunFollower> follower_;
   uint64_t next_position_ = 1;
   bool may_exist_ = false;  // the cluster may know the run
@@ -520,44 +552,6 @@ class FleetDrive {
 
 FleetRun drive_fleet(runner::Tracker& tracker, Terminal& terminal, const FleetOptions& options) {
   return FleetDrive(tracker, terminal, options).go();
-}
-
-std::string nodes_of(const TestOptions& options) {
-  const char* const nodes = std::getenv("QUORATE_NODES");
-  return options.local ? "" : !options.nodes.empty() || nodes == nullptr ? options.nodes : nodes;
-}
-
-Result<std::optional<client::Options>> cluster_of(const TestOptions& options) {
-  Arguments arguments;
-  arguments.flags["--node"] = nodes_of(options);
-  if (arguments.flags["--node"].empty()) {
-    return std::optional<client::Options>();
-  }
-  Result<client::Options> client = read_client_options(arguments);
-  RETURN_IF_ERROR(client);
-  return std::optional(std::move(*client));
-}
-
-Result<client::Options> cluster_of_run(TestOptions options, const runner::PastRun& run) {
-  options.nodes = options.nodes.empty() ? run.nodes : options.nodes;
-  Result<std::optional<client::Options>> cluster = cluster_of(options);
-  RETURN_IF_ERROR(cluster);
-  return *cluster ? Result<client::Options>(std::move(**cluster))
-                  : Result<client::Options>(
-                        Status(Code::kInvalidArgument, "name the cluster: --node HOST:PORT"));
-}
-
-std::string cluster_suite(const std::string& suite) {
-  std::error_code error;
-  const fs::path here = fs::current_path(error);
-  // "ctest /home/me/web/build" and "ctest /src/web/build" are the same tests.
-  const size_t space = suite.find(' ');
-  std::string name = here.filename().string() + ": " + suite.substr(0, space);
-  if (space != std::string::npos) {
-    name += " " + fs::path(suite.substr(space + 1)).lexically_relative(here).string();
-  }
-  constexpr size_t kNameBytesMost = 255;
-  return name.substr(0, kNameBytesMost);
 }
 
 }  // namespace quorate::cli

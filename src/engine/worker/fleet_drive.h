@@ -15,6 +15,7 @@
 #include "engine/worker/calls.h"
 #include "engine/worker/drive.h"
 #include "engine/worker/options.h"
+#include "engine/worker/project.h"
 
 namespace quorate::cli {
 
@@ -26,6 +27,7 @@ struct FleetOptions {
   // One of both: tests that are known, or how pytest starts, which finds them.
   const runner::Found* found = nullptr;
   std::optional<runner::Command> pytest = {};
+  Project project = {};
 };
 
 struct FleetRun {
@@ -36,15 +38,5 @@ struct FleetRun {
 
 [[nodiscard]] FleetRun drive_fleet(runner::Tracker& tracker, Terminal& terminal,
                                    const FleetOptions& options);
-
-// The addresses of the cluster, as flags and environment say; empty for this machine.
-[[nodiscard]] std::string nodes_of(const TestOptions& options);
-// The cluster on which the tests should run. Nothing: this machine.
-[[nodiscard]] Result<std::optional<client::Options>> cluster_of(const TestOptions& options);
-// The cluster of an earlier run, unless --node names another one. It fails if neither is known.
-[[nodiscard]] Result<client::Options> cluster_of_run(TestOptions options,
-                                                     const runner::PastRun& run);
-// The name by which the cluster remembers the times of these tests: the same for the whole team.
-[[nodiscard]] std::string cluster_suite(const std::string& suite);
 
 }  // namespace quorate::cli

@@ -159,7 +159,24 @@ class Planner {
     return found_.resources.known() ? test.item.groups : std::vector<runner::ResourceGroup>();
   }
 
+  [[nodiscard]] FleetTask suite(const Test& test) const {
+    tasks::Payload payload;
+    payload.command = test.command;
+    payload.retries = options_.retries;
+    FleetTask task;
+    task.task.name = test.name;
+    task.task.expected = test.item.expected;
+    task.task.retries = 0;  // the worker repeats it, and so can tell which tests are flaky
+    add_needs(test, task.task);
+    task.task.payload = to_json(payload);
+    task.has_many_results = true;
+    return task;
+  }
+
   [[nodiscard]] FleetTask single(const Test& test) const {
+    if (!test.command.adapter.empty()) {
+      return suite(test);
+    }
     tasks::Payload payload;
     payload.command = test.command;
     payload.command.time_limit = {};
@@ -238,10 +255,11 @@ std::vector<FleetTask> plan_pytest(const std::string& file, const std::vector<st
                                    const TestOptions& options) {
   std::vector<FleetTask> all;
   for (size_t at = 0; at < tests.size(); ++at) {
-    FleetTask& task = all.emplace_back(plan_pytest_file(file, options));
+    FleetTask& task = all.emplace_back(plan_pytest_file(file, options, false));
     tasks::Payload payload;
     payload.file = file;
     payload.test = tests[at];
+    payload.is_listed = !options.only;
     task.task.name = tests[at];
     task.task.payload = to_json(payload);
     if (at < groups.size() && !groups[at].empty()) {
@@ -255,9 +273,10 @@ std::vector<FleetTask> plan_pytest(const std::string& file, const std::vector<st
   return all;
 }
 
-FleetTask plan_pytest_file(const std::string& file, const TestOptions& options) {
+FleetTask plan_pytest_file(const std::string& file, const TestOptions& options, bool is_listed) {
   tasks::Payload payload;
   payload.file = file;
+  payload.is_listed = is_listed;
   payload.retries = options.retries;
   FleetTask task;
   task.task.retries = 0;  // the worker repeats single tests
@@ -266,6 +285,21 @@ FleetTask plan_pytest_file(const std::string& file, const TestOptions& options) 
   task.task.family = short_name(file);
   task.has_many_results = true;
   return task;
+}
+
+std::vector<FleetTask> tasks_with(const std::vector<FleetTask>& tasks,
+                                  const std::vector<std::string>& tests) {
+  std::set<std::string> wanted(tests.begin(), tests.end());
+  for (const std::string& test : tests) {
+    wanted.insert(test.substr(0, test.find("::")));  // the task of a file may not list its tests
+  }
+  std::vector<FleetTask> found;
+  std::copy_if(tasks.begin(), tasks.end(), std::back_inserter(found), [&](const FleetTask& task) {
+    return wanted.contains(task.task.name) ||
+           std::any_of(task.tests.begin(), task.tests.end(),
+                       [&wanted](const std::string& test) { return wanted.contains(test); });
+  });
+  return found;
 }
 
 }  // namespace quorate::cli

@@ -36,7 +36,11 @@ struct FleetPlan {
                                                  const std::vector<std::string>& tests,
                                                  const std::vector<std::string>& groups,
                                                  const TestOptions& options);
-// A whole file, whose tests the worker finds.
-[[nodiscard]] FleetTask plan_pytest_file(const std::string& file, const TestOptions& options);
+// A whole file, whose tests the worker finds. `is_listed`: the client could import it.
+[[nodiscard]] FleetTask plan_pytest_file(const std::string& file, const TestOptions& options,
+                                         bool is_listed);
+// Returns the tasks of pytest that run any of these tests.
+[[nodiscard]] std::vector<FleetTask> tasks_with(const std::vector<FleetTask>& tasks,
+                                                const std::vector<std::string>& tests);
 
 }  // namespace quorate::cli

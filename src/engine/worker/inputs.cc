@@ -10,9 +10,10 @@
 #include <filesystem>
 #include <utility>
 
+#include "engine/runner/glob.h"
 #include "engine/runner/machine.h"
 #include "engine/worker/oldest.h"
-#include "engine/worker/view.h"
+#include "engine/worker/project_files.h"
 
 namespace quorate::worker {
 namespace {
@@ -23,6 +24,7 @@ using runner::Machine;
 constexpr Duration kUnusedMost = Duration::seconds(600);
 constexpr int kChangesMost = 20;
 constexpr int kContentMode = 0600;
+constexpr size_t kReadPieceBytes = 1024 * 1024;
 // Digests that are remembered as right. Beyond it the files are read again.
 constexpr size_t kVerifiedMost = 100'000;
 
@@ -69,11 +71,19 @@ Inputs::Found Inputs::find(const std::string& run, const std::string& key) {
     found.heard_at = now;
   }
   found.used_at = now;
-  Found result = {found.state, found.error, {}, now - found.heard_at};
+  Found result = {found.state,          found.error,  {},
+                  now - found.heard_at, found.places, found.is_set_up};
   if (found.state == State::kReady) {
     result.words = words_to_enter(found.namespaces);
   }
   return result;
+}
+
+void Inputs::confirm_setup(const std::string& run) {
+  const std::lock_guard lock(mutex_);
+  if (const auto found = runs_.find(run); found != runs_.end()) {
+    found->second.is_set_up = true;
+  }
 }
 
 void Inputs::forget_unused(const std::set<std::string>& busy) {
@@ -114,10 +124,56 @@ bool Inputs::has_contents(const std::string& digest) {
   return true;
 }
 
-bool Inputs::is_wanted(const std::string& run) const {
+bool Inputs::is_wanted(const std::string& run) {
   const std::lock_guard lock(mutex_);
   const auto found = runs_.find(run);
-  return found != runs_.end() && found->second.state == State::kMissing;
+  if (found == runs_.end()) {
+    return false;
+  }
+  found->second.used_at = Machine::now();
+  return found->second.state == State::kMissing;
+}
+
+Result<tasks::Bundle> Inputs::find_made(const std::string& run, const std::string& folder,
+                                        const std::vector<std::string>& globs) const {
+  std::unique_lock lock(mutex_);
+  const auto found = runs_.find(run);
+  if (found == runs_.end() || !found->second.sent) {
+    return wrong("the worker does not have the files of the run any more");
+  }
+  const std::string own = own_path(found->second.places, folder);
+  const std::shared_ptr<const tasks::Bundle> sent = found->second.sent;
+  lock.unlock();
+  std::map<std::string, std::string> known;
+  for (const tasks::BundleFile& file : sent->files) {
+    known.emplace(file.path, file.digest);
+  }
+  tasks::Bundle made = {{folder}, {}};
+  for (const std::string& glob : globs) {
+    for (const std::string& name : runner::expand_glob(own, glob)) {
+      tasks::BundleFile file = tasks::describe(own + "/" + name);
+      file.path = folder + "/" + name;
+      if (!file.digest.empty() && std::exchange(known[file.path], file.digest) != file.digest) {
+        made.files.push_back(std::move(file));
+      }
+    }
+  }
+  return made;
+}
+
+std::string Inputs::read(const std::string& run, const std::string& path, uint64_t offset) const {
+  std::unique_lock lock(mutex_);
+  const auto found = runs_.find(run);
+  const std::string own = found == runs_.end() ? "" : own_path(found->second.places, path);
+  lock.unlock();
+  if (!own.starts_with(tree_of(run) + "/")) {
+    return "";
+  }
+  const runner::Descriptor file(::open(own.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK));
+  std::string bytes(kReadPieceBytes, '\0');
+  const ssize_t count = pread(file.get(), bytes.data(), bytes.size(), static_cast<off_t>(offset));
+  bytes.resize(count > 0 ? static_cast<size_t>(count) : 0);
+  return bytes;
 }
 
 // Returns whether a task waits for files of this run.
@@ -240,6 +296,13 @@ void Inputs::finish(const std::string& name, const tasks::Bundle& bundle) {
   Result<std::vector<runner::Descriptor>> view =
       copied.ok() ? make_view(places, tree_of(name) + "/view")
                   : Result<std::vector<runner::Descriptor>>(copied);
+  {
+    const std::lock_guard lock(mutex_);
+    if (const auto run = runs_.find(name); run != runs_.end()) {
+      run->second.places = std::move(places);
+      run->second.sent = std::make_shared<const tasks::Bundle>(bundle);
+    }
+  }
   uploads_.erase(name);
   std::set<std::string> used;  // by runs whose files are still arriving
   for (const auto& [run, upload] : uploads_) {
@@ -266,25 +329,23 @@ Status Inputs::copy_files(const std::string& name, const tasks::Bundle& bundle) 
   for (size_t at = 0; at < bundle.roots.size() && !error; ++at) {
     fs::create_directories(tree_of(name) + "/" + std::to_string(at), error);
   }
-  // Links come last, so that no file is written through one.
-  for (const bool are_links : {false, true}) {
-    for (const tasks::BundleFile& file : bundle.files) {
-      const auto root = std::find_if(
-          bundle.roots.begin(), bundle.roots.end(),
-          [&file](const std::string& each) { return file.path.starts_with(each + "/"); });
-      const std::string target = tree_of(name) + "/" + std::to_string(root - bundle.roots.begin()) +
-                                 file.path.substr(root->size());
-      if (error || file.link.empty() == are_links) {
-        continue;
-      }
-      fs::create_directories(fs::path(target).parent_path(), error);
-      if (are_links) {
-        fs::create_symlink(file.link, target, error);
-        continue;
-      }
-      fs::copy_file(path_of(file.digest), target, error);
-      fs::permissions(target, fs::perms(file.is_executable ? 0755 : 0644), error);
+  // Links come when all folders and files exist, so that nothing is created through one.
+  std::vector<std::pair<std::string, std::string>> links;
+  for (auto file = bundle.files.begin(); file != bundle.files.end() && !error; ++file) {
+    const auto root = std::find_if(
+        bundle.roots.begin(), bundle.roots.end(),
+        [&file](const std::string& each) { return file->path.starts_with(each + "/"); });
+    const std::string target = tree_of(name) + "/" + std::to_string(root - bundle.roots.begin()) +
+                               file->path.substr(root->size());
+    fs::create_directories(fs::path(target).parent_path(), error);
+    if (!file->link.empty()) {
+      links.emplace_back(file->link, target);
+    } else if (!error && fs::copy_file(path_of(file->digest), target, error)) {
+      fs::permissions(target, fs::perms(file->is_executable ? 0755 : 0644), error);
     }
+  }
+  for (auto link = links.begin(); link != links.end() && !error; ++link) {
+    fs::create_symlink(link->first, link->second, error);
   }
   return error ? Status(Code::kUnavailable, "cannot copy the files of the run: " + error.message())
                : Status::success();

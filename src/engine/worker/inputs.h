@@ -9,6 +9,7 @@
 
 #include <cstdint>
 #include <map>
+#include <memory>
 #include <mutex>
 #include <set>
 #include <string>
@@ -19,6 +20,7 @@
 #include "base/time.h"
 #include "engine/runner/child.h"
 #include "engine/worker/bundle.h"
+#include "engine/worker/view.h"
 
 namespace quorate::worker {
 
@@ -34,21 +36,31 @@ class Inputs {
     // In front of each command, before its folder; valid until the files are forgotten.
     std::vector<std::string> words = {};
     Duration silence = {};  // since the client was last heard
+    std::vector<Place> places = {};
+    bool is_set_up = false;
   };
   // Returns how far the files of a run are. From the first call on, its client can send them. The
   // run of another cluster may have the same number, but it has another key.
   [[nodiscard]] Found find(const std::string& run, const std::string& key);
+  // The set-up of the run has succeeded in the files that find() returns now.
+  void confirm_setup(const std::string& run);
   // Removes the files of runs that have had no task here for some time. `busy`: runs with tasks.
   void forget_unused(const std::set<std::string>& busy);
 
   // Empty if no task has asked for files of this run.
   [[nodiscard]] std::string key_of(const std::string& run) const;
-  // Returns whether a task waits for the files of this run.
-  [[nodiscard]] bool is_wanted(const std::string& run) const;
+  // Returns whether a task waits for the files of this run. They are kept while its client asks.
+  [[nodiscard]] bool is_wanted(const std::string& run);
   // Returns the digests whose contents are missing.
   [[nodiscard]] Result<std::vector<std::string>> take_list(const std::string& run,
                                                            std::string_view text);
   [[nodiscard]] Status take_contents(const std::string& run, std::string_view pieces);
+  // Returns the files below a folder that match a glob and are not as the client has sent them.
+  [[nodiscard]] Result<tasks::Bundle> find_made(const std::string& run, const std::string& folder,
+                                                const std::vector<std::string>& globs) const;
+  // Returns a piece of a file of the run; it is empty at the end.
+  [[nodiscard]] std::string read(const std::string& run, const std::string& path,
+                                 uint64_t offset) const;
 
  private:
   struct Run {
@@ -59,6 +71,9 @@ class Inputs {
     int changes = 0;  // files that were not as the client had described them
     Instant heard_at = {};
     Instant used_at = {};
+    std::vector<Place> places = {};
+    std::shared_ptr<const tasks::Bundle> sent = {};
+    bool is_set_up = false;
   };
   struct Upload {
     tasks::Bundle bundle = {};

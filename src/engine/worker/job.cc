@@ -54,6 +54,36 @@ Job::Job(const tasks::Shared& shared, std::vector<tasks::Lease> leases,
   }
 }
 
+void Job::handle(const runner::Event& event) {
+  const bool is_error =
+      event.type == runner::Event::Type::kResult && is_failure(event.report.outcome);
+  const bool is_of_listed_file = std::any_of(parts_.begin(), parts_.end(), [&](const Part& part) {
+    return part.payload.is_listed && part.payload.file == event.name;
+  });
+  if (!defect_ && (event.blames_machine || (is_error && is_of_listed_file))) {
+    defect_ = event.report;
+    if (is_error) {
+      defect_->message = event.name + ": " + event.report.message;
+    } else if (!shared_.pytest.empty() && defect_->message.empty()) {
+      defect_->message = "pytest cannot start: it ended with " + describe(event.ending);
+    } else if (!defect_->message.starts_with("cannot run")) {
+      defect_->message = "the tool cannot start: it ended with " + describe(event.ending);
+    }
+    run_->interrupt();
+  }
+  run_->handle(event);
+}
+
+std::vector<std::string> Job::give_up() {
+  std::vector<std::string> attempts;
+  for (Part& part : parts_) {
+    if (!std::exchange(part.is_reported, true)) {
+      attempts.push_back(part.lease.attempt);
+    }
+  }
+  return attempts;
+}
+
 void Job::refuse(const std::string& why) {
   for (Part& part : parts_) {
     part.error = part.error.empty() ? why : part.error;
@@ -114,7 +144,9 @@ void Job::add_test(Part& part) {
   Test test;
   test.name = part.lease.name;
   test.command = payload.command;
-  test.command.time_limit = part.lease.time_limit;
+  if (test.command.adapter.empty()) {  // the limit of a suite is that of each retry
+    test.command.time_limit = part.lease.time_limit;
+  }
   if (!test.command.words.empty()) {
     test.command = complete(std::move(test.command));
   }
@@ -255,14 +287,17 @@ TaskResult Job::whole_result(const Part& part, Instant now) const {
     report.message = std::to_string(failed) + " of " + std::to_string(records.size()) +
                      " tests failed; the first one is " + report.message;
   }
-  const bool has_passed = runner::conclude(*run_) == runner::Conclusion::kPassed;
+  // A suite may have no test. The client decides whether the whole run has any.
+  const runner::Conclusion conclusion = runner::conclude(*run_);
+  const bool has_passed = conclusion == runner::Conclusion::kPassed ||
+                          (conclusion == runner::Conclusion::kEmpty && run_->has_suites());
   if (!has_passed && failed == 0) {
     report.message = "tests of this task are missing on the worker";
   }
   report.outcome = has_passed ? Outcome::kPassed : Outcome::kFailed;
   report.duration = now - began_;
   TaskResult result = single_result(part, {std::move(report), 0, Instant()});
-  result.output = tasks::pack_records(records);
+  result.output = tasks::pack_records(std::move(records), &result.whole_records);
   return result;
 }
 

@@ -30,7 +30,7 @@ class Job {
 
   // Returns nothing if no process can start now.
   [[nodiscard]] std::optional<runner::Work> take();
-  void handle(const runner::Event& event) { run_->handle(event); }
+  void handle(const runner::Event& event);
   // Returns the works whose left-over processes no test needs any more.
   [[nodiscard]] std::vector<uint32_t> take_released() { return run_->take_released(); }
 
@@ -39,6 +39,10 @@ class Job {
   [[nodiscard]] std::vector<std::string> forgotten() const;
   // Its processes are being ended.
   void interrupt() { run_->interrupt(); }
+  // Returns the tool's error if this machine cannot run any task of the run. The job then has no
+  // more results, and give_up() names the attempts that must run elsewhere.
+  [[nodiscard]] const std::optional<runner::Report>& defect() const { return defect_; }
+  [[nodiscard]] std::vector<std::string> give_up();
   // This machine cannot run it.
   void refuse(const std::string& why);
   [[nodiscard]] bool is_over() const { return run_->is_over(); }
@@ -80,6 +84,7 @@ class Job {
   std::vector<Part> parts_;
   std::vector<runner::Command> programs_;
   std::unique_ptr<runner::Run> run_;
+  std::optional<runner::Report> defect_;
   Instant began_;
 };
 

@@ -198,6 +198,18 @@ Result<std::string> KeyedStream::receive() const {
   return message;
 }
 
+Result<std::string> KeyedStream::ask(std::string_view request) const {
+  constexpr std::string_view kRefused = "error ";
+  if (!send(request)) {
+    return Status(Code::kUnavailable, "the connection was lost");
+  }
+  Result<std::string> response = receive();
+  if (response.ok() && response->starts_with(kRefused)) {
+    return Status(Code::kInternal, response->substr(kRefused.size()));
+  }
+  return response;
+}
+
 Status KeyedStream::read(char* bytes, size_t size) const {
   while (size > 0) {
     errno = 0;

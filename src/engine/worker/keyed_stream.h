@@ -11,9 +11,12 @@
 //   wanted                "yes" if a task waits for the files of the run
 //   list JSON             "ok", and the digests of the contents that are missing (bundle.h)
 //   contents PIECES       "ok"
-//   end                   "ended" when the pytest processes of the run have ended, and the errors
-//   of
-//                         the fixtures of their sessions
+//   end                   "ended" when the pytest processes of the run have ended, their logs, and
+//                         the errors of their sessions
+//   text NAME             "ok " and a text that is too long for the cluster: for an attempt, all
+//                         its records; for kDefectText, why the worker has left the run
+//   made FOLDER GLOBS     one per line: the list of the matching files that tasks have changed
+//   read OFFSET PATH      "ok " and a piece of such a file
 //
 // "error" and a text: the request was refused.
 #pragma once
@@ -31,6 +34,10 @@
 #include "engine/runner/child.h"
 
 namespace quorate::tasks {
+
+// A response with arbitrary bytes begins with this.
+inline constexpr std::string_view kPieceMark = "ok ";
+inline constexpr std::string_view kDefectText = "defect";
 
 // Ends the waits of other threads for silent workers.
 class Hangup {
@@ -59,6 +66,8 @@ class KeyedStream {
   [[nodiscard]] bool send(std::string_view message) const;
   // Nothing comes any more: unavailable. Nothing came for too long: timeout.
   [[nodiscard]] Result<std::string> receive() const;
+  // Sends a request and returns the response. Fails if the request was refused.
+  [[nodiscard]] Result<std::string> ask(std::string_view request) const;
   // Returns whether the other side has closed the connection. It must have nothing left to say.
   [[nodiscard]] bool has_gone() const;
   [[nodiscard]] const std::string& run() const { return run_; }

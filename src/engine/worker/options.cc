@@ -6,6 +6,7 @@
 #include <optional>
 
 #include "base/text.h"
+#include "engine/runner/glob.h"
 #include "engine/runner/processors.h"
 
 namespace quorate::cli {
@@ -25,6 +26,7 @@ constexpr Flag kFlags[] = {
     {"--junit", "FILE", "write a JUnit report, for Jenkins, GitLab and others"},
     {"--json", "FILE", "write one JSON object per test"},
     {"--html", "FILE", "write a page with a timeline"},
+    {"--collect", "GLOB", "fetch the matching files that tests make on workers; may be repeated"},
     {"--alone", "", "ctest, gtest: run every test in a process of its own"},
     {"--lazy", "", "pytest: import a test file only in the process that runs it"},
     {"--divide", "", "pytest: the tests of one file may run in different processes"},
@@ -122,7 +124,14 @@ Status apply(std::string_view flag, const std::string& value, TestOptions& optio
       return Status::success();
     }
   }
+  if (flag == "--collect") {
+    options.collect.push_back(value);
+    return runner::is_inner_glob(value) && value.find('\n') == std::string::npos
+               ? Status()
+               : wrong(flag, "a pattern for files below the current folder");
+  }
   if (flag == "--slots") {
+    options.has_slots = value != "auto";
     // The flag has the value "auto" in pytest-xdist.
     return value == "auto" ? Status() : read_count(flag, value, kSlotsMax, options.slots);
   }
@@ -169,8 +178,8 @@ Result<TestOptions> parse_test_options(const std::string& tool,
   for (size_t at = 0; at < words.size(); ++at) {
     const std::string& word = words[at];
     if (word == "--") {
-      options.words.insert(options.words.end(), words.begin() + static_cast<long>(at) + 1,
-                           words.end());
+      at += tool == "cargo" ? 0 : 1;  // cargo passes what follows to its test programs
+      options.words.insert(options.words.end(), words.begin() + static_cast<long>(at), words.end());
       break;
     }
     const size_t equals = word.starts_with("--") ? word.find('=') : std::string::npos;

@@ -17,10 +17,11 @@
 namespace quorate::cli {
 
 struct TestOptions {
-  std::string tool;                // "ctest", "gtest", "pytest", "list"
+  std::string tool;                // "ctest", "gtest", "pytest", "list", or an adapter
   std::vector<std::string> words;  // for the tool
   std::vector<std::string> given;  // tool and words as they were typed, without --last-failed
   uint32_t slots = 1;
+  bool has_slots = false;  // the command line has set them
   uint32_t retries = 0;
   size_t failures_max = 0;  // zero: run everything
   Duration time_limit;      // of each test without one; zero: none
@@ -38,7 +39,8 @@ struct TestOptions {
   std::string junit;
   std::string json;
   std::string html;
-  std::string nodes;  // of a cluster whose workers run the tests
+  std::vector<std::string> collect;  // globs
+  std::string nodes;                 // of a cluster whose workers run the tests
   std::string pool = "default";
   bool local = false;  // on this machine, whatever the environment says
 };

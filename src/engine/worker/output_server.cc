@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "engine/worker/output_server.h"
 
+#include <fcntl.h>
 #include <netdb.h>
 #include <poll.h>
 #include <sys/socket.h>
@@ -14,16 +15,21 @@
 #include "base/text.h"
 #include "engine/runner/machine.h"
 #include "engine/runner/plan/tracker.h"
+#include "engine/runner/plan/words.h"
 
 namespace quorate::worker {
 namespace {
 
 constexpr int kReadersMost = 64;
+constexpr size_t kStrangersMost = 64;
 constexpr timeval kSocketPatience = {10, 0};  // of a reader that neither sends nor receives
 constexpr int kLookMillis = 200;
 constexpr Duration kForRest = Duration::seconds(30);
 constexpr std::string_view kOutput = "output ";
 constexpr std::string_view kList = "list ";
+constexpr std::string_view kMade = "made ";
+constexpr std::string_view kRead = "read ";
+constexpr std::string_view kText = "text ";
 constexpr std::string_view kContents = "contents ";
 
 using Addresses = std::unique_ptr<addrinfo, void (*)(addrinfo*)>;
@@ -122,7 +128,7 @@ OutputServer::~OutputServer() {
   ends_ = true;
   thread_.join();
   const Instant until = runner::Machine::now() + kForRest;
-  while (readers_ > 0) {
+  while (threads_ > 0) {
     gives_up_ = runner::Machine::now() >= until;
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
   }
@@ -138,15 +144,25 @@ void OutputServer::accept_all() {
     if (!connection.is_open()) {
       continue;
     }
-    if (readers_ >= kReadersMost) {
-      continue;  // the client sees that the connection is lost, and comes back
-    }
-    ++readers_;
-    std::thread([this, held = std::move(connection)]() mutable {
-      serve(std::move(held));
-      --readers_;
+    const uint64_t number = add_stranger(connection.get());
+    ++threads_;
+    std::thread([this, number, held = std::move(connection)]() mutable {
+      serve(std::move(held), number);
+      --threads_;
     }).detach();
   }
+}
+
+// A client shows its key at once. So the connection that has waited longest makes room, and idle
+// ones keep nobody out.
+uint64_t OutputServer::add_stranger(int socket) {
+  const std::lock_guard lock(mutex_);
+  if (strangers_.size() >= kStrangersMost) {
+    (void)shutdown(strangers_.begin()->second.get(), SHUT_RDWR);
+    strangers_.erase(strangers_.begin());
+  }
+  strangers_.emplace(++connections_, runner::Descriptor(fcntl(socket, F_DUPFD_CLOEXEC, 0)));
+  return connections_;
 }
 
 std::string OutputServer::key_of(const std::string& run) const {
@@ -158,29 +174,43 @@ std::string OutputServer::key_of(const std::string& run) const {
   return key.empty() ? outputs_.key_of(run) : key;
 }
 
-void OutputServer::serve(runner::Descriptor connection) {
+void OutputServer::serve(runner::Descriptor connection, uint64_t number) {
   for (const int option : {SO_RCVTIMEO, SO_SNDTIMEO}) {
     (void)setsockopt(connection.get(), SOL_SOCKET, option, &kSocketPatience,
                      sizeof(kSocketPatience));
   }
   const Result<tasks::KeyedStream> client = keyed_.accept(std::move(connection));
-  while (client.ok() && !ends_) {
-    const Result<std::string> request = client->receive();
+  {
+    const std::lock_guard lock(mutex_);
+    strangers_.erase(number);
+  }
+  if (!client.ok()) {
+    return;
+  }
+  if (++readers_ <= kReadersMost) {  // otherwise the client loses the connection, and comes back
+    serve(*client);
+  }
+  --readers_;
+}
+
+void OutputServer::serve(const tasks::KeyedStream& client) {
+  while (!ends_) {
+    const Result<std::string> request = client.receive();
     if (!request.ok()) {
       return;
     }
     if (request->starts_with(kOutput)) {
-      send_output(*client, std::string_view(*request).substr(kOutput.size()));
+      send_output(client, std::string_view(*request).substr(kOutput.size()));
       return;
     }
-    const Result<std::string> said = take_files(client->run(), *request);
-    if (!client->send(said.ok() ? *said : "error " + said.status().message())) {
+    const Result<std::string> said = respond(client.run(), *request);
+    if (!client.send(said.ok() ? *said : "error " + said.status().message())) {
       return;
     }
   }
 }
 
-Result<std::string> OutputServer::take_files(const std::string& run, std::string_view request) {
+Result<std::string> OutputServer::respond(const std::string& run, std::string_view request) {
   if (request.starts_with(kList)) {
     const Result<std::vector<std::string>> missing =
         inputs_.take_list(run, request.substr(kList.size()));
@@ -194,6 +224,23 @@ Result<std::string> OutputServer::take_files(const std::string& run, std::string
   if (request.starts_with(kContents)) {
     RETURN_IF_ERROR(inputs_.take_contents(run, request.substr(kContents.size())));
     return std::string("ok");
+  }
+  if (request.starts_with(kMade) && request.size() > kMade.size()) {
+    const std::vector<std::string> lines = runner::lines_of(request.substr(kMade.size()));
+    const Result<tasks::Bundle> made =
+        inputs_.find_made(run, lines.front(), {lines.begin() + 1, lines.end()});
+    RETURN_IF_ERROR(made);
+    return to_json(*made);
+  }
+  const size_t path = request.find(' ', kRead.size());
+  if (uint64_t offset = 0; request.starts_with(kRead) && path != std::string_view::npos &&
+                           read_whole(request.substr(kRead.size(), path - kRead.size()), offset)) {
+    return std::string(tasks::kPieceMark) +
+           inputs_.read(run, std::string(request.substr(path + 1)), offset);
+  }
+  if (request.starts_with(kText)) {
+    return std::string(tasks::kPieceMark) +
+           sessions_.take(run, std::string(request.substr(kText.size())));
   }
   if (request == "end") {
     return "ended " + sessions_.end(run);

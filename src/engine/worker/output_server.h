@@ -6,7 +6,9 @@
 #pragma once
 
 #include <atomic>
+#include <map>
 #include <memory>
+#include <mutex>
 #include <string>
 #include <string_view>
 #include <thread>
@@ -34,10 +36,12 @@ class OutputServer {
   OutputServer(runner::Descriptor listener, std::string address, Outputs& outputs, Inputs& inputs,
                Sessions& sessions);
   void accept_all();
-  void serve(runner::Descriptor connection);
+  [[nodiscard]] uint64_t add_stranger(int socket);
+  void serve(runner::Descriptor connection, uint64_t number);
+  void serve(const tasks::KeyedStream& client);
   [[nodiscard]] std::string key_of(const std::string& run) const;
   void send_output(const tasks::KeyedStream& client, std::string_view request);
-  [[nodiscard]] Result<std::string> take_files(const std::string& run, std::string_view request);
+  [[nodiscard]] Result<std::string> respond(const std::string& run, std::string_view request);
 
   const runner::Descriptor listener_;
   const std::string address_;
@@ -47,7 +51,12 @@ class OutputServer {
   const tasks::KeyedServer keyed_;
   std::atomic<bool> ends_ = false;
   std::atomic<bool> gives_up_ = false;
-  std::atomic<int> readers_ = 0;
+  std::atomic<int> threads_ = 0;
+  std::atomic<int> readers_ = 0;  // threads whose clients have shown a key
+  std::mutex mutex_;              // of the two below
+  // Copies of the connections that have not shown a key yet, the oldest first.
+  std::map<uint64_t, runner::Descriptor> strangers_;
+  uint64_t connections_ = 0;
   std::thread thread_;
 };
 

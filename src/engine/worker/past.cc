@@ -6,7 +6,7 @@
 
 #include "base/text.h"
 #include "engine/runner/plan/words.h"
-#include "engine/worker/fleet_drive.h"
+#include "engine/worker/fleet_choice.h"
 
 namespace quorate::cli {
 namespace {

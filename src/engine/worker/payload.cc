@@ -100,6 +100,8 @@ void put_command(json::object& object, const Command& command) {
   }
   put(object, "time_limit_ms", command.time_limit);
   put(object, "rules", rules_object(command.rules));
+  put(object, "adapter", command.adapter);
+  put(object, "reports", command.reports);
 }
 
 json::object test_object(const Test& test) {
@@ -196,6 +198,8 @@ Command read_command(const json::object& object) {
   command.input = client::get_bytes(object, "input");
   command.time_limit = duration_of(object, "time_limit_ms");
   command.rules = read_rules(object);
+  command.adapter = text_of(object, "adapter");
+  command.reports = text_of(object, "reports");
   return command;
 }
 
@@ -252,6 +256,7 @@ std::string to_json(const Payload& payload) {
   put(object, "case", payload.case_name);
   put(object, "file", payload.file);
   put(object, "test", payload.test);
+  put(object, "listed", payload.is_listed);
   if (!payload.group.empty()) {
     json::array group;
     for (const Test& test : payload.group) {
@@ -280,6 +285,7 @@ Result<Payload> read_payload(std::string_view text) {
   payload.case_name = text_of(*object, "case");
   payload.file = text_of(*object, "file");
   payload.test = text_of(*object, "test");
+  payload.is_listed = truth_of(*object, "listed");
   const json::array& group = array_of(*object, "group");
   for (const json::value& each : group) {
     payload.group.push_back(
@@ -315,6 +321,12 @@ std::string to_json(const Shared& shared) {
   put(object, "marker", shared.marker);
   put(object, "key", shared.key);
   put(object, "drop_output_of_successes", shared.drops_output_of_successes);
+  json::object setup;
+  put(setup, "command", shared.setup.command);
+  put(setup, "folder", shared.setup.folder);
+  put(setup, "lock", shared.setup.locks);
+  put(setup, "keep", shared.setup.keeps);
+  put(object, "setup", std::move(setup));
   return json::serialize(object);
 }
 
@@ -334,6 +346,9 @@ Result<Shared> read_shared(std::string_view text) {
   shared.marker = text_of(*object, "marker");
   shared.key = text_of(*object, "key");
   shared.drops_output_of_successes = truth_of(*object, "drop_output_of_successes");
+  const json::object& setup = runner::object_of(*object, "setup");
+  shared.setup = {text_of(setup, "command"), text_of(setup, "folder"),
+                  texts_of(array_of(setup, "lock")), texts_of(array_of(setup, "keep"))};
   return shared;
 }
 

@@ -24,21 +24,31 @@ struct Payload {
   runner::Command command;  // how the test runs alone
   // A GoogleTest program, which runs all tests of the task's family in one process.
   runner::Command program;
-  std::string case_name;  // of the test in that program
-  std::string file;       // of pytest
-  std::string test;       // in that file; empty: all of them
+  std::string case_name;   // of the test in that program
+  std::string file;        // of pytest
+  std::string test;        // in that file; empty: all of them
+  bool is_listed = false;  // the client has found tests in that file
   // Tests that share fixtures, and therefore a machine. Their results are in the output of the
   // task.
   std::vector<runner::Test> group;
   uint32_t slots = 1;    // how many tests of the group may run at the same time
-  uint32_t retries = 0;  // of each test of the group
+  uint32_t retries = 0;  // of each test of the group, or of a suite
   std::vector<runner::ResourceGroup> resources;  // CTest's RESOURCE_GROUPS
   bool separates_errors = false;                 // the standard error is a stream of its own
 
   // The worker finds several results, or does not know how many there will be.
   [[nodiscard]] bool has_many_results() const {
-    return !group.empty() || (!file.empty() && test.empty());
+    return !group.empty() || !command.adapter.empty() || (!file.empty() && test.empty());
   }
+};
+
+// A command that prepares the files of a client on a worker, before the first task.
+struct Setup {
+  std::string command;  // for the shell; empty: none
+  std::string folder;
+  // While these files are the same, a copy of what the command has made replaces it.
+  std::vector<std::string> locks;
+  std::vector<std::string> keeps;  // the names of what it makes, at any depth below the folder
 };
 
 struct Shared {
@@ -50,6 +60,7 @@ struct Shared {
   std::string marker;  // a file that exists if the worker sees the files of the client
   std::string key;     // the whole output of a task can be read with it
   bool drops_output_of_successes = false;
+  Setup setup = {};
 };
 
 [[nodiscard]] std::string to_json(const Payload& payload);
@@ -58,8 +69,11 @@ struct Shared {
 [[nodiscard]] Result<Shared> read_shared(std::string_view text);
 
 // The results of a task with several tests. The attempts tell how long after the begin of the task
-// they began.
-[[nodiscard]] std::string pack_records(const std::vector<runner::Record>& records);
+// they began. If they do not fit into the result of a task, texts and then successes are left out,
+// and `whole` receives a longer form with everything.
+[[nodiscard]] std::string pack_records(std::vector<runner::Record> records,
+                                       std::string* whole = nullptr);
+[[nodiscard]] bool is_partial(std::string_view packed);
 [[nodiscard]] std::vector<runner::Record> unpack_records(std::string_view packed);
 
 }  // namespace quorate::tasks

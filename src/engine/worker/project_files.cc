@@ -3,8 +3,10 @@
 
 #include <algorithm>
 #include <filesystem>
+#include <fstream>
 #include <set>
 
+#include "clients/cpp/http_client.h"
 #include "engine/runner/found.h"
 
 namespace quorate::tasks {
@@ -68,6 +70,20 @@ std::set<std::string> files_of_git(const fs::path& folder) {
 
 }  // namespace
 
+Marker::Marker() {
+  std::error_code error;
+  const fs::path path =
+      fs::current_path(error) / (std::string(kMarker) + client::new_idempotency_key());
+  if (std::ofstream(path)) {
+    path_ = path.string();
+  }
+}
+
+Marker::~Marker() {
+  std::error_code error;
+  fs::remove(path_, error);
+}
+
 BundleFile describe(const std::string& path) {
   std::error_code error;
   BundleFile file;
@@ -88,7 +104,7 @@ BundleFile describe(const std::string& path) {
 }
 
 Result<Bundle> list_project(const std::string& build_tree, const std::vector<std::string>& programs,
-                            const std::string& root) {
+                            const std::string& root, const std::vector<std::string>& left_out) {
   std::error_code error;
   const fs::path here = fs::current_path(error);
   std::set<std::string> paths;
@@ -120,8 +136,11 @@ Result<Bundle> list_project(const std::string& build_tree, const std::vector<std
         std::none_of(bundle.roots.begin(), bundle.roots.end(),
                      [&path](const std::string& each) { return path.starts_with(each + "/"); });
     const bool is_marker = fs::path(path).filename().string().starts_with(kMarker);
-    const bool is_file = fs::is_symlink(path, error) || fs::is_regular_file(path, error);
-    if (is_outside || is_marker || !is_file) {
+    const bool is_left_out = std::any_of(left_out.begin(), left_out.end(), [&](const auto& name) {
+      return (path + "/").find("/" + name + "/", top.string().size()) != std::string::npos;
+    });
+    if (is_outside || is_marker || is_left_out ||
+        !(fs::is_symlink(path, error) || fs::is_regular_file(path, error))) {
       continue;  // git also lists files that were deleted, and folders of submodules
     }
     BundleFile file = describe(path);

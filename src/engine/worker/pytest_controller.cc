@@ -45,35 +45,58 @@ void PytestController::take(const runner::Event& event) {
   if (event.type == runner::Event::Type::kFiles && event.names.size() == 2) {
     variable_ = "QUORATE_PYTEST_START=" + event.names[0];
     root_ = event.names[1];
-  } else if (event.type == runner::Event::Type::kEnded) {
+  } else if (event.type == runner::Event::Type::kFound) {
+    unconfirmed_ = event.names;
+  } else if (event.type == runner::Event::Type::kEnded ||
+             event.type == runner::Event::Type::kReturned) {
     ended_ = event;
   }
 }
 
 std::optional<TestExit> PytestController::open() {
   machine_.open_pytest(0, options_.command);
-  const std::optional<TestExit> stopped = wait(false);
-  if (stopped || !ended_) {
-    return stopped;
+  wait([this] { return !variable_.empty(); });
+  if (stopped_ || !ended_) {
+    return stopped_;
   }
   output_ += ended_->report.message;
   print_output();
   return exit_without_tests(ended_->ending);
 }
 
-std::optional<TestExit> PytestController::close(const runner::Ledger& ledger) {
-  const std::pair<const char*, std::string> files[] = {
-      {"/logs", std::move(logs_)}, {"/results", runner::json_lines({}, ledger.records())}};
+void PytestController::write_results(const runner::Ledger& ledger) {
+  const std::string results = runner::json_lines({}, ledger.records());
+  const std::pair<const char*, std::string_view> files[] = {{"/logs", logs_},
+                                                            {"/results", results}};
   for (const auto& [name, text] : files) {
     std::ofstream file(options_.pytest.folder + name, std::ios::binary);
-    if (!(file << text << std::flush)) {
+    if (!stopped_ && !(file << text << std::flush)) {
       display_.print("quorate: cannot write to " + options_.pytest.folder + "\n");
-      return TestExit::kInfrastructure;
+      stopped_ = TestExit::kInfrastructure;
     }
   }
+}
+
+std::vector<std::string> PytestController::find_unconfirmed(const runner::Ledger& ledger) {
+  write_results(ledger);
+  if (stopped_ || ended_) {
+    return {};
+  }
+  runner::Work question;
+  question.id = 1;
+  question.kind = runner::Kind::kPytest;
+  question.only_lists = true;
+  machine_.start(question);
+  wait([this] { return unconfirmed_.has_value(); });
+  return std::exchange(unconfirmed_, {}).value_or(std::vector<std::string>());
+}
+
+std::optional<TestExit> PytestController::close(const runner::Ledger& ledger) {
+  write_results(ledger);
   machine_.quit();
-  if (const std::optional<TestExit> stopped = wait(true)) {
-    return stopped;
+  wait([] { return false; });
+  if (stopped_) {
+    return stopped_;
   }
   print_output();
   if (ledger.failures() == 0 && !ledger.records().empty()) {
@@ -86,18 +109,17 @@ std::optional<TestExit> PytestController::close(const runner::Ledger& ledger) {
   return std::nullopt;
 }
 
-std::optional<TestExit> PytestController::wait(bool until_end) {
-  while (!ended_ && (until_end || variable_.empty())) {
+void PytestController::wait(const std::function<bool()>& is_done) {
+  while (!ended_ && !stopped_ && !is_done()) {
     machine_.turn(options_.deadline);
     const bool is_interrupted = !signals_.take().empty();
     if (is_interrupted || runner::Machine::now() >= options_.deadline) {
       machine_.signal(SIGKILL);
       display_.print(is_interrupted ? "Stopping pytest.\n"
                                     : "The time limit of the run is over.\n");
-      return is_interrupted ? TestExit::kInterrupted : TestExit::kDeadline;
+      stopped_ = is_interrupted ? TestExit::kInterrupted : TestExit::kDeadline;
     }
   }
-  return std::nullopt;
 }
 
 void PytestController::print_output() {

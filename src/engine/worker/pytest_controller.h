@@ -4,8 +4,10 @@
 // quorate_controller.py.
 #pragma once
 
+#include <functional>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "engine/runner/machine.h"
 #include "engine/runner/plan/ledger.h"
@@ -31,6 +33,9 @@ class PytestController {
   [[nodiscard]] std::optional<TestExit> open();
   // Takes the log of a worker process.
   void add_log(std::string_view log) { logs_.append(log).append("\n"); }
+  // Returns the tests without a failure whose process has sent no log. Nobody knows how its session
+  // has ended. After an interruption it returns none, and close() has the exit code.
+  [[nodiscard]] std::vector<std::string> find_unconfirmed(const runner::Ledger& ledger);
   // Waits for pytest's reports and checks. Returns the exit code if the wait was interrupted.
   [[nodiscard]] std::optional<TestExit> close(const runner::Ledger& ledger);
 
@@ -44,7 +49,8 @@ class PytestController {
  private:
   [[nodiscard]] runner::MachineOptions machine_options();
   void take(const runner::Event& event);
-  [[nodiscard]] std::optional<TestExit> wait(bool until_end);
+  void write_results(const runner::Ledger& ledger);
+  void wait(const std::function<bool()>& is_done);
   void print_output();
 
   const Options options_;
@@ -54,6 +60,8 @@ class PytestController {
   std::string root_;
   std::string logs_;
   std::string output_;
+  std::optional<std::vector<std::string>> unconfirmed_;
+  std::optional<TestExit> stopped_;  // by a signal, the deadline or a full disk
   std::optional<runner::Event> ended_;
   std::optional<runner::Report> failure_;
   runner::Machine machine_;

@@ -74,11 +74,11 @@ void PytestLister::take_tests(const Event& event) {
   if (event.names.empty() && !problems_.empty()) {
     // The file could not be imported, or skips itself. A worker tries it, so that this result has
     // the same proof as all others.
-    tasks_.push_back(plan_pytest_file(file, options_));
+    tasks_.push_back(plan_pytest_file(file, options_, false));
     problems_.clear();
   }
   if (!options_.divides && !event.names.empty()) {
-    FleetTask& task = tasks_.emplace_back(plan_pytest_file(file, options_));
+    FleetTask& task = tasks_.emplace_back(plan_pytest_file(file, options_, true));
     task.tests = event.names;
     for (const std::string& name : event.names) {
       const runner::History* const history = store_.find(suite_of(options_), name);

@@ -164,6 +164,7 @@ std::vector<runner::WorkerState> read_workers(const json::object& said) {
     worker.name = get_bytes(*each, "name");
     worker.slots = static_cast<uint32_t>(whole_of(*each, "cpu"));
     worker.busy = static_cast<uint32_t>(whole_of(*each, "cpu_used"));
+    worker.address = get_bytes(*each, "address");
   }
   return workers;
 }

@@ -3,6 +3,7 @@
 #include <boost/json/array.hpp>
 #include <boost/json/parse.hpp>
 #include <boost/json/serialize.hpp>
+#include <span>
 
 #include "clients/cpp/json_bytes.h"
 #include "engine/runner/fields.h"
@@ -18,17 +19,25 @@ using runner::number_of;
 
 namespace {
 
-json::object attempt_object(const runner::Attempt& attempt, bool with_texts) {
+// This is the first line if anything was left out.
+constexpr std::string_view kPartial = "partial\n";
+constexpr size_t kShortTextBytes = 500;
+constexpr size_t kExplainedMost = 20;  // failures that keep short texts in any case
+
+json::object attempt_object(const runner::Attempt& attempt, size_t text_bytes_max) {
   const runner::Report& report = attempt.report;
   json::object object = {{"outcome", static_cast<uint32_t>(report.outcome)},
                          {"micros", report.duration.micros()},
                          {"started", (attempt.started - Instant()).micros()},
                          {"slot", attempt.slot}};
-  if (with_texts) {
-    put_bytes(object, "message", report.message);
-    put_bytes(object, "detail", report.detail);
-    put_bytes(object, "output", report.output);
-    put_bytes(object, "place", report.place);
+  const std::pair<const char*, std::string_view> texts[] = {{"message", report.message},
+                                                            {"detail", report.detail},
+                                                            {"output", report.output},
+                                                            {"place", report.place}};
+  for (const auto& [name, text] : texts) {
+    if (!text.empty()) {
+      put_bytes(object, name, text.substr(0, text_bytes_max));
+    }
   }
   return object;
 }
@@ -49,13 +58,12 @@ runner::Attempt read_attempt(const json::object& object) {
   return attempt;
 }
 
-std::string lines_of(const std::vector<runner::Record>& records, size_t count, bool with_texts) {
+std::string lines_of(std::span<const runner::Record> records, size_t text_bytes_max) {
   std::string text;
-  for (size_t at = 0; at < count; ++at) {
-    const runner::Record& record = records[at];
+  for (const runner::Record& record : records) {
     json::array attempts;
     for (const runner::Attempt& attempt : record.attempts) {
-      attempts.push_back(attempt_object(attempt, with_texts));
+      attempts.push_back(attempt_object(attempt, text_bytes_max));
     }
     json::object object = {{"done", record.is_done}, {"attempts", std::move(attempts)}};
     put_bytes(object, "name", record.name);
@@ -64,26 +72,59 @@ std::string lines_of(const std::vector<runner::Record>& records, size_t count, b
   return text;
 }
 
+bool is_bad(const runner::Record& record) { return !record.is_done || record.has_failed(); }
+
+void drop_most_texts(std::vector<runner::Record>& records) {
+  size_t failures = 0;
+  for (runner::Record& record : records) {
+    if (is_bad(record) && ++failures <= kExplainedMost) {
+      continue;
+    }
+    for (runner::Attempt& attempt : record.attempts) {
+      attempt.report.message = attempt.report.detail = attempt.report.output = "";
+      attempt.report.place.clear();
+    }
+  }
+}
+
+// Makes one record that stands for all of these.
+runner::Record summary_of(std::span<const runner::Record> records) {
+  runner::Record summary = {records.front().name.substr(0, kShortTextBytes) + " and " +
+                                std::to_string(records.size() - 1) + " more tests",
+                            std::vector<runner::Attempt>(1), true};
+  if (std::any_of(records.begin(), records.end(), is_bad)) {
+    summary.attempts[0].report.outcome = runner::Outcome::kFailed;
+  }
+  return summary;
+}
+
 }  // namespace
 
-// Outcomes matter more than texts. If even the outcomes do not fit, the client sees that the last
-// tests have no result, and can run them again.
-std::string pack_records(const std::vector<runner::Record>& records) {
-  std::optional<std::string> packed = pack_whole(lines_of(records, records.size(), true));
-  for (size_t most = kPackedBytesMax; !packed && most > 0; most /= 8) {
-    std::vector<runner::Record> shorter = records;
-    for (runner::Record& record : shorter) {
-      for (runner::Attempt& attempt : record.attempts) {
-        attempt.report.output.resize(std::min(attempt.report.output.size(), most));
-      }
-    }
-    packed = pack_whole(lines_of(shorter, shorter.size(), true));
+// Outcomes matter more than texts, and failures more than successes.
+std::string pack_records(std::vector<runner::Record> records, std::string* whole) {
+  std::string lines = lines_of(records, SIZE_MAX);
+  std::optional<std::string> packed = pack_whole(lines);
+  if (packed) {
+    return *packed;
   }
-  for (size_t count = records.size(); !packed; count /= 2) {
-    packed = pack_whole(lines_of(records, count, false));
+  if (whole != nullptr) {
+    *whole = std::move(lines);
+  }
+  for (size_t most = kPackedBytesMax / 8; !packed && most >= kShortTextBytes; most /= 4) {
+    packed = pack_whole(std::string(kPartial) + lines_of(records, most));
+  }
+  drop_most_texts(records);
+  packed = packed ? packed : pack_whole(std::string(kPartial) + lines_of(records, kShortTextBytes));
+  std::stable_partition(records.begin(), records.end(), is_bad);
+  const std::span<const runner::Record> all = records;
+  for (size_t count = all.size() * 3 / 4; !packed; count = count * 3 / 4) {
+    packed = pack_whole(std::string(kPartial) + lines_of(all.first(count), kShortTextBytes) +
+                        lines_of(std::vector{summary_of(all.subspan(count))}, kShortTextBytes));
   }
   return *packed;
 }
+
+bool is_partial(std::string_view packed) { return unpack(packed).starts_with(kPartial); }
 
 std::vector<runner::Record> unpack_records(std::string_view packed) {
   const std::string lines = unpack(packed);

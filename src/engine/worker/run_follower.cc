@@ -3,11 +3,13 @@
 
 #include <unistd.h>
 
+#include <algorithm>
 #include <chrono>
 #include <iterator>
 #include <utility>
 
 #include "engine/runner/machine.h"
+#include "engine/runner/plan/words.h"
 #include "engine/worker/payload.h"
 
 namespace quorate::cli {
@@ -20,6 +22,18 @@ namespace {
 constexpr Duration kWait = Duration::seconds(10);
 constexpr auto kBetweenLooks = std::chrono::seconds(1);  // at the workers
 constexpr Duration kRenewal = Duration::seconds(60);
+constexpr Duration kForText = Duration::seconds(5);
+
+// Returns a text that a worker has kept, or nothing if the worker is gone.
+std::string fetch_text(const std::string& address, const std::string& run, const std::string& key,
+                       std::string_view name) {
+  const Result<tasks::KeyedStream> worker =
+      tasks::KeyedStream::connect(address, run, key, kForText);
+  const Result<std::string> said =
+      worker.ok() ? worker->ask("text " + std::string(name)) : Result<std::string>(worker.status());
+  return said.ok() && said->starts_with(tasks::kPieceMark) ? said->substr(tasks::kPieceMark.size())
+                                                           : "";
+}
 
 }  // namespace
 
@@ -94,7 +108,7 @@ void RunFollower::follow_tasks() {
       if (each.state != TaskNews::State::kWaiting && !each.attempt.empty()) {
         files_.serve(events->addresses[at], each.attempt);
       }
-      complete(calls, each);
+      complete(calls, each, events->addresses[at]);
     }
     add(std::move(events->tasks), events->has_ended);
     if (events->has_ended) {
@@ -104,7 +118,7 @@ void RunFollower::follow_tasks() {
 }
 
 // The list of events has no output. It is only needed for a few tasks.
-void RunFollower::complete(tasks::Calls& calls, TaskNews& news) {
+void RunFollower::complete(tasks::Calls& calls, TaskNews& news, const std::string& address) {
   if (news.state != TaskNews::State::kEnded || !news.report) {
     return;
   }
@@ -122,8 +136,46 @@ void RunFollower::complete(tasks::Calls& calls, TaskNews& news) {
   }
   news = std::move(*details);
   if (has_many_results) {
-    news.records = tasks::unpack_records(news.report->output);
+    const std::string whole =
+        tasks::is_partial(news.report->output)
+            ? fetch_text(address, tasks::run_of(news.attempt), key_, news.attempt)
+            : "";
+    news.records = tasks::unpack_records(whole.empty() ? news.report->output : whole);
+    news.has_records = !news.records.empty() || news.report->output.empty();
   }
+}
+
+void RunFollower::look_at_workers(tasks::Calls& calls) {
+  const std::lock_guard looking(looking_);
+  Result<std::vector<runner::WorkerState>> workers = calls.workers(run_.pool);
+  const Result<tasks::Unfit> unfit = calls.unfit_workers(run_);
+  if (!workers.ok()) {
+    return;
+  }
+  std::string text;
+  size_t left = 0;
+  for (const std::string& line : unfit.ok() ? unfit->workers : std::vector<std::string>()) {
+    const auto worker = std::find_if(workers->begin(), workers->end(), [&line](const auto& each) {
+      return line.starts_with(each.name + ": ");
+    });
+    left += worker == workers->end() ? 0 : 1;
+    if (unfit_.insert(line).second) {
+      text += "Without " + runner::plain_text(line) + "\n";
+      const std::string output = worker == workers->end() ? ""
+                                                          : fetch_text(worker->address, unfit->run,
+                                                                       key_, tasks::kDefectText);
+      for (const std::string& each : runner::lines_of(output)) {
+        text += "    " + runner::plain_text(each) + "\n";
+      }
+    }
+  }
+  {
+    const std::lock_guard lock(mutex_);
+    news_.unfit += text;
+    news_.has_no_worker = left > 0 && left == workers->size();
+    news_.workers = std::move(*workers);
+  }
+  add({}, false);
 }
 
 void RunFollower::follow_workers() {
@@ -135,19 +187,12 @@ void RunFollower::follow_workers() {
   std::unique_lock lock(mutex_);
   while (!ends_) {
     lock.unlock();
-    Result<std::vector<runner::WorkerState>> workers = calls.workers(run_.pool);
-    Result<std::vector<std::string>> unfit = calls.unfit_workers(run_);
+    look_at_workers(calls);
     const Instant now = Machine::now();
     if (now - renewed_at > kRenewal && calls.limit(run_, now - began + kAbsenceMost).ok()) {
       renewed_at = now;
     }
     lock.lock();
-    if (workers.ok()) {
-      news_.workers = std::move(*workers);
-    }
-    if (unfit.ok()) {
-      news_.unfit = std::move(*unfit);
-    }
     changed_.wait_for(lock, kBetweenLooks, [this] { return ends_; });
   }
 }

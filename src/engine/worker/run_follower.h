@@ -20,7 +20,8 @@ namespace quorate::cli {
 struct FleetNews {
   std::vector<runner::TaskNews> tasks;
   std::optional<std::vector<runner::WorkerState>> workers;
-  std::vector<std::string> unfit;  // workers that cannot run these tests, with the reason
+  std::string unfit;           // lines about workers that have left the run, with their errors
+  bool has_no_worker = false;  // all have left it
   bool has_ended = false;
   Status failure;  // the cluster did not respond for the whole time-out
 };
@@ -28,8 +29,9 @@ struct FleetNews {
 class RunFollower {
  public:
   // `wake` becomes readable when there is news. `files` must outlive this object.
-  RunFollower(const client::Options& options, tasks::NewRun run, int wake, tasks::FileSender& files)
-      : options_(options), run_(std::move(run)), wake_(wake), files_(files) {}
+  RunFollower(const client::Options& options, tasks::NewRun run, std::string key, int wake,
+              tasks::FileSender& files)
+      : options_(options), run_(std::move(run)), key_(std::move(key)), wake_(wake), files_(files) {}
   ~RunFollower();
   RunFollower(const RunFollower&) = delete;
   RunFollower& operator=(const RunFollower&) = delete;
@@ -39,21 +41,26 @@ class RunFollower {
   // The output of this task consists of the results of several tests. To be called before the task
   // is submitted.
   void expect_many_results(runner::TaskPosition task);
+  // Adds the state of the workers to the news. A thread does this from time to time.
+  void look_at_workers(tasks::Calls& calls);
   [[nodiscard]] FleetNews take();
 
  private:
   [[nodiscard]] bool has_ended();
   void follow_tasks();
   void follow_workers();
-  void complete(tasks::Calls& calls, runner::TaskNews& news);
+  void complete(tasks::Calls& calls, runner::TaskNews& news, const std::string& address);
   void add(std::vector<runner::TaskNews> tasks, bool has_ended);
   void fail(const Status& status);
 
   const client::Options options_;
   const tasks::NewRun run_;
+  const std::string key_;
   const int wake_;
   tasks::FileSender& files_;
-  std::mutex mutex_;  // of everything below
+  std::mutex looking_;           // of unfit_; taken before the other
+  std::set<std::string> unfit_;  // what the news have said
+  std::mutex mutex_;             // of everything below
   std::condition_variable changed_;
   FleetNews news_;
   std::set<runner::TaskPosition> with_many_results_;

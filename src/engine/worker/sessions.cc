@@ -51,7 +51,30 @@ void Sessions::add_log(const std::string& run, const std::string& log) {
     return;
   }
   found->second.logs += log + " ";
-  // Clients that were killed never fetch their logs, so those of the oldest sessions make room.
+  make_room();
+}
+
+void Sessions::keep(const std::string& run, const std::string& name, std::string text) {
+  const std::lock_guard lock(mutex_);
+  const auto found = sessions_.find(run);
+  if (found != sessions_.end() && text.size() <= kSessionLogBytesMax) {
+    found->second.texts[name] = std::move(text);
+    make_room();
+  }
+}
+
+std::string Sessions::take(const std::string& run, const std::string& name) {
+  const std::lock_guard lock(mutex_);
+  const auto found = sessions_.find(run);
+  if (found == sessions_.end()) {
+    return "";
+  }
+  const auto text = found->second.texts.extract(name);
+  return text ? std::move(text.mapped()) : "";
+}
+
+// Clients that were killed never fetch their logs and texts, so the oldest sessions lose them.
+void Sessions::make_room() {
   std::map<uint64_t, Session*, std::greater<>> newest_first;
   for (auto& [name, session] : sessions_) {
     newest_first[session.number] = &session;
@@ -59,7 +82,11 @@ void Sessions::add_log(const std::string& run, const std::string& log) {
   size_t bytes = 0;
   for (const auto& [number, session] : newest_first) {
     bytes += session->logs.size();
+    for (const auto& [name, text] : session->texts) {
+      bytes += text.size();
+    }
     if (bytes > kAllLogBytesMax) {
+      session->texts.clear();
       std::string().swap(session->logs);
     }
   }

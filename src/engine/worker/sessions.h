@@ -3,6 +3,8 @@
 //
 // A pytest process outlives its last test, because more tests may come. The fixtures of its session
 // end with it, and may fail then. So the client of a run asks for the end before it reports.
+//
+// The session of any run may also hold texts for its client that are too long for the cluster.
 #pragma once
 
 #include <condition_variable>
@@ -20,6 +22,8 @@ class Sessions {
   // `run`: its number. `wake`: an eventfd that is set when a client wants the end of a session.
   void begin(const std::string& run, const std::string& key, int wake);
   void add_error(const std::string& run, const std::string& text);
+  // Keeps a text until the client takes it. One that does not fit is dropped.
+  void keep(const std::string& run, const std::string& name, std::string text);
   // A log that does not fit is dropped. The client notices that it is missing.
   void add_log(const std::string& run, const std::string& log);
   [[nodiscard]] bool must_end(const std::string& run) const;
@@ -29,8 +33,10 @@ class Sessions {
   void close();
 
   // ---- for the threads of clients ----
-  // Empty if the run had no pytest process here.
+  // Empty if the run has no session here.
   [[nodiscard]] std::string key_of(const std::string& run) const;
+  // Empty if there is no such text.
+  [[nodiscard]] std::string take(const std::string& run, const std::string& name);
   // Returns a line with the logs of the processes, separated by spaces, and then their errors.
   [[nodiscard]] std::string end(const std::string& run);
 
@@ -39,10 +45,13 @@ class Sessions {
     std::string key;
     std::string errors;
     std::string logs;
+    std::map<std::string, std::string> texts;
     uint64_t number = 0;  // grows with each session that begins
     int wake = -1;
     bool must_end = false;
   };
+
+  void make_room();
 
   mutable std::mutex mutex_;  // of everything below
   std::condition_variable changed_;

@@ -2,11 +2,13 @@
 #include "engine/worker/sources.h"
 
 #include <algorithm>
+#include <cstdlib>
 #include <filesystem>
 #include <fstream>
 #include <map>
 #include <set>
 
+#include "engine/runner/adapter/adapter.h"
 #include "engine/runner/ctest.h"
 #include "engine/runner/plan/select.h"
 #include "engine/runner/plugin.h"
@@ -97,6 +99,34 @@ Result<Found> find_list(const TestOptions& options) {
   return found;
 }
 
+Result<Found> find_suites(const runner::Adapter& adapter, const TestOptions& options,
+                          uint32_t parts) {
+  if (options.time_limit != Duration()) {
+    return Status(Code::kInvalidArgument, "--timeout does not work with " + options.tool +
+                                              ": use its own time limit, or --deadline");
+  }
+  constexpr std::string_view kPoolsOfVitest[] = {"forks", "threads", "vmForks", "vmThreads"};
+  if (options.tool == "vitest" && runner::is_among(options.pool, kPoolsOfVitest)) {
+    return Status(Code::kInvalidArgument,
+                  "--pool names workers of a cluster; the flag of vitest must come after --");
+  }
+  std::set<std::string> groups;
+  for (const std::string& name : options.only.value_or(std::vector<std::string>())) {
+    if ((name + " ").starts_with(options.tool + " ")) {  // a whole command, which may have any test
+      groups.clear();
+      break;
+    }
+    groups.insert(name.substr(0, name.find("::")));
+  }
+  std::error_code error;
+  return adapter.plan({options.words,
+                       fs::current_path(error),
+                       options.has_slots ? options.slots : 0,
+                       options.retries == 0 ? options.failures_max : 0,
+                       parts,
+                       {groups.begin(), groups.end()}});
+}
+
 // ---- pytest -------------------------------------------------------------------------------------
 
 std::string file_of(std::string_view test) { return std::string(test.substr(0, test.find("::"))); }
@@ -163,7 +193,10 @@ std::vector<FilePart> chosen_parts(const std::vector<std::string>& files,
 
 }  // namespace
 
-Result<Found> find_tests(const TestOptions& options, const std::string& folder) {
+Result<Found> find_tests(const TestOptions& options, const std::string& folder, uint32_t parts) {
+  if (const runner::Adapter* const adapter = runner::find_adapter(options.tool)) {
+    return find_suites(*adapter, options, parts);
+  }
   if (options.tool == "gtest") {
     return find_programs(options, folder);
   }
@@ -194,7 +227,12 @@ void prepare(Found& found, const TestOptions& options, const runner::Store& stor
   if (options.only) {
     const std::set<std::string> names(options.only->begin(), options.only->end());
     for (size_t at = 0; at < found.tests.size(); ++at) {
-      wanted[at] = names.contains(found.tests[at].name);
+      const std::string& name = found.tests[at].name;
+      const auto inner = names.lower_bound(name + "::");
+      // An adapter has made its choice already. The tests of a suite begin with its name.
+      wanted[at] = runner::find_adapter(options.tool) != nullptr || names.contains(name) ||
+                   (!found.tests[at].command.adapter.empty() && inner != names.end() &&
+                    inner->starts_with(name + "::"));
     }
   } else if (options.shards > 1) {
     wanted = runner::shard_of(found.tests, options.shard, options.shards);
@@ -203,6 +241,13 @@ void prepare(Found& found, const TestOptions& options, const runner::Store& stor
   for (runner::Test& test : found.tests) {
     const History* const history = store.find(suite, test.name);
     test.item.expected = history == nullptr ? test.item.expected : history->mean;
+    const auto& known = store.tests_of(suite);
+    for (auto inner = known.lower_bound(test.name + "::");
+         !test.command.adapter.empty() && inner != known.end() &&
+         inner->first.starts_with(test.name + "::");
+         ++inner) {
+      test.item.expected = test.item.expected + inner->second.mean;
+    }
   }
 }
 
@@ -217,7 +262,12 @@ Result<runner::Command> pytest_command(const TestOptions& options, const std::st
     }
   }
   runner::Command command;
-  command.words = {"pytest"};
+  // The environment of a project need not be activated, as with `uv run pytest`.
+  std::error_code error;
+  const fs::path own = fs::current_path(error) / ".venv/bin/pytest";
+  const bool is_of_uv = fs::exists("uv.lock", error) && fs::exists(own, error) &&
+                        std::getenv("VIRTUAL_ENV") == nullptr;
+  command.words = {is_of_uv ? own.string() : "pytest"};
   if (!options.python.empty()) {
     command.words = {options.python, "-m", "pytest"};
   }

@@ -13,9 +13,10 @@
 
 namespace quorate::cli {
 
-// ctest, gtest and list. `folder` is for files that exist during the run.
+// All tools but pytest. `folder` is for files that exist during the run. A tool with an adapter
+// makes about `parts` suites.
 [[nodiscard]] Result<runner::Found> find_tests(const TestOptions& options,
-                                               const std::string& folder);
+                                               const std::string& folder, uint32_t parts);
 
 // The name under which the store keeps the times of these tests.
 [[nodiscard]] std::string suite_of(const TestOptions& options);

@@ -127,6 +127,24 @@ TEST(records, outcomes_survive_outputs_that_do_not_fit) {
   EXPECT_LT(read[2'999].report().output.size(), records[2'999].report().output.size());
 }
 
+TEST(records, a_failure_keeps_its_text_among_more_tests_than_fit) {
+  std::vector<runner::Record> records(10'000, {"", std::vector<runner::Attempt>(1), true});
+  Prng prng(testing::seed(8));
+  for (runner::Record& record : records) {
+    record.name = std::to_string(prng.between(0, INT64_MAX));
+  }
+  records.back().attempts[0].report = {Outcome::kFailed, {}, "why", "", "", "", "", 0};
+  std::string whole;
+  const std::string packed = pack_records(records, &whole);
+  EXPECT_TRUE(is_partial(packed));
+  EXPECT_EQ(unpack_records(whole).size(), records.size());
+  const std::vector<runner::Record> read = unpack_records(packed);
+  EXPECT_EQ(read.front().report().message, "why");
+  EXPECT_FALSE(read.back().has_failed());
+  EXPECT_TRUE(read.back().name.ends_with(" and " + std::to_string(records.size() - read.size()) +
+                                         " more tests"));
+}
+
 TEST(records, a_test_may_write_any_bytes) {
   std::vector<runner::Record> records(2);
   for (runner::Record& record : records) {

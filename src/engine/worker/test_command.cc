@@ -11,10 +11,12 @@
 #include <iostream>
 
 #include "base/text.h"
+#include "engine/runner/adapter/adapter.h"
 #include "engine/runner/plan/result.h"
 #include "engine/runner/plan/screen.h"
 #include "engine/worker/audit.h"
 #include "engine/worker/drive.h"
+#include "engine/worker/fleet_choice.h"
 #include "engine/worker/fleet_drive.h"
 #include "engine/worker/options.h"
 #include "engine/worker/past.h"
@@ -31,14 +33,21 @@ using Words = std::vector<std::string>;
 constexpr std::string_view kHelp =
     R"(Runs the tests of a project in parallel, the longest first.
 
-Usage: quorate test TOOL [ARGUMENTS] [FLAGS]
+Usage: quorate test [TOOL [ARGUMENTS]] [FLAGS]
+
+Without a tool, the files of the current folder decide.
 
   pytest [ARGUMENTS OF PYTEST]   the tests that pytest would run
+  go [ARGUMENTS OF GO TEST]      the tests of these packages, or of ./...
+  cargo [ARGUMENTS OF CARGO TEST]
+                                 the tests and doc tests of a Rust project
+  jest, vitest [THEIR ARGUMENTS] the tests of a JavaScript project
   ctest [BUILD_TREE] [-R RE] [-L RE]
                                  the tests of a CMake project
   gtest PROGRAM... [--gtest_filter=F]
                                  the tests of GoogleTest programs
-  list FILE                      one test per line: a shell command or JSON
+  list FILE                      one command per line; it may report many tests
+                                 as JUnit XML or TAP
 
   --last-failed [RUN]            what failed in the last run, of whichever tool
   rerun [RUN]                    what did not run, because the run was stopped
@@ -173,7 +182,12 @@ int finish(const runner::Progress& run, const Driven& driven, const TestOptions&
 }
 
 // Runs the tests on the workers of a cluster.
-int run_on_fleet(const TestOptions& options, Store& store, const FleetOptions& fleet) {
+int run_on_fleet(const TestOptions& options, Store& store, FleetOptions fleet) {
+  Result<Project> project = find_project(options.tool);
+  if (!project.ok()) {
+    return fail(project.status());
+  }
+  fleet.project = std::move(*project);
   runner::Tracker tracker;
   Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
   const FleetRun run = drive_fleet(tracker, terminal, fleet);
@@ -216,9 +230,21 @@ int run_pytest(const TestOptions& options, Store& store, const std::string& fold
                                   : static_cast<int>(driven.exit);
 }
 
+// Returns into how many suites a tool should divide its tests. All shards must get the same number.
+uint32_t count_parts(const TestOptions& options, const std::optional<client::Options>& cluster) {
+  constexpr uint32_t kPartsPerWorker = 2;
+  if (options.shards > 1 || !cluster || runner::find_adapter(options.tool) == nullptr) {
+    return options.only ? 1 : options.shards;
+  }
+  const Result<std::vector<runner::WorkerState>> workers =
+      tasks::Calls(*cluster).workers(options.pool);
+  return kPartsPerWorker *
+         std::max<uint32_t>(1, workers.ok() ? static_cast<uint32_t>(workers->size()) : 0);
+}
+
 int run_found(const TestOptions& options, Store& store, const std::string& folder,
               const std::optional<client::Options>& cluster) {
-  Result<Found> found = find_tests(options, folder);
+  Result<Found> found = find_tests(options, folder, count_parts(options, cluster));
   if (!found.ok()) {
     return fail(found.status());
   }
@@ -246,6 +272,9 @@ int run_found(const TestOptions& options, Store& store, const std::string& folde
   }
   Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
   const Driven driven = drive(run, terminal, {options.deadline, folder, {}, false, false, {}});
+  if (driven.has_ended && driven.exit == TestExit::kUsage) {
+    return fail(TestExit::kUsage, options.tool + " finds no test");
+  }
   return finish(run, driven, options, store);
 }
 
@@ -278,7 +307,7 @@ Status choose(const Store& store, const std::string& id,
   // A failure that belongs to no test or file can only be repeated by running all tests.
   const auto is_of_session = [](const std::string& name) {
     const bool is_in_file = name.find("::") != std::string::npos || name.ends_with(".py");
-    return !is_in_file || name.starts_with("fixtures ");
+    return !is_in_file || name.starts_with("fixtures ") || name.ends_with(" (repeated)");
   };
   if (options.tool == "pytest" &&
       std::any_of(options.only->begin(), options.only->end(), is_of_session)) {
@@ -333,16 +362,61 @@ int run_again(Store& store, const Words& words, bool only_failed) {
   return chosen.ok() ? run_chosen(*options, store) : fail(chosen);
 }
 
+// ---- which tool ---------------------------------------------------------------------------------
+
+int run_named(Store& store, const std::string& tool, const Words& words) {
+  std::vector<std::string_view> names = {"ctest", "gtest", "pytest", "list"};
+  for (const runner::Adapter* const adapter : runner::adapters()) {
+    if (adapter->plan != nullptr) {
+      names.push_back(adapter->name);
+    }
+  }
+  if (!runner::is_among(tool, names)) {
+    names.insert(names.end(), {"results", "rerun", "flaky", "audit", "output"});
+    const std::string_view meant = closest(tool, names);
+    return fail(TestExit::kUsage,
+                "no such command: test " + tool +
+                    (meant.empty() ? "" : "; did you mean " + std::string(meant) + "?"));
+  }
+  const Result<TestOptions> options = parse_test_options(tool, words);
+  return options.ok() ? run_chosen(*options, store) : fail(options.status());
+}
+
+int run_recognised(Store& store, Words flags) {
+  const Result<Words> found = recognise_project();
+  if (!found.ok()) {
+    return fail(found.status());
+  }
+  if (found->empty()) {
+    std::cerr << kHelp << describe_flags(test_flags()) << kCodes;
+    return static_cast<int>(TestExit::kUsage);
+  }
+  const Result<TestOptions> own = parse_test_options(found->front(), flags);
+  if (own.ok() && !own->words.empty()) {
+    return fail(TestExit::kUsage, "name the tool that takes " + own->words.front());
+  }
+  std::cerr << "quorate: this is 'quorate test";
+  for (const std::string& word : *found) {
+    std::cerr << " " << word;
+  }
+  std::cerr << "'\n";
+  flags.insert(flags.end(), found->begin() + 1, found->end());
+  return run_named(store, found->front(), flags);
+}
+
 }  // namespace
 
 int test_main(const Words& words) {
-  const bool helps = words.empty() || words[0] == "help" || words[0] == "-h" ||
-                     std::find(words.begin(), words.end(), "--help") != words.end();
-  if (helps) {
-    (words.empty() ? std::cerr : std::cout) << kHelp << describe_flags(test_flags()) << kCodes;
-    return static_cast<int>(words.empty() ? TestExit::kUsage : TestExit::kPassed);
+  if ((!words.empty() && (words[0] == "help" || words[0] == "-h")) ||
+      std::find(words.begin(), words.end(), "--help") != words.end()) {
+    std::cout << kHelp << describe_flags(test_flags()) << kCodes;
+    return static_cast<int>(TestExit::kPassed);
   }
   Store store(Store::user_cache(), fs::current_path().string());
+  if (words.empty() ||
+      (words[0].starts_with("-") && words[0] != "--last-failed" && words[0] != "--lf")) {
+    return run_recognised(store, words);
+  }
   const Words rest(words.begin() + 1, words.end());
   const std::string& tool = words[0];
   if (tool == "--last-failed" || tool == "--lf" || tool == "rerun") {
@@ -360,16 +434,7 @@ int test_main(const Words& words) {
     const Result<TestExit> shown = show_results(store, rest);
     return shown.ok() ? static_cast<int>(*shown) : fail(shown.status());
   }
-  const std::vector<std::string_view> tools = {"ctest", "gtest", "pytest", "list",  "results",
-                                               "rerun", "flaky", "audit",  "output"};
-  if (std::find(tools.begin(), tools.end(), tool) == tools.end()) {
-    const std::string_view meant = closest(tool, tools);
-    return fail(TestExit::kUsage,
-                "no such command: test " + tool +
-                    (meant.empty() ? "" : "; did you mean " + std::string(meant) + "?"));
-  }
-  const Result<TestOptions> options = parse_test_options(tool, rest);
-  return options.ok() ? run_chosen(*options, store) : fail(options.status());
+  return run_named(store, tool, rest);
 }
 
 }  // namespace quorate::cli

@@ -140,6 +140,16 @@ Result<std::vector<runner::Descriptor>> make_view(const std::vector<Place>& plac
                     : Result<std::vector<runner::Descriptor>>(not_shown(error));
 }
 
+std::string own_path(const std::vector<Place>& places, const std::string& path) {
+  const std::string normal = fs::path(path).lexically_normal();
+  for (const Place& place : places) {
+    if (normal == place.path || normal.starts_with(place.path + "/")) {
+      return place.contents + normal.substr(place.path.size());
+    }
+  }
+  return path;
+}
+
 std::vector<std::string> words_to_enter(const std::vector<runner::Descriptor>& namespaces) {
   const std::string own = "/proc/" + std::to_string(getpid()) + "/fd/";
   std::vector<std::string> words = {"nsenter"};

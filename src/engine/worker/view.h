@@ -21,6 +21,9 @@ struct Place {
 [[nodiscard]] Result<std::vector<runner::Descriptor>> make_view(const std::vector<Place>& places,
                                                                 const std::string& scratch);
 
+// Returns where this process finds what the processes of the view see at an absolute path.
+[[nodiscard]] std::string own_path(const std::vector<Place>& places, const std::string& path);
+
 // Returns the words in front of a command that has the view. The next word is its folder.
 [[nodiscard]] std::vector<std::string> words_to_enter(
     const std::vector<runner::Descriptor>& namespaces);

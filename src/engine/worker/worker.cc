@@ -20,6 +20,7 @@
 #include "engine/worker/link.h"
 #include "engine/worker/output_server.h"
 #include "engine/worker/sessions.h"
+#include "engine/worker/setup.h"
 
 namespace quorate::worker {
 namespace {
@@ -40,9 +41,10 @@ constexpr Duration kLookMost = Duration::seconds(1);
 constexpr Duration kSilenceMost = Duration::seconds(60);
 constexpr Duration kLookForFiles = Duration::millis(50);
 constexpr std::string_view kRunOfPytest = "quorate-";  // and its number
+constexpr std::string_view kOfSetup = "the set-up ";
 constexpr std::string_view kMark = "QUORATE_WORKER_MARK=";
 
-// Tasks whose client has yet to send the files.
+// Tasks whose client has yet to send the files, or that wait for the set-up.
 struct WaitingJob {
   tasks::Shared shared;
   std::vector<tasks::Lease> leases;
@@ -50,9 +52,16 @@ struct WaitingJob {
 
 struct ActiveJob {
   std::unique_ptr<Job> job;
-  std::vector<std::string> enter;  // see Inputs::Found::words; empty: it sees the files anyway
+  Inputs::Found files;  // without words if the worker sees those of the client
   std::vector<runner::GroupAllocation> resources;
   Instant kill_at = Instant::never();
+};
+
+// The set-up of a run, while tasks wait for it.
+struct ActiveSetup {
+  uint32_t work = 0;
+  uint32_t slot = 0;
+  std::optional<runner::Report> report = {};  // when it has ended
 };
 
 // The slot of a work, and its number in the plan of its job.
@@ -200,8 +209,15 @@ class Worker {
     for (WaitingJob& each : std::exchange(waiting_, {})) {
       const std::string run = tasks::run_of(each.leases.front().attempt);
       Inputs::Found files = inputs_.find(run, each.shared.key);
-      if (files.state == Inputs::State::kReady) {
-        start_job(each.shared, std::move(each.leases), std::move(files.words));
+      const bool is_ready = files.state == Inputs::State::kReady;
+      if (is_ready && (files.is_set_up || each.shared.setup.command.empty())) {
+        start_job(each.shared, std::move(each.leases), std::move(files));
+      } else if (is_ready) {
+        if (const runner::Report* const failure = set_up(run, each.shared, files)) {
+          leave_run(each.shared, attempts_of(each.leases), *failure);
+        } else {
+          still.push_back(std::move(each));
+        }
       } else if (files.state == Inputs::State::kFailed) {
         refuse(each.leases, files.error);
       } else if (files.silence > kSilenceMost) {
@@ -211,13 +227,60 @@ class Worker {
       }
     }
     waiting_ = std::move(still);
+    end_setups();
+  }
+
+  // Starts the set-up unless it runs. Returns its report if it has failed.
+  const runner::Report* set_up(const std::string& run, const tasks::Shared& shared,
+                               const Inputs::Found& files) {
+    const auto [setup, is_new] = setups_.try_emplace(run, ActiveSetup{last_work_ + 1, free_slot()});
+    if (is_new) {
+      Work work;
+      work.id = ++last_work_;
+      work.slot = setup->second.slot;
+      work.names = {"set-up"};
+      work.command = setup_command(shared, files, options_.folder + "/setups");
+      machine_.start(work);
+    }
+    std::optional<runner::Report>& report = setup->second.report;
+    if (report && !is_failure(report->outcome)) {
+      inputs_.confirm_setup(run);
+    } else if (report && !report->message.starts_with(kOfSetup)) {
+      report->message =
+          std::string(kOfSetup) + "'" + shared.setup.command + "' has failed: " + report->message;
+    }
+    return report && is_failure(report->outcome) ? &*report : nullptr;
+  }
+
+  void end_setups() {
+    std::erase_if(setups_, [this](const auto& each) {
+      const auto& [run, setup] = each;
+      const bool is_wanted = std::any_of(waiting_.begin(), waiting_.end(), [&](const auto& job) {
+        return tasks::run_of(job.leases.front().attempt) == each.first;
+      });
+      if (!is_wanted && !setup.report) {
+        machine_.signal(setup.slot, SIGKILL);
+      }
+      return !is_wanted;
+    });
+  }
+
+  // The cluster gives these attempts and the rest of their run to other workers.
+  void leave_run(const tasks::Shared& shared, const std::vector<std::string>& attempts,
+                 const runner::Report& defect) {
+    if (!attempts.empty()) {
+      const std::string run = tasks::run_of(attempts.front());
+      sessions_.begin(run, shared.key, wake_.get());
+      sessions_.keep(run, std::string(tasks::kDefectText), defect.output);
+      link_.refuse(attempts, defect.message);
+    }
   }
 
   void start_job(const tasks::Shared& shared, std::vector<tasks::Lease> leases,
-                 std::vector<std::string> enter) {
+                 Inputs::Found files) {
     link_.begin(attempts_of(leases));
     ActiveJob active;
-    active.enter = std::move(enter);
+    active.files = std::move(files);
     active.job =
         std::make_unique<Job>(shared, std::move(leases),
                               std::vector<std::string>{"QUORATE_WORKER=" + options_.offer.name});
@@ -228,6 +291,9 @@ class Worker {
 
   void advance(ActiveJob& active) {
     Job& job = *active.job;
+    if (job.defect()) {
+      leave_run(job.shared(), job.give_up(), *job.defect());
+    }
     if (!job.resources().empty() && active.resources.empty() && !job.is_over()) {
       if (!resources_.can_hold(job.resources())) {
         job.refuse("this worker has not enough resources for RESOURCE_GROUPS");
@@ -244,8 +310,9 @@ class Worker {
         work->command.environment.insert(work->command.environment.end(), lines.begin(),
                                          lines.end());
       }
-      if (!active.enter.empty()) {
-        enter_view(active.enter, work->command);
+      if (!active.files.words.empty()) {
+        enter_view(active.files.words, work->command);
+        work->own_folder = own_path(active.files.places, work->folder);
       }
       start(job, std::move(*work));
     }
@@ -254,6 +321,12 @@ class Worker {
     }
     std::vector<tasks::TaskResult> results =
         job.take_results(Machine::now(), outputs_.size(job.batch()));
+    for (tasks::TaskResult& result : results) {
+      if (!result.whole_records.empty()) {
+        sessions_.begin(job.run_number(), job.shared().key, wake_.get());
+        sessions_.keep(job.run_number(), result.attempt, std::exchange(result.whole_records, {}));
+      }
+    }
     if (!results.empty()) {
       link_.report(std::move(results));
     }
@@ -308,6 +381,12 @@ class Worker {
   }
 
   void take_event(Event event) {
+    for (auto& [run, setup] : setups_) {  // the first report is that of the command, if it started
+      const bool is_end = event.type == Event::Type::kResult || event.type == Event::Type::kEnded;
+      if (setup.work == event.work && is_end && !setup.report) {
+        setup.report = event.report;
+      }
+    }
     const auto found = works_.find(event.work);
     const auto job = found == works_.end() ? jobs_.end() : jobs_.find(found->second.batch);
     if (job == jobs_.end()) {  // of a pytest process without work
@@ -459,7 +538,8 @@ class Worker {
   runner::Resources resources_;
   const runner::Descriptor wake_;
   std::vector<WaitingJob> waiting_;
-  std::map<std::string, ActiveJob> jobs_;  // by batch
+  std::map<std::string, ActiveJob> jobs_;      // by batch
+  std::map<std::string, ActiveSetup> setups_;  // by run
   std::map<uint32_t, ActiveWork> works_;
   std::map<uint32_t, PytestSlot> pytests_;  // by slot
   uint32_t last_work_ = 0;

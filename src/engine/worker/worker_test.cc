@@ -363,6 +363,18 @@ TEST(inputs, files_that_another_run_waits_for_are_not_removed) {
   std::filesystem::remove_all(folder);
 }
 
+TEST(inputs, nothing_is_created_through_a_link) {
+  const Folder folder;
+  std::filesystem::create_directories(folder / "outside");
+  Inputs inputs(folder / "files", 1'000);
+  (void)inputs.find("1", "key");
+  const tasks::Bundle bundle = {
+      {"/p"}, {{"/p/l", "", 0, false, folder / "outside"}, {"/p/l/m", "", 0, false, "x"}}};
+  ASSERT_TRUE(inputs.take_list("1", tasks::to_json(bundle)).ok());
+  EXPECT_EQ(inputs.find("1", "key").state, Inputs::State::kFailed);
+  EXPECT_TRUE(std::filesystem::is_empty(folder / "outside"));
+}
+
 TEST(inputs, a_file_that_a_power_failure_has_damaged_is_sent_again) {
   const std::string folder = std::filesystem::temp_directory_path() / std::to_string(::getpid());
   const std::string contents = folder + "/contents/";

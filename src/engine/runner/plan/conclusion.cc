@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "engine/runner/plan/words.h"
+
 namespace quorate::runner {
 
 Conclusion conclude(const Progress& run) {
@@ -16,6 +18,18 @@ Conclusion conclude(const Progress& run) {
     return Conclusion::kIncomplete;
   }
   return ledger.records().empty() ? Conclusion::kEmpty : Conclusion::kPassed;
+}
+
+std::string repetition_in_words(size_t tests) {
+  return "Repeating " + in_words(tests, "test") + ": pytest was lost before its session ended.\n";
+}
+
+Report loss_of_session(size_t tests) {
+  Report report;
+  report.outcome = Outcome::kLost;
+  report.message = "no process that ran " + in_words(tests, "test") +
+                   " has reported the end of its session, which may have failed";
+  return report;
 }
 
 std::optional<Report> failure_of_session(const Event& ended) {

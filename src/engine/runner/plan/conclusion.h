@@ -8,6 +8,7 @@
 
 #include <cstdint>
 #include <optional>
+#include <string>
 #include <string_view>
 
 #include "engine/runner/plan/progress.h"
@@ -26,6 +27,12 @@ enum class Conclusion : uint8_t {
 
 // The name of the record for a failure of pytest that belongs to no test.
 inline constexpr std::string_view kPytestSession = "pytest session";
+// The results of a pytest process that is lost say nothing about the end of its session, which may
+// have failed. So its tests run again, at most so many times.
+inline constexpr int kRepetitionsMost = 10;
+[[nodiscard]] std::string repetition_in_words(size_t tests);
+// Makes the failure for tests whose session still has no known end after that.
+[[nodiscard]] Report loss_of_session(size_t tests);
 // Returns the failure that the end of a pytest process without work stands for, if any.
 [[nodiscard]] std::optional<Report> failure_of_session(const Event& ended);
 

@@ -113,6 +113,58 @@ TEST(conclusion, a_run_has_passed_exactly_if_each_test_and_each_check_has_passed
   EXPECT_GT(seen[Conclusion::kFailed], 300U);
 }
 
+// Plays one run of a suite, and takes the tests that it reports out of `missing`. Returns the
+// failed ones, and "" if the command itself has failed.
+std::set<std::string> play_suite(runner::Run& run, const Work& work, Prng& prng,
+                                 std::set<std::string>& missing) {
+  std::set<std::string> failed;
+  for (const std::string name : {"p::a", "p::b", "p"}) {
+    const uint64_t fate = prng.below(6);  // 0: it is missing; 1: it fails
+    if (fate == 1 || (fate > 1 && name != "p")) {
+      const Report report = report_with(fate == 1 ? Outcome::kFailed : Outcome::kPassed);
+      run.handle({Event::Type::kResult, work.id, {}, name, {}, report});
+      missing.erase(name);
+    }
+    if (fate == 1) {
+      failed.insert(name);
+    }
+  }
+  const Outcome outcome = prng.below(4) == 0 ? Outcome::kFailed : Outcome::kPassed;
+  run.handle({Event::Type::kEnded, work.id, {}, {}, {}, report_with(outcome)});
+  if (is_failure(outcome)) {
+    failed.insert("");
+  }
+  return failed;
+}
+
+TEST(conclusion, a_suite_has_passed_exactly_if_its_last_run_has_and_no_failed_test_is_missing) {
+  std::map<Conclusion, size_t> seen;
+  for (uint64_t round = 0; round < 2'000; ++round) {
+    Prng prng(quorate::testing::seed(round));
+    runner::Run run({1, static_cast<uint32_t>(prng.below(3)), 0, {}}, {});
+    runner::Test suite;
+    suite.name = "tool";
+    suite.command.adapter = "any";
+    run.add_test(suite);
+    std::set<std::string> failed;
+    std::set<std::string> ever_failed;
+    std::set<std::string> missing;  // in the last run
+    while (const auto work = run.take()) {
+      missing = {"p::a", "p::b"};
+      failed = play_suite(run, *work, prng, missing);
+      ever_failed.insert(failed.begin(), failed.end());
+    }
+    const bool is_bad = !failed.empty() ||
+                        std::any_of(missing.begin(), missing.end(),
+                                    [&](const auto& name) { return ever_failed.contains(name); });
+    ASSERT_EQ(conclude(run) == Conclusion::kFailed, is_bad) << round;
+    ASSERT_NE(conclude(run), Conclusion::kIncomplete) << round;
+    ++seen[conclude(run)];
+  }
+  EXPECT_GT(seen[Conclusion::kPassed], 300U);
+  EXPECT_GT(seen[Conclusion::kFailed], 300U);
+}
+
 TEST(conclusion, a_run_without_tests_or_without_a_result_has_not_passed) {
   runner::Run run({1, 0, 0, {}}, {});
   EXPECT_EQ(conclude(run), Conclusion::kEmpty);

@@ -26,6 +26,7 @@ struct WorkerState {
   uint32_t busy = 0;  // processors that tests of any run use
   bool is_lost = false;
   Instant lost_at = {};
+  std::string address = {};  // of its output server
 };
 
 class Progress {
@@ -41,7 +42,9 @@ class Progress {
   [[nodiscard]] virtual std::vector<WorkerState> workers() const { return {}; }
   // Returns how many tests there will be, or zero if that is not known yet.
   [[nodiscard]] virtual size_t planned() const = 0;
-  [[nodiscard]] virtual size_t files() const = 0;  // of pytest
+  // Files of pytest, or commands whose tests are not known before they run.
+  [[nodiscard]] virtual size_t files() const = 0;
+  [[nodiscard]] virtual bool has_suites() const = 0;
   [[nodiscard]] virtual size_t files_done() const = 0;
   // The sum of the recorded times: of the whole plan, and of what is left of it. Zero if too few
   // tests have one.

@@ -56,7 +56,13 @@ void Run::add_test(Test test) {
     test.item.family.clear();  // it must not run in a batch with others of its program
   }
   Unit unit;
-  unit.id = ledger_.add(test.name);
+  if (test.command.adapter.empty()) {
+    unit.id = ledger_.add(test.name);
+  } else {
+    unit.part.file = test.name;
+    has_suites_ = has_new_files_ = true;
+    ++files_;
+  }
   unit.test = std::move(test);
   add_unit(std::move(unit));
 }
@@ -70,6 +76,18 @@ void Run::add_file(FilePart part) {
   unit.part = std::move(part);
   add_unit(std::move(unit));
   ++files_;
+}
+
+void Run::repeat_tests(const std::vector<std::string>& names) {
+  std::map<ItemId, std::vector<std::string>> by_item;
+  for (const std::string& name : names) {
+    if (const auto found = ran_in_.find(name); found != ran_in_.end()) {
+      by_item[found->second].push_back(name);
+    }
+  }
+  for (auto& [item, tests] : by_item) {
+    repeat_in_file(item, std::move(tests), false);
+  }
 }
 
 void Run::add_result(const std::string& name, Report report) {
@@ -142,7 +160,12 @@ Run::Active Run::activate(const Batch& batch) {
   work.slot = free_slot();
   Unit& first = units_[batch.items.front()];
   const bool is_alone = batch.items.size() == 1;
-  if (!first.part.file.empty()) {
+  if (!first.test.command.adapter.empty()) {
+    work.kind = Kind::kSuite;
+    work.command = first.test.command;
+    work.file = first.test.name;
+    work.folder = work.own_folder = work.command.folder;
+  } else if (!first.part.file.empty()) {
     work.kind = Kind::kPytest;
     work.command = options_.pytest;
     work.file = first.part.file;
@@ -208,6 +231,7 @@ void Run::handle(const Event& event) {
     case Kind::kCommand: end_command(ended, event); break;
     case Kind::kGtest: end_program(ended, event); break;
     case Kind::kPytest: end_file(ended, event); break;
+    case Kind::kSuite: end_suite(ended, event); break;
   }
   stop_after_failures();
 }
@@ -236,6 +260,10 @@ void Run::find_tests(Active& active, const std::vector<std::string>& names) {
 // The results of pytest count at once. Those of other processes count when the process has ended,
 // because its exit code may contradict them.
 void Run::report(Active& active, const Event& event) {
+  if (active.work.kind == Kind::kSuite) {
+    report_in_suite(active, event.name, event);
+    return;
+  }
   find_tests(active, {event.name});
   const TestId test = active.by_name.find(event.name)->second;
   if (!active.reports.emplace(test, event.report).second) {
@@ -378,25 +406,80 @@ void Run::lose_file_tests(Active& active, const Event& event) {
     if (active.current != test) {
       left.push_back(name);
     } else if (deserves_another_run(active, active.items.front(), event)) {
-      repeat_in_file(active, {name}, true);
+      repeat_in_file(active.items.front(), {name}, true);
     } else {
       close_in_file(active, test, crash(event, event.at - active.current_began), event.at);
     }
   }
   if (!left.empty()) {
-    repeat_in_file(active, std::move(left), false);
+    repeat_in_file(active.items.front(), std::move(left), false);
   }
 }
 
-void Run::repeat_in_file(const Active& active, std::vector<std::string> names, bool was_killed) {
+void Run::repeat_in_file(ItemId item, std::vector<std::string> names, bool was_killed) {
   Unit unit;
-  unit.part.file = active.work.file;
+  unit.part.file = units_[item].part.file;
   unit.part.names = std::move(names);
-  unit.part.locks = units_[active.items.front()].part.locks;
+  unit.part.locks = units_[item].part.locks;
   unit.test.item.locks = unit.part.locks;
   unit.is_repeated = true;
   unit.was_killed = was_killed;
   add_unit(std::move(unit));
+}
+
+void Run::report_in_suite(Active& active, const std::string& name, const Event& event) {
+  if (is_failure(event.report.outcome) && is_interrupted_) {
+    return;
+  }
+  active.has_failure = active.has_failure || is_failure(event.report.outcome);
+  const Instant started = std::max(active.began, event.at - event.report.duration);
+  active.results.emplace_back(name, Attempt{event.report, active.work.slot, started});
+  if (units_[active.items.front()].retries == options_.retries) {
+    close_in_suite(active);
+    stop_after_failures();
+  }
+}
+
+void Run::close_in_suite(Active& active) {
+  auto& failed_before = units_[active.items.front()].failed_before;
+  for (auto& [name, attempt] : std::exchange(active.results, {})) {
+    const auto known = failed_before.extract(name);
+    ledger_.close(known ? known.mapped() : ledger_.add(name), std::move(attempt), false);
+  }
+}
+
+// The report of the event is that of the command. It is a result of its own, unless it says no more
+// than the results of the tests.
+void Run::end_suite(Active& active, const Event& event) {
+  const ItemId item = active.items.front();
+  Unit& unit = units_[item];
+  const Outcome outcome = event.report.outcome;
+  if (outcome != Outcome::kPassed && (outcome != Outcome::kFailed || !active.has_failure)) {
+    report_in_suite(active, active.work.file, event);
+  }
+  if (active.has_failure && unit.retries < options_.retries && !is_stopped_) {
+    ++unit.retries;
+    for (auto& [name, attempt] : active.results) {
+      if (is_failure(attempt.report.outcome)) {
+        const auto [known, is_new] = unit.failed_before.try_emplace(name, 0);
+        known->second = is_new ? ledger_.add(name) : known->second;
+        ledger_.close(known->second, std::move(attempt));
+      }
+    }
+    schedule_.repeat(item, true);
+    return;
+  }
+  close_in_suite(active);
+  // A group has no result when all is well. A test that is missing now keeps its failure.
+  for (const auto& [name, test] : std::exchange(unit.failed_before, {})) {
+    const bool is_group = name == active.work.file || name.find("::") == std::string::npos;
+    const bool has_passed = is_group && !active.has_failure && !is_interrupted_;
+    Report report = has_passed ? Report() : ledger_.records()[test].attempts.back().report;
+    ledger_.close(test, {std::move(report), active.work.slot, event.at}, false);
+  }
+  ++files_done_;
+  unit.is_over = !is_interrupted_;
+  finish(item, true);
 }
 
 void Run::close_item(const Active& active, ItemId id, Report report, Instant now) {
@@ -418,6 +501,7 @@ void Run::close_in_file(const Active& active, TestId test, Report report, Instan
   // Several processes may report the same error of a file. A final failure is never replaced.
   const Record& record = ledger_.records()[test];
   const bool was_done = record.is_done;
+  ran_in_[record.name] = active.items.front();
   if ((failed && is_interrupted_) || (was_done && (!failed || record.has_failed()))) {
     return;
   }
@@ -425,7 +509,7 @@ void Run::close_in_file(const Active& active, TestId test, Report report, Instan
   const bool may_retry = !was_done && record.name != active.work.file;
   const Instant started = now - report.duration;
   if (!ledger_.close(test, {std::move(report), active.work.slot, started}, may_retry)) {
-    repeat_in_file(active, {ledger_.records()[test].name}, false);
+    repeat_in_file(active.items.front(), {ledger_.records()[test].name}, false);
   }
 }
 

@@ -10,6 +10,8 @@
 //   3. CTest runs each test in a process of its own. So the failure of a test from CTest that
 //      shared a process does not count: the test runs again, as CTest would run it.
 //   4. A retry runs alone. If its process does not have the test, the failure before it counts.
+//   5. A suite is repeated as a whole, and its last run counts. So a retry cannot hide a failed
+//      check of the tool, such as a threshold of coverage.
 #pragma once
 
 #include <cstdint>
@@ -65,6 +67,8 @@ class Run final : public Progress {
   void add_test(Test test);
   // A file for pytest. Files may also be added while the run goes on.
   void add_file(FilePart part);
+  // Runs tests of pytest again that have their results. Only a failure changes these.
+  void repeat_tests(const std::vector<std::string>& names);
   // While tests are still being looked for, the run is not over.
   void expect_files(bool expects) { expects_files_ = expects; }
   // A result that belongs to no item: of a folder that pytest could not read, for example.
@@ -96,6 +100,7 @@ class Run final : public Progress {
   // Zero if some files of pytest are new.
   [[nodiscard]] size_t planned() const override;
   [[nodiscard]] size_t files() const override { return files_; }
+  [[nodiscard]] bool has_suites() const override { return has_suites_; }
   [[nodiscard]] size_t files_done() const override { return files_done_; }
   [[nodiscard]] Duration expected() const override;
   [[nodiscard]] Duration expected_left(Instant now) const override;
@@ -108,7 +113,7 @@ class Run final : public Progress {
   [[nodiscard]] std::vector<uint32_t> take_released() { return std::exchange(released_, {}); }
 
  private:
-  // An item of the schedule: one test, or a file with the tests that pytest finds in it.
+  // An item of the schedule: one test, a suite, or a file with the tests that pytest finds in it.
   struct Unit {
     Test test;
     TestId id = 0;  // not of a file
@@ -118,6 +123,8 @@ class Run final : public Progress {
     bool was_killed = false;   // by SIGKILL, perhaps from outside: it gets a second chance
     uint32_t followers = 0;    // items that come after it and have not ended
     uint32_t work = 0;         // the last one; zero: none yet
+    uint32_t retries = 0;      // of a suite, so far
+    std::map<std::string, TestId> failed_before;  // in those runs of the suite
   };
   // Work that runs, with the tests that it consists of.
   struct Active {
@@ -131,6 +138,9 @@ class Run final : public Progress {
     Instant current_began;
     Duration expected;
     bool holds_slot = true;
+    // The results of a suite wait here while it may have to run again.
+    std::vector<std::pair<std::string, Attempt>> results;
+    bool has_failure = false;
   };
 
   void add_unit(Unit unit);
@@ -144,11 +154,14 @@ class Run final : public Progress {
   void end_command(const Active& active, const Event& event);
   void end_program(const Active& active, const Event& event);
   void end_file(Active& active, const Event& event);
+  void end_suite(Active& active, const Event& event);
   void lose_program_tests(const Active& active, const Event& event);
   void lose_file_tests(Active& active, const Event& event);
   void give_up_missing(const Active& active, Instant now);
 
-  void repeat_in_file(const Active& active, std::vector<std::string> names, bool was_killed);
+  void report_in_suite(Active& active, const std::string& name, const Event& event);
+  void close_in_suite(Active& active);
+  void repeat_in_file(ItemId item, std::vector<std::string> names, bool was_killed);
   [[nodiscard]] bool deserves_another_run(const Active& active, ItemId id, const Event& event);
   void close_item(const Active& active, ItemId id, Report report, Instant now);
   void close_in_file(const Active& active, TestId test, Report report, Instant now);
@@ -161,6 +174,7 @@ class Run final : public Progress {
   std::map<std::string, Command> programs_;
   std::vector<Unit> units_;                              // by item
   std::map<std::string, TestId, std::less<>> in_files_;  // tests of pytest by name
+  std::map<std::string, ItemId> ran_in_;                 // the items of those that have a result
   std::map<uint32_t, Active> works_;
   std::vector<uint32_t> released_;
   uint32_t last_work_ = 0;
@@ -168,6 +182,7 @@ class Run final : public Progress {
   size_t files_done_ = 0;
   size_t planned_in_files_ = 0;
   bool has_new_files_ = false;
+  bool has_suites_ = false;
   Duration expected_;
   size_t items_without_time_ = 0;
   bool is_stopped_ = false;

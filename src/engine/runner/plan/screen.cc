@@ -57,6 +57,10 @@ std::string indented(std::string_view text, size_t columns) {
   return all;
 }
 
+std::string files_in_words(const Progress& run) {
+  return in_words(run.files(), run.has_suites() ? "command" : "file");
+}
+
 }  // namespace
 
 void Screen::resize(size_t width, size_t height) {
@@ -76,7 +80,7 @@ std::string Screen::label(std::string_view word, Colour colour) const {
 
 std::string Screen::opening() const {
   std::string text = look_.is_terminal ? "" : "quorate: ";
-  text += run_.planned() == 0 ? in_words(run_.files(), "file") : in_words(run_.planned(), "test");
+  text += run_.planned() == 0 ? files_in_words(run_) : in_words(run_.planned(), "test");
   const size_t workers = run_.workers().size();
   text += workers == 0
               ? ", " + in_words(run_.slots(), "slot") + " on this machine"
@@ -220,7 +224,7 @@ std::string Screen::area(Instant now) const {
   const std::string gap = is_narrow ? "  " : ", ";
   std::string text = bar(now) + "  ";
   if (run_.planned() == 0) {
-    text += std::to_string(run_.files_done()) + " of " + in_words(run_.files(), "file") + gap +
+    text += std::to_string(run_.files_done()) + " of " + files_in_words(run_) + gap +
             in_words(ledger.records().size(), "test");
   } else {
     text += in_words(ledger.done()) + (is_narrow ? "/" : " of ") + in_words(run_.planned());

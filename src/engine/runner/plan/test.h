@@ -53,6 +53,9 @@ struct Command {
   std::string input;    // what its standard input has
   Duration time_limit;  // zero: none
   Rules rules;
+  // A command with an adapter is a suite: it runs many tests, whose results the adapter reads.
+  std::string adapter;
+  std::string reports;  // a glob for the files in which a suite leaves its results
 
   bool operator==(const Command&) const = default;
 };

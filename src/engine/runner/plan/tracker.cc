@@ -15,6 +15,7 @@ TaskPosition Tracker::add_task(const std::vector<std::string>& tests, Duration e
                                std::string file) {
   Task& task = tasks_.emplace_back();
   task.file = tests.empty() ? std::move(file) : "";
+  has_unknown_tests_ = has_unknown_tests_ || tests.empty();
   for (const std::string& name : tests) {
     task.tests.push_back(ledger_.add(name));
     names_.emplace(name, task.tests.back());
@@ -23,6 +24,11 @@ TaskPosition Tracker::add_task(const std::vector<std::string>& tests, Duration e
   expected_ = expected_ + expected;
   expected_left_ = expected_left_ + expected;
   tasks_without_time_ += expected == Duration() ? 1 : 0;
+  return static_cast<TaskPosition>(tasks_.size());
+}
+
+TaskPosition Tracker::add_repetition() {
+  tasks_.emplace_back().is_repetition = true;
   return static_cast<TaskPosition>(tasks_.size());
 }
 
@@ -118,7 +124,12 @@ void Tracker::end(Task& task, const TaskNews& news, Instant now) {
   expected_left_ = expected_left_ - task.expected;
   const auto found = batches_.find(task.token);
   Batch batch = found == batches_.end() ? Batch{news.worker, 0, now, {}} : found->second;
-  if (!news.records.empty()) {
+  if (task.is_repetition) {
+    end_repetition(news);
+    return;
+  }
+  const bool has_passed = news.report && !is_failure(news.report->outcome);
+  if (!news.records.empty() || (news.has_records && has_passed)) {
     task.file.clear();
     close_records(task, news, batch);
     return;
@@ -140,6 +151,20 @@ void Tracker::end(Task& task, const TaskNews& news, Instant now) {
     }
     ledger_.close(test, {*news.report, batch.slot, batch.next, news.worker, news.attempt}, false);
   }
+}
+
+void Tracker::end_repetition(const TaskNews& news) {
+  if (!news.report || !is_failure(news.report->outcome)) {
+    return;
+  }
+  const auto failed = std::find_if(news.records.begin(), news.records.end(),
+                                   [](const Record& record) { return record.has_failed(); });
+  Report report = *news.report;
+  report.output = failed != news.records.end() ? failed->report().output
+                  : news.has_records           ? ""
+                                               : report.output;
+  ledger_.close(ledger_.add(news.name + " (repeated)"),
+                {std::move(report), 0, Instant(), news.worker, news.attempt}, false);
 }
 
 // Returns the test of each record. The parameters in the id of a pytest test may differ between
@@ -244,9 +269,10 @@ std::vector<Running> Tracker::running() const {
   std::vector<Running> all;
   for (const auto& [token, batch] : batches_) {
     const Task& task = tasks_[*batch.tasks.begin() - 1];
-    if (!task.tests.empty()) {
-      all.push_back(
-          {ledger_.records()[task.tests.front()].name, batch.slot, batch.next, batch.worker});
+    const std::string& name =
+        task.tests.empty() ? task.file : ledger_.records()[task.tests.front()].name;
+    if (!name.empty()) {
+      all.push_back({name, batch.slot, batch.next, batch.worker});
     }
   }
   return all;

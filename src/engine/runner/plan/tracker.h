@@ -44,6 +44,7 @@ struct TaskNews {
   // of the newest one.
   std::vector<Attempt> failures = {};
   std::vector<Record> records = {};  // of a task with several tests
+  bool has_records = false;          // they are known, even if there are none
 };
 
 class Tracker final : public Progress {
@@ -54,6 +55,8 @@ class Tracker final : public Progress {
   // `file`.
   TaskPosition add_task(const std::vector<std::string>& tests, Duration expected,
                         std::string file = {});
+  // Like add_task(), for tests that have their results. Only a failure of this task counts.
+  TaskPosition add_repetition();
   // Adds a test that no worker has to run, because its result is known already.
   void add_result(const std::string& name, Report report);
   // While tests are still being looked for, their number is unknown.
@@ -73,6 +76,7 @@ class Tracker final : public Progress {
                                                            Instant now);
   [[nodiscard]] std::vector<TestId> take_news() { return ledger_.take_news(); }
 
+  [[nodiscard]] bool has_open_tasks() const { return ended_ < tasks_.size(); }
   [[nodiscard]] const Ledger& ledger() const override { return ledger_; }
   [[nodiscard]] bool is_complete() const override {
     return files_done_ == files_ && ended_ == tasks_.size() &&
@@ -82,10 +86,11 @@ class Tracker final : public Progress {
   [[nodiscard]] std::vector<Running> running() const override;
   [[nodiscard]] std::vector<WorkerState> workers() const override { return workers_; }
   [[nodiscard]] size_t planned() const override {
-    return files_done_ == files_ ? ledger_.records().size() : 0;
+    return files_done_ == files_ && !has_suites() ? ledger_.records().size() : 0;
   }
-  [[nodiscard]] size_t files() const override { return files_; }
-  [[nodiscard]] size_t files_done() const override { return files_done_; }
+  [[nodiscard]] size_t files() const override { return has_suites() ? tasks_.size() : files_; }
+  [[nodiscard]] bool has_suites() const override { return files_ == 0 && has_unknown_tests_; }
+  [[nodiscard]] size_t files_done() const override { return has_suites() ? ended_ : files_done_; }
   [[nodiscard]] Duration expected() const override;
   [[nodiscard]] Duration expected_left(Instant now) const override;
 
@@ -96,6 +101,7 @@ class Tracker final : public Progress {
     std::string file;  // empty if the tests are known
     bool has_ended = false;
     std::string token = {};  // of the batch in which it runs; empty: it waits
+    bool is_repetition = false;
   };
   // Tasks that one worker runs one after the other.
   struct Batch {
@@ -108,6 +114,7 @@ class Tracker final : public Progress {
   void begin(Task& task, const TaskNews& news, Instant at);
   void stop(Task& task, TaskPosition position);
   void end(Task& task, const TaskNews& news, Instant now);
+  void end_repetition(const TaskNews& news);
   void close_records(const Task& task, const TaskNews& news, const Batch& batch);
   [[nodiscard]] std::vector<TestId> match(const Task& task, const std::vector<Record>& records);
   [[nodiscard]] TestId test_named(const std::string& name);
@@ -127,6 +134,7 @@ class Tracker final : public Progress {
   Duration expected_;
   Duration expected_left_;  // of tasks that have not ended
   size_t tasks_without_time_ = 0;
+  bool has_unknown_tests_ = false;
 };
 
 }  // namespace quorate::runner

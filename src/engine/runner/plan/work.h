@@ -19,6 +19,7 @@ enum class Kind : uint8_t {
   kCommand,  // one test is one process
   kGtest,    // one process runs the tests that `names` lists
   kPytest,   // a file for a pytest process that stays alive between files
+  kSuite,    // one process runs tests that only its results name
 };
 
 struct Work {
@@ -28,13 +29,17 @@ struct Work {
   // kPytest: of the process that stays alive. For kGtest and kPytest, its time limit is each
   // test's.
   Command command;
-  std::string file;                // kPytest
+  std::string file;                // kPytest; kSuite: its name
   std::vector<std::string> names;  // kPytest: empty for all tests of the file
   bool without_names = false;      // kPytest: all tests but these
   bool only_lists = false;         // kPytest: import the file and name its tests, but run none
   bool separates_errors = false;   // kCommand: the standard error is a stream of its own
   // Processes that the test leaves behind stay: later tests may need them (a server, for example).
   bool keeps_processes = false;
+  // kSuite: its folder as the process sees it, and as this program does. They differ on a worker
+  // that got the files from the client.
+  std::string folder;
+  std::string own_folder;
 };
 
 struct Event {
@@ -58,6 +63,7 @@ struct Event {
   Report report = {};
   Ending ending = {};
   std::vector<std::string> groups = {};  // kFound, if the work only lists: see Report::group
+  bool blames_machine = false;           // kEnded: the tool could not even start here
 };
 
 }  // namespace quorate::runner

@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+// SuiteTask: a command of another tool that runs many tests. The reader of its adapter finds their
+// results; the end of the process is reported as it is.
+#pragma once
+
+#include <filesystem>
+#include <map>
+#include <memory>
+#include <string>
+
+#include "engine/runner/adapter/adapter.h"
+#include "engine/runner/task.h"
+
+namespace quorate::runner {
+
+class SuiteTask : public Task {
+ public:
+  // `report_path` is a file that does not exist, for a command that asks for one.
+  [[nodiscard]] static Result<std::unique_ptr<Task>> start(ChildOptions child, const Work& work,
+                                                           const std::string& report_path,
+                                                           OnEvent on_event, Instant now);
+  ~SuiteTask() override;
+
+  void end(Ending ending, Instant now) override;
+
+ private:
+  // When each file was changed, by its path.
+  using Files = std::map<std::string, std::filesystem::file_time_type>;
+
+  SuiteTask(Child child, OnEvent on_event, Work work, Instant now);
+
+  [[nodiscard]] static Files find_reports(const Work& work, const std::string& report_path);
+  void take_output(std::string_view bytes, Instant now) override;
+  void take_errors(std::string_view bytes, Instant now) override;
+  void take_line();
+  void take_result(std::string name, Report report);
+  [[nodiscard]] Status read_reports();
+
+  const Work work_;
+  const Instant began_;
+  Instant now_;
+  bool is_tool_ = false;  // the adapter has made the command, not the user
+  std::string report_path_;
+  Files old_reports_;
+  std::unique_ptr<Reader> reader_;
+  std::string line_;
+  Output output_;                           // without the lines that only the reader needs
+  std::map<std::string, uint32_t> counts_;  // of results, by name
+};
+
+}  // namespace quorate::runner

@@ -1,0 +1,332 @@
+# SPDX-License-Identifier: Apache-2.0
+"""quorate test go, cargo, jest and vitest, and the reports of `list`: never greener than the tool.
+
+In the gate, scripts replay what the tools once wrote. The soak uses the tools themselves.
+"""
+import json
+import os
+import pathlib
+import shutil
+import subprocess
+
+import pytest
+
+from cluster import Cluster
+from runner import Project, outcomes
+from tool_projects import PROJECTS
+from workers import Fleet, nodes_of
+
+RECORDED = pathlib.Path(__file__).parent / "recorded"
+REPLAY = """#!/bin/sh
+echo "$*" >> calls
+for word; do case $word in --outputFile*) exec > "${word#*=}";; esac; done
+sed "s|/project|$PWD|g" "$RECORDING"
+exit $CODE
+"""
+
+
+@pytest.fixture
+def project(tmp_path):
+    made = Project(tmp_path / "hidden" / "project")
+    made.environment["XDG_CACHE_HOME"] = str(tmp_path / "cache")
+    made.folder.mkdir(parents=True)
+    return made
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("cluster") / "cluster", 1) as made:
+        yield made.start()
+
+
+@pytest.fixture
+def remote(project, node, tmp_path):
+    """The project on two workers that do not see its folder."""
+    if os.geteuid() != 0:
+        pytest.skip("only root can hide a folder from the workers")
+    project.environment["QUORATE_NODES"] = nodes_of(node)
+    with Fleet(node, tmp_path, 2, "--cpu", "1").hide(tmp_path / "hidden") as project.fleet:
+        yield project
+
+
+@pytest.fixture(params=["project", "remote"])
+def anywhere(request):
+    return request.getfixturevalue(request.param)
+
+
+def replay(project, tool, text, code):
+    project.write(f"bin/{tool}", REPLAY).chmod(0o755)
+    project.environment.update(PATH=f"{project.folder}/bin:{os.environ['PATH']}", CODE=str(code),
+                               RECORDING=str(project.write("recording", text)))
+
+
+def check_results(tool, results):
+    assert outcomes(results) == PROJECTS[tool][1]
+    bad, = (each for name, each in results.items() if name.endswith("bad"))
+    assert "wrong sum" in bad["message"] and bad["place"].rpartition(":")[2] in ("4", "9"), bad
+
+
+@pytest.mark.parametrize("tool", PROJECTS)
+def test_the_output_of_a_tool_becomes_verdicts(project, tool):
+    replay(project, tool, (RECORDED / f"{tool}.txt").read_text(), 1)
+    check_results(tool, project.run(tool, code=1))
+
+
+PASSED = {
+    "go": "".join(json.dumps({"Package": "m", **event}) + "\n" for event in (
+        {"Action": "run", "Test": "TestIt"}, {"Action": "pass", "Test": "TestIt"},
+        {"Action": "pass"})),
+    "cargo": "   Doc-tests p\nrunning 1 test\ntest it ... ok\ntest result: ok. 1 passed\n",
+    "jest": json.dumps({"testResults": [
+        {"name": "/project/a.js", "assertionResults": [{"title": "it", "status": "passed"}]}]})}
+
+
+@pytest.mark.parametrize("tool", PASSED)
+def test_a_run_passes_only_if_the_tool_has_ended_well_and_reported_all(project, tool):
+    for text, code, expected in ((PASSED[tool], 0, 0), (PASSED[tool], 1, 1),
+                                 (PASSED[tool][:-32], 0, 1), ("", 0, 1 if tool == "jest" else 2)):
+        replay(project, tool, text, code)
+        done = project.call(tool)
+        assert done.returncode == expected, (text, code, done.stdout)
+
+
+def test_go_gets_all_packages_or_those_that_failed(project):
+    replay(project, "go", (RECORDED / "go.txt").read_text(), 1)
+    project.write("go.mod", "")
+    assert project.call().returncode == 1
+    project.call("go", "-run", "Sum", "-update", "-j3")
+    project.call("--last-failed")
+    assert (project.folder / "calls").read_text().splitlines() == [
+        "test -json ./...", "test -json -p=3 ./... -run Sum -update",
+        "test -json -p=3 m/a m/broken m/main m/panics m/untested_broken -run Sum -update"]
+
+
+@pytest.mark.parametrize("files, said", [
+    ({"go.mod": "", "Cargo.toml": ""}, "for go and for cargo"),
+    ({"package.json": '{"scripts": {"test": "eslint . && jest"}}'}, "'npm test' does more"),
+    ({"package.json": '{"scripts": {"test": "vitest run --watch"}}'}, "test vitest -- --watch'"),
+    ({"quorate-test.json": '{"test": ["list", "nothing"]}', "go.mod": ""}, "cannot read nothing"),
+    ({"quorate-test.json": '{"tests": []}'}, "tests is no field"),
+    ({}, "Usage:")])
+def test_a_project_is_recognised_or_refused(project, files, said):
+    for name, text in files.items():
+        project.write(name, text)
+    done = project.call()
+    assert done.returncode == 2 and said in done.stderr, done.stderr
+
+
+# ---- reports of other commands ------------------------------------------------------------------
+
+def write_list(project, **commands):
+    project.write("tests", "".join(json.dumps({"name": name, **fields}) + "\n"
+                                   for name, fields in commands.items()))
+
+
+JUNIT = """<?xml version="1.0"?><testsuites><testsuite name="s" failures="1">
+<testcase classname="a.B" name="good" time="1,000.5"><flakyFailure message="once"/></testcase>
+<testcase classname="a.B" name="bad"><failure message="1 &lt; 2"><![CDATA[<stack>]]></failure>
+</testcase><testcase name="later"><skipped/></testcase></testsuite>
+<testsuite name="empty" errors="1"/></testsuites>"""
+
+
+def test_junit_reports_count_if_they_are_new_and_whole(anywhere):
+    anywhere.write("source.xml", JUNIT)
+    anywhere.write("old/TEST-a.xml", '<testsuite><testcase name="it"/></testsuite>')
+    write_list(
+        anywhere,
+        new={"command": "mkdir -p m/out; cp source.xml m/out/TEST-a.xml", "junit": "m/**/TEST-*"},
+        old={"command": "true", "junit": "old/*.xml"},
+        cut={"command": "head -c 200 source.xml > cut.xml", "junit": "cut.xml"},
+        checks={"command": "cp TEST-a.xml b; exit 1", "junit": "b", "cwd": "old"})
+    results = anywhere.run("list", "tests", code=1)
+    assert outcomes(results) == {
+        "new::a.B.good": "passed", "new::a.B.bad": "failed", "new::later": "skipped",
+        "new::empty": "failed", "old": "failed", "cut": "failed", "checks::it": "passed",
+        "checks": "failed"}
+    assert results["new::a.B.good"]["seconds"] == 1000.5
+    assert results["new::a.B.bad"]["message"] == "1 < 2"
+    assert results["new::a.B.bad"]["output"] == "<stack>\n"
+
+
+TAP = """TAP version 14
+    ok 1 - inner
+    1..1
+ok 1 - outer \\# one
+not ok 2 - bad
+  ---
+  duration_ms: 1500
+  text: |
+    ok 9 - only a text
+  ...
+ok 3 # SKIP not today
+not ok 4 - later # todo soon
+1..4
+"""
+
+
+def test_tap_needs_its_plan(project):
+    project.write("all", TAP)
+    write_list(project, **{name: {"command": command, "tap": True} for name, command in {
+        "all": "cat all; echo 'not ok 5' >&2", "short": "echo 1..2; echo ok",
+        "bails": "echo 1..1; echo ok; echo 'Bail out! no database'", "none": "true",
+        "skips": "echo '1..0 # SKIP no database'"}.items()})
+    results = project.run("list", "tests", code=1)
+    assert outcomes(results) == {
+        "all::outer # one > inner": "passed", "all::outer # one": "passed", "all::bad": "failed",
+        "all::3": "skipped", "all::later": "expected failure", "short::1": "passed",
+        "short": "failed", "bails::1": "passed", "bails": "failed", "none": "failed",
+        "skips": "skipped"}
+    assert results["all::bad"]["seconds"] == 1.5
+    assert {name.partition("::")[0] for name in project.run("--last-failed")} == {
+        "all", "short", "bails", "none"}
+
+
+def test_a_retry_repeats_the_checks_of_the_whole_command(anywhere):
+    def second_time(name, then):
+        first = "echo 1..1; echo not ok 1 it; exit 1"
+        return {"command": f"if mkdir {name}; then {first}; fi; echo 1..1; {then}", "tap": True}
+
+    write_list(anywhere, flaky=second_time("a", "echo ok 1 it"),
+               hides=second_time("b", "echo ok 1 it; exit 1"),
+               renames=second_time("c", "echo ok 1 other"))
+    assert outcomes(anywhere.run("list", "tests", "--retries", "1", code=1)) == {
+        "flaky::it": "flaky", "hides::it": "flaky", "hides": "failed", "renames::it": "failed",
+        "renames::other": "passed"}
+
+
+def test_results_that_do_not_fit_into_a_task_come_from_the_worker(remote):
+    write_list(remote, many={"tap": True, "command": """echo 1..9001
+        head -c 108000 /dev/urandom | base64 -w 16 | sed 's/^/ok - /'; echo not ok - last"""})
+    results = outcomes(remote.run("list", "tests", code=1))
+    assert results["many::last"] == "failed" and len(results) == 9001
+
+
+# ---- workers without preparation ----------------------------------------------------------------
+
+def test_the_setup_runs_once_for_each_lock_file(remote, tmp_path):
+    remote.write("quorate-test.json", json.dumps({
+        "setup": f"echo $(cat lock) >> {tmp_path}/setups; mkdir -p a/env; cp lock a/env",
+        "lock": ["lock"], "keep": ["env"]}))
+    remote.write("a/env/of_the_client", "")
+    remote.write("tests", "cmp lock a/env/lock && test ! -e a/env/of_the_client && rm a/env/lock\n")
+    remote.fleet.workers[1].stop()
+    for lock in ("one", "one", "two", "one"):
+        remote.write("lock", lock)
+        remote.run("list", "tests", code=0)
+    assert (tmp_path / "setups").read_text() == "one\ntwo\n"
+
+
+def test_a_worker_whose_setup_fails_leaves_the_run(remote):
+    remote.write("quorate-test.json", json.dumps({"setup": "echo no compiler; exit 3"}))
+    remote.write("tests", "true\n")
+    done = remote.call("list", "tests")
+    assert done.returncode == 3 and "No worker of the pool can run" in done.stdout, done.stdout
+    for name in ("w1", "w2"):
+        assert f"Without {name}: the set-up 'echo no compiler; exit 3' has failed" in done.stdout
+    assert done.stdout.count("\n    no compiler\n") == 2
+
+
+def test_workers_without_the_tool_leave_the_run(remote):
+    replay(remote, "jest", "", 127)
+    done = remote.call("jest")
+    assert done.returncode == 3 and "Without w1: the tool cannot start" in done.stdout, done.stdout
+
+
+def test_files_that_tests_make_come_back(remote, tmp_path):
+    remote.write("out/sent", "as it was")
+    meet = f"(cd {tmp_path}; touch $QUORATE_WORKER; until ls w1 w2; do sleep 0.05; done)"
+    make = ("mkdir -p a/b; seq 500000 > a/b/large.log; echo $QUORATE_WORKER > out/who.txt; "
+            "ln -s /etc/passwd out/link; touch out/empty other")
+    remote.write("tests", f"{meet}; {make}; true\n{meet}; {make}; false\n")
+    done = remote.call("list", "tests", "--collect", "**/*.log", "--collect", "out")
+    assert done.returncode == 1 and "Collected 4 files" in done.stdout, done.stdout
+    files = {str(path.relative_to(remote.folder)): path.read_text()
+             for path in remote.folder.rglob("*") if path.is_file()}
+    assert {files.pop("out/who.txt"), files.pop("out/who.2.txt")} == {"w1\n", "w2\n"}
+    assert files.keys() == {"tests", "out/sent", "out/empty", "a/b/large.log"}
+    assert files["a/b/large.log"].split() == [str(number) for number in range(1, 500_001)]
+    assert remote.call("list", "tests", "--collect", "../*").returncode == 2
+
+
+# ---- the tools themselves -----------------------------------------------------------------------
+
+@pytest.fixture(scope="module")
+def node_modules(tmp_path_factory):
+    if not shutil.which("npm"):
+        pytest.skip("there is no npm")
+    folder = tmp_path_factory.mktemp("npm")
+    subprocess.run(["npm", "install", "--no-audit", "--no-fund", "--prefix", folder, "jest@30.5.2",
+                    "vitest@4.1.12", "@vitest/coverage-v8@4.1.12"], check=True)
+    return folder / "node_modules"
+
+
+def write_project(project, request, tool, files):
+    if tool in ("jest", "vitest"):
+        (project.folder / "node_modules").symlink_to(request.getfixturevalue("node_modules"))
+        project.write("package.json", "{}")
+        project.write("vitest.config.mjs", "export default { test: { globals: true } };\n")
+    elif not shutil.which(tool):
+        pytest.skip(f"there is no {tool}")
+    project.environment.setdefault("GOCACHE", os.path.expanduser("~/.cache/go-build"))
+    project.write(".gitignore", "target\n")
+    subprocess.run(["git", "init", "-q"], cwd=project.folder, check=True)
+    for name, text in files.items():
+        project.write(name, text)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("tool", PROJECTS)
+def test_the_tool_itself_has_these_verdicts(anywhere, request, tool):
+    write_project(anywhere, request, tool, PROJECTS[tool][0])
+    results = anywhere.run(tool, *(["--", "--test-threads=2"] if tool == "cargo" else []), code=1)
+    check_results(tool, results)
+    assert "one command" not in anywhere.last.stderr
+    slow, = (each for name, each in results.items() if name.lower().endswith("slow"))
+    assert slow["seconds"] >= 0.15
+
+
+@pytest.mark.soak
+def test_workers_get_the_environment_of_uv(remote):
+    if not shutil.which("uv"):
+        pytest.skip("there is no uv")
+    remote.write("pyproject.toml", '[project]\nname = "p"\nversion = "1"\n'
+                                   'dependencies = ["pytest==9.2.0", "six==1.16.0"]\n')
+    remote.write("test_a.py", "def test_it(): import six\n")
+    remote.environment.pop("VIRTUAL_ENV", None)
+    subprocess.run(["uv", "sync"], cwd=remote.folder, env=remote.environment, check=True)
+    for _ in range(2):
+        assert outcomes(remote.run(code=0)) == {"test_a.py::test_it": "passed"}
+    remote.write("quorate-test.json", '{"setup": ""}')
+    remote.write(".gitignore", ".venv\n")
+    subprocess.run(["git", "init", "-q"], cwd=remote.folder, check=True)
+    done = remote.call()
+    assert done.returncode == 3 and ".venv/bin/pytest: not found" in done.stdout, done.stdout
+
+
+HALF_COVERED = {"m.js": "export function used() {}\nexport function unused() {}\n",
+                "a.test.js": "import { used } from './m.js';\ntest('it', () => { used(); });\n",
+                "b.test.js": "test('it', () => {});\n"}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("case", [
+    ("vitest", HALF_COVERED, ["--coverage", "--coverage.thresholds.functions=100"], "threshold"),
+    ("jest", {name: text.replace("export function ", "exports.x = () => 0; function ")
+              .replace("import { used } from './m.js'", "require('./m.js')").replace("used(); ", "")
+              for name, text in HALF_COVERED.items()},
+     ["--coverage", '--coverageThreshold={"global":{"functions":100}}'], "threshold"),
+    ("vitest", {"a.test.js": "test('it', async () => { Promise.reject(new Error('nobody')); "
+                             "await new Promise((done) => setTimeout(done, 50)); });"},
+     [], "nobody"),
+    ("jest", {"a.test.js": "test('it', () => { process.exit(0); });"}, [], "no new report"),
+    ("jest", {}, [], "No tests found"),
+    ("vitest", {}, [], "No test files found"),
+    ("cargo", {"Cargo.toml": PROJECTS["cargo"][0]["Cargo.toml"], "tests/own.rs": "fn main() {}",
+               "src/lib.rs": "", "examples/e.rs": "fn main() { missing() }"}, [], "missing"),
+    ("go", {"go.mod": "module m\n", "a_test.go": 'package p\nimport ("fmt"; "testing")\n'
+            'func TestIt(t *testing.T) { fmt.Printf("%d", "vet") }'}, [], "wrong type")])
+def test_a_failure_outside_of_all_tests_fails_the_run(anywhere, request, case):
+    tool, files, words, said = case
+    write_project(anywhere, request, tool, files)
+    done = anywhere.call(tool, *words)
+    assert done.returncode == 1 and said in done.stdout, done.stdout + done.stderr
