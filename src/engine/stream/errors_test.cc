@@ -61,7 +61,7 @@ TEST_F(JobErrors, people_who_know_another_dialect_get_a_hint) {
       {"CREATE TABLE t (a TIMESTAMP(3), WATERMARK FOR a AS a - INTERVAL '5' SECOND)",
        "watermark ="},
       {"CREATE TABLE t (a BIGINT, PRIMARY KEY (a) NOT ENFORCED) WITH ('connector' = 'kafka')",
-       "no constraints"},
+       "Leave NOT ENFORCED out"},
       {"SELECT count(*) FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(a), INTERVAL '1' HOUR))",
        "FROM tumble("},
       {"SELECT count(*) FROM tumble(TABLE t, DESCRIPTOR(a), INTERVAL '1' HOUR)", "FROM tumble("},

@@ -5,6 +5,7 @@
 #include <numeric>
 
 #include "base/codec.h"
+#include "engine/stream/edges/clock.h"
 #include "engine/stream/edges/options.h"
 #include "engine/stream/kernel/input.h"
 
@@ -47,6 +48,13 @@ void Feed::open(std::unique_ptr<Source> source, const kernel::Table& table) {
   columns_ = table.columns.size();
   for (size_t i = 0; i < columns_; ++i) {
     time_column_ = table.columns[i].name == table.event_time ? i : time_column_;
+    if (table.columns[i].name == table.arrival) {
+      arrival_columns_.push_back(i);
+    }
+  }
+  goes_by_clock_ = !table.arrival.empty() && table.arrival == table.event_time;
+  if (goes_by_clock_) {
+    arrival_columns_.push_back(columns_);
   }
 }
 
@@ -59,14 +67,17 @@ Status Feed::read() {
   const auto more = source_->read([&](Batch& rows) {
     rows_ += rows.rows();
     const Clock::time_point since = Clock::now();
-    Status status = deliver(rows);
+    Status status = receive(rows);
     delivered += Clock::now() - since;
     is_of_query = !status.ok();
     return status;
   });
   RETURN_IF_ERROR(is_of_query ? more.status() : error_of(table_, more.status()));
   work_ += waits ? Clock::duration() : Clock::now() - begin - delivered;
-  const Time limit = *more ? source_->limit() : kernel::kEndOfTime;
+  RETURN_IF_ERROR(push_skipped());
+  const Time limit = !*more           ? kernel::kEndOfTime
+                     : goes_by_clock_ ? arrival_time()
+                                      : source_->limit();
   if (limit <= reached_ || (*more && limit == kernel::kEndOfTime)) {
     return Status::success();
   }
@@ -74,11 +85,41 @@ Status Feed::read() {
   return follows_ ? Status::success() : advance(limit);
 }
 
+Time Feed::arrival_time() const {
+  return goes_by_clock_ && !has_ended() ? std::max(clock_time(), reached_) : clock_time();
+}
+
+Status Feed::receive(Batch& rows) {
+  if (arrival_columns_.empty()) {
+    return deliver(rows);
+  }
+  Status status;
+  kernel::stamp(rows, arrival_columns_, arrival_time(),
+                [&](Batch& stamped) { status = deliver(stamped); });
+  return status;
+}
+
+Status Feed::push_skipped() {
+  const std::vector<SkippedLine> lines = source_->take_skipped();
+  for (size_t begin = 0; !skipped_targets_.empty() && begin < lines.size();) {
+    kernel::TextRows texts(3);
+    size_t row = 0;
+    for (; row < kernel::kBatchRowsMax && begin < lines.size(); ++row, ++begin) {
+      texts.set(0, row, lines[begin].place);
+      texts.set(1, row, lines[begin].line);
+      texts.set(2, row, lines[begin].error);
+    }
+    Batch rows = texts.batch(row);
+    RETURN_IF_ERROR(push_to(skipped_targets_, rows));
+  }
+  return Status::success();
+}
+
 // Time advances between two rows where a window may end there, and otherwise after the batch: so
 // the same rows are late however the input was cut into batches.
 Status Feed::deliver(Batch& rows) {
   const std::vector<Time> watermarks = rows.times(columns_);
-  const Time limit = source_->limit();
+  const Time limit = goes_by_clock_ ? kernel::kEndOfTime : source_->limit();
   if (follows_) {
     for (const Time watermark : watermarks) {
       reached_ = std::max(reached_, std::min(watermark, limit));
@@ -207,7 +248,7 @@ std::vector<Partition> Feed::partitions() const {
 Status Feed::advance(Time time) {
   time_ = time;
   reached_ = std::max(reached_, time);
-  for (const auto* targets : {&targets_, &late_targets_}) {
+  for (const auto* targets : {&targets_, &late_targets_, &skipped_targets_}) {
     for (const Target& target : *targets) {
       RETURN_IF_ERROR(kernel::error_at(target.place, target.source->advance(0, time)));
     }

@@ -28,6 +28,10 @@ class Feed {
   void add_late(Operator& target, const std::string& place) {
     late_targets_.push_back({&target, place});
   }
+  // An operator that gets the lines that cannot be read.
+  void add_skipped(Operator& target, const std::string& place) {
+    skipped_targets_.push_back({&target, place});
+  }
   void open(std::unique_ptr<Source> source, const kernel::Table& table);
   // Must be called before the first read(): time then only progresses by advance().
   void follow() { follows_ = true; }
@@ -89,7 +93,12 @@ class Feed {
   [[nodiscard]] static Status push_to(const std::vector<Target>& targets, Batch& rows);
   [[nodiscard]] Status each_position(Reader& reader,
                                      const std::function<Status(std::string_view)>& visit) const;
+  // Gives the rows their time of arrival, if the table has one.
+  [[nodiscard]] Status receive(Batch& rows);
   [[nodiscard]] Status deliver(Batch& rows);
+  [[nodiscard]] Status push_skipped();
+  // The clock, but not before a time that this job has been at, perhaps on another machine.
+  [[nodiscard]] Time arrival_time() const;
   [[nodiscard]] Status push(Batch& rows);
   [[nodiscard]] Status push_late(Batch& rows);
   [[nodiscard]] bool is_late(Time time) const;
@@ -98,10 +107,13 @@ class Feed {
   std::string table_;
   std::vector<Target> targets_;
   std::vector<Target> late_targets_;
+  std::vector<Target> skipped_targets_;
   std::vector<kernel::Window> windows_;
   Time grain_ = 0;      // every window ends at a multiple of it; 0: there is none
   size_t columns_ = 0;  // of the table; the watermark is behind them
   size_t time_column_ = 0;
+  std::vector<size_t> arrival_columns_;  // with the watermark, if the event time is one of them
+  bool goes_by_clock_ = false;           // then it is
   Time time_ = kernel::kBeginOfTime;
   Time reached_ = kernel::kBeginOfTime;
   bool follows_ = false;

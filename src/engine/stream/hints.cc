@@ -20,7 +20,7 @@ constexpr Hint kHints[] = {
     {"FOR", "WATERMARK", "Write WITH (..., watermark = 'time - INTERVAL 5 SECOND')"},
     {"TABLE", "TABLE(", kWindow},
     {"TABLE", "(TABLE ", kWindow},
-    {"NOT", "ENFORCED", "A stream has no constraints: leave the key out"},
+    {"NOT", "ENFORCED", "Leave NOT ENFORCED out"},
     {"EMIT", "", "Leave EMIT out: a window gives its rows when it closes"},
     {"STREAM", "CREATE", kSource},
     {"SOURCE", "CREATE", kSource},
@@ -39,6 +39,9 @@ std::string upper(std::string_view text) {
 
 std::string hint_for(std::string_view error) {
   const std::string text = upper(error);
+  if (text.find("NOT ALLOWED INSIDE OF GENERATED COLUMN") != std::string::npos) {
+    return "A computed column names a nested field like this: (payload).sent";
+  }
   for (const Hint& hint : kHints) {
     const std::string stop = "SYNTAX ERROR AT OR NEAR \"" + std::string(hint.word) + "\"\n";
     const size_t found = text.find(stop);

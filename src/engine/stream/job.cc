@@ -7,6 +7,7 @@
 #include <tuple>
 
 #include "engine/stream/edges/options.h"
+#include "engine/stream/edges/rotating_sink.h"
 #include "engine/stream/edges/table_query.h"
 #include "engine/stream/edges/table_sink.h"
 #include "engine/stream/hints.h"
@@ -105,7 +106,8 @@ std::string describe(const kernel::Statement& query) {
 }  // namespace
 
 Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Output output,
-                                       Cluster* cluster, std::unique_ptr<kernel::Engine> engine) {
+                                       Cluster* cluster, std::unique_ptr<kernel::Engine> engine,
+                                       const Allowance& allowance) {
   if (engine == nullptr) {
     auto opened = kernel::Engine::open();
     RETURN_IF_ERROR(opened);
@@ -113,6 +115,12 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Outpu
   }
   auto job = std::make_unique<Job>();
   job->engine_ = std::move(engine);
+  job->allowance_ = allowance;
+  job->functions_ = std::make_unique<JobFunctions>(allowance.python, cluster);
+  RETURN_IF_ERROR(job->engine_->connect(*job->functions_));
+  if (allowance.memory_bytes > 0) {
+    RETURN_IF_ERROR(job->engine_->limit_memory(allowance.memory_bytes));
+  }
   job->output_ = output;
   job->cluster_ = cluster;
   job->scripts_ = scripts;
@@ -175,7 +183,11 @@ Status Job::claim(const kernel::Statement& query) {
   }
   for (const Claim& claim : claims) {
     const auto table = tables_.find(claim.table);
-    const std::string place = table == tables_.end() ? "" : place_of(table->second);
+    if (table == tables_.end()) {
+      continue;
+    }
+    RETURN_IF_ERROR(check_use(table->second, claim.writes));
+    const std::string place = place_of(table->second);
     if (place.empty()) {
       continue;
     }
@@ -221,9 +233,11 @@ Result<std::unique_ptr<Sink>> Job::make_sink(const kernel::Statement& query, boo
   if (is_in_cluster(table)) {
     return cluster_->open_sink(*engine_, table, columns);
   }
-  auto output = share_
-                    ? open_output(table, true)  // it writes nothing
-                    : open_output(table, is_resumed, cluster_ ? cluster_->attempt() : std::nullopt);
+  const auto attempt = cluster_ && !share_ ? cluster_->attempt() : std::nullopt;
+  if (table.rotate > 0) {
+    return open_rotating_sink(*engine_, table, columns, attempt);
+  }
+  auto output = open_output(table, is_resumed || share_, attempt);  // a part writes nothing
   RETURN_IF_ERROR(output);
   return make_line_sink(*engine_, columns, option(table, "format") == "csv",
                         option(table, "header") != "false" && !share_, std::move(*output));
@@ -298,6 +312,8 @@ Status Job::connect(const kernel::Statement& query, const Graph& graph) {
     for (const auto& [name, table] : tables_) {
       if (kernel::late_table(name) == node.table) {
         feeds_[name].add_late(target, query.place);
+      } else if (kernel::skipped_table(name) == node.table) {
+        feeds_[name].add_skipped(target, query.place);
       }
     }
   }
@@ -305,6 +321,7 @@ Status Job::connect(const kernel::Statement& query, const Graph& graph) {
 }
 
 Status Job::run() {
+  RETURN_IF_ERROR(functions_->start());
   std::optional<Checkpoint> checkpoint;
   if (barriers_) {
     auto newest = barriers_->newest();
@@ -483,7 +500,8 @@ std::vector<std::string> Job::silent_queries() const {
 std::string Job::silence_of(const kernel::Statement& query) const {
   const auto has_no_end = [this](const kernel::Node& node) {
     return std::any_of(tables_.begin(), tables_.end(), [&node](const auto& table) {
-      return (node.table == table.first || node.table == kernel::late_table(table.first)) &&
+      return (node.table == table.first || node.table == kernel::late_table(table.first) ||
+              node.table == kernel::skipped_table(table.first)) &&
              is_endless(table.second);
     });
   };
@@ -506,6 +524,9 @@ Losses Job::losses() const {
   for (const auto& [name, feed] : feeds_) {
     losses.skipped += feed.skipped();
   }
+  for (const auto& [function, calls] : functions_->failures()) {
+    losses.skipped += calls;
+  }
   return losses;
 }
 
@@ -518,6 +539,9 @@ std::vector<std::string> Job::notes() const {
   if (timeless > 0) {
     notes.push_back(std::to_string(timeless) +
                     " rows are in no window, because their event time is NULL or infinite");
+  }
+  for (const auto& [function, calls] : functions_->failures()) {
+    notes.push_back(std::to_string(calls) + " calls of " + function + " failed, and gave NULL");
   }
   for (const auto& [name, feed] : feeds_) {
     if (feed.skipped() > 0) {

@@ -17,6 +17,7 @@
 #include "engine/stream/edges/sink.h"
 #include "engine/stream/edges/source.h"
 #include "engine/stream/feed.h"
+#include "engine/stream/job_functions.h"
 #include "engine/stream/operators/graph.h"
 #include "engine/stream/parts.h"
 #include "engine/stream/state_log.h"
@@ -29,6 +30,12 @@ struct Script {
   std::string text;
 };
 
+// Allowance: what the owner of this machine lets a job use.
+struct Allowance {
+  std::string python = {};    // the interpreter for functions; empty: they cannot run
+  uint64_t memory_bytes = 0;  // for the state; 0: most of the machine
+};
+
 class Job {
  public:
   // The place for rows of queries without INSERT. Refused: there is nobody to see them.
@@ -38,7 +45,7 @@ class Job {
   // it must outlive the job. Without an engine, the job opens one, which takes some 30 ms.
   [[nodiscard]] static Result<std::unique_ptr<Job>> make(
       const std::vector<Script>& scripts, Output output, Cluster* cluster = nullptr,
-      std::unique_ptr<kernel::Engine> engine = nullptr);
+      std::unique_ptr<kernel::Engine> engine = nullptr, const Allowance& allowance = {});
 
   // Before run(): read the sources on so many threads (parts.h). One: on that of the job.
   void divide(size_t parts) { parts_ = parts; }
@@ -146,6 +153,8 @@ class Job {
   [[nodiscard]] std::vector<Work> take_work();
   [[nodiscard]] std::vector<PartitionLoad> slowest_partitions() const;
 
+  Allowance allowance_;
+  std::unique_ptr<JobFunctions> functions_;  // before the engine, which uses them
   std::unique_ptr<kernel::Engine> engine_;
   std::vector<Script> scripts_;
   std::vector<kernel::Statement> statements_;

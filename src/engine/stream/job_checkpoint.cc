@@ -49,6 +49,13 @@ std::string shape_of(const kernel::Table& table) {
   for (const auto& [option, value] : table.options) {
     text += may_change(option) ? "" : option + '=' + value + ' ';
   }
+  for (const kernel::Computed& column : table.computed) {
+    text += column.name + " AS " + column.expression + ' ';
+  }
+  for (const std::string& column : table.key) {
+    text += "key " + column + ' ';
+  }
+  text += table.arrival.empty() ? "" : table.arrival + " AS _arrival ";
   return text + "by " + table.event_time;
 }
 
@@ -252,7 +259,7 @@ Status Job::export_state(const Checkpoint& checkpoint, const std::string& direct
       for (size_t input = 0; input < query.plan->nodes[node].inputs.size(); ++input) {
         const std::string path =
             directory + "/" + query.statement->target + "-" + std::to_string(++number) + ".parquet";
-        RETURN_IF_ERROR(engine_->write_parquet(path, [&](const kernel::Visit& visit) {
+        RETURN_IF_ERROR(engine_->write_files({.path = path}, [&](const kernel::Visit& visit) {
           return query.graph->show(node, input, visit);
         }));
       }

@@ -38,9 +38,10 @@ Time time_of(const std::vector<Harvest>& harvests, const std::string& table) {
 class Job::Copy final : public Part {
  public:
   static Result<std::unique_ptr<Part>> make(const Job& whole, const Share& share) {
-    auto job = Job::make(whole.scripts_, whole.output_, whole.cluster_);
+    auto job = Job::make(whole.scripts_, whole.output_, whole.cluster_, nullptr, whole.allowance_);
     RETURN_IF_ERROR(job);
     (*job)->share_ = share;
+    (*job)->functions_->report_to(*whole.functions_);
     RETURN_IF_ERROR((*job)->start(true));
     for (auto& [name, feed] : (*job)->feeds_) {
       const Feed& known = whole.feeds_.at(name);

@@ -469,6 +469,10 @@ class Kept final : public Checkpoints {
 // A cluster whose only table ends once somebody has released a position, or after ten seconds.
 class Releasing final : public Cluster {
  public:
+  Result<kernel::Outside::Values> look_up(const std::string&,
+                                          const std::vector<std::string>&) override {
+    return Status(Code::kUnavailable, "there are no keys");
+  }
   Result<std::unique_ptr<Sink>> open_sink(kernel::Engine&, const kernel::Table&,
                                           const std::vector<kernel::Column>&) override {
     return Status(Code::kInvalidArgument, "nothing is written here");

@@ -17,6 +17,7 @@
 #include "engine/stream/job.h"
 #include "engine/stream/worker/cluster_tables.h"
 #include "engine/stream/worker/export.h"
+#include "engine/stream/worker/memory.h"
 #include "engine/stream/worker/run_job.h"
 #include "engine/stream/worker/worker.h"
 
@@ -43,6 +44,8 @@ Options of run and bench:
   --interval MILLISECONDS   from one checkpoint to the next (default: 1000)
   --parallel N              read the sources on so many threads (default: 1)
   --cluster HOST:PORT,...   the Redis ports of the cluster that has the tables
+  --python PROGRAM          the interpreter for functions in Python (default: python3)
+  --memory SIZE             a query fails if the state needs more, for example 512MB or 4GB
 
 Options of export:
   --to DIRECTORY            for the files (default: the name of the job)
@@ -56,6 +59,10 @@ Options of worker:
   --name NAME               another one for each worker process (default: HOST-PID)
   --checkpoints PLACE       for state over 256 KiB: a directory that all workers share, or
                             s3://BUCKET/FOLDER, with the environment variables of AWS
+  --python PROGRAM          lets jobs have functions in Python, which can do all that your account
+                            can, and names their interpreter (default: no Python)
+  --memory SIZE             for each job, of which its state may take half, for example 4GB
+                            (default: 80 % of the machine, divided by the slots)
 
 Options of all that use a cluster:
   --tls-authority FILE      if it uses TLS: the authority that signed the nodes' certificates
@@ -148,6 +155,7 @@ struct Options {
 
 // Returns what is wrong with the words; empty: nothing.
 std::string read_options(const std::vector<std::string>& words, Options& options) {
+  std::string memory;
   for (size_t i = 0; i < words.size(); ++i) {
     if (!words[i].starts_with("--")) {
       options.scripts.push_back(words[i]);
@@ -156,6 +164,8 @@ std::string read_options(const std::vector<std::string>& words, Options& options
     const std::pair<std::string_view, std::string*> texts[] = {
         {"--checkpoints", &options.worker.checkpoints},
         {"--cluster", &options.worker.nodes},
+        {"--python", &options.worker.python},
+        {"--memory", &memory},
         {"--pool", &options.worker.pool},
         {"--to", &options.exported.directory},
         {"--savepoint", &options.exported.savepoint},
@@ -182,7 +192,10 @@ std::string read_options(const std::vector<std::string>& words, Options& options
       return words[i - 1] + " must be a number above 0, not " + value;
     }
   }
-  return "";
+  const auto bytes = quorate::stream::read_memory_size(memory);
+  options.worker.memory_bytes = bytes.value_or(0);
+  return bytes || memory.empty() ? ""
+                                 : "--memory must be a size such as 512MB or 4GB, not " + memory;
 }
 
 int export_state(Options options) {
@@ -239,11 +252,14 @@ int start(const Command& command, const Options& options) {
     client = std::move(*connected);
     tables = std::make_unique<quorate::stream::ClusterTables>(*client, options.worker);
   }
+  const quorate::stream::Allowance allowance{
+      .python = options.worker.python.empty() ? "python3" : options.worker.python,
+      .memory_bytes = options.worker.memory_bytes};
   const auto job = Job::make(scripts,
                              command.name == "bench" ? Job::Output::kNowhere
                              : terminal              ? Job::Output::kTable
                                                      : Job::Output::kLines,
-                             tables.get());
+                             tables.get(), nullptr, allowance);
   if (!job.ok()) {
     return fail(job.status());
   }

@@ -21,6 +21,9 @@ class Cluster {
       const std::vector<kernel::Column>& columns) = 0;
   [[nodiscard]] virtual Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
                                                                     const kernel::Table& table) = 0;
+  // For get_key(). The parts of a job may call it at the same time.
+  [[nodiscard]] virtual Result<kernel::Outside::Values> look_up(
+      const std::string& keyspace, const std::vector<std::string>& keys) = 0;
   // For files that the job writes; none: the cluster does not run this job.
   [[nodiscard]] virtual std::optional<Attempt> attempt() { return std::nullopt; }
 };

@@ -2,13 +2,14 @@
 #include "engine/stream/edges/decoder.h"
 
 #include <algorithm>
-#include <chrono>
-#include <iterator>
+#include <numeric>
 #include <utility>
 
 #include "base/text.h"
+#include "engine/stream/edges/clock.h"
 #include "engine/stream/edges/csv.h"
 #include "engine/stream/edges/names.h"
+#include "engine/stream/edges/options.h"
 #include "engine/stream/edges/table_query.h"
 
 namespace quorate::stream {
@@ -37,7 +38,7 @@ std::string json_query(const Table& table, const std::vector<bool>& used) {
       wanted.push_back(&column);
     }
   }
-  return table_query(
+  return read_query(
       table, values,
       "(SELECT json_transform_strict(line, " + structure(wanted) + ") AS j FROM edge)");
 }
@@ -51,7 +52,7 @@ std::string plain_json(const Table& table, const std::vector<Column>& columns) {
     });
     values.push_back(is_used ? stream::quoted(column.name) : "");
   }
-  return table_query(table, values, "edge");
+  return read_query(table, values, "edge");
 }
 
 // A day is more than any time zone is away from another. So a stream whose clock is set to local
@@ -70,59 +71,85 @@ Result<std::unique_ptr<Decoder>> Decoder::make(kernel::Engine& engine, const Tab
                                                std::string_view header) {
   std::unique_ptr<Decoder> decoder(new Decoder());
   const std::vector<bool> used = wanted_columns(engine, table);
-  const auto skip = table.options.find("on_error");
-  decoder->skip_ = skip != table.options.end() && skip->second == "skip";
-  const auto format = table.options.find("format");
-  decoder->csv_ = format != table.options.end() && format->second == "csv";
-  std::vector<Column> input = {{"line", "VARCHAR"}};
-  std::string query;
-  if (decoder->csv_) {
-    const auto fields = csv_columns(table, header);
-    RETURN_IF_ERROR(fields);
-    input.clear();
-    for (size_t i = 0; i < fields->count; ++i) {
-      input.push_back({"f" + std::to_string(i), "VARCHAR"});
-    }
-    std::vector<std::string> values(table.columns.size());
-    for (size_t i = 0; i < values.size(); ++i) {
-      if (used[i]) {
-        values[i] = "f" + std::to_string(fields->of_column[i]);
-      }
-    }
-    query = table_query(table, values, "edge");
-  } else {
-    const std::vector<Column> columns = read_columns(table);
-    std::vector<Column> wanted;
-    std::copy_if(columns.begin(), columns.end(), std::back_inserter(wanted),
-                 [&](const Column& column) { return used[&column - columns.data()]; });
-    if ((decoder->plain_rows_ = JsonRows::make(wanted)) != nullptr) {
-      auto plain = engine.compile(wanted, plain_json(table, wanted));
-      RETURN_IF_ERROR(plain);
-      decoder->plain_ = std::move(*plain);
-    }
-    query = json_query(table, used);
-    decoder->found_.resize(wanted.size());
-    decoder->shape_.kind = kernel::Shape::Kind::kObject;
-    for (size_t i = 0; i < columns.size(); ++i) {
-      if (used[i]) {
-        decoder->shape_.names.push_back(columns[i].name);
-        decoder->shape_.parts.push_back(table.shapes[i]);
-      }
-    }
-  }
-  decoder->fields_ = input.size();
-  decoder->watermark_ = table.columns.size();
-  if (!table.event_time.empty()) {
-    decoder->ahead_ = table.ahead == 0 ? kAhead : table.ahead;
-  }
-  decoder->texts_ = std::make_unique<kernel::TextRows>(input.size());
-  auto chain = engine.compile(input, query);
-  RETURN_IF_ERROR(chain);
-  decoder->chain_ = std::move(*chain);
+  decoder->skip_ = option(table, "on_error") == "skip";
+  decoder->csv_ = option(table, "format") == "csv";
+  RETURN_IF_ERROR(decoder->csv_ ? decoder->prepare_csv(engine, read_table(table), used, header)
+                                : decoder->prepare_json(engine, read_table(table), used));
+  RETURN_IF_ERROR(decoder->prepare_rows(engine, table));
+  decoder->texts_ = std::make_unique<kernel::TextRows>(decoder->fields_);
+  decoder->numbers_.resize(kernel::kBatchRowsMax);
+  std::iota(decoder->numbers_.begin(), decoder->numbers_.end(), 0);
   return decoder;
 }
 
-Status Decoder::fill(std::span<const std::string_view> lines) {
+Status Decoder::prepare_csv(kernel::Engine& engine, const Table& table,
+                            const std::vector<bool>& used, std::string_view header) {
+  const auto fields = csv_columns(table, header);
+  RETURN_IF_ERROR(fields);
+  fields_ = fields->count;
+  std::vector<Column> input;
+  for (size_t i = 0; i < fields_; ++i) {
+    input.push_back({"f" + std::to_string(i), "VARCHAR"});
+  }
+  std::vector<std::string> values;
+  for (size_t i = 0; i < used.size(); ++i) {
+    values.push_back(used[i] ? input[fields->of_column[i]].name : "");
+  }
+  auto chain = engine.compile(input, read_query(table, values, "edge"));
+  RETURN_IF_ERROR(chain);
+  chain_ = std::move(*chain);
+  return Status::success();
+}
+
+Status Decoder::prepare_json(kernel::Engine& engine, const Table& table,
+                             const std::vector<bool>& used) {
+  const std::vector<Column> columns = read_columns(table);
+  std::vector<Column> wanted;
+  shape_.kind = kernel::Shape::Kind::kObject;
+  for (size_t i = 0; i < columns.size(); ++i) {
+    if (used[i]) {
+      wanted.push_back(columns[i]);
+      shape_.names.push_back(columns[i].name);
+      shape_.parts.push_back(table.shapes[i]);
+    }
+  }
+  found_.resize(wanted.size());
+  if ((plain_rows_ = JsonRows::make(wanted)) != nullptr) {
+    auto plain = engine.compile(wanted, plain_json(table, wanted));
+    RETURN_IF_ERROR(plain);
+    plain_ = std::move(*plain);
+  }
+  auto chain = engine.compile({{"line", "VARCHAR"}}, json_query(table, used));
+  RETURN_IF_ERROR(chain);
+  chain_ = std::move(*chain);
+  return Status::success();
+}
+
+Status Decoder::prepare_rows(kernel::Engine& engine, const Table& table) {
+  watermark_ = table.columns.size();
+  if (!table.event_time.empty()) {
+    ahead_ = table.ahead == 0 ? kAhead : table.ahead;
+  }
+  if (table.is_changing) {
+    changes_.emplace(table);
+  }
+  std::vector<Column> input = read_table(table).columns;
+  std::string from = "edge";
+  if (!table.message.empty()) {
+    for (const Column& column : message_rows_.emplace(table).columns()) {
+      input.push_back(column);
+      if (column.name == "_headers") {
+        from = "(SELECT * REPLACE (_headers::JSON::MAP(VARCHAR, VARCHAR) AS _headers) FROM edge)";
+      }
+    }
+  }
+  auto rows = engine.compile(input, table_query(table, from));
+  RETURN_IF_ERROR(rows);
+  rows_ = std::move(*rows);
+  return Status::success();
+}
+
+Status Decoder::fill(Lines lines) {
   if (has_gaps_) {
     fill_complete(lines);
     return Status::success();
@@ -150,7 +177,7 @@ Status Decoder::fill(std::span<const std::string_view> lines) {
   return Status::success();
 }
 
-void Decoder::fill_complete(std::span<const std::string_view> lines) {
+void Decoder::fill_complete(Lines lines) {
   completed_.resize(std::max(completed_.size(), lines.size()));
   for (size_t row = 0; row < lines.size(); ++row) {
     const bool is_complete = json_.complete(lines[row], shape_, completed_[row]);
@@ -161,33 +188,74 @@ void Decoder::fill_complete(std::span<const std::string_view> lines) {
   }
 }
 
-Status Decoder::push(std::span<const std::string_view> lines, const std::string& name,
-                     uint64_t first, const kernel::Visit& visit) {
+Status Decoder::push(Lines lines, const std::string& name, uint64_t first,
+                     const kernel::Visit& visit, std::span<const Message> messages) {
+  const Input input{lines, name, first, visit, messages};
+  return changes_ ? push_changes(input)
+                  : push_texts(lines, Origins(numbers_).first(lines.size()), input);
+}
+
+Status Decoder::push_changes(const Input& input) {
+  std::vector<std::string> objects;
+  std::vector<size_t> origins;
+  for (size_t line = 0; line < input.lines.size(); ++line) {
+    const auto key = input.messages.empty() ? "" : input.messages[line].key.value_or("");
+    if (const Status status = changes_->add(key, input.lines[line], objects); !status.ok()) {
+      RETURN_IF_ERROR(reject(input, line, status));
+    }
+    origins.resize(objects.size(), line);
+  }
+  const std::vector<std::string_view> texts(objects.begin(), objects.end());
+  for (size_t begin = 0; begin < texts.size(); begin += kernel::kBatchRowsMax) {
+    const size_t count = std::min(texts.size() - begin, kernel::kBatchRowsMax);
+    RETURN_IF_ERROR(push_texts(Lines(texts).subspan(begin, count),
+                               Origins(origins).subspan(begin, count), input));
+  }
+  return Status::success();
+}
+
+Status Decoder::push_texts(Lines texts, Origins origins, const Input& input) {
   // Nothing is handed on unless all lines could be read, so that they can be tried again.
   Status status;
   const auto is_done = [&](const kernel::Chain& chain, kernel::Batch batch) {
-    bool read = false;
-    status = chain.push(batch, [&](kernel::Batch& rows) {
-      read = true;
-      return give(rows, visit);
-    });
-    return read || !is_unreadable(status);
+    bool is_read = false;
+    status = convert(chain, batch, origins, input, is_read);
+    return is_read || !is_unreadable(status);
   };
-  if (plain_rows_ != nullptr && plain_rows_->read(lines) &&
-      is_done(plain_, plain_rows_->batch(lines.size()))) {
+  if (plain_rows_ != nullptr && plain_rows_->read(texts) &&
+      is_done(plain_, plain_rows_->batch(texts.size()))) {
     plain_rows_->note_found(found_);
     return status;
   }
-  if (fill(lines).ok() && is_done(chain_, texts_->batch(lines.size()))) {
+  if (fill(texts).ok() && is_done(chain_, texts_->batch(texts.size()))) {
     if (!has_gaps_) {
       found_.assign(found_.size(), true);
     }
     return status;
   }
   if (!csv_ && !std::exchange(has_gaps_, true)) {
-    return push(lines, name, first, visit);
+    return push_texts(texts, origins, input);
   }
-  return push_each(lines, name, first, visit);
+  return push_each(texts, origins, input);
+}
+
+Status Decoder::convert(const kernel::Chain& chain, kernel::Batch batch, Origins origins,
+                        const Input& input, bool& is_read) {
+  const auto make_rows = [&](kernel::Batch& columns) {
+    return rows_.push(columns, [&](kernel::Batch& rows) {
+      is_read = true;
+      return give(rows, input.visit);
+    });
+  };
+  return chain.push(batch, [&](kernel::Batch& columns) {
+    if (!message_rows_) {
+      return make_rows(columns);
+    }
+    Status status;
+    kernel::beside(columns, message_rows_->batch(input.messages, origins),
+                   [&](kernel::Batch& both) { status = make_rows(both); });
+    return status;
+  });
 }
 
 std::vector<std::string> Decoder::missing_columns() const {
@@ -204,39 +272,37 @@ Status Decoder::give(kernel::Batch& rows, const kernel::Visit& visit) const {
   if (ahead_ == 0) {
     return visit(rows);
   }
-  const kernel::Time now = std::chrono::duration_cast<std::chrono::microseconds>(
-                               std::chrono::system_clock::now().time_since_epoch())
-                               .count();
+  const kernel::Time now = clock_time();
   return kernel::without_times_after(now + std::min(ahead_, kernel::kEndOfTime - now), rows,
                                      watermark_, visit);
 }
 
-Status Decoder::push_each(std::span<const std::string_view> lines, const std::string& name,
-                          uint64_t first, const kernel::Visit& visit) {
-  for (size_t row = 0; row < lines.size(); ++row) {
-    bool read = false;
-    Status status = fill(lines.subspan(row, 1));
+Status Decoder::push_each(Lines texts, Origins origins, const Input& input) {
+  for (size_t row = 0; row < texts.size(); ++row) {
+    bool is_read = false;
+    Status status = fill(texts.subspan(row, 1));
     if (status.ok()) {
-      kernel::Batch text = texts_->batch(1);
-      status = chain_.push(text, [&](kernel::Batch& rows) {
-        read = true;
-        return give(rows, visit);
-      });
+      status = convert(chain_, texts_->batch(1), origins.subspan(row, 1), input, is_read);
     }
-    if (status.ok()) {
-      continue;
-    }
-    if (read || !is_unreadable(status)) {
-      return status;
-    }
-    if (!skip_) {
-      const bool is_time = status.message().ends_with("to TIMESTAMP");
-      return Status(Code::kInvalidArgument, name + ":" + std::to_string(first + row) + ": " +
-                                                status.message() + (is_time ? kTimeHint : "") +
-                                                "\n  " + std::string(lines[row].substr(0, 200)));
-    }
-    ++skipped_;
+    RETURN_IF_ERROR(is_read || !is_unreadable(status) ? status
+                                                      : reject(input, origins[row], status));
   }
+  return Status::success();
+}
+
+Status Decoder::reject(const Input& input, size_t line, const Status& why) {
+  const uint64_t number = input.messages.empty()
+                              ? input.first + line
+                              : static_cast<uint64_t>(input.messages[line].offset);
+  const std::string place = input.name + ":" + std::to_string(number);
+  if (!skip_) {
+    const bool is_time = why.message().ends_with("to TIMESTAMP");
+    return Status(Code::kInvalidArgument, place + ": " + why.message() +
+                                              (is_time ? kTimeHint : "") + "\n  " +
+                                              std::string(input.lines[line].substr(0, 200)));
+  }
+  ++skipped_;
+  unread_.push_back({as_text(place), as_text(input.lines[line]), as_text(why.message())});
   return Status::success();
 }
 

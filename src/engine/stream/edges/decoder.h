@@ -6,41 +6,76 @@
 #pragma once
 
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
+#include "engine/stream/edges/changes.h"
 #include "engine/stream/edges/json_fields.h"
 #include "engine/stream/edges/json_rows.h"
+#include "engine/stream/edges/message.h"
 #include "engine/stream/kernel/engine.h"
 #include "engine/stream/kernel/input.h"
 
 namespace quorate::stream {
 
+struct SkippedLine {
+  std::string place;  // FILE:LINE, TOPIC[PARTITION]:OFFSET or QUEUE:ID
+  std::string line;
+  std::string error;
+};
+
 class Decoder {
  public:
-  // The format is an option of the table: json (default) or csv. Columns that no query uses are
-  // NULL. `header`: the first line of a CSV file, unless it has none.
+  // The format is an option of the table: json (default), debezium or csv. Columns that no query
+  // uses are NULL. `header`: the first line of a CSV file, unless it has none.
   [[nodiscard]] static Result<std::unique_ptr<Decoder>> make(kernel::Engine& engine,
                                                              const kernel::Table& table,
                                                              std::string_view header);
 
-  // `name` and `first` say in errors which line it was.
+  // `name` and `first` say in errors which line it was. A topic or a queue has a message for each
+  // line, and must pass them if needs_messages().
   [[nodiscard]] Status push(std::span<const std::string_view> lines, const std::string& name,
-                            uint64_t first, const kernel::Visit& visit);
+                            uint64_t first, const kernel::Visit& visit,
+                            std::span<const Message> messages = {});
+  [[nodiscard]] bool needs_messages() const { return message_rows_ || changes_; }
   [[nodiscard]] uint64_t skipped_lines() const { return skipped_; }
+  // Those since the last call.
+  [[nodiscard]] std::vector<SkippedLine> take_skipped() { return std::exchange(unread_, {}); }
   // The columns that no line had so far, if any was read: perhaps they are misspelled.
   [[nodiscard]] std::vector<std::string> missing_columns() const;
 
  private:
+  struct Input {  // the arguments of push()
+    std::span<const std::string_view> lines;
+    const std::string& name;
+    uint64_t first;
+    const kernel::Visit& visit;
+    std::span<const Message> messages;
+  };
+  using Lines = std::span<const std::string_view>;
+  using Origins = std::span<const size_t>;  // of each text, the number of its line in the input
+
   Decoder() = default;
-  [[nodiscard]] Status fill(std::span<const std::string_view> lines);
-  void fill_complete(std::span<const std::string_view> lines);
-  // Hands rows on.
+  [[nodiscard]] Status prepare_csv(kernel::Engine& engine, const kernel::Table& table,
+                                   const std::vector<bool>& used, std::string_view header);
+  [[nodiscard]] Status prepare_json(kernel::Engine& engine, const kernel::Table& table,
+                                    const std::vector<bool>& used);
+  [[nodiscard]] Status prepare_rows(kernel::Engine& engine, const kernel::Table& table);
+  [[nodiscard]] Status fill(Lines lines);
+  void fill_complete(Lines lines);
+  [[nodiscard]] Status push_changes(const Input& input);
+  [[nodiscard]] Status push_texts(Lines texts, Origins origins, const Input& input);
+  [[nodiscard]] Status push_each(Lines texts, Origins origins, const Input& input);
+  // Makes rows of the batch and hands them on. `is_read` says whether a failure came after that.
+  [[nodiscard]] Status convert(const kernel::Chain& chain, kernel::Batch batch, Origins origins,
+                               const Input& input, bool& is_read);
   [[nodiscard]] Status give(kernel::Batch& rows, const kernel::Visit& visit) const;
-  [[nodiscard]] Status push_each(std::span<const std::string_view> lines, const std::string& name,
-                                 uint64_t first, const kernel::Visit& visit);
+  // Skips the line, or fails.
+  [[nodiscard]] Status reject(const Input& input, size_t line, const Status& why);
 
   bool csv_ = false;
   bool skip_ = false;  // lines that cannot be read, instead of an end with an error
@@ -57,7 +92,12 @@ class Decoder {
   std::vector<bool> found_;             // of its names: some line had it
   bool has_gaps_ = false;               // a line has lacked a field, and others will
   std::vector<std::string> completed_;  // the lines with all fields
+  std::optional<Changes> changes_;
+  std::optional<MessageRows> message_rows_;
+  kernel::Chain rows_;           // from what was read to the rows of the table
+  std::vector<size_t> numbers_;  // 0, 1, 2 and so on
   uint64_t skipped_ = 0;
+  std::vector<SkippedLine> unread_;
 };
 
 }  // namespace quorate::stream

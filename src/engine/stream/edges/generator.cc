@@ -116,10 +116,11 @@ class Generator final : public Source {
   Status compile() {
     const std::vector<bool> wanted = wanted_columns(engine_, table_);
     std::vector<std::string> values;
-    for (size_t i = 0; i < wanted.size(); ++i) {
-      values.push_back(wanted[i] ? stream::quoted(table_.columns[i].name) : "");
+    for (const kernel::Column& column : read_table(table_).columns) {
+      values.push_back(wanted[values.size()] ? stream::quoted(column.name) : "");
     }
-    auto chain = engine_.compile({{"n", "BIGINT"}}, table_query(table_, values, query_));
+    auto chain = engine_.compile(
+        {{"n", "BIGINT"}}, table_query(table_, "(" + read_query(table_, values, query_) + ")"));
     RETURN_IF_ERROR(chain);
     chain_ = std::move(*chain);
     begin_ = Clock::now();

@@ -23,6 +23,26 @@ bool JsonFields::complete(std::string_view object, const Shape& shape, std::stri
   return true;
 }
 
+bool JsonFields::split(std::string_view object, std::vector<Member>& fields) {
+  at_ = object.data();
+  end_ = at_ + object.size();
+  unescaped_.clear();
+  const auto add = [&](Name name) {
+    (void)next();
+    const char* const begin = at_;
+    const bool is_whole = skip_value();
+    const std::string_view value(begin, at_);
+    fields.push_back(
+        {std::string(unquoted(name)), value.substr(0, value.find_last_not_of(" \t\r\n") + 1)});
+    return is_whole && !value.empty();
+  };
+  if (next() == '{' && each_field(add) && next() == '\0' && at_ == end_) {
+    return true;
+  }
+  fields.clear();
+  return false;
+}
+
 bool JsonFields::read_value(const Shape& shape) {
   if (shape.kind == Shape::Kind::kObject && next() == '{') {
     return read_object(shape);

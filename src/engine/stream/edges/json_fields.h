@@ -21,6 +21,12 @@ class JsonFields {
   // Writes the object into `result`. False: the text is no object, or has no end.
   [[nodiscard]] bool complete(std::string_view object, const kernel::Shape& shape,
                               std::string& result);
+  struct Member {
+    std::string name;
+    std::string_view value;  // as the object has it
+  };
+  // False: the text is no object. Values are not checked.
+  [[nodiscard]] bool split(std::string_view object, std::vector<Member>& fields);
   // True if the object that was completed last had this field of its type.
   [[nodiscard]] bool has_field(size_t number) const { return has_[number]; }
 

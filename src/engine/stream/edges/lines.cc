@@ -45,9 +45,9 @@ bool LineReader::has_line() {
   return scanned_ < buffer_.size();
 }
 
-bool LineReader::has_more() const {
+bool LineReader::has_more(std::chrono::milliseconds wait) const {
   pollfd wanted{descriptor_, POLLIN, 0};
-  return ::poll(&wanted, 1, 0) > 0;
+  return ::poll(&wanted, 1, static_cast<int>(wait.count())) > 0;
 }
 
 Status LineReader::fill() {

@@ -2,6 +2,7 @@
 // LineReader: reads the lines of a file or of standard input, as many at a time as are available.
 #pragma once
 
+#include <chrono>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -22,8 +23,10 @@ class LineReader {
   // the next call.
   [[nodiscard]] Result<std::vector<std::string_view>> read(size_t most);
   // True if read() would not wait.
-  [[nodiscard]] bool is_ready() const {
-    return ended_ || buffer_.find('\n', begin_) != std::string::npos || has_more();
+  [[nodiscard]] bool is_ready() const { return wait({}); }
+  // The same, after waiting for at most so long.
+  [[nodiscard]] bool wait(std::chrono::milliseconds most) const {
+    return ended_ || buffer_.find('\n', begin_) != std::string::npos || has_more(most);
   }
   [[nodiscard]] const std::string& name() const { return name_; }
 
@@ -33,7 +36,7 @@ class LineReader {
 
  private:
   [[nodiscard]] bool has_line();
-  [[nodiscard]] bool has_more() const;
+  [[nodiscard]] bool has_more(std::chrono::milliseconds wait = {}) const;
   [[nodiscard]] Status fill();
   void take(std::vector<std::string_view>& lines, size_t most);
 

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "engine/stream/edges/names.h"
 
+#include "base/text.h"
+
 namespace quorate::stream {
 namespace {
 
@@ -17,5 +19,21 @@ std::string between(std::string_view text, char mark) {
 
 std::string quoted(std::string_view name) { return between(name, '"'); }
 std::string literal(std::string_view text) { return between(text, '\''); }
+
+std::string as_text(std::string_view bytes) {
+  if (is_utf8(bytes)) {
+    return std::string(bytes);
+  }
+  constexpr std::string_view kDigits = "0123456789ABCDEF";
+  std::string text;
+  for (const unsigned char byte : bytes) {
+    if (byte >= ' ' && byte <= '~' && byte != '\\') {
+      text += static_cast<char>(byte);
+    } else {
+      text += {'\\', 'x', kDigits[byte >> 4], kDigits[byte & 15]};
+    }
+  }
+  return text;
+}
 
 }  // namespace quorate::stream

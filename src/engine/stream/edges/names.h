@@ -11,5 +11,7 @@ namespace quorate::stream {
 [[nodiscard]] std::string quoted(std::string_view name);
 // 'a text'
 [[nodiscard]] std::string literal(std::string_view text);
+// UTF-8 stays as it is. Anything else is written as SQL shows a BLOB, so that ::BLOB restores it.
+[[nodiscard]] std::string as_text(std::string_view bytes);
 
 }  // namespace quorate::stream

@@ -2,9 +2,11 @@
 #include "engine/stream/edges/options.h"
 
 #include <algorithm>
+#include <sstream>
 #include <vector>
 
 #include "base/text.h"
+#include "engine/stream/edges/names.h"
 
 namespace quorate::stream {
 namespace {
@@ -22,7 +24,12 @@ const std::vector<Option>& known_options() {
        {},
        {"stdin", "stdout", "file", "generator", "nexmark", "kafka", "keys", "queue"}},
       {"path", {"file"}, {}},
-      {"format", {"stdin", "stdout", "file", "queue"}, {"json", "csv"}},
+      {"format",
+       {"stdin", "stdout", "file", "queue", "kafka"},
+       {"json", "csv", "debezium", "parquet"}},
+      {"changes", {"stdin", "file", "kafka", "queue"}, {"upsert"}},
+      {"rotate", {"file"}, {}},
+      {"partition_by", {"file"}, {}},
       {"header", {"stdin", "stdout", "file"}, {"true", "false"}},
       {"watermark", {"stdin", "file", "generator", "nexmark", "kafka", "queue"}, {}},
       {"keep", {"stdin", "file", "generator", "nexmark", "kafka", "queue"}, {}},
@@ -62,7 +69,62 @@ bool has(const std::vector<std::string_view>& words, std::string_view word) {
   return words.empty() || std::find(words.begin(), words.end(), word) != words.end();
 }
 
+// Says what is wrong with options and columns that do not go together; empty: nothing.
+std::string mismatch_of(const kernel::Table& table) {
+  const std::string connector = option(table, "connector");
+  const std::string format = option(table, "format");
+  const auto is_computed = [&table](const std::string& name) {
+    return name == table.arrival ||
+           std::ranges::count(table.computed, name, &kernel::Computed::name) > 0;
+  };
+  if (format == "csv" && (connector == "kafka" || table.is_changing)) {
+    return "topics and changing tables have the format json or debezium";
+  }
+  if (table.rotate == 0 && (format == "parquet" || table.options.contains("partition_by"))) {
+    return "Parquet and partition_by need a directory of files that rotate, for example "
+           "rotate = '1 minute'";
+  }
+  if (!table.message.empty() && connector != "kafka" && connector != "queue") {
+    return table.message.front().name + " is a part of a message, and needs a topic or a queue";
+  }
+  if (format == "debezium" && std::ranges::any_of(table.key, is_computed)) {
+    return "the PRIMARY KEY must be columns of the change events, and cannot be computed";
+  }
+  if (std::ranges::count(table.key, table.arrival) > 0) {
+    return "the time of arrival cannot be in the PRIMARY KEY";
+  }
+  return partition_columns(table).status().message();
+}
+
 }  // namespace
+
+Result<std::string> partition_columns(const kernel::Table& table) {
+  std::string list;
+  std::istringstream names(option(table, "partition_by"));
+  for (std::string name; std::getline(names >> std::ws, name, ',');) {
+    name.erase(name.find_last_not_of(' ') + 1);
+    if (std::ranges::none_of(table.columns, [&name](const kernel::Column& column) {
+          return lower_case(column.name) == lower_case(name);
+        })) {
+      return Status(Code::kInvalidArgument,
+                    "the option partition_by must list columns, and there is none named " + name);
+    }
+    list += (list.empty() ? "" : ", ") + stream::quoted(name);
+  }
+  return list;
+}
+
+Status check_use(const kernel::Table& table, bool writes) {
+  if (writes && table.is_changing) {
+    return Status(Code::kInvalidArgument,
+                  "table " + table.name + " is a source of changes: no query can write there");
+  }
+  if (!writes && table.rotate > 0) {
+    return Status(Code::kInvalidArgument,
+                  "table " + table.name + " has files that rotate: no query can read it");
+  }
+  return Status::success();
+}
 
 std::string option(const kernel::Table& table, std::string_view name) {
   const auto found = table.options.find(std::string(name));
@@ -113,7 +175,8 @@ Status check_options(const kernel::Table& table) {
       return fail("the connector " + connector + " needs the option " + name);
     }
   }
-  return Status::success();
+  const std::string mismatch = mismatch_of(table);
+  return mismatch.empty() ? Status::success() : fail(mismatch);
 }
 
 }  // namespace quorate::stream

@@ -13,6 +13,10 @@ namespace quorate::stream {
 [[nodiscard]] std::string option(const kernel::Table& table, std::string_view name);
 // Names the option that is unknown, missing, or has a value that it cannot have.
 [[nodiscard]] Status check_options(const kernel::Table& table);
+// Fails if the options are only for a source, or only for a sink.
+[[nodiscard]] Status check_use(const kernel::Table& table, bool writes);
+// The columns that the option partition_by lists, as SQL.
+[[nodiscard]] Result<std::string> partition_columns(const kernel::Table& table);
 // The same error, which names the table. Without a name, rows go to standard output.
 [[nodiscard]] Status error_of(const std::string& table, const Status& status);
 

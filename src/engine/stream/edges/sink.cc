@@ -160,13 +160,16 @@ class LineSink final : public Sink {
 
 }  // namespace
 
+std::string json_value(const kernel::Column& column) {
+  const std::string name = stream::quoted(column.name);
+  const bool has_more = column.type == "DOUBLE" || column.type == "FLOAT";  // than JSON knows
+  return has_more ? "CASE WHEN isfinite(" + name + ") THEN " + name + " END" : name;
+}
+
 std::string json_expression(const std::vector<kernel::Column>& columns) {
   std::string list;
   for (const kernel::Column& column : columns) {
-    const std::string name = stream::quoted(column.name);
-    const bool has_more = column.type == "DOUBLE" || column.type == "FLOAT";  // than JSON knows
-    list += (list.empty() ? "" : ", ") + name +
-            " := " + (has_more ? "CASE WHEN isfinite(" + name + ") THEN " + name + " END" : name);
+    list += (list.empty() ? "" : ", ") + stream::quoted(column.name) + " := " + json_value(column);
   }
   return "to_json(struct_pack(" + list + "))::VARCHAR";
 }

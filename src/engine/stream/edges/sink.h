@@ -68,7 +68,9 @@ class NullSink final : public Sink {
   [[nodiscard]] Status flush() override { return Status::success(); }
 };
 
-// An object with all columns, as an expression of SQL. JSON has no infinity, which becomes null.
+// The column as an expression of SQL. JSON has no infinity, which becomes null.
+[[nodiscard]] std::string json_value(const kernel::Column& column);
+// An object with all columns, likewise.
 // Before: each name is there once.
 [[nodiscard]] std::string json_expression(const std::vector<kernel::Column>& columns);
 

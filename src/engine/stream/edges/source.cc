@@ -18,6 +18,9 @@
 namespace quorate::stream {
 namespace {
 
+// Windows by arrival time close, and files rotate, while a pipe is silent.
+constexpr std::chrono::milliseconds kLineWait(100);
+
 class LineSource final : public Source {
  public:
   LineSource(std::unique_ptr<LineReader> reader, kernel::Engine& engine, kernel::Table table)
@@ -26,6 +29,9 @@ class LineSource final : public Source {
   Result<bool> read(const kernel::Visit& visit) override {
     if (!decoder_) {
       RETURN_IF_ERROR(open());
+    }
+    if (!reader_->wait(kLineWait)) {
+      return true;
     }
     const auto lines = reader_->read(kernel::kBatchRowsMax);
     RETURN_IF_ERROR(lines);
@@ -49,6 +55,9 @@ class LineSource final : public Source {
   bool may_block() const override { return true; }
   std::vector<std::string> missing_columns() const override {
     return decoder_ ? decoder_->missing_columns() : std::vector<std::string>();
+  }
+  std::vector<SkippedLine> take_skipped() override {
+    return decoder_ ? decoder_->take_skipped() : std::vector<SkippedLine>();
   }
   uint64_t skipped() const override {
     return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);

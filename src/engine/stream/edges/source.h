@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/histogram.h"
+#include "engine/stream/edges/decoder.h"
 #include "engine/stream/kernel/engine.h"
 
 namespace quorate::stream {
@@ -61,6 +62,8 @@ class Source {
   [[nodiscard]] virtual std::vector<Partition> partitions() const { return {}; }
   // Rows that could not be read and were skipped because of the option on_error = 'skip'.
   [[nodiscard]] virtual uint64_t skipped() const { return 0; }
+  // Those of them that the last read() has skipped.
+  [[nodiscard]] virtual std::vector<SkippedLine> take_skipped() { return {}; }
   // Columns that queries use and that were in none of the lines that this process has read.
   [[nodiscard]] virtual std::vector<std::string> missing_columns() const { return {}; }
 

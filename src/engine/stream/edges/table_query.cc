@@ -2,6 +2,7 @@
 #include "engine/stream/edges/table_query.h"
 
 #include <algorithm>
+#include <set>
 #include <tuple>
 
 #include "engine/stream/edges/names.h"
@@ -10,13 +11,34 @@
 
 namespace quorate::stream {
 
+kernel::Table read_table(const kernel::Table& table) {
+  kernel::Table read = table;
+  for (size_t i = table.columns.size(); i-- > 0;) {
+    const std::string& name = table.columns[i].name;
+    const auto is_named = [&name](const kernel::Computed& one) { return one.name == name; };
+    if (name == table.arrival || std::ranges::any_of(table.computed, is_named)) {
+      read.columns.erase(read.columns.begin() + static_cast<ptrdiff_t>(i));
+      read.shapes.erase(read.shapes.begin() + static_cast<ptrdiff_t>(i));
+    }
+  }
+  return read;
+}
+
 std::vector<bool> wanted_columns(const kernel::Engine& engine, const kernel::Table& table) {
-  std::vector<bool> wanted = engine.used_columns(table.name);
-  std::vector<bool> late = engine.used_columns(kernel::late_table(table.name));
-  wanted.resize(table.columns.size());
-  late.resize(table.columns.size());
-  for (size_t i = 0; i < wanted.size(); ++i) {
-    wanted[i] = wanted[i] || late[i] || table.columns[i].name == table.event_time;
+  std::set<std::string> names(table.inputs.begin(), table.inputs.end());
+  names.insert(table.key.begin(), table.key.end());
+  names.insert({table.event_time, kernel::kDeleted});
+  for (const std::string& name : {table.name, kernel::late_table(table.name)}) {
+    const std::vector<bool> used = engine.used_columns(name);
+    for (size_t i = 0; i < std::min(used.size(), table.columns.size()); ++i) {
+      names.insert(used[i] ? table.columns[i].name : "");
+    }
+  }
+  // Lines are skipped for the same reasons, whichever columns the other queries use.
+  const bool wants_all = !engine.used_columns(kernel::skipped_table(table.name)).empty();
+  std::vector<bool> wanted;
+  for (const kernel::Column& column : read_table(table).columns) {
+    wanted.push_back(wants_all || names.contains(column.name));
   }
   if (std::find(wanted.begin(), wanted.end(), true) == wanted.end()) {
     wanted[0] = true;  // count(*) names no column, but a line is read by its columns
@@ -59,24 +81,41 @@ std::vector<kernel::Column> read_columns(const kernel::Table& table) {
   return columns;
 }
 
-std::string table_query(const kernel::Table& table, const std::vector<std::string>& values,
-                        const std::string& from) {
+std::string read_query(const kernel::Table& table, const std::vector<std::string>& values,
+                       const std::string& from) {
   std::string columns;
-  for (size_t i = 0; i < table.columns.size(); ++i) {
-    const kernel::Column& column = table.columns[i];
-    columns +=
-        (columns.empty() ? "" : ", ") +
-        (values[i].empty() ? "NULL::" + column.type : form_of(table, column, values[i]).value) +
-        " AS " + stream::quoted(column.name);
+  auto value = values.begin();
+  for (const kernel::Column& column : read_table(table).columns) {
+    columns += (columns.empty() ? "" : ", ") +
+               (value->empty() ? "NULL::" + column.type : form_of(table, column, *value).value) +
+               " AS " + stream::quoted(column.name);
+    ++value;
   }
-  const auto watermark = table.options.find("watermark");
-  return "SELECT *, CAST(" + (watermark == table.options.end() ? "NULL" : watermark->second) +
-         " AS TIMESTAMP) AS \"the watermark\" FROM (SELECT " + columns + " FROM " + from + ")";
+  return "SELECT " + columns + " FROM " + from;
+}
+
+std::string table_query(const kernel::Table& table, const std::string& from) {
+  std::string columns;
+  for (const kernel::Column& column : table.columns) {
+    std::string value = stream::quoted(column.name);
+    if (column.name == table.arrival) {
+      value = "NULL::TIMESTAMP AS " + value;
+    } else if (table.is_changing && std::ranges::count(table.key, column.name) > 0) {
+      value = "CASE WHEN " + value + " IS NULL THEN error(" +
+              literal("the key " + column.name + " is missing or NULL") + ") ELSE " + value +
+              " END AS " + value;
+    }
+    columns += (columns.empty() ? "" : ", ") + value;
+  }
+  const std::string watermark = option(table, "watermark");
+  return "SELECT *, CAST(" + (watermark.empty() ? "NULL" : watermark) +
+         " AS TIMESTAMP) AS \"the watermark\" FROM (SELECT " + columns + " FROM " +
+         kernel::with_computed(table, from) + ")";
 }
 
 std::string generated_rows(const kernel::Table& table) {
   std::string names;
-  for (const kernel::Column& column : table.columns) {
+  for (const kernel::Column& column : read_table(table).columns) {
     names += (names.empty() ? "" : ", ") + stream::quoted(column.name);
   }
   return "(SELECT " + option(table, "values") + " FROM edge) AS " + stream::quoted(table.name) +
@@ -85,16 +124,13 @@ std::string generated_rows(const kernel::Table& table) {
 
 Status check_expressions(kernel::Engine& engine, const kernel::Table& table) {
   std::vector<std::string> names;
-  for (const kernel::Column& column : table.columns) {
+  for (const kernel::Column& column : read_table(table).columns) {
     names.push_back(stream::quoted(column.name));
   }
-  kernel::Table rows = table;
-  rows.options.erase("watermark");
-  kernel::Table typed = table;
-  typed.options.erase("timestamps");
   const std::tuple<const char*, std::vector<kernel::Column>, std::string> queries[] = {
-      {"values", {{"n", "BIGINT"}}, table_query(rows, names, generated_rows(table))},
-      {"watermark", table.columns, table_query(typed, names, "edge")},
+      {"values", {{"n", "BIGINT"}}, read_query(table, names, generated_rows(table))},
+      {"watermark", table.columns,
+       "SELECT CAST(" + option(table, "watermark") + " AS TIMESTAMP) FROM edge"},
       {"key", table.columns, "SELECT (" + option(table, "key") + ")::VARCHAR FROM edge"},
       {"value", table.columns, "SELECT (" + option(table, "value") + ")::VARCHAR FROM edge"}};
   for (const auto& [name, columns, query] : queries) {
@@ -103,7 +139,8 @@ Status check_expressions(kernel::Engine& engine, const kernel::Table& table) {
     }
     const auto chain = engine.compile(columns, query);
     Status status = chain.status();
-    if (status.ok() && name == std::string_view("values")) {  // some casts fail only with a row
+    // Some casts fail only with a row. Functions outside of the engine must not run yet.
+    if (status.ok() && name == std::string_view("values") && !chain->is_volatile()) {
       kernel::NumberRows numbers;
       kernel::Batch first = numbers.batch(0, 1);
       status = chain->push(first, [](kernel::Batch&) { return Status::success(); });

@@ -64,6 +64,31 @@ class Messages {
   size_t count_ = 0;
 };
 
+Message message_of(const rd_kafka_message_t& source) {
+  const auto view = [](const void* bytes, size_t size) {
+    return bytes == nullptr
+               ? std::nullopt
+               : std::optional(std::string_view(static_cast<const char*>(bytes), size));
+  };
+  Message message{.key = view(source.key, source.key_len),
+                  .partition = source.partition,
+                  .offset = source.offset};
+  const int64_t millis = rd_kafka_message_timestamp(&source, nullptr);
+  if (millis >= 0 && millis < kernel::kEndOfTime / 1'000) {
+    message.time = millis * 1'000;
+  }
+  rd_kafka_headers_t* headers = nullptr;
+  if (rd_kafka_message_headers(&source, &headers) == RD_KAFKA_RESP_ERR_NO_ERROR) {
+    const char* name = nullptr;
+    const void* value = nullptr;
+    size_t size = 0;
+    for (size_t i = 0; rd_kafka_header_get_all(headers, i, &name, &value, &size) == 0; ++i) {
+      message.headers[name] = view(value, size);
+    }
+  }
+  return message;
+}
+
 // Progress: how far a partition was read.
 struct Progress {
   int64_t next = RD_KAFKA_OFFSET_BEGINNING;  // the offset of the next message
@@ -158,6 +183,9 @@ class KafkaSource final : public Source {
   }
   std::vector<std::string> missing_columns() const override {
     return decoder_ ? decoder_->missing_columns() : std::vector<std::string>();
+  }
+  std::vector<SkippedLine> take_skipped() override {
+    return decoder_ ? decoder_->take_skipped() : std::vector<SkippedLine>();
   }
   uint64_t skipped() const override {
     return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);
@@ -347,14 +375,18 @@ class KafkaSource final : public Source {
       return 1;
     }
     lines_.clear();
+    messages_.clear();
     for (const rd_kafka_message_t* message : messages) {
       const bool follows = message->err == RD_KAFKA_RESP_ERR_NO_ERROR &&
                            message->partition == first.partition &&
                            message->offset == first.offset + static_cast<int64_t>(lines_.size());
-      if (!follows || message->len == 0 || partition.is_over()) {
+      if (!follows || (message->len == 0 && !table_.is_changing) || partition.is_over()) {
         break;
       }
       lines_.emplace_back(static_cast<const char*>(message->payload), message->len);
+      if (decoder_->needs_messages()) {
+        messages_.push_back(message_of(*message));
+      }
       partition.next = message->offset + 1;
     }
     partition.since = Clock::now();
@@ -363,14 +395,16 @@ class KafkaSource final : public Source {
       partition.next = std::max(partition.next, first.offset + 1);
       return 1;
     }
-    RETURN_IF_ERROR(decoder_->push(lines_,
-                                   topic_of(table_) + "[" + std::to_string(first.partition) + "]",
-                                   static_cast<uint64_t>(first.offset), [&](kernel::Batch& rows) {
-                                     for (const Time time : rows.times(table_.columns.size())) {
-                                       partition.time = std::max(partition.time, time);
-                                     }
-                                     return visit(rows);
-                                   }));
+    RETURN_IF_ERROR(decoder_->push(
+        lines_, topic_of(table_) + "[" + std::to_string(first.partition) + "]",
+        static_cast<uint64_t>(first.offset),
+        [&](kernel::Batch& rows) {
+          for (const Time time : rows.times(table_.columns.size())) {
+            partition.time = std::max(partition.time, time);
+          }
+          return visit(rows);
+        },
+        messages_));
     return lines_.size();
   }
 
@@ -401,6 +435,7 @@ class KafkaSource final : public Source {
   std::map<int32_t, Progress> partitions_;
   std::unique_ptr<Decoder> decoder_;  // none: nothing was read yet
   std::vector<std::string_view> lines_;
+  std::vector<Message> messages_;  // of those lines
   std::chrono::seconds idle_ = {};
   bool is_bounded_ = false;
   Clock::time_point look_at_;  // when to look for new partitions

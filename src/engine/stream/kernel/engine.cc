@@ -7,6 +7,8 @@
 #include <duckdb/parser/statement/drop_statement.hpp>
 #include <duckdb/parser/statement/multi_statement.hpp>
 
+#include "engine/stream/kernel/declaration.h"
+#include "engine/stream/kernel/function_text.h"
 #include "engine/stream/kernel/guarded.h"
 #include "engine/stream/kernel/planner.h"
 
@@ -56,30 +58,13 @@ bool stays_inside(const duckdb::SQLStatement& statement) {
   }
 }
 
-// The value of an option that is a length of event time; 0: it is not set.
-Time option_length(const Table& table, const std::string& option) {
-  const auto found = table.options.find(option);
-  if (found == table.options.end()) {
-    return 0;
-  }
-  const Time time = duckdb::Interval::GetMicro(duckdb::Value(found->second)
-                                                   .DefaultCastAs(duckdb::LogicalType::INTERVAL)
-                                                   .GetValue<duckdb::interval_t>());
-  if (time <= 0 || table.event_time.empty()) {
+void check_target(const Table& target) {
+  if (target.is_companion) {
     throw duckdb::BinderException(
-        "table %s: the option %s must be a length above zero, for example '1 hour', and needs "
-        "the option watermark",
-        table.name, option);
+        "%s gets the late rows or skipped lines of another table: no query can write there",
+        target.name);
   }
-  return time;
-}
-
-void check_target(const Table& target, const duckdb::LogicalInsert& insert) {
-  if (target.is_late) {
-    throw duckdb::BinderException(
-        "%s gets the late rows of another table: no query can write there", target.name);
-  }
-  if (insert.table.HasGeneratedColumns()) {
+  if (!target.computed.empty() || !target.arrival.empty()) {
     throw duckdb::BinderException("table %s has computed columns, so no query can write there",
                                   target.name);
   }
@@ -115,7 +100,6 @@ struct Engine::Body {
   duckdb::unique_ptr<duckdb::LogicalOperator> plan(duckdb::unique_ptr<duckdb::SQLStatement> query,
                                                    Plan* result);
   const duckdb::CatalogEntry& look_up(Table& table);
-  void create_stream(duckdb::CreateTableInfo& info, Statement& statement);
   const Table* stream_named(const duckdb::QualifiedName& name);
   const Table* stream_in(const duckdb::LogicalOperator& plan) const;
   void check_ordinary(const duckdb::LogicalOperator& plan) const;
@@ -126,8 +110,7 @@ struct Engine::Body {
   void keep(const duckdb::CatalogEntry& table);
   void keep_tables_of(const duckdb::LogicalOperator& plan);
   void check_kept();
-  std::string event_time_of(const Table& table);
-  void add_late_table(const Table& table);
+  void add_companion(const std::string& name, const std::string& definition);
   std::shared_ptr<Query> make_query(const duckdb::vector<duckdb::LogicalType>& columns,
                                     const std::string& sql);
   std::vector<Node> plan_edge(const std::vector<Column>& columns, const std::string& sql);
@@ -141,6 +124,7 @@ struct Engine::Body {
   std::map<const duckdb::CatalogEntry*, duckdb::QualifiedName> kept;
   bool is_ordinary = false;  // the statement that runs now may not use a stream
   size_t macro_copies = 0;
+  Outside* outside = nullptr;
   bool only_checks = false;
   bool is_blind = false;  // it only checks, and cannot know what the next statements mean
 };
@@ -211,76 +195,17 @@ const duckdb::CatalogEntry& Engine::Body::look_up(Table& table) {
   return *entry;
 }
 
-// The only column in the expression of the option `watermark`.
-std::string Engine::Body::event_time_of(const Table& table) {
-  const auto watermark = table.options.find("watermark");
-  if (watermark == table.options.end()) {
-    return {};
-  }
-  duckdb::vector<duckdb::unique_ptr<duckdb::ParsedExpression>> expressions;
-  try {
-    expressions = duckdb::Parser(*connection.context).ParseExpressionList(watermark->second);
-  } catch (const std::exception& error) {  // its place is that in the option
-    throw duckdb::BinderException("the option watermark of table %s: %s", table.name,
-                                  duckdb::ErrorData(error).RawMessage());
-  }
-  std::string name;
-  for (const auto& expression : expressions) {
-    duckdb::ParsedExpressionIterator::VisitExpression<duckdb::ColumnRefExpression>(
-        *expression, [&](const duckdb::ColumnRefExpression& column) {
-          name = column.GetColumnName().GetIdentifierName();
-        });
-  }
-  const auto found =
-      std::find_if(table.columns.begin(), table.columns.end(),
-                   [&](const Column& column) { return duckdb::Identifier(column.name) == name; });
-  if (found == table.columns.end()) {
-    throw duckdb::BinderException(
-        "the option watermark of table %s must name one of its columns, "
-        "for example 'date_time - INTERVAL 4 SECOND'",
-        table.name);
-  }
-  if (found->type != "TIMESTAMP") {
-    throw duckdb::BinderException(
-        "the event time of table %s must be a TIMESTAMP, and %s is a %s. A TIMESTAMP has times "
-        "with "
-        "a zone in UTC if the option timestamps is 'zoned'",
-        table.name, found->name, found->type);
-  }
-  return found->name;
-}
-
-void Engine::Body::add_late_table(const Table& table) {
-  Table late = table;
-  late.name = late_table(table.name);
-  late.event_time.clear();
-  late.keep = 0;
-  late.is_late = true;
-  const auto known = tables.find(late.name);  // if the stream itself was replaced
-  run(connection,
-      std::string(known != tables.end() && known->second.is_late ? "CREATE OR REPLACE" : "CREATE") +
-          " TABLE " + duckdb::SQLIdentifier::ToString(late.name) + " AS FROM " +
-          duckdb::SQLIdentifier::ToString(table.name));
-  keep(look_up(late));
-  tables[late.name] = std::move(late);
-}
-
-void Engine::Body::create_stream(duckdb::CreateTableInfo& info, Statement& statement) {
-  statement.kind = Statement::Kind::kTable;
-  Table& table = statement.table;
-  table.name = info.GetTableName().GetIdentifierName();
-  if (!info.constraints.empty()) {
-    throw duckdb::BinderException(
-        "table %s: a stream has no constraints, such as NOT NULL or PRIMARY KEY", table.name);
-  }
-  for (const auto& [name, value] : info.options) {
-    if (value->GetExpressionClass() != duckdb::ExpressionClass::CONSTANT) {
-      throw duckdb::BinderException("the option %s must be a constant", name);
-    }
-    table.options[duckdb::StringUtil::Lower(name)] =
-        value->Cast<duckdb::ConstantExpression>().GetLiteral().text;
-  }
-  info.options.clear();
+// `definition`: what follows the name in CREATE TABLE.
+void Engine::Body::add_companion(const std::string& name, const std::string& definition) {
+  const auto known = tables.find(name);  // if the stream itself was replaced
+  const bool replaces = known != tables.end() && known->second.is_companion;
+  run(connection, std::string(replaces ? "CREATE OR REPLACE" : "CREATE") + " TABLE " +
+                      duckdb::SQLIdentifier::ToString(name) + definition);
+  Table companion;
+  companion.name = name;
+  companion.is_companion = true;
+  keep(look_up(companion));
+  tables[name] = std::move(companion);
 }
 
 void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
@@ -293,7 +218,7 @@ void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
   if (plan->type == duckdb::LogicalOperatorType::LOGICAL_INSERT) {
     const Table* const target = find_stream(tables, plan->Cast<duckdb::LogicalInsert>().table);
     if (target != nullptr) {  // EXPLAIN can be about an ordinary table
-      check_target(*target, plan->Cast<duckdb::LogicalInsert>());
+      check_target(*target);
       statement.target = target->name;
       statement.plan.columns = target->columns;
     }
@@ -407,12 +332,14 @@ void Engine::Body::create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, State
   }
   const duckdb::QualifiedName name = info.GetQualifiedName();
   const bool has_rows = info.Cast<duckdb::CreateTableInfo>().query != nullptr;
-  create_stream(info.Cast<duckdb::CreateTableInfo>(), statement);
+  statement.kind = Statement::Kind::kTable;
   Table& table = statement.table;
+  take_declaration(*connection.context, info.Cast<duckdb::CreateTableInfo>(), table);
   std::erase_if(kept, [&](const auto& each) {  // a stream can replace another one
     const Table* const stream = find_stream(tables, *each.first);
     return stream != nullptr &&
-           (stream->name == table.name || stream->name == late_table(table.name));
+           (stream->name == table.name || stream->name == late_table(table.name) ||
+            stream->name == skipped_table(table.name));
   });
   execute(std::move(parsed));
   if (has_rows) {
@@ -420,15 +347,17 @@ void Engine::Body::create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, State
         "table %s: name its columns here, and write its rows by INSERT INTO", table.name);
   }
   keep(look_up(table));
-  table.event_time = event_time_of(table);
-  table.keep = option_length(table, "keep");
-  table.ahead = option_length(table, "ahead");
+  complete_declaration(*connection.context, table);
   tables[table.name] = table;
   if (stream_named(name) == nullptr) {
     throw duckdb::BinderException("table %s: a stream must be in the default schema", table.name);
   }
-  if (!table.event_time.empty()) {
-    add_late_table(table);
+  if (!table.event_time.empty() && !table.is_changing) {
+    add_companion(late_table(table.name),
+                  " AS FROM " + duckdb::SQLIdentifier::ToString(table.name));
+  }
+  if (table.options.contains("on_error") && table.options.at("on_error") == "skip") {
+    add_companion(skipped_table(table.name), "(place VARCHAR, line VARCHAR, error VARCHAR)");
   }
 }
 
@@ -460,23 +389,41 @@ Statement Engine::Body::read(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
 
 void Engine::only_check() { body_->only_checks = true; }
 
+Status Engine::connect(Outside& outside) {
+  body_->outside = &outside;
+  return guarded([&] { add_lookups(body_->connection, outside); });
+}
+
+Status Engine::limit_memory(uint64_t bytes) {
+  return guarded(
+      [&] { run(body_->connection, "SET memory_limit = '" + std::to_string(bytes) + " bytes'"); });
+}
+
 Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_view script) {
   std::vector<Statement> statements;
-  const std::string text(script);
+  std::string text(script);
   size_t begin = 0;
   try {
+    auto functions = body_->outside ? take_functions(name, text) : std::deque<FunctionText>();
     duckdb::Parser parser(*body_->connection.context);
     parser.ParseQuery(text);
     for (auto& statement : parser.statements) {
-      body_->is_blind |= body_->only_checks && !stays_inside(*statement);
+      const bool is_function = !functions.empty() && is_placeholder(*statement);
+      body_->is_blind |= body_->only_checks && !is_function && !stays_inside(*statement);
       if (body_->is_blind) {
         break;
       }
       // DuckDB would put the line into the message, and lose the place.
       const std::string own = std::exchange(statement->query, {});
-      statements.push_back(body_->read(std::move(statement)));
+      if (is_function) {
+        create_function(body_->connection, std::move(functions.front()), *body_->outside);
+        functions.pop_front();
+        statements.emplace_back().kind = Statement::Kind::kFunction;
+      } else {
+        statements.push_back(body_->read(std::move(statement)));
+      }
       statements.back().text = own;
-      const std::string shown = show_error("", name, text, begin);
+      const std::string shown = show_error("", name, script, begin);
       statements.back().place = shown.substr(0, shown.find(": \n"));
       begin += own.size();
     }
@@ -491,30 +438,8 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
   return statements;
 }
 
-Status Engine::write_parquet(const std::string& path, const Produce& rows) {
-  duckdb::Connection& connection = body_->connection;
-  std::unique_ptr<duckdb::Appender> appender;
-  RETURN_IF_ERROR(rows([&](Batch& batch) {
-    return guarded([&] {
-      if (!appender) {
-        std::string columns;
-        size_t number = 0;
-        for (const auto& type : batch.chunk().GetTypes()) {
-          columns += (columns.empty() ? "column" : ", column") + std::to_string(++number) + " " +
-                     type.ToString();
-        }
-        run(connection, "CREATE OR REPLACE TABLE written(" + columns + ")");
-        appender = std::make_unique<duckdb::Appender>(connection, duckdb::Identifier("written"));
-      }
-      appender->AppendDataChunk(batch.chunk());
-    });
-  }));
-  return guarded([&] {
-    if (appender) {
-      appender->Close();
-      run(connection, "COPY written TO " + duckdb::Value(path).ToSQLString() + " (FORMAT parquet)");
-    }
-  });
+Status Engine::write_files(const RowFiles& files, const Produce& rows) {
+  return copy_rows(body_->database, files, rows);
 }
 
 std::vector<bool> Engine::used_columns(const std::string& table) const {

@@ -11,10 +11,21 @@
 #include <vector>
 
 #include "base/status.h"
+#include "engine/stream/kernel/functions.h"
 #include "engine/stream/kernel/input.h"
 #include "engine/stream/kernel/plan.h"
+#include "engine/stream/kernel/row_files.h"
 
 namespace quorate::stream::kernel {
+
+// The last column of a changing table: true if the row deletes its key. The catalogue does not have
+// it, so queries cannot name it.
+inline constexpr const char* kDeleted = "_deleted";
+
+struct Computed {
+  std::string name;
+  std::string expression;  // over columns that are read, those computed before, and the message
+};
 
 // A table that WITH (...) connects to the world.
 struct Table {
@@ -24,21 +35,39 @@ struct Table {
   std::map<std::string, std::string> options;
   std::string event_time;  // the column that the option `watermark` names
   Time keep = 0;           // the option `keep`: how long a join keeps a row; 0: for good
-  Time ahead = 0;        // the option `ahead`: how far a row may be ahead of the clock; 0: not set
-  uint64_t id = 0;       // in the catalogue: tables of other schemas may have the same name
-  bool is_late = false;  // it gets the late rows of another table
+  Time ahead = 0;   // the option `ahead`: how far a row may be ahead of the clock; 0: not set
+  uint64_t id = 0;  // in the catalogue: tables of other schemas may have the same name
+  bool is_companion = false;  // it gets the late rows or the skipped lines of another table
+  Time rotate = 0;  // the option `rotate`: how long a sink fills a file; 0: it has one file
+
+  // A row of a changing table replaces or deletes the row with the same key.
+  bool is_changing = false;
+  std::vector<std::string> key;  // the columns of the PRIMARY KEY
+
+  std::vector<Computed> computed;
+  std::vector<std::string> inputs;  // the columns that those use
+  std::vector<Column> message;      // the parts of a message that they use, such as _key
+  std::string arrival;              // the column AS (_arrival), which is not among them
 };
+
+// Returns a subquery with the columns of `from`, and then the computed ones of the table.
+[[nodiscard]] std::string with_computed(const Table& table, std::string from);
 
 // Each table T with an event time has a companion T_late, which gets the rows of T that came after
 // a window had closed.
 [[nodiscard]] inline std::string late_table(const std::string& table) { return table + "_late"; }
+// With on_error = 'skip', T_skipped gets the lines that cannot be read: place, line and error.
+[[nodiscard]] inline std::string skipped_table(const std::string& table) {
+  return table + "_skipped";
+}
 
 struct Statement {
   enum class Kind {
-    kTable,    // CREATE TABLE ... WITH (...)
-    kQuery,    // SELECT, or INSERT INTO a table
-    kExplain,  // EXPLAIN of those
-    kOther,    // views, macros, types, settings: done by parse
+    kTable,     // CREATE TABLE ... WITH (...)
+    kQuery,     // SELECT, or INSERT INTO a table
+    kExplain,   // EXPLAIN of those
+    kFunction,  // CREATE FUNCTION ... LANGUAGE python
+    kOther,     // views, macros, types, settings: done by parse
   };
   Kind kind = Kind::kOther;
   Table table;
@@ -70,14 +99,18 @@ class Engine {
   // process. It accepts what depends on that machine, such as its files, and then whatever follows,
   // except for mistakes in the syntax.
   void only_check();
+  // Before read(): scripts can use functions in Python and get_key(). `outside` must outlive all
+  // programs of this engine.
+  [[nodiscard]] Status connect(Outside& outside);
+  // A query fails when the state of all queries would need more.
+  [[nodiscard]] Status limit_memory(uint64_t bytes);
 
   // Reads a script; later ones see its tables. The first error ends it; its text has the line and a
   // caret, and the name of the script in front.
   [[nodiscard]] Result<std::vector<Statement>> read(std::string_view name, std::string_view script);
 
-  // Writes the rows that `rows` visits into a Parquet file; none if there are none.
-  using Produce = std::function<Status(const Visit& visit)>;
-  [[nodiscard]] Status write_parquet(const std::string& path, const Produce& rows);
+  // Writes the rows that `rows` visits; no file if there are none.
+  [[nodiscard]] Status write_files(const RowFiles& files, const Produce& rows);
 
   // The columns of a table that the queries use, in the order of the table.
   [[nodiscard]] std::vector<bool> used_columns(const std::string& table) const;

@@ -130,6 +130,31 @@ void slice(Batch& batch, size_t begin, size_t end, const std::function<void(Batc
   visit(part);
 }
 
+void beside(const Batch& left, const Batch& right, const std::function<void(Batch&)>& visit) {
+  duckdb::DataChunk rows;
+  for (const Batch* const side : {&left, &right}) {
+    for (duckdb::Vector& column : side->chunk().data) {
+      rows.data.push_back(duckdb::Vector::Ref(column));
+    }
+  }
+  rows.SetCardinalityUnsafe(left.rows());
+  Batch both(rows);
+  visit(both);
+}
+
+void stamp(const Batch& batch, const std::vector<size_t>& columns, Time time,
+           const std::function<void(Batch&)>& visit) {
+  duckdb::DataChunk rows;
+  rows.InitializeEmpty(batch.chunk().GetTypes());
+  rows.Reference(batch.chunk());
+  for (const size_t column : columns) {
+    rows.data[column].Reference(duckdb::Value::TIMESTAMP(duckdb::timestamp_t(time)),
+                                duckdb::count_t(batch.rows()));
+  }
+  Batch stamped(rows);
+  visit(stamped);
+}
+
 std::vector<uint64_t> hashes(const Batch& batch, size_t column) {
   duckdb::DataChunk& chunk = batch.chunk();
   duckdb::Vector result(duckdb::LogicalType::HASH, chunk.size());

@@ -86,6 +86,12 @@ struct Shape {
 // The rows of a batch from `begin` to before `end`, as a batch that `visit` gets.
 void slice(Batch& batch, size_t begin, size_t end, const std::function<void(Batch&)>& visit);
 
+// Calls `visit` with the columns of both batches, which must have the same number of rows.
+void beside(const Batch& left, const Batch& right, const std::function<void(Batch&)>& visit);
+// Calls `visit` with the batch, in which all rows have this time in these columns.
+void stamp(const Batch& batch, const std::vector<size_t>& columns, Time time,
+           const std::function<void(Batch&)>& visit);
+
 // The hashes of a column; equal values have equal ones.
 [[nodiscard]] std::vector<uint64_t> hashes(const Batch& batch, size_t column);
 // Calls `visit` with these rows of the batch, if there are any.

@@ -153,6 +153,9 @@ std::optional<Planner::Flow> Planner::source(duckdb::LogicalGet& scan) {
     return std::nullopt;
   }
   const Table& table = *found;
+  if (table.is_changing) {
+    throw duckdb::BinderException("table %s changes its rows, which no query can read", table.name);
+  }
   Node node;
   node.kind = Node::Kind::kSource;
   node.table = node.text = table.name;

@@ -5,6 +5,7 @@
 #include <duckdb/catalog/catalog_entry/scalar_function_catalog_entry.hpp>
 #include <duckdb/transaction/meta_transaction.hpp>
 
+#include "engine/stream/kernel/function_text.h"
 #include "engine/stream/kernel/guarded.h"
 #include "engine/stream/kernel/input.h"
 #include "engine/stream/kernel/program_body.h"
@@ -75,6 +76,19 @@ void read_local_time(duckdb::DataChunk& input, duckdb::ExpressionState& state,
   result.Reference(local.DefaultCastAs(result.GetType()), duckdb::count_t(input.size()));
 }
 
+// Functions in Python and lookups are volatile only so that DuckDB does not move or repeat them.
+bool is_unrepeatable(const duckdb::Expression& expression) {
+  auto rest = expression.Copy();
+  duckdb::ExpressionIterator::EnumerateExpression(rest, [](duckdb::Expression& part) {
+    if (part.GetExpressionClass() == duckdb::ExpressionClass::BOUND_FUNCTION &&
+        runs_outside(part.Cast<duckdb::BoundFunctionExpression>())) {
+      part.Cast<duckdb::BoundFunctionExpression>().FunctionMutable().SetStability(
+          duckdb::FunctionStability::CONSISTENT);
+    }
+  });
+  return rest->IsVolatile();
+}
+
 }  // namespace
 
 // For DuckDB the time is a constant of each query. A job would keep it for as long as it runs, and
@@ -106,7 +120,7 @@ void let_the_clock_run(duckdb::Connection& connection) {
 void find_unrepeatable(const duckdb::LogicalOperator& clause, std::vector<std::string>& found) {
   duckdb::LogicalOperatorVisitor::EnumerateExpressions(
       clause, [&found](const duckdb::unique_ptr<duckdb::Expression>* expression) {
-        if ((*expression)->IsVolatile()) {
+        if (is_unrepeatable(**expression)) {
           found.push_back((*expression)->ToString());
         }
       });
@@ -178,6 +192,7 @@ Map::Body::Body(duckdb::ClientContext& context,
 }
 
 std::optional<size_t> Map::handed_on(size_t column) const { return body_->handed_on(column); }
+bool Map::is_volatile() const { return body_->is_volatile(); }
 
 std::optional<size_t> Map::Body::handed_on(size_t column) const {
   const duckdb::Expression& expression = *columns_[column];

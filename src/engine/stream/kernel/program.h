@@ -2,6 +2,7 @@
 // Programs: what the planner makes of the clauses of a query, ready to be fed with batches.
 #pragma once
 
+#include <algorithm>
 #include <memory>
 #include <optional>
 #include <span>
@@ -24,6 +25,7 @@ class Map {
   // The column of the input that this one hands on. None if it computes something, or if the map
   // leaves rows out.
   [[nodiscard]] std::optional<size_t> handed_on(size_t column) const;
+  [[nodiscard]] bool is_volatile() const;
 
  private:
   const std::unique_ptr<Body> body_;
@@ -37,6 +39,7 @@ class Chain {
   [[nodiscard]] Status push(Batch& batch, const Visit& visit) const {
     return push(0, batch, visit);
   }
+  [[nodiscard]] bool is_volatile() const { return std::ranges::any_of(maps_, &Map::is_volatile); }
 
  private:
   [[nodiscard]] Status push(size_t first, Batch& batch, const Visit& visit) const {

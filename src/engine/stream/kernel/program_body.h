@@ -38,6 +38,7 @@ struct Map::Body {
   // The result is valid until the next run.
   duckdb::DataChunk* run(duckdb::DataChunk& input);
   [[nodiscard]] std::optional<size_t> handed_on(size_t column) const;
+  [[nodiscard]] bool is_volatile() const { return is_volatile_; }
 
  private:
   duckdb::DataChunk* compute(duckdb::DataChunk& input);

@@ -23,6 +23,8 @@ void each_field(It& it, const Text& text, const Number& number) {
   text(it.worker.name);
   text(it.worker.pool);
   text(it.worker.checkpoints);
+  text(it.worker.python);
+  number(it.worker.memory_bytes);
   text(it.worker.tls_authority);
   text(it.worker.tls_certificate);
   text(it.worker.tls_key);

@@ -18,6 +18,8 @@ struct WorkerOptions {
   std::string pool = "default";
   uint64_t slots = 1;
   std::string checkpoints = {};  // a directory that all workers share; empty: there is none
+  std::string python = {};       // the interpreter for functions; empty: jobs may have none
+  uint64_t memory_bytes = 0;     // of each job; 0: a share of the machine
   // PEM files. An authority turns on TLS; the others are for clusters that ask for certificates.
   std::string tls_authority = {};
   std::string tls_certificate = {};

@@ -5,6 +5,7 @@
 #include <map>
 #include <optional>
 #include <random>
+#include <span>
 #include <thread>
 #include <utility>
 
@@ -22,6 +23,8 @@ using Clock = std::chrono::steady_clock;
 
 // Writes that are under way together share rounds of consensus.
 constexpr size_t kWritesAtOnce = 4'096;
+// One response has so many values, each of which may be large.
+constexpr size_t kLookupsAtOnce = 256;
 constexpr auto kPauseWhileFull = std::chrono::milliseconds(100);
 // After this time the cluster shows that the job waits for room.
 constexpr auto kPatienceWithKeys = std::chrono::seconds(5);
@@ -345,28 +348,50 @@ Result<std::unique_ptr<Sink>> ClusterTables::open_sink(kernel::Engine& engine,
   if (option(table, "connector") == "queue") {
     return open_queue(client_, engine, table, columns);
   }
-  const auto client = client_of(table);
+  const auto client = client_of(option(table, "keyspace"));
   RETURN_IF_ERROR(client);
   return open_keys(**client, fence_, engine, table, columns);
 }
 
 // A connection uses one keyspace, so each other one needs a client of its own. Fences work there as
 // well, because every group remembers the tokens that came with its writes.
-Result<Client*> ClusterTables::client_of(const kernel::Table& table) {
-  const std::string keyspace = option(table, "keyspace");
+Result<Client*> ClusterTables::client_of(const std::string& keyspace) {
   if (keyspace.empty()) {
     return &client_;
   }
-  auto client = connect(cluster_, keyspace);
-  RETURN_IF_ERROR(client);
-  // Without this, a wrong name would be found only when the first rows are written.
-  const auto reply = (*client)->command({"PING"}).wait();
-  if (!reply.ok()) {
-    return Status(reply.status().code(), "table " + table.name + ", keyspace " + keyspace + ": " +
-                                             reply.status().message());
-  }
   const std::lock_guard guard(mutex_);
-  return keyspaces_.emplace_back(std::move(*client)).get();
+  if (!keyspaces_.contains(keyspace)) {
+    auto client = connect(cluster_, keyspace);
+    RETURN_IF_ERROR(client);
+    // Without this, a wrong name would be found only when the first rows are written.
+    if (const Status status = (*client)->command({"PING"}).wait().status(); !status.ok()) {
+      return Status(status.code(), "keyspace " + keyspace + ": " + status.message());
+    }
+    keyspaces_[keyspace] = std::move(*client);
+  }
+  return keyspaces_[keyspace].get();
+}
+
+Result<kernel::Outside::Values> ClusterTables::look_up(const std::string& keyspace,
+                                                       const std::vector<std::string>& keys) {
+  const auto client = client_of(keyspace);
+  RETURN_IF_ERROR(client);
+  std::vector<Pending<std::vector<std::optional<Entry>>>> calls;
+  for (size_t begin = 0; begin < keys.size(); begin += kLookupsAtOnce) {
+    const auto some = std::span(keys).subspan(begin, std::min(kLookupsAtOnce, keys.size() - begin));
+    calls.push_back((*client)->get_many({some.begin(), some.end()}));
+  }
+  kernel::Outside::Values values;
+  for (auto& call : calls) {
+    const auto entries = call.wait();
+    if (!entries.ok()) {
+      return Status(entries.status().code(), "get_key(): " + entries.status().message());
+    }
+    for (const std::optional<Entry>& entry : *entries) {
+      values.push_back(entry ? std::optional(as_text(entry->value)) : std::nullopt);
+    }
+  }
+  return values;
 }
 
 Result<std::unique_ptr<Source>> ClusterTables::open_source(kernel::Engine& engine,

@@ -2,6 +2,7 @@
 // ClusterTables: tables whose rows are keys or messages of a cluster.
 #pragma once
 
+#include <map>
 #include <memory>
 #include <mutex>
 #include <optional>
@@ -25,18 +26,19 @@ class ClusterTables final : public Cluster {
       const std::vector<kernel::Column>& columns) override;
   [[nodiscard]] Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
                                                             const kernel::Table& table) override;
+  [[nodiscard]] Result<kernel::Outside::Values> look_up(
+      const std::string& keyspace, const std::vector<std::string>& keys) override;
   [[nodiscard]] std::optional<Attempt> attempt() override;
 
  private:
-  // The client for the keys of a table.
-  [[nodiscard]] Result<Client*> client_of(const kernel::Table& table);
+  [[nodiscard]] Result<Client*> client_of(const std::string& keyspace);
 
   Client& client_;
   const WorkerOptions& cluster_;
   std::mutex mutex_;
   // Clients of other keyspaces than the default; guarded by mutex_, because the parts of a job open
   // their tables at the same time.
-  std::vector<std::unique_ptr<Client>> keyspaces_;
+  std::map<std::string, std::unique_ptr<Client>> keyspaces_;
   const Assignment* const assignment_ = nullptr;
   // It belongs to the attempt that writes, so that an earlier one that still lives changes nothing
   // any more. With token 0 there is none.

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <map>
+#include <set>
 #include <span>
 #include <utility>
 
@@ -263,6 +264,13 @@ Result<Options> options_of(const kernel::Table& table) {
   if (const std::string unit = option(table, "timestamps"); !unit.empty() && unit != "text") {
     return no_counterpart("the option timestamps");
   }
+  if (!table.computed.empty() || !table.arrival.empty()) {
+    return no_counterpart("a computed column of table " + table.name);
+  }
+  if (table.is_changing || table.rotate > 0) {
+    return no_counterpart("table " + table.name +
+                          (table.is_changing ? ", whose rows change," : ", whose files rotate,"));
+  }
   Result<Options> options = Options();
   if (connector == "kafka") {
     options = kafka_options(table);
@@ -320,7 +328,17 @@ Result<std::string> translate(std::string_view sql) {
 Result<std::vector<std::string>> translate(const std::vector<kernel::Statement>& statements) {
   std::vector<std::string> result;
   std::string queries;
+  std::set<std::string> tables;
   for (const kernel::Statement& statement : statements) {
+    if (statement.kind == kernel::Statement::Kind::kFunction) {
+      return no_counterpart("a function in Python");
+    }
+    for (const kernel::Node& node : statement.plan.nodes) {
+      if (node.kind == kernel::Node::Kind::kSource && !tables.contains(node.table)) {
+        return no_counterpart("the table " + node.table);  // of late rows or skipped lines
+      }
+    }
+    tables.insert(statement.table.name);
     const auto text = statement.kind == kernel::Statement::Kind::kTable ? translate(statement.table)
                                                                         : translate(statement.text);
     RETURN_IF_ERROR(text);

@@ -41,6 +41,19 @@ constexpr auto kEmptyInterval = std::chrono::milliseconds(500);
 // A checkpoint names all of them, and must fit into the log of the cluster, which takes 256 KiB.
 constexpr size_t kHeldMessagesMax = 50'000;
 
+Message parts_of(const QueueMessage& source, size_t partition) {
+  Message message{.time = source.produced_at_ms * 1'000,
+                  .partition = static_cast<int64_t>(partition),
+                  .offset = static_cast<int64_t>(source.id)};
+  if (!source.key.empty()) {
+    message.key = source.key;
+  }
+  for (const auto& [name, value] : source.headers) {
+    message.headers[name] = value;
+  }
+  return message;
+}
+
 class QueueSource final : public Source {
  public:
   QueueSource(Client& client, kernel::Engine& engine, kernel::Table table,
@@ -99,21 +112,28 @@ class QueueSource final : public Source {
     const auto messages = receive(wait);
     RETURN_IF_ERROR(messages);
     is_ready_ = !messages->empty();
-    std::map<size_t, std::vector<std::string_view>> bodies;  // by partition
+    struct Fresh {
+      std::vector<std::string_view> bodies;
+      std::vector<Message> messages;
+    };
+    std::map<size_t, Fresh> fresh;  // by partition
     Messages known;
     for (const QueueMessage& message : *messages) {
       const std::string id = message_of(message.receipt);
       if (settled_.contains(id)) {
         known.push_back({.receipt = message.receipt});
       } else if (held_.insert_or_assign(id, message.receipt).second) {
-        bodies[message.id % times_.size()].emplace_back(message.body);
+        const size_t partition = message.id % times_.size();
+        fresh[partition].bodies.emplace_back(message.body);
+        fresh[partition].messages.push_back(parts_of(message, partition));
       }
     }
     RETURN_IF_ERROR(acknowledge(known));
-    for (const auto& some : bodies) {
-      RETURN_IF_ERROR(
-          decoder_->push(some.second, queue_.name(), messages->front().id,
-                         [&](kernel::Batch& rows) { return note(some.first, rows, visit); }));
+    for (const auto& some : fresh) {
+      RETURN_IF_ERROR(decoder_->push(
+          some.second.bodies, queue_.name(), 0,
+          [&](kernel::Batch& rows) { return note(some.first, rows, visit); },
+          some.second.messages));
     }
     RETURN_IF_ERROR(has_checkpoints_ ? Status::success() : acknowledge(*messages));
     return true;
@@ -126,6 +146,9 @@ class QueueSource final : public Source {
     return all_are_back_ && Clock::now() >= *all_are_back_
                ? *std::min_element(times_.begin(), times_.end())
                : kernel::kBeginOfTime;
+  }
+  std::vector<SkippedLine> take_skipped() override {
+    return decoder_ ? decoder_->take_skipped() : std::vector<SkippedLine>();
   }
   uint64_t skipped() const override {
     return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);

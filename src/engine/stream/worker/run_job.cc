@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "engine/stream/worker/run_job.h"
 
+#include <sys/prctl.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -60,8 +61,11 @@ Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel:
     return follow_in_flink(client, assignment);
   }
   ClusterTables tables(client, assignment);
+  // The other half is for what the engine does not count: checkpoints, buffers and functions.
+  const Allowance allowance{.python = assignment.worker.python,
+                            .memory_bytes = assignment.worker.memory_bytes / 2};
   const auto job = Job::make({{assignment.job, assignment.script}}, Job::Output::kRefused, &tables,
-                             std::move(engine));
+                             std::move(engine), allowance);
   RETURN_IF_ERROR(job);
   (*job)->divide(assignment.parallel);
   (*job)->keep(cluster_checkpoints(client, assignment),
@@ -82,6 +86,8 @@ std::string_view outcome_of(const Status& status) {
 }  // namespace
 
 int run_assigned_job() {
+  // The Python of another job must not read this memory, which has the worker's token.
+  ::prctl(PR_SET_DUMPABLE, 0);
   // The worker starts this process before it has a job, so that the job need not wait for this.
   auto engine = kernel::Engine::open();
   const auto bytes = read_from_worker();
@@ -94,6 +100,7 @@ int run_assigned_job() {
     std::cerr << readiness.message() << "\n";
     return 1;
   }
+  ::prctl(PR_SET_DUMPABLE, assignment->worker.python.empty() ? 1 : 0);
   std::thread(end_with_worker, assignment->worker).detach();
   const auto client = connect(assignment->worker);
   if (!client.ok()) {

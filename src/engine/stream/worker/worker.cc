@@ -2,6 +2,7 @@
 #include "engine/stream/worker/worker.h"
 
 #include <spawn.h>
+#include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -17,6 +18,8 @@
 #include <utility>
 #include <vector>
 
+#include "engine/stream/worker/memory.h"
+
 namespace quorate::stream {
 namespace {
 
@@ -26,11 +29,19 @@ constexpr auto kBeatInterval = kLease / 5;
 // Less than a client waits for a node that owes it an answer.
 constexpr auto kTakeWait = std::chrono::milliseconds(1000);
 constexpr auto kCleanInterval = std::chrono::seconds(10);
+// A job can exceed its memory by what it allocates in this time.
+constexpr auto kWeighInterval = std::chrono::milliseconds(100);
 constexpr auto kTick = std::chrono::milliseconds(5);
 
 std::atomic<bool> is_stopping = false;
 
 void say(const std::string& text) { std::cerr << "quorate stream worker: " << text << "\n"; }
+
+std::string too_large(uint64_t limit) {
+  return "it was killed, because it needed more than " + std::to_string(limit >> 20) +
+         " MiB of memory, with its checkpoints and its functions in Python. Keep less state, or "
+         "raise the limit: quorate stream worker --memory SIZE";
+}
 
 Status send_all(int socket, std::string_view bytes) {
   while (!bytes.empty()) {
@@ -45,7 +56,13 @@ Status send_all(int socket, std::string_view bytes) {
 
 }  // namespace
 
-Result<std::unique_ptr<Worker>> Worker::make(const WorkerOptions& options) {
+Result<std::unique_ptr<Worker>> Worker::make(WorkerOptions options) {
+  if (options.memory_bytes == 0) {
+    options.memory_bytes = machine_memory() / 5 * 4 / options.slots;
+  }
+  if (!options.python.empty()) {
+    ::prctl(PR_SET_DUMPABLE, 0);  // so that functions cannot read the token from this memory
+  }
   auto client = connect(options);
   RETURN_IF_ERROR(client);
   auto waiting = connect(options);
@@ -60,6 +77,7 @@ Status Worker::run() {
   std::signal(SIGINT, [](int) { is_stopping = true; });
   say(options_.name + " takes jobs of the pool " + options_.pool);
   while (!is_stopping) {
+    weigh();
     reap();
     beat();
     prepare();
@@ -163,7 +181,8 @@ void Worker::reap() {
       continue;
     }
     if (!job->second.is_unwanted && (!WIFEXITED(state) || WEXITSTATUS(state) != 0)) {
-      const std::string why = WIFSIGNALED(state)
+      const std::string why = job->second.is_too_large ? too_large(options_.memory_bytes)
+                              : WIFSIGNALED(state)
                                   ? "its process died of signal " + std::to_string(WTERMSIG(state))
                                   : "its process ended with an error";
       say(job->second.assignment.job + ": " + why);
@@ -171,6 +190,19 @@ void Worker::reap() {
     }
     ::close(job->second.process.socket);
     job = jobs_.erase(job);
+  }
+}
+
+void Worker::weigh() {
+  if (Clock::now() < weigh_again_) {
+    return;
+  }
+  weigh_again_ = Clock::now() + kWeighInterval;
+  for (auto& [token, job] : jobs_) {
+    if (memory_of(job.process.id) > options_.memory_bytes) {
+      job.is_too_large = true;
+      ::kill(job.process.id, SIGKILL);
+    }
   }
 }
 

@@ -25,7 +25,7 @@ namespace quorate::stream {
 
 class Worker {
  public:
-  [[nodiscard]] static Result<std::unique_ptr<Worker>> make(const WorkerOptions& options);
+  [[nodiscard]] static Result<std::unique_ptr<Worker>> make(WorkerOptions options);
   ~Worker();
 
   // Runs until SIGTERM or SIGINT; then other workers continue its jobs.
@@ -41,7 +41,8 @@ class Worker {
     Assignment assignment;
     Process process;
     Clock::time_point since;
-    bool is_unwanted = false;  // it was killed
+    bool is_unwanted = false;   // it was killed
+    bool is_too_large = false;  // it was killed for its memory
   };
 
   Worker(const WorkerOptions& options, std::unique_ptr<Client> client,
@@ -62,6 +63,8 @@ class Worker {
   void clean();
   // Forgets those that have ended, and tells the cluster of those that could not do so themselves.
   void reap();
+  // Kills the jobs that use more memory than they may, now and then.
+  void weigh();
   void kill_all();
 
   const WorkerOptions options_;
@@ -75,6 +78,7 @@ class Worker {
   Clock::time_point prepare_again_;                // not before
   std::map<uint64_t, Running> jobs_;               // by token
   std::map<uint64_t, Clock::time_point> missing_;  // since when the cluster names what is not here
+  Clock::time_point weigh_again_;                  // not before
   Leftovers::Jobs started_;                        // since leftovers_ was last told
   Leftovers leftovers_;
   Clock::time_point clean_again_;  // not before

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+// Functions of SQL whose work is done outside of DuckDB: those in Python, and get_key().
+//
+// A function in Python gets and returns a batch as bytes. Numbers have the byte order of this
+// machine.
+//
+//   arguments:  rows u32, a column for each argument
+//   result:     a column
+//   column:     0, or 1 and a byte for each row that is 0 for NULL; then of the other rows only:
+//                 a type of fixed size   the values as DuckDB keeps them
+//                 VARCHAR, BLOB          a length u32 for each, then all bytes
+//                 LIST, MAP              a length u32 for each, then a column of all elements
+//                 STRUCT                 a column for each field
+#pragma once
+
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+
+namespace quorate::stream::kernel {
+
+struct PythonFunction {
+  std::string name;
+  // A list in JSON: the type of the result, then those of the parameters. Each type is a list that
+  // begins with its name: ["BIGINT"], ["DECIMAL", bytes, width, scale], ["LIST", type],
+  // ["MAP", type, type], ["STRUCT", {"name": type}]. The names of fields are percent-encoded.
+  std::string signature;
+  std::map<std::string, std::string> options;
+  std::string source;
+  std::string script;  // its name, for tracebacks
+  size_t line = 0;     // of the script, where the source begins
+};
+
+// Calls come from the thread that runs a query. A failure ends that query.
+class Outside {
+ public:
+  using Call = std::function<Result<std::string>(std::string_view arguments)>;
+  using Values = std::vector<std::optional<std::string>>;
+
+  virtual ~Outside() = default;
+  [[nodiscard]] virtual Result<Call> define(const PythonFunction& function) = 0;
+  // Returns a text in UTF-8 for each key that exists. An empty keyspace is the default one.
+  [[nodiscard]] virtual Result<Values> look_up(const std::string& keyspace,
+                                               const std::vector<std::string>& keys) = 0;
+};
+
+}  // namespace quorate::stream::kernel

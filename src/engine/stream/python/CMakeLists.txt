@@ -1,0 +1,5 @@
+# The child's program is text inside the engine, so that it needs no file beside it.
+set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${path}/quorate_function.py)
+file(READ ${path}/quorate_function.py QUORATE_FUNCTION_PROGRAM)
+configure_file(${path}/program.cc.in gen/function_program.cc @ONLY)
+target_sources(engine_stream_python PRIVATE ${CMAKE_BINARY_DIR}/gen/function_program.cc)

@@ -1,0 +1,368 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs one function of a script for the stream engine, with the standard library only.
+
+process.h describes the messages, and kernel/functions.h the columns in them.
+"""
+import array
+import datetime
+import decimal
+import itertools
+import json
+import linecache
+import os
+import signal
+import socket
+import struct
+import sys
+import textwrap
+import traceback
+import types
+import urllib.parse
+
+# The status of a job has room for 4 KiB.
+TRACEBACK_CHARACTERS = 3000
+ROW_CHARACTERS = 300
+GENERATOR_FLAG = 0x20
+
+NUMBERS = {"TINYINT": "b", "SMALLINT": "h", "INTEGER": "i", "BIGINT": "q", "UTINYINT": "B",
+           "USMALLINT": "H", "UINTEGER": "I", "UBIGINT": "Q", "FLOAT": "f", "DOUBLE": "d"}
+EPOCH = datetime.datetime(1970, 1, 1)
+ZONED_EPOCH = EPOCH.replace(tzinfo=datetime.timezone.utc)
+MICROSECOND = datetime.timedelta(microseconds=1)
+EXACT = decimal.Context(prec=100, rounding=decimal.ROUND_HALF_UP)
+
+
+class Bytes:
+    """A message that is read from front to back."""
+
+    def __init__(self, message):
+        self.view, self.at = memoryview(message), 0
+
+    def take(self, size):
+        self.at += size
+        return self.view[self.at - size:self.at]
+
+    def numbers(self, code, count):
+        return self.take(count * struct.calcsize(code)).cast(code).tolist()
+
+
+def pieces(whole, lengths):
+    ends = list(itertools.accumulate(lengths))
+    return [whole[begin:end] for begin, end in zip([0] + ends, ends)]
+
+
+def require(values, *kinds):
+    for kind in set(map(type, values)):
+        if not issubclass(kind, kinds):
+            raise TypeError(f"expected {kinds[0].__name__}, not {kind.__name__}")
+
+
+class Column:
+    """The values of a type. Subclasses read and write those that are not NULL."""
+
+    def read(self, source, count):
+        if source.take(1)[0] == 0:
+            return self.read_values(source, count)
+        marks = bytes(source.take(count))
+        values = iter(self.read_values(source, sum(marks)))
+        return [next(values) if mark else None for mark in marks]
+
+    def write(self, values):
+        valid = [value for value in values if value is not None]
+        if len(valid) == len(values):
+            return b"\0" + self.write_values(valid)
+        return b"\1" + bytes([value is not None for value in values]) + self.write_values(valid)
+
+
+class Numbers(Column):
+    def __init__(self, code):
+        self.code = code
+
+    def read_values(self, source, count):
+        return source.numbers(self.code, count)
+
+    def write_values(self, values):
+        return array.array(self.code, values).tobytes()
+
+
+class WideNumbers(Column):
+    def __init__(self, size):
+        self.size = size
+
+    def read_values(self, source, count):
+        return [int.from_bytes(source.take(self.size), "little", signed=True) for _ in range(count)]
+
+    def write_values(self, values):
+        return b"".join([int.to_bytes(one, self.size, "little", signed=True) for one in values])
+
+
+class Texts(Column):
+    def __init__(self, is_binary):
+        self.is_binary = is_binary
+
+    def read_values(self, source, count):
+        lengths = source.numbers("I", count)
+        whole = bytes(source.take(sum(lengths)))
+        if self.is_binary:
+            return pieces(whole, lengths)
+        if whole.isascii():
+            return pieces(whole.decode(), lengths)
+        return [piece.decode() for piece in pieces(whole, lengths)]
+
+    def write_values(self, values):
+        require(values, *((bytes, bytearray) if self.is_binary else (str,)))
+        encoded = values if self.is_binary else list(map(str.encode, values))
+        return array.array("I", map(len, encoded)).tobytes() + b"".join(encoded)
+
+
+class Lists(Column):
+    def __init__(self, element):
+        self.element = element
+
+    def read_values(self, source, count):
+        lengths = source.numbers("I", count)
+        return pieces(self.element.read(source, sum(lengths)), lengths)
+
+    def write_values(self, values):
+        require(values, list, tuple)
+        elements = list(itertools.chain.from_iterable(values))
+        return array.array("I", map(len, values)).tobytes() + self.element.write(elements)
+
+
+class Structs(Column):
+    def __init__(self, fields):
+        self.fields = fields
+        # A display is three times as fast as dict(zip()).
+        names = [f"v{i}" for i in range(len(fields))]
+        items = ", ".join(f"{field!r}: {name}" for field, name in zip(fields, names))
+        self.make = eval(f"lambda {', '.join(names)}: {{{items}}}")
+
+    def read_values(self, source, count):
+        return list(map(self.make, *[field.read(source, count) for field in self.fields.values()]))
+
+    def write_values(self, values):
+        require(values, dict)
+        unknown = set().union(*values).difference(self.fields)
+        if unknown:
+            raise TypeError(f"the type has no field {unknown.pop()!r}, only {list(self.fields)}")
+        return b"".join([field.write([value.get(name) for value in values])
+                         for name, field in self.fields.items()])
+
+
+class Converted(Column):
+    """A type whose values are kept as those of another one."""
+
+    def __init__(self, kept, load, store):
+        self.kept, self.load, self.store = kept, load, store
+
+    def read_values(self, source, count):
+        return list(map(self.load, self.kept.read_values(source, count)))
+
+    def write_values(self, values):
+        return self.kept.write_values(list(map(self.store, values)))
+
+
+def store_boolean(value):
+    if value not in (True, False):
+        raise TypeError(f"expected bool, not {type(value).__name__}")
+    return int(value)
+
+
+def store_time(value):
+    if not isinstance(value, datetime.datetime):
+        raise TypeError(f"expected datetime, not {type(value).__name__}")
+    return (value - (EPOCH if value.utcoffset() is None else ZONED_EPOCH)) // MICROSECOND
+
+
+def store_map(value):
+    if None in dict.keys(value):
+        raise TypeError("a key of a MAP must not be None")
+    return [{"key": key, "value": one} for key, one in value.items()]
+
+
+def decimals(size, width, scale):
+    def store(value):
+        number = int(EXACT.to_integral_value(EXACT.scaleb(decimal.Decimal(str(value)), scale)))
+        if abs(number) >= 10 ** width:
+            raise OverflowError(f"{value} does not fit into DECIMAL({width}, {scale})")
+        return number
+    return Converted(WideNumbers(size), lambda number: EXACT.scaleb(number, -scale), store)
+
+
+def uuids():
+    import uuid  # slow, and seldom needed
+    return Converted(WideNumbers(16), lambda number: uuid.UUID(int=number + 2 ** 127),
+                     lambda value: uuid.UUID(str(value)).int - 2 ** 127)
+
+
+COLUMNS = {
+    "BOOLEAN": lambda: Converted(Numbers("B"), bool, store_boolean),
+    "HUGEINT": lambda: WideNumbers(16),
+    "DECIMAL": decimals,
+    "UUID": uuids,
+    "VARCHAR": lambda: Texts(False),
+    "BLOB": lambda: Texts(True),
+    "JSON": lambda: Converted(Texts(False), json.loads,
+                              json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode),
+    "DATE": lambda: Converted(Numbers("i"), lambda days: EPOCH.date() + datetime.timedelta(days),
+                              lambda day: datetime.date.toordinal(day) - EPOCH.toordinal()),
+    "TIMESTAMP": lambda: Converted(Numbers("q"), lambda n: EPOCH + n * MICROSECOND, store_time),
+    "TIMESTAMPTZ": lambda: Converted(Numbers("q"), lambda n: ZONED_EPOCH + n * MICROSECOND,
+                                     store_time),
+    "LIST": lambda element: Lists(column_of(element)),
+    "STRUCT": lambda fields: Structs({urllib.parse.unquote(name): column_of(kind)
+                                      for name, kind in fields.items()}),
+    "MAP": lambda key, value: Converted(
+        Lists(Structs({"key": column_of(key), "value": column_of(value)})),
+        lambda pairs: {pair["key"]: pair["value"] for pair in pairs}, store_map),
+}
+
+
+def column_of(kind):
+    return Numbers(NUMBERS[kind[0]]) if kind[0] in NUMBERS else COLUMNS[kind[0]](*kind[1:])
+
+
+def shown(error):
+    """The traceback, without the frames of this program."""
+    report = traceback.TracebackException.from_exception(error)
+    report.stack[:] = [frame for frame in report.stack if frame.filename != "<string>"]
+    return "".join(report.format()).rstrip()[-TRACEBACK_CHARACTERS:]
+
+
+class Failed(Exception):
+    """Its text goes to the engine as it is."""
+
+
+class Function:
+    def __init__(self, description):
+        self.result, *self.parameters = map(column_of, description["signature"])
+        self.skips, self.takes_lists = description["skips"], description["takes_lists"]
+        self.failures, self.first_failure = 0, ""
+        self.call = function = self.load(description)
+        if getattr(getattr(function, "__code__", None), "co_flags", 0) & GENERATOR_FLAG:
+            self.call = lambda *arguments: list(function(*arguments))
+
+    @staticmethod
+    def load(description):
+        """Lines keep the numbers that they have in the script."""
+        name, script = description["name"], description["script"]
+        source = "\n" * (description["line"] - 1) + textwrap.dedent(description["source"])
+        linecache.cache[script] = (len(source), None, source.splitlines(True), script)
+        module = sys.modules["quorate_function"] = types.ModuleType("quorate_function")
+        exec(compile(source, script, "exec"), vars(module))
+        if not callable(vars(module).get(name)):
+            raise Failed(f"its source must define the function: def {name}(...)")
+        return vars(module)[name]
+
+    def respond(self, request):
+        source = Bytes(request)
+        count = source.numbers("I", 1)[0]
+        columns = [parameter.read(source, count) for parameter in self.parameters]
+        self.failures, self.first_failure = 0, ""
+        values = self.call_lists(columns, count) if self.takes_lists else None
+        if values is None:
+            values = self.call_rows(columns, count)
+        try:
+            result = self.result.write(values)
+        except Exception:
+            result = self.result.write([self.checked(value, columns, row)
+                                        for row, value in enumerate(values)])
+        first = self.first_failure.encode(errors="replace")
+        return struct.pack("=BII", 0, self.failures, len(first)) + first + result
+
+    def call_lists(self, columns, count):
+        """None: a row is to blame, and the others must not be lost with it."""
+        try:
+            return self.call_with([list(column) for column in columns], count)
+        except Exception:
+            if self.skips:
+                return None
+            raise
+
+    def call_with(self, columns, count):
+        values = self.call(*columns)
+        values = values.tolist() if hasattr(values, "tolist") else list(values)
+        if len(values) != count:
+            raise ValueError(f"the function got {count} rows, and returned {len(values)} values")
+        return values
+
+    def call_rows(self, columns, count):
+        def call_one(*row):
+            return self.call_with([[value] for value in row], 1)[0]
+
+        call = call_one if self.takes_lists else self.call
+        calls = map(call, *columns) if columns else itertools.starmap(call, [()] * count)
+        values = []
+        while len(values) < count:
+            try:
+                values.extend(calls)  # keeps the values before an exception
+                if len(values) < count:
+                    raise RuntimeError("the function raised StopIteration")
+            except Exception as error:
+                self.fail(lambda: shown(error), columns, len(values))
+                values.append(None)
+        return values
+
+    def checked(self, value, columns, row):
+        try:
+            self.result.write([value])
+            return value
+        except Exception as error:
+            return self.fail(lambda: f"its result {repr(value)[:ROW_CHARACTERS]} does not fit the "
+                                     f"type after RETURNS: {error}", columns, row)
+
+    def fail(self, describe, columns, row):
+        self.failures += 1
+        if self.failures == 1:
+            arguments = ", ".join(repr(column[row]) for column in columns)
+            self.first_failure = f"{describe()}\nThe arguments were: {arguments[:ROW_CHARACTERS]}"
+        if not self.skips:
+            raise Failed(self.first_failure + "\nTo get NULL for such rows, create the function "
+                         "WITH (on_error = 'skip')")
+
+
+def confine():
+    """Ends this process with the engine, and keeps it out of the memory of other processes.
+
+    A process in a domain of Landlock cannot trace or inspect one outside, even as root. Since
+    version 6 it cannot signal it either. A domain must forbid something: to make block devices.
+    """
+    try:
+        import ctypes
+    except ImportError:
+        return
+    libc = ctypes.CDLL(None)
+    number = ctypes.c_long
+    set_death_signal, no_new_privileges = 1, 38
+    create_ruleset, restrict_self, make_block, scope_signal = 444, 446, 1 << 11, 1 << 1
+    libc.prctl(set_death_signal, number(signal.SIGKILL), number(0), number(0), number(0))
+    libc.prctl(no_new_privileges, number(1), number(0), number(0), number(0))
+    version = libc.syscall(number(create_ruleset), None, number(0), number(1))
+    rules = struct.pack("QQQ", make_block, 0, scope_signal if version >= 6 else 0)
+    ruleset = libc.syscall(number(create_ruleset), rules, number(len(rules)), number(0))
+    if ruleset >= 0:
+        libc.syscall(number(restrict_self), number(ruleset), number(0))
+        os.close(ruleset)
+
+
+def main():
+    confine()
+    os.set_inheritable(3, False)
+    engine = socket.socket(fileno=3)
+    requests = engine.makefile("rb")
+    function = None
+    while head := requests.read(8):
+        request = requests.read(struct.unpack("Q", head)[0])
+        try:
+            if function is None:
+                function, response = Function(json.loads(request)), bytes(9)
+            else:
+                response = function.respond(request)
+        except BaseException as error:  # also sys.exit()
+            text = str(error) if isinstance(error, Failed) else shown(error)
+            response = b"\1" + text.encode(errors="replace")
+        engine.sendall(struct.pack("Q", len(response)) + response)
+
+
+if __name__ == "__main__":
+    main()
