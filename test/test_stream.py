@@ -175,15 +175,17 @@ def test_errors_name_the_place(tmp_path):
     assert done.stdout == '{"n":2}\n', done.stderr
 
 
-def test_the_guide_shows_what_happens(tmp_path):
-    page = (ROOT / "docs/guide/streams.md").read_text()
+@pytest.mark.parametrize("name", ["streams", "streams-sources", "streams-python"])
+def test_the_guide_shows_what_happens(tmp_path, name):
+    page = (ROOT / f"docs/guide/{name}.md").read_text()
     examples = re.findall(r"^```\n(.*?)^```\n```json\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
-    assert len(examples) >= 5
+    assert len(examples) >= 2
     (tmp_path / "quorate").symlink_to(BINARY)
     path = f"{tmp_path}:{os.environ['PATH']}"
     for commands, output in examples:
         done = subprocess.run(["bash", "-e", "-c", commands], cwd=tmp_path, capture_output=True,
-                              text=True, timeout=120, env={**os.environ, "PATH": path})
+                              text=True, timeout=120, env={**os.environ, "PATH": path,
+                                                           "PYTHONPATH": f"{ROOT}/clients/python"})
         assert done.returncode == 0, done.stderr
         assert done.stdout == output, commands
 

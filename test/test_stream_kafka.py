@@ -11,6 +11,7 @@ from conftest import LONG
 from kafka_broker import Broker
 from stream_kills import run_under_kills
 from test_stream_cluster import ENGINE
+from test_stream_edges import CHANGING, change_events, table_after, upserts_of
 
 pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
 
@@ -89,3 +90,47 @@ def test_each_row_is_there_once_whoever_is_killed(tmp_path, directory, keep, bro
         assert not faults, faults
         assert seen["state"] == "running" and seen["attempts"] > seen["kills"]["worker"], seen
         keep(cluster)
+
+
+@pytest.mark.soak
+def test_the_parts_of_a_message_are_columns(tmp_path, broker):
+    broker.create("parts", 2)
+    producer = broker.producer()
+    producer.send("parts", b"{}", key=b"k", partition=1, timestamp_ms=1767225600123,
+                  headers=[("a", b"old"), ("b", b"\xff"), ("a", "é".encode())])
+    producer.send("parts", b"oops", partition=1)
+    producer.send("parts", b'{"n": 2}', partition=1, timestamp_ms=1767225600456)
+    producer.flush()
+    done = run(tmp_path, f"""
+        CREATE TABLE parts (n INT, k AS (_key), t AS (_timestamp), h AS (_headers),
+                            p AS (_partition), o AS (_offset))
+          WITH (connector = 'kafka', brokers = '{broker.address}', stop = 'latest',
+                on_error = 'skip', watermark = 't');
+        FROM parts; SELECT place, line FROM parts_skipped;""")
+    assert [tuple(json.loads(line).values()) for line in done.stdout.splitlines()] == [
+        (None, "k", "2026-01-01 00:00:00.123", {"a": "é", "b": r"\xFF"}, 1, 0),
+        (2, None, "2026-01-01 00:00:00.456", {}, 1, 2), ("parts[1]:1", "oops")], done.stderr
+
+
+@pytest.mark.soak
+def test_tombstones_delete_rows(tmp_path, broker):
+    """The events of deletions are left out, as after a compaction."""
+    events, table = change_events(3000)
+    producer = broker.producer()
+    for topic, option in (("plain", "changes = 'upsert'"), ("events", "format = 'debezium'")):
+        broker.create(topic, 3)
+        for key, row in upserts_of(events):
+            value = {"amount": row["amount"]} if row and topic == "plain" else row and {
+                "op": "u", "before": None, "after": row}
+            producer.send(topic, value and json.dumps(value).encode(), json.dumps(key).encode())
+        producer.flush()
+        assert table_after(run(tmp_path, CHANGING.format(
+            f"connector = 'kafka', brokers = '{broker.address}', topic = '{topic}', "
+            f"stop = 'latest', {option}"))) == table
+    broker.create("single")
+    for key, value in ((b"1", b'{"shop": "a"}'), (b'"2"', b'{"id": 2}'), (b"2", None)):
+        producer.send("single", value, key)
+    producer.flush()
+    assert table_after(run(tmp_path, CHANGING.replace("id, shop)", "id)").format(
+        f"connector = 'kafka', brokers = '{broker.address}', topic = 'single', stop = 'latest', "
+        "changes = 'upsert'"))) == [(1, "a", None)]

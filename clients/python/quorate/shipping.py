@@ -1,0 +1,148 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Turns functions into source text that another Python runs, with all that they refer to.
+
+Source does not depend on the version of Python, as pickled code does, and tracebacks can show it.
+"""
+from __future__ import annotations
+
+import ast
+import copy
+import dis
+import inspect
+import linecache
+import pickle
+import pickletools
+import sys
+import types
+from typing import Any, Dict, Iterator, List, Set, Tuple, Union
+
+Definition = Union[ast.FunctionDef, ast.Lambda]
+
+
+def _codes(code: types.CodeType) -> Iterator[types.CodeType]:
+    yield code
+    for constant in code.co_consts:
+        if isinstance(constant, types.CodeType):
+            yield from _codes(constant)
+
+
+def _globals_of(code: types.CodeType) -> List[str]:
+    return [one.argval for each in _codes(code) for one in dis.get_instructions(each)
+            if one.opname in ("LOAD_GLOBAL", "LOAD_NAME")]
+
+
+def _mark_of(code: types.CodeType) -> Tuple[Any, ...]:
+    """What two compilations of a lambda have in common, in whichever scope."""
+    codes = list(_codes(code))
+    return (code.co_varnames[:code.co_argcount],
+            {name for each in codes for name in each.co_names + each.co_freevars},
+            {repr(one) for each in codes for one in each.co_consts
+             if not isinstance(one, types.CodeType) and "<locals>" not in repr(one)})
+
+
+def _compiled(node: Definition) -> types.CodeType:
+    return list(_codes(compile(ast.unparse(node), "<function>", "exec")))[1]
+
+
+def _definition_of(function: types.FunctionType) -> Definition:
+    """Its syntax, without annotations and defaults, which were evaluated in another scope."""
+    code = function.__code__
+    tree = ast.parse("".join(linecache.getlines(code.co_filename, function.__globals__)))
+    found: Dict[str, Definition] = {}
+    for node in ast.walk(tree):
+        if not isinstance(node, (ast.FunctionDef, ast.Lambda)):
+            continue
+        first = min(one.lineno for one in [node, *getattr(node, "decorator_list", [])])
+        if (first, getattr(node, "name", "<lambda>")) == (code.co_firstlineno, code.co_name):
+            node = copy.deepcopy(node)
+            node.args.defaults, node.args.kw_defaults = [], [None] * len(node.args.kwonlyargs)
+            for argument in ast.walk(node.args):
+                if isinstance(argument, ast.arg):
+                    argument.annotation = None
+            found[ast.dump(node)] = node
+    nodes = list(found.values())
+    if len(nodes) > 1:
+        nodes = [node for node in nodes if _mark_of(_compiled(node)) == _mark_of(code)]
+    if len(nodes) != 1:
+        raise ValueError(f"{code.co_filename}:{code.co_firstlineno}: " + (
+            "the lambdas of this line cannot be told apart; give each its own line" if found
+            else f"the source of {code.co_name} is not available; define it in a file"))
+    return nodes[0]
+
+
+class Module:
+    """The source of one module. Functions from the same module as one that was added are copied;
+    those of other modules are imported there. Other values are copied as they are now."""
+
+    def __init__(self) -> None:
+        self._lines: List[str] = []
+        self._values: Dict[str, Any] = {}
+        self._homes: Set[str] = {"__main__"}
+
+    def add(self, name: str, function: Any) -> None:
+        if isinstance(function, types.FunctionType):
+            self._homes.add(function.__module__)
+        self._bind(name, function)
+
+    def text(self) -> str:
+        return "".join(line + "\n" for line in self._lines)
+
+    def _bind(self, name: str, value: Any) -> None:
+        if name in self._values:
+            if self._values[name] is not value:
+                raise ValueError(f"the functions of one step use the name {name} for different "
+                                 "values; rename one of them")
+            return
+        self._values[name] = value
+        if isinstance(value, types.ModuleType):
+            self._lines.append(f"import {value.__name__} as {name}")
+        elif isinstance(value, types.FunctionType) and (
+                value.__globals__.get("__name__") in self._homes or "<" in value.__qualname__):
+            self._define(name, value)
+        else:
+            self._lines.append(f"{name} = {self._expression(name, value)}")
+
+    def _define(self, name: str, function: types.FunctionType) -> None:
+        node, code = _definition_of(function), function.__code__
+        if getattr(node, "decorator_list", None) or hasattr(function, "__wrapped__") or any(
+                isinstance(one, ast.Nonlocal) and set(one.names) & set(code.co_freevars)
+                for one in ast.walk(node)):
+            raise ValueError(f"{function.__name__} has a decorator or changes a nonlocal variable; "
+                             "call it from a module that the workers have")
+        used = {one: function.__globals__[one] for one in _globals_of(code)
+                if one in function.__globals__}
+        cells = zip(code.co_freevars, function.__closure__ or ())
+        used.update({one: cell.cell_contents for one, cell in cells})
+        for one, value in used.items():
+            self._bind(one, value)
+        self._import_parts(node, used)
+        if isinstance(node, ast.FunctionDef):
+            node.name, node.returns = name, None
+        self._lines.append(("" if isinstance(node, ast.FunctionDef) else f"{name} = ")
+                           + ast.unparse(node))
+        for defaults in ("__defaults__", "__kwdefaults__"):
+            if value := getattr(function, defaults):
+                self._lines.append(f"{name}.{defaults} = {self._expression(name, value)}")
+
+    def _import_parts(self, node: Definition, used: Dict[str, Any]) -> None:
+        """`import urllib.parse` binds only urllib, which does not import its parts."""
+        for part in ast.walk(node):
+            if isinstance(part, ast.Attribute):
+                first, _, rest = ast.unparse(part).partition(".")
+                if inspect.ismodule(used.get(first)):
+                    module = f"{used[first].__name__}.{rest}"
+                    if module in sys.modules:
+                        self._lines.append(f"__import__({module!r})")
+
+    def _expression(self, name: str, value: Any) -> str:
+        try:
+            if type(value) in (str, bytes, int, bool, type(None)):
+                return repr(value)
+            pickled = pickle.dumps(value, protocol=2, fix_imports=False)
+        except Exception as error:
+            raise ValueError(f"the value of {name} cannot be copied into a job: {error}") from error
+        for operation, argument, _ in pickletools.genops(pickled):
+            if operation.name == "GLOBAL" and str(argument).split()[0] in self._homes:
+                raise ValueError(f"{name} needs {argument!s}, which cannot be copied into a job; "
+                                 "move it to a module that the workers have")
+        return f"__import__('pickle').loads({pickled!r})"

@@ -1,0 +1,265 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Computed columns, arrival time, skipped lines, changing tables, lookups and rotating files."""
+import collections
+import csv
+import json
+import random
+import sqlite3
+import subprocess
+import sys
+import time
+
+import pytest
+
+from cluster import STEADY, Cluster
+from test_stream import ENGINE, ROOT, rows, run
+from test_stream_cluster import Workers, quorate, wait_for, wait_until
+
+sys.path.insert(0, str(ROOT / "clients/python"))
+
+from quorate import Client, Queue  # noqa: E402  (it is found by the line above)
+
+pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
+
+
+def start(directory, script, *options, **how):
+    (directory / "job.sql").write_text(script)
+    return subprocess.Popen(["setpriv", "--pdeathsig", "KILL", ENGINE, "run", *options, "job.sql"],
+                            cwd=directory, **how)
+
+
+@pytest.mark.parametrize("options, text", [
+    ("", '{"n": 1, "ms": 1000}\n{"ms": 12000, "n": 2, "t": "no column"}\n{"ms": 500, "n": 3}\n'),
+    (", format = 'csv'", "ms,n\n1000,1\n12000,2\n500,3\n")])
+def test_event_time_can_be_computed(tmp_path, options, text):
+    done = run(tmp_path, f"""
+        CREATE TABLE e (s AS (ms // 1000), n BIGINT, t TIMESTAMP AS (epoch_ms(s * 1000)), ms BIGINT)
+          WITH (connector = 'stdin', watermark = 't'{options});
+        SELECT second(window_end), sum(n) FROM tumble(e, t, INTERVAL 10 SECOND) GROUP BY window_end;
+        SELECT -1, n FROM e_late;""", text)
+    assert rows(done) == [(-1, 3), (10, 1), (20, 2)]
+
+
+@pytest.mark.parametrize("table, said", [
+    ("(a INT, t AS (now())) WITH (connector = 'stdin')", "write AS (_arrival)"),
+    ("(a INT, t AS (_arrival + INTERVAL 1 DAY)) WITH (connector = 'stdin')", "column of its own"),
+    ("(a INT, b AS (c), c AS (a)) WITH (connector = 'stdin')", "table t, column b"),
+    ("(p STRUCT(a INT), b AS (p.a)) WITH (connector = 'stdin')", "like this: (payload).sent"),
+    ("(a INT, k AS (_key)) WITH (connector = 'stdin')", "needs a topic or a queue"),
+    ("(a INT) WITH (connector = 'stdin', format = 'debezium')", "needs a PRIMARY KEY"),
+    ("(a INT) WITH (connector = 'file', path = 'x', format = 'parquet')", "rotate = '1 minute'"),
+    ("(a INT) WITH (connector = 'file', path = 'x', rotate = '1 hour')", "no query can read it"),
+    ("(a INT) WITH (connector = 'file', path = 'x', rotate = '1 hour', partition_by = 'a, b')",
+     "none named b")])
+def test_a_table_that_cannot_work_is_refused(tmp_path, table, said):
+    done = run(tmp_path, f"CREATE TABLE t {table}; FROM t;")
+    assert done.returncode == 1 and said in done.stderr, done.stderr
+
+
+def test_a_window_by_arrival_time_closes_while_the_input_is_silent(tmp_path):
+    with start(tmp_path, """
+        CREATE TABLE e (n BIGINT, t AS (_arrival)) WITH (connector = 'stdin', watermark = 't');
+        SELECT sum(n) AS n, epoch(window_end) AS ended
+        FROM tumble(e, t, INTERVAL 200 MILLISECOND) GROUP BY window_end;""",
+               stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as job:
+        for n in (1, 2):
+            before = time.time()
+            job.stdin.write(b'{"n": %d}\n' % n)
+            row = json.loads(job.stdout.readline())
+            assert row["n"] == n and before < row["ended"] <= time.time()
+
+
+def test_each_line_is_a_row_or_a_skipped_line(tmp_path):
+    lines = [b'{"n": %d}' % n if n % 9 else [b"oops", b'{"n": "\xff"}', b'{"n": -1}'][n % 27 // 9]
+             for n in range(1, 3000)]
+    (tmp_path / "in").write_bytes(b"\n".join(lines))
+    done = run(tmp_path, """
+        CREATE TABLE e (n BIGINT, root AS (sqrt(n)))
+          WITH (connector = 'file', path = 'in', on_error = 'skip');
+        SELECT n, NULL FROM e;
+        SELECT place[4:]::INT, line FROM e_skipped WHERE error <> '';""")
+    assert rows(done) == [
+        (n, None if n % 9 else line.replace(b"\xff", rb"\xFF").decode())
+        for n, line in enumerate(lines, 1)]
+
+
+# ---- changing tables ----------------------------------------------------------------------------
+
+def change_events(count):
+    """Triggers of SQLite record random changes. Returns the events, and the table at the end."""
+    database, chance = sqlite3.connect(":memory:"), random.Random(count)
+    database.execute("CREATE TABLE t (id, shop, amount, PRIMARY KEY (id, shop))")
+    database.execute("CREATE TABLE log (event)")
+    row = "json_object('id', {0}.id, 'shop', {0}.shop, 'amount', {0}.amount)".format
+    for verb, op, before, after in (("INSERT", "c", "NULL", row("new")),
+                                    ("UPDATE", "u", row("old"), row("new")),
+                                    ("DELETE", "d", row("old"), "NULL")):
+        database.execute(f"""CREATE TRIGGER on_{op} AFTER {verb} ON t BEGIN INSERT INTO log VALUES
+            (json_object('before', {before}, 'after', {after}, 'op', '{op}')); END""")
+    for _ in range(count):
+        database.execute(chance.choice([
+            "INSERT OR IGNORE INTO t VALUES (:id, :shop, :n)",
+            "UPDATE t SET amount = nullif(:n, 7) WHERE id = :id",
+            "UPDATE OR IGNORE t SET id = :n WHERE id = :id AND shop = :shop",
+            "DELETE FROM t WHERE id = :id AND shop = :shop"]),
+            {"id": chance.randrange(40), "shop": chance.choice('a"é'), "n": chance.randrange(40)})
+    return ([json.loads(event) for event, in database.execute("SELECT * FROM log")],
+            sorted(database.execute("SELECT * FROM t"), key=str))
+
+
+def upserts_of(events):
+    """(key, row), where a deletion has no row."""
+    for event in events:
+        old, new = [row and {"id": row["id"], "shop": row["shop"]}
+                    for row in (event["before"], event["after"])]
+        if old and old != new:
+            yield old, None
+        if new:
+            yield new, event["after"]
+
+
+CHANGING = """CREATE TABLE t (id BIGINT, shop VARCHAR, amount BIGINT, PRIMARY KEY (id, shop))
+  WITH ({}); SELECT * FROM t;"""
+
+
+def table_after(done):
+    assert done.returncode == 0, done.stderr
+    table = {}
+    for row in map(json.loads, done.stdout.splitlines()):
+        table[row["id"], row["shop"]] = row
+    return sorted(((*key, row["amount"]) for key, row in table.items() if not row.get("_deleted")),
+                  key=str)
+
+
+@pytest.mark.parametrize("form", ["debezium", "envelope", "upsert"])
+def test_changes_give_the_table_that_a_database_has(tmp_path, form):
+    events, table = change_events(6000)
+    lines = {"debezium": [*events, None],
+             "envelope": [{"schema": {"fields": []}, "payload": event} for event in events],
+             "upsert": [row or {**key, "_deleted": True} for key, row in upserts_of(events)]}[form]
+    option = "changes = 'upsert'" if form == "upsert" else "format = 'debezium'"
+    assert table_after(run(tmp_path, CHANGING.format(f"connector = 'stdin', {option}"),
+                           "".join(json.dumps(line) + "\n" for line in lines))) == table
+
+
+@pytest.mark.parametrize("line, said", [
+    ('{"op": "t"}', 'operation "t"'), ('{"id": 1, "shop": "a"}', "no change event"),
+    ('{"op": "d", "before": null}', "in the field before"),
+    ('{"op": "c", "after": {"id": 1}}', "the key shop is missing")])
+def test_a_change_without_a_row_is_refused(tmp_path, line, said):
+    done = run(tmp_path, CHANGING.format("connector = 'stdin', format = 'debezium'"), line)
+    assert done.returncode == 1 and said in done.stderr and "input:1" in done.stderr, done.stderr
+
+
+# ---- files that rotate --------------------------------------------------------------------------
+
+def visible(directory):
+    return [path for path in directory.rglob("*") if path.is_file()
+            and not any(part.startswith(".") for part in path.relative_to(directory).parts)]
+
+
+def numbers_in(directory, form):
+    if form == "parquet":
+        return [n for n, in rows(run(directory, f"""
+            CREATE TABLE found AS FROM '{directory}/*.parquet'; SELECT n FROM found"""))]
+    read = csv.DictReader if form == "csv" else lambda lines: map(json.loads, lines)
+    return sorted(int(row["n"]) for path in directory.glob(f"*.{form}")
+                  for row in read(path.read_text().splitlines()))
+
+
+@pytest.mark.parametrize("form, parallel, kills", [
+    ("parquet", 1, 5), ("json", 2, 2), ("csv", 1, 0),
+    pytest.param("parquet", 2, 150, marks=pytest.mark.soak)])
+def test_each_row_is_in_one_file_whenever_the_job_is_killed(tmp_path, form, parallel, kills):
+    """A reader takes the files away at once. Windows by arrival time count each row once, too."""
+    count, chance = 1000 * (kills + 1), random.Random(kills)
+    script = f"""
+        CREATE TABLE t (n BIGINT, t AS (_arrival)) WITH (connector = 'generator', values = 'n',
+          rows = {count}, rows_per_second = 4000, watermark = 't');
+        CREATE TABLE o (n BIGINT, odd BOOLEAN) WITH (connector = 'file', path = 'out',
+          format = '{form}', rotate = '30 milliseconds', partition_by = 'odd');
+        CREATE TABLE counts (n BIGINT) WITH (connector = 'file', path = 'counts');
+        INSERT INTO o SELECT n, true FROM t WHERE n % 2 = 1;
+        INSERT INTO o SELECT n, false FROM t WHERE n % 2 = 0;
+        INSERT INTO counts SELECT count(*) FROM tumble(t, t, INTERVAL 70 MILLISECOND)
+          GROUP BY window_end;"""
+    taken = tmp_path / "taken"
+    taken.mkdir()
+    for left in range(kills, -2, -1):  # the last run finds all work done
+        with start(tmp_path, script, "--checkpoints", "state", "--interval", "10",
+                   "--parallel", str(parallel)) as job:
+            while left > 0 and job.poll() is None and not visible(tmp_path / "out"):
+                time.sleep(0.005)
+            if left > 0:
+                time.sleep(chance.uniform(0, 0.05))
+                job.kill()
+            assert job.wait() in ((0, -9) if left > 0 else (0,))
+        for path in visible(tmp_path / "out"):
+            target = taken / f"{path.parent.name.removeprefix('odd=')}-{path.name}"
+            assert not target.exists()
+            path.rename(target)
+    assert numbers_in(taken, form) == list(range(count))
+    counts = (tmp_path / "counts").read_text().splitlines()
+    assert sum(json.loads(line)["n"] for line in counts) == count
+
+
+# ---- in a cluster -------------------------------------------------------------------------------
+
+@pytest.fixture(scope="module")
+def fleet(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("fleet")
+    with Cluster(directory / "cluster", settings=STEADY) as cluster, \
+            Workers(cluster.start(), directory) as workers:
+        workers.start("--slots", "2", "--memory", "400MB")
+        yield cluster
+
+
+def submit(cluster, directory, name, script, *options):
+    (directory / f"{name}.sql").write_text(script)
+    done = quorate(cluster, "submit", str(directory / f"{name}.sql"), *options)
+    assert done.returncode == 0, done.stderr
+
+
+def test_a_job_reads_the_parts_of_a_message_and_looks_up_keys(tmp_path, fleet):
+    submit(fleet, tmp_path, "parts", f"""
+        CREATE TABLE asks (n BIGINT, k AS (_key), via AS (_headers['via']), sent AS (_timestamp))
+          WITH (connector = 'queue');
+        CREATE TABLE o (n BIGINT, k VARCHAR, via VARCHAR, sent DOUBLE, name VARCHAR)
+          WITH (connector = 'file', path = '{tmp_path}/o', rotate = '100 milliseconds');
+        INSERT INTO o SELECT n, k, via, epoch(sent), get_key('user:' || k) ->> 'name' FROM asks;""")
+
+    def written():
+        found = {row.pop("n"): row for path in visible(tmp_path / "o")
+                 for row in map(json.loads, path.read_text().splitlines())}
+        return collections.defaultdict(dict, found)
+    node = f"127.0.0.1:{fleet.running()[0].http}"
+    with Client(node) as keys, Queue("asks", node) as asks:
+        for n, (key, name) in enumerate([("7", "first"), ("7", "second"), ("8", None)]):
+            keys.put("user:7", json.dumps({"name": name or "third"}))
+            asks.send(json.dumps({"n": n}), key=key, headers={"via": "é"})
+            row = wait_until(lambda: written()[n])
+            assert abs(row.pop("sent") - time.time()) < 300
+            assert row == {"k": key, "via": "é", "name": name}
+    assert quorate(fleet, "cancel", "parts").returncode == 0
+
+
+def test_a_batch_looks_up_many_keys(tmp_path, fleet):
+    node = fleet.running()[0]
+    with Client(f"127.0.0.1:{node.http}") as keys:
+        keys.put_many({f"square:{n}": str(n * n) for n in range(0, 1000, 2)})
+    with start(tmp_path, """
+        CREATE TABLE t (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 3000);
+        SELECT get_key('square:' || nullif(n % 1000, 2))::INT AS v FROM t;""",
+               "--cluster", f"127.0.0.1:{node.resp}", stdout=subprocess.PIPE) as job:
+        assert [json.loads(line)["v"] for line in job.stdout] == 3 * [
+            None if n % 2 or n == 2 else n * n for n in range(1000)]
+
+
+def test_a_job_fails_at_the_memory_limit_of_its_worker(tmp_path, fleet):
+    submit(fleet, tmp_path, "large", f"""
+        CREATE TABLE t (k VARCHAR, t TIMESTAMP) WITH (connector = 'generator', watermark = 't',
+          values = 'repeat(''x'', 2000) || n, TIMESTAMP ''2026-01-01''', rows = 1000000);
+        CREATE TABLE o (n BIGINT) WITH (connector = 'file', path = '{tmp_path}/o');
+        INSERT INTO o SELECT count(*) FROM tumble(t, t, INTERVAL 1 DAY) GROUP BY k, window_end;""",
+           "--failures-max", "0", "--interval", "1h")
+    assert "memory" in wait_for(fleet, "large", "failed")["error"]

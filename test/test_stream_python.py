@@ -1,0 +1,293 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Functions in Python within stream jobs, and jobs that the Python client builds."""
+import collections
+import datetime
+import json
+import os
+import pathlib
+import random
+import re
+import statistics
+import subprocess
+import sys
+import urllib.parse
+
+import pytest
+
+from cluster import BINARY, STEADY, Cluster
+from test_stream import ENGINE, ROOT, rows, run
+from test_stream_cluster import Workers, quorate, status, wait_for, wait_until
+
+sys.path.insert(0, str(ROOT / "clients/python"))
+
+from quorate import streams  # noqa: E402  (it is found by the line above)
+
+pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
+
+NUMBERS = "CREATE TABLE t (n BIGINT) WITH (connector = 'generator', values = 'n', rows = {});\n"
+BEGIN = datetime.datetime(2026, 1, 1)
+
+
+def function(head, body, options=""):
+    name = head.split("(")[0]
+    return (f"CREATE FUNCTION {head} LANGUAGE python {options and f'WITH ({options})'} AS $$\n"
+            f"import os, sys, time\ndef {name}(x):\n    {body}\n$$;\n")
+
+
+# A value for each n, and what Python must get for n = 1.
+TYPES = {
+    "a BOOLEAN": ("n % 2 = 1", "True"),
+    "b TINYINT": ("-(n % 129)", "-1"),
+    "c UBIGINT": ("18446744073709551615 - n", "18446744073709551614"),
+    "d HUGEINT": ("n::HUGEINT * -100000000000000000000", "-100000000000000000000"),
+    "e DOUBLE": ("n / (n - 1)", "inf"),
+    "f DECIMAL(4, 2)": ("n % 99 * -0.25", "Decimal('-0.25')"),
+    "g DECIMAL(38, 3)": ("n + 1234567890123456789012345678901234.5",
+                         "Decimal('1234567890123456789012345678901235.500')"),
+    "h VARCHAR": ("repeat('é' || chr(0), n % 20)", r"'é\x00'"),
+    "i BLOB": (r"repeat('\xFF'::BLOB, n % 20)", r"b'\xff'"),
+    "j DATE": ("DATE '1969-12-30' + n::INT", "datetime.date(1969, 12, 31)"),
+    "k TIMESTAMP": ("make_timestamp(-n)", "datetime.datetime(1969, 12, 31, 23, 59, 59, 999999)"),
+    "l TIMESTAMP WITH TIME ZONE": (
+        "to_timestamp(n)", "datetime.datetime(1970, 1, 1, 0, 0, 1, tzinfo=datetime.timezone.utc)"),
+    "m UUID": ("md5(n::VARCHAR)", "UUID('c4ca4238-a0b9-2382-0dcc-509a6f75849b')"),
+    "o JSON": ("to_json({x: [n, NULL]})", "{'x': [1, None]}"),
+    "p MAP(VARCHAR, INT[])": ("MAP {'k': range(n % 3), 'z': NULL}", "{'k': [0], 'z': None}"),
+    'q STRUCT("x y" VARCHAR[])[]': ("""[NULL, {"x y": [n::VARCHAR, NULL]}, {"x y": NULL}]""",
+                                    "[None, {'x y': ['1', None]}, {'x y': None}]"),
+}
+
+
+def test_values_of_all_types_reach_python_and_come_back(tmp_path):
+    """DuckDB compares them. The filter leaves vectors with gaps."""
+    whole = f"STRUCT({', '.join(TYPES)})"
+    values = ", ".join(
+        f"{head[0]}: CASE WHEN n % {i + 5} <> 4 THEN ({value})::{head[2:]} END"
+        for i, (head, (value, _)) in enumerate(TYPES.items()))
+    script = (function(f"same(x {whole}) RETURNS {whole}", "return x")
+              + function(f"shown(x {whole}) RETURNS VARCHAR[]", "return [*map(repr, x.values())]")
+              + NUMBERS.format(5000)
+              + f"""CREATE VIEW v AS SELECT n, CASE WHEN n % 50 > 0 THEN {{{values}}} END AS x
+                      FROM t WHERE n % 3 > 0;
+                    SELECT count(*), count(*) FILTER (same(x) IS DISTINCT FROM x) FROM v;
+                    SELECT -1, shown(x) FROM v WHERE n = 1;""")
+    assert rows(run(tmp_path, script)) == [(-1, [text for _, text in TYPES.values()]), (3333, 0)]
+
+
+def test_functions_take_batches_give_rows_and_aggregate(tmp_path):
+    script = (NUMBERS.format(5000) + "-- CREATE FUNCTION no(x INT) RETURNS; '\n"
+              + function("size(x BIGINT) RETURNS INT", "return [len(x)] * len(x)", "batch = true")
+              + function("both_of(x BIGINT) RETURNS BIGINT[]", "yield from (x, -1)")
+              + function("spread(x BIGINT[]) RETURNS BIGINT", "print('hi'); return max(x) - min(x)")
+              + """CREATE FUNCTION twice(x) AS 2 * x;
+                   SELECT max(size(n)), sum(list_sum(both_of(n))), twice(spread(list(n))) FROM t""")
+    assert rows(run(tmp_path, script)) == [(2048, 4999 * 2500 - 5000, 9998)]
+
+
+@pytest.mark.parametrize("batch", ["false", "true"])
+def test_only_the_rows_that_fail_are_skipped(tmp_path, batch):
+    one = "[1 // (x % 7) + x, 'text', 2 ** 70][(x % 11 == 0) + (x == 22)]"
+    body = f"return [{one} for x in x]" if batch == "true" else f"return {one}"
+    done = run(tmp_path, NUMBERS.format(3000) + function(
+        "f(x BIGINT) RETURNS BIGINT", body, f"on_error = 'skip', batch = {batch}")
+        + "SELECT n, f(n) FROM t")
+    expected = [(n, n + 1 // (n % 7) if n % 7 and n % 11 else None) for n in range(3000)]
+    assert rows(done) == expected
+    assert f"{sum(value is None for _, value in expected)} calls of f failed" in done.stderr
+    assert done.stderr.count("ZeroDivisionError") == 1
+
+
+@pytest.mark.parametrize("definition, said", [
+    (function("f(x BIGINT) RETURNS BIGINT", "return 1 // (x - 3)"),
+     r'job.sql", line 5, in f\n    return 1 // \(x - 3\).*ZeroDivisionError.*arguments were: 3'),
+    (function("f(x BIGINT) RETURNS BIGINT", "return next(iter(range(3 - x)))"), "StopIteration"),
+    (function("f(x BIGINT) RETURNS STRUCT(a INT)", "return {'b': x}"), "has no field 'b'"),
+    (function("f(x BIGINT) RETURNS VARCHAR[]", "return 'abc'"), "expected list, not str"),
+    (function("f(x BIGINT) RETURNS INT", "return [1]", "batch = true"), "got 5 rows"),
+    (function("f(x BIGINT) RETURNS INT", "return ("), "line 5.*SyntaxError"),
+    (function("f(x BIGINT) RETURNS INT", "os.kill(os.getpid(), 11)"), "died of signal 11"),
+    (function("f(x BIGINT) RETURNS INT", "time.sleep(999)", "timeout = 1"), "not returned in time"),
+    (function("f(x BIGINT) RETURNS INT", "pass", "retries = 1"), "2:1: .* no option retries"),
+    (function("f(x INTERVAL) RETURNS INT", "pass"), "cannot get or return the type INTERVAL"),
+    (function("upper(x BIGINT) RETURNS INT", "pass"), "has a function of this name"),
+    ("CREATE FUNCTION f(x INT) RETURNS INT LANGUAGE rust AS $$ $$;", "2:47: write CREATE FUNCTION"),
+    (function("f(x BIGINT) RETURNS INT", "pass") + "SELECT g(1);", "job.sql:7:8: "),
+], ids=lambda value: "" if "CREATE FUNCTION f" in value or "$$" in value else value[-20:])
+def test_a_mistake_is_named(tmp_path, definition, said):
+    done = run(tmp_path, NUMBERS.format(5) + definition + "SELECT f(n) FROM t")
+    assert done.returncode == 1 and re.search(said, done.stderr, re.DOTALL), done.stderr
+
+
+# ---- the builder --------------------------------------------------------------------------------
+
+def write_lines(path, objects):
+    path.write_text("".join(json.dumps(one, default=str) + "\n" for one in objects))
+    return path
+
+
+def read_lines(path):
+    return sorted(tuple(json.loads(line).values()) for line in path.read_text().splitlines())
+
+
+def page_views():
+    chance = random.Random(5)
+    pages = ["/", "/cart?item=3"] + [f"/search?q={query}" for query in ("Tea+pot", "tea", "")]
+    return [{"user": i % 9, "url": "https://shop.example" + chance.choice(pages),
+             "millis": chance.randrange(1000),
+             "at": BEGIN + datetime.timedelta(seconds=i // 10 + chance.randrange(4))}
+            for i in range(3000)]
+
+
+def results_of(name):
+    """What the example must give, by plain Python."""
+    groups = collections.defaultdict(list)
+    for view in page_views():
+        url, minute = urllib.parse.urlsplit(view["url"]), view["at"].replace(second=0)
+        bounds = [str(minute + datetime.timedelta(minutes=i)) for i in (-1, 0, 1, 2)]
+        if name == "words":
+            for word in url.query[2:].lower().split("+") if url.query[:2] == "q=" else []:
+                for window in (bounds[0::2], bounds[1::2]) if word else ():
+                    groups[word, *window].append(1)
+        else:
+            groups[url.path, *bounds[1:3]].append(view["millis"])
+    return sorted({
+        "slow": [(key[0], one / 1000) for key, some in groups.items()
+                 for one in some if one >= 500],
+        "latency": [(*key, len(some), max(some), statistics.median(some))
+                    for key, some in groups.items()],
+        "words": [(*key, len(some)) for key, some in groups.items() if len(some) > 1]}[name])
+
+
+def run_example(directory, name, *nodes):
+    views = write_lines(directory / "views.json", page_views())
+    subprocess.run([sys.executable, ROOT / "clients/python/examples/stream_jobs.py", name, views,
+                    directory / "result.json", *nodes], check=True, timeout=300,
+                   env={**os.environ, "PYTHONPATH": str(ROOT / "clients/python"),
+                        "PATH": f"{pathlib.Path(BINARY).parent}:{os.environ['PATH']}"})
+    assert read_lines(directory / "result.json") == results_of(name)
+
+
+@pytest.mark.parametrize("name", ["slow", "latency", "words"])
+def test_the_examples_give_what_plain_python_computes(tmp_path, name):
+    run_example(tmp_path, name)
+
+
+def source(job, directory, name, seconds):
+    events = [{"k": s % 3, "v": s, "at": BEGIN + datetime.timedelta(seconds=s)} for s in seconds]
+    return job.source(name, {"k": int, "v": int, "at": datetime.datetime}, time="at",
+                      connector="file", path=write_lines(directory / name, events))
+
+
+def test_streams_are_joined_and_cut_into_sessions(tmp_path):
+    job = streams.Job("pairs")
+    left = source(job, tmp_path, "a", range(0, 200, 2))
+    right = source(job, tmp_path, "b", [s for s in range(200) if s % 50 < 20])
+    pairs = left.join(right.map(lambda row: {**row, "v": -row["v"]}), on="k", within=4)
+    assert sorted((row["v"], -row["v_right"]) for row in pairs.collect(program=BINARY)) == [
+        (a, b) for a in range(0, 200, 2) for b in range(200) if b % 50 < 20 and b - a in (-3, 0, 3)]
+    sessions = right.key_by("k").window(streams.session(10)).aggregate(
+        all=streams.apply(lambda group: [row["v"] for row in group], "BIGINT[]"))
+    assert sorted(row["all"] for row in sessions.collect(program=BINARY)) == [
+        list(range(begin + k, begin + 20, 3)) for begin in range(0, 200, 50) for k in range(3)]
+
+
+DIGITS = re.compile(r"\d")
+
+
+def factorial(n: int, unit=1) -> int:
+    return n * factorial(n - 1) if n else unit
+
+
+def test_functions_take_along_what_they_use(tmp_path):
+    stream = source(streams.Job("closures"), tmp_path, "a", range(6))
+    for step in (10, 100):
+        stream = stream.map(lambda row, by=step: {**row, "k": row["k"] + by})
+    odd, note = {1, 3, 5}, "$python$ '"
+    stream = stream.filter(lambda r: r["v"] in odd).filter(lambda r: r["v"] > 1).map(
+        lambda r: {"k": r["k"], "text": urllib.parse.quote(note) + "".join(
+            one for one in DIGITS.findall(str(factorial(r["v"]))))}, {"k": int, "text": str})
+    assert stream.collect(program=BINARY) == [{"k": 110, "text": "%24python%24%20%276"},
+                                              {"k": 112, "text": "%24python%24%20%27120"}]
+
+
+class Limit:
+    most = 3
+
+
+def test_the_builder_refuses_what_it_cannot_copy(tmp_path):
+    stream = source(streams.Job("refused"), tmp_path, "a", range(6))
+    with pytest.raises(ValueError, match="cannot be told apart"):
+        stream.filter(lambda r: r["v"] > 1).filter(lambda r: r["v"] < 1).print()
+    with pytest.raises(ValueError, match="Limit, which cannot be copied"):
+        stream.filter(lambda r: r["v"] > Limit.most).print()
+    with pytest.raises(ValueError, match="is not available"):
+        stream.filter(eval("lambda r: True")).print()
+    with pytest.raises(streams.JobFailed, match="needs a row, and got None"):
+        stream.map(lambda r: r.update(v=1)).collect(program=BINARY)
+
+
+# ---- in a cluster -------------------------------------------------------------------------------
+
+@pytest.fixture(scope="module")
+def fleet(tmp_path_factory):
+    """A worker of the default pool allows Python, and one of the pool `plain` does not."""
+    directory = tmp_path_factory.mktemp("fleet")
+    with Cluster(directory / "cluster", settings=STEADY) as cluster, \
+            Workers(cluster.start(), directory) as workers, pytest.MonkeyPatch.context() as patch:
+        patch.setenv("AWS_SECRET_ACCESS_KEY", "hush")
+        workers.start("--python", sys.executable, "--memory", "400MB")
+        workers.start("--pool", "plain")
+        patch.undo()
+        yield cluster, workers
+
+
+def submit(cluster, directory, name, body, *options):
+    (directory / f"{name}.sql").write_text(
+        NUMBERS.format(1) + function("f(x BIGINT) RETURNS VARCHAR", body, "timeout = 100")
+        + f"""CREATE TABLE o (v VARCHAR) WITH (connector = 'file', path = '{directory}/o');
+              INSERT INTO o SELECT f(n) FROM t;""")
+    done = quorate(cluster, "submit", str(directory / f"{name}.sql"), "--failures-max", "0",
+                   *options)
+    assert done.returncode == 0, done.stderr
+
+
+def test_a_job_of_the_builder_runs_in_a_cluster(tmp_path, fleet):
+    run_example(tmp_path, "latency", f"127.0.0.1:{fleet[0].running()[0].http}")
+
+
+@pytest.mark.parametrize("name, body, said", [
+    ("raises", "raise KeyError('no such thing')", "Traceback.*line 5, in f.*no such thing"),
+    ("crashes", "os.abort()", "died of signal 6"),
+    ("grows", "x = b'x' * (500 << 20); time.sleep(99)", "more than 400 MiB of memory")])
+def test_a_function_fails_its_job_and_not_the_worker(tmp_path, fleet, name, body, said):
+    cluster, workers = fleet
+    submit(cluster, tmp_path, name, body)
+    assert re.search(said, wait_for(cluster, name, "failed")["error"], re.DOTALL)
+    assert workers.running[0].poll() is None
+
+
+def test_a_function_that_hangs_ends_with_its_job(tmp_path, fleet):
+    mark = tmp_path / "pid"
+    submit(fleet[0], tmp_path, "hangs", f"os.symlink(f'/proc/{{os.getpid()}}/cwd', '{mark}'); "
+                                        "time.sleep(999)")
+    wait_until(mark.exists)
+    assert quorate(fleet[0], "cancel", "hangs").returncode == 0
+    wait_until(lambda: not mark.exists())
+
+
+def test_a_function_does_not_find_the_secrets_of_its_worker(tmp_path, fleet):
+    submit(fleet[0], tmp_path, "curious",
+           "return repr([os.environ, sorted(os.listdir('/proc/self/fd'))])")
+    wait_for(fleet[0], "curious", "finished")
+    [(found,)] = read_lines(tmp_path / "o")
+    assert "hush" not in found and found.endswith("['0', '1', '2', '3', '4']]"), found
+
+
+def test_a_worker_runs_no_python_unless_its_owner_allows_it(tmp_path, fleet):
+    submit(fleet[0], tmp_path, "unasked", f"pass\nopen('{tmp_path}/ran', 'w')", "--pool", "plain")
+
+    def error():
+        done = quorate(fleet[0], "status", "unasked", "--pool", "plain", "--json")
+        return json.loads(done.stdout).get("error")
+    assert "--python" in wait_until(error)
+    assert not (tmp_path / "ran").exists() and status(fleet[0], "unasked")["state"] == "unknown"
