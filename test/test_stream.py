@@ -142,7 +142,7 @@ def test_validate_refuses_what_cannot_run_for_ever(tmp_path):
                               capture_output=True, text=True, timeout=60)
     tumble = "SELECT count(*) FROM tumble(bid, date_time, INTERVAL 1 SECOND) GROUP BY window_end"
     assert validate(tumble).returncode == 0
-    assert "only when the input ends" in validate("SELECT max(price) FROM bid").stderr
+    assert "only when the input ends" in validate("FROM bid ORDER BY price").stderr
     for call in ("random()", "now()"):
         done = validate(f"SELECT price, {call} FROM bid")
         assert done.returncode == 1 and f"because of {call}" in done.stderr

@@ -211,7 +211,7 @@ def test_submit_names_queries_that_never_give_a_row(tmp_path):
         CREATE TABLE counts (page VARCHAR, n BIGINT) WITH (connector = 'keys');
         INSERT INTO counts SELECT page, count(*)
           FROM tumble(clicks, seen, INTERVAL 1 HOUR) GROUP BY page, window_end;
-        INSERT INTO counts SELECT page, count(*) FROM clicks GROUP BY page;""")
+        INSERT INTO counts SELECT page, 1 FROM clicks ORDER BY page;""")
     done = subprocess.run([BINARY, "stream", "submit", "job.sql", "--node", "127.0.0.1:1",
                            "--timeout", "500ms"],
                           cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)

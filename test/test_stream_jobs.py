@@ -277,6 +277,11 @@ def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
         assert [job[2] for job in flink.jobs[4:]] == ["CANCELED", "RUNNING", "CANCELED"]
         assert quorate(cluster, "cancel", "pages").returncode == 0
 
+        submit(cluster, tmp_path, "pages", FLINK.replace(", window_end;", ";").replace(
+            "window_end", "max(seen)"), "--runner", f"flink={flink.url}")
+        wait_until(lambda: status(cluster, "pages")["state"] == "failed")
+        assert "the rows of this query change" in status(cluster, "pages")["error"]
+
         flink.refuses = "sum"
         submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
         wait_until(lambda: status(cluster, "pages")["state"] == "failed")

@@ -10,6 +10,7 @@ import pytest
 import redis
 
 from cluster import BINARY, Cluster
+from test_stream_random import current_rows
 
 ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
 pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
@@ -30,11 +31,13 @@ def engine(directory, script, *words):
 def run(directory, script, *options):
     done = engine(directory, script, "run", *options)
     assert done.returncode == 0, done.stderr
-    return sorted(tuple(json.loads(line).values()) for line in done.stdout.splitlines())
+    return sorted(current_rows(done.stdout.splitlines()).elements())
 
 
 def is_live(directory, script):
-    return engine(directory, script, "validate").returncode == 0
+    """True if it gives final rows before the input ends."""
+    steps = engine(directory, script, "explain").stdout
+    return "(when the input ends)" not in steps and "(its rows update)" not in steps
 
 
 FIVE = "tumble(a, t, INTERVAL 5 SECOND)"
@@ -48,16 +51,16 @@ SESSIONS = ("WITH c AS (SELECT 0 AS k, t FROM a WHERE n < 19 UNION ALL "
             "SELECT 1, t FROM a WHERE n = 0), "
             "s AS (FROM session(c, t, INTERVAL 2 SECOND, k)) ")
 
-# The query, whether it gives rows before the input ends, and its rows.
+# The query, whether it gives final rows before the input ends, and its rows.
 QUERIES = {
     "left join with a subquery": (
         "SELECT n FROM a LEFT JOIN (SELECT DISTINCT n FROM a) USING (n)",
         False, [(n,) for n in range(20)]),
     "join with a subquery": (
         "SELECT n FROM a JOIN (SELECT DISTINCT n FROM a) USING (n)",
-        False, [(n,) for n in range(20)]),
+        True, [(n,) for n in range(20)]),
     "join with a materialized CTE": (
-        "WITH c AS MATERIALIZED (SELECT 3 AS n) SELECT n FROM a JOIN c USING (n)", False, [(3,)]),
+        "WITH c AS MATERIALIZED (SELECT 3 AS n) SELECT n FROM a JOIN c USING (n)", True, [(3,)]),
     "join with a fixed subquery": (
         "SELECT n FROM a JOIN (WITH c AS MATERIALIZED (SELECT 3 AS n) SELECT DISTINCT n FROM c) "
         "USING (n)", True, [(3,)]),
@@ -122,9 +125,9 @@ def test_a_query_is_right(tmp_path, name):
 
 
 def test_a_session_without_a_stream_is_refused_before_the_job_runs(tmp_path):
-    done = engine(tmp_path, table() + "WITH c AS (SELECT DISTINCT * FROM a) "
+    done = engine(tmp_path, table() + "WITH c AS (FROM a ORDER BY n LIMIT 5) "
                   "FROM session(c, t, INTERVAL 1 SECOND, n)", "explain")
-    assert done.stderr.startswith("job.sql:2:1: this window needs a stream"), done.stderr
+    assert done.stderr.startswith("job.sql:2:1: a session goes by the event"), done.stderr
 
 
 def test_an_as_of_join_keeps_the_newest_row_of_each_key(tmp_path):
@@ -200,8 +203,9 @@ def test_a_generator_continues_at_another_rate(tmp_path):
 
 
 @pytest.mark.parametrize("query, is_refused", [
-    ("SELECT count(*) FROM clicks", True),
-    ("SELECT count(*) FROM clicks_late", True),
+    ("SELECT n FROM clicks ORDER BY n", True),
+    ("SELECT n FROM clicks_late ORDER BY n", True),
+    ("SELECT count(*) FROM clicks", False),
     ("SELECT n FROM clicks JOIN (SELECT max(n) AS n FROM a) USING (n)", False)])
 def test_submit_refuses_a_query_that_never_gives_a_row(tmp_path, query, is_refused):
     """There is no cluster, so a script that passes the check fails in another way."""

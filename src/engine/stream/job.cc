@@ -12,6 +12,7 @@
 #include "engine/stream/hints.h"
 #include "engine/stream/kafka/sink.h"
 #include "engine/stream/kafka/source.h"
+#include "engine/stream/updates.h"
 
 namespace quorate::stream {
 namespace {
@@ -20,10 +21,6 @@ using Kind = kernel::Statement::Kind;
 
 // Rows that wait must not wait for much longer because a window closes.
 constexpr int kRestPerCatchUp = 4;
-
-constexpr std::string_view kHowToBeLive =
-    "Group, join or rank by window_end. A join without windows must be an inner join of plain "
-    "rows, a join with a fixed table, or an ASOF JOIN with left.time >= right.time";
 
 // Says what a node waits for before it gives rows; empty if it does not.
 std::string waits_for(const kernel::Node& node) {
@@ -88,6 +85,21 @@ std::string place_of(const kernel::Table& table) {
   return is_device ? "" : path.string();
 }
 
+// True if all rows of the table are there already, so that nobody waits long for its end.
+bool is_complete(const kernel::Table& table) {
+  const std::string connector = option(table, "connector");
+  if (connector == "file" || connector == "stdin") {
+    std::error_code ignored;
+    const auto status = std::filesystem::status(
+        connector == "file" ? option(table, "path") : "/dev/stdin", ignored);
+    return !std::filesystem::is_fifo(status) && !std::filesystem::is_socket(status) &&
+           !std::filesystem::is_character_file(status);
+  }
+  const std::string rate = option(table, "rows_per_second");
+  return (connector == "generator" || connector == "nexmark") && !is_endless(table) &&
+         (rate.empty() || rate == "0");
+}
+
 std::string describe(const kernel::Statement& query) {
   std::string text = query.target.empty() ? "query\n" : "query into " + query.target + "\n";
   for (size_t i = 0; i < query.plan.nodes.size(); ++i) {
@@ -96,7 +108,10 @@ std::string describe(const kernel::Statement& query) {
     for (const size_t input : node.inputs) {
       text += (input == node.inputs.front() ? "  <- " : ", ") + std::to_string(input);
     }
-    const std::string waits = waits_for(node);
+    const std::string waits = node.is_updating ? "its rows update"
+                              : node.kind == kernel::Node::Kind::kOver || node.left_waits
+                                  ? "when event time has passed a row"
+                                  : waits_for(node);
     text += waits.empty() ? "\n" : "  (" + waits + ")\n";
   }
   return text;
@@ -116,6 +131,9 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Outpu
   job->output_ = output;
   job->cluster_ = cluster;
   job->scripts_ = scripts;
+  if (output != Output::kValidated) {
+    job->engine_->know_ends(is_complete);
+  }
   for (const Script& script : scripts) {
     auto statements = job->engine_->read(script.name, script.text);
     if (const std::string hint = hint_for(statements.status().message()); !hint.empty()) {
@@ -126,6 +144,7 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Outpu
     for (kernel::Statement& statement : *statements) {
       Status usable = job->check(statement);
       usable = usable.ok() ? job->claim(statement) : usable;
+      usable = usable.ok() ? job->prepare(statement) : usable;
       if (!usable.ok()) {
         return Status(usable.code(),
                       kernel::show_error(usable.message(), script.name, script.text, position));
@@ -138,6 +157,30 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Outpu
     }
   }
   return job;
+}
+
+// Queries into one table share its sink, which has the column _deleted for all of them or none.
+Status Job::prepare(kernel::Statement& statement) const {
+  const bool is_updating = statement.plan.is_updating();
+  const auto& columns = statement.plan.columns;
+  if (is_updating && std::any_of(columns.begin(), columns.end() - 1, [](const auto& column) {
+        return column.name == kernel::kDeletedColumn;
+      })) {
+    return Status(Code::kInvalidArgument,
+                  "the rows of this query change, so none of its columns can be named _deleted");
+  }
+  if (statement.target.empty()) {
+    return Status::success();
+  }
+  for (const kernel::Statement& other : statements_) {
+    if (other.target == statement.target && other.plan.is_updating() != is_updating) {
+      return Status(Code::kInvalidArgument,
+                    "another query writes into " + other.target +
+                        ", and only one of them has rows that change. Combine them by UNION ALL");
+    }
+  }
+  return is_updating ? prepare_updates(*engine_, tables_.at(statement.target), statement.plan)
+                     : Status::success();
 }
 
 Status Job::check(const kernel::Statement& statement) const {
@@ -320,20 +363,21 @@ Status Job::run() {
       RETURN_IF_ERROR(query.at(query.graph->end_inputs()));
     }
   }
-  return parts_ > 1 ? read_in_parts() : read_all();
+  return blame_memory(parts_ > 1 ? read_in_parts() : read_all());
 }
 
 Status Job::read_all() {
   while (true) {
     Feed* const next = next_feed();
-    if (next == nullptr) {
+    if (next == nullptr || is_done()) {
       return finish();
     }
     RETURN_IF_ERROR(catch_up(&next->source()));
     if (!next->source().is_ready()) {
       RETURN_IF_ERROR(settle());
     }
-    RETURN_IF_ERROR(next->read());
+    RETURN_IF_ERROR(is_done() ? Status::success() : next->read());
+    RETURN_IF_ERROR(update(false));
     RETURN_IF_ERROR(barriers_ ? barrier(false) : flush());
   }
 }
@@ -396,6 +440,7 @@ Status Job::settle() {
   for (const Running& one : running_) {
     RETURN_IF_ERROR(one.at(one.graph->settle()));
   }
+  RETURN_IF_ERROR(update(!barriers_ && parts_ == 1));
   return flush();
 }
 
@@ -426,7 +471,7 @@ Status Job::flush() {
 // Shows the result that the query would have if the input ended now: a copy of it is told so.
 Status Job::preview(Running& query) {
   const auto& nodes = query.plan->nodes;
-  if (std::none_of(nodes.begin(), nodes.end(), waits_for_end)) {
+  if (std::none_of(nodes.begin(), nodes.end(), waits_for_end) || query.plan->is_updating()) {
     return Status::success();
   }
   const auto state = query.graph->save(Scope::kAll);
@@ -456,10 +501,10 @@ std::vector<std::string> Job::objections() const {
     }
     const std::string query = "query " + std::to_string(++number) + ": ";
     for (const kernel::Node& node : statement.plan.nodes) {
-      if (waits_for_end(node)) {
-        objections.push_back(query + "it gives rows only when the input ends. " +
-                             std::string(kHowToBeLive) + ": " +
-                             node.text.substr(0, node.text.find('\n')));
+      if (waits_for_end(node) && !node.inputs.empty()) {
+        objections.push_back(query +
+                             "it gives rows only when the input ends: " + statement.plan.obstacle);
+        break;
       }
     }
     for (const std::string& expression : statement.plan.unrepeatable) {
@@ -491,7 +536,7 @@ std::string Job::silence_of(const kernel::Statement& query) const {
     const bool waits = query.kind == Kind::kQuery && waits_for_end(node);
     if (const auto* const source = waits ? find_upstream(query.plan, node, has_no_end) : nullptr) {
       return "this query gives rows only when its input ends, and " + source->table +
-             " has no end. " + std::string(kHowToBeLive);
+             " has no end: " + query.plan.obstacle;
     }
   }
   return {};

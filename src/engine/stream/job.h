@@ -32,7 +32,8 @@ struct Script {
 class Job {
  public:
   // The place for rows of queries without INSERT. Refused: there is nobody to see them.
-  enum class Output { kLines, kTable, kNowhere, kRefused };
+  // Validated: the job will not run, and is planned as if no table had an end.
+  enum class Output { kLines, kTable, kNowhere, kRefused, kValidated };
 
   // Later scripts see the tables of earlier ones. The cluster has the tables whose rows are there;
   // it must outlive the job. Without an engine, the job opens one, which takes some 30 ms.
@@ -92,6 +93,7 @@ class Job {
     bool writes = false;
     bool operator==(const Claim&) const = default;
   };
+  [[nodiscard]] Status prepare(kernel::Statement& statement) const;
   [[nodiscard]] Status check(const kernel::Statement& statement) const;
   // Says why the query waits for ever; empty if it does not.
   [[nodiscard]] std::string silence_of(const kernel::Statement& query) const;
@@ -115,6 +117,15 @@ class Job {
   [[nodiscard]] Status catch_up(const Source* source);
   [[nodiscard]] Status flush();
   [[nodiscard]] Status preview(Running& query);
+
+  // job_rounds.cc
+  // Lets results that update have a round if it is time. `is_seen`: its rows would leave right now.
+  [[nodiscard]] Status update(bool is_seen);
+  // True if all queries have reached their LIMIT.
+  [[nodiscard]] bool is_done() const;
+  [[nodiscard]] Status check_memory();
+  // If the status says that memory ran out: the same with the operator that needs the most.
+  [[nodiscard]] Status blame_memory(const Status& status) const;
 
   // job_parts.cc
   [[nodiscard]] Status read_in_parts();
@@ -160,6 +171,9 @@ class Job {
   std::optional<Barriers> barriers_;         // behind what that thread uses
   std::future<Result<Joined>> joining_;      // uses the store
   std::chrono::steady_clock::time_point next_catch_up_;  // while there are rows to be read
+  std::chrono::steady_clock::time_point updated_ = std::chrono::steady_clock::now();
+  std::chrono::steady_clock::duration update_took_ = {};
+  std::chrono::steady_clock::time_point memory_checked_;
   LoadMeter meter_;
   Steps steps_;
   uint64_t turns_ = 0;  // of the feeds

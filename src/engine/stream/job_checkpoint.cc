@@ -39,7 +39,7 @@ struct Job::Image {
 
 namespace {
 
-constexpr uint8_t kVersion = 5;
+constexpr uint8_t kVersion = 6;
 
 std::string shape_of(const kernel::Table& table) {
   std::string text;
@@ -339,6 +339,7 @@ Status Job::barrier(bool is_last) {
   if (must_wait && !is_last && !is_full && !barriers_->is_overdue()) {
     return Status::success();  // rows pass meanwhile
   }
+  RETURN_IF_ERROR(update(true));
   const auto since = Barriers::Clock::now();
   join_files();
   auto state = save();

@@ -139,7 +139,7 @@ Status Job::read_in_parts() {
     RETURN_IF_ERROR(harvests);
     RETURN_IF_ERROR(merge(*harvests));
     RETURN_IF_ERROR(tell_time(*harvests, order));
-    if (has_ended()) {
+    if (has_ended() || is_done()) {
       return finish();
     }
     RETURN_IF_ERROR(catch_up(nullptr));

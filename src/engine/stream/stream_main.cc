@@ -240,9 +240,10 @@ int start(const Command& command, const Options& options) {
     tables = std::make_unique<quorate::stream::ClusterTables>(*client, options.worker);
   }
   const auto job = Job::make(scripts,
-                             command.name == "bench" ? Job::Output::kNowhere
-                             : terminal              ? Job::Output::kTable
-                                                     : Job::Output::kLines,
+                             command.name == "bench"      ? Job::Output::kNowhere
+                             : command.name == "validate" ? Job::Output::kValidated
+                             : terminal                   ? Job::Output::kTable
+                                                          : Job::Output::kLines,
                              tables.get());
   if (!job.ok()) {
     return fail(job.status());

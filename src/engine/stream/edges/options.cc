@@ -26,6 +26,7 @@ const std::vector<Option>& known_options() {
       {"header", {"stdin", "stdout", "file"}, {"true", "false"}},
       {"watermark", {"stdin", "file", "generator", "nexmark", "kafka", "queue"}, {}},
       {"keep", {"stdin", "file", "generator", "nexmark", "kafka", "queue"}, {}},
+      {"state_ttl", {"stdin", "file", "generator", "nexmark", "kafka", "queue"}, {}},
       {"ahead", {"stdin", "file", "kafka", "queue"}, {}},
       {"on_error", {"stdin", "file", "kafka", "queue"}, {"fail", "skip"}},
       {"timestamps", {"stdin", "file", "kafka", "queue"}, {"text", "zoned", "s", "ms", "us"}},

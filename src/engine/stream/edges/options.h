@@ -38,7 +38,7 @@ namespace quorate::stream {
 [[nodiscard]] inline bool may_change(std::string_view option) {
   return option == "brokers" || option == "settings" || option == "ahead" || option == "on_error" ||
          option == "idle" || option == "keep" || option == "watermark" ||
-         option == "rows_per_second";
+         option == "rows_per_second" || option == "state_ttl";
 }
 
 }  // namespace quorate::stream

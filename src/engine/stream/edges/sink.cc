@@ -164,11 +164,38 @@ std::string json_expression(const std::vector<kernel::Column>& columns) {
   std::string list;
   for (const kernel::Column& column : columns) {
     const std::string name = stream::quoted(column.name);
+    if (column.marks_deletion) {
+      return "CASE WHEN " + name + " THEN to_json(struct_pack(" + list + ", " + name +
+             " := true))::VARCHAR ELSE to_json(struct_pack(" + list + "))::VARCHAR END";
+    }
     const bool has_more = column.type == "DOUBLE" || column.type == "FLOAT";  // than JSON knows
     list += (list.empty() ? "" : ", ") + name +
             " := " + (has_more ? "CASE WHEN isfinite(" + name + ") THEN " + name + " END" : name);
   }
   return "to_json(struct_pack(" + list + "))::VARCHAR";
+}
+
+std::string key_expression(const kernel::Table& table) {
+  if (std::string key = option(table, "key"); !key.empty()) {
+    return key;
+  }
+  const bool is_named = option(table, "connector") == "keys";
+  std::string key = is_named ? literal(table.name) : "";
+  for (const std::string& column :
+       is_named&& table.key.empty() ? std::vector{table.columns.front().name} : table.key) {
+    key += (key.empty() ? "" : " || ':' || ") + stream::quoted(column) + "::VARCHAR";
+  }
+  return key;
+}
+
+std::string value_expression(const kernel::Table& table, std::vector<kernel::Column> columns) {
+  const bool may_delete = columns.back().marks_deletion && !key_expression(table).empty();
+  columns.resize(columns.size() - (may_delete ? 1 : 0));
+  std::string value = option(table, "value");
+  value = value.empty() ? json_expression(columns) : value;
+  return may_delete
+             ? "CASE WHEN NOT " + std::string(kernel::kDeletedColumn) + " THEN " + value + " END"
+             : value;
 }
 
 Result<std::unique_ptr<Sink>> make_line_sink(kernel::Engine& engine,

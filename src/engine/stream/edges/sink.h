@@ -69,8 +69,14 @@ class NullSink final : public Sink {
 };
 
 // An object with all columns, as an expression of SQL. JSON has no infinity, which becomes null.
-// Before: each name is there once.
+// A row that is taken back has the field _deleted. Before: each name is there once.
 [[nodiscard]] std::string json_expression(const std::vector<kernel::Column>& columns);
+
+// The key of a row in this table, as an expression; empty: it has none.
+[[nodiscard]] std::string key_expression(const kernel::Table& table);
+// The value under that key. It is NULL if the row is deleted.
+[[nodiscard]] std::string value_expression(const kernel::Table& table,
+                                           std::vector<kernel::Column> columns);
 
 // JSON or CSV.
 [[nodiscard]] Result<std::unique_ptr<Sink>> make_line_sink(

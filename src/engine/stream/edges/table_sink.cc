@@ -3,7 +3,10 @@
 
 #include <algorithm>
 #include <chrono>
+#include <set>
 #include <string>
+#include <tuple>
+#include <utility>
 
 #include "engine/stream/edges/names.h"
 
@@ -19,10 +22,28 @@ constexpr size_t kCellMax = 40;
 
 using Row = std::vector<std::string>;
 
+// Numbers come in their order too.
+struct ByCells {
+  bool operator()(const Row& one, const Row& other) const {
+    return std::lexicographical_compare(
+        one.begin(), one.end(), other.begin(), other.end(),
+        [](const auto& left, const auto& right) {
+          return std::tuple(digits_of(left), std::string_view(left)) <
+                 std::tuple(digits_of(right), std::string_view(right));
+        });
+  }
+  static size_t digits_of(const std::string& text) {
+    return std::min(text.find_first_not_of("0123456789"), text.size());
+  }
+};
+
 class TableSink final : public Sink {
  public:
-  TableSink(kernel::Chain texts, Row names, Write write)
-      : texts_(std::move(texts)), names_(std::move(names)), write_(std::move(write)) {
+  TableSink(kernel::Chain texts, Row names, Write write, bool is_updating)
+      : texts_(std::move(texts)),
+        names_(std::move(names)),
+        write_(std::move(write)),
+        is_updating_(is_updating) {
     widen(names_);
   }
 
@@ -33,7 +54,22 @@ class TableSink final : public Sink {
     });
   }
 
+  Status finish() override {
+    if (is_updating_) {
+      final_.assign(current_.begin(), current_.end());
+      preview_.clear();
+      has_new_preview_ = true;
+      has_changed_ = false;
+    }
+    return flush();
+  }
+
   Status flush() override {
+    if (std::exchange(has_changed_, false)) {
+      const auto shown = static_cast<ptrdiff_t>(std::min(current_.size(), kPreviewRowsMax));
+      preview_.assign(current_.begin(), std::next(current_.begin(), shown));
+      has_new_preview_ = true;
+    }
     if (final_.empty() && !has_new_preview_) {
       return Status::success();
     }
@@ -83,6 +119,9 @@ class TableSink final : public Sink {
       texts.each_text(
           column, [&](std::string_view text) { rows[row++][column] = text.substr(0, kCellMax); });
     }
+    if (is_updating_) {
+      return change(rows, kernel::flags_in(texts, names_.size()));
+    }
     for (Row& row : rows) {
       if (in_preview_ && preview_.size() == kPreviewRowsMax) {
         return;
@@ -93,6 +132,18 @@ class TableSink final : public Sink {
     if (!in_preview_) {
       preview_.clear();  // what is final needs none
     }
+  }
+
+  void change(std::vector<Row>& rows, const std::vector<bool>& are_taken_back) {
+    for (size_t row = 0; row < rows.size(); ++row) {
+      widen(rows[row]);
+      if (!are_taken_back[row]) {
+        current_.insert(std::move(rows[row]));
+      } else if (const auto found = current_.find(rows[row]); found != current_.end()) {
+        current_.erase(found);
+      }
+    }
+    has_changed_ = true;
   }
 
   void widen(const Row& row) {
@@ -114,6 +165,9 @@ class TableSink final : public Sink {
   const kernel::Chain texts_;
   const Row names_;
   const Write write_;
+  const bool is_updating_;
+  std::multiset<Row, ByCells> current_;  // of an updating result, which is all a preview
+  bool has_changed_ = false;
   std::vector<size_t> widths_;
   std::vector<Row> final_;  // not written yet
   std::vector<Row> preview_;
@@ -136,13 +190,17 @@ Result<std::unique_ptr<Sink>> make_table_sink(kernel::Engine& engine,
   std::string list;
   for (const kernel::Column& column : columns) {
     numbered.push_back({"c" + std::to_string(names.size()), column.type});
+    if (column.marks_deletion) {
+      list += ", " + numbered.back().name;
+      break;
+    }
     names.push_back(column.name);
     list += (list.empty() ? "" : ", ") + numbered.back().name + "::VARCHAR";
   }
   auto texts = engine.compile(numbered, "SELECT " + list + " FROM edge");
   RETURN_IF_ERROR(texts);
-  return std::unique_ptr<Sink>(
-      std::make_unique<TableSink>(std::move(*texts), std::move(names), std::move(write)));
+  return std::unique_ptr<Sink>(std::make_unique<TableSink>(
+      std::move(*texts), std::move(names), std::move(write), columns.back().marks_deletion));
 }
 
 }  // namespace quorate::stream

@@ -139,11 +139,10 @@ class KafkaSink final : public Sink {
 
 Result<std::unique_ptr<Sink>> open_sink(kernel::Engine& engine, const kernel::Table& table,
                                         const std::vector<kernel::Column>& columns) {
-  const std::string key = option(table, "key");
-  const std::string value = option(table, "value");
+  const std::string key = key_expression(table);
   auto encode = engine.compile(
       columns, "SELECT '=' || (" + (key.empty() ? "NULL" : key) + ")::VARCHAR, '=' || (" +
-                   (value.empty() ? json_expression(columns) : value) + ")::VARCHAR FROM edge");
+                   value_expression(table, columns) + ")::VARCHAR FROM edge");
   RETURN_IF_ERROR(encode);
   return std::unique_ptr<Sink>(std::make_unique<KafkaSink>(table, std::move(*encode)));
 }

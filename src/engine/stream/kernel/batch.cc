@@ -11,6 +11,8 @@ namespace quorate::stream::kernel {
 
 size_t Batch::rows() const { return chunk_.size(); }
 
+size_t Batch::columns() const { return chunk_.ColumnCount(); }
+
 std::vector<Time> Batch::times(size_t column) const {
   duckdb::UnifiedVectorFormat format;
   chunk_.data[column].ToUnifiedFormat(format);

@@ -31,6 +31,7 @@ class Batch {
   explicit Batch(duckdb::DataChunk& chunk) : chunk_(chunk) {}
 
   [[nodiscard]] size_t rows() const;
+  [[nodiscard]] size_t columns() const;
   // A column of timestamps; NULL is kBeginOfTime, and so is SQL's infinity, which is no time.
   [[nodiscard]] std::vector<Time> times(size_t column) const;
   // Calls `visit` once for each distinct time of the column, with the rows that have it. Rows whose

@@ -6,9 +6,11 @@
 #include <duckdb/parser/parsed_data/create_view_info.hpp>
 #include <duckdb/parser/statement/drop_statement.hpp>
 #include <duckdb/parser/statement/multi_statement.hpp>
+#include <duckdb/storage/buffer_manager.hpp>
 
 #include "engine/stream/kernel/guarded.h"
 #include "engine/stream/kernel/planner.h"
+#include "engine/stream/kernel/rewrite.h"
 
 namespace quorate::stream::kernel {
 namespace {
@@ -122,6 +124,8 @@ struct Engine::Body {
   void execute(duckdb::unique_ptr<duckdb::SQLStatement> statement);
   Statement read(duckdb::unique_ptr<duckdb::SQLStatement> parsed);
   void read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
+  void plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
+                  const std::set<std::string>& live);
   void create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
   void keep(const duckdb::CatalogEntry& table);
   void keep_tables_of(const duckdb::LogicalOperator& plan);
@@ -140,6 +144,7 @@ struct Engine::Body {
   // Streams, and tables that queries read. The plans refer to these very entries of the catalogue.
   std::map<const duckdb::CatalogEntry*, duckdb::QualifiedName> kept;
   bool is_ordinary = false;  // the statement that runs now may not use a stream
+  std::function<bool(const Table&)> will_end = [](const Table&) { return false; };
   size_t macro_copies = 0;
   bool only_checks = false;
   bool is_blind = false;  // it only checks, and cannot know what the next statements mean
@@ -155,6 +160,7 @@ Result<std::unique_ptr<Engine>> Engine::open() {
     run(body->connection, "SET threads = 1");  // a slot is one thread, and results keep an order
     run(body->connection, "SET TimeZone = 'UTC'");
     run(body->connection, "SET autoinstall_known_extensions = false");
+    run(body->connection, "SET delim_join_as_cte = false");  // a subquery stays below its join
     body->optimizers_off = optimizers_off(body->connection);
     let_the_clock_run(body->connection);
     add_window_functions(body->connection);
@@ -177,7 +183,9 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
       if (result != nullptr) {
         find_unrepeatable(*planner.plan, result->unrepeatable);
       }
+      refuse_row_ids(*planner.plan, tables);
       give_whole_columns(*planner.plan);
+      inline_ctes(*planner.plan);
       duckdb::Optimizer optimizer(*planner.binder, *connection.context);
       plan = optimizer.Optimize(std::move(planner.plan));
       plan->ResolveOperatorTypes();
@@ -289,6 +297,26 @@ void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
     throw duckdb::BinderException("a script has no parameters, such as ? and $1");
   }
   statement.kind = Statement::Kind::kQuery;
+  std::set<std::string> live;
+  for (const auto& [name, table] : tables) {
+    if (table.is_changing || (!table.is_late && !will_end(table))) {
+      live.insert({name, late_table(name)});
+    }
+  }
+  try {
+    plan_query(parsed->Copy(), statement, live);
+  } catch (const Obstacle& obstacle) {
+    statement.plan = {};
+    statement.plan.obstacle = obstacle.text;
+    plan_query(std::move(parsed), statement, {});
+  }
+  if (statement.plan.nodes.back().is_updating) {
+    statement.plan.columns.push_back({kDeletedColumn, "BOOLEAN", true});
+  }
+}
+
+void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
+                              const std::set<std::string>& live) {
   auto plan = this->plan(std::move(parsed), &statement.plan);
   if (plan->type == duckdb::LogicalOperatorType::LOGICAL_INSERT) {
     const Table* const target = find_stream(tables, plan->Cast<duckdb::LogicalInsert>().table);
@@ -300,9 +328,13 @@ void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
     plan = std::move(plan->children[0]);
   }
   keep_tables_of(*plan);
-  Planner planner(connection, tables, used, [this](const auto& columns, const std::string& sql) {
-    return make_query(columns, sql);
-  });
+  if (!statement.plan.obstacle.empty() && reads_changing_table(*plan, tables)) {
+    throw duckdb::BinderException("this query cannot follow a changing table: " +
+                                  statement.plan.obstacle);
+  }
+  Planner planner(
+      connection, tables, used, live,
+      [this](const auto& columns, const std::string& sql) { return make_query(columns, sql); });
   statement.plan.nodes = planner.run(std::move(plan));
 }
 
@@ -422,6 +454,7 @@ void Engine::Body::create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, State
   keep(look_up(table));
   table.event_time = event_time_of(table);
   table.keep = option_length(table, "keep");
+  table.state_ttl = option_length(table, "state_ttl");
   table.ahead = option_length(table, "ahead");
   tables[table.name] = table;
   if (stream_named(name) == nullptr) {
@@ -459,6 +492,14 @@ Statement Engine::Body::read(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
 }
 
 void Engine::only_check() { body_->only_checks = true; }
+
+void Engine::know_ends(std::function<bool(const Table&)> will_end) {
+  body_->will_end = std::move(will_end);
+}
+
+uint64_t Engine::memory_limit() const {
+  return duckdb::BufferManager::GetBufferManager(*body_->connection.context).GetMaxMemory();
+}
 
 Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_view script) {
   std::vector<Statement> statements;
@@ -542,7 +583,7 @@ std::vector<Node> Engine::Body::plan_edge(const std::vector<Column>& columns,
     auto plan = this->plan(std::move(parsed[0]), nullptr);
     const std::map<std::string, Table> edge = {{table.name, table}};
     std::map<std::string, std::vector<bool>> ignored;
-    nodes = Planner(connection, edge, ignored, nullptr).run(std::move(plan));
+    nodes = Planner(connection, edge, ignored, {}, nullptr).run(std::move(plan));
   } catch (...) {
     forget();
     throw;

@@ -24,9 +24,14 @@ struct Table {
   std::map<std::string, std::string> options;
   std::string event_time;  // the column that the option `watermark` names
   Time keep = 0;           // the option `keep`: how long a join keeps a row; 0: for good
-  Time ahead = 0;        // the option `ahead`: how far a row may be ahead of the clock; 0: not set
-  uint64_t id = 0;       // in the catalogue: tables of other schemas may have the same name
+  Time ahead = 0;      // the option `ahead`: how far a row may be ahead of the clock; 0: not set
+  Time state_ttl = 0;  // the option: how long the state of a key without rows is kept; 0: for good
+  uint64_t id = 0;     // in the catalogue: tables of other schemas may have the same name
   bool is_late = false;  // it gets the late rows of another table
+
+  // A row of a changing table replaces or deletes the row with the same key.
+  bool is_changing = false;
+  std::vector<std::string> key;  // the columns of the PRIMARY KEY
 };
 
 // Each table T with an event time has a companion T_late, which gets the rows of T that came after
@@ -70,6 +75,12 @@ class Engine {
   // process. It accepts what depends on that machine, such as its files, and then whatever follows,
   // except for mistakes in the syntax.
   void only_check();
+
+  // Before read(): a query over tables that end by themselves gives only its final rows. Without
+  // this call, no table is taken to end.
+  void know_ends(std::function<bool(const Table&)> will_end);
+  // The bytes that state may have: the setting memory_limit.
+  [[nodiscard]] uint64_t memory_limit() const;
 
   // Reads a script; later ones see its tables. The first error ends it; its text has the line and a
   // caret, and the name of the script in front.

@@ -12,6 +12,7 @@
 #include "base/codec.h"
 #include "engine/stream/kernel/bytes.h"
 #include "engine/stream/kernel/guarded.h"
+#include "engine/stream/kernel/input.h"
 #include "engine/stream/kernel/program_body.h"
 #include "engine/stream/kernel/state.h"
 #include "engine/stream/kernel/state_table.h"
@@ -69,6 +70,42 @@ StateTable::Types result_types(const Aggregation& aggregation) {
   auto types = aggregation.keys;
   types.insert(types.end(), aggregation.results.begin(), aggregation.results.end());
   return types;
+}
+
+std::unique_ptr<StateTable> main_table(const Aggregation& aggregation) {
+  std::vector<duckdb::BoundAggregateExpression*> functions;
+  for (const auto& function : aggregation.functions) {
+    functions.push_back(function.get());
+  }
+  return std::make_unique<StateTable>(aggregation.context, aggregation.keys,
+                                      aggregation.keys.size(), aggregation.arguments, functions);
+}
+
+Status visit_results(const Aggregation& aggregation, StateTable& table, const Visit& visit) {
+  Status result;
+  const auto rows = chunk_of(result_types(aggregation));
+  table.scan(aggregation.results, [&](DataChunk& keys, DataChunk& values) {
+    for (idx_t column = 0; column < rows->ColumnCount(); ++column) {
+      rows->data[column].Reference(column < keys.ColumnCount()
+                                       ? keys.data[column]
+                                       : values.data[column - keys.ColumnCount()]);
+    }
+    rows->SetCardinalityUnsafe(keys.size());
+    Batch batch(*rows);
+    result = visit(batch);
+    return result.ok();
+  });
+  return result;
+}
+
+Status visit_states(StateTable& table, const Visit& visit) {
+  for (const auto& rows : table.exported()) {
+    for (DataChunk& chunk : rows->Chunks()) {
+      Batch batch(chunk);
+      RETURN_IF_ERROR(visit(batch));
+    }
+  }
+  return Status::success();
 }
 
 // Keeps the rows for which the filter of the function, a column of the arguments, is true.
@@ -156,6 +193,21 @@ size_t Groups::Tables::rows() const {
   return rows;
 }
 
+size_t Groups::bytes() const {
+  if (const std::unique_lock lock(saved_->mutex, std::try_to_lock); lock.owns_lock()) {
+    saved_bytes_ = saved_->tables.bytes();
+  }
+  return saved_bytes_ + fresh_.bytes();
+}
+
+size_t Groups::Tables::bytes() const {
+  size_t bytes = main->bytes();
+  for (const auto& table : distinct) {
+    bytes += table ? table->bytes() : 0;
+  }
+  return bytes;
+}
+
 void Groups::Tables::divide() const {
   main->parts();
   for (const auto& table : distinct) {
@@ -167,19 +219,15 @@ void Groups::Tables::divide() const {
 
 Groups::Tables Groups::make_tables() const {
   Tables tables;
-  std::vector<duckdb::BoundAggregateExpression*> functions;
   for (size_t i = 0; i < aggregation_->functions.size(); ++i) {
-    functions.push_back(aggregation_->functions[i].get());
     tables.distinct.push_back(
-        functions.back()->IsDistinct()
+        aggregation_->functions[i]->IsDistinct()
             ? std::make_unique<StateTable>(aggregation_->context, distinct_keys(*aggregation_, i),
                                            aggregation_->keys.size(), StateTable::Types(),
                                            std::vector<duckdb::BoundAggregateExpression*>())
             : nullptr);
   }
-  tables.main =
-      std::make_unique<StateTable>(aggregation_->context, aggregation_->keys,
-                                   aggregation_->keys.size(), aggregation_->arguments, functions);
+  tables.main = main_table(*aggregation_);
   return tables;
 }
 
@@ -349,53 +397,79 @@ Status Groups::gather() {
   });
 }
 
+StateTable& Groups::complete(const Select& select) {
+  saved_->gather(fresh_);
+  Tables& all = saved_->tables;
+  if (aggregation_->without_keys && all.main->empty()) {
+    DataChunk keys;
+    keys.Initialize(aggregation_->context, aggregation_->keys);
+    keys.data[0].Reference(duckdb::Value::TINYINT(0), duckdb::count_t(1));
+    keys.SetCardinalityUnsafe(1);
+    all.main->touch(keys);
+  }
+  all.main->gather();
+  for (size_t i = 0; i < all.distinct.size(); ++i) {
+    if (!all.distinct[i]) {
+      continue;
+    }
+    const auto keys = chunk_of(aggregation_->keys);
+    DataChunk arguments;
+    arguments.Initialize(aggregation_->context, aggregation_->arguments);
+    const size_t first = first_argument(*aggregation_, i);
+    const auto count = [&](Batch& values) {
+      DataChunk& rows = values.chunk();
+      refer(*keys, rows, 0);
+      arguments.Reset();
+      for (size_t column = keys->ColumnCount(); column < rows.ColumnCount(); ++column) {
+        arguments.data[first + column - keys->ColumnCount()].Reference(rows.data[column]);
+      }
+      arguments.SetCardinalityUnsafe(rows.size());
+      all.main->push(*keys, arguments, {i});
+    };
+    all.distinct[i]->scan({}, [&](DataChunk& rows, DataChunk&) {
+      Batch values(rows);
+      select ? pick(values, select(i, values), count) : count(values);
+      return true;
+    });
+  }
+  return *all.main;
+}
+
 Status Groups::finish(const Visit& visit) {
   Status result;
   const Status scan = guarded([&] {
     const std::lock_guard lock(saved_->mutex);
-    saved_->gather(fresh_);
-    Tables& all = saved_->tables;
-    if (aggregation_->without_keys && all.main->empty()) {
-      DataChunk keys;
-      keys.Initialize(aggregation_->context, aggregation_->keys);
-      keys.data[0].Reference(duckdb::Value::TINYINT(0), duckdb::count_t(1));
-      keys.SetCardinalityUnsafe(1);
-      all.main->touch(keys);
-    }
-    all.main->scan(aggregation_->results, [](DataChunk&, DataChunk&) { return false; });
-    for (size_t i = 0; i < all.distinct.size(); ++i) {
-      if (!all.distinct[i]) {
-        continue;
-      }
-      const auto keys = chunk_of(aggregation_->keys);
-      DataChunk arguments;
-      arguments.Initialize(aggregation_->context, aggregation_->arguments);
-      const size_t first = first_argument(*aggregation_, i);
-      all.distinct[i]->scan({}, [&](DataChunk& rows, DataChunk&) {
-        refer(*keys, rows, 0);
-        arguments.Reset();
-        for (size_t column = keys->ColumnCount(); column < rows.ColumnCount(); ++column) {
-          arguments.data[first + column - keys->ColumnCount()].Reference(rows.data[column]);
-        }
-        arguments.SetCardinalityUnsafe(rows.size());
-        all.main->push(*keys, arguments, {i});
-        return true;
-      });
-    }
-    const auto rows = chunk_of(result_types(*aggregation_));
-    all.main->scan(aggregation_->results, [&](DataChunk& keys, DataChunk& values) {
-      for (idx_t column = 0; column < rows->ColumnCount(); ++column) {
-        rows->data[column].Reference(column < keys.ColumnCount()
-                                         ? keys.data[column]
-                                         : values.data[column - keys.ColumnCount()]);
-      }
-      rows->SetCardinalityUnsafe(keys.size());
-      Batch batch(*rows);
-      result = visit(batch);
-      return result.ok();
-    });
+    result = visit_results(*aggregation_, complete(nullptr), visit);
   });
   return result.ok() ? scan : result;
+}
+
+Status Groups::drain(const Select& select, const Visit& visit) {
+  Status result;
+  const Status scan = guarded([&] {
+    const std::lock_guard lock(saved_->mutex);
+    result = visit_states(complete(select), visit);
+  });
+  return result.ok() ? scan : result;
+}
+
+Status merge_states(const Aggregation& aggregation, const Produce& states_in_order,
+                    const Visit& results, const Visit& states) {
+  Status result;
+  const Status run = guarded([&] {
+    const auto table = main_table(aggregation);
+    table->expect(kBatchRowsMax);
+    result = states_in_order(
+        [&](Batch& rows) { return guarded([&] { table->combine(rows.chunk()); }); });
+    result = result.ok() ? visit_results(aggregation, *table, results) : result;
+    result = result.ok() ? visit_states(*table, states) : result;
+  });
+  return result.ok() ? run : result;
+}
+
+std::vector<RowFormat> formats_of(const Aggregation& aggregation) {
+  return {format_of(result_types(aggregation)),
+          format_of(main_table(aggregation)->exported_types())};
 }
 
 }  // namespace quorate::stream::kernel

@@ -7,6 +7,7 @@
 
 #include "base/status.h"
 #include "engine/stream/kernel/duckdb.h"
+#include "engine/stream/kernel/state.h"
 
 namespace quorate::stream::kernel {
 
@@ -42,7 +43,8 @@ template <class Function>
     return Status::success();
   } catch (const std::exception& error) {
     const duckdb::ErrorData data(error);
-    return Status(code_of(data), data.RawMessage());
+    const bool is_full = data.Type() == duckdb::ExceptionType::OUT_OF_MEMORY;
+    return Status(code_of(data), is_full ? std::string(kNoMemory) : data.RawMessage());
   }
 }
 

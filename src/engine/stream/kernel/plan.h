@@ -2,19 +2,25 @@
 // Plan: a query as a graph of operators, of which each takes batches from others.
 #pragma once
 
+#include <array>
 #include <memory>
 #include <optional>
 #include <string>
 #include <vector>
 
 #include "engine/stream/kernel/program.h"
+#include "engine/stream/kernel/row_format.h"
 
 namespace quorate::stream::kernel {
 
 struct Column {
   std::string name;
   std::string type;
+  bool marks_deletion = false;  // the last column of an updating result: the row is taken back
 };
+
+// The name of that column, in sinks and in the sources of changing tables.
+inline constexpr const char* kDeletedColumn = "_deleted";
 
 // Defines which rows belong together. Row times are times of a column; a window is [begin, begin +
 // size).
@@ -29,6 +35,14 @@ struct Window {
   [[nodiscard]] bool is_timed() const { return size > 0; }
 };
 
+// Says which of its earlier rows a key needs for its next ones, in the order of event time.
+struct Memory {
+  bool has_all = false;
+  size_t first = 0;  // so many of the oldest
+  size_t last = 0;   // so many of the newest
+  Time length = 0;   // those that are at most this old
+};
+
 struct Node {
   enum class Kind {
     kSource,     // all columns of a table
@@ -40,6 +54,14 @@ struct Node {
     kJoin,       // query over each new row of an input and all rows of the other
     kLookup,     // query over each batch and tables that do not change
     kQuery,      // query by window; each input has a window of its own, all of one size
+    // These work in rounds (operators/rounds.h).
+    kLimit,         // the first rows
+    kOver,          // query over the rows that event time has passed, and some earlier ones
+    kTotals,        // aggregation without a window
+    kPartitions,    // query over all rows of the keys that have changed
+    kUpdatingJoin,  // the same for a join
+    kUpsert,        // a changing table: each row replaces the one of its key
+    kChanges,       // the end of an updating query: what has really changed
   };
   Kind kind = Kind::kSource;
   std::vector<size_t> inputs;  // numbers of nodes
@@ -54,17 +76,42 @@ struct Node {
   std::vector<Window> windows;
   // Only the rows with the greatest value of this column in a window are needed; an aggregation.
   std::optional<size_t> greatest;
-  bool is_as_of = false;  // a join whose left rows wait until time has passed them
+  bool left_waits = false;   // a join whose left rows wait until time has passed them by `delay`
+  bool is_interval = false;  // a join of rows that are close in time; it drops late ones
+  bool counts_late = true;   // false: another node gets the same rows, and counts them
+  Time delay = 0;            // by which the event time of its rows may be behind that of its inputs
   // For an ASOF join that forgets: finds the newest right row of each key. Its input is the result
   // of `map`, which appends the keys to right rows.
   std::shared_ptr<Query> newest;
   std::vector<size_t> times;  // of an expansion: the columns that name the window
+
+  // ---- of nodes that work in rounds
+  // The rows have one more column, a BOOLEAN: true takes back an equal row that came before.
+  bool is_updating = false;
+  std::vector<RowFormat> formats;  // of the rows of each input; of totals: of results and states
+  RowFormat result;
+  std::vector<Time> ttls;      // by input: a key is forgotten after so long without a row; 0: never
+  std::vector<size_t> keys;    // the columns that identify a row; totals and upserts
+  bool is_one_group = false;   // totals without GROUP BY, which have a row from the start
+  bool gives_upserts = false;  // totals: a row replaces that of its group by itself
+  std::optional<size_t> result_key;    // partitions: the column with the hash; none: there is one
+  bool keeps_result_only = false;      // partitions: rows that have left the result never return
+  std::array<bool, 2> is_linear = {};  // updating join: the rows of this side do not interact
+  Memory memory;                       // over
+  uint64_t offset = 0;                 // limit
+  uint64_t limit = 0;
+  std::optional<Chain> sink_key;  // changes: gives the key of each row as a text
 };
 
 struct Plan {
   std::vector<std::string> unrepeatable;  // expressions that give something else when run again
   std::vector<Node> nodes;  // inputs stand before those that use them; the last one has the result
   std::vector<Column> columns;
+  std::string obstacle;  // why it waits for the end of its input, and what to write instead
+
+  [[nodiscard]] bool is_updating() const {
+    return !columns.empty() && columns.back().marks_deletion;
+  }
 };
 
 }  // namespace quorate::stream::kernel

@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "engine/stream/kernel/rewrite.h"
+
 namespace quorate::stream::kernel {
 namespace {
 
@@ -58,13 +60,26 @@ bool is_known_clause(LogicalOperatorType type) {
 
 std::vector<Node> Planner::run(duckdb::unique_ptr<LogicalOperator> plan) {
   context_.RunFunctionInTransaction([&] { check(*plan); });
-  auto flow = cut(*plan);
-  if (!flow) {
-    return finish(std::move(plan));
+  move_conditions_into_joins(plan);
+  plan->ResolveOperatorTypes();
+  cut(*plan);
+  if (!flows_.contains(plan.get())) {
+    scans_ = flows_below(*plan);
+    find_greatest(*plan);
+    close(*plan);
+    return std::move(nodes_);
   }
-  expand(*flow);
-  if (flow->node + 1 != nodes_.size()) {  // known before: it must be the last
-    map(flow->node, {}, columns_of(*flow), "result");
+  Flow& flow = flows_.at(plan.get());
+  expand(flow);
+  if (flow.is_updating()) {
+    Node& node = nodes_.emplace_back();
+    node.kind = Node::Kind::kChanges;
+    node.text = "changes";
+    node.inputs = {flow.node};
+    node.result = format_of(plan->types);
+    node.is_updating = true;
+  } else if (flow.node + 1 != nodes_.size()) {  // known before: it must be the last
+    map(flow.node, {}, columns_of(flow), "result");
   }
   return std::move(nodes_);
 }
@@ -101,58 +116,114 @@ void Planner::check(const LogicalOperator& clause) const {
   }
 }
 
-std::optional<Planner::Flow> Planner::cut(LogicalOperator& clause) {
-  std::vector<std::optional<Flow>> below;
-  std::vector<Flow> inputs;
-  for (auto& child : clause.children) {
-    below.push_back(cut(*child));
-    if (below.back()) {
-      inputs.push_back(*below.back());
-    }
+void Planner::cut(LogicalOperator& clause) {
+  if (flows_.contains(&clause) || is_fixed(clause)) {
+    return;
   }
-  const bool joins = clause.type == LogicalOperatorType::LOGICAL_COMPARISON_JOIN ||
-                     clause.type == LogicalOperatorType::LOGICAL_ASOF_JOIN;
-  if (joins && !inputs.empty()) {
-    if (auto flow = join(clause, below)) {
-      return flow;
-    }
-  } else if (inputs.size() == clause.children.size()) {
-    if (auto flow = make(clause, inputs)) {
-      return flow;
-    }
+  path_.push_back(&clause);
+  cut_inputs(clause);
+  path_.pop_back();
+  if (auto flow = choose(clause)) {
+    flows_[&clause] = std::move(*flow);
   }
-  for (size_t i = 0; i < below.size(); ++i) {
-    if (below[i]) {
-      end_in_scan(*below[i], clause.children[i]);
-    }
-  }
-  return std::nullopt;
 }
 
-std::optional<Planner::Flow> Planner::make(LogicalOperator& clause, std::vector<Flow>& inputs) {
+void Planner::cut_inputs(LogicalOperator& clause) {
+  if ((clause.type == LogicalOperatorType::LOGICAL_RECURSIVE_CTE ||
+       clause.type == LogicalOperatorType::LOGICAL_MATERIALIZED_CTE) &&
+      is_live(clause)) {
+    throw Obstacle{
+        "a CTE that is recursive, or that calls a function such as random(), needs all rows. "
+        "Write a view"};
+  }
+  if (clause.type == LogicalOperatorType::LOGICAL_DELIM_JOIN && inputs_of(clause).size() > 1 &&
+      is_live(clause)) {
+    decorrelate(clause.Cast<duckdb::LogicalComparisonJoin>());
+  }
+  for (LogicalOperator* const input : inputs_of(clause)) {
+    cut(*input);
+  }
+}
+
+std::optional<Planner::Flow> Planner::choose(LogicalOperator& clause) {
+  std::vector<LogicalOperator*> open = inputs_of(clause);
+  std::erase_if(open, [this](const auto* one) { return flows_.contains(one) || is_fixed(*one); });
+  if (auto flow = open.empty() ? make(clause) : std::nullopt) {
+    return flow;
+  }
+  if (apart(clause)) {
+    return std::nullopt;
+  }
+  // An aggregate such as list() goes by an ORDER BY below it, so both stay in one query.
+  const bool is_aggregate = clause.type == LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
+  if (!is_live(clause) && std::any_of(open.begin(), open.end(), [&](LogicalOperator* one) {
+        return is_aggregate || !apart(*one);
+      })) {
+    return std::nullopt;
+  }
+  for (LogicalOperator* const input : open) {
+    flows_[input] = close(*input);
+  }
+  auto flow = open.empty() ? std::nullopt : make(clause);
+  if (flow || (!open.empty() && apart(clause))) {
+    return flow;
+  }
+  flow = make_waiting(clause);
+  return flow || !is_live(clause) ? flow : update(clause);
+}
+
+std::optional<Planner::Flow> Planner::make(LogicalOperator& clause) {
+  using enum LogicalOperatorType;
+  const std::vector<LogicalOperator*> inputs = inputs_of(clause);
+  const auto first = inputs.empty() ? flows_.end() : flows_.find(inputs[0]);
+  // To take a row back, an operator without state must compute the same row again.
+  if (const auto flows = flows_below(clause);
+      is_volatile(clause) &&
+      std::any_of(flows.begin(), flows.end(), [](const Flow* one) { return one->is_updating(); })) {
+    return std::nullopt;
+  }
   switch (clause.type) {
-    case LogicalOperatorType::LOGICAL_GET: return source(clause.Cast<duckdb::LogicalGet>());
-    case LogicalOperatorType::LOGICAL_FILTER:
-      return filter(clause.Cast<duckdb::LogicalFilter>(), inputs[0]);
-    case LogicalOperatorType::LOGICAL_PROJECTION:
-      return project(clause.Cast<duckdb::LogicalProjection>(), inputs[0]);
-    case LogicalOperatorType::LOGICAL_UNNEST:
-      return panes(clause.Cast<duckdb::LogicalUnnest>(), inputs[0]);
-    case LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY:
-      return aggregate(clause.Cast<duckdb::LogicalAggregate>(), inputs[0]);
-    case LogicalOperatorType::LOGICAL_UNION:
-      return unite(clause.Cast<duckdb::LogicalSetOperation>(), inputs);
+    case LOGICAL_GET: return source(clause.Cast<duckdb::LogicalGet>());
+    case LOGICAL_FILTER: return filter(clause.Cast<duckdb::LogicalFilter>(), first->second);
+    case LOGICAL_PROJECTION:
+      return project(clause.Cast<duckdb::LogicalProjection>(), first->second);
+    case LOGICAL_UNNEST: {
+      auto flow = panes(clause.Cast<duckdb::LogicalUnnest>(), first->second);
+      return flow ? flow : lookup(clause, "unnest " + list_of(clause.expressions));
+    }
+    case LOGICAL_AGGREGATE_AND_GROUP_BY:
+      return aggregate(clause.Cast<duckdb::LogicalAggregate>(), first->second);
+    case LOGICAL_UNION: return unite(clause.Cast<duckdb::LogicalSetOperation>());
+    case LOGICAL_DELIM_JOIN:
+      return inputs.size() == 1 && is_linear(clause, 0)
+                 ? std::optional(lookup(clause, text_of_join(clause)))
+                 : std::nullopt;
+    case LOGICAL_COMPARISON_JOIN:
+      return times_.joins_by_window(clause.Cast<duckdb::LogicalComparisonJoin>()) ? std::nullopt
+                                                                                  : join(clause);
+    case LOGICAL_ASOF_JOIN:
+    case LOGICAL_ANY_JOIN:
+    case LOGICAL_CROSS_PRODUCT: return join(clause);
     default: return std::nullopt;
   }
 }
 
-std::optional<Planner::Flow> Planner::source(duckdb::LogicalGet& scan) {
-  const auto entry = scan.GetTable();
-  const Table* const found = entry ? find_stream(tables_, *entry) : nullptr;
-  if (found == nullptr) {
+std::optional<Planner::Flow> Planner::make_waiting(LogicalOperator& clause) {
+  const std::vector<Flow*> flows = flows_below(clause);
+  if (std::any_of(flows.begin(), flows.end(), [](const Flow* one) { return one->is_updating(); })) {
     return std::nullopt;
   }
-  const Table& table = *found;
+  switch (clause.type) {
+    case LogicalOperatorType::LOGICAL_WINDOW:
+    case LogicalOperatorType::LOGICAL_ORDER_BY: return over(clause);
+    case LogicalOperatorType::LOGICAL_LIMIT: return limit(clause.Cast<duckdb::LogicalLimit>());
+    case LogicalOperatorType::LOGICAL_COMPARISON_JOIN: return join(clause);  // unlike windows
+    default: return std::nullopt;
+  }
+}
+
+Planner::Flow Planner::source(duckdb::LogicalGet& scan) {
+  const Table& table = *stream_of(scan, tables_);
   Node node;
   node.kind = Node::Kind::kSource;
   node.table = node.text = table.name;
@@ -165,8 +236,7 @@ std::optional<Planner::Flow> Planner::source(duckdb::LogicalGet& scan) {
   for (size_t i = 0; i < flow.columns.size(); ++i) {
     const auto& index = scan.GetColumnIndex(flow.columns[i]);
     if (index.IsVirtualColumn()) {  // count(*) asks for rows, not for columns
-      columns.push_back(
-          duckdb::make_uniq<duckdb::BoundConstantExpression>(duckdb::Value(flow.types[i])));
+      columns.push_back(constant(duckdb::Value(flow.types[i])));
       continue;
     }
     const size_t column = index.GetPrimaryIndex();
@@ -176,7 +246,29 @@ std::optional<Planner::Flow> Planner::source(duckdb::LogicalGet& scan) {
       times_.set(flow.columns[i], {TimeColumn::Kind::kEvent, table.keep, 0});
     }
   }
-  flow.node = map(source, {}, std::move(columns), "columns");
+  if (!table.is_changing) {
+    flow.node = map(source, {}, std::move(columns), "columns");
+    return flow;
+  }
+  Flow rows = flow;
+  for (size_t column = 0; column + 1 < table.columns.size(); ++column) {
+    if (std::count(table.key.begin(), table.key.end(), table.columns[column].name) > 0) {
+      used[column] = true;
+      rows.add(own_column(1 + column), scan.returned_types[column]);
+      columns.push_back(reference(rows.types.back(), column));
+    }
+  }
+  used.back() = true;
+  columns.push_back(reference(duckdb::LogicalType::BOOLEAN, table.columns.size() - 1));
+  rows.node = map(source, {}, std::move(columns), "columns");
+  rows = upsert(table, as_updating(rows));
+  flow = as_updating(flow);
+  forget_times(flow);
+  columns.clear();
+  for (const auto& name : names_of(flow)) {
+    columns.push_back(resolve(*name, rows));
+  }
+  flow.node = map(rows.node, {}, std::move(columns), "columns");
   return flow;
 }
 
@@ -187,10 +279,10 @@ Planner::Flow Planner::filter(duckdb::LogicalFilter& clause, Flow& input) {
     conditions.push_back(resolve(*condition, input));
   }
   Flow flow{0, clause.GetColumnBindings(), clause.types};
+  flow = input.is_updating() ? as_updating(flow) : flow;
   Expressions columns;
-  for (size_t i = 0; i < flow.columns.size(); ++i) {
-    columns.push_back(
-        resolve(duckdb::BoundColumnRefExpression(flow.types[i], flow.columns[i]), input));
+  for (const auto& name : names_of(flow)) {
+    columns.push_back(resolve(*name, input));
   }
   flow.node = map(input.node, std::move(conditions), std::move(columns),
                   "where " + list_of(clause.expressions));
@@ -221,12 +313,16 @@ Planner::Flow Planner::project(duckdb::LogicalProjection& clause, Flow& input) {
       times_.set(flow.columns[i], session ? TimeColumn{TimeColumn::Kind::kLater, 0, 0} : *time);
     }
   }
+  if (input.is_updating()) {
+    flow = as_updating(flow);
+    columns.push_back(std::move(columns_of(input).back()));
+  }
   flow.node = map(input.node, {}, std::move(columns), "select " + list_of(clause.expressions));
   return flow;
 }
 
-// UNNEST makes a row for each element. It is an operator only where hop() has written it: there a
-// row gets the name of its pane instead, and is counted once.
+// UNNEST makes a row for each element. Where hop() has written it, a row gets the name of its pane
+// instead, and is counted once.
 std::optional<Planner::Flow> Planner::panes(duckdb::LogicalUnnest& clause, Flow& input) {
   if (clause.expressions.size() != 1) {
     return std::nullopt;
@@ -246,21 +342,30 @@ std::optional<Planner::Flow> Planner::panes(duckdb::LogicalUnnest& clause, Flow&
   return flow;
 }
 
-std::optional<Planner::Flow> Planner::unite(duckdb::LogicalSetOperation& clause,
-                                            std::vector<Flow>& inputs) {
-  if (!clause.setop_all) {
+std::optional<Planner::Flow> Planner::unite(duckdb::LogicalSetOperation& clause) {
+  std::vector<Flow> inputs;
+  for (Flow* const input : flows_below(clause)) {
+    expand(*input);
+    inputs.push_back(*input);
+  }
+  if (!clause.setop_all || inputs.size() != clause.children.size()) {
     return std::nullopt;
   }
-  Node node;
-  node.kind = Node::Kind::kUnion;
-  node.text = "union all";
-  std::string signature = "union";
-  for (Flow& input : inputs) {
-    expand(input);
-    node.inputs.push_back(input.node);
-    signature += " " + std::to_string(input.node);
+  const bool is_updating =
+      std::any_of(inputs.begin(), inputs.end(), [](const Flow& one) { return one.is_updating(); });
+  std::vector<size_t> nodes;
+  for (const Flow& input : inputs) {
+    Expressions columns = columns_of(input);
+    columns.push_back(constant(duckdb::Value(false)));
+    nodes.push_back(is_updating && !input.is_updating()
+                        ? map(input.node, {}, std::move(columns), "rows that stay")
+                        : input.node);
   }
-  Flow flow{add(std::move(node), signature), clause.GetColumnBindings(), clause.types};
+  Flow flow{add_union(nodes), clause.GetColumnBindings(), clause.types};
+  forget_times(flow);
+  if (is_updating) {
+    return as_updating(flow);
+  }
   for (size_t i = 0; i < flow.columns.size(); ++i) {
     auto time = times_.of(inputs[0].columns[i]);
     // Each input gives its sessions at other moments, so a union has no whole ones.
@@ -269,12 +374,33 @@ std::optional<Planner::Flow> Planner::unite(duckdb::LogicalSetOperation& clause,
       const auto other = times_.of(inputs[input].columns[i]);
       same = other && other->kind == time->kind && other->size == time->size;
       time->window += same ? other->window : "";
+      time->is_sliding |= same && other->is_sliding;
     }
     if (same) {
       times_.set(flow.columns[i], *time);
     }
   }
   return flow;
+}
+
+size_t Planner::add_union(const std::vector<size_t>& inputs) {
+  Node node;
+  node.kind = Node::Kind::kUnion;
+  node.text = "union all";
+  node.inputs = inputs;
+  std::string signature = "union";
+  for (const size_t input : inputs) {
+    signature += " " + std::to_string(input);
+  }
+  return add(std::move(node), signature);
+}
+
+void Planner::forget_times(const Flow& flow) {
+  for (size_t i = 0; i < flow.columns.size(); ++i) {
+    if (flow.types[i] == duckdb::LogicalType::TIMESTAMP || times_.of(flow.columns[i])) {
+      times_.set(flow.columns[i], {TimeColumn::Kind::kLater, 0, 0});
+    }
+  }
 }
 
 void Planner::expand(Flow& flow) {
@@ -315,81 +441,6 @@ void Planner::expand_unless_named(const Expressions& computed,
   }
 }
 
-duckdb::unique_ptr<LogicalOperator> Planner::make_scan(
-    duckdb::TableIndex index, const duckdb::vector<duckdb::LogicalType>& types) const {
-  auto scan = duckdb::make_uniq<duckdb::LogicalColumnDataGet>(
-      index, types, duckdb::make_uniq<duckdb::ColumnDataCollection>(context_, types));
-  scan->ResolveOperatorTypes();
-  return scan;
-}
-
-size_t Planner::end_in_scan(Flow& flow, duckdb::unique_ptr<LogicalOperator>& clause) {
-  expand(flow);
-  const duckdb::TableIndex index(1'000'000 + scans_.size());  // above all that the binder gave
-  auto scan = make_scan(index, flow.types);
-  const auto columns = scan->GetColumnBindings();
-  replacer_.AddReplacements(flow.columns, columns);
-  for (size_t i = 0; i < columns.size(); ++i) {
-    if (const auto time = times_.of(flow.columns[i])) {
-      times_.set(columns[i], *time);
-    }
-  }
-  clause = std::move(scan);
-  scans_.push_back({flow.node, columns, flow.types});
-  scan_indexes_.push_back(index);
-  return scans_.size() - 1;
-}
-
-std::vector<Node> Planner::finish(duckdb::unique_ptr<LogicalOperator> plan) {
-  replacer_.VisitOperator(*plan);
-  refuse_sessions(*plan);
-  find_greatest(*plan);
-  Node node;
-  node.kind = Node::Kind::kQuery;
-  for (const Flow& scan : scans_) {
-    node.inputs.push_back(scan.node);
-  }
-  std::optional<std::vector<Window>> windows;
-  for (size_t i = 0; !windows && !scans_.empty() && i < scans_[0].columns.size(); ++i) {
-    const auto time = times_.of(scans_[0].columns[i]);
-    windows = time && time->names_window() ? windows_like(*time, *plan) : std::nullopt;
-  }
-  node.windows = windows.value_or(std::vector<Window>(std::max<size_t>(scans_.size(), 1)));
-  plan->ResolveOperatorTypes();
-  node.text = "query\n" + plan->ToString();
-  auto body = std::make_unique<Query::Body>(Query::Body{connection_, std::move(plan), {}});
-  for (size_t i = 0; i < scans_.size(); ++i) {
-    body->inputs.emplace_back(scan_indexes_[i], scans_[i].types);
-  }
-  node.query = std::make_shared<Query>(std::move(body));
-  nodes_.push_back(std::move(node));
-  return std::move(nodes_);
-}
-
-std::optional<std::vector<Window>> Planner::windows_like(const TimeColumn& window,
-                                                         LogicalOperator& plan) const {
-  if (window.names_session() && scans_.size() > 1) {
-    return std::nullopt;  // other sessions end at other times
-  }
-  WindowColumns times = times_;
-  std::vector<Window> windows;
-  for (const Flow& scan : scans_) {
-    const auto found = std::find_if(scan.columns.begin(), scan.columns.end(), [&](const auto& one) {
-      const auto time = times.of(one);
-      return time && time->names_window() && time->size == window.size &&
-             (!windows.empty() || time->window == window.window);
-    });
-    if (found == scan.columns.end()) {
-      return std::nullopt;
-    }
-    const TimeColumn time = *times.of(*found);
-    times.keep_only(time.window, scan.columns);
-    windows.push_back({time.size, time.size, static_cast<size_t>(found - scan.columns.begin()),
-                       time.kind == TimeColumn::Kind::kEnd ? time.size : 0, time.names_session()});
-  }
-  return times.are_apart(plan) ? std::optional(windows) : std::nullopt;
-}
-
 size_t Planner::map(size_t input, Expressions conditions, Expressions columns, std::string text) {
   std::string signature =
       "map " + std::to_string(input) + " if " + list_of(conditions) + " then " + list_of(columns);
@@ -428,12 +479,40 @@ duckdb::unique_ptr<Expression> Planner::resolve(const Expression& expression,
   return copy;
 }
 
-Planner::Expressions Planner::columns_of(const Flow& flow) const {
+Planner::Expressions Planner::columns_of(const Flow& flow) {
   Expressions columns;
   for (size_t i = 0; i < flow.types.size(); ++i) {
     columns.push_back(reference(flow.types[i], i));
   }
   return columns;
+}
+
+Planner::Expressions Planner::names_of(const Flow& flow) {
+  Expressions names;
+  for (size_t i = 0; i < flow.types.size(); ++i) {
+    names.push_back(
+        duckdb::make_uniq<duckdb::BoundColumnRefExpression>(flow.types[i], flow.columns[i]));
+  }
+  return names;
+}
+
+Planner::Expressions Planner::names_of(LogicalOperator& clause) {
+  return names_of({0, clause.GetColumnBindings(), clause.types});
+}
+
+Planner::Flow Planner::as_updating(Flow flow) {
+  flow.add(own_column(0), duckdb::LogicalType::BOOLEAN);
+  return flow;
+}
+
+size_t Planner::Flow::add(const duckdb::ColumnBinding& column, const duckdb::LogicalType& type) {
+  const auto number =
+      static_cast<size_t>(std::find(columns.begin(), columns.end(), column) - columns.begin());
+  if (number == columns.size()) {
+    columns.push_back(column);
+    types.push_back(type);
+  }
+  return number;
 }
 
 }  // namespace quorate::stream::kernel

@@ -19,7 +19,8 @@ bool is_mergeable(const duckdb::BoundAggregateExpression& call) {
 }  // namespace
 
 std::optional<Planner::Flow> Planner::aggregate(duckdb::LogicalAggregate& clause, Flow& input) {
-  if (clause.grouping_sets.size() > 1 || !clause.grouping_functions.empty() ||
+  if (input.is_updating() || clause.grouping_sets.size() > 1 ||
+      !clause.grouping_functions.empty() ||
       !std::all_of(clause.expressions.begin(), clause.expressions.end(), [](const auto& call) {
         return is_mergeable(call->template Cast<duckdb::BoundAggregateExpression>());
       })) {
@@ -53,6 +54,17 @@ std::optional<Planner::Flow> Planner::aggregate(duckdb::LogicalAggregate& clause
   const std::string signature =
       "aggregate " + std::to_string(source) + " " + node.text + signature_of(node.windows[0]);
   node.inputs = {source};
+  if (!node.windows[0].is_timed() && !node.windows[0].is_whole && is_live(clause)) {
+    node.kind = Node::Kind::kTotals;
+    node.windows.clear();
+    node.is_updating = true;
+    node.is_one_group = aggregation->without_keys;
+    node.formats = formats_of(*aggregation);
+    node.ttls = {node.is_one_group ? 0 : ttl_of(source)};
+    while (node.keys.size() < aggregation->keys.size()) {
+      node.keys.push_back(node.keys.size());
+    }
+  }
   return arrange_result(clause, add(std::move(node), signature), aggregation->keys.size());
 }
 
@@ -145,6 +157,11 @@ Planner::Flow Planner::arrange_result(duckdb::LogicalAggregate& clause, size_t n
   for (size_t i = 0; i < clause.expressions.size(); ++i) {
     columns.push_back(reference(flow.types[clause.groups.size() + i], keys + i));
   }
+  if (nodes_[node].is_updating) {
+    columns.push_back(reference(duckdb::LogicalType::BOOLEAN, begin));
+    flow = as_updating(flow);
+    forget_times(flow);
+  }
   flow.node = map(node, {}, std::move(columns), "groups");
   return flow;
 }
@@ -158,6 +175,9 @@ Planner::Flow Planner::arrange_result(duckdb::LogicalAggregate& clause, size_t n
 // window may have millions of them.
 void Planner::find_greatest(const duckdb::LogicalOperator& clause) {
   using Type = duckdb::ExpressionType;
+  if (flows_.contains(&clause)) {
+    return;
+  }
   for (const auto& child : clause.children) {
     find_greatest(*child);
   }
@@ -184,9 +204,9 @@ void Planner::note_greatest(const duckdb::LogicalComparisonJoin& join,
   const auto rows = origin_of(value);
   const auto maximum = origin_of(greatest);
   // Between a scan and the join, a clause such as LIMIT might need all rows.
-  const bool is_direct = std::all_of(
-      join.children.begin(), join.children.end(),
-      [](const auto& one) { return one->type == duckdb::LogicalOperatorType::LOGICAL_CHUNK_GET; });
+  const bool is_direct =
+      std::all_of(join.children.begin(), join.children.end(),
+                  [this](const auto& one) { return flows_.contains(one.get()); });
   if (is_direct && rows && maximum && is_maximum(*maximum, *rows) &&
       joins_windows(join, rows->node, maximum->node) && uses_of(rows->node) == 2) {
     nodes_[rows->node].greatest = rows->column;
@@ -253,11 +273,13 @@ std::optional<Planner::Origin> Planner::origin_of(const duckdb::Expression& colu
     return std::nullopt;
   }
   const auto binding = column.Cast<duckdb::BoundColumnRefExpression>().Binding();
-  const auto scan = std::find(scan_indexes_.begin(), scan_indexes_.end(), binding.table_index);
-  return scan == scan_indexes_.end()
-             ? std::nullopt
-             : origin_of(scans_[static_cast<size_t>(scan - scan_indexes_.begin())].node,
-                         binding.column_index);
+  for (const Flow* const scan : scans_) {
+    const auto found = std::find(scan->columns.begin(), scan->columns.end(), binding);
+    if (found != scan->columns.end()) {
+      return origin_of(scan->node, static_cast<size_t>(found - scan->columns.begin()));
+    }
+  }
+  return std::nullopt;
 }
 
 // How many operators get the rows of this one by way of maps, and how many scans.
@@ -274,8 +296,8 @@ size_t Planner::uses_of(size_t node) const {
                 ? 0
                 : static_cast<size_t>(std::count_if(one.inputs.begin(), one.inputs.end(), is_used));
   }
-  for (const Flow& scan : scans_) {
-    uses += is_used(scan.node) ? 1 : 0;
+  for (const Flow* const scan : scans_) {
+    uses += is_used(scan->node) ? 1 : 0;
   }
   return uses;
 }

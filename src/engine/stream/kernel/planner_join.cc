@@ -5,112 +5,231 @@
 #include "engine/stream/kernel/planner.h"
 
 namespace quorate::stream::kernel {
+namespace {
 
-std::optional<Planner::Flow> Planner::join(duckdb::LogicalOperator& clause,
-                                           std::vector<std::optional<Flow>>& inputs) {
-  const auto& join = clause.Cast<duckdb::LogicalComparisonJoin>();
-  if (!can_join(join, inputs)) {
+using duckdb::JoinType;
+
+JoinType type_of_join(const duckdb::LogicalOperator& join) {
+  return join.type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT
+             ? JoinType::INNER
+             : static_cast<const duckdb::LogicalJoin&>(join).join_type;
+}
+
+bool is_equality(const duckdb::JoinCondition& condition) {
+  return condition.IsComparison() &&
+         (condition.GetComparisonType() == duckdb::ExpressionType::COMPARE_EQUAL ||
+          condition.GetComparisonType() == duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM);
+}
+
+}  // namespace
+
+std::optional<Planner::Flow> Planner::join(duckdb::LogicalOperator& clause) {
+  const std::vector<Flow*> inputs = flows_below(clause);
+  if (inputs.size() == 1) {
+    const size_t side = flows_.contains(clause.children[0].get()) ? 0 : 1;
+    return is_linear(clause, side) ? std::optional(lookup(clause, text_of_join(clause)))
+                                   : std::nullopt;
+  }
+  if (inputs[0]->is_updating() || inputs[1]->is_updating()) {
     return std::nullopt;
   }
-  const bool lookup = !inputs[0] || !inputs[1];
-  auto copy = duckdb::make_uniq<duckdb::LogicalComparisonJoin>(join.join_type, clause.type);
-  for (const auto& condition : join.conditions) {
-    copy->conditions.push_back(condition.Copy());
+  if (clause.type == duckdb::LogicalOperatorType::LOGICAL_ASOF_JOIN) {
+    return as_of_join(clause.Cast<duckdb::LogicalComparisonJoin>());
   }
-  copy->left_projection_map = join.left_projection_map;
-  copy->right_projection_map = join.right_projection_map;
-
-  Node node;
-  node.kind = lookup ? Node::Kind::kLookup : Node::Kind::kJoin;
-  node.is_as_of = clause.type == duckdb::LogicalOperatorType::LOGICAL_ASOF_JOIN && !lookup;
-  duckdb::ColumnBindingReplacer replacer;
-  auto body = std::make_unique<Query::Body>(Query::Body{connection_, nullptr, {}});
-  for (size_t side = 0; side < inputs.size(); ++side) {
-    if (!inputs[side]) {
-      refuse_sessions(*clause.children[side]);
-      connection_.context->RunFunctionInTransaction(
-          [&] { copy->children.push_back(clause.children[side]->Copy(context_)); });
-      continue;
+  if (clause.type == duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN) {
+    auto& join = clause.Cast<duckdb::LogicalComparisonJoin>();
+    if (const auto interval = interval_of(join)) {
+      return interval_join(join, *interval);
     }
-    Flow& input = *inputs[side];
-    expand(input);
-    const duckdb::TableIndex index(2'000'000 + side);
-    auto scan = make_scan(index, input.types);
-    replacer.AddReplacements(input.columns, scan->GetColumnBindings());
-    copy->children.push_back(std::move(scan));
-    body->inputs.emplace_back(index, input.types);
-    node.inputs.push_back(input.node);
-    node.windows.push_back(event_time_in(input));
   }
-  if (node.is_as_of && node.windows[1].size > 0) {
-    keep_newest(join, *inputs[1], node);
+  if (type_of_join(clause) != JoinType::INNER) {
+    return std::nullopt;  // it would have to take a row back
   }
-  replacer.VisitOperator(*copy);
-  copy->ResolveOperatorTypes();
-  body->plan = std::move(copy);
-  node.query = std::make_shared<Query>(std::move(body));
-  node.text = "join";
-  for (const auto& [name, value] : join.ParamsToString()) {
-    node.text += " " + duckdb::StringUtil::Replace(value, "\n", " and ");
-  }
-
+  Node node = join_node(draft_of(clause), names_of(clause), text_of_join(clause));
+  node.windows = {event_time_in(*inputs[0]), event_time_in(*inputs[1])};
   Flow flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
   nodes_.push_back(std::move(node));
-  for (const auto& column : flow.columns) {
-    if (times_.of(column) && !lookup) {
-      times_.set(column, {TimeColumn::Kind::kLater, 0, 0});
+  forget_times(flow);
+  return flow;
+}
+
+Planner::Flow Planner::lookup(duckdb::LogicalOperator& clause, const std::string& text) {
+  Draft draft = draft_of(clause);
+  Flow flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
+  flow = draft.inputs[0].is_updating() ? as_updating(flow) : flow;
+  nodes_.push_back(join_node(std::move(draft), names_of(flow), text));
+  nodes_.back().kind = Node::Kind::kLookup;
+  return flow;
+}
+
+Node Planner::join_node(Draft draft, Expressions columns, const std::string& text) {
+  Node node;
+  node.kind = Node::Kind::kJoin;
+  node.text = text;
+  for (const Flow& input : draft.inputs) {
+    node.inputs.push_back(input.node);
+  }
+  node.query = query_of(std::move(draft), std::move(columns));
+  return node;
+}
+
+// A left row is given before time passes it here, so its time stays an event time.
+std::optional<Planner::Flow> Planner::as_of_join(duckdb::LogicalComparisonJoin& join) {
+  const auto condition = std::find_if(join.conditions.begin(), join.conditions.end(),
+                                      [this](const auto& one) { return looks_back(one); });
+  if (condition == join.conditions.end() || !is_linear(join, 0)) {
+    return std::nullopt;
+  }
+  Node node = join_node(draft_of(join), names_of(join), text_of_join(join));
+  const std::vector<Flow*> inputs = flows_below(join);
+  const auto left = condition->GetLHS().Cast<duckdb::BoundColumnRefExpression>().Binding();
+  const auto right = condition->GetRHS().Cast<duckdb::BoundColumnRefExpression>().Binding();
+  node.left_waits = true;
+  node.windows = {event_time_at(left, *inputs[0]), event_time_at(right, *inputs[1])};
+  if (node.windows[1].size > 0) {
+    keep_newest(join, *inputs[1], node);
+  }
+  Flow flow{nodes_.size(), join.GetColumnBindings(), join.types};
+  nodes_.push_back(std::move(node));
+  const TimeColumn time = *times_.of(left);
+  forget_times(flow);
+  times_.set(left, time);
+  return flow;
+}
+
+// Pairs are given at once. A row without a partner waits until none can come, in a node of its own.
+Planner::Flow Planner::interval_join(duckdb::LogicalComparisonJoin& join,
+                                     const Interval& interval) {
+  const JoinType type = join.join_type;
+  const bool pads[] = {type == JoinType::LEFT || type == JoinType::OUTER,
+                       type == JoinType::RIGHT || type == JoinType::OUTER};
+  std::vector<size_t> parts;
+  const auto add_part = [&](JoinType part, bool is_swapped) {
+    Node node = interval_node(join, interval, part, is_swapped);
+    node.counts_late = parts.empty();
+    parts.push_back(nodes_.size());
+    nodes_.push_back(std::move(node));
+  };
+  add_part(pads[0] || pads[1] ? JoinType::INNER : type, false);
+  for (const size_t side : {0, 1}) {
+    if (pads[side]) {
+      add_part(JoinType::ANTI, side == 1);
     }
+  }
+  const Flow flow{parts.size() == 1 ? parts[0] : add_union(parts), join.GetColumnBindings(),
+                  join.types};
+  const TimeColumn times[] = {*times_.of(interval.columns[0]), *times_.of(interval.columns[1])};
+  forget_times(flow);
+  if (!pads[1]) {
+    times_.set(interval.columns[0], times[0]);
+  }
+  if (type == JoinType::INNER || type == JoinType::RIGHT) {
+    times_.set(interval.columns[1], times[1]);
   }
   return flow;
 }
 
-bool Planner::can_join(const duckdb::LogicalComparisonJoin& join,
-                       const std::vector<std::optional<Flow>>& inputs) const {
-  for (size_t side = 0; side < inputs.size(); ++side) {
-    if (!inputs[side] && !is_fixed(*join.children[side], {}, false)) {
-      return false;
+Node Planner::interval_node(duckdb::LogicalComparisonJoin& join, Interval interval, JoinType type,
+                            bool is_swapped) {
+  Draft draft = draft_of(join);
+  auto& copy = draft.plan->Cast<duckdb::LogicalComparisonJoin>();
+  copy.join_type = type;
+  if (is_swapped) {
+    std::swap(copy.children[0], copy.children[1]);
+    std::swap(draft.inputs[0], draft.inputs[1]);
+    std::swap(draft.scans[0], draft.scans[1]);
+    for (duckdb::JoinCondition& condition : copy.conditions) {
+      if (condition.IsComparison()) {
+        condition.Swap();
+      }
+    }
+    interval = {{interval.columns[1], interval.columns[0]}, -interval.upper, -interval.lower};
+  }
+  Expressions columns = names_of(join);
+  const auto& present = draft.inputs[0].columns;
+  const auto bindings = join.GetColumnBindings();
+  for (size_t i = 0; type == JoinType::ANTI && i < columns.size(); ++i) {
+    if (std::find(present.begin(), present.end(), bindings[i]) == present.end()) {
+      columns[i] = constant(duckdb::Value(join.types[i]));
     }
   }
-  const bool is_inner = join.join_type == duckdb::JoinType::INNER;
-  const bool is_left = join.join_type == duckdb::JoinType::LEFT;
-  const bool is_as_of = join.type == duckdb::LogicalOperatorType::LOGICAL_ASOF_JOIN;
-  if (times_.joins_by_window(join) || !(is_inner || is_left)) {
-    return false;
-  }
-  if (!inputs[1]) {
-    return true;  // the right side is complete
-  }
-  if (!is_as_of) {
-    return is_inner;  // a LEFT JOIN would have to take a row back
-  }
-  return inputs[0] && std::any_of(join.conditions.begin(), join.conditions.end(),
-                                  [this](const auto& condition) { return looks_back(condition); });
+  std::vector<Window> windows = {event_time_at(interval.columns[0], draft.inputs[0]),
+                                 event_time_at(interval.columns[1], draft.inputs[1])};
+  const std::string text = text_of_join(copy);
+  Node node = join_node(std::move(draft), std::move(columns), text);
+  node.is_interval = true;
+  node.left_waits = type != JoinType::INNER;
+  node.delay = std::max<Time>({interval.upper, node.left_waits ? 0 : -interval.lower, 0});
+  windows[0].size = std::max<Time>(interval.upper, 1);
+  windows[1].size = std::max<Time>((node.left_waits ? node.delay : 0) - interval.lower, 1);
+  node.windows = std::move(windows);
+  return node;
 }
 
-bool Planner::is_fixed(const duckdb::LogicalOperator& clause, std::vector<duckdb::TableIndex> ctes,
-                       bool is_correlated) const {
-  using enum duckdb::LogicalOperatorType;
-  const auto has = [](const std::vector<duckdb::TableIndex>& all, duckdb::TableIndex one) {
-    return std::find(all.begin(), all.end(), one) != all.end();
-  };
-  switch (clause.type) {
-    case LOGICAL_CHUNK_GET:
-      return !has(scan_indexes_, clause.Cast<duckdb::LogicalColumnDataGet>().table_index);
-    case LOGICAL_CTE_REF: return has(ctes, clause.Cast<duckdb::LogicalCTERef>().cte_index);
-    case LOGICAL_DELIM_GET: return is_correlated;
-    case LOGICAL_MATERIALIZED_CTE:
-    case LOGICAL_RECURSIVE_CTE:
-      ctes.push_back(static_cast<const duckdb::LogicalCTE&>(clause).table_index);
-      break;
-    default: break;
+std::optional<Planner::Interval> Planner::interval_of(
+    const duckdb::LogicalComparisonJoin& join) const {
+  using Type = duckdb::ExpressionType;
+  if (!is_null_safe(join)) {
+    return std::nullopt;
   }
-  for (size_t i = 0; i < clause.children.size(); ++i) {
-    const bool is_subquery = clause.type == LOGICAL_DELIM_JOIN && i == 1;
-    if (!is_fixed(*clause.children[i], ctes, is_correlated || is_subquery)) {
-      return false;
+  std::vector<Interval> found;  // for each pair of event times
+  for (const duckdb::JoinCondition& condition : join.conditions) {
+    const auto left = condition.IsComparison() ? shift_of(condition.GetLHS()) : std::nullopt;
+    const auto right = left ? shift_of(condition.GetRHS()) : std::nullopt;
+    if (!right || !times_.is_event_time(left->column) || !times_.is_event_time(right->column)) {
+      continue;
+    }
+    const std::array columns = {left->column, right->column};
+    auto known = std::find_if(found.begin(), found.end(),
+                              [&](const Interval& one) { return one.columns == columns; });
+    known = known == found.end() ? found.insert(known, Interval{columns}) : known;
+    const Type type = condition.GetComparisonType();
+    if (is_equality(condition) || type == Type::COMPARE_LESSTHAN ||
+        type == Type::COMPARE_LESSTHANOREQUALTO) {
+      known->lower = std::max(known->lower, left->length - right->length);
+    }
+    if (is_equality(condition) || type == Type::COMPARE_GREATERTHAN ||
+        type == Type::COMPARE_GREATERTHANOREQUALTO) {
+      known->upper = std::min(known->upper, left->length - right->length);
+    }
+    if (known->lower != kBeginOfTime && known->upper != kEndOfTime) {
+      return *known;
     }
   }
-  return true;
+  return std::nullopt;
+}
+
+bool Planner::is_linear(const duckdb::LogicalOperator& join, size_t side) {
+  const JoinType type = type_of_join(join);
+  if (side == 1) {
+    return join.type != duckdb::LogicalOperatorType::LOGICAL_ASOF_JOIN &&
+           (type == JoinType::INNER || type == JoinType::RIGHT);
+  }
+  return type == JoinType::INNER || type == JoinType::LEFT || type == JoinType::SEMI ||
+         type == JoinType::ANTI || type == JoinType::MARK || type == JoinType::SINGLE;
+}
+
+std::array<Planner::Expressions, 2> Planner::keys_of_join(const duckdb::LogicalOperator& join) {
+  std::array<Expressions, 2> keys;
+  if (join.type != duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN ||
+      !is_null_safe(join.Cast<duckdb::LogicalComparisonJoin>())) {
+    return keys;
+  }
+  for (const auto& condition : join.Cast<duckdb::LogicalComparisonJoin>().conditions) {
+    if (is_equality(condition)) {
+      keys[0].push_back(condition.GetLHS().Copy());
+      keys[1].push_back(condition.GetRHS().Copy());
+    }
+  }
+  return keys;
+}
+
+std::string Planner::text_of_join(const duckdb::LogicalOperator& join) {
+  std::string text = "join";
+  for (const auto& [name, value] : join.ParamsToString()) {
+    text += " " + duckdb::StringUtil::Replace(value, "\n", " and ");
+  }
+  return text;
 }
 
 // True if all right rows that fulfil the condition are there when time has passed the left row.
@@ -121,33 +240,32 @@ bool Planner::looks_back(const duckdb::JoinCondition& condition) const {
        condition.GetComparisonType() != Type::COMPARE_GREATERTHANOREQUALTO)) {
     return false;
   }
-  const auto left = times_.of(condition.GetLHS());
-  const auto right = times_.of(condition.GetRHS());
+  const auto left = times_.of_column(condition.GetLHS());
+  const auto right = times_.of_column(condition.GetRHS());
   return left && right && left->kind == TimeColumn::Kind::kEvent &&
          (right->kind == TimeColumn::Kind::kEvent ||
           (right->kind == TimeColumn::Kind::kEnd && !right->names_session()));
 }
 
 Window Planner::event_time_in(const Flow& input) const {
-  for (size_t i = 0; i < input.columns.size(); ++i) {
-    const auto time = times_.of(input.columns[i]);
-    if (time && time->kind == TimeColumn::Kind::kEvent) {
-      return {.size = time->size, .column = i, .is_whole = true};
-    }
-  }
-  return {};
+  const auto found = std::find_if(input.columns.begin(), input.columns.end(),
+                                  [this](const auto& one) { return times_.is_event_time(one); });
+  return found == input.columns.end() ? Window() : event_time_at(*found, input);
+}
+
+Window Planner::event_time_at(const duckdb::ColumnBinding& column, Flow input) const {
+  return {.size = times_.is_event_time(column) ? times_.of(column)->size : 0,
+          .column = input.add(column, duckdb::LogicalType::TIMESTAMP)};
 }
 
 // The newest right row of a key stays valid, however old it is. If the join has other conditions
 // than keys and the event time, any row may be the valid one, so that all are kept.
 void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow& right,
                           Node& node) const {
-  using Type = duckdb::ExpressionType;
   Expressions columns = columns_of(right);
   std::string keys;
   for (const duckdb::JoinCondition& condition : join.conditions) {
-    const Type type = condition.IsComparison() ? condition.GetComparisonType() : Type::INVALID;
-    if (type == Type::COMPARE_EQUAL || type == Type::COMPARE_NOT_DISTINCT_FROM) {
+    if (is_equality(condition)) {
       keys += (keys.empty() ? "PARTITION BY c" : ", c") + std::to_string(columns.size());
       columns.push_back(resolve(condition.GetRHS(), right));
     } else if (!looks_back(condition) ||

@@ -214,12 +214,7 @@ duckdb::DataChunk* Map::Body::compute(duckdb::DataChunk& input) {
   return &output_;
 }
 
-// Without a projection on top, the optimizer may give the columns of a join another order.
-Query::Query(std::unique_ptr<Body> body) : body_(std::move(body)) {
-  body_->plan = duckdb::LogicalProjection::CreateIdentity(duckdb::TableIndex(3'000'000),
-                                                          std::move(body_->plan));
-  body_->plan->ResolveOperatorTypes();
-}
+Query::Query(std::unique_ptr<Body> body) : body_(std::move(body)) {}
 Query::~Query() = default;
 
 std::vector<Rows> Query::make_inputs() const {

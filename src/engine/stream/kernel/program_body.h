@@ -8,6 +8,7 @@
 
 #include "engine/stream/kernel/duckdb.h"
 #include "engine/stream/kernel/program.h"
+#include "engine/stream/kernel/row_format.h"
 
 namespace quorate::stream::kernel {
 
@@ -15,6 +16,10 @@ namespace quorate::stream::kernel {
 [[nodiscard]] inline duckdb::unique_ptr<duckdb::Expression> reference(
     const duckdb::LogicalType& type, size_t column) {
   return duckdb::make_uniq<duckdb::BoundReferenceExpression>(type, column);
+}
+
+[[nodiscard]] inline duckdb::unique_ptr<duckdb::Expression> constant(duckdb::Value value) {
+  return duckdb::make_uniq<duckdb::BoundConstantExpression>(std::move(value));
 }
 
 // Lets now() and its relatives read the clock when rows pass.
@@ -52,6 +57,13 @@ struct Map::Body {
   bool is_volatile_ = false;
 };
 
+struct RowFormat::Body {
+  duckdb::vector<duckdb::LogicalType> types;
+};
+[[nodiscard]] inline RowFormat format_of(duckdb::vector<duckdb::LogicalType> types) {
+  return RowFormat(std::make_shared<const RowFormat::Body>(RowFormat::Body{std::move(types)}));
+}
+
 // The keys and functions of one GROUP BY, shared by all of its Groups.
 struct Aggregation {
   duckdb::ClientContext& context;
@@ -62,6 +74,9 @@ struct Aggregation {
   bool without_keys = false;  // the first key is that constant, and no rows make one group
   bool is_one_group = false;  // in each window; the first key is that constant
 };
+
+// Of its results, and of its states.
+[[nodiscard]] std::vector<RowFormat> formats_of(const Aggregation& aggregation);
 
 struct Query::Body {
   duckdb::Connection& connection;

@@ -78,6 +78,8 @@ Rows& Rows::operator=(Rows&&) noexcept = default;
 
 size_t Rows::count() const { return rows_->Count(); }
 
+size_t Rows::bytes() const { return rows_->SizeInBytes(); }
+
 Status Rows::push(Batch& batch) {
   return guarded([&] { rows_->Append(batch.chunk()); });
 }

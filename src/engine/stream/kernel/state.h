@@ -31,6 +31,9 @@ namespace quorate::stream::kernel {
 
 using Visit = std::function<Status(Batch&)>;
 
+// The message of a status that says so.
+inline constexpr std::string_view kNoMemory = "the job needs more memory than its limit";
+
 // Scope: what a snapshot holds. Changes are those since the last one, whatever that one held.
 enum class Scope : uint8_t { kAll, kChanges, kNothing };
 
@@ -50,6 +53,7 @@ class Rows {
   Rows& operator=(Rows&&) noexcept;
 
   [[nodiscard]] size_t count() const;
+  [[nodiscard]] size_t bytes() const;
   [[nodiscard]] Status push(Batch& batch);
   [[nodiscard]] Status each(const Visit& visit) const;
   void clear();
@@ -80,6 +84,12 @@ class StateTable;
 
 // Takes the rows that Groups::finish() gives.
 [[nodiscard]] Rows results_of(const Aggregation& aggregation);
+
+// Merges two sets of states, as Groups::drain() gives them. `results` gets the keys and values of
+// all groups, and then `states` gets their new states.
+using Produce = std::function<Status(const Visit&)>;
+[[nodiscard]] Status merge_states(const Aggregation& aggregation, const Produce& states_in_order,
+                                  const Visit& results, const Visit& states);
 
 // The groups of one pane or window.
 class Groups {
@@ -118,6 +128,13 @@ class Groups {
   // The groups with the values of their aggregates: keys, then values.
   [[nodiscard]] Status finish(const Visit& visit);
 
+  // Instead of finish(): each group once, as its keys and the states of its aggregates. A DISTINCT
+  // aggregate counts the rows that `select` returns, of batches with keys and values.
+  using Select = std::function<std::vector<uint32_t>(size_t function, const Batch& values)>;
+  [[nodiscard]] Status drain(const Select& select, const Visit& visit);
+  // An estimate that does not wait for other threads.
+  [[nodiscard]] size_t bytes() const;
+
   [[nodiscard]] Snapshot snapshot(Scope scope);
   // Adds the groups of snapshots. They count as changes.
   [[nodiscard]] Status import(const Pieces& pieces);
@@ -125,6 +142,7 @@ class Groups {
  private:
   struct Tables {
     [[nodiscard]] size_t rows() const;
+    [[nodiscard]] size_t bytes() const;
     void divide() const;
 
     std::unique_ptr<StateTable> main;
@@ -133,13 +151,16 @@ class Groups {
   struct Changes;
   struct Saved;
   [[nodiscard]] Tables make_tables() const;
+  // Returns the one table with all groups. The caller must hold the mutex.
+  StateTable& complete(const Select& select);
   [[nodiscard]] static std::string to_bytes(const Tables& tables, bool is_whole);
 
   std::shared_ptr<const Aggregation> aggregation_;
-  bool is_new_ = true;            // there was no snapshot
-  size_t moved_ = 0;              // rows of all snapshots
-  std::shared_ptr<Saved> saved_;  // what snapshots know; shared with those that are not written
-  Tables fresh_;                  // what has changed since
+  bool is_new_ = true;              // there was no snapshot
+  size_t moved_ = 0;                // rows of all snapshots
+  mutable size_t saved_bytes_ = 0;  // when bytes() last saw them
+  std::shared_ptr<Saved> saved_;    // what snapshots know; shared with those that are not written
+  Tables fresh_;                    // what has changed since
 };
 
 }  // namespace quorate::stream::kernel

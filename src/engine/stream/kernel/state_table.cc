@@ -199,6 +199,14 @@ void StateTable::open(size_t expected) {
   }
 }
 
+size_t StateTable::bytes() const {
+  size_t bytes = table_ ? table_->GetSizeInBytes() : 0;
+  for (const auto& rows : exported_) {
+    bytes += rows->SizeInBytes();
+  }
+  return bytes;
+}
+
 size_t StateTable::exported_rows() const {
   size_t count = 0;
   for (const auto& rows : exported_) {
@@ -253,25 +261,30 @@ void StateTable::merge_exported() {
 // Adds the states of these rows to those of the table.
 void StateTable::combine(const ColumnDataCollection& rows) {
   open(std::max<size_t>(rows.Count(), expected_));
+  for (DataChunk& chunk : rows.Chunks()) {
+    combine(chunk);
+  }
+}
+
+void StateTable::combine(DataChunk& rows) {
+  open(expected_);
   const duckdb::TupleDataLayout& layout = table_->GetLayout();
   const auto plan = plan_of(layout);
   DataChunk keys;
   keys.InitializeEmpty(keys_);
   Vector groups(duckdb::LogicalType::POINTER);
   duckdb::SelectionVector created(kBatchRowsMax);
-  for (DataChunk& chunk : rows.Chunks()) {
-    size_t column = 0;
-    for (; column < keys.ColumnCount(); ++column) {
-      keys.data[column].Reference(chunk.data[column]);
-    }
-    keys.SetCardinalityUnsafe(chunk.size());
-    table_->FindOrCreateGroups(keys, chunk.data[column], groups, created);
-    VectorOperations::AddInPlace(groups, static_cast<int64_t>(layout.GetAggrOffset()));
-    for (size_t i = 0; i < plan.state_layouts.size(); ++i) {
-      const duckdb::AggregateObject& function = layout.GetAggregates()[i];
-      combine_states(function, plan.state_layouts[i], chunk.data[++column], chunk.size(), groups);
-      VectorOperations::AddInPlace(groups, static_cast<int64_t>(function.payload_size));
-    }
+  size_t column = 0;
+  for (; column < keys.ColumnCount(); ++column) {
+    keys.data[column].Reference(rows.data[column]);
+  }
+  keys.SetCardinalityUnsafe(rows.size());
+  table_->FindOrCreateGroups(keys, rows.data[column], groups, created);
+  VectorOperations::AddInPlace(groups, static_cast<int64_t>(layout.GetAggrOffset()));
+  for (size_t i = 0; i < plan.state_layouts.size(); ++i) {
+    const duckdb::AggregateObject& function = layout.GetAggregates()[i];
+    combine_states(function, plan.state_layouts[i], rows.data[++column], rows.size(), groups);
+    VectorOperations::AddInPlace(groups, static_cast<int64_t>(function.payload_size));
   }
 }
 

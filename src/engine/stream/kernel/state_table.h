@@ -45,6 +45,8 @@ class StateTable {
   const Collections& parts();
   // Adds a copy of exported rows.
   void import(const duckdb::ColumnDataCollection& rows);
+  // The same, straight into the hash table.
+  void combine(duckdb::DataChunk& rows);
   // Adds a copy of the groups in some parts of the other.
   void merge(StateTable& other, size_t first, size_t end);
   // Takes all groups of the other, which is empty afterwards.
@@ -59,6 +61,7 @@ class StateTable {
   [[nodiscard]] size_t groups() const { return table_ ? table_->Count() : 0; }
   // The same, and what was exported: a key may be there many times.
   [[nodiscard]] size_t rows() const { return groups() + exported_rows(); }
+  [[nodiscard]] size_t bytes() const;
   [[nodiscard]] bool empty() const { return rows() == 0; }
 
  private:

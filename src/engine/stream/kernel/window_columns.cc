@@ -177,6 +177,15 @@ const duckdb::ColumnBinding* column_of(const duckdb::Expression& expression) {
              : nullptr;
 }
 
+bool begins_window(const duckdb::Expression& expression) {
+  bool found = false;
+  duckdb::ExpressionIterator::VisitExpression<duckdb::BoundFunctionExpression>(
+      expression, [&found](const duckdb::BoundFunctionExpression& call) {
+        found |= call_of(call, kBegin) || call_of(call, kBegins);
+      });
+  return found;
+}
+
 // The columns of the new window replace those of an earlier one, which would otherwise hide them.
 void create_macro(duckdb::Connection& connection, const WindowMacro& macro,
                   const std::string& name) {
@@ -214,16 +223,21 @@ std::optional<TimeColumn> WindowColumns::of(const duckdb::Expression& expression
     return of(*column);
   }
   if (const auto* call = call_of(expression, kBegin)) {
-    const auto time = of(*call->GetChildren()[0]);
-    if (time && time->kind == TimeColumn::Kind::kLater) {
-      return std::nullopt;  // an ordinary column: its groups are complete when the input ends
-    }
-    if (!time || time->kind != TimeColumn::Kind::kEvent) {
+    const auto time = of_column(*call->GetChildren()[0]);
+    if (!time || time->kind == TimeColumn::Kind::kKey) {
       throw duckdb::BinderException(
           "a window goes by the event time of its source: the column that the option watermark of "
           "its CREATE TABLE names");
     }
     const Time slide = constant_length(*call->GetChildren()[1]);
+    // The rows of an earlier window come just before time passes its end.
+    const bool is_in_time =
+        time->kind == TimeColumn::Kind::kEvent ||
+        (time->names_window() && !time->names_session() &&
+         (time->kind == TimeColumn::Kind::kEnd || (!time->is_sliding && slide % time->size == 0)));
+    if (!is_in_time) {
+      return std::nullopt;  // an ordinary column, whose groups are never known to be complete
+    }
     return TimeColumn{TimeColumn::Kind::kBegin, slide, slide,
                       column_of(*call->GetChildren()[0])->ToString()};
   }
@@ -242,14 +256,25 @@ std::optional<TimeColumn> WindowColumns::of(const duckdb::Expression& expression
     }
     if (pane) {
       pane->size = size;
+      pane->is_sliding = true;
     }
     return pane;
   }
   return std::nullopt;
 }
 
+std::optional<TimeColumn> WindowColumns::of_column(const duckdb::Expression& expression) const {
+  const auto* column = column_of(expression);
+  return column ? of(*column) : std::nullopt;
+}
+
+bool WindowColumns::is_event_time(const duckdb::ColumnBinding& column) const {
+  const auto time = of(column);
+  return time && time->kind == TimeColumn::Kind::kEvent;
+}
+
 bool WindowColumns::computes_with_pane(const duckdb::Expression& expression) const {
-  if (of(expression)) {
+  if (of(expression) && !call_of(expression, kBegin)) {
     return false;
   }
   bool found = false;
@@ -262,8 +287,7 @@ bool WindowColumns::computes_with_pane(const duckdb::Expression& expression) con
 }
 
 bool WindowColumns::names_window(const duckdb::Expression& expression) const {
-  const auto* column = column_of(expression);
-  const auto time = column ? of(*column) : std::nullopt;
+  const auto time = of_column(expression);
   return time && time->names_window();
 }
 
@@ -274,8 +298,7 @@ bool WindowColumns::close_together(
   bool has_begin = false;
   bool has_key = false;
   for (const auto& key : keys) {
-    const auto* column = column_of(*key);
-    const auto time = column ? of(*column) : std::nullopt;
+    const auto time = of_column(*key);
     if (!time || time->is_optional) {
       continue;
     }
@@ -290,14 +313,20 @@ bool WindowColumns::close_together(
 }
 
 bool WindowColumns::joins_by_window(const duckdb::LogicalComparisonJoin& join) const {
-  return std::any_of(join.conditions.begin(), join.conditions.end(), [&](const auto& condition) {
-    if (!condition.IsComparison() ||
-        condition.GetComparisonType() != duckdb::ExpressionType::COMPARE_EQUAL ||
-        !names_window(condition.GetLHS()) || !names_window(condition.GetRHS())) {
+  const auto compares_windows = [&](const duckdb::JoinCondition& condition) {
+    if (!condition.IsComparison() || !names_window(condition.GetLHS()) ||
+        !names_window(condition.GetRHS())) {
       return false;
     }
-    return of(condition.GetLHS())->kind == of(condition.GetRHS())->kind;
-  });
+    const TimeColumn left = *of(condition.GetLHS());
+    const TimeColumn right = *of(condition.GetRHS());
+    const duckdb::ExpressionType type = condition.GetComparisonType();
+    return left.kind == right.kind && (type == duckdb::ExpressionType::COMPARE_EQUAL ||
+                                       (type == duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM &&
+                                        !left.is_optional && !right.is_optional));
+  };
+  return is_null_safe(join) &&
+         std::any_of(join.conditions.begin(), join.conditions.end(), compares_windows);
 }
 
 // Marks the columns of a clause that are those of its input.
@@ -306,8 +335,7 @@ void WindowColumns::hand_on(
     const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& expressions) {
   const auto columns = clause.GetColumnBindings();
   for (size_t i = 0; i < expressions.size() && i < columns.size(); ++i) {
-    const auto* column = column_of(*expressions[i]);
-    if (const auto time = column ? of(*column) : std::nullopt) {
+    if (const auto time = of_column(*expressions[i])) {
       times_[columns[i]] = *time;
     }
   }
@@ -329,24 +357,34 @@ void WindowColumns::mark_optional(duckdb::LogicalComparisonJoin& join) {
   }
 }
 
-bool WindowColumns::are_apart(duckdb::LogicalOperator& clause) {
+bool WindowColumns::are_apart(duckdb::LogicalOperator& clause, const IsInput& is_input) {
+  if (is_input(clause)) {
+    return true;
+  }
   for (auto& child : clause.children) {
-    if (!are_apart(*child)) {
+    if (!are_apart(*child, is_input)) {
       return false;
     }
   }
   switch (clause.type) {
-    case duckdb::LogicalOperatorType::LOGICAL_CHUNK_GET:
     case duckdb::LogicalOperatorType::LOGICAL_FILTER:
     case duckdb::LogicalOperatorType::LOGICAL_UNNEST:
     case duckdb::LogicalOperatorType::LOGICAL_ORDER_BY: return true;
     case duckdb::LogicalOperatorType::LOGICAL_PROJECTION:
       hand_on(clause, clause.expressions);
-      return true;
+      // Only an operator begins another window.
+      return std::none_of(clause.expressions.begin(), clause.expressions.end(),
+                          [](const auto& one) { return begins_window(*one); });
     case duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY: {
       const auto& aggregate = clause.Cast<duckdb::LogicalAggregate>();
-      hand_on(clause, aggregate.groups);
-      return aggregate.grouping_sets.size() < 2 && close_together(aggregate.groups);
+      duckdb::vector<duckdb::unique_ptr<duckdb::Expression>> groups;
+      for (size_t i = 0; i < aggregate.groups.size(); ++i) {
+        groups.push_back(is_in_all_sets(aggregate, i)
+                             ? aggregate.groups[i]->Copy()
+                             : duckdb::make_uniq<duckdb::BoundConstantExpression>(duckdb::Value()));
+      }
+      hand_on(clause, groups);
+      return close_together(groups);
     }
     case duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN:
       mark_optional(clause.Cast<duckdb::LogicalComparisonJoin>());
@@ -361,6 +399,44 @@ bool WindowColumns::are_apart(duckdb::LogicalOperator& clause) {
           });
     default: return false;
   }
+}
+
+std::optional<Shift> shift_of(const duckdb::Expression& expression) {
+  if (const auto* column = column_of(expression)) {
+    return Shift{*column};
+  }
+  const auto* const sum = call_of(expression, "+");
+  const auto* const call = sum ? sum : call_of(expression, "-");
+  if (call == nullptr || call->GetChildren().size() != 2 ||
+      call->GetReturnType() != LogicalType::TIMESTAMP) {
+    return std::nullopt;
+  }
+  const duckdb::Expression& length = *call->GetChildren()[1];
+  auto shift = shift_of(*call->GetChildren()[0]);
+  if (!shift || length.GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT ||
+      length.GetReturnType() != LogicalType::INTERVAL) {
+    return std::nullopt;
+  }
+  const duckdb::Value& value = length.Cast<duckdb::BoundConstantExpression>().GetValue();
+  if (value.IsNull() || value.GetValue<interval_t>().months != 0) {
+    return std::nullopt;
+  }
+  shift->length += (sum ? 1 : -1) * duckdb::Interval::GetMicro(value.GetValue<interval_t>());
+  return shift;
+}
+
+bool is_null_safe(const duckdb::LogicalComparisonJoin& join) {
+  return join.join_type != duckdb::JoinType::MARK ||
+         std::all_of(join.conditions.begin(), join.conditions.end(), [](const auto& condition) {
+           return condition.IsComparison() && condition.GetComparisonType() ==
+                                                  duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM;
+         });
+}
+
+bool is_in_all_sets(const duckdb::LogicalAggregate& clause, size_t group) {
+  return std::all_of(
+      clause.grouping_sets.begin(), clause.grouping_sets.end(),
+      [group](const auto& set) { return set.contains(duckdb::ProjectionIndex(group)); });
 }
 
 void refuse_sessions(const duckdb::LogicalOperator& clause) {

@@ -3,6 +3,7 @@
 // event time.
 #pragma once
 
+#include <functional>
 #include <optional>
 #include <string>
 
@@ -26,6 +27,7 @@ struct TimeColumn {
   // end of the same window have the same text here.
   std::string window = {};
   bool is_optional = false;  // an outer join may have replaced it by NULL
+  bool is_sliding = false;   // windows overlap, so their begins are no multiples of the size
 
   [[nodiscard]] bool names_window() const { return kind == Kind::kBegin || kind == Kind::kEnd; }
   [[nodiscard]] bool names_pane() const { return names_window() && slide < size; }
@@ -41,6 +43,9 @@ class WindowColumns {
   // The time of a column that is handed on, or of a call of the functions below; throws for a
   // window over something else than the event time.
   [[nodiscard]] std::optional<TimeColumn> of(const duckdb::Expression& expression) const;
+  // None unless the expression is a column.
+  [[nodiscard]] std::optional<TimeColumn> of_column(const duckdb::Expression& expression) const;
+  [[nodiscard]] bool is_event_time(const duckdb::ColumnBinding& column) const;
   // True if the expression computes something with the name of a pane.
   [[nodiscard]] bool computes_with_pane(const duckdb::Expression& expression) const;
 
@@ -49,9 +54,10 @@ class WindowColumns {
       const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& keys) const;
   [[nodiscard]] bool joins_by_window(const duckdb::LogicalComparisonJoin& join) const;
 
-  // True if a clause, whose scans have the windows of `of`, gives the same for each window alone as
-  // for all of them together.
-  [[nodiscard]] bool are_apart(duckdb::LogicalOperator& clause);
+  // True if a clause gives the same for each window alone as for all of them together. Its inputs
+  // are those clauses below it for which `is_input` is true.
+  using IsInput = std::function<bool(const duckdb::LogicalOperator&)>;
+  [[nodiscard]] bool are_apart(duckdb::LogicalOperator& clause, const IsInput& is_input);
 
  private:
   [[nodiscard]] bool names_window(const duckdb::Expression& expression) const;
@@ -61,6 +67,17 @@ class WindowColumns {
 
   duckdb::column_binding_map_t<TimeColumn> times_;
 };
+
+// A column of timestamps plus a constant length.
+struct Shift {
+  duckdb::ColumnBinding column;
+  Time length = 0;
+};
+[[nodiscard]] std::optional<Shift> shift_of(const duckdb::Expression& expression);
+
+// False for `x IN (...)` as a value: a NULL in any row of the subquery affects its result.
+[[nodiscard]] bool is_null_safe(const duckdb::LogicalComparisonJoin& join);
+[[nodiscard]] bool is_in_all_sets(const duckdb::LogicalAggregate& clause, size_t group);
 
 // A call of session(): the time, the gap and the key.
 struct Session {

@@ -210,6 +210,14 @@ Status AggregateOperator::show(size_t, const ShowRows& visit) {
   return Status::success();
 }
 
+size_t AggregateOperator::bytes() const {
+  size_t bytes = 0;
+  for (auto pane = is_dividing() ? panes_.end() : panes_.begin(); pane != panes_.end(); ++pane) {
+    bytes += pane->second.bytes();
+  }
+  return bytes;
+}
+
 Result<SavedState> AggregateOperator::save(Scope scope) {
   if (gathering_) {
     RETURN_IF_ERROR(finish_gathered());

@@ -41,6 +41,7 @@ class AggregateOperator final : public Operator {
   [[nodiscard]] Result<std::string> join_pieces(const SavedState::Key& section,
                                                 const kernel::Pieces& pieces) const override;
   [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
+  [[nodiscard]] size_t bytes() const override;
   void clear() override {
     Operator::clear();
     closing_.reset();

@@ -6,9 +6,11 @@
 #include "base/codec.h"
 #include "engine/stream/operators/aggregate.h"
 #include "engine/stream/operators/join.h"
+#include "engine/stream/operators/ordered.h"
 #include "engine/stream/operators/query.h"
 #include "engine/stream/operators/session.h"
 #include "engine/stream/operators/simple.h"
+#include "engine/stream/operators/updating.h"
 
 namespace quorate::stream {
 namespace {
@@ -29,6 +31,13 @@ std::unique_ptr<Operator> make_operator(const kernel::Node& node) {
     case kernel::Node::Kind::kLookup: return std::make_unique<LookupOperator>(node.query);
     case kernel::Node::Kind::kQuery:
       return std::make_unique<QueryOperator>(node.query, node.windows);
+    case kernel::Node::Kind::kLimit: return std::make_unique<LimitOperator>(node);
+    case kernel::Node::Kind::kOver: return std::make_unique<OverOperator>(node);
+    case kernel::Node::Kind::kTotals: return std::make_unique<TotalsOperator>(node);
+    case kernel::Node::Kind::kPartitions: return std::make_unique<PartitionsOperator>(node);
+    case kernel::Node::Kind::kUpdatingJoin: return std::make_unique<UpdatingJoinOperator>(node);
+    case kernel::Node::Kind::kUpsert: return std::make_unique<UpsertOperator>(node);
+    case kernel::Node::Kind::kChanges: return std::make_unique<ChangesOperator>(node);
   }
   return nullptr;
 }
@@ -100,6 +109,10 @@ Graph::Graph(const kernel::Plan& plan, Operator& sink) {
     }
   }
   operators_.back()->connect(sink, 0);
+  last_ = operators_.size() - 1;
+  while (plan.nodes[last_].kind == kernel::Node::Kind::kMap) {
+    last_ = plan.nodes[last_].inputs[0];
+  }
 }
 
 Operator* Graph::source(const std::string& table) const {
@@ -129,6 +142,26 @@ Status Graph::settle() const {
     RETURN_IF_ERROR(one->measured([&one] { return one->settle(); }));
   }
   return Status::success();
+}
+
+Status Graph::update() const {
+  for (const auto& one : operators_) {
+    RETURN_IF_ERROR(one->measured([&one] { return one->update(); }));
+  }
+  return Status::success();
+}
+
+bool Graph::is_full() const {
+  return std::any_of(operators_.begin(), operators_.end(),
+                     [](const auto& one) { return one->is_full(); });
+}
+
+std::vector<size_t> Graph::bytes() const {
+  std::vector<size_t> bytes;
+  for (const auto& one : operators_) {
+    bytes.push_back(one->bytes());
+  }
+  return bytes;
 }
 
 Status Graph::end_inputs() const {

@@ -14,7 +14,7 @@ namespace quorate::stream {
 
 class Graph {
  public:
-  // The rows of the plan go to the sink, which must outlive the graph.
+  // The rows of the plan go to the sink, which must outlive the graph, as the plan must.
   Graph(const kernel::Plan& plan, Operator& sink);
 
   // The operator that takes the rows of a table; none if the plan does not read it.
@@ -29,6 +29,12 @@ class Graph {
   [[nodiscard]] bool delays_barrier() const;
   [[nodiscard]] Status catch_up() const;
   [[nodiscard]] Status settle() const;
+  [[nodiscard]] Status update() const;
+  [[nodiscard]] bool is_full() const;
+  // True if the query has given all its rows, because of a LIMIT.
+  [[nodiscard]] bool is_done() const { return operators_[last_]->is_done(); }
+  // The memory of each operator, by node.
+  [[nodiscard]] std::vector<size_t> bytes() const;
   // Tells all sources that no more rows come.
   [[nodiscard]] Status end_inputs() const;
 
@@ -52,6 +58,7 @@ class Graph {
  private:
   std::vector<std::unique_ptr<Operator>> operators_;  // by node
   std::map<std::string, Operator*> sources_;
+  size_t last_ = 0;  // the last operator that is no map
 };
 
 }  // namespace quorate::stream

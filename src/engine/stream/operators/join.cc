@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/codec.h"
+#include "engine/stream/kernel/input.h"
 
 namespace quorate::stream {
 namespace {
@@ -20,15 +21,42 @@ Status append(const kernel::Rows& rows, kernel::Rows& target) {
 
 }  // namespace
 
-Status JoinOperator::on_time(Time time) {
-  const auto begin = Clock::now();
-  const bool is_full = arrived_ >= std::max(kWaitingRowsMax, kept_[0].count() + kept_[1].count());
-  if (time != kernel::kEndOfTime && begin < next_ && !is_full) {
-    return Status::success();
+Status JoinOperator::push(size_t input, Batch& batch) {
+  arrived_ += batch.rows();
+  if (!node_.is_interval) {
+    return fresh_[input].push(batch);
   }
+  std::vector<uint32_t> rows;
+  const std::vector<Time> times = batch.times(windows_[input].column);
+  for (uint32_t row = 0; row < times.size(); ++row) {
+    if (times[row] >= now() || times[row] == kernel::kBeginOfTime) {
+      rows.push_back(row);
+    }
+  }
+  late_rows_ += node_.counts_late ? times.size() - rows.size() : 0;
+  Status status;
+  kernel::pick(batch, std::move(rows), [&](Batch& some) { status = fresh_[input].push(some); });
+  return status;
+}
+
+Status JoinOperator::on_time(Time time) {
+  const bool is_full = arrived_ >= std::max(kWaitingRowsMax, kept_[0].count() + kept_[1].count());
+  const bool is_idle = fresh_[0].count() + fresh_[1].count() == 0;
+  return time == kernel::kEndOfTime || is_full || is_idle || Clock::now() >= next_
+             ? join()
+             : Status::success();
+}
+
+Status JoinOperator::settle() {
+  RETURN_IF_ERROR(join());
+  return tell_time(done_to());
+}
+
+Status JoinOperator::join() {
+  const auto begin = Clock::now();
   arrived_ = 0;
-  joined_to_ = time;
-  RETURN_IF_ERROR(is_as_of_ ? join_as_of() : join());
+  joined_to_ = now();
+  RETURN_IF_ERROR(node_.left_waits ? join_passed() : join_fresh());
   RETURN_IF_ERROR(forget());
   const auto end = Clock::now();
   next_ = end + kRestPerJoin * (end - begin);
@@ -42,10 +70,7 @@ Status JoinOperator::run(const kernel::Rows& left, const kernel::Rows& right) {
   return query_->run({&left, &right}, [this](Batch& rows) { return emit(rows); });
 }
 
-Status JoinOperator::join() {
-  if (is_as_of_) {
-    return join_as_of();
-  }
+Status JoinOperator::join_fresh() {
   // New left rows with all right ones, then old left rows with new right ones.
   RETURN_IF_ERROR(append(fresh_[1], kept_[1]));
   RETURN_IF_ERROR(run(fresh_[0], kept_[1]));
@@ -59,11 +84,11 @@ Status JoinOperator::join() {
   return Status::success();
 }
 
-Status JoinOperator::join_as_of() {
+Status JoinOperator::join_passed() {
   RETURN_IF_ERROR(append(fresh_[1], kept_[1]));
   fresh_[1].clear();
   std::vector<kernel::Rows> ready = query_->make_inputs();
-  RETURN_IF_ERROR(take_before(now(), 0, fresh_[0], ready[0]));
+  RETURN_IF_ERROR(take_before(before(now(), node_.delay), 0, fresh_[0], ready[0]));
   return run(ready[0], kept_[1]);
 }
 
@@ -95,7 +120,7 @@ Status JoinOperator::forget() {
     std::vector<kernel::Rows> old = query_->make_inputs();
     forgotten_to_[side] = now() - keep;
     RETURN_IF_ERROR(take_before(forgotten_to_[side], side, kept_[side], old[side]));
-    RETURN_IF_ERROR(side == 1 && newest_ ? keep_newest(old[side]) : Status::success());
+    RETURN_IF_ERROR(side == 1 && node_.newest ? keep_newest(old[side]) : Status::success());
   }
   return Status::success();
 }
@@ -104,11 +129,11 @@ Status JoinOperator::keep_newest(const kernel::Rows& old) {
   if (old.count() == 0) {
     return Status::success();
   }
-  std::vector<kernel::Rows> keyed = newest_->make_inputs();
+  std::vector<kernel::Rows> keyed = node_.newest->make_inputs();
   RETURN_IF_ERROR(old.each([&](Batch& batch) {
-    return add_keys_->push(batch, [&](Batch& rows) { return keyed.front().push(rows); });
+    return node_.map->push(batch, [&](Batch& rows) { return keyed.front().push(rows); });
   }));
-  return newest_->run({&keyed.front()}, [this](Batch& rows) { return kept_[1].push(rows); });
+  return node_.newest->run({&keyed.front()}, [this](Batch& rows) { return kept_[1].push(rows); });
 }
 
 // The sections of rows that were joined have the time 0, and those of new rows 1.

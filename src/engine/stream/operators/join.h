@@ -15,24 +15,24 @@ namespace quorate::stream {
 // kept. Rows are gathered for a while, since each join reads all that is kept.
 class JoinOperator final : public Operator {
  public:
-  // A window names the column of the event time, if there is one (is_whole), and how long rows are
-  // kept. As of: a left row waits until time has passed it, so that all right rows before it are
-  // there; right rows meet nothing that came before.
+  // A window names the column of the event time, and how long rows are kept. If left rows wait
+  // until time has passed them, all their partners are there, and right rows meet nothing that came
+  // before. The node must outlive the operator.
   explicit JoinOperator(const kernel::Node& node)
       : Operator(2),
+        node_(node),
         query_(node.query),
         windows_(node.windows),
-        is_as_of_(node.is_as_of),
-        add_keys_(node.map),
-        newest_(node.newest),
         kept_(query_->make_inputs()),
         fresh_(query_->make_inputs()) {}
 
-  [[nodiscard]] Status push(size_t input, Batch& batch) override {
-    arrived_ += batch.rows();
-    return fresh_[input].push(batch);
+  [[nodiscard]] Status push(size_t input, Batch& batch) override;
+  [[nodiscard]] Status settle() override;
+  // Without event time, nothing else would make it join while the source has rows.
+  [[nodiscard]] Status update() override {
+    return now() == kernel::kBeginOfTime ? settle() : Status::success();
   }
-  [[nodiscard]] Status settle() override { return join(); }
+  [[nodiscard]] size_t bytes() const override { return bytes_of(kept_) + bytes_of(fresh_); }
   [[nodiscard]] Result<SavedState> save(Scope scope) override;
   [[nodiscard]] Status restore(const FoundState& state) override;
   [[nodiscard]] Result<std::string> join_pieces(const SavedState::Key& section,
@@ -53,9 +53,13 @@ class JoinOperator final : public Operator {
 
   [[nodiscard]] Status on_time(Time time) override;
   // A later join must not forget the partners of rows that still wait here.
-  [[nodiscard]] Time done_to() const override { return joined_to_; }
+  [[nodiscard]] Time done_to() const override { return before(joined_to_, node_.delay); }
+  [[nodiscard]] static Time before(Time time, Time length) {
+    return time == kernel::kBeginOfTime || time == kernel::kEndOfTime ? time : time - length;
+  }
   [[nodiscard]] Status join();
-  [[nodiscard]] Status join_as_of();
+  [[nodiscard]] Status join_fresh();
+  [[nodiscard]] Status join_passed();
   [[nodiscard]] Status run(const kernel::Rows& left, const kernel::Rows& right);
   // Moves the rows of this side that are older than `time`.
   [[nodiscard]] Status take_before(Time time, size_t side, kernel::Rows& rows,
@@ -64,20 +68,19 @@ class JoinOperator final : public Operator {
   // Puts the newest of these right rows of each key back.
   [[nodiscard]] Status keep_newest(const kernel::Rows& old);
 
+  const kernel::Node& node_;
   const std::shared_ptr<kernel::Query> query_;
   const std::vector<kernel::Window> windows_;
-  const bool is_as_of_;
-  const std::shared_ptr<kernel::Map> add_keys_;
-  const std::shared_ptr<kernel::Query> newest_;  // null: all old rows are forgotten
-  std::vector<kernel::Rows> kept_;               // by side
-  std::vector<kernel::Rows> fresh_;              // have met nothing yet
+  std::vector<kernel::Rows> kept_;   // by side
+  std::vector<kernel::Rows> fresh_;  // have met nothing yet
   std::vector<Time> forgotten_to_ = {kernel::kBeginOfTime, kernel::kBeginOfTime};
   Time joined_to_ = kernel::kBeginOfTime;
   Clock::time_point next_;
   size_t arrived_ = 0;  // rows since old ones were last looked for
 };
 
-// LookupOperator joins a stream with tables that do not change.
+// LookupOperator runs a clause that treats each row alone: a join with tables that do not change,
+// or unnest.
 class LookupOperator final : public Operator {
  public:
   explicit LookupOperator(std::shared_ptr<kernel::Query> query)

@@ -66,6 +66,14 @@ Status Operator::emit(Batch& batch) {
   return Status::success();
 }
 
+size_t bytes_of(const std::vector<kernel::Rows>& inputs) {
+  size_t bytes = 0;
+  for (const kernel::Rows& rows : inputs) {
+    bytes += rows.bytes();
+  }
+  return bytes;
+}
+
 Result<std::string> join_rows(const kernel::Query& query, size_t input,
                               const kernel::Pieces& pieces) {
   std::vector<kernel::Rows> rows = query.make_inputs();

@@ -74,6 +74,15 @@ class Operator {
   // No row is there to be read: what was put off to do more at once is done now.
   [[nodiscard]] virtual Status settle() { return Status::success(); }
 
+  // The job wants a result that updates to be current now (rounds.h).
+  [[nodiscard]] virtual Status update() { return Status::success(); }
+  // True if so many rows wait for that call that it should not be put off.
+  [[nodiscard]] virtual bool is_full() const { return false; }
+  // True if it will give no more rows, whatever comes.
+  [[nodiscard]] virtual bool is_done() const { return false; }
+  // The memory that its state needs, roughly.
+  [[nodiscard]] virtual size_t bytes() const { return 0; }
+
   // Returns what the operator keeps, without its time. The scope is that of the sections.
   [[nodiscard]] virtual Result<SavedState> save(Scope) { return SavedState(); }
   // Adds what save() wrote. Only an operator whose save() gives something gets it.
@@ -132,6 +141,8 @@ class Operator {
   Work work_;
   std::vector<std::pair<Operator*, size_t>> next_;
 };
+
+[[nodiscard]] size_t bytes_of(const std::vector<kernel::Rows>& inputs);
 
 // Operator::join_pieces() of those that keep the rows of a query, by input.
 [[nodiscard]] Result<std::string> join_rows(const kernel::Query& query, size_t input,

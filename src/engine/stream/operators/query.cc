@@ -48,6 +48,14 @@ Status QueryOperator::on_time(Time time) {
   return Status::success();
 }
 
+size_t QueryOperator::bytes() const {
+  size_t bytes = 0;
+  for (const auto& [begin, inputs] : open_) {
+    bytes += bytes_of(inputs);
+  }
+  return bytes;
+}
+
 Result<SavedState> QueryOperator::save(Scope scope) {
   SavedState state;
   for (auto& [begin, inputs] : open_) {

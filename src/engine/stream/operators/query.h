@@ -30,6 +30,7 @@ class QueryOperator final : public Operator {
     }
     return Status::success();
   }
+  [[nodiscard]] size_t bytes() const override;
   void clear() override {
     Operator::clear();
     open_.clear();

@@ -34,6 +34,7 @@ class SessionOperator final : public Operator {
   [[nodiscard]] Status show(size_t, const ShowRows& visit) override {
     return rows_.front().each(visit);
   }
+  [[nodiscard]] size_t bytes() const override { return bytes_of(rows_); }
   void clear() override {
     Operator::clear();
     rows_.front().clear();

@@ -181,14 +181,9 @@ Result<std::unique_ptr<Sink>> open_keys(Client& client, const Fence& fence, kern
     return Status(Code::kInvalidArgument,
                   "table " + table.name + ": the option ttl must be a number of seconds");
   }
-  std::string key = option(table, "key");
-  if (key.empty()) {
-    key = literal(table.name + ":") + " || " + stream::quoted(columns.front().name);
-  }
-  const std::string value = option(table, "value");
-  auto encode = engine.compile(columns, "SELECT (" + key + ")::VARCHAR, '=' || (" +
-                                            (value.empty() ? json_expression(columns) : value) +
-                                            ")::VARCHAR FROM edge");
+  auto encode =
+      engine.compile(columns, "SELECT (" + key_expression(table) + ")::VARCHAR, '=' || (" +
+                                  value_expression(table, columns) + ")::VARCHAR FROM edge");
   RETURN_IF_ERROR(encode);
   return std::unique_ptr<Sink>(std::make_unique<KeySink>(
       client, fence, table.name, std::move(*encode), Duration::seconds(seconds)));

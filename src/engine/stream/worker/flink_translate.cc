@@ -80,6 +80,12 @@ class Query {
     if (word.is("::") && at + 1 < words.size()) {
       return cast(words, at, result);
     }
+    if (word.is("DISTINCT") && at + 1 < words.size() && words[at + 1].is("ON")) {
+      return no_counterpart("DISTINCT ON");
+    }
+    if (is_call && word.is("unnest")) {
+      return no_counterpart("unnest, because this runner has no columns with lists");
+    }
     for (const std::string_view name : {"QUALIFY", "ASOF"}) {
       if (word.is(name)) {
         return no_counterpart(std::string(name));
@@ -263,6 +269,9 @@ Result<Options> options_of(const kernel::Table& table) {
   if (const std::string unit = option(table, "timestamps"); !unit.empty() && unit != "text") {
     return no_counterpart("the option timestamps");
   }
+  if (table.state_ttl > 0) {
+    return no_counterpart("the option state_ttl, which goes by event time");
+  }
   Result<Options> options = Options();
   if (connector == "kafka") {
     options = kafka_options(table);
@@ -329,6 +338,11 @@ Result<std::vector<std::string>> translate(const std::vector<kernel::Statement>&
     } else if (statement.target.empty()) {
       return Status(Code::kInvalidArgument,
                     "a job in Flink has no standard output: use INSERT INTO a table");
+    } else if (statement.plan.is_updating()) {
+      return Status(Code::kInvalidArgument,
+                    statement.place +
+                        ": the rows of this query change, and the runner for Flink "
+                        "writes only final ones. Group by a window, or use a worker");
     } else {
       queries += *text + ";\n";
     }

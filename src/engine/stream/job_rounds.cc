@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: Apache-2.0
+// What a job does now and then between two batches: the rounds of results that update
+// (operators/rounds.h), and the check of its memory.
+#include <algorithm>
+
+#include "engine/stream/job.h"
+
+namespace quorate::stream {
+namespace {
+
+// Rounds follow each other like this while the source has rows all the time. With checkpoints, rows
+// leave only with those, and each has a round before it.
+constexpr auto kUpdatePause = std::chrono::milliseconds(100);
+constexpr auto kUpdatePauseWithCheckpoints = std::chrono::seconds(1);
+// A slow round makes the next one wait, so that it has more rows for its cost.
+constexpr int kRestPerUpdate = 2;
+constexpr auto kMemoryPause = std::chrono::milliseconds(50);
+
+std::string_view advice_for(const kernel::Node& node) {
+  switch (node.kind) {
+    case kernel::Node::Kind::kJoin:
+      return node.is_interval ? "Join rows that are closer in time"
+                              : "Join rows that are close in time with BETWEEN, or give its tables "
+                                "the option keep";
+    case kernel::Node::Kind::kSession: return "Use a shorter gap";
+    case kernel::Node::Kind::kAggregate:
+    case kernel::Node::Kind::kQuery: return "Use shorter windows, or fewer groups";
+    default: return "Let idle keys expire with the option state_ttl of its tables";
+  }
+}
+
+std::string megabytes(uint64_t bytes) { return std::to_string(bytes / 1'000'000) + " MB"; }
+
+}  // namespace
+
+Status Job::update(bool is_seen) {
+  RETURN_IF_ERROR(check_memory());
+  const auto begin = std::chrono::steady_clock::now();
+  const auto rest = begin - updated_;
+  const bool is_full = std::any_of(running_.begin(), running_.end(),
+                                   [](const Running& one) { return one.graph->is_full(); });
+  const bool has_rested = rest >= kRestPerUpdate * update_took_;
+  const bool is_due = rest >= (barriers_ ? kUpdatePauseWithCheckpoints : kUpdatePause);
+  // Without checkpoints, the job is about to wait for rows, perhaps for ever.
+  if (!is_full && !(is_seen && !barriers_) && !(has_rested && (is_seen || is_due))) {
+    return Status::success();
+  }
+  for (const Running& one : running_) {
+    RETURN_IF_ERROR(one.at(one.graph->update()));
+  }
+  updated_ = std::chrono::steady_clock::now();
+  update_took_ = updated_ - begin;
+  return Status::success();
+}
+
+bool Job::is_done() const {
+  return std::all_of(running_.begin(), running_.end(), [](const Running& one) {
+    return one.graph->is_done() || !one.graph->has_source();
+  });
+}
+
+// DuckDB counts only a part of the state, and moves some of it to disk instead of failing.
+Status Job::check_memory() {
+  const auto now = std::chrono::steady_clock::now();
+  if (now - memory_checked_ < kMemoryPause) {
+    return Status::success();
+  }
+  memory_checked_ = now;
+  uint64_t all = 0;
+  for (const Running& one : running_) {
+    for (const size_t bytes : one.graph->bytes()) {
+      all += bytes;
+    }
+  }
+  return all > engine_->memory_limit()
+             ? Status(Code::kResourceExhausted, std::string(kernel::kNoMemory))
+             : Status::success();
+}
+
+Status Job::blame_memory(const Status& status) const {
+  if (status.code() != Code::kResourceExhausted) {
+    return status;
+  }
+  const Running* query = nullptr;
+  const kernel::Node* node = nullptr;
+  size_t most = 0;
+  for (const Running& one : running_) {
+    const std::vector<size_t> bytes = one.graph->bytes();
+    if (const auto largest = std::max_element(bytes.begin(), bytes.end()); *largest > most) {
+      most = *largest;
+      query = &one;
+      node = &one.plan->nodes[static_cast<size_t>(largest - bytes.begin())];
+    }
+  }
+  if (query == nullptr || status.message().find(kernel::kNoMemory) == std::string::npos) {
+    return status;
+  }
+  return query->at(Status(Code::kResourceExhausted,
+                          std::string(kernel::kNoMemory) + " of " +
+                              megabytes(engine_->memory_limit()) + ". The step '" +
+                              shortened(node->text.substr(0, node->text.find('\n'))) +
+                              "' keeps the most, " + megabytes(most) + ". " +
+                              std::string(advice_for(*node)) + ", or raise the limit"));
+}
+
+}  // namespace quorate::stream

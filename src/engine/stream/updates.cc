@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "engine/stream/updates.h"
+
+#include <algorithm>
+#include <optional>
+#include <set>
+
+#include "engine/stream/edges/names.h"
+#include "engine/stream/edges/options.h"
+#include "engine/stream/edges/sink.h"
+
+namespace quorate::stream {
+namespace {
+
+// The numbers of the columns that are the key; none if it is another expression.
+std::vector<size_t> key_columns(const kernel::Table& table) {
+  std::vector<std::string> names = table.key;
+  if (const std::string key = option(table, "key"); !key.empty()) {
+    names = {key};
+  } else if (names.empty()) {
+    names = {table.columns.front().name};
+  }
+  std::vector<size_t> columns;
+  for (size_t i = 0; i < table.columns.size(); ++i) {
+    if (std::count(names.begin(), names.end(), table.columns[i].name) > 0) {
+      columns.push_back(i);
+    }
+  }
+  return columns;
+}
+
+// The column of the last node before the maps that this one of the result is.
+std::optional<size_t> column_before_maps(const kernel::Plan& plan, size_t column, size_t& node) {
+  std::optional<size_t> found = column;
+  for (node = plan.nodes.back().inputs[0]; plan.nodes[node].kind == kernel::Node::Kind::kMap;
+       node = plan.nodes[node].inputs[0]) {
+    found = found ? plan.nodes[node].map->handed_on(*found) : std::nullopt;
+  }
+  return found;
+}
+
+}  // namespace
+
+Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kernel::Plan& plan) {
+  const auto fail = [&target](const std::string& text) {
+    return Status(Code::kInvalidArgument, "table " + target.name + ": " + text);
+  };
+  const std::string key = key_expression(target);
+  if (key.empty()) {
+    return option(target, "value").empty()
+               ? Status::success()
+               : fail("the rows of this query change, so the option value needs a key");
+  }
+  size_t node = 0;
+  const std::vector<size_t> columns = key_columns(target);
+  std::set<size_t> groups;
+  for (const size_t column : columns) {
+    groups.insert(column_before_maps(plan, column, node).value_or(SIZE_MAX));
+  }
+  kernel::Node& totals = plan.nodes[node];
+  if (totals.kind == kernel::Node::Kind::kTotals && !totals.is_one_group &&
+      *groups.rbegin() < totals.keys.size()) {
+    if (groups.size() < totals.keys.size()) {
+      return fail(
+          "its key must have all columns of GROUP BY. Declare them as its PRIMARY KEY, or select "
+          "the others with any_value()");
+    }
+    if (columns.size() == 1) {  // each group has a key of its own, so nothing needs to check that
+      totals.gives_upserts = true;
+      plan.nodes.pop_back();
+      return Status::success();
+    }
+  }
+  auto chain = engine.compile(target.columns, "SELECT (" + key + ")::VARCHAR FROM edge");
+  RETURN_IF_ERROR(chain);
+  plan.nodes.back().sink_key = std::move(*chain);
+  plan.nodes.back().text += " by " + key;
+  return Status::success();
+}
+
+}  // namespace quorate::stream
