@@ -112,8 +112,9 @@ class RandomQuery:
             self.script = self.script.replace("events_", "kept_")
 
     def query(self, last):
-        table = (f"CREATE TABLE {self.name} ({listed(f'{one} BIGINT' for one in [*'kv', *last.times])}"
-                 f") WITH (connector = 'file', path = '{self.name}');\n")
+        types = listed(f"{one} BIGINT" for one in [*"kv", *last.times])
+        table = (f"CREATE TABLE {self.name} ({types}) "
+                 f"WITH (connector = 'file', path = '{self.name}');\n")
         insert = f"INSERT INTO {self.name} "
         if self.chance.random() < 0.3:
             head = "".join(f"CREATE VIEW {name} AS {text};\n" for name, text in self.steps) + insert
@@ -331,7 +332,8 @@ class RandomQuery:
         if self.chance.random() < 0.3:
             times = step.times
             text = (f"SELECT {listed('kv', times)} FROM {step.name} x WHERE "
-                    f"{self.chance.choice(['', 'NOT'])} EXISTS (SELECT 1 FROM {other} y WHERE {near})")
+                    f"{self.chance.choice(['', 'NOT'])} EXISTS "
+                    f"(SELECT 1 FROM {other} y WHERE {near})")
         else:
             text += f"{self.chance.choice(['', 'LEFT', 'RIGHT', 'FULL'])} JOIN {other} y ON {near}"
         self.may_forget = False

@@ -7,9 +7,9 @@ SLIDING = "hop(orders, t, INTERVAL 20 SECOND, INTERVAL 1 MINUTE)"
 
 
 def sessions(key, condition="true"):
-    numbered = (f"SELECT *, sum(is_first) OVER (PARTITION BY who ORDER BY t) AS number FROM (SELECT "
-                f"{key} AS who, t, coalesce(t - lag(t) OVER (PARTITION BY {key} ORDER BY t) > "
-                f"INTERVAL 4 SECOND, true)::INT AS is_first FROM orders WHERE {condition})")
+    numbered = ("SELECT *, sum(is_first) OVER (PARTITION BY who ORDER BY t) AS number FROM "
+                f"(SELECT {key} AS who, t, coalesce(t - lag(t) OVER (PARTITION BY {key} ORDER BY t)"
+                f" > INTERVAL 4 SECOND, true)::INT AS is_first FROM orders WHERE {condition})")
     return (f"WITH chosen AS (SELECT {key} AS who, t FROM orders WHERE {condition}) "
             "SELECT who, window_start, window_end, count(*) "
             "FROM session(chosen, t, INTERVAL 4 SECOND, who) GROUP BY ALL",
@@ -46,13 +46,15 @@ COOKBOOK = {
         f"{MINUTE} GROUP BY ALL) SELECT window_end, sum(total) // sum(n) "
         "FROM tumble(small, began, INTERVAL 2 MINUTE) GROUP BY ALL",
     "pattern of rows": None,
-    "view over a changing table": "SELECT city, sum(age) FROM customers WHERE age > 25 GROUP BY city",
+    "view over a changing table":
+        "SELECT city, sum(age) FROM customers WHERE age > 25 GROUP BY city",
     "sliding average":
         f"SELECT window_start, window_end, item, round(avg(amount), 2) FROM {SLIDING} GROUP BY ALL",
     "top n of each window":
         f"FROM (SELECT window_end, item, sum(amount) AS total FROM {MINUTE} GROUP BY ALL) "
         "QUALIFY row_number() OVER (PARTITION BY window_end ORDER BY total DESC, item) <= 3",
-    "trend": "SELECT id, sign(amount - lag(amount) OVER (PARTITION BY item ORDER BY t)) FROM orders",
+    "trend":
+        "SELECT id, sign(amount - lag(amount) OVER (PARTITION BY item ORDER BY t)) FROM orders",
     "copy with a pattern": "SELECT id, note FROM orders WHERE note SIMILAR TO 'web.*[0-4]'",
     "filter by a list": "SELECT id FROM orders WHERE item IN ('tea', 'jam')",
     "running count":
@@ -81,7 +83,8 @@ COOKBOOK = {
         "row_number() OVER (PARTITION BY customer ORDER BY t DESC) = 1) GROUP BY ALL) "
         "SELECT item, size, n FROM (SELECT DISTINCT item FROM counts) items, LATERAL (SELECT size, "
         "n FROM counts WHERE item = items.item ORDER BY n DESC, size LIMIT 2)",
-    "dates": "SELECT id, strftime(t, '%Y%W'), day(t) FROM orders WHERE date_diff('day', t, now()) > 30",
+    "dates":
+        "SELECT id, strftime(t, '%Y%W'), day(t) FROM orders WHERE date_diff('day', t, now()) > 30",
     "union": "SELECT id, item FROM orders UNION ALL SELECT id, '' FROM payments",
     "late rows apart": ("SELECT id FROM events_late", "SELECT -1"),
     "elements of a list":
@@ -97,7 +100,8 @@ ARROYO = {
     "totals": "SELECT min(amount), max(amount), sum(amount), count(*), avg(amount) FROM orders",
     "cast to the sink": "SELECT t::VARCHAR, customer::VARCHAR FROM orders",
     "groups of a changing table":
-        "SELECT 'in ' || city, count(*), count(DISTINCT age), sum(age + 1) FROM customers GROUP BY 1",
+        "SELECT 'in ' || city, count(*), count(DISTINCT age), sum(age + 1) "
+        "FROM customers GROUP BY 1",
     "stream as a change log": "SELECT id FROM orders",
     "copy of a changing table": "FROM customers",
     "function of a column": "SELECT with_tax(with_tax(id)) FROM orders",
@@ -112,7 +116,8 @@ ARROYO = {
     "fields of JSON": "SELECT to_json({a: id}) -> 'a', to_json({a: id}) ->> 'none' FROM orders",
     "table between two queries":
         "CREATE VIEW between_ AS SELECT item, id AS other FROM orders; SELECT other FROM between_",
-    "long window": "SELECT window_start, count(*) FROM tumble(orders, t, INTERVAL 30 DAY) GROUP BY 1",
+    "long window":
+        "SELECT window_start, count(*) FROM tumble(orders, t, INTERVAL 30 DAY) GROUP BY 1",
     "best of each sliding window":
         f"FROM (SELECT window_end, customer, count(*) AS n FROM {SLIDING} GROUP BY ALL) "
         "QUALIFY row_number() OVER (PARTITION BY window_end ORDER BY n DESC, customer) = 1",
@@ -133,7 +138,8 @@ ARROYO = {
     "two filters into one sink":
         "SELECT id FROM orders WHERE customer = 1 UNION ALL SELECT id FROM orders WHERE id = 2",
     "view with a window":
-        f"CREATE VIEW counted AS SELECT window_end, count(*) FROM {MINUTE} GROUP BY ALL; FROM counted",
+        f"CREATE VIEW counted AS SELECT window_end, count(*) FROM {MINUTE} GROUP BY ALL; "
+        "FROM counted",
     "aggregate of one's own":
         f"SELECT window_end, list_median(list(amount)), max(amount * id) FROM {MINUTE} GROUP BY ALL",
     "union with labels": "SELECT id, 'order' FROM orders UNION ALL SELECT id, 'paid' FROM payments",

@@ -177,7 +177,7 @@ def test_errors_name_the_place(tmp_path):
 
 def test_the_guide_shows_what_happens(tmp_path):
     page = (ROOT / "docs/guide/streams.md").read_text()
-    examples = re.findall(r"^```\n(.*?)^```\n```json\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
+    examples = re.findall(r"^```\n((?:(?!^```).)*)^```\n```json\n(.*?)^```", page, re.M | re.S)
     assert len(examples) >= 5
     (tmp_path / "quorate").symlink_to(BINARY)
     path = f"{tmp_path}:{os.environ['PATH']}"

@@ -111,6 +111,12 @@ QUERIES = {
         SESSIONS + "SELECT count(*) FROM s GROUP BY window_start, k", True, [(1,), (19,)]),
     "partition of sessions by their begin": (
         SESSIONS + "SELECT count(*) OVER (PARTITION BY window_start) FROM s", False, [(20,)] * 20),
+    "intersection with a collation": (
+        "SELECT lower(x) FROM (SELECT ('A' || n) COLLATE NOCASE AS x FROM a WHERE n < 2 "
+        "INTERSECT SELECT 'a' || n FROM a)", False, [("a0",), ("a1",)]),
+    "subquery over a stream for each fixed row": (
+        "SELECT k, c FROM range(3) r(k), LATERAL (SELECT count(*) AS c FROM a WHERE n < k)",
+        False, [(0, 0), (1, 1), (2, 2)]),
     "window before a session": (
         BIG + "SELECT count(*), count(window_end) FROM session(c, t, INTERVAL 2 SECOND, n < 12) "
         "GROUP BY big", False, [(10, 10), (10, 10)]),

@@ -89,7 +89,8 @@ def check_job(directory, seed):
 def test_random_queries_are_right_or_refused(tmp_path, rounds):
     first = random.randrange(1 << 32)
     jobs = rounds(200, quick=len(MODES))
-    accepted = sum(len(check_job(tmp_path / str(seed), seed)) for seed in range(first, first + jobs))
+    seeds = range(first, first + jobs)
+    accepted = sum(len(check_job(tmp_path / str(seed), seed)) for seed in seeds)
     assert accepted > 0.8 * jobs * QUERIES_PER_JOB
 
 

@@ -106,7 +106,7 @@ def test_recipes_are_live_and_right(tmp_path):
             subprocess.Popen([ENGINE, "run", "live.sql"], cwd=tmp_path, stdin=subprocess.PIPE,
                              text=True) as job:
         try:
-            arrivals.write(lines_of({"id": one["id"]} for one in events if one.get("kind") == "order"))
+            arrivals.write(lines_of(one for one in events if one.get("kind") == "order"))
             arrivals.flush()
             job.stdin.write(lines_of(events))
             job.stdin.flush()

@@ -52,7 +52,8 @@ def test_a_table_with_a_key_gets_upserts_and_deletions(tmp_path):
     with conversation(tmp_path, ORDERS.format("") + """
             CREATE TABLE small (who VARCHAR PRIMARY KEY, n BIGINT)
               WITH (connector = 'stdout', format = 'csv');
-            INSERT INTO small SELECT who, sum(n) FROM orders GROUP BY who HAVING sum(n) < 9""") as send:
+            INSERT INTO small SELECT who, sum(n) FROM orders GROUP BY who
+              HAVING sum(n) < 9""") as send:
         assert send(2, ("a", 1)) == ["who,n,_deleted", "a,1,false"]
         assert send(1, ("a", 5)) == ["a,6,false"]
         assert send(1, ("a", 5)) == ["a,6,true"]
@@ -154,15 +155,15 @@ def test_state_that_expires_stays_within_a_small_limit(tmp_path):
 
 def test_the_guide_says_what_becomes_of_each_form(tmp_path):
     page = (pathlib.Path(__file__).resolve().parent.parent / "docs/guide/streams.md").read_text()
-    forms = re.findall(r"^\| .* \| `(.*)` \| (\w+) \|$", page[page.index("| form |"):], re.MULTILINE)
+    forms = re.findall(r"^\| .* \| `(.*)` \| (\w+) \|$", page[page.index("| form |"):], re.M)
     assert len(forms) > 30
     script = "CREATE TABLE countries AS SELECT 'se' AS country;" + "".join(
         f"CREATE TABLE {name} (id BIGINT, amount BIGINT, country VARCHAR, tags VARCHAR[], "
         f"t TIMESTAMP) WITH (connector = 'kafka', brokers = 'none', watermark = 't');"
         for name in ("orders", "payments")) + "".join(f"{query};" for query, _ in forms)
-    plans = re.split(r"^query\n", engine(tmp_path, script, "explain").stdout, flags=re.MULTILINE)[1:]
+    plans = re.split(r"^query\n", engine(tmp_path, script, "explain").stdout, flags=re.M)[1:]
     refused = re.findall(r"^query (\d+): it gives rows only when the input ends: \w",
-                         engine(tmp_path, script, "validate").stderr, re.MULTILINE)
+                         engine(tmp_path, script, "validate").stderr, re.M)
     found = ["refused" if str(number) in refused else
              "updating" if "(its rows update)" in plan else "live"
              for number, plan in enumerate(plans, 1)]
@@ -198,7 +199,7 @@ def test_keys_have_the_running_totals_whichever_worker_is_killed(tmp_path, direc
         workers.start()
         submit(cluster, tmp_path, "totals", script)
         for attempt in range(1, 1 + rounds(15, quick=2)):
-            wait_until(lambda attempt=attempt: status(cluster, "totals").get("attempt", 0) >= attempt)
+            wait_until(lambda least=attempt: status(cluster, "totals").get("attempt", 0) >= least)
             order()
             wait_until(is_right)
             order()

@@ -20,9 +20,6 @@ Status push_part(Batch& rows, size_t begin, size_t end, const std::function<Stat
   return status;
 }
 
-// Division rounds towards zero, which is upwards for times before 1970.
-Time grain_of(Time time, Time grain) { return time / grain - (time % grain < 0 ? 1 : 0); }
-
 }  // namespace
 
 Status Feed::push_to(const std::vector<Target>& targets, Batch& rows) {

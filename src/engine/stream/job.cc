@@ -26,7 +26,7 @@ constexpr int kRestPerCatchUp = 4;
 std::string waits_for(const kernel::Node& node) {
   const bool gathers =
       node.kind == kernel::Node::Kind::kAggregate || node.kind == kernel::Node::Kind::kQuery;
-  if (!gathers || node.windows.empty()) {
+  if (!gathers || node.inputs.empty()) {
     return {};
   }
   const kernel::Window& window = node.windows.front();
@@ -359,9 +359,7 @@ Status Job::run() {
     RETURN_IF_ERROR(restore(*checkpoint));
   }
   for (const Running& query : running_) {
-    if (!query.graph->has_source()) {  // nothing happens if it has ended before the checkpoint
-      RETURN_IF_ERROR(query.at(query.graph->end_inputs()));
-    }
+    RETURN_IF_ERROR(query.at(query.graph->begin()));
   }
   return blame_memory(parts_ > 1 ? read_in_parts() : read_all());
 }
@@ -501,7 +499,7 @@ std::vector<std::string> Job::objections() const {
     }
     const std::string query = "query " + std::to_string(++number) + ": ";
     for (const kernel::Node& node : statement.plan.nodes) {
-      if (waits_for_end(node) && !node.inputs.empty()) {
+      if (waits_for_end(node)) {
         objections.push_back(query +
                              "it gives rows only when the input ends: " + statement.plan.obstacle);
         break;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// What a job does now and then between two batches: the rounds of results that update
-// (operators/rounds.h), and the check of its memory.
+// The work of a job between two batches: the rounds of results that update (operators/rounds.h),
+// and the check of its memory.
 #include <algorithm>
 
 #include "engine/stream/job.h"

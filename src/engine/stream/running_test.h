@@ -32,10 +32,12 @@ inline std::string bid(int auction, int price, int second) {
 // One copy of a running query; copies of the same one can exchange their state.
 class Running {
  public:
-  explicit Running(std::string_view query) {
+  // `is_live`: the query does not wait for the end of its input, so its rows may update.
+  explicit Running(std::string_view query, bool is_live = false) {
     auto engine = kernel::Engine::open();
     EXPECT_TRUE(engine.ok());
     engine_ = std::move(*engine);
+    engine_->know_ends([is_live](const kernel::Table&) { return !is_live; });
     auto statements = engine_->read("test.sql", std::string(kBid) + std::string(query));
     if (!statements.ok()) {
       ADD_FAILURE() << statements.status().message();

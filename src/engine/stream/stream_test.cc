@@ -379,6 +379,38 @@ TEST(State, what_is_saved_goes_by_what_has_changed) {
   }
 }
 
+// Applies a change log to sorted rows.
+void apply_changes(const std::vector<std::string>& changes, std::vector<std::string>& rows) {
+  for (const std::string& line : changes) {
+    const size_t mark = line.find(",\"_deleted\"");
+    if (mark == std::string::npos) {
+      rows.push_back(line);
+    } else {
+      EXPECT_EQ(std::erase(rows, line.substr(0, mark) + "}"), 1u) << line;
+    }
+  }
+  std::sort(rows.begin(), rows.end());
+}
+
+// The query updates its result, and goes on in another process while some rows wait.
+std::vector<std::string> updated_rows(const std::string& text,
+                                      const std::vector<std::string>& lines) {
+  Running before(text, true);
+  before.push({lines.begin(), lines.begin() + 1000});
+  const auto whole = before.graph().save(Scope::kAll);
+  EXPECT_TRUE(before.graph().update().ok());
+  before.push({lines.begin() + 1000, lines.begin() + 2000});
+  const auto changes = before.graph().save(Scope::kChanges);
+  const auto joined = before.graph().join_states({*whole, *changes});
+  Running after(text, true);
+  EXPECT_TRUE(after.graph().restore({*joined}).ok());
+  after.push({lines.begin() + 2000, lines.end()});
+  std::vector<std::string> rows = before.output();
+  EXPECT_FALSE(rows.empty());
+  apply_changes(after.finish(), rows);
+  return rows;
+}
+
 // Half of the rows go to one copy of the query and half to another; a third gets the state of both.
 void expect_survives(const std::string& aggregates, bool in_groups) {
   std::vector<std::string> lines;
@@ -405,6 +437,7 @@ void expect_survives(const std::string& aggregates, bool in_groups) {
   const auto expected = whole.finish();
   EXPECT_EQ(expected.size(), 97u);
   EXPECT_EQ(merged.finish(), expected);
+  EXPECT_EQ(updated_rows(query, lines), expected);
   EXPECT_FALSE(
       merged.graph().restore({std::string_view(*first).substr(0, first->size() / 2)}).ok());
 }

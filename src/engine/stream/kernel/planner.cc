@@ -169,7 +169,17 @@ std::optional<Planner::Flow> Planner::choose(LogicalOperator& clause) {
     return flow;
   }
   flow = make_waiting(clause);
-  return flow || !is_live(clause) ? flow : update(clause);
+  if (flow || !is_live(clause)) {
+    return flow;
+  }
+  // A fixed table that no lookup can read is a stream which ends at once.
+  for (LogicalOperator* const input : inputs_of(clause)) {
+    if (!flows_.contains(input)) {
+      flows_[input] = close(*input);
+    }
+  }
+  flow = clause.type == LogicalOperatorType::LOGICAL_UNION ? make(clause) : std::nullopt;
+  return flow ? flow : update(clause);
 }
 
 std::optional<Planner::Flow> Planner::make(LogicalOperator& clause) {

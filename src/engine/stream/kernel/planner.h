@@ -177,6 +177,8 @@ class Planner {
   void add_keyed_input(duckdb::LogicalOperator& clause, const Expressions& keys, Node& node);
   Flow add_rounds(Node node, Flow result, duckdb::LogicalOperator& clause);
   [[nodiscard]] duckdb::unique_ptr<duckdb::Expression> hash_of(Expressions values) const;
+  [[nodiscard]] Expressions keys_of_set(const duckdb::LogicalOperator& set,
+                                        duckdb::LogicalOperator& input) const;
   [[nodiscard]] Time ttl_of(size_t node) const;
   [[nodiscard]] std::optional<int64_t> rank_limit(duckdb::LogicalOperator& clause) const;
   [[nodiscard]] std::optional<duckdb::ColumnBinding> time_order(

@@ -138,13 +138,15 @@ Planner::Flow Planner::arrange_result(duckdb::LogicalAggregate& clause, size_t n
   Flow flow{0, clause.GetColumnBindings(), clause.types};
   Expressions columns;
   size_t key = 0;
+  forget_times(flow);
   const size_t begin = keys + clause.expressions.size();  // after it, the end
   for (size_t i = 0; i < clause.groups.size(); ++i) {
     auto time = window_of(*clause.groups[i]);
     if (!time) {
       columns.push_back(reference(flow.types[i], key++));
       const auto session = times_.of(*clause.groups[i]);
-      if (session && (session->names_session() || session->kind == TimeColumn::Kind::kKey)) {
+      if (session && !nodes_[node].is_updating &&
+          (session->names_session() || session->kind == TimeColumn::Kind::kKey)) {
         times_.set(flow.columns[i], *session);
       }
       continue;
@@ -160,7 +162,6 @@ Planner::Flow Planner::arrange_result(duckdb::LogicalAggregate& clause, size_t n
   if (nodes_[node].is_updating) {
     columns.push_back(reference(duckdb::LogicalType::BOOLEAN, begin));
     flow = as_updating(flow);
-    forget_times(flow);
   }
   flow.node = map(node, {}, std::move(columns), "groups");
   return flow;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// What the planner knows of whole parts of a plan, and how such a part becomes a query.
+// Whole parts of a plan: their properties, and how such a part becomes a query.
 #include <algorithm>
 
 #include "engine/stream/kernel/planner.h"
@@ -73,9 +73,7 @@ void refuse_row_ids(const duckdb::LogicalOperator& clause,
     for (const auto& column : clause.Cast<duckdb::LogicalGet>().GetColumnIds()) {
       if (column.IsVirtualColumn()) {
         throw duckdb::BinderException(
-            "%s is a stream, whose rows have no rowid. Number them with row_number() OVER (ORDER "
-            "BY the event time)",
-            table->name);
+            "%s is a stream, whose rows have no rowid. Use one of its columns", table->name);
       }
     }
   }
@@ -263,7 +261,7 @@ std::shared_ptr<Query> Planner::query_of(Draft draft, Expressions columns) const
 // rows. Here these values become a flow.
 void Planner::decorrelate(duckdb::LogicalComparisonJoin& join) {
   duckdb::LogicalOperator& left = *join.children[0];
-  if (!is_null_safe(join) || join.delim_flipped || is_fixed(left)) {
+  if (!is_null_safe(join) || join.delim_flipped) {
     throw Obstacle{"this correlated subquery needs all rows. Write NOT EXISTS, or a join"};
   }
   cut(left);

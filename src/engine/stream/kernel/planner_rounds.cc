@@ -4,6 +4,8 @@
 // each other, so all that the planner has to know of a clause is such a key. It may be empty.
 #include <algorithm>
 #include <duckdb/function/function_binder.hpp>
+#include <duckdb/planner/expression_binder.hpp>
+#include <utility>
 
 #include "engine/stream/kernel/planner.h"
 #include "engine/stream/kernel/rewrite.h"
@@ -180,25 +182,51 @@ duckdb::ColumnBinding hand_on_hash(duckdb::LogicalOperator& clause) {
   }
 }
 
-std::string title_of(const duckdb::LogicalOperator& clause) {
-  std::string text = duckdb::StringUtil::Lower(clause.GetName());
-  for (const auto& [name, value] : clause.ParamsToString()) {
-    const bool is_shown = !value.empty() && !name.starts_with("__");
-    text += is_shown ? " " + duckdb::StringUtil::Replace(value, "\n", ", ") : "";
+std::string text_of_orders(const duckdb::vector<duckdb::BoundOrderByNode>& orders) {
+  std::string text = "order by";
+  for (const duckdb::BoundOrderByNode& order : orders) {
+    text += (&order == &orders.front() ? " " : ", ") + order.ToString();
   }
   return text;
+}
+
+std::string text_of_limit(const duckdb::BoundLimitNode& limit) {
+  switch (limit.Type()) {
+    case duckdb::LimitNodeType::CONSTANT_VALUE: return std::to_string(limit.GetConstantValue());
+    case duckdb::LimitNodeType::CONSTANT_PERCENTAGE:
+      return std::to_string(limit.GetConstantPercentage()) + "%";
+    default: return limit.GetExpression() ? limit.GetExpression()->ToString() : "0";
+  }
+}
+
+// A checkpoint fits only a clause with the same text, so this has all that decides on its rows.
+// `input`: the first clause below it that is not part of the node.
+std::string title_of(const duckdb::LogicalOperator& clause, const duckdb::LogicalOperator& input) {
+  std::string text = duckdb::StringUtil::Lower(clause.GetName());
+  if (clause.type == ClauseType::LOGICAL_ORDER_BY) {
+    text = text_of_orders(clause.Cast<duckdb::LogicalOrder>().orders);
+  } else if (clause.type == ClauseType::LOGICAL_LIMIT) {
+    const auto& limit = clause.Cast<duckdb::LogicalLimit>();
+    text += " " + text_of_limit(limit.limit_val) + " offset " + text_of_limit(limit.offset_val);
+  } else {
+    std::string_view separator = " ";
+    duckdb::LogicalOperatorVisitor::EnumerateExpressions(
+        clause, [&](const duckdb::unique_ptr<duckdb::Expression>* expression) {
+          text.append(std::exchange(separator, ", ")).append((*expression)->ToString());
+        });
+  }
+  if (clause.type == ClauseType::LOGICAL_DISTINCT) {
+    const auto& order = clause.Cast<duckdb::LogicalDistinct>().order_by;
+    text += order ? " " + text_of_orders(order->orders) : "";
+  }
+  return clause.children[0].get() == &input ? text
+                                            : title_of(*clause.children[0], input) + " " + text;
 }
 
 }  // namespace
 
 Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
   const std::vector<duckdb::LogicalOperator*> inputs = inputs_of(clause);
-  if (inputs.empty() || !std::all_of(inputs.begin(), inputs.end(),
-                                     [this](const auto* one) { return flows_.contains(one); })) {
-    throw Obstacle{
-        "rows of a fixed table would have to wait for partners in a stream. Let the stream be the "
-        "side whose rows are all kept, or read the table as a stream too"};
-  }
   switch (clause.type) {
     case ClauseType::LOGICAL_COMPARISON_JOIN:
     case ClauseType::LOGICAL_ASOF_JOIN:
@@ -211,10 +239,10 @@ Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
       return partitions(clause, copy_of(clause.Cast<duckdb::LogicalDistinct>().distinct_targets));
     case ClauseType::LOGICAL_LIMIT: return partitions(clause, {});
     case ClauseType::LOGICAL_PROJECTION:  // with now(), say: its rows cannot be computed again
-    case ClauseType::LOGICAL_FILTER:
+    case ClauseType::LOGICAL_FILTER: return partitions(clause, names_of(*inputs[0]));
     case ClauseType::LOGICAL_UNION:
     case ClauseType::LOGICAL_EXCEPT:
-    case ClauseType::LOGICAL_INTERSECT: return partitions(clause, names_of(*inputs[0]));
+    case ClauseType::LOGICAL_INTERSECT: return partitions(clause, keys_of_set(clause, *inputs[0]));
     case ClauseType::LOGICAL_ORDER_BY:
       if (const auto& below = *inputs[0]; below.type == ClauseType::LOGICAL_DISTINCT &&
                                           below.Cast<duckdb::LogicalDistinct>().order_by) {
@@ -247,6 +275,18 @@ void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions
   input.add(hash_column(node.inputs.size()), duckdb::LogicalType::UBIGINT);
   node.inputs.push_back(input.node);
   node.formats.push_back(format_of(input.types));
+}
+
+// The binder has applied collations to the keys of all other clauses.
+Planner::Expressions Planner::keys_of_set(const duckdb::LogicalOperator& set,
+                                          duckdb::LogicalOperator& input) const {
+  Expressions keys = names_of(input);
+  context_.RunFunctionInTransaction([&] {
+    for (size_t i = 0; i < keys.size(); ++i) {
+      duckdb::ExpressionBinder::PushCollation(context_, keys[i], set.types[i]);
+    }
+  });
+  return keys;
 }
 
 duckdb::unique_ptr<duckdb::Expression> Planner::hash_of(Expressions values) const {
@@ -307,13 +347,13 @@ Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Express
       clause.Cast<duckdb::LogicalLimit>().limit_val.Type() == duckdb::LimitNodeType::CONSTANT_VALUE;
   Node node;
   node.kind = Node::Kind::kPartitions;
-  node.text = title_of(clause);
+  node.text = title_of(clause, *inputs[0]);
   node.keeps_result_only = only_grows && (rank_max || is_distinct || is_top);
   node.is_updating =
       !(only_grows && is_distinct) || clause.Cast<duckdb::LogicalDistinct>().order_by;
   node.is_one_group = keys.empty();
   for (duckdb::LogicalOperator* const input : inputs) {
-    add_keyed_input(*input, input == inputs[0] ? copy_of(keys) : names_of(*input), node);
+    add_keyed_input(*input, input == inputs[0] ? copy_of(keys) : keys_of_set(clause, *input), node);
   }
   Draft draft = draft_of(clause);
   Flow result = node.keeps_result_only ? draft.inputs[0] : Flow();
@@ -412,7 +452,7 @@ std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
     node.memory = {.first = static_cast<size_t>(*rank_max)};
   }
   node.kind = Node::Kind::kOver;
-  node.text = title_of(clause);
+  node.text = title_of(clause, *clause.children[0]);
   add_keyed_input(*clause.children[0], keys, node);
   Flow& input = flows_.at(clause.children[0].get());
   const TimeColumn time = *times_.of(*column);
@@ -454,7 +494,7 @@ std::optional<Planner::Flow> Planner::limit(duckdb::LogicalLimit& clause) {
   node.kind = Node::Kind::kLimit;
   node.offset = has_offset ? clause.offset_val.GetConstantValue() : 0;
   node.limit = clause.limit_val.GetConstantValue();
-  node.text = "limit " + std::to_string(node.limit) + " offset " + std::to_string(node.offset);
+  node.text = title_of(clause, *clause.children[0]);
   node.inputs = {flow.node};
   node.result = format_of(flow.types);
   flow.node = nodes_.size();

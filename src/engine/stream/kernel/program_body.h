@@ -75,7 +75,7 @@ struct Aggregation {
   bool is_one_group = false;  // in each window; the first key is that constant
 };
 
-// Of its results, and of its states.
+// The formats of its results, and of its states.
 [[nodiscard]] std::vector<RowFormat> formats_of(const Aggregation& aggregation);
 
 struct Query::Body {

@@ -2,6 +2,7 @@
 #include "engine/stream/operators/graph.h"
 
 #include <algorithm>
+#include <numeric>
 
 #include "base/codec.h"
 #include "engine/stream/operators/aggregate.h"
@@ -15,7 +16,7 @@
 namespace quorate::stream {
 namespace {
 
-std::unique_ptr<Operator> make_operator(const kernel::Node& node) {
+std::unique_ptr<Operator> make_operator(const kernel::Node& node, Time grain) {
   switch (node.kind) {
     case kernel::Node::Kind::kSource: return std::make_unique<PassOperator>(1);
     case kernel::Node::Kind::kUnion: return std::make_unique<PassOperator>(node.inputs.size());
@@ -28,7 +29,7 @@ std::unique_ptr<Operator> make_operator(const kernel::Node& node) {
     case kernel::Node::Kind::kSession:
       return std::make_unique<SessionOperator>(node.query, node.windows.front());
     case kernel::Node::Kind::kJoin: return std::make_unique<JoinOperator>(node);
-    case kernel::Node::Kind::kLookup: return std::make_unique<LookupOperator>(node.query);
+    case kernel::Node::Kind::kLookup: return std::make_unique<LookupOperator>(node.query, grain);
     case kernel::Node::Kind::kQuery:
       return std::make_unique<QueryOperator>(node.query, node.windows);
     case kernel::Node::Kind::kLimit: return std::make_unique<LimitOperator>(node);
@@ -99,13 +100,19 @@ Result<std::vector<FoundOperator>> read_states(const std::vector<std::string_vie
 }  // namespace
 
 Graph::Graph(const kernel::Plan& plan, Operator& sink) {
+  Time grain = 0;
   for (const kernel::Node& node : plan.nodes) {
-    operators_.push_back(make_operator(node));
+    grain = node.windows.empty() ? grain : std::gcd(grain, node.windows.front().slide);
+  }
+  for (const kernel::Node& node : plan.nodes) {
+    operators_.push_back(make_operator(node, grain));
     for (size_t i = 0; i < node.inputs.size(); ++i) {
       operators_[node.inputs[i]]->connect(*operators_.back(), i);
     }
     if (node.kind == kernel::Node::Kind::kSource) {
       sources_[node.table] = operators_.back().get();
+    } else if (node.inputs.empty()) {
+      fixed_.push_back(operators_.back().get());
     }
   }
   operators_.back()->connect(sink, 0);
@@ -168,8 +175,12 @@ Status Graph::end_inputs() const {
   for (const auto& [table, source] : sources_) {
     RETURN_IF_ERROR(source->advance(0, kernel::kEndOfTime));
   }
-  if (sources_.empty()) {  // a query over tables that do not change
-    return operators_.front()->advance(0, kernel::kEndOfTime);
+  return Status::success();
+}
+
+Status Graph::begin() const {
+  for (Operator* const query : fixed_) {
+    RETURN_IF_ERROR(query->advance(0, kernel::kEndOfTime));
   }
   return Status::success();
 }

@@ -35,6 +35,8 @@ class Graph {
   [[nodiscard]] bool is_done() const { return operators_[last_]->is_done(); }
   // The memory of each operator, by node.
   [[nodiscard]] std::vector<size_t> bytes() const;
+  // Runs the queries over fixed tables, unless the state that was restored has their rows.
+  [[nodiscard]] Status begin() const;
   // Tells all sources that no more rows come.
   [[nodiscard]] Status end_inputs() const;
 
@@ -58,6 +60,7 @@ class Graph {
  private:
   std::vector<std::unique_ptr<Operator>> operators_;  // by node
   std::map<std::string, Operator*> sources_;
+  std::vector<Operator*> fixed_;
   size_t last_ = 0;  // the last operator that is no map
 };
 

@@ -14,6 +14,7 @@ constexpr int kRestPerJoin = 3;
 // A rest ends early when so many rows have come, or as many as are kept if that is more. Otherwise
 // each round of a backlog would be larger than the one before.
 constexpr size_t kWaitingRowsMax = 32'768;
+constexpr size_t kLookupRowsMax = 131'072;
 
 Status append(const kernel::Rows& rows, kernel::Rows& target) {
   return rows.each([&](Batch& batch) { return target.push(batch); });
@@ -169,9 +170,43 @@ Status JoinOperator::restore(const FoundState& state) {
 }
 
 Status LookupOperator::push(size_t, Batch& batch) {
-  rows_.front().clear();
   RETURN_IF_ERROR(rows_.front().push(batch));
-  return query_->run({&rows_.front()}, [this](Batch& rows) { return emit(rows); });
+  const bool is_due =
+      rows_.front().count() >= kLookupRowsMax || std::chrono::steady_clock::now() >= next_;
+  return is_due ? run() : Status::success();
+}
+
+Status LookupOperator::on_time(Time time) {
+  const bool may_wait = rows_.front().count() > 0 && time != kernel::kEndOfTime &&
+                        (grain_ == 0 || grain_of(time, grain_) == grain_of(done_to_, grain_));
+  if (may_wait) {
+    return Status::success();
+  }
+  done_to_ = time;
+  return run();
+}
+
+Status LookupOperator::settle() {
+  RETURN_IF_ERROR(run());
+  done_to_ = now();
+  return tell_time(done_to_);
+}
+
+Result<SavedState> LookupOperator::save(Scope) {
+  RETURN_IF_ERROR(run());
+  return SavedState();
+}
+
+Status LookupOperator::run() {
+  if (rows_.front().count() == 0) {
+    return Status::success();
+  }
+  const auto begin = std::chrono::steady_clock::now();
+  RETURN_IF_ERROR(query_->run({&rows_.front()}, [this](Batch& rows) { return emit(rows); }));
+  rows_.front().clear();
+  const auto end = std::chrono::steady_clock::now();
+  next_ = end + kRestPerJoin * (end - begin);
+  return Status::success();
 }
 
 }  // namespace quorate::stream

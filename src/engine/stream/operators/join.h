@@ -80,16 +80,28 @@ class JoinOperator final : public Operator {
 };
 
 // LookupOperator runs a clause that treats each row alone: a join with tables that do not change,
-// or unnest.
+// or unnest. Each run reads these tables again, so it rests and gathers rows as a join does. It
+// keeps nothing at a barrier.
 class LookupOperator final : public Operator {
  public:
-  explicit LookupOperator(std::shared_ptr<kernel::Query> query)
-      : Operator(1), query_(std::move(query)), rows_(query_->make_inputs()) {}
+  // Windows end at multiples of `grain`. Rows do not wait beyond one, so the same rows are late.
+  LookupOperator(std::shared_ptr<kernel::Query> query, Time grain)
+      : Operator(1), query_(std::move(query)), grain_(grain), rows_(query_->make_inputs()) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
+  [[nodiscard]] Status settle() override;
+  [[nodiscard]] Status update() override { return settle(); }
+  [[nodiscard]] Result<SavedState> save(Scope scope) override;
 
  private:
+  [[nodiscard]] Status on_time(Time time) override;
+  [[nodiscard]] Time done_to() const override { return done_to_; }
+  [[nodiscard]] Status run();
+
   const std::shared_ptr<kernel::Query> query_;
+  const Time grain_;
   std::vector<kernel::Rows> rows_;
+  Time done_to_ = kernel::kBeginOfTime;
+  std::chrono::steady_clock::time_point next_;
 };
 
 }  // namespace quorate::stream

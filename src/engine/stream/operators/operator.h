@@ -25,6 +25,12 @@ using kernel::Batch;
 using kernel::Scope;
 using kernel::Time;
 
+// The number of the multiple of `grain` at or before the time. Division rounds towards zero, which
+// is upwards for times before 1970.
+[[nodiscard]] inline Time grain_of(Time time, Time grain) {
+  return time / grain - (time % grain < 0 ? 1 : 0);
+}
+
 // The state of an operator on its way into a checkpoint: some values, and sections such as panes,
 // each with a snapshot (kernel/state.h). A section that is missing was dropped.
 struct SavedState {

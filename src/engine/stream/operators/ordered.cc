@@ -35,7 +35,7 @@ Status OverOperator::push(size_t, Batch& batch) {
 
 Status OverOperator::round() {
   std::vector<std::pair<uint64_t, std::string>> ready;
-  for (const auto& [hash, rows] : now() > done_to_ ? waiting_[0].take() : Partitions::Map()) {
+  for (const auto& [hash, rows] : now() > done_to_ ? waiting_[0].take() : Partitions::List()) {
     if (std::string records = take_ready(hash, rows.records); !records.empty()) {
       ready.emplace_back(hash, std::move(records));
     }
@@ -71,6 +71,16 @@ Status OverOperator::round() {
     kept_[0].replace(hash, {}, now());
   }
   return Status::success();
+}
+
+Status OverOperator::show(size_t, const ShowRows& visit) {
+  Rows rows;
+  for (const Partitions* const partitions : {&kept_[0], &waiting_[0]}) {
+    for (const auto& [hash, partition] : partitions->all()) {
+      list_rows(partition.records, rows);
+    }
+  }
+  return node_.formats[0].decode(rows, visit);
 }
 
 std::string OverOperator::take_ready(uint64_t hash, std::string_view records) {
@@ -119,7 +129,7 @@ Status LimitOperator::push(size_t, Batch& batch) {
 }
 
 Status LimitOperator::round() {
-  const Partitions::Map waiting = waiting_[0].take();
+  const Partitions::List waiting = waiting_[0].take();
   Rows rows;
   for (const auto& [hash, partition] : waiting) {
     each_record(partition.records, [&](std::string_view row) {

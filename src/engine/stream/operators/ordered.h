@@ -14,6 +14,7 @@ class OverOperator final : public RoundOperator {
  public:
   explicit OverOperator(const kernel::Node& node) : RoundOperator(node, 1) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
+  [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
 
  private:
   [[nodiscard]] Status round() override;

@@ -1,51 +1,70 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "engine/stream/operators/partitions.h"
 
-#include <utility>
+#include <unordered_map>
 
 namespace quorate::stream {
 namespace {
 
-// The node of the map, its bucket, and what the allocator adds to both allocations.
-constexpr size_t kBytesPerPartition = 96;
+// The allocator needs about so much more than the bytes of a string.
+constexpr size_t kBytesPerAllocation = 24;
 
 }  // namespace
 
 void Partitions::append(uint64_t hash, std::string_view records, kernel::Time time) {
-  if (records.empty() && !map_.contains(hash)) {
+  if (records.empty() && index_.find(hash) == HashIndex::kNone) {
     return;
   }
   note(Edit::kAppend, hash, records, time);
-  Partition& partition = map_[hash];
+  Partition& partition = find_or_add(hash);
   partition.records += records;
   partition.time = time;
   record_bytes_ += records.size();
 }
 
-void Partitions::replace(uint64_t hash, std::string records, kernel::Time time) {
-  const auto found = map_.try_emplace(hash).first;
-  const bool is_same = found->second.records == records;
-  note(is_same ? Edit::kAppend : Edit::kReplace, hash, is_same ? std::string_view() : records,
-       time);
-  record_bytes_ += records.size() - found->second.records.size();
+void Partitions::replace(uint64_t hash, std::string_view records, kernel::Time time) {
+  if (find(hash) == records) {
+    return append(hash, {}, time);
+  }
+  note(Edit::kReplace, hash, records, time);
+  set(hash, records, time);
+}
+
+Partitions::Partition& Partitions::find_or_add(uint64_t hash) {
+  const size_t position = index_.insert(hash, list_.size());
+  return position == list_.size() ? list_.emplace_back(hash, Partition()).second
+                                  : list_[position].second;
+}
+
+void Partitions::set(uint64_t hash, std::string_view records, kernel::Time time) {
+  Partition& partition = find_or_add(hash);
+  record_bytes_ += records.size() - partition.records.size();
   if (records.empty()) {
-    map_.erase(found);
-  } else {
-    found->second = {std::move(records), time};
+    const size_t position = index_.find(hash);
+    index_.move(list_.back().first, position);
+    index_.erase(hash);
+    std::swap(list_[position], list_.back());
+    list_.pop_back();
+    return;
+  }
+  partition.records = records;
+  partition.time = time;
+  if (partition.records.capacity() > 4 * records.size()) {
+    partition.records.shrink_to_fit();
   }
 }
 
 bool Partitions::remove(uint64_t hash, std::string_view records, kernel::Time time) {
-  const auto found = map_.find(hash);
-  if (records.empty() || found == map_.end()) {
+  const std::string_view all = find(hash);
+  if (records.empty() || all.empty()) {
     return records.empty();
   }
   note(Edit::kRemove, hash, records, time);
   std::unordered_map<std::string_view, size_t> counts;
   each_record(records, [&counts](std::string_view record) { ++counts[record]; });
   std::string rest;
-  rest.reserve(found->second.records.size());
-  Reader reader(found->second.records);
+  rest.reserve(all.size());
+  Reader reader(all);
   while (reader.left() > 0 && !counts.empty()) {
     const std::string_view record = reader.bytes();
     if (const auto count = counts.find(record); count == counts.end()) {
@@ -54,21 +73,15 @@ bool Partitions::remove(uint64_t hash, std::string_view records, kernel::Time ti
       counts.erase(count);
     }
   }
-  rest += reader.rest();
-  record_bytes_ -= found->second.records.size() - rest.size();
-  if (rest.empty()) {
-    map_.erase(found);
-  } else {
-    found->second = {std::move(rest), time};
-  }
+  set(hash, rest.append(reader.rest()), time);
   return counts.empty();
 }
 
-Partitions::Map Partitions::take() { return std::exchange(*this, {}).map_; }
+Partitions::List Partitions::take() { return std::exchange(*this, {}).list_; }
 
 std::vector<uint64_t> Partitions::idle_since(kernel::Time time, kernel::Time now) {
   std::vector<uint64_t> idle;
-  for (auto& [hash, partition] : map_) {
+  for (auto& [hash, partition] : list_) {
     partition.time = partition.time == kernel::kBeginOfTime ? now : partition.time;
     if (partition.time < time) {
       idle.push_back(hash);
@@ -78,12 +91,29 @@ std::vector<uint64_t> Partitions::idle_since(kernel::Time time, kernel::Time now
 }
 
 std::string_view Partitions::find(uint64_t hash) const {
-  const auto found = map_.find(hash);
-  return found == map_.end() ? std::string_view() : found->second.records;
+  const size_t position = index_.find(hash);
+  return position == HashIndex::kNone ? std::string_view() : list_[position].second.records;
+}
+
+void Partitions::prefetch(const std::vector<uint64_t>& hashes) const {
+  for (const uint64_t hash : hashes) {
+    index_.prefetch(hash);
+  }
+  std::vector<const Partition*> found;
+  for (const uint64_t hash : hashes) {
+    if (const size_t position = index_.find(hash); position != HashIndex::kNone) {
+      __builtin_prefetch(found.emplace_back(&list_[position].second));
+    }
+  }
+  for (const Partition* const partition : found) {
+    __builtin_prefetch(&partition->records.front());
+    __builtin_prefetch(&partition->records.back());
+  }
 }
 
 size_t Partitions::bytes() const {
-  return record_bytes_ + map_.size() * kBytesPerPartition + edits_.size();
+  return record_bytes_ + list_.size() * (sizeof(List::value_type) + kBytesPerAllocation) +
+         index_.bytes() + edits_.size();
 }
 
 void Partitions::write(Edit edit, uint64_t hash, std::string_view records, kernel::Time time,
@@ -106,7 +136,7 @@ kernel::Snapshot Partitions::snapshot(kernel::Scope scope) {
   auto bytes = std::make_shared<std::string>(std::exchange(edits_, {}));
   if (is_whole && scope != kernel::Scope::kNothing) {
     bytes->clear();
-    for (const auto& [hash, partition] : map_) {
+    for (const auto& [hash, partition] : list_) {
       write(Edit::kAppend, hash, partition.records, partition.time, *bytes);
     }
   }
@@ -134,7 +164,7 @@ Status Partitions::import(const kernel::Pieces& pieces) {
       const std::string_view records = reader.bytes();
       if (edit == Edit::kReplace) {
         removed.erase(hash);
-        found.replace(hash, std::string(records), time);
+        found.replace(hash, records, time);
       } else if (edit == Edit::kRemove) {
         removed[hash] += records;
       }
@@ -143,9 +173,9 @@ Status Partitions::import(const kernel::Pieces& pieces) {
     is_right &= reader.ok();
   }
   for (const auto& [hash, records] : removed) {
-    const auto partition = found.map_.find(hash);
-    is_right &=
-        partition != found.map_.end() && found.remove(hash, records, partition->second.time);
+    const size_t position = found.index_.find(hash);
+    is_right &= position != HashIndex::kNone &&
+                found.remove(hash, records, found.list_[position].second.time);
   }
   if (!is_right) {
     return Status(Code::kCorrupted, "the state of a query is damaged");
@@ -154,7 +184,7 @@ Status Partitions::import(const kernel::Pieces& pieces) {
     *this = std::move(found);
     return Status::success();
   }
-  for (const auto& [hash, partition] : found.map_) {
+  for (const auto& [hash, partition] : found.list_) {
     append(hash, partition.records, partition.time);
   }
   return Status::success();

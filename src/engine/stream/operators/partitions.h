@@ -11,11 +11,12 @@
 #include <cstdint>
 #include <string>
 #include <string_view>
-#include <unordered_map>
+#include <utility>
 #include <vector>
 
 #include "base/codec.h"
 #include "engine/stream/kernel/state.h"
+#include "engine/stream/operators/hash_index.h"
 
 namespace quorate::stream {
 
@@ -37,15 +38,16 @@ class Partitions {
     std::string records;                       // never empty
     kernel::Time time = kernel::kBeginOfTime;  // of its last edit
   };
-  using Map = std::unordered_map<uint64_t, Partition>;
+  // With their hashes. They are in the order in which they came, until one is gone.
+  using List = std::vector<std::pair<uint64_t, Partition>>;
 
   void append(uint64_t hash, std::string_view records, kernel::Time time);
   // Without records, the partition is gone.
-  void replace(uint64_t hash, std::string records, kernel::Time time);
+  void replace(uint64_t hash, std::string_view records, kernel::Time time);
   // Removes the first equal record for each of these. False: one was not there.
   [[nodiscard]] bool remove(uint64_t hash, std::string_view records, kernel::Time time);
   // Returns everything, and is empty afterwards.
-  [[nodiscard]] Map take();
+  [[nodiscard]] List take();
   // Lists the partitions whose last edit was before `time`. Those from before event time began
   // count from `now`.
   [[nodiscard]] std::vector<uint64_t> idle_since(kernel::Time time, kernel::Time now);
@@ -54,10 +56,12 @@ class Partitions {
   // Appends the records of snapshots.
   [[nodiscard]] Status import(const kernel::Pieces& pieces);
 
-  // Valid until the next edit of this partition. Empty: there is none.
+  // Valid until the next edit. Empty: there is none.
   [[nodiscard]] std::string_view find(uint64_t hash) const;
-  [[nodiscard]] const Map& all() const { return map_; }
-  [[nodiscard]] bool empty() const { return map_.empty(); }
+  // Makes it faster to find these next, because the processor then waits for all of them at once.
+  void prefetch(const std::vector<uint64_t>& hashes) const;
+  [[nodiscard]] const List& all() const { return list_; }
+  [[nodiscard]] bool empty() const { return list_.empty(); }
   [[nodiscard]] size_t bytes() const;
 
  private:
@@ -65,8 +69,11 @@ class Partitions {
   static void write(Edit edit, uint64_t hash, std::string_view records, kernel::Time time,
                     std::string& out);
   void note(Edit edit, uint64_t hash, std::string_view records, kernel::Time time);
+  Partition& find_or_add(uint64_t hash);
+  void set(uint64_t hash, std::string_view records, kernel::Time time);
 
-  Map map_;
+  List list_;
+  HashIndex index_;
   size_t record_bytes_ = 0;
   bool is_new_ = true;  // the next snapshot is a whole one, so edits need not be noted
   std::string edits_;   // since the last snapshot

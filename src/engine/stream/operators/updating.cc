@@ -2,7 +2,9 @@
 #include "engine/stream/operators/updating.h"
 
 #include <algorithm>
+#include <map>
 #include <numeric>
+#include <span>
 #include <utility>
 
 #include "engine/stream/kernel/input.h"
@@ -38,6 +40,13 @@ bool has_record(std::string_view records, std::string_view head, std::string_vie
     found |= record.starts_with(head) && record.substr(head.size()) == rest;
   });
   return found;
+}
+
+// The row in a record of UpsertOperator.
+std::string_view behind_key(std::string_view record) {
+  Reader reader(record);
+  (void)reader.bytes();
+  return reader.rest();
 }
 
 Status show_records(const Partitions& kept, const kernel::RowFormat& format,
@@ -82,6 +91,7 @@ std::vector<uint32_t> TotalsOperator::new_values(size_t function, const Batch& v
   std::iota(columns.begin(), columns.end(), 0);
   const std::vector<uint64_t> groups = kernel::hashes_of_first(values, node_.keys.size());
   const std::vector<uint64_t> hashes = kernel::hashes_of_first(values, columns.size());
+  kept_[kValues].prefetch(hashes);
   std::vector<uint32_t> rows;
   const Status encoded =
       kernel::encode_keys(values, columns, [&](size_t row, std::string_view key) {
@@ -100,24 +110,27 @@ std::vector<uint32_t> TotalsOperator::new_values(size_t function, const Batch& v
 }
 
 Status TotalsOperator::add(Batch& states) {
-  struct Group {
-    std::string_view before;
-    std::string after;
-  };
-  std::unordered_map<uint64_t, Group> groups(states.rows());
+  const std::vector<uint64_t> keys = kernel::hashes_of_first(states, node_.keys.size());
+  kept_[kGroups].prefetch(keys);
+  HashIndex index;
+  size_t count = 0;
   Rows old;
-  for (const uint64_t hash : kernel::hashes_of_first(states, node_.keys.size())) {
-    if (const auto [group, is_new] = groups.try_emplace(hash); is_new) {
-      group->second.before = kept_[kGroups].find(hash);
-      list_marked(kStateMark, group->second.before, old);
+  for (const uint64_t hash : keys) {
+    if (index.insert(hash, count) == count) {
+      Group& group = groups_[count++];
+      group.hash = hash;
+      group.before = kept_[kGroups].find(hash);
+      group.after.clear();
+      list_marked(kStateMark, group.before, old);
     }
   }
+  const std::span groups(groups_.data(), count);
   const auto note = [&](char mark, Batch& rows) {
     const std::vector<uint64_t> hashes = kernel::hashes_of_first(rows, node_.keys.size());
     std::vector<uint32_t> changed;
     Status status = node_.formats[mark == kResultMark ? 0 : 1].encode(
         rows, [&](size_t row, std::string_view bytes) {
-          Group& group = groups[hashes[row]];
+          Group& group = groups[index.find(hashes[row])];
           add_marked(mark, bytes, group.after);
           if (mark == kResultMark && !has_record(group.before, {&mark, 1}, bytes)) {
             changed.push_back(static_cast<uint32_t>(row));
@@ -137,16 +150,16 @@ Status TotalsOperator::add(Batch& states) {
       *node_.aggregation, old_then_new, [&](Batch& rows) { return note(kResultMark, rows); },
       [&](Batch& rows) { return note(kStateMark, rows); }));
   old.clear();
-  for (const auto& [hash, group] : groups) {
-    each_record(node_.gives_upserts ? "" : group.before, [&, &after = group.after](auto record) {
-      if (record.starts_with(kResultMark) && !has_record(after, "", record)) {
+  for (const Group& group : groups.first(node_.gives_upserts ? 0 : count)) {
+    each_record(group.before, [&](std::string_view record) {
+      if (record.starts_with(kResultMark) && !has_record(group.after, "", record)) {
         old.push_back(record.substr(1));
       }
     });
   }
   RETURN_IF_ERROR(give(node_.formats[0], old, true));
-  for (auto& [hash, group] : groups) {
-    kept_[kGroups].replace(hash, std::move(group.after), now());
+  for (const Group& group : groups) {
+    kept_[kGroups].replace(group.hash, group.after, now());
   }
   return Status::success();
 }
@@ -221,7 +234,7 @@ void TotalsOperator::clear() {
 // of the input.
 Status PartitionsOperator::round() {
   std::vector<uint64_t> hashes(is_first_ && node_.is_one_group && node_.is_updating ? 1 : 0, 0);
-  std::vector<Partitions::Map> waiting;
+  std::vector<Partitions::List> waiting;
   Rows further;
   for (size_t input = 0; input < waiting_.size(); ++input) {
     for (const auto& [hash, rows] : waiting.emplace_back(waiting_[input].take())) {
@@ -279,8 +292,8 @@ Status PartitionsOperator::compute(const std::vector<uint64_t>& hashes, const Ro
       difference.add(bytes, 1);
     });
   }));
-  for (auto& [hash, records] : results) {
-    kept_.back().replace(hash, std::move(records), now());
+  for (const auto& [hash, records] : results) {
+    kept_.back().replace(hash, records, now());
   }
   return give(difference);
 }
@@ -356,11 +369,8 @@ Status UpsertOperator::push(size_t, Batch& batch) {
 Status UpsertOperator::round() {
   Difference difference;
   const auto count = [&difference](std::string_view records, int64_t sign) {
-    each_record(records, [&](std::string_view record) {
-      Reader reader(record);
-      (void)reader.bytes();
-      difference.add(reader.rest(), sign);
-    });
+    each_record(records,
+                [&](std::string_view record) { difference.add(behind_key(record), sign); });
   };
   for (const auto& [hash, rows] : waiting_[0].take()) {
     std::map<std::string_view, std::string_view> newest;  // records by key
@@ -370,19 +380,28 @@ Status UpsertOperator::round() {
     }
     std::string records;
     for (const auto& [key, record] : newest) {
-      if (Reader reader(record); (void)reader.bytes(), reader.left() > 0) {
+      if (!behind_key(record).empty()) {
         Writer(records).bytes(record);
       }
     }
     count(kept_[0].find(hash), -1);
     count(records, 1);
-    kept_[0].replace(hash, std::move(records), now());
+    kept_[0].replace(hash, records, now());
   }
   for (const uint64_t hash : expired(0, node_.ttls[0])) {
     count(kept_[0].find(hash), -1);
     kept_[0].replace(hash, {}, now());
   }
   return give(difference);
+}
+
+Status UpsertOperator::show(size_t, const ShowRows& visit) {
+  Rows rows;
+  for (const auto& [hash, partition] : kept_[0].all()) {
+    each_record(partition.records,
+                [&rows](std::string_view record) { rows.push_back(behind_key(record)); });
+  }
+  return node_.result.decode(rows, visit);
 }
 
 Status ChangesOperator::push(size_t, Batch& batch) {

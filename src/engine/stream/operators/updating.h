@@ -28,6 +28,13 @@ class TotalsOperator final : public RoundOperator {
   void clear() override;
 
  private:
+  // A partition while add() works on it.
+  struct Group {
+    uint64_t hash = 0;
+    std::string_view before;
+    std::string after;
+  };
+
   [[nodiscard]] Status round() override;
   [[nodiscard]] std::vector<uint32_t> new_values(size_t function, const Batch& values,
                                                  Status& status);
@@ -35,6 +42,7 @@ class TotalsOperator final : public RoundOperator {
   [[nodiscard]] Status expire();
 
   kernel::Groups fresh_;  // the rows since the last round
+  std::vector<Group> groups_ = std::vector<Group>(kernel::kBatchRowsMax);  // to reuse their memory
   Sample sample_;
 };
 
@@ -80,6 +88,7 @@ class UpsertOperator final : public RoundOperator {
  public:
   explicit UpsertOperator(const kernel::Node& node) : RoundOperator(node, 1) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
+  [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
 
  private:
   [[nodiscard]] Status round() override;
