@@ -17,6 +17,7 @@
 #include "engine/stream/edges/sink.h"
 #include "engine/stream/edges/source.h"
 #include "engine/stream/feed.h"
+#include "engine/stream/job_functions.h"
 #include "engine/stream/operators/graph.h"
 #include "engine/stream/parts.h"
 #include "engine/stream/state_log.h"
@@ -29,6 +30,12 @@ struct Script {
   std::string text;
 };
 
+// Allowance: what the owner of this machine lets a job use.
+struct Allowance {
+  std::string python = {};    // the interpreter for functions; empty: they cannot run
+  uint64_t memory_bytes = 0;  // for the state; 0: most of the machine
+};
+
 class Job {
  public:
   // The place for rows of queries without INSERT. Refused: there is nobody to see them.
@@ -39,7 +46,7 @@ class Job {
   // it must outlive the job. Without an engine, the job opens one, which takes some 30 ms.
   [[nodiscard]] static Result<std::unique_ptr<Job>> make(
       const std::vector<Script>& scripts, Output output, Cluster* cluster = nullptr,
-      std::unique_ptr<kernel::Engine> engine = nullptr);
+      std::unique_ptr<kernel::Engine> engine = nullptr, const Allowance& allowance = {});
 
   // Before run(): read the sources on so many threads (parts.h). One: on that of the job.
   void divide(size_t parts) { parts_ = parts; }
@@ -93,7 +100,6 @@ class Job {
     bool writes = false;
     bool operator==(const Claim&) const = default;
   };
-  [[nodiscard]] Status prepare(kernel::Statement& statement) const;
   [[nodiscard]] Status check(const kernel::Statement& statement) const;
   // Says why the query waits for ever; empty if it does not.
   [[nodiscard]] std::string silence_of(const kernel::Statement& query) const;
@@ -119,6 +125,7 @@ class Job {
   [[nodiscard]] Status preview(Running& query);
 
   // job_rounds.cc
+  [[nodiscard]] Status prepare(kernel::Statement& statement) const;
   // Lets results that update have a round if it is time. `is_seen`: its rows would leave right now.
   [[nodiscard]] Status update(bool is_seen);
   // True if all queries have reached their LIMIT.
@@ -157,6 +164,8 @@ class Job {
   [[nodiscard]] std::vector<Work> take_work();
   [[nodiscard]] std::vector<PartitionLoad> slowest_partitions() const;
 
+  Allowance allowance_;
+  std::unique_ptr<JobFunctions> functions_;  // before the engine, which uses them
   std::unique_ptr<kernel::Engine> engine_;
   std::vector<Script> scripts_;
   std::vector<kernel::Statement> statements_;

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// The work of a job between two batches: the rounds of results that update (operators/rounds.h),
-// and the check of its memory.
+// The part of a job that deals with results that update: their sinks and their rounds
+// (operators/rounds.h). The check of its memory comes with these rounds.
 #include <algorithm>
 
 #include "engine/stream/job.h"
+#include "engine/stream/updates.h"
 
 namespace quorate::stream {
 namespace {
@@ -32,6 +33,30 @@ std::string_view advice_for(const kernel::Node& node) {
 std::string megabytes(uint64_t bytes) { return std::to_string(bytes / 1'000'000) + " MB"; }
 
 }  // namespace
+
+// Queries into one table share its sink, which has the column _deleted for all of them or none.
+Status Job::prepare(kernel::Statement& statement) const {
+  const bool is_updating = statement.plan.is_updating();
+  const auto& columns = statement.plan.columns;
+  if (is_updating && std::any_of(columns.begin(), columns.end() - 1, [](const auto& column) {
+        return column.name == kernel::kDeleted;
+      })) {
+    return Status(Code::kInvalidArgument,
+                  "the rows of this query change, so none of its columns can be named _deleted");
+  }
+  if (statement.target.empty()) {
+    return Status::success();
+  }
+  for (const kernel::Statement& other : statements_) {
+    if (other.target == statement.target && other.plan.is_updating() != is_updating) {
+      return Status(Code::kInvalidArgument,
+                    "another query writes into " + other.target +
+                        ", and only one of them has rows that change. Combine them by UNION ALL");
+    }
+  }
+  return is_updating ? prepare_updates(*engine_, tables_.at(statement.target), statement.plan)
+                     : Status::success();
+}
 
 Status Job::update(bool is_seen) {
   RETURN_IF_ERROR(check_memory());

@@ -160,6 +160,12 @@ class LineSink final : public Sink {
 
 }  // namespace
 
+std::string json_value(const kernel::Column& column) {
+  const std::string name = stream::quoted(column.name);
+  const bool has_more = column.type == "DOUBLE" || column.type == "FLOAT";  // than JSON knows
+  return has_more ? "CASE WHEN isfinite(" + name + ") THEN " + name + " END" : name;
+}
+
 std::string json_expression(const std::vector<kernel::Column>& columns) {
   std::string list;
   for (const kernel::Column& column : columns) {
@@ -168,9 +174,7 @@ std::string json_expression(const std::vector<kernel::Column>& columns) {
       return "CASE WHEN " + name + " THEN to_json(struct_pack(" + list + ", " + name +
              " := true))::VARCHAR ELSE to_json(struct_pack(" + list + "))::VARCHAR END";
     }
-    const bool has_more = column.type == "DOUBLE" || column.type == "FLOAT";  // than JSON knows
-    list += (list.empty() ? "" : ", ") + name +
-            " := " + (has_more ? "CASE WHEN isfinite(" + name + ") THEN " + name + " END" : name);
+    list += (list.empty() ? "" : ", ") + name + " := " + json_value(column);
   }
   return "to_json(struct_pack(" + list + "))::VARCHAR";
 }
@@ -193,9 +197,8 @@ std::string value_expression(const kernel::Table& table, std::vector<kernel::Col
   columns.resize(columns.size() - (may_delete ? 1 : 0));
   std::string value = option(table, "value");
   value = value.empty() ? json_expression(columns) : value;
-  return may_delete
-             ? "CASE WHEN NOT " + std::string(kernel::kDeletedColumn) + " THEN " + value + " END"
-             : value;
+  return may_delete ? "CASE WHEN NOT " + std::string(kernel::kDeleted) + " THEN " + value + " END"
+                    : value;
 }
 
 Result<std::unique_ptr<Sink>> make_line_sink(kernel::Engine& engine,

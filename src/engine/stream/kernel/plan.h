@@ -19,9 +19,6 @@ struct Column {
   bool marks_deletion = false;  // the last column of an updating result: the row is taken back
 };
 
-// The name of that column, in sinks and in the sources of changing tables.
-inline constexpr const char* kDeletedColumn = "_deleted";
-
 // Defines which rows belong together. Row times are times of a column; a window is [begin, begin +
 // size).
 struct Window {

@@ -3,16 +3,18 @@
 
 #include <algorithm>
 
+#include "engine/stream/kernel/program_body.h"
+
 namespace quorate::stream::kernel {
 namespace {
 
 using Clause = duckdb::unique_ptr<duckdb::LogicalOperator>;
 using Condition = duckdb::unique_ptr<duckdb::Expression>;
 
-bool is_volatile_anywhere(const duckdb::LogicalOperator& clause) {
-  return is_volatile(clause) ||
-         std::any_of(clause.children.begin(), clause.children.end(),
-                     [](const Clause& child) { return is_volatile_anywhere(*child); });
+bool is_repeatable(const duckdb::LogicalOperator& clause) {
+  std::vector<std::string> calls;
+  find_unrepeatable(clause, calls);
+  return calls.empty();
 }
 
 // True if the clause has all columns of the condition.
@@ -142,7 +144,7 @@ bool is_volatile(const duckdb::LogicalOperator& clause) {
 
 void inline_ctes(duckdb::LogicalOperator& clause) {
   if (clause.type == duckdb::LogicalOperatorType::LOGICAL_MATERIALIZED_CTE &&
-      !is_volatile_anywhere(*clause.children[0])) {
+      is_repeatable(*clause.children[0])) {
     clause.Cast<duckdb::LogicalMaterializedCTE>().materialize =
         duckdb::CTEMaterialize::CTE_MATERIALIZE_NEVER;
   }

@@ -31,6 +31,9 @@ namespace quorate::stream::kernel {
 
 using Visit = std::function<Status(Batch&)>;
 
+// Calls `visit` with some batches.
+using Produce = std::function<Status(const Visit& visit)>;
+
 // The message of a status that says so.
 inline constexpr std::string_view kNoMemory = "the job needs more memory than its limit";
 
@@ -87,7 +90,6 @@ class StateTable;
 
 // Merges two sets of states, as Groups::drain() gives them. `results` gets the keys and values of
 // all groups, and then `states` gets their new states.
-using Produce = std::function<Status(const Visit&)>;
 [[nodiscard]] Status merge_states(const Aggregation& aggregation, const Produce& states_in_order,
                                   const Visit& results, const Visit& states);
 
