@@ -142,7 +142,7 @@ def test_validate_refuses_what_cannot_run_for_ever(tmp_path):
                               capture_output=True, text=True, timeout=60)
     tumble = "SELECT count(*) FROM tumble(bid, date_time, INTERVAL 1 SECOND) GROUP BY window_end"
     assert validate(tumble).returncode == 0
-    assert "only when the input ends" in validate("SELECT max(price) FROM bid").stderr
+    assert "only when the input ends" in validate("FROM bid ORDER BY price").stderr
     for call in ("random()", "now()"):
         done = validate(f"SELECT price, {call} FROM bid")
         assert done.returncode == 1 and f"because of {call}" in done.stderr
@@ -178,7 +178,7 @@ def test_errors_name_the_place(tmp_path):
 @pytest.mark.parametrize("name", ["streams", "streams-sources", "streams-python"])
 def test_the_guide_shows_what_happens(tmp_path, name):
     page = (ROOT / f"docs/guide/{name}.md").read_text()
-    examples = re.findall(r"^```\n(.*?)^```\n```json\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
+    examples = re.findall(r"^```\n((?:(?!^```).)*)^```\n```json\n(.*?)^```", page, re.M | re.S)
     assert len(examples) >= 2
     (tmp_path / "quorate").symlink_to(BINARY)
     path = f"{tmp_path}:{os.environ['PATH']}"

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Functions in Python within stream jobs, and jobs that the Python client builds."""
 import collections
+import ctypes
 import datetime
 import json
 import os
@@ -281,6 +282,15 @@ def test_a_function_does_not_find_the_secrets_of_its_worker(tmp_path, fleet):
     wait_for(fleet[0], "curious", "finished")
     [(found,)] = read_lines(tmp_path / "o")
     assert "hush" not in found and found.endswith("['0', '1', '2', '3', '4']]"), found
+
+
+def test_a_function_cannot_read_the_memory_of_its_job(tmp_path):
+    if ctypes.CDLL(None).syscall(444, None, ctypes.c_long(0), 1) < 2:
+        pytest.skip("the kernel has no Landlock")
+    done = run(tmp_path, NUMBERS.format(1) + function(
+        "f(x BIGINT) RETURNS INT", "os.mkdir('d'); os.rename('job.sql', 'd/moved'); "
+        "open(f'/proc/{os.getppid()}/mem', 'rb')") + "SELECT f(n) FROM t")
+    assert re.search(r"PermissionError: .*/mem'", done.stderr), done.stderr
 
 
 def test_a_worker_runs_no_python_unless_its_owner_allows_it(tmp_path, fleet):

@@ -256,9 +256,10 @@ int start(const Command& command, const Options& options) {
       .python = options.worker.python.empty() ? "python3" : options.worker.python,
       .memory_bytes = options.worker.memory_bytes};
   const auto job = Job::make(scripts,
-                             command.name == "bench" ? Job::Output::kNowhere
-                             : terminal              ? Job::Output::kTable
-                                                     : Job::Output::kLines,
+                             command.name == "bench"      ? Job::Output::kNowhere
+                             : command.name == "validate" ? Job::Output::kValidated
+                             : terminal                   ? Job::Output::kTable
+                                                          : Job::Output::kLines,
                              tables.get(), nullptr, allowance);
   if (!job.ok()) {
     return fail(job.status());

@@ -2,6 +2,7 @@
 #include "engine/stream/edges/options.h"
 
 #include <algorithm>
+#include <filesystem>
 #include <sstream>
 #include <vector>
 
@@ -33,6 +34,7 @@ const std::vector<Option>& known_options() {
       {"header", {"stdin", "stdout", "file"}, {"true", "false"}},
       {"watermark", {"stdin", "file", "generator", "nexmark", "kafka", "queue"}, {}},
       {"keep", {"stdin", "file", "generator", "nexmark", "kafka", "queue"}, {}},
+      {"state_ttl", {"stdin", "file", "generator", "nexmark", "kafka", "queue"}, {}},
       {"ahead", {"stdin", "file", "kafka", "queue"}, {}},
       {"on_error", {"stdin", "file", "kafka", "queue"}, {"fail", "skip"}},
       {"timestamps", {"stdin", "file", "kafka", "queue"}, {"text", "zoned", "s", "ms", "us"}},
@@ -114,10 +116,30 @@ Result<std::string> partition_columns(const kernel::Table& table) {
   return list;
 }
 
+bool is_complete(const kernel::Table& table) {
+  const std::string connector = option(table, "connector");
+  if (connector == "file" || connector == "stdin") {
+    std::error_code ignored;
+    const auto status = std::filesystem::status(
+        connector == "file" ? option(table, "path") : "/dev/stdin", ignored);
+    return !std::filesystem::is_fifo(status) && !std::filesystem::is_socket(status) &&
+           !std::filesystem::is_character_file(status);
+  }
+  const std::string rate = option(table, "rows_per_second");
+  return (connector == "generator" || connector == "nexmark") && !is_endless(table) &&
+         (rate.empty() || rate == "0");
+}
+
 Status check_use(const kernel::Table& table, bool writes) {
   if (writes && table.is_changing) {
     return Status(Code::kInvalidArgument,
                   "table " + table.name + " is a source of changes: no query can write there");
+  }
+  if (!writes && !table.key.empty() && !table.is_changing) {
+    return Status(Code::kInvalidArgument,
+                  "table " + table.name +
+                      " has a PRIMARY KEY, so a query can read it only with changes = 'upsert' or "
+                      "format = 'debezium'");
   }
   if (!writes && table.rotate > 0) {
     return Status(Code::kInvalidArgument,

@@ -37,12 +37,15 @@ namespace quorate::stream {
          (connector == "nexmark" && option(table, "events").empty());
 }
 
+// True if all rows of the table are there already, so that nobody waits long for its end.
+[[nodiscard]] bool is_complete(const kernel::Table& table);
+
 // True if the option may change when a job continues from a checkpoint: it does not say which rows
 // the table has. The column that `watermark` names must stay the same.
 [[nodiscard]] inline bool may_change(std::string_view option) {
   return option == "brokers" || option == "settings" || option == "ahead" || option == "on_error" ||
          option == "idle" || option == "keep" || option == "watermark" ||
-         option == "rows_per_second";
+         option == "rows_per_second" || option == "state_ttl";
 }
 
 }  // namespace quorate::stream

@@ -90,9 +90,41 @@ struct OpenFile {
   [[nodiscard]] OpenFile next() const { return {.writer = writer, .number = number + 1}; }
 };
 
+// Layout: how rows become files.
+struct Layout {
+  std::string format;
+  bool has_partitions = false;
+  kernel::RowFiles files = {};  // without a path
+
+  void write(Writer& writer) const {
+    writer.bytes(format);
+    writer.boolean(has_partitions);
+    writer.bytes(files.select);
+    writer.bytes(files.options);
+    writer.varint(files.names.size());
+    for (const std::string& name : files.names) {
+      writer.bytes(name);
+    }
+  }
+  [[nodiscard]] static Layout read(Reader& reader) {
+    Layout layout{std::string(reader.bytes()), reader.boolean()};
+    layout.files.select = reader.bytes();
+    layout.files.options = reader.bytes();
+    for (size_t left = reader.count(1); left > 0; --left) {
+      layout.files.names.emplace_back(reader.bytes());
+    }
+    return layout;
+  }
+  // The select list has the names and the types.
+  bool operator==(const Layout& other) const {
+    return files.select == other.files.select && files.options == other.files.options;
+  }
+};
+
 // Portion: what a checkpoint holds of this sink.
 struct Portion {
   OpenFile file;  // before these rows
+  Layout layout;
   bool completes = false;
   std::string_view rows = {};
 
@@ -102,6 +134,7 @@ struct Portion {
     for (const uint64_t value : {file.writer, file.number, uint64_t(file.begun), file.bytes}) {
       writer.varint(value);
     }
+    layout.write(writer);
     writer.boolean(completes);
     writer.raw(rows);
     return bytes;
@@ -110,6 +143,7 @@ struct Portion {
     Reader reader(bytes);
     const Portion portion{
         {reader.varint(), reader.varint(), Time(reader.varint()), reader.varint()},
+        Layout::read(reader),
         reader.boolean(),
         reader.rest()};
     if (!reader.ok()) {
@@ -126,11 +160,11 @@ struct Portion {
 class RotatingSink final : public Sink {
  public:
   RotatingSink(kernel::Engine& engine, const kernel::Table& table, fs::path directory,
-               kernel::RowFiles files, std::unique_ptr<FileGuard> guard)
+               Layout layout, std::unique_ptr<FileGuard> guard)
       : engine_(engine),
-        table_(table),
+        period_(table.rotate),
         directory_(std::move(directory)),
-        files_(std::move(files)),
+        layout_(std::move(layout)),
         guard_(std::move(guard)) {}
 
   Status push(size_t, Batch& batch) override {
@@ -163,15 +197,19 @@ class RotatingSink final : public Sink {
     open_ = portion->file_after();
     const auto done = last_done(open_);
     RETURN_IF_ERROR(done);
-    if (*done >= open_.number) {  // the input had ended, or this is an old savepoint
+    // The input had ended, or this is an old savepoint, or put_out() completes the file.
+    if (*done >= open_.number || portion->layout != layout_) {
       open_ = OpenFile();
     }
     return Status::success();
   }
 
   Status put_out(std::string_view sealed) override {
-    const auto portion = Portion::read(sealed);
+    auto portion = Portion::read(sealed);
     RETURN_IF_ERROR(portion);
+    if (portion->layout != layout_) {  // the script has changed, and a file has one layout
+      portion->completes = portion->file.bytes + portion->rows.size() > 0;
+    }
     const bool is_first = !std::exchange(has_put_, true);
     if (portion->rows.empty() && !portion->completes && !is_first) {
       return Status::success();
@@ -183,12 +221,12 @@ class RotatingSink final : public Sink {
   [[nodiscard]] bool has_rows() const { return open_.bytes + rows_.size() > 0; }
   void note_rows() { open_.begun = has_rows() ? open_.begun : clock_time(); }
   [[nodiscard]] bool is_due() const {
-    return has_rows() && (clock_time() / table_.rotate != open_.begun / table_.rotate ||
+    return has_rows() && (clock_time() / period_ != open_.begun / period_ ||
                           open_.bytes + rows_.size() >= kRotatedBytesMax);
   }
 
   std::string take(bool completes) {
-    const Portion portion{open_, completes, rows_};
+    const Portion portion{open_, layout_, completes, rows_};
     std::string sealed = portion.bytes();
     open_ = portion.file_after();
     rows_.clear();
@@ -231,10 +269,10 @@ class RotatingSink final : public Sink {
       if (!portion.completes) {
         return Status::success();
       }
-      RETURN_IF_ERROR(convert(file));
+      RETURN_IF_ERROR(convert(file, portion.layout));
       RETURN_IF_ERROR(mark_done(file));
     }
-    return reveal(file);
+    return reveal(file, portion.layout.format);
   }
 
   Status put_file(const fs::path& path, uint64_t place, std::string_view bytes) const {
@@ -246,7 +284,7 @@ class RotatingSink final : public Sink {
     return place == 0 ? sync_path(directory_) : Status::success();
   }
 
-  Status convert(const OpenFile& file) const {
+  Status convert(const OpenFile& file, const Layout& layout) const {
     const fs::path ready = hidden(file, ".ready");
     std::error_code error;
     fs::remove_all(ready, error);
@@ -256,8 +294,8 @@ class RotatingSink final : public Sink {
     RETURN_IF_ERROR(file_error(ready, error));
     const auto rows = read_file(hidden(file, ".rows"));
     RETURN_IF_ERROR(rows);
-    kernel::RowFiles files = files_;
-    files.path = option(table_, "partition_by").empty() ? ready / "data_0" : ready;
+    kernel::RowFiles files = layout.files;
+    files.path = layout.has_partitions ? ready : ready / "data_0";
     RETURN_IF_ERROR(engine_.write_files(
         files, [&rows](const kernel::Visit& visit) { return kernel::each_batch(*rows, visit); }));
     const auto made = files_below(ready);
@@ -277,14 +315,14 @@ class RotatingSink final : public Sink {
     return sync_path(directory_);
   }
 
-  Status reveal(const OpenFile& file) const {
+  Status reveal(const OpenFile& file, const std::string& format) const {
     const fs::path ready = hidden(file, ".ready");
     const auto made = files_below(ready);
     RETURN_IF_ERROR(made);
     std::error_code error;
     for (const fs::path& path : *made) {
       const fs::path target =
-          directory_ / path.lexically_relative(ready).replace_filename(name_of(file, path.stem()));
+          directory_ / path.lexically_relative(ready).replace_filename(name_of(file, path.stem()) + "." + format);
       fs::create_directories(target.parent_path(), error);
       if (!error) {
         fs::rename(path, target, error);
@@ -297,23 +335,21 @@ class RotatingSink final : public Sink {
     return Status::success();
   }
 
-  // 20260101T100000Z-WRITER-000001.parquet. DuckDB may write data_1 after data_0 in a partition.
+  // 20260101T100000Z-WRITER-000001. DuckDB may write data_1 after data_0 in a partition.
   [[nodiscard]] std::string name_of(const OpenFile& file, const std::string& part) const {
     const std::time_t seconds = file.begun / 1'000'000;
     std::tm time = {};
     ::gmtime_r(&seconds, &time);
-    const std::string format = option(table_, "format");
     std::ostringstream name;
     name << std::put_time(&time, "%Y%m%dT%H%M%SZ-") << writer_of(file) << '-' << std::setfill('0')
-         << std::setw(6) << file.number << (part == "data_0" ? "" : "-" + part) << '.'
-         << (format.empty() ? "json" : format);
+         << std::setw(6) << file.number << (part == "data_0" ? "" : "-" + part);
     return name.str();
   }
 
   kernel::Engine& engine_;
-  const kernel::Table table_;
+  const Time period_;
   const fs::path directory_;
-  const kernel::RowFiles files_;
+  const Layout layout_;
   const std::unique_ptr<FileGuard> guard_;  // none: there is one attempt at a time
   OpenFile open_;
   std::string rows_;  // that are not sealed
@@ -321,13 +357,13 @@ class RotatingSink final : public Sink {
   bool has_put_ = false;  // the first time, a file may wait for the last step
 };
 
-kernel::RowFiles files_of(const kernel::Table& table, const std::vector<kernel::Column>& columns) {
+Layout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& columns) {
   const std::string format = option(table, "format").empty() ? "json" : option(table, "format");
   kernel::RowFiles files{.select = "", .options = "FORMAT " + format};
   for (const kernel::Column& column : columns) {
     files.names.push_back(column.name);
     files.select += (files.select.empty() ? "" : ", ") +
-                    (format == "json" ? json_value(column) : stream::quoted(column.name)) + " AS " +
+                    (format == "json" ? json_value(column) : stream::quoted(column.name)) + "::" + column.type + " AS " +
                     stream::quoted(column.name);
   }
   if (format == "csv") {
@@ -336,7 +372,7 @@ kernel::RowFiles files_of(const kernel::Table& table, const std::vector<kernel::
   if (const auto keys = partition_columns(table); keys.ok() && !keys->empty()) {
     files.options += ", WRITE_PARTITION_COLUMNS true, PARTITION_BY (" + *keys + ")";
   }
-  return files;
+  return {format, !option(table, "partition_by").empty(), files};
 }
 
 }  // namespace
@@ -358,7 +394,7 @@ Result<std::unique_ptr<Sink>> open_rotating_sink(kernel::Engine& engine, const k
     guard = std::move(*claimed);
   }
   return std::unique_ptr<Sink>(std::make_unique<RotatingSink>(
-      engine, table, std::move(directory), files_of(table, columns), std::move(guard)));
+      engine, table, std::move(directory), layout_of(table, columns), std::move(guard)));
 }
 
 }  // namespace quorate::stream

@@ -31,12 +31,10 @@ void take_key(duckdb::CreateTableInfo& info, Table& table) {
   table.is_changing =
       has_option(table, "format", "debezium") || has_option(table, "changes", "upsert");
   for (const auto& constraint : info.constraints) {
-    if (!table.is_changing || !table.key.empty() ||
-        constraint->type != duckdb::ConstraintType::UNIQUE ||
+    if (!table.key.empty() || constraint->type != duckdb::ConstraintType::UNIQUE ||
         !constraint->Cast<duckdb::UniqueConstraint>().IsPrimaryKey()) {
       throw duckdb::BinderException(
-          "table %s: a stream has no constraints, such as NOT NULL. Only a source with "
-          "changes = 'upsert' or format = 'debezium' has a PRIMARY KEY",
+          "table %s: a stream has no constraints, such as NOT NULL, other than one PRIMARY KEY",
           table.name);
     }
     const auto& key = constraint->Cast<duckdb::UniqueConstraint>();
@@ -245,6 +243,7 @@ void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& i
 void complete_declaration(duckdb::ClientContext& context, Table& table) {
   table.event_time = event_time_of(context, table);
   table.keep = option_length(table, "keep", true);
+  table.state_ttl = option_length(table, "state_ttl", true);
   table.ahead = option_length(table, "ahead", true);
   table.rotate = option_length(table, "rotate", false);
   if (table.is_changing) {

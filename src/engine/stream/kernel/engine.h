@@ -19,7 +19,7 @@
 namespace quorate::stream::kernel {
 
 // The last column of a changing table: true if the row deletes its key. The catalogue does not have
-// it, so queries cannot name it.
+// it, so queries cannot name it. An updating result has such a column too.
 inline constexpr const char* kDeleted = "_deleted";
 
 struct Computed {
@@ -38,7 +38,8 @@ struct Table {
   Time ahead = 0;   // the option `ahead`: how far a row may be ahead of the clock; 0: not set
   uint64_t id = 0;  // in the catalogue: tables of other schemas may have the same name
   bool is_companion = false;  // it gets the late rows or the skipped lines of another table
-  Time rotate = 0;  // the option `rotate`: how long a sink fills a file; 0: it has one file
+  Time rotate = 0;     // the option `rotate`: how long a sink fills a file; 0: it has one file
+  Time state_ttl = 0;  // the option: how long the state of an idle key is kept; 0: for good
 
   // A row of a changing table replaces or deletes the row with the same key.
   bool is_changing = false;
@@ -104,6 +105,12 @@ class Engine {
   [[nodiscard]] Status connect(Outside& outside);
   // A query fails when the state of all queries would need more.
   [[nodiscard]] Status limit_memory(uint64_t bytes);
+
+  // Before read(): a query over tables that end by themselves gives only its final rows. Without
+  // this call, no table is taken to end.
+  void know_ends(std::function<bool(const Table&)> will_end);
+  // The bytes that state may have: the setting memory_limit.
+  [[nodiscard]] uint64_t memory_limit() const;
 
   // Reads a script; later ones see its tables. The first error ends it; its text has the line and a
   // caret, and the name of the script in front.

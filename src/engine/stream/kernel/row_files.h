@@ -26,7 +26,6 @@ struct RowFiles {
   std::string select = "*";                // what is written of them
   std::string options = "FORMAT parquet";  // as COPY takes them
 };
-using Produce = std::function<Status(const Visit& visit)>;
 
 // For Engine::write_files().
 [[nodiscard]] Status copy_rows(duckdb::DuckDB& database, const RowFiles& files,

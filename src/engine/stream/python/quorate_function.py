@@ -325,23 +325,30 @@ def confine():
     """Ends this process with the engine, and keeps it out of the memory of other processes.
 
     A process in a domain of Landlock cannot trace or inspect one outside, even as root. Since
-    version 6 it cannot signal it either. A domain must forbid something: to make block devices.
+    version 6 it cannot signal it either. A domain must have a rule for files; this one allows all.
     """
     try:
         import ctypes
     except ImportError:
         return
     libc = ctypes.CDLL(None)
-    number = ctypes.c_long
+
+    def call(function, *arguments):
+        return function(*[ctypes.c_long(one) if type(one) is int else one for one in arguments])
+
     set_death_signal, no_new_privileges = 1, 38
-    create_ruleset, restrict_self, make_block, scope_signal = 444, 446, 1 << 11, 1 << 1
-    libc.prctl(set_death_signal, number(signal.SIGKILL), number(0), number(0), number(0))
-    libc.prctl(no_new_privileges, number(1), number(0), number(0), number(0))
-    version = libc.syscall(number(create_ruleset), None, number(0), number(1))
-    rules = struct.pack("QQQ", make_block, 0, scope_signal if version >= 6 else 0)
-    ruleset = libc.syscall(number(create_ruleset), rules, number(len(rules)), number(0))
+    create_ruleset, add_rule, restrict_self = 444, 445, 446
+    ask_version, path_beneath, move_files, scope_signal = 1, 1, 1 << 13, 1 << 1
+    call(libc.prctl, set_death_signal, int(signal.SIGKILL), 0, 0, 0)
+    call(libc.prctl, no_new_privileges, 1, 0, 0, 0)
+    version = call(libc.syscall, create_ruleset, None, 0, ask_version)
+    rules = struct.pack("QQQ", move_files, 0, scope_signal if version >= 6 else 0)
+    ruleset = call(libc.syscall, create_ruleset, rules, len(rules), 0)
     if ruleset >= 0:
-        libc.syscall(number(restrict_self), number(ruleset), number(0))
+        root = os.open("/", os.O_PATH)
+        call(libc.syscall, add_rule, ruleset, path_beneath, struct.pack("=Qi", move_files, root), 0)
+        call(libc.syscall, restrict_self, ruleset, 0)
+        os.close(root)
         os.close(ruleset)
 
 
