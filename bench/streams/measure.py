@@ -11,21 +11,24 @@ import os
 import pathlib
 import platform
 import re
+import resource
 import shutil
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
-sys.path[:0] = [str(ROOT / "bench/streams"), str(ROOT / "test")]
+sys.path[:0] = [str(ROOT / "bench/streams"), str(ROOT / "test"), str(ROOT / "clients/python")]
 
 import flink  # noqa: E402
 import kafka_broker  # noqa: E402
 import pytest  # noqa: E402
 import redis  # noqa: E402
 from cluster import Cluster  # noqa: E402
-from test_stream_cluster import Workers, quorate, status  # noqa: E402
+from quorate import Queue, streams  # noqa: E402
+from test_stream_cluster import Workers, quorate, status, wait_until  # noqa: E402
 
 BINARY = os.environ.get("QUORATE_BINARY") or ROOT / "build/release/quorate"
 ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
@@ -68,6 +71,16 @@ JOIN (
 ON AuctionBids.starttime = MaxBids.starttime AND AuctionBids.endtime = MaxBids.endtime
    AND AuctionBids.num >= MaxBids.maxn;""",
 }
+SUMS = "SELECT customer, sum(amount) FROM orders GROUP BY customer;"
+FLINK_SUMS = """SET 'table.exec.mini-batch.enabled' = 'true';
+SET 'table.exec.mini-batch.allow-latency' = '1 s';
+SET 'table.exec.mini-batch.size' = '5000';
+CREATE TABLE orders (customer BIGINT, amount BIGINT) WITH (
+  'connector' = 'kafka', 'topic' = 'orders', 'properties.bootstrap.servers' = '{brokers}',
+  'scan.startup.mode' = 'earliest-offset', 'scan.bounded.mode' = 'latest-offset',
+  'format' = 'json');
+CREATE TABLE totals (customer BIGINT, total BIGINT) WITH ('connector' = 'blackhole');
+INSERT INTO totals """
 
 
 class Report:
@@ -84,7 +97,7 @@ class Report:
         print(f"\n{'id':18} {'value':>14} {'unit':10} {'bar':>14}  {'ok':4} what")
 
     def wants(self, *ids):
-        return any(one.startswith(self.only) for one in ids)
+        return any(one.startswith(tuple(self.only.split(","))) for one in ids)
 
     def add(self, name, value, unit, bar, what):
         if not self.wants(name):
@@ -131,32 +144,58 @@ def kept(directory, interval):
 
 
 def measure_kafka(report, directory, events):
-    """Both engines read the same topic of JSON, and write nowhere."""
+    """Both engines read the same topics of JSON, and write nowhere."""
     with kafka_broker.Broker(directory / "kafka") as broker:
-        broker.create("bid")
-        topic = f"connector = 'kafka', brokers = '{broker.address}', topic = 'bid'"
-        filling = bids(events).replace("TABLE bid", "TABLE made")
-        engine(directory, "run", f"{filling} CREATE TABLE bid {COLUMNS.format('', '')} ({topic});"
-                                 "INSERT INTO bid SELECT * FROM made;")
-        table = (f"CREATE TABLE bid {COLUMNS.format('', '')} ({topic}, stop = 'latest',"
-                 " watermark = 'date_time - INTERVAL 4 SECOND');")
-        for query, bar in (("q0", 900_000), ("q5", 800_000)):
-            if report.wants(f"kafka_{query}"):
-                text = engine(directory, "bench", table, QUERIES / f"{query}.sql",
-                              options=kept(directory, 1000))
-                report.add(f"kafka_{query}", figure(text, "rows per processor second"), RATE, bar,
-                           f"{query} of Nexmark, from a Kafka topic of JSON")
-        if report.wants("flink_q0", "flink_q5"):
-            measure_flink(report, directory, broker.address, events * 46 // 50)
+        jobs = {}  # for Flink, with the rows that each reads
+        if report.wants("kafka_q0", "kafka_q5", "flink_q0", "flink_q5"):
+            measure_nexmark(report, directory, broker, events)
+            table = FLINK_TABLE.format(brokers=broker.address)
+            jobs = {query: (table + job, events * 46 // 50) for query, job in FLINK_JOBS.items()}
+        if report.wants("kafka_sum", "flink_sum"):
+            jobs["sum"] = measure_sums(report, directory, broker, events), events
+        if jobs := {query: job for query, job in jobs.items() if report.wants(f"flink_{query}")}:
+            measure_flink(report, directory, jobs)
 
 
-def measure_flink(report, directory, brokers, rows):
+def measure_nexmark(report, directory, broker, events):
+    broker.create("bid")
+    topic = f"connector = 'kafka', brokers = '{broker.address}', topic = 'bid'"
+    filling = bids(events).replace("TABLE bid", "TABLE made")
+    engine(directory, "run", f"{filling} CREATE TABLE bid {COLUMNS.format('', '')} ({topic});"
+                             "INSERT INTO bid SELECT * FROM made;")
+    table = (f"CREATE TABLE bid {COLUMNS.format('', '')} ({topic}, stop = 'latest',"
+             " watermark = 'date_time - INTERVAL 4 SECOND');")
+    for query, bar in (("q0", 900_000), ("q5", 800_000)):
+        if report.wants(f"kafka_{query}"):
+            text = engine(directory, "bench", table, QUERIES / f"{query}.sql",
+                          options=kept(directory, 1000))
+            report.add(f"kafka_{query}", figure(text, "rows per processor second"), RATE, bar,
+                       f"{query} of Nexmark, from a Kafka topic of JSON")
+
+
+def measure_sums(report, directory, broker, events):
+    """Returns the same job for Flink, which may gather changes for a second, as we do."""
+    broker.create("orders")
+    keys = min(events // 2, 1_000_000)
+    table = f"""CREATE TABLE orders (customer BIGINT, amount BIGINT)
+      WITH (connector = 'kafka', brokers = '{broker.address}', stop = 'latest');"""
+    engine(directory, "run", table + f"""CREATE TABLE made (n BIGINT)
+      WITH (connector = 'generator', values = 'n', rows = {events});
+      INSERT INTO orders SELECT n * 7919 % {keys}, n % 100 FROM made;""")
+    if report.wants("kafka_sum"):
+        text = engine(directory, "bench", table + SUMS, options=kept(directory, 1000))
+        assert figure(text, "rows in") == events, text
+        report.add("kafka_sum", figure(text, "rows per processor second"), RATE, None,
+                   f"a running sum over {keys:,} keys, from a Kafka topic of JSON")
+    return FLINK_SUMS.format(brokers=broker.address) + SUMS
+
+
+def measure_flink(report, directory, jobs):
     try:
         with flink.Flink(directory / "flink") as cluster:
-            table = FLINK_TABLE.format(brokers=brokers)
-            cluster.run(table + FLINK_JOBS["q0"])  # so that its virtual machine is warm
-            for query, job in FLINK_JOBS.items():
-                report.add(f"flink_{query}", rows / cluster.run(table + job), RATE, None,
+            cluster.run(next(iter(jobs.values()))[0])  # so that its virtual machine is warm
+            for query, (job, rows) in jobs.items():
+                report.add(f"flink_{query}", rows / cluster.run(job), RATE, None,
                            f"the same in Apache Flink {flink.VERSION}, only its task manager")
     except flink.Missing as lack:
         print(f"Apache Flink is not measured: {lack}")
@@ -239,6 +278,91 @@ def measure_kills(report, directory):
                f"a worker is killed: until the results go on, the longest of {KILLS}")
 
 
+PYTHON_CALL = """
+CREATE FUNCTION cost(item VARCHAR, n BIGINT) RETURNS BIGINT LANGUAGE python AS $$
+def cost(item, n):
+    return len(item) + n
+$$;
+CREATE TABLE t (item VARCHAR, n BIGINT)
+  WITH (connector = 'generator', rows = {rows}, values = '''item '' || n % 10, n');
+SELECT sum(cost(item, n)) AS total FROM t;
+"""
+
+
+def measure_python(report, directory, rows):
+    """The time is that of the engine and of Python together, with their start."""
+    job = streams.Job("steps")
+    events = job.source("t", {"n": int, "kind": str, "text": str}, connector="generator", rows=rows,
+                        values="n, 'kind ' || n % 10, repeat('x', 80) || n")
+    (events.map(lambda row: {**row, "kind": row["kind"].upper()})
+     .filter(lambda row: row["kind"] != "KIND 0").key_by().aggregate(total=streams.count()).print())
+    jobs = {"python_call": (PYTHON_CALL.format(rows=rows), 6 * rows + rows * (rows - 1) // 2,
+                            "a function in Python of a text and a number"),
+            "python_steps": (job.sql(), rows * 9 // 10,
+                             "map and filter of the Python client, over rows of 100 bytes")}
+    for name, (script, total, what) in jobs.items():
+        before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+        text = engine(directory, "run", script, options=["--python", sys.executable])
+        took = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
+        assert json.loads(text.splitlines()[-1]) == {"total": total}, text
+        report.add(name, rows / took, RATE, 200_000, what + "; both processes count")
+
+
+TOTALS = """
+CREATE TABLE orders (customer BIGINT, amount BIGINT) WITH (connector = 'queue', queue = '{name}');
+CREATE TABLE {name} (customer BIGINT, total BIGINT) WITH (connector = 'keys', value = 'total');
+INSERT INTO {name} """ + SUMS
+CUSTOMERS = 100  # each batch has an order of each
+BATCHES_PER_SECOND = 100
+
+
+def delays_of(queue, total, batches):
+    """For each batch, the seconds from when it was due until total() includes it."""
+    orders = [json.dumps({"customer": one, "amount": 1}) for one in range(CUSTOMERS)]
+    queue.send_many(orders)
+    wait_until(lambda: total() == 1)
+    due = [time.monotonic() + i / BATCHES_PER_SECOND for i in range(batches)]
+
+    def send(moments):
+        for moment in moments:
+            time.sleep(max(moment - time.monotonic(), 0))
+            queue.send_many(orders)
+    senders = [threading.Thread(target=send, args=(due[i::4],)) for i in range(4)]
+    for sender in senders:
+        sender.start()
+    delays = []
+    while len(delays) < batches:
+        assert time.monotonic() < due[-1] + 60, "the totals are not complete"
+        seen = total() - 1
+        delays += [time.monotonic() - moment for moment in due[len(delays):seen]]
+        time.sleep(0.002)
+    for sender in senders:
+        sender.join()
+    return sorted(delays)
+
+
+def measure_freshness(report, directory, seconds):
+    """From a queue to keys, in a cluster of three nodes."""
+    (directory / "totals").mkdir()
+    with Cluster(directory / "totals") as cluster, Workers(cluster.start(), directory) as workers:
+        workers.start()
+        node, batches = cluster.running()[0], seconds * BATCHES_PER_SECOND
+        for name, interval, bar in (("fresh", "200ms", 400), ("fresh_fast", "20ms", 100)):
+            (directory / f"{name}.sql").write_text(TOTALS.format(name=name))
+            done = quorate(cluster, "submit", directory / f"{name}.sql", "--interval", interval)
+            assert done.returncode == 0, done.stderr
+            with Queue(name, f"127.0.0.1:{node.http}") as queue, \
+                    redis.Redis(port=node.resp) as keys:
+                def total(customer=CUSTOMERS - 1):
+                    return int(keys.get(f"{name}:{customer}") or 0)
+                delays = delays_of(queue, total, batches)
+                wait_until(lambda: all(total(one) == batches + 1 for one in range(CUSTOMERS)))
+            quorate(cluster, "cancel", name)
+            report.add(f"{name}_p99", delays[len(delays) * 99 // 100] * 1000, "ms", bar,
+                       "10,000 events a second enter a queue: until the total with an event can be "
+                       f"read as a key, with checkpoints every {interval}")
+
+
 def measure_start(report, directory):
     script = "CREATE TABLE t (a BIGINT) WITH (connector = 'stdin'); SELECT a + 1 AS b FROM t;"
     (directory / "first.sql").write_text(script)
@@ -258,7 +382,8 @@ def measure_start(report, directory):
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench streams", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="fewer rows, without Flink and 1 GB")
-    parser.add_argument("--only", default="", metavar="ID", help="only rows that begin like this")
+    parser.add_argument("--only", default="", metavar="ID",
+                        help="only rows that begin like this, or like one of A,B")
     parser.add_argument("--json", metavar="FILE", help="write the rows there as well")
     options = parser.parse_args()
     report = Report(options.only)
@@ -276,7 +401,11 @@ def main():
             measure_latency(report, directory, rate // 2, 12 if options.quick else 30)
         if report.wants("checkpoint", "checkpoint_pause") and not options.quick:
             measure_state(report, directory)
-        if report.wants("kafka_q0", "kafka_q5", "flink_q0", "flink_q5"):
+        if report.wants("python_call", "python_steps"):
+            measure_python(report, directory, events)
+        if report.wants("fresh_p99", "fresh_fast_p99"):
+            measure_freshness(report, directory, 5 if options.quick else 20)
+        if report.wants("kafka_q0", "kafka_q5", "kafka_sum", "flink_q0", "flink_q5", "flink_sum"):
             try:
                 measure_kafka(report, directory, events)
             except pytest.skip.Exception as lack:

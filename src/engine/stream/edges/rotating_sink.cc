@@ -321,8 +321,8 @@ class RotatingSink final : public Sink {
     RETURN_IF_ERROR(made);
     std::error_code error;
     for (const fs::path& path : *made) {
-      const fs::path target =
-          directory_ / path.lexically_relative(ready).replace_filename(name_of(file, path.stem()) + "." + format);
+      const fs::path target = directory_ / path.lexically_relative(ready).replace_filename(
+                                               name_of(file, path.stem()) + "." + format);
       fs::create_directories(target.parent_path(), error);
       if (!error) {
         fs::rename(path, target, error);
@@ -363,8 +363,8 @@ Layout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& 
   for (const kernel::Column& column : columns) {
     files.names.push_back(column.name);
     files.select += (files.select.empty() ? "" : ", ") +
-                    (format == "json" ? json_value(column) : stream::quoted(column.name)) + "::" + column.type + " AS " +
-                    stream::quoted(column.name);
+                    (format == "json" ? json_value(column) : stream::quoted(column.name)) +
+                    "::" + column.type + " AS " + stream::quoted(column.name);
   }
   if (format == "csv") {
     files.options += option(table, "header") == "false" ? ", HEADER false" : ", HEADER true";
