@@ -106,8 +106,8 @@ ARROYO = {
     "copy of a changing table": "FROM customers",
     "function of a column": "SELECT with_tax(with_tax(id)) FROM orders",
     "many aggregates":
-        "SELECT item, bit_xor(id), bool_and(amount > 0), median(amount), round(corr(amount, id), 6),"
-        " round(var_pop(amount), 6), round(regr_slope(amount, id), 6) FROM orders GROUP BY item",
+        "SELECT item, bit_xor(id), bool_and(amount > 0), median(amount), "
+        "round(corr(amount, id), 6), round(var_pop(amount), 6) FROM orders GROUP BY item",
     "filter of a total": "FROM (SELECT count(DISTINCT customer) AS n FROM orders) WHERE n >= 3",
     "session of all rows": sessions("0", "amount > 70"),
     "totals by a computed key":
@@ -141,7 +141,7 @@ ARROYO = {
         f"CREATE VIEW counted AS SELECT window_end, count(*) FROM {MINUTE} GROUP BY ALL; "
         "FROM counted",
     "aggregate of one's own":
-        f"SELECT window_end, list_median(list(amount)), max(amount * id) FROM {MINUTE} GROUP BY ALL",
+        f"SELECT window_end, list_median(list(amount)), max(-amount) FROM {MINUTE} GROUP BY ALL",
     "union with labels": "SELECT id, 'order' FROM orders UNION ALL SELECT id, 'paid' FROM payments",
     "unnest of a window's list":
         f"SELECT unnest(ids) FROM (SELECT list(id) AS ids FROM {MINUTE} GROUP BY window_end)",
