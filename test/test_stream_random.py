@@ -26,9 +26,9 @@ QUERIES_PER_JOB = 20
 REFUSALS = re.compile(r"job\.sql:(\d+):\d+: (a (window|session) goes by the event time|"
                       "this window needs a stream|this query cannot follow a changing table)")
 # Rows per second, threads, kills. At a low rate time advances between single rows, at a high one
-# they are a backlog, and without a rate the tables are complete.
-MODES = [(60, 1, 0), (60, 1, 3), (60, 2, 0), (1_000_000, 1, 0), (200, 1, 0), (0, 1, 0),
-         (40, 2, 2), (200, 1, 0)]
+# they are a backlog, and without a rate the tables are complete. The last two cost a third as much.
+KINDS = [(60, 1, 0), (60, 1, 3), (60, 2, 0), (40, 2, 2), (200, 1, 0), (1_000_000, 1, 0), (0, 1, 0)]
+MODES = KINDS + [KINDS[4]] + KINDS[5:] * 2 + [KINDS[5]] * 4
 
 
 def current_rows(lines):
@@ -87,8 +87,8 @@ def check_job(directory, seed):
 
 
 def test_random_queries_are_right_or_refused(tmp_path, rounds):
-    first = random.randrange(1 << 32)
-    jobs = rounds(200, quick=len(MODES))
+    first = random.randrange(1 << 28) * len(MODES)
+    jobs = rounds(200, quick=len(KINDS))
     seeds = range(first, first + jobs)
     accepted = sum(len(check_job(tmp_path / str(seed), seed)) for seed in seeds)
     assert accepted > 0.8 * jobs * QUERIES_PER_JOB
