@@ -74,7 +74,7 @@ def test_each_line_is_a_row_or_a_skipped_line(tmp_path):
              for n in range(1, 3000)]
     (tmp_path / "in").write_bytes(b"\n".join(lines))
     done = run(tmp_path, """
-        CREATE TABLE e (n BIGINT, root AS (sqrt(n)))
+        CREATE TABLE e (n BIGINT, positive AS (n::UBIGINT))
           WITH (connector = 'file', path = 'in', on_error = 'skip');
         SELECT n, NULL FROM e;
         SELECT place[4:]::INT, line FROM e_skipped WHERE error <> '';""")
@@ -201,6 +201,22 @@ def test_each_row_is_in_one_file_whenever_the_job_is_killed(tmp_path, form, para
     assert numbers_in(taken, form) == list(range(count))
     counts = (tmp_path / "counts").read_text().splitlines()
     assert sum(json.loads(line)["n"] for line in counts) == count
+
+
+def test_a_changed_script_completes_the_file_of_the_old_one(tmp_path):
+    script = """
+        CREATE TABLE t (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 30,
+                                        rows_per_second = {});
+        CREATE TABLE o ({}) WITH (connector = 'file', path = 'out', rotate = '100 years');
+        INSERT INTO o SELECT n FROM t;"""
+    options = ("--checkpoints", "state", "--interval", "10")
+    with start(tmp_path, script.format(1, "a BIGINT"), *options) as job:
+        wait_until(lambda: list(tmp_path.glob("out/.*.rows")))
+        job.kill()
+    assert start(tmp_path, script.format(0, "b VARCHAR"), *options).wait() == 0
+    old, new = sorted(([json.loads(line) for line in path.read_text().splitlines()]
+                       for path in visible(tmp_path / "out")), key=str)
+    assert old + new == [{"a": n} if n < len(old) else {"b": str(n)} for n in range(30)]
 
 
 # ---- in a cluster -------------------------------------------------------------------------------

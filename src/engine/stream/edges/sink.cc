@@ -5,6 +5,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <cstring>
 #include <set>
@@ -184,6 +185,13 @@ std::string key_expression(const kernel::Table& table) {
     return key;
   }
   const bool is_named = option(table, "connector") == "keys";
+  if (!is_named && table.key.size() > 1) {  // a form from which a source reads the columns again
+    std::vector<kernel::Column> columns = table.columns;
+    std::erase_if(columns, [&table](const kernel::Column& column) {
+      return std::ranges::count(table.key, column.name) == 0;
+    });
+    return json_expression(columns);
+  }
   std::string key = is_named ? literal(table.name) : "";
   for (const std::string& column :
        is_named&& table.key.empty() ? std::vector{table.columns.front().name} : table.key) {
