@@ -90,6 +90,16 @@ def test_a_duplicate_is_forgotten_after_its_ttl(tmp_path):
         assert send(1, ("a", 5, 31), ("c", 6, 31)) == ['{"who":"a","n":5}']
 
 
+def test_a_subquery_counts_a_row_once_when_its_key_comes_back_after_the_ttl(tmp_path):
+    with conversation(tmp_path, ORDERS.format(", state_ttl = '10 seconds'") + """
+            SELECT n, (SELECT count(*) FROM orders y WHERE y.who = x.who AND y.n = 0) AS zeros
+            FROM orders x WHERE n > 0""") as send:
+        assert send(1, ("a", 0, 0), ("a", 1, 0)) == ['{"n":1,"zeros":1}']
+        assert send(2, ("a", 0, 8))[1] == '{"n":1,"zeros":2}'
+        assert send(2, ("a", 0, 16))[1] == '{"n":1,"zeros":3}'
+        assert send(1, ("a", 2, 17)) == ['{"n":2,"zeros":3}']
+
+
 def test_a_row_without_a_partner_is_written_when_its_interval_is_over(tmp_path):
     with conversation(tmp_path, ORDERS.format("") + """
             SELECT who, p.n FROM (FROM orders WHERE n = 0) o LEFT JOIN

@@ -58,7 +58,7 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
     groups.insert(column_before_maps(plan, column, node).value_or(SIZE_MAX));
   }
   kernel::Node& totals = plan.nodes[node];
-  if (totals.kind == kernel::Node::Kind::kTotals && !totals.is_one_group &&
+  if (!groups.empty() && totals.kind == kernel::Node::Kind::kTotals && !totals.is_one_group &&
       *groups.rbegin() < totals.keys.size()) {
     if (groups.size() < totals.keys.size()) {
       return fail(

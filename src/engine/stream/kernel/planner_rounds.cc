@@ -269,7 +269,9 @@ void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions
   Expressions columns = columns_of(as_updating(input));
   columns.back() = is_updating ? std::move(columns.back()) : constant(duckdb::Value(false));
   columns.insert(columns.end() - 1, hash_of(std::move(values)));
-  node.ttls.push_back(is_updating ? 0 : ttl_of(input.node));
+  // A subquery that got the same values again would give its rows twice.
+  const bool may_expire = !is_updating && clause.type != ClauseType::LOGICAL_DELIM_GET;
+  node.ttls.push_back(may_expire ? ttl_of(input.node) : 0);
   input = {map(input.node, {}, std::move(columns), "hash of the key"), clause.GetColumnBindings(),
            clause.types};
   input.add(hash_column(node.inputs.size()), duckdb::LogicalType::UBIGINT);

@@ -270,6 +270,9 @@ Result<Options> options_of(const kernel::Table& table) {
   if (const std::string unit = option(table, "timestamps"); !unit.empty() && unit != "text") {
     return no_counterpart("the option timestamps");
   }
+  if (!table.key.empty() && !table.is_changing) {
+    return no_counterpart("the PRIMARY KEY of table " + table.name + ": use the option key");
+  }
   if (table.state_ttl > 0) {
     return no_counterpart("the option state_ttl, which goes by event time");
   }
