@@ -45,6 +45,7 @@ def test_event_time_can_be_computed(tmp_path, options, text):
     ("(a INT, t AS (_arrival + INTERVAL 1 DAY)) WITH (connector = 'stdin')", "column of its own"),
     ("(a INT, b AS (c), c AS (a)) WITH (connector = 'stdin')", "table t, column b"),
     ("(p STRUCT(a INT), b AS (p.a)) WITH (connector = 'stdin')", "like this: (payload).sent"),
+    ("(t AS (_arrival)) WITH (connector = 'stdin')", "at least one column must be read"),
     ("(a INT, k AS (_key)) WITH (connector = 'stdin')", "needs a topic or a queue"),
     ("(a INT) WITH (connector = 'stdin', format = 'debezium')", "needs a PRIMARY KEY"),
     ("(a INT) WITH (connector = 'file', path = 'x', format = 'parquet')", "rotate = '1 minute'"),

@@ -35,6 +35,9 @@ Changes::Changes(const kernel::Table& table)
       key_.push_back(column.name);
     }
   }
+  if (key_.size() < table.key.size()) {
+    key_.clear();
+  }
 }
 
 Status Changes::add(std::string_view key, std::string_view value,

@@ -79,6 +79,9 @@ std::string mismatch_of(const kernel::Table& table) {
     return name == table.arrival ||
            std::ranges::count(table.computed, name, &kernel::Computed::name) > 0;
   };
+  if (std::ranges::all_of(table.columns, is_computed, &kernel::Column::name)) {
+    return "at least one column must be read, and not computed";
+  }
   if (format == "csv" && (connector == "kafka" || table.is_changing)) {
     return "topics and changing tables have the format json or debezium";
   }

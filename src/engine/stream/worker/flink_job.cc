@@ -8,6 +8,7 @@
 #include <thread>
 
 #include "base/text.h"
+#include "engine/stream/job_functions.h"
 #include "engine/stream/kernel/engine.h"
 #include "engine/stream/worker/cluster_checkpoints.h"
 #include "engine/stream/worker/flink_gateway.h"
@@ -64,8 +65,10 @@ Result<std::string> start(flink::Gateway& gateway, const Assignment& assignment)
       RETURN_IF_ERROR(gateway.stop(job.id));
     }
   }
+  JobFunctions functions("", nullptr);  // so that the script can be read, and then refused
   const auto engine = kernel::Engine::open();
   RETURN_IF_ERROR(engine);
+  RETURN_IF_ERROR((*engine)->connect(functions));
   const auto statements = (*engine)->read(assignment.job, assignment.script);
   RETURN_IF_ERROR(statements);
   const auto translated = flink::translate(*statements);

@@ -84,6 +84,9 @@ class Query {
     if (word.is("DISTINCT") && at + 1 < words.size() && words[at + 1].is("ON")) {
       return no_counterpart("DISTINCT ON");
     }
+    if (is_call && word.is("get_key")) {
+      return no_counterpart("get_key()");
+    }
     if (is_call && word.is("unnest")) {
       return no_counterpart("unnest, because this runner has no columns with lists");
     }
