@@ -72,6 +72,9 @@ ON AuctionBids.starttime = MaxBids.starttime AND AuctionBids.endtime = MaxBids.e
    AND AuctionBids.num >= MaxBids.maxn;""",
 }
 SUMS = "SELECT customer, sum(amount) FROM orders GROUP BY customer;"
+OUR_SUMS = """CREATE TABLE totals (customer BIGINT PRIMARY KEY, total BIGINT)
+  WITH (connector = 'stdout');
+INSERT INTO totals """
 FLINK_SUMS = """SET 'table.exec.mini-batch.enabled' = 'true';
 SET 'table.exec.mini-batch.allow-latency' = '1 s';
 SET 'table.exec.mini-batch.size' = '5000';
@@ -183,7 +186,7 @@ def measure_sums(report, directory, broker, events):
       WITH (connector = 'generator', values = 'n', rows = {events});
       INSERT INTO orders SELECT n * 7919 % {keys}, n % 100 FROM made;""")
     if report.wants("kafka_sum"):
-        text = engine(directory, "bench", table + SUMS, options=kept(directory, 1000))
+        text = engine(directory, "bench", table + OUR_SUMS + SUMS, options=kept(directory, 1000))
         assert figure(text, "rows in") == events, text
         report.add("kafka_sum", figure(text, "rows per processor second"), RATE, None,
                    f"a running sum over {keys:,} keys, from a Kafka topic of JSON")
