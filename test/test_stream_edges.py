@@ -155,8 +155,8 @@ def test_a_change_without_a_row_is_refused(tmp_path, line, said):
 # ---- files that rotate --------------------------------------------------------------------------
 
 def visible(directory):
-    return [path for path in directory.rglob("*") if path.is_file()
-            and not any(part.startswith(".") for part in path.relative_to(directory).parts)]
+    shown = list(directory.glob("[!.]*"))
+    return [file for path in shown for file in (visible(path) if path.is_dir() else [path])]
 
 
 def numbers_in(directory, form):

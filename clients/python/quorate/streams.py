@@ -337,7 +337,8 @@ class Stream:
         is_list = any(step == "flat_map" for step, _ in self._steps)
         body, functions, depth = [], {}, 0
         for number, (step, function) in enumerate(self._steps, 1):
-            functions[name := f"_{step}_{number}"] = function
+            name = f"_{step}_{number}"
+            functions[name] = function
             body += ["    " * depth + line.format(name, skip="continue" if depth else "return")
                      for line in _STEPS[step]]
             depth += step == "flat_map"

@@ -370,7 +370,9 @@ Layout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& 
     files.options += option(table, "header") == "false" ? ", HEADER false" : ", HEADER true";
   }
   if (const auto keys = partition_columns(table); keys.ok() && !keys->empty()) {
-    files.options += ", WRITE_PARTITION_COLUMNS true, PARTITION_BY (" + *keys + ")";
+    // A pattern such as **/*.parquet must not find the files while they are hidden.
+    files.options += ", FILE_EXTENSION 'part', WRITE_PARTITION_COLUMNS true";
+    files.options += ", PARTITION_BY (" + *keys + ")";
   }
   return {format, !option(table, "partition_by").empty(), files};
 }
