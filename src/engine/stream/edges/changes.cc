@@ -35,7 +35,7 @@ Changes::Changes(const kernel::Table& table)
       key_.push_back(column.name);
     }
   }
-  if (key_.size() < table.key.size()) {
+  if (key_.size() < table.key.size()) {  // then the table reads the key of a message itself
     key_.clear();
   }
 }

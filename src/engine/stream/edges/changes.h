@@ -43,7 +43,7 @@ class Changes {
 
   const bool is_debezium_;
   const bool has_keys_;           // its messages
-  std::vector<std::string> key_;  // its columns; none if the table computes one
+  std::vector<std::string> key_;  // the columns of the key that are not computed
   bool is_text_key_ = false;      // the first one
   JsonFields json_;
 };
