@@ -134,3 +134,19 @@ def test_tombstones_delete_rows(tmp_path, broker):
     assert table_after(run(tmp_path, CHANGING.replace("id, shop)", "id)").format(
         f"connector = 'kafka', brokers = '{broker.address}', topic = 'single', stop = 'latest', "
         "changes = 'upsert'"))) == [(1, "a", None)]
+
+
+@pytest.mark.soak
+def test_a_topic_gets_the_upserts_and_tombstones_of_a_result(tmp_path, broker):
+    """A key leaves the result with its 40th row, which only the first seven keys get."""
+    broker.create("counts")
+    done = run(tmp_path, f"""
+        CREATE TABLE numbers (n BIGINT)
+          WITH (connector = 'generator', values = 'n', rows = 397, rows_per_second = 200);
+        CREATE TABLE counts (k BIGINT PRIMARY KEY, n BIGINT)
+          WITH (connector = 'kafka', brokers = '{broker.address}');
+        INSERT INTO counts SELECT n % 10, count(*) FROM numbers GROUP BY 1 HAVING count(*) < 40;""",
+               "--checkpoints", "state", "--interval", "100")
+    assert done.returncode == 0, done.stderr
+    assert dict(broker.read("counts")) == {
+        b"%d" % k: b'{"k":%d,"n":39}' % k if k >= 7 else None for k in range(10)}
