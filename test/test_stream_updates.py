@@ -155,9 +155,9 @@ def test_a_job_says_what_is_wrong(tmp_path, script, error):
 
 
 def test_state_that_expires_stays_within_a_small_limit(tmp_path):
-    script = ENDLESS.format(", watermark = 't', rows = 600000, rows_per_second = 500000, "
+    script = ENDLESS.format(", watermark = 't', rows = 2000000, rows_per_second = 2000000, "
                             "state_ttl = '1 second'") + """
-        SET memory_limit = '60MB';
+        SET memory_limit = '200MB';
         SELECT n, count(*) FROM a GROUP BY n HAVING count(*) > 1"""
     done = engine(tmp_path, script, "run")
     assert done.returncode == 0, done.stderr

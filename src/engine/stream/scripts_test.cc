@@ -50,9 +50,9 @@ TEST(Scripts, a_stream_stays_as_queries_know_it) {
        "other"},
       {"CREATE SCHEMA s; CREATE TABLE s.bid (n BIGINT) WITH (connector = 'stdin')",
        "table bid: a stream must be in the default schema"},
-      {"INSERT INTO bid_late FROM bid", "bid_late gets the late rows of another table"},
+      {"INSERT INTO bid_late FROM bid", "bid_late gets the late rows"},
       {"CREATE TABLE t (a BIGINT, b AS (a + 1)) WITH (connector = 'stdout');"
-       "INSERT INTO t SELECT price FROM bid",
+       "INSERT INTO t SELECT price, 1 FROM bid",
        "table t has computed columns"},
       {"CREATE TABLE a_late (n BIGINT); CREATE TABLE a (t TIMESTAMP) "
        "WITH (connector = 'stdin', watermark = 't')",

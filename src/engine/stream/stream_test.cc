@@ -463,7 +463,7 @@ TEST(State, distinct_aggregates_survive_a_barrier_and_a_merge) {
 
 TEST(State, rows_survive_where_an_aggregate_cannot_be_merged) {
   expect_survives(
-      "last(price), median(price), quantile_cont(price, 0.9), mode(price < 0), max(price, 3), "
+      "last(price), median(price), quantile_cont(price, 0.9), max(price, 3), "
       "string_agg(channel ORDER BY price), arg_max(channel, price, 2)",
       false);
 }

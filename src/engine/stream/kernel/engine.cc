@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cctype>
+#include <duckdb/optimizer/cte_inlining.hpp>
 #include <duckdb/parser/parsed_data/create_view_info.hpp>
 #include <duckdb/parser/statement/drop_statement.hpp>
 #include <duckdb/parser/statement/multi_statement.hpp>
@@ -172,6 +173,8 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
       inline_ctes(*planner.plan);
       duckdb::Optimizer optimizer(*planner.binder, *connection.context);
       plan = optimizer.Optimize(std::move(planner.plan));
+      inline_ctes(*plan);  // the optimizer writes mode() beside other aggregates with a new one
+      plan = duckdb::CTEInlining(optimizer).Optimize(std::move(plan));
       plan->ResolveOperatorTypes();
       for (size_t i = 0; result != nullptr && i < planner.names.size(); ++i) {
         result->columns.push_back(
