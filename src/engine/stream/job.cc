@@ -7,6 +7,7 @@
 #include <tuple>
 
 #include "engine/stream/edges/options.h"
+#include "engine/stream/edges/rotating_sink.h"
 #include "engine/stream/edges/table_query.h"
 #include "engine/stream/edges/table_sink.h"
 #include "engine/stream/hints.h"
@@ -21,15 +22,11 @@ using Kind = kernel::Statement::Kind;
 // Rows that wait must not wait for much longer because a window closes.
 constexpr int kRestPerCatchUp = 4;
 
-constexpr std::string_view kHowToBeLive =
-    "Group, join or rank by window_end. A join without windows must be an inner join of plain "
-    "rows, a join with a fixed table, or an ASOF JOIN with left.time >= right.time";
-
 // Says what a node waits for before it gives rows; empty if it does not.
 std::string waits_for(const kernel::Node& node) {
   const bool gathers =
       node.kind == kernel::Node::Kind::kAggregate || node.kind == kernel::Node::Kind::kQuery;
-  if (!gathers || node.windows.empty()) {
+  if (!gathers || node.inputs.empty()) {
     return {};
   }
   const kernel::Window& window = node.windows.front();
@@ -96,7 +93,10 @@ std::string describe(const kernel::Statement& query) {
     for (const size_t input : node.inputs) {
       text += (input == node.inputs.front() ? "  <- " : ", ") + std::to_string(input);
     }
-    const std::string waits = waits_for(node);
+    const std::string waits = node.is_updating ? "its rows update"
+                              : node.kind == kernel::Node::Kind::kOver || node.left_waits
+                                  ? "when event time has passed a row"
+                                  : waits_for(node);
     text += waits.empty() ? "\n" : "  (" + waits + ")\n";
   }
   return text;
@@ -105,7 +105,8 @@ std::string describe(const kernel::Statement& query) {
 }  // namespace
 
 Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Output output,
-                                       Cluster* cluster, std::unique_ptr<kernel::Engine> engine) {
+                                       Cluster* cluster, std::unique_ptr<kernel::Engine> engine,
+                                       const Allowance& allowance) {
   if (engine == nullptr) {
     auto opened = kernel::Engine::open();
     RETURN_IF_ERROR(opened);
@@ -113,9 +114,18 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Outpu
   }
   auto job = std::make_unique<Job>();
   job->engine_ = std::move(engine);
+  job->allowance_ = allowance;
+  job->functions_ = std::make_unique<JobFunctions>(allowance.python, cluster);
+  RETURN_IF_ERROR(job->engine_->connect(*job->functions_));
+  if (allowance.memory_bytes > 0) {
+    RETURN_IF_ERROR(job->engine_->limit_memory(allowance.memory_bytes));
+  }
   job->output_ = output;
   job->cluster_ = cluster;
   job->scripts_ = scripts;
+  if (output != Output::kValidated) {
+    job->engine_->know_ends(is_complete);
+  }
   for (const Script& script : scripts) {
     auto statements = job->engine_->read(script.name, script.text);
     if (const std::string hint = hint_for(statements.status().message()); !hint.empty()) {
@@ -126,6 +136,7 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Outpu
     for (kernel::Statement& statement : *statements) {
       Status usable = job->check(statement);
       usable = usable.ok() ? job->claim(statement) : usable;
+      usable = usable.ok() ? job->prepare(statement) : usable;
       if (!usable.ok()) {
         return Status(usable.code(),
                       kernel::show_error(usable.message(), script.name, script.text, position));
@@ -175,7 +186,11 @@ Status Job::claim(const kernel::Statement& query) {
   }
   for (const Claim& claim : claims) {
     const auto table = tables_.find(claim.table);
-    const std::string place = table == tables_.end() ? "" : place_of(table->second);
+    if (table == tables_.end()) {
+      continue;
+    }
+    RETURN_IF_ERROR(check_use(table->second, claim.writes));
+    const std::string place = place_of(table->second);
     if (place.empty()) {
       continue;
     }
@@ -221,9 +236,11 @@ Result<std::unique_ptr<Sink>> Job::make_sink(const kernel::Statement& query, boo
   if (is_in_cluster(table)) {
     return cluster_->open_sink(*engine_, table, columns);
   }
-  auto output = share_
-                    ? open_output(table, true)  // it writes nothing
-                    : open_output(table, is_resumed, cluster_ ? cluster_->attempt() : std::nullopt);
+  const auto attempt = cluster_ && !share_ ? cluster_->attempt() : std::nullopt;
+  if (table.rotate > 0) {
+    return open_rotating_sink(*engine_, table, columns, attempt);
+  }
+  auto output = open_output(table, is_resumed || share_, attempt);  // a part writes nothing
   RETURN_IF_ERROR(output);
   return make_line_sink(*engine_, columns, option(table, "format") == "csv",
                         option(table, "header") != "false" && !share_, std::move(*output));
@@ -298,6 +315,8 @@ Status Job::connect(const kernel::Statement& query, const Graph& graph) {
     for (const auto& [name, table] : tables_) {
       if (kernel::late_table(name) == node.table) {
         feeds_[name].add_late(target, query.place);
+      } else if (kernel::skipped_table(name) == node.table) {
+        feeds_[name].add_skipped(target, query.place);
       }
     }
   }
@@ -305,6 +324,7 @@ Status Job::connect(const kernel::Statement& query, const Graph& graph) {
 }
 
 Status Job::run() {
+  RETURN_IF_ERROR(functions_->start());
   std::optional<Checkpoint> checkpoint;
   if (barriers_) {
     auto newest = barriers_->newest();
@@ -316,24 +336,23 @@ Status Job::run() {
     RETURN_IF_ERROR(restore(*checkpoint));
   }
   for (const Running& query : running_) {
-    if (!query.graph->has_source()) {  // nothing happens if it has ended before the checkpoint
-      RETURN_IF_ERROR(query.at(query.graph->end_inputs()));
-    }
+    RETURN_IF_ERROR(query.at(query.graph->begin()));
   }
-  return parts_ > 1 ? read_in_parts() : read_all();
+  return blame_memory(parts_ > 1 ? read_in_parts() : read_all());
 }
 
 Status Job::read_all() {
   while (true) {
     Feed* const next = next_feed();
-    if (next == nullptr) {
+    if (next == nullptr || is_done()) {
       return finish();
     }
     RETURN_IF_ERROR(catch_up(&next->source()));
     if (!next->source().is_ready()) {
       RETURN_IF_ERROR(settle());
     }
-    RETURN_IF_ERROR(next->read());
+    RETURN_IF_ERROR(is_done() ? Status::success() : next->read());
+    RETURN_IF_ERROR(update(false));
     RETURN_IF_ERROR(barriers_ ? barrier(false) : flush());
   }
 }
@@ -396,6 +415,7 @@ Status Job::settle() {
   for (const Running& one : running_) {
     RETURN_IF_ERROR(one.at(one.graph->settle()));
   }
+  RETURN_IF_ERROR(update(!barriers_ && parts_ == 1));
   return flush();
 }
 
@@ -426,7 +446,7 @@ Status Job::flush() {
 // Shows the result that the query would have if the input ended now: a copy of it is told so.
 Status Job::preview(Running& query) {
   const auto& nodes = query.plan->nodes;
-  if (std::none_of(nodes.begin(), nodes.end(), waits_for_end)) {
+  if (std::none_of(nodes.begin(), nodes.end(), waits_for_end) || query.plan->is_updating()) {
     return Status::success();
   }
   const auto state = query.graph->save(Scope::kAll);
@@ -457,9 +477,9 @@ std::vector<std::string> Job::objections() const {
     const std::string query = "query " + std::to_string(++number) + ": ";
     for (const kernel::Node& node : statement.plan.nodes) {
       if (waits_for_end(node)) {
-        objections.push_back(query + "it gives rows only when the input ends. " +
-                             std::string(kHowToBeLive) + ": " +
-                             node.text.substr(0, node.text.find('\n')));
+        objections.push_back(query +
+                             "it gives rows only when the input ends: " + statement.plan.obstacle);
+        break;
       }
     }
     for (const std::string& expression : statement.plan.unrepeatable) {
@@ -483,7 +503,8 @@ std::vector<std::string> Job::silent_queries() const {
 std::string Job::silence_of(const kernel::Statement& query) const {
   const auto has_no_end = [this](const kernel::Node& node) {
     return std::any_of(tables_.begin(), tables_.end(), [&node](const auto& table) {
-      return (node.table == table.first || node.table == kernel::late_table(table.first)) &&
+      return (node.table == table.first || node.table == kernel::late_table(table.first) ||
+              node.table == kernel::skipped_table(table.first)) &&
              is_endless(table.second);
     });
   };
@@ -491,7 +512,7 @@ std::string Job::silence_of(const kernel::Statement& query) const {
     const bool waits = query.kind == Kind::kQuery && waits_for_end(node);
     if (const auto* const source = waits ? find_upstream(query.plan, node, has_no_end) : nullptr) {
       return "this query gives rows only when its input ends, and " + source->table +
-             " has no end. " + std::string(kHowToBeLive);
+             " has no end: " + query.plan.obstacle;
     }
   }
   return {};
@@ -506,6 +527,9 @@ Losses Job::losses() const {
   for (const auto& [name, feed] : feeds_) {
     losses.skipped += feed.skipped();
   }
+  for (const auto& [function, calls] : functions_->failures()) {
+    losses.skipped += calls;
+  }
   return losses;
 }
 
@@ -518,6 +542,9 @@ std::vector<std::string> Job::notes() const {
   if (timeless > 0) {
     notes.push_back(std::to_string(timeless) +
                     " rows are in no window, because their event time is NULL or infinite");
+  }
+  for (const auto& [function, calls] : functions_->failures()) {
+    notes.push_back(std::to_string(calls) + " calls of " + function + " failed, and gave NULL");
   }
   for (const auto& [name, feed] : feeds_) {
     if (feed.skipped() > 0) {

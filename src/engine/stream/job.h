@@ -17,6 +17,7 @@
 #include "engine/stream/edges/sink.h"
 #include "engine/stream/edges/source.h"
 #include "engine/stream/feed.h"
+#include "engine/stream/job_functions.h"
 #include "engine/stream/operators/graph.h"
 #include "engine/stream/parts.h"
 #include "engine/stream/state_log.h"
@@ -29,16 +30,23 @@ struct Script {
   std::string text;
 };
 
+// Allowance: what the owner of this machine lets a job use.
+struct Allowance {
+  std::string python = {};    // the interpreter for functions; empty: they cannot run
+  uint64_t memory_bytes = 0;  // for the state; 0: most of the machine
+};
+
 class Job {
  public:
   // The place for rows of queries without INSERT. Refused: there is nobody to see them.
-  enum class Output { kLines, kTable, kNowhere, kRefused };
+  // Validated: the job will not run, and is planned as if no table had an end.
+  enum class Output { kLines, kTable, kNowhere, kRefused, kValidated };
 
   // Later scripts see the tables of earlier ones. The cluster has the tables whose rows are there;
   // it must outlive the job. Without an engine, the job opens one, which takes some 30 ms.
   [[nodiscard]] static Result<std::unique_ptr<Job>> make(
       const std::vector<Script>& scripts, Output output, Cluster* cluster = nullptr,
-      std::unique_ptr<kernel::Engine> engine = nullptr);
+      std::unique_ptr<kernel::Engine> engine = nullptr, const Allowance& allowance = {});
 
   // Before run(): read the sources on so many threads (parts.h). One: on that of the job.
   void divide(size_t parts) { parts_ = parts; }
@@ -116,6 +124,16 @@ class Job {
   [[nodiscard]] Status flush();
   [[nodiscard]] Status preview(Running& query);
 
+  // job_rounds.cc
+  [[nodiscard]] Status prepare(kernel::Statement& statement) const;
+  // Lets results that update have a round if it is time. `is_seen`: its rows would leave right now.
+  [[nodiscard]] Status update(bool is_seen);
+  // True if all queries have reached their LIMIT.
+  [[nodiscard]] bool is_done() const;
+  [[nodiscard]] Status check_memory();
+  // If the status says that memory ran out: the same with the operator that needs the most.
+  [[nodiscard]] Status blame_memory(const Status& status) const;
+
   // job_parts.cc
   [[nodiscard]] Status read_in_parts();
   [[nodiscard]] Status merge(const std::vector<Harvest>& harvests);
@@ -146,6 +164,8 @@ class Job {
   [[nodiscard]] std::vector<Work> take_work();
   [[nodiscard]] std::vector<PartitionLoad> slowest_partitions() const;
 
+  Allowance allowance_;
+  std::unique_ptr<JobFunctions> functions_;  // before the engine, which uses them
   std::unique_ptr<kernel::Engine> engine_;
   std::vector<Script> scripts_;
   std::vector<kernel::Statement> statements_;
@@ -160,6 +180,9 @@ class Job {
   std::optional<Barriers> barriers_;         // behind what that thread uses
   std::future<Result<Joined>> joining_;      // uses the store
   std::chrono::steady_clock::time_point next_catch_up_;  // while there are rows to be read
+  std::chrono::steady_clock::time_point updated_ = std::chrono::steady_clock::now();
+  std::chrono::steady_clock::duration update_took_ = {};
+  std::chrono::steady_clock::time_point memory_checked_;
   LoadMeter meter_;
   Steps steps_;
   uint64_t turns_ = 0;  // of the feeds

@@ -38,9 +38,10 @@ Time time_of(const std::vector<Harvest>& harvests, const std::string& table) {
 class Job::Copy final : public Part {
  public:
   static Result<std::unique_ptr<Part>> make(const Job& whole, const Share& share) {
-    auto job = Job::make(whole.scripts_, whole.output_, whole.cluster_);
+    auto job = Job::make(whole.scripts_, whole.output_, whole.cluster_, nullptr, whole.allowance_);
     RETURN_IF_ERROR(job);
     (*job)->share_ = share;
+    (*job)->functions_->report_to(*whole.functions_);
     RETURN_IF_ERROR((*job)->start(true));
     for (auto& [name, feed] : (*job)->feeds_) {
       const Feed& known = whole.feeds_.at(name);
@@ -139,7 +140,7 @@ Status Job::read_in_parts() {
     RETURN_IF_ERROR(harvests);
     RETURN_IF_ERROR(merge(*harvests));
     RETURN_IF_ERROR(tell_time(*harvests, order));
-    if (has_ended()) {
+    if (has_ended() || is_done()) {
       return finish();
     }
     RETURN_IF_ERROR(catch_up(nullptr));

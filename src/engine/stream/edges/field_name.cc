@@ -27,12 +27,14 @@ FoundName find_name(std::string_view name, const std::vector<std::string>& names
 }
 
 std::string json_text(std::string_view text) {
+  constexpr std::string_view kDigits = "0123456789abcdef";
   std::string result = "\"";
   for (const char c : text) {
-    if (c == '"' || c == '\\') {
-      result += '\\';
+    if (static_cast<unsigned char>(c) < ' ') {
+      result += {'\\', 'u', '0', '0', kDigits[c >> 4], kDigits[c & 15]};
+    } else {
+      result.append(c == '"' || c == '\\' ? 1 : 0, '\\') += c;
     }
-    result += c;
   }
   return result + '"';
 }

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <map>
+#include <set>
 #include <span>
 #include <utility>
 
@@ -79,6 +80,15 @@ class Query {
     }
     if (word.is("::") && at + 1 < words.size()) {
       return cast(words, at, result);
+    }
+    if (word.is("DISTINCT") && at + 1 < words.size() && words[at + 1].is("ON")) {
+      return no_counterpart("DISTINCT ON");
+    }
+    if (is_call && word.is("get_key")) {
+      return no_counterpart("get_key()");
+    }
+    if (is_call && word.is("unnest")) {
+      return no_counterpart("unnest, because this runner has no columns with lists");
     }
     for (const std::string_view name : {"QUALIFY", "ASOF"}) {
       if (word.is(name)) {
@@ -263,6 +273,19 @@ Result<Options> options_of(const kernel::Table& table) {
   if (const std::string unit = option(table, "timestamps"); !unit.empty() && unit != "text") {
     return no_counterpart("the option timestamps");
   }
+  if (!table.key.empty() && !table.is_changing) {
+    return no_counterpart("the PRIMARY KEY of table " + table.name + ": use the option key");
+  }
+  if (table.state_ttl > 0) {
+    return no_counterpart("the option state_ttl, which goes by event time");
+  }
+  if (!table.computed.empty() || !table.arrival.empty()) {
+    return no_counterpart("a computed column of table " + table.name);
+  }
+  if (table.is_changing || table.rotate > 0) {
+    return no_counterpart("table " + table.name +
+                          (table.is_changing ? ", whose rows change," : ", whose files rotate,"));
+  }
   Result<Options> options = Options();
   if (connector == "kafka") {
     options = kafka_options(table);
@@ -320,7 +343,17 @@ Result<std::string> translate(std::string_view sql) {
 Result<std::vector<std::string>> translate(const std::vector<kernel::Statement>& statements) {
   std::vector<std::string> result;
   std::string queries;
+  std::set<std::string> tables;
   for (const kernel::Statement& statement : statements) {
+    if (statement.kind == kernel::Statement::Kind::kFunction) {
+      return no_counterpart("a function in Python");
+    }
+    for (const kernel::Node& node : statement.plan.nodes) {
+      if (node.kind == kernel::Node::Kind::kSource && !tables.contains(node.table)) {
+        return no_counterpart("the table " + node.table);  // of late rows or skipped lines
+      }
+    }
+    tables.insert(statement.table.name);
     const auto text = statement.kind == kernel::Statement::Kind::kTable ? translate(statement.table)
                                                                         : translate(statement.text);
     RETURN_IF_ERROR(text);
@@ -329,6 +362,11 @@ Result<std::vector<std::string>> translate(const std::vector<kernel::Statement>&
     } else if (statement.target.empty()) {
       return Status(Code::kInvalidArgument,
                     "a job in Flink has no standard output: use INSERT INTO a table");
+    } else if (statement.plan.is_updating()) {
+      return Status(Code::kInvalidArgument,
+                    statement.place +
+                        ": the rows of this query change, and the runner for Flink "
+                        "writes only final ones. Group by a window, or use a worker");
     } else {
       queries += *text + ";\n";
     }
