@@ -27,7 +27,7 @@ TEST(identity, survives_and_every_damaged_byte_is_noticed) {
   }
 }
 
-TEST(identity, a_directory_of_version_1_has_its_keys_in_all_groups) {
+TEST(identity, a_directory_of_an_earlier_build_is_refused_with_advice) {
   std::string bytes;
   Writer writer(bytes);
   writer.u32(0x51524944);
@@ -38,7 +38,7 @@ TEST(identity, a_directory_of_version_1_has_its_keys_in_all_groups) {
   writer.boolean(true);
   writer.varint(0);
   writer.u32(crc32c(bytes));
-  EXPECT_EQ(*decode_identity(bytes), (Identity{77, NodeId(3), 12, 12, true, {}}));
+  EXPECT_NE(decode_identity(bytes).status().message().find("make a backup"), std::string::npos);
 }
 
 TEST(identity, one_flipped_bit_at_a_time_is_mended_from_the_copy) {
