@@ -239,5 +239,7 @@ def test_a_run_that_was_cut_short_goes_on(project):
         "test_a.py::test_1": "passed", "test_a.py::test_2": "passed", "test_b.py::test_1": "failed",
         "test_b.py::test_2": "not run", "test_c.py": "not run", "test_d.py": "not run"}
     rest = project.call("rerun")
-    assert rest.returncode == 0, rest.stdout + rest.stderr
     assert "5 passed" in rest.stdout
+    for done in (rest, project.call("rerun")):
+        assert done.returncode == 1 and "test_b.py::test_1" in done.stderr, done.stdout
+    assert outcomes(project.run("--last-failed", code=1)) == {"test_b.py::test_1": "failed"}

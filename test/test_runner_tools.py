@@ -101,6 +101,51 @@ def test_go_gets_all_packages_or_those_that_failed(project):
         "test -json -p=3 m/a m/broken m/main m/panics m/untested_broken -run Sum -update"]
 
 
+@pytest.mark.parametrize("words, said", [
+    (["go", "-json=false"], "does not take -json=false"), (["jest", "--listTests"], "runs no test"),
+    (["cargo", "it", "--shard", "2/2"], "shard 2/2 has no test")])
+def test_a_command_without_tests_says_why(project, words, said):
+    done = project.call(*words)
+    assert done.returncode == 2 and said in done.stderr, done.stderr
+
+
+@pytest.mark.parametrize("end, verdicts, said", [
+    ("FAILED\nfailures:\n\nfailures:\n    a\n\ntest result: FAILED. 0 passed; 1 failed\n",
+     {"Doc-tests p::a": "failed"}, ""),
+    ("", {"Doc-tests p::a": "crashed", "Doc-tests p": "crashed"}, "no result for 2 tests")])
+def test_a_test_of_cargo_cannot_print_its_own_verdict(project, end, verdicts, said):
+    replay(project, "cargo", f"   Doc-tests p\nrunning {1 if end else 3} tests\ntest a ... ok\n"
+                             f"{end}error: test failed\n", 101)
+    assert outcomes(project.run("cargo", "-j1", code=1)) == verdicts
+    assert said in project.last.stdout
+
+
+ONE_FAILED = PASSED["jest"].replace("passed", "failed").replace(
+    '"name"', '"status": "failed", "name"')
+
+
+@pytest.mark.parametrize("line, name", [
+    ('Jest: Coverage for lines (50%) does not meet "global" threshold (90%)', "vitest"),
+    ('quorate-error {"file": "", "text": "a threshold"}', "vitest"),
+    ('quorate-error {"file": "$PWD/a.js", "text": "a threshold"}', "a.js")])
+def test_a_failed_test_does_not_hide_other_failures(project, line, name):
+    replay(project, "vitest", ONE_FAILED, 1)
+    project.write("line", line.replace("$PWD", str(project.folder)) + "\n")
+    project.write("bin/vitest", REPLAY.replace("\n", "\ncat line\n", 1))
+    results = project.run("vitest", code=1)
+    assert outcomes(results) == {"a.js::it": "failed", name: "failed"}
+    assert "threshold" in results[name]["output"]
+
+
+def test_all_tests_of_jest_follow_when_the_failed_ones_pass(project):
+    replay(project, "jest", ONE_FAILED, 1)
+    project.run("jest", code=1)
+    replay(project, "jest", PASSED["jest"], 0)
+    project.write("bin/jest", REPLAY.replace("exit $CODE", 'test "$1" = a.js'))
+    assert outcomes(project.run("--last-failed", code=1)) == {"a.js::it": "passed",
+                                                              "jest": "failed"}
+
+
 @pytest.mark.parametrize("files, said", [
     ({"go.mod": "", "Cargo.toml": ""}, "for go and for cargo"),
     ({"package.json": '{"scripts": {"test": "eslint . && jest"}}'}, "'npm test' does more"),
@@ -148,6 +193,16 @@ def test_junit_reports_count_if_they_are_new_and_whole(anywhere):
     assert results["new::a.B.bad"]["output"] == "<stack>\n"
 
 
+def test_no_element_of_junit_hides_a_failure(project):
+    project.write("in", """<testsuite xmlns:j="u"><testcase name="a"><testcase name="b"><failure/>
+        </testcase></testcase><j:testcase name="c"><j:failure/></j:testcase>
+        <group><testcase name="d"><result><Error/></result></testcase></group></testsuite>""")
+    write_list(project, x={"command": "cp -p in out.xml", "junit": "out.xml"})
+    for _ in range(2):  # the second report has the time of the first
+        assert outcomes(project.run("list", "tests", code=1)) == {
+            f"x::{name}": "failed" for name in "abcd"}
+
+
 TAP = """TAP version 14
     ok 1 - inner
     1..1
@@ -179,6 +234,15 @@ def test_tap_needs_its_plan(project):
     assert results["all::bad"]["seconds"] == 1.5
     assert {name.partition("::")[0] for name in project.run("--last-failed")} == {
         "all", "short", "bails", "none"}
+
+
+@pytest.mark.parametrize("text", [
+    "1..1\nok\n  ---\nnot ok\n", "1..1\nok\n  ---\nBail out!\n", "1..1\nok\n  ---\n    not ok\n",
+    "1..1\n    1..3\n    ok\nok\n", "1..1\n    ok\nok\n", "1..1\nok\n    1..1\n    ok\n"])
+def test_tap_with_an_open_block_or_missing_subtests_fails(project, text):
+    project.write("text", text)
+    write_list(project, it={"command": "cat text", "tap": True})
+    project.run("list", "tests", code=1)
 
 
 def test_a_retry_repeats_the_checks_of_the_whole_command(anywhere):
@@ -214,6 +278,50 @@ def test_the_setup_runs_once_for_each_lock_file(remote, tmp_path):
         remote.write("lock", lock)
         remote.run("list", "tests", code=0)
     assert (tmp_path / "setups").read_text() == "one\ntwo\n"
+
+
+def git(project, *words):
+    subprocess.run(["git", *words], cwd=project.folder, check=True)
+
+
+def test_sources_with_the_name_of_a_kept_folder_are_sent_and_never_kept(remote):
+    remote.write("quorate-test.json", json.dumps(
+        {"setup": "mkdir env", "lock": ["tests"], "keep": ["env"]}))
+    remote.write("tests", "test -d env && grep good src/env/tracked src/env/new -c | grep -c :1 "
+                          "| grep 2\n")
+    remote.write("src/env/tracked", "good")
+    git(remote, "init", "-q")
+    git(remote, "add", "src")
+    remote.fleet.workers[1].stop()
+    for text, code in (("good", 0), ("bad", 1)):
+        remote.write("src/env/new", text)
+        remote.run("list", "tests", code=code)
+
+
+@pytest.mark.parametrize("tool, file", [
+    ("go", "gen/a_test.go"), ("go", "gen/testdata/case"), ("cargo", "gen/tests/a.rs"),
+    ("jest", "gen/a.test.js"), ("jest", "gen/listed.js")])
+def test_workers_get_test_files_that_git_ignores(remote, tool, file):
+    replay(remote, tool, PASSED[tool], 0)
+    remote.write(f"bin/{tool}", REPLAY.replace("\n", f"""
+        case $1 in list) exit 1;; --listTests) exec echo $PWD/gen/listed.js;; esac
+        test -e {file} -a ! -e gen/secret || CODE=1\n""", 1))
+    remote.write(".gitignore", "gen\n")
+    remote.write(file, "")
+    remote.write("gen/secret", "")
+    git(remote, "init", "-q")
+    remote.run(tool, code=0)
+
+
+@pytest.mark.parametrize("target", ["../shared", "ignored"])
+def test_a_link_to_files_that_are_not_sent_is_refused(remote, target):
+    remote.write(f"{target}/case", "")
+    remote.write(".gitignore", "ignored\n")
+    remote.write("tests", "true\n")
+    (remote.folder / "cases").symlink_to(target)
+    git(remote, "init", "-q")
+    done = remote.call("list", "tests")
+    assert done.returncode == 3 and "cases leads to" in done.stdout, done.stdout
 
 
 def test_a_worker_whose_setup_fails_leaves_the_run(remote):
@@ -319,6 +427,11 @@ HALF_COVERED = {"m.js": "export function used() {}\nexport function unused() {}\
                              "await new Promise((done) => setTimeout(done, 50)); });"},
      [], "nobody"),
     ("jest", {"a.test.js": "test('it', () => { process.exit(0); });"}, [], "no new report"),
+    ("vitest", {"a.test.js": "test('it', () => {});", "vitest.config.mjs": """export default {
+        test: { globals: true, reporters: [{ onTestRunEnd() {
+          console.log('too slow'); process.exitCode = 1; } }] } };"""}, [], "too slow"),
+    ("vitest", {"a.test.js": "describe('d', () => { beforeAll(() => { throw Error('no db'); }); "
+                             "test('it', () => {}); });"}, [], "no db"),
     ("jest", {}, [], "No tests found"),
     ("vitest", {}, [], "No test files found"),
     ("cargo", {"Cargo.toml": PROJECTS["cargo"][0]["Cargo.toml"], "tests/own.rs": "fn main() {}",

@@ -16,6 +16,7 @@ struct Found {
   std::map<std::string, Command> programs;  // by family
   Resources resources;
   std::vector<std::string> warnings;
+  std::vector<std::string> files;  // in which the tool has found tests, if it says so
 };
 
 struct Captured {

@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "engine/runner/suite_task.h"
 
+#include <sys/stat.h>
+
 #include <algorithm>
 #include <cstdio>
+#include <filesystem>
 
 #include "engine/runner/glob.h"
 
@@ -63,10 +66,10 @@ SuiteTask::Files SuiteTask::find_reports(const Work& work, const std::string& re
   for (const std::string& each : paths) {
     const fs::path path =
         pattern == kReportFile ? fs::path(each) : fs::path(work.own_folder) / each;
-    std::error_code error;
-    const fs::file_time_type changed = fs::last_write_time(path, error);
-    if (!error) {
-      files.emplace(path.string(), changed);
+    struct stat facts = {};
+    if (stat(path.c_str(), &facts) == 0) {
+      files[path.string()] = {static_cast<int64_t>(facts.st_ino), facts.st_size,
+                              facts.st_ctim.tv_sec, facts.st_ctim.tv_nsec};
     }
   }
   return files;

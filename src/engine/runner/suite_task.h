@@ -3,7 +3,8 @@
 // results; the end of the process is reported as it is.
 #pragma once
 
-#include <filesystem>
+#include <array>
+#include <cstdint>
 #include <map>
 #include <memory>
 #include <string>
@@ -24,8 +25,8 @@ class SuiteTask : public Task {
   void end(Ending ending, Instant now) override;
 
  private:
-  // When each file was changed, by its path.
-  using Files = std::map<std::string, std::filesystem::file_time_type>;
+  // By path: the inode, the size and the time of the last change, which no program can set back.
+  using Files = std::map<std::string, std::array<int64_t, 4>>;
 
   SuiteTask(Child child, OnEvent on_event, Work work, Instant now);
 

@@ -106,6 +106,11 @@ std::vector<std::string> FileSender::take_problems() {
   return std::exchange(problems_, {});
 }
 
+Status FileSender::refusal() {
+  const std::lock_guard lock(mutex_);
+  return refusal_;
+}
+
 bool FileSender::ends_within(Duration time) {
   std::unique_lock lock(mutex_);
   return ended_.wait_for(lock, std::chrono::nanoseconds(time.nanos()), [this] { return ends_; });
@@ -150,6 +155,11 @@ Status FileSender::send(const std::string& address, const std::string& run) {
     return wish.status();
   }
   const Files files = this->files();
+  if (files->status().code() == Code::kInvalidArgument) {
+    const std::lock_guard lock(mutex_);
+    refusal_ = files->status();
+    return {};
+  }
   if (!files->ok()) {
     forget(files);  // the next try lists them again
     return files->status();

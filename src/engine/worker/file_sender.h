@@ -43,6 +43,8 @@ class FileSender {
   void collect(Collector& collector);
   // Returns what went wrong since the last call.
   [[nodiscard]] std::vector<std::string> take_problems();
+  // A failure if the files of the project must not be sent as they are.
+  [[nodiscard]] Status refusal();
 
  private:
   using Files = std::shared_ptr<const Result<Bundle>>;
@@ -67,6 +69,7 @@ class FileSender {
   std::set<std::string> supplied_;  // of those that have received the files
   std::string run_;                 // its number
   std::vector<std::string> problems_;
+  Status refusal_;
   bool ends_ = false;
   std::vector<std::thread> threads_;
 };

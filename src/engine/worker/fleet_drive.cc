@@ -13,6 +13,7 @@
 #include <set>
 #include <utility>
 
+#include "engine/runner/adapter/adapter.h"
 #include "engine/runner/plan/conclusion.h"
 #include "engine/runner/plan/words.h"
 #include "engine/worker/display.h"
@@ -163,8 +164,16 @@ class FleetDrive {
     }
     const bool is_higher = controller_ && !controller_->root().empty() &&
                            project.root.starts_with(controller_->root() + "/");
-    return tasks::list_project(build_tree_of(test), more,
-                               is_higher ? controller_->root() : project.root, project.setup.keeps);
+    tasks::ProjectParts parts;
+    parts.build_tree = build_tree_of(test);
+    parts.needed = std::move(more);
+    parts.root = is_higher ? controller_->root() : project.root;
+    parts.left_out = project.setup.keeps;
+    if (const runner::Adapter* const adapter = runner::find_adapter(test.tool)) {
+      parts.test_files = options_.found->files;
+      parts.test_paths = adapter->test_paths;
+    }
+    return tasks::list_project(parts);
   }
 
   // ---- begin ------------------------------------------------------------------------------------
@@ -368,6 +377,11 @@ class FleetDrive {
       text += problem + "\n";
     }
     text += news.unfit;
+    if (const Status refusal = files_.refusal(); !refusal.ok() && exit_ == TestExit::kPassed) {
+      cancel("the files cannot be sent", TestExit::kInfrastructure);
+      text += "The workers might miss tests: " + refusal.message() +
+              ". To run the tests here: --local\n";
+    }
     if (news.has_no_worker && !has_ended_ && exit_ == TestExit::kPassed) {
       cancel("no worker can run the tests", TestExit::kInfrastructure);
       text += "No worker of the pool can run these tests. To run them here: --local\n";

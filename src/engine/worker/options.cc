@@ -154,6 +154,12 @@ bool is_last_failed(const std::string& word) {
   return word == "--last-failed" || word == "--lf" || word == "--rerun-failed";
 }
 
+// "-j4". The long flags of go have one dash, too.
+bool is_short_with_value(const std::string& tool, const std::string& word) {
+  return (word.starts_with("-j") || word.starts_with("-n")) && word.size() > 2 &&
+         (tool != "go" || word.find_first_not_of("0123456789", 2) == std::string::npos);
+}
+
 const Flag* find_flag(std::string_view name) {
   for (const auto& [alias, meant] : kAliases) {
     name = alias == name ? meant : name;
@@ -187,7 +193,7 @@ Result<TestOptions> parse_test_options(const std::string& tool,
     std::optional<std::string> value;
     if (equals != std::string::npos) {
       value = word.substr(equals + 1);
-    } else if ((word.starts_with("-j") || word.starts_with("-n")) && word.size() > 2) {  // "-j4"
+    } else if (is_short_with_value(tool, word)) {
       name = word.substr(0, 2);
       value = word.substr(2);
     }

@@ -29,8 +29,9 @@ struct TestOptions {
   uint32_t shard = 0;       // from 0
   uint32_t shards = 1;
   bool last_failed = false;
-  std::optional<std::vector<std::string>>
-      only;  // run these tests; the command line has no such flag
+  // Run these tests; the command line has no such flag.
+  std::optional<std::vector<std::string>> only;
+  std::string continues;  // the number of a run whose failures still count
   bool alone = false;
   bool lazy = false;
   bool divides = false;

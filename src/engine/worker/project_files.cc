@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "engine/worker/project_files.h"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <filesystem>
 #include <fstream>
@@ -44,11 +46,10 @@ Status add_tree(const fs::path& folder, bool is_build, std::set<std::string>& pa
 }
 
 // Empty if the folder is no work tree of git.
-std::set<std::string> files_of_git(const fs::path& folder) {
+std::set<std::string> files_of_git(const fs::path& folder, bool only_tracked = false) {
   runner::Command command;
-  command.words = {
-      "sh", "-c", "exec git -C \"$0\" ls-files --cached --others --exclude-standard -z 2>/dev/null",
-      folder.string()};
+  command.words = {"sh", "-c", "exec git -C \"$0\" ls-files $1 --exclude-standard -z 2>/dev/null",
+                   folder.string(), only_tracked ? "--cached" : "--cached --others"};
   const Result<runner::Captured> listed = runner::capture(command);
   std::set<std::string> paths;
   if (!listed.ok() || listed->ending.exit_code != 0) {
@@ -61,11 +62,89 @@ std::set<std::string> files_of_git(const fs::path& folder) {
     paths.insert(path.string());
     std::error_code error;
     if (!fs::is_symlink(path, error) && fs::exists(path / ".git", error)) {  // a submodule
-      paths.merge(files_of_git(path));
+      paths.merge(files_of_git(path, only_tracked));
     }
     at = end + 1;
   }
   return paths;
+}
+
+bool has_file_at(const std::set<std::string>& paths, const std::string& place) {
+  const auto inner = paths.lower_bound(place + "/");
+  return paths.contains(place) || (inner != paths.end() && inner->starts_with(place + "/"));
+}
+
+// Returns the path up to the first of these names below `top`, or an empty text.
+std::string place_named(const std::vector<std::string>& names, const std::string& top,
+                        const std::string& path) {
+  size_t end = std::string::npos;
+  for (const std::string& name : names) {
+    const size_t at = (path + "/").find("/" + name + "/", top.size());
+    end = at == std::string::npos ? end : std::min(end, at + 1 + name.size());
+  }
+  return end == std::string::npos ? "" : path.substr(0, end);
+}
+
+// The tools do not look into hidden folders, installed packages and caches.
+Status add_test_files(const fs::path& top, const ProjectParts& parts,
+                      std::set<std::string>& paths) {
+  std::error_code error;
+  fs::recursive_directory_iterator at(top, fs::directory_options::skip_permission_denied, error);
+  for (; !parts.test_paths.empty() && !error && at != fs::end(at); at.increment(error)) {
+    const std::string name = at->path().filename().string();
+    const std::string path = at->path().string().substr(top.string().size()) + "/";
+    const auto is_in_path = [&path](std::string_view text) {
+      return path.find(text) != std::string::npos;
+    };
+    std::error_code gone;
+    const bool is_folder = at->is_directory(gone) && !at->is_symlink(gone);
+    if (name.starts_with(".") || name == "node_modules" ||
+        (is_folder && fs::exists(at->path() / "CACHEDIR.TAG", gone))) {
+      at.disable_recursion_pending();
+    } else if (!is_folder &&
+               std::any_of(parts.test_paths.begin(), parts.test_paths.end(), is_in_path)) {
+      paths.insert(at->path().string());
+    }
+  }
+  if (error) {
+    return Status(Code::kUnavailable,
+                  "cannot list the files of " + top.string() + ": " + error.message());
+  }
+  for (const std::string& file : parts.test_files) {
+    const std::string path = fs::weakly_canonical(file, error).string();
+    if (!path.starts_with(top.string() + "/")) {
+      return Status(Code::kInvalidArgument, "the test file " + file + " is outside of the project");
+    }
+    paths.insert(path);
+  }
+  return {};
+}
+
+// On a worker, a link to something that is not sent leads nowhere, and a search for tests passes it
+// without a word. Only installed packages and programs are the worker's own matter.
+Status check_links(const std::set<std::string>& paths, const std::string& top,
+                   const ProjectParts& parts) {
+  for (const std::string& path : paths) {
+    std::error_code error;
+    if (!fs::is_symlink(path, error) || !place_named({"node_modules"}, top, path).empty()) {
+      continue;
+    }
+    const std::string target = fs::canonical(path, error).string();
+    if (error || (has_file_at(paths, target) && !top.starts_with(target + "/"))) {
+      continue;
+    }
+    const bool is_inside = target.starts_with(top + "/");
+    const bool is_made = is_inside && !place_named(parts.left_out, top, target).empty();
+    const bool is_program =
+        !is_inside && fs::is_regular_file(target, error) && access(target.c_str(), X_OK) == 0;
+    const bool is_built = !parts.build_tree.empty() && (path.starts_with(parts.build_tree + "/") ||
+                                                        target.starts_with(parts.build_tree + "/"));
+    if (!is_made && !is_program && !is_built && !fs::is_empty(target, error)) {
+      return Status(Code::kInvalidArgument,
+                    "the link " + path + " leads to " + target + ", which workers do not get");
+    }
+  }
+  return {};
 }
 
 }  // namespace
@@ -103,8 +182,8 @@ BundleFile describe(const std::string& path) {
   return file;
 }
 
-Result<Bundle> list_project(const std::string& build_tree, const std::vector<std::string>& programs,
-                            const std::string& root, const std::vector<std::string>& left_out) {
+Result<Bundle> list_project(const ProjectParts& parts) {
+  const std::string& root = parts.root;
   std::error_code error;
   const fs::path here = fs::current_path(error);
   std::set<std::string> paths;
@@ -118,28 +197,34 @@ Result<Bundle> list_project(const std::string& build_tree, const std::vector<std
   if (paths.empty()) {
     RETURN_IF_ERROR(add_tree(here, false, paths));
   }
-  for (const std::string& program : programs) {
-    paths.insert((here / program).lexically_normal().string());
+  if (!parts.left_out.empty()) {
+    const std::set<std::string> tracked = files_of_git(top, true);
+    std::erase_if(paths, [&](const std::string& path) {
+      const std::string place = place_named(parts.left_out, top.string(), path);
+      return !place.empty() && !has_file_at(tracked, place);
+    });
+  }
+  RETURN_IF_ERROR(add_test_files(top, parts, paths));
+  for (const std::string& file : parts.needed) {
+    paths.insert((here / file).lexically_normal().string());
   }
   Bundle bundle;
   bundle.roots = {top.string()};
-  if (!build_tree.empty()) {
-    const fs::path build = fs::weakly_canonical(build_tree, error);
+  if (!parts.build_tree.empty()) {
+    const fs::path build = fs::weakly_canonical(parts.build_tree, error);
     RETURN_IF_ERROR(add_tree(build, true, paths));
     if (!build.string().starts_with(here.string() + "/") && build != here) {
       bundle.roots.push_back(build.string());
     }
   }
+  RETURN_IF_ERROR(check_links(paths, top.string(), parts));
   uint64_t bytes = 0;
   for (const std::string& path : paths) {
     const bool is_outside =
         std::none_of(bundle.roots.begin(), bundle.roots.end(),
                      [&path](const std::string& each) { return path.starts_with(each + "/"); });
     const bool is_marker = fs::path(path).filename().string().starts_with(kMarker);
-    const bool is_left_out = std::any_of(left_out.begin(), left_out.end(), [&](const auto& name) {
-      return (path + "/").find("/" + name + "/", top.string().size()) != std::string::npos;
-    });
-    if (is_outside || is_marker || is_left_out ||
+    if (is_outside || is_marker ||
         !(fs::is_symlink(path, error) || fs::is_regular_file(path, error))) {
       continue;  // git also lists files that were deleted, and folders of submodules
     }

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "engine/worker/bundle.h"
@@ -23,14 +24,20 @@ class Marker {
   std::string path_;
 };
 
-// The files below the current folder that git does not ignore, or all if it is no work tree; and
-// these programs; and, if `build_tree` is not empty, what a build has left there, without its
-// object files. If `root` is a folder of the work tree above the current one, the list begins
-// there. Files and folders with a name in `left_out` are not listed.
-[[nodiscard]] Result<Bundle> list_project(const std::string& build_tree,
-                                          const std::vector<std::string>& programs,
-                                          const std::string& root = "",
-                                          const std::vector<std::string>& left_out = {});
+struct ProjectParts {
+  std::string build_tree;  // if not empty: what a build has left there, without its object files
+  std::vector<std::string> needed;  // files, which git may ignore
+  // If this folder of the work tree is above the current one, the list begins there.
+  std::string root;
+  // Names of what the workers make. It is not sent, unless git tracks a file in it.
+  std::vector<std::string> left_out;
+  std::vector<std::string> test_files;       // sent in any case
+  std::vector<std::string_view> test_paths;  // the same; see runner::Adapter
+};
+
+// The files below the current folder that git does not ignore, or all if it is no work tree, and
+// these parts. Fails with kInvalidArgument if a worker might find fewer tests in them than we do.
+[[nodiscard]] Result<Bundle> list_project(const ProjectParts& parts);
 
 // One file as list_project() has it. Without a link and a digest if it is gone.
 [[nodiscard]] BundleFile describe(const std::string& path);

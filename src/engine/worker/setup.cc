@@ -10,7 +10,8 @@ constexpr Duration kSetupMost = Duration::seconds(3'600);
 
 // A process does this work, because copying an environment takes seconds and the worker must not
 // wait. An entry gets its name when it is complete and on disk, and loses it before it is removed.
-// Each run has a copy, since tests may change it. The last loop keeps the eight newest entries.
+// Each run has a copy, since tests may change it. Files of the client stay out of an entry, since
+// they would replace newer ones. The last loop keeps the eight newest entries.
 constexpr const char* kSetupScript = R"(set -euf
 cache=$1 what=$3 locks=$4 keeps=$5
 cd "$2"
@@ -27,12 +28,16 @@ if [ -d "$entry" ]; then
   touch "$entry"
   exec cp -a --reflink=auto --remove-destination "$entry/." .
 fi
+for name in $keeps; do
+  find . \( -name "$name" -o -path "*/$name/*" \) ! -type d -print0
+done > "$cache.sent"
 "$@" 9>&-
 rm -rf "$cache.part"
 mkdir "$cache.part"
 for name in $keeps; do
   find . -name "$name" -prune -exec cp -a --reflink=auto --parents -t "$cache.part" {} +
 done
+(cd "$cache.part" && xargs -0 rm -f) < "$cache.sent"
 sync -f "$cache.part"
 mv "$cache.part" "$entry"
 for old in $(ls -t "$cache" | tail -n +9); do

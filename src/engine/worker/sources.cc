@@ -111,12 +111,10 @@ Result<Found> find_suites(const runner::Adapter& adapter, const TestOptions& opt
                   "--pool names workers of a cluster; the flag of vitest must come after --");
   }
   std::set<std::string> groups;
-  for (const std::string& name : options.only.value_or(std::vector<std::string>())) {
-    if ((name + " ").starts_with(options.tool + " ")) {  // a whole command, which may have any test
-      groups.clear();
-      break;
+  if (has_chosen_groups(options)) {
+    for (const std::string& name : *options.only) {
+      groups.insert(name.substr(0, name.find("::")));
     }
-    groups.insert(name.substr(0, name.find("::")));
   }
   std::error_code error;
   return adapter.plan({options.words,
@@ -206,6 +204,13 @@ Result<Found> find_tests(const TestOptions& options, const std::string& folder, 
   const Result<runner::CtestOptions> ctest = ctest_options(options);
   RETURN_IF_ERROR(ctest);
   return runner::find_ctest(*ctest);
+}
+
+bool has_chosen_groups(const TestOptions& options) {
+  const auto is_command = [&options](const std::string& name) {  // which may have any test
+    return (name + " ").starts_with(options.tool + " ");
+  };
+  return options.only && std::none_of(options.only->begin(), options.only->end(), is_command);
 }
 
 std::string build_tree_of(const TestOptions& options) {

@@ -18,6 +18,9 @@ namespace quorate::cli {
 [[nodiscard]] Result<runner::Found> find_tests(const TestOptions& options,
                                                const std::string& folder, uint32_t parts);
 
+// Returns whether only some groups of an adapter's tests are to run.
+[[nodiscard]] bool has_chosen_groups(const TestOptions& options);
+
 // The name under which the store keeps the times of these tests.
 [[nodiscard]] std::string suite_of(const TestOptions& options);
 

@@ -297,7 +297,7 @@ TEST(project_files, a_folder_that_vanishes_takes_no_others_with_it) {
     }
   });
   for (int round = 0; round < 50; ++round) {
-    const Result<Bundle> files = list_project("", {});
+    const Result<Bundle> files = list_project({});
     EXPECT_TRUE(files.ok() && files->files.size() == 100) << round;
   }
   ends = true;

@@ -9,11 +9,14 @@
 #include <filesystem>
 #include <fstream>
 #include <iostream>
+#include <set>
 
 #include "base/text.h"
 #include "engine/runner/adapter/adapter.h"
+#include "engine/runner/fields.h"
 #include "engine/runner/plan/result.h"
 #include "engine/runner/plan/screen.h"
+#include "engine/runner/plan/words.h"
 #include "engine/worker/audit.h"
 #include "engine/worker/drive.h"
 #include "engine/worker/fleet_choice.h"
@@ -87,6 +90,14 @@ int fail(const Status& status) {
               status.message());
 }
 
+int fail_without_tests(const TestOptions& options) {
+  return fail(TestExit::kUsage, options.shards > 1 && !options.only
+                                    ? "shard " + std::to_string(options.shard + 1) + "/" +
+                                          std::to_string(options.shards) +
+                                          " has no test; use fewer shards"
+                                    : options.tool + " finds no test");
+}
+
 // A temporary folder for files of the run.
 class Scratch {
  public:
@@ -142,6 +153,39 @@ bool write_report(const std::string& path, const std::string& text) {
   return static_cast<bool>(file);
 }
 
+// Prints the failures of the continued run that have no newer result, and returns their JSON lines.
+Result<std::string> recall_failures(const TestOptions& options, const Store& store,
+                                    const std::vector<runner::Record>& records) {
+  std::string lines;
+  if (options.continues.empty()) {
+    return lines;
+  }
+  const Result<std::string> text = runner::read_text(store.path_of_results(options.continues));
+  RETURN_IF_ERROR(text);
+  std::set<std::string> newer;
+  for (const runner::Record& record : records) {
+    if (record.is_done) {
+      newer.insert(record.name);
+    }
+  }
+  for (const std::string& line : runner::lines_of(*text)) {
+    const boost::json::object fields = runner::object_from(line);
+    runner::PastResult result;
+    result.test = runner::text_of(fields, "test");
+    result.outcome = runner::text_of(fields, "outcome");
+    if (result.has_failed() && !newer.contains(result.test)) {
+      std::cerr << "quorate: failed before, in run " << options.continues << ": " << result.test
+                << "\n";
+      lines += line + "\n";
+    }
+  }
+  return lines;
+}
+
+bool has_failures(const Result<std::string>& recalled) {
+  return !recalled.ok() || !recalled->empty();
+}
+
 int finish(const runner::Progress& run, const Driven& driven, const TestOptions& options,
            Store& store, const FleetRun& fleet = {}) {
   const std::vector<runner::Record>& records = run.ledger().records();
@@ -157,6 +201,7 @@ int finish(const runner::Progress& run, const Driven& driven, const TestOptions&
   facts.began = driven.began;
   facts.duration = driven.duration;
   const std::string lines = runner::json_lines(facts, records);
+  const Result<std::string> recalled = recall_failures(options, store, records);
   // Errors of the cache folder are not fatal: without it, everything works but is slower.
   const Status learned = store.learn(suite_of(options), records);
   const Status kept = store.add_run({facts.id,
@@ -168,8 +213,8 @@ int finish(const runner::Progress& run, const Driven& driven, const TestOptions&
                                      options.pool,
                                      fleet.key,
                                      fleet.name.empty() ? "" : nodes_of(options)},
-                                    lines);
-  for (const Status& each : {learned, kept}) {
+                                    lines + (recalled.ok() ? *recalled : ""));
+  for (const Status& each : {recalled.status(), learned, kept}) {
     if (!each.ok()) {
       std::cerr << "quorate: " << each.message() << "\n";
     }
@@ -177,6 +222,9 @@ int finish(const runner::Progress& run, const Driven& driven, const TestOptions&
   const bool written = write_report(options.json, lines) &
                        write_report(options.junit, runner::junit_xml(facts, records)) &
                        write_report(options.html, runner::html_page(facts, records));
+  if (driven.exit == TestExit::kPassed && has_failures(recalled)) {
+    return static_cast<int>(TestExit::kFailed);
+  }
   return static_cast<int>(driven.exit == TestExit::kPassed && !written ? TestExit::kInfrastructure
                                                                        : driven.exit);
 }
@@ -195,7 +243,7 @@ int run_on_fleet(const TestOptions& options, Store& store, FleetOptions fleet) {
   const bool was_stopped = run.driven.exit == TestExit::kInterrupted && has_tests;
   const bool has_begun = run.driven.exit != TestExit::kUsage && (!run.name.empty() || was_stopped);
   if (run.driven.has_ended && run.driven.exit == TestExit::kUsage) {
-    return fail(TestExit::kUsage, options.tool + " finds no test");
+    return fail_without_tests(options);
   }
   return has_begun ? finish(tracker, run.driven, options, store, run)
                    : static_cast<int>(run.driven.exit);
@@ -224,7 +272,7 @@ int run_pytest(const TestOptions& options, Store& store, const std::string& fold
                                               driven.exit != TestExit::kInfrastructure);
   const bool has_results = !run.ledger().records().empty();
   if (driven.has_ended && !has_results) {
-    return fail(TestExit::kUsage, "pytest finds no test");
+    return fail_without_tests(options);
   }
   return has_begun && has_results ? finish(run, driven, options, store)
                                   : static_cast<int>(driven.exit);
@@ -273,7 +321,7 @@ int run_found(const TestOptions& options, Store& store, const std::string& folde
   Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
   const Driven driven = drive(run, terminal, {options.deadline, folder, {}, false, false, {}});
   if (driven.has_ended && driven.exit == TestExit::kUsage) {
-    return fail(TestExit::kUsage, options.tool + " finds no test");
+    return fail_without_tests(options);
   }
   return finish(run, driven, options, store);
 }
@@ -332,8 +380,18 @@ int run_chosen(TestOptions options, Store& store) {
   if (options.only && options.only->empty()) {
     std::cout << (options.last_failed ? "No test failed in that run.\n"
                                       : "Every test of that run has a result.\n");
-    return 0;
+    return static_cast<int>(has_failures(recall_failures(options, store, {})) ? TestExit::kFailed
+                                                                              : TestExit::kPassed);
   }
+  const int code = run_tool(options, store);
+  const runner::Adapter* const adapter = runner::find_adapter(options.tool);
+  if (code != 0 || adapter == nullptr || !adapter->hides_failures || !has_chosen_groups(options)) {
+    return code;
+  }
+  std::cerr << "quorate: these tests pass now. All tests follow, since " << options.tool
+            << " may also have failed outside of them.\n";
+  options.only.reset();
+  options.last_failed = false;
   return run_tool(options, store);
 }
 
@@ -353,6 +411,7 @@ int run_again(Store& store, const Words& words, bool only_failed) {
     return fail(options.status());
   }
   options->last_failed = only_failed;
+  options->continues = only_failed ? "" : run->id;
   const Status chosen =
       only_failed
           ? choose_failed(store, id, *options)

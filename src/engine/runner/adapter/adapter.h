@@ -67,6 +67,11 @@ struct Adapter {
   bool reads_errors = false;  // the reader also gets the lines of the standard error
   // The highest folder of a repository that has such a file is the root of the project.
   std::vector<std::string_view> roots = {};
+  // The tool may find tests in a file whose path contains one of these texts, so workers get it
+  // even if git ignores it. For this comparison, a path begins and ends with "/".
+  std::vector<std::string_view> test_paths = {};
+  // A failed test may hide another failure of the command, which its group alone would not repeat.
+  bool hides_failures = false;
 };
 
 extern const Adapter kCargoAdapter;

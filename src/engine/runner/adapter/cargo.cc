@@ -4,6 +4,7 @@
 // Stable Rust has no format for programs, and the switch for unstable ones would change how crates
 // are built. So the reader follows the lines that people see.
 #include <algorithm>
+#include <cstdlib>
 #include <map>
 #include <set>
 
@@ -164,6 +165,8 @@ class CargoReader final : public Reader {
     std::vector<std::pair<std::string, Instant>> ends;  // since "running 12 tests"
     std::optional<Instant> running_since;               // nothing after "test result:"
     std::string current;                                // the case that the next lines belong to
+    std::vector<std::string> listed;                    // the indented lines since "failures:"
+    size_t announced = 0;                               // by "running 12 tests"
     bool shows_output = false;                          // of the cases, after all have run
     bool has_harness = false;
     bool has_failed = false;  // as cargo says
@@ -192,19 +195,27 @@ class CargoReader final : public Reader {
       program.has_failed = true;
     } else if (line.starts_with("test result: ")) {
       derive_times();
+      if (line.starts_with("test result: FAILED")) {
+        take_failures();
+      }
       program.shows_output = false;
     } else if (line == "failures:" || line == "successes:") {
       program.shows_output = true;
       program.current.clear();
+      program.listed.clear();
     } else if (line.starts_with("---- ") && line.ends_with(" stdout ----")) {
       program.current = line.substr(5, line.size() - std::string_view("----  stdout ----").size());
     } else if (program.shows_output) {
+      if (line.starts_with("    ")) {
+        program.listed.emplace_back(trimmed(line));
+      }
       if (const auto found = program.cases.find(program.current); found != program.cases.end()) {
         found->second.output.add(line + "\n");
       }
     } else if (line.starts_with("running ") &&
                (line.ends_with("test") || line.ends_with("tests"))) {
       program.has_harness = true;
+      program.announced += std::strtoull(line.c_str() + line.find(' '), nullptr, 10);
       program.running_since = program.running_since.value_or(now);
     } else if (program.has_harness && dots != std::string::npos && test + 5 <= dots &&
                test != std::string::npos) {
@@ -231,6 +242,21 @@ class CargoReader final : public Reader {
       return;
     }
     program_.ends.emplace_back(std::exchange(program_.current, {}), now);
+  }
+
+  // A test may print what looks like its verdict. The list before the summary is libtest's own.
+  void take_failures() {
+    for (const std::string& name : std::exchange(program_.listed, {})) {
+      if (const auto found = program_.cases.find(name); found != program_.cases.end()) {
+        found->second.outcome = Outcome::kFailed;
+      }
+    }
+  }
+
+  [[nodiscard]] std::string describe_cut() const {
+    const size_t missing = program_.announced - std::min(program_.announced, program_.cases.size());
+    return "the program ended before its tests did" +
+           (missing == 0 ? "" : "; no result for " + in_words(missing, "test"));
   }
 
   // libtest starts the tests in the order of their names, each as soon as one of its threads is
@@ -262,6 +288,10 @@ class CargoReader final : public Reader {
 
   void end_program(Instant now) {
     const bool is_cut = program_.running_since.has_value();
+    // A single thread names the next test before it runs, so the last verdict may be mere output.
+    if (is_cut && program_.current.empty() && !program_.ends.empty() && count_threads() == 1) {
+      program_.cases[program_.ends.back().first].outcome.reset();
+    }
     derive_times();
     bool has_failure = false;
     for (auto& [name, each] : program_.cases) {
@@ -286,7 +316,7 @@ class CargoReader final : public Reader {
       report.outcome = is_cut                ? Outcome::kCrashed
                        : program_.has_failed ? Outcome::kFailed
                                              : Outcome::kPassed;
-      report.message = is_cut ? "the program ended before its tests did" : "";
+      report.message = is_cut ? describe_cut() : "";
       report.duration = now - program_.began;
       report.output = program_.output.text();
       options_.on_result(program_.group, std::move(report));
@@ -299,6 +329,7 @@ class CargoReader final : public Reader {
 
 }  // namespace
 
-const Adapter kCargoAdapter = {"cargo", plan_cargo, reader_of<CargoReader>, true, {"Cargo.toml"}};
+const Adapter kCargoAdapter = {"cargo", plan_cargo,     reader_of<CargoReader>,
+                               true,    {"Cargo.toml"}, {".rs/", "/Cargo.toml/", "/tests/"}};
 
 }  // namespace quorate::runner

@@ -66,6 +66,12 @@ GoLine read_go_line(const std::vector<std::string>& words) {
 }
 
 Result<Found> plan_go(const SuiteRequest& request) {
+  for (const std::string& word : request.words) {
+    if ((word.starts_with("-json=") || word.starts_with("--json=")) && !word.ends_with("=true")) {
+      return Status(Code::kInvalidArgument,
+                    "quorate test go reads the output of -json, and does not take " + word);
+    }
+  }
   GoLine line = read_go_line(request.words);
   if (!request.groups.empty() && !line.other.ends_with(".go")) {
     line.packages = request.groups;
@@ -240,6 +246,11 @@ class GoReader final : public Reader {
 
 }  // namespace
 
-const Adapter kGoAdapter = {"go", plan_go, reader_of<GoReader>, false, {"go.mod", "go.work"}};
+const Adapter kGoAdapter = {"go",
+                            plan_go,
+                            reader_of<GoReader>,
+                            false,
+                            {"go.mod", "go.work"},
+                            {".go/", "/go.mod/", "/testdata/"}};
 
 }  // namespace quorate::runner

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The adapters of Jest and Vitest, which write the same JSON report. A part is one of their shards.
 #include <algorithm>
+#include <cctype>
 #include <cstdlib>
 #include <filesystem>
+#include <map>
 
 #include "base/text.h"
 #include "engine/runner/adapter/adapter.h"
@@ -13,16 +15,16 @@
 namespace quorate::runner {
 namespace {
 
-// How many test files a project has, or why its tests must run in one process.
+// The test files of a project, and why its tests must run in one process.
 struct Division {
-  size_t files = 0;
-  std::string obstacle;
+  std::vector<std::string> files;
+  std::string obstacle;  // empty: they need not
 };
 constexpr const char* kOfCoverage = "coverage is measured over all tests";
 constexpr const char* kOfSetup = "a global setup or teardown must run once";
 constexpr const char* kOfListing = "it does not list its files";
 
-// Prints the number of files, or a word for an obstacle.
+// Prints the files, and then a word for an obstacle.
 constexpr const char* kVitestProbe = R"(
 import { createVitest, parseCLI } from 'vitest/node';
 const { filter, options } = parseCLI(['vitest', 'run', ...process.argv.slice(1)]);
@@ -30,12 +32,70 @@ const vitest = await createVitest('test', { ...options, watch: false, run: true 
 const configs = [vitest.config, ...vitest.projects.map((project) => project.config)];
 const files = await vitest.getRelevantTestSpecifications(filter);
 const word = vitest.config.coverage.enabled ? 'coverage'
-  : configs.some((config) => config.globalSetup.length > 0) ? 'setup' : files.length;
-process.stdout.write(`\n${word}\n`, () => process.exit(0));
+  : configs.some((config) => config.globalSetup.length > 0) ? 'setup' : 'none';
+const paths = files.map((file) => file.moduleId).join('\n');
+process.stdout.write(`\n${paths}\n${word}\n`, () => process.exit(0));
 )";
+
+// A reporter. It prints the errors that the JSON report lacks. It also starts the project's own
+// reporters, which may fail the run, and which any --reporter replaces.
+constexpr const char* kVitestReporter = R"(
+const builtIn = `agent basic blob default dot github-actions hanging-process html json junit minimal
+  tap tap-flat tree verbose`.split(/\s+/);
+const print = (file, error) => process.stdout.write(`\nquorate-error ${
+  JSON.stringify({ file, text: String(error?.stack || error?.message || error) })}\n`);
+const visit = (task, file) => {
+  if (!task.tasks) return;
+  task.result?.errors?.forEach((error) => print(file, error));
+  task.tasks.forEach((each) => visit(each, file));
+};
+export default class {
+  async onInit(vitest) {
+    this.config = vitest.config;
+    if (this.config.reporters.length > 3) return; // the user has named others
+    for (const entry of [(vitest.vite ?? vitest.server).config.test?.reporters ?? []].flat()) {
+      let [reporter, options = {}] = [entry].flat();
+      if (builtIn.includes(reporter)) continue;
+      if (typeof reporter === 'string') {
+        const module = await (vitest.import?.(reporter) ?? vitest.runner.executeId(reporter));
+        reporter = new module.default(options);
+      }
+      vitest.reporters.push(reporter);
+      await reporter.onInit?.(vitest);
+    }
+  }
+  onTestRunEnd(modules, errors) { this.onFinished(modules.map((each) => each.task), errors); }
+  onFinished(files = [], errors = []) {
+    if (this.isDone) return;
+    this.isDone = true;
+    files.forEach((file) => visit(file, file.filepath));
+    if (!this.config.dangerouslyIgnoreUnhandledErrors) errors.forEach((error) => print('', error));
+  }
+}
+)";
+constexpr std::string_view kVitestError = "quorate-error ";
+
+// A module in a URL needs no file on the workers.
+std::string url_of_module(std::string_view text) {
+  constexpr std::string_view kDigits = "0123456789ABCDEF";
+  std::string url = "data:text/javascript,";
+  for (const char c : text) {
+    const auto byte = static_cast<unsigned char>(c);
+    url += std::isalnum(byte) != 0 ? std::string(1, c)
+                                   : std::string{'%', kDigits[byte / 16], kDigits[byte % 16]};
+  }
+  return url;
+}
+
+std::vector<std::string> paths_among(std::vector<std::string> lines) {
+  std::erase_if(lines, [](const std::string& line) { return !line.starts_with("/"); });
+  return lines;
+}
 
 Division divide_jest(Command command, const SuiteRequest& request) {
   constexpr int kVersionWithShards = 29;
+  command.words = joined({"jest", "--listTests"}, request.words);
+  const std::vector<std::string> files = paths_among(lines_of(output_of(command).value_or("")));
   command.words = joined({"jest", "--showConfig"}, request.words);
   const boost::json::object shown = object_from(output_of(command).value_or(""));
   const boost::json::object& global = object_of(shown, "globalConfig");
@@ -46,30 +106,26 @@ Division divide_jest(Command command, const SuiteRequest& request) {
   };
   const boost::json::array& projects = array_of(shown, "configs");
   if (truth_of(global, "collectCoverage")) {
-    return {0, kOfCoverage};
+    return {files, kOfCoverage};
   }
   if (has_setup(global) || std::any_of(projects.begin(), projects.end(), has_setup)) {
-    return {0, kOfSetup};
+    return {files, kOfSetup};
   }
   if (std::atoi(text_of(shown, "version").c_str()) < kVersionWithShards ||
       text_of(global, "testSequencer").find("@jest/test-sequencer") == std::string::npos) {
-    return {0, "its version or its test sequencer may have no shards"};
+    return {files, "its version or its test sequencer may have no shards"};
   }
-  command.words = joined({"jest", "--listTests"}, request.words);
-  const std::vector<std::string> lines = lines_of(output_of(command).value_or(""));
-  const auto files = std::count_if(lines.begin(), lines.end(),
-                                   [](const std::string& line) { return line.starts_with("/"); });
-  return {static_cast<size_t>(files), files == 0 ? kOfListing : ""};
+  return {files, files.empty() ? kOfListing : ""};
 }
 
 Division divide_vitest(Command command, const SuiteRequest& request) {
   command.words = joined({"node", "--input-type=module", "-e", kVitestProbe, "--"}, request.words);
-  const std::string word = joined({""}, lines_of(output_of(command).value_or(""))).back();
-  size_t files = 0;
-  return read_whole(word, files) && files > 0 ? Division{files, ""}
-                                              : Division{0, word == "coverage" ? kOfCoverage
-                                                            : word == "setup"  ? kOfSetup
-                                                                               : kOfListing};
+  const std::vector<std::string> lines = joined({""}, lines_of(output_of(command).value_or("")));
+  const std::vector<std::string> files = paths_among(lines);
+  return {files, lines.back() == "coverage"                 ? kOfCoverage
+                 : lines.back() == "setup"                  ? kOfSetup
+                 : lines.back() == "none" && !files.empty() ? ""
+                                                            : kOfListing};
 }
 
 // `own`: the program and its flags. The user's words come last, since their flags may take lists.
@@ -77,7 +133,12 @@ Result<Found> plan_shards(const Adapter& adapter, const SuiteRequest& request,
                           std::vector<std::string> own,
                           Division (*divide)(Command, const SuiteRequest&)) {
   const std::string name(adapter.name);
+  constexpr std::string_view kWithoutTests[] = {"--listTests", "--showConfig", "--clearCache",
+                                                "--listTags",  "--init",       "--version"};
   for (const std::string& word : request.words) {
+    if (is_among(word, kWithoutTests)) {
+      return Status(Code::kInvalidArgument, word + " runs no test; call " + name + " itself");
+    }
     if (word.starts_with("--outputFile") || word == "--watch" || word == "--watchAll") {
       return Status(Code::kInvalidArgument, "quorate test " + name + " does not take " + word);
     }
@@ -98,13 +159,16 @@ Result<Found> plan_shards(const Adapter& adapter, const SuiteRequest& request,
                                           (folder / "node_modules/.bin").string());
   }
   const Division division = request.parts <= 1 || !request.groups.empty()
-                                ? Division{0, "only some files run"}
+                                ? Division{{}, "only some files run"}
                                 : divide(whole.command, request);
   if (!division.obstacle.empty()) {
-    return undivided(std::move(whole), request, division.obstacle);
+    Found found = undivided(std::move(whole), request, division.obstacle);
+    found.files = division.files;
+    return found;
   }
   Found found;
-  const size_t count = std::min<size_t>(division.files, request.parts);
+  found.files = division.files;
+  const size_t count = std::min<size_t>(division.files.size(), request.parts);
   for (size_t number = 1; number <= count; ++number) {
     const std::string shard = "--shard=" + std::to_string(number) + "/" + std::to_string(count);
     Test& part = found.tests.emplace_back(whole);
@@ -129,13 +193,28 @@ Result<Found> plan_jest(const SuiteRequest& request) {
 Result<Found> plan_vitest(const SuiteRequest& request) {
   const std::vector<std::string> words = joined(
       joined({"vitest", "run"}, request.groups),
-      {"--reporter=default", "--reporter=json", "--outputFile.json=" + std::string(kReportFile)});
+      {"--reporter=default", "--reporter=json", "--reporter=" + url_of_module(kVitestReporter),
+       "--outputFile.json=" + std::string(kReportFile)});
   return plan_shards(kVitestAdapter, request, words, divide_vitest);
 }
 
 class JestReader final : public Reader {
  public:
   using Reader::Reader;
+
+  bool take_line(std::string_view raw, Instant /*now*/) override {
+    if (raw.starts_with(kVitestError)) {
+      const boost::json::object error = object_from(raw.substr(kVitestError.size()));
+      errors_[text_of(error, "file")].push_back(text_of(error, "text"));
+      return true;
+    }
+    const std::string line = plain_text(raw);
+    if ((line.starts_with("Jest: ") || line.starts_with("ERROR: ")) &&
+        line.find(" threshold") != std::string::npos) {
+      errors_[""].push_back(line);
+    }
+    return false;
+  }
 
   Status take_report(const std::string& text) override {
     const boost::json::object report = object_from(text);
@@ -147,11 +226,17 @@ class JestReader final : public Reader {
         take_file(file.get_object());
       }
     }
+    // Without another failure, the exit code says this, and the whole output is shown.
+    if (has_failure_ && errors_.contains("")) {
+      Report outside = explained(options_.folder, errors_[""]);
+      outside.outcome = Outcome::kFailed;
+      options_.on_result(options_.suite, std::move(outside));
+    }
     return {};
   }
 
  private:
-  void take_file(const boost::json::object& file) const {
+  void take_file(const boost::json::object& file) {
     const std::string path = text_of(file, "name");
     const std::string group = relative_to(options_.folder, path);
     bool has_failure = false;
@@ -167,8 +252,13 @@ class JestReader final : public Reader {
       has_failure = has_failure || is_failure(report.outcome);
       options_.on_result(name + text_of(test, "title"), std::move(report));
     }
-    if (text_of(file, "status") == "failed" && !has_failure) {
-      Report report = explained(path, {text_of(file, "message")});
+    const bool has_failed = text_of(file, "status") == "failed";
+    const std::string message = text_of(file, "message");
+    const bool has_errors = !path.empty() && errors_.contains(path);
+    has_failure_ = has_failure_ || has_failure || has_failed;
+    if (has_failed && (!has_failure || has_errors ||
+                       message.find("Test suite failed to run") != std::string::npos)) {
+      Report report = explained(path, has_errors ? errors_[path] : std::vector{message});
       report.outcome = Outcome::kFailed;
       report.message = "the file has failed outside of its tests";
       options_.on_result(group, std::move(report));
@@ -199,12 +289,25 @@ class JestReader final : public Reader {
     }
     return report;
   }
+
+  // Those outside of tests, by the path of their file. An empty path stands for the whole command.
+  std::map<std::string, std::vector<std::string>> errors_;
+  bool has_failure_ = false;
 };
+
+Adapter javascript_adapter(std::string_view name, Result<Found> (*plan)(const SuiteRequest&)) {
+  return {name,
+          plan,
+          reader_of<JestReader>,
+          true,
+          {"package.json"},
+          {".test.", ".spec.", "/__tests__/"},
+          true};
+}
 
 }  // namespace
 
-const Adapter kJestAdapter = {"jest", plan_jest, reader_of<JestReader>, false, {"package.json"}};
-const Adapter kVitestAdapter = {
-    "vitest", plan_vitest, reader_of<JestReader>, false, {"package.json"}};
+const Adapter kJestAdapter = javascript_adapter("jest", plan_jest);
+const Adapter kVitestAdapter = javascript_adapter("vitest", plan_vitest);
 
 }  // namespace quorate::runner

@@ -3,6 +3,7 @@
 //
 // Subtests are indented by four spaces, and come before the line of the test that they belong to.
 #include <cstdlib>
+#include <map>
 
 #include "base/text.h"
 #include "engine/runner/adapter/adapter.h"
@@ -18,6 +19,20 @@ struct TapPoint {
   std::string name;
   Report report;
   size_t number = 0;  // zero: it has none
+};
+
+// The tests of the whole output, or the subtests of one test.
+struct TapLevel {
+  std::optional<size_t> plan;
+  size_t count = 0;
+
+  // Returns an empty text if the plan is met.
+  [[nodiscard]] std::string miss() const {
+    return plan == count ? ""
+           : plan        ? "the plan has " + std::to_string(*plan) + " tests, but " +
+                        std::to_string(count) + " have a result"
+                  : "the output has no plan, such as 1..12";
+  }
 };
 
 bool starts_with_word(std::string_view text, std::string_view word) {
@@ -65,6 +80,9 @@ class TapReader final : public Reader {
     const std::string_view text = trimmed(line);
     const size_t indent = text.empty() ? 0 : line.find_first_not_of(' ');
     last_at_ = last_at_.value_or(now);
+    if (yaml_indent_ && !text.empty() && indent < *yaml_indent_) {
+      cut_yaml();
+    }
     if (yaml_indent_ || (text == "---" && indent % kTapIndent == 2)) {
       take_yaml(text, indent);
     } else if (std::optional<TapPoint> point =
@@ -74,9 +92,10 @@ class TapReader final : public Reader {
       return false;
     } else if (lower_case(text.substr(0, 9)) == "bail out!") {
       error_ = text;
-    } else if (line.starts_with("1..")) {
-      error_ = plan_ ? "the output has two plans" : error_;
-      plan_ = std::strtoull(std::string(line.substr(3)).c_str(), nullptr, 10);
+    } else if (text.starts_with("1..") && indent % kTapIndent == 0) {
+      std::optional<size_t>& plan = levels_[indent / kTapIndent].plan;
+      error_ = plan ? "the output has two plans" : error_;
+      plan = std::strtoull(std::string(text.substr(3)).c_str(), nullptr, 10);
       skip_reason_ = trimmed(line.substr(std::min(line.find('#'), line.size() - 1) + 1));
       return false;
     }
@@ -87,12 +106,14 @@ class TapReader final : public Reader {
   Status finish(Instant /*now*/) override {
     attach_notes();
     emit();
-    if (error_.empty() && plan_ != count_) {
-      error_ = plan_ ? "the plan has " + std::to_string(*plan_) + " tests, but " +
-                           std::to_string(count_) + " have a result"
-                     : "the output has no plan, such as 1..12";
+    if (yaml_indent_) {
+      cut_yaml();
     }
-    if (error_.empty() && count_ == 0) {
+    error_ = error_.empty() ? levels_[0].miss() : error_;
+    if (error_.empty() && levels_.size() > 1) {
+      error_ = "the last subtests belong to no test";
+    }
+    if (error_.empty() && levels_[0].count == 0) {
       Report report;
       report.outcome = Outcome::kSkipped;
       report.message = skip_reason_;
@@ -113,18 +134,35 @@ class TapReader final : public Reader {
     }
   }
 
+  void cut_yaml() {
+    yaml_indent_.reset();
+    error_ = "a block of YAML does not end with '...'";
+  }
+
+  // A test fails if its subtests miss their plan.
+  void end_subtests(Report& parent, size_t depth) {
+    for (auto at = levels_.upper_bound(depth); at != levels_.end(); at = levels_.erase(at)) {
+      const std::string miss = at->second.miss();
+      if (!miss.empty() && parent.outcome != Outcome::kExpectedFailure) {
+        parent.outcome = Outcome::kFailed;
+        parent.message = "in its subtests, " + miss;
+      }
+    }
+  }
+
   // A test waits for the lines that explain it, and a subtest for the name of its parent.
   void take_point(TapPoint point, size_t depth) {
     attach_notes();
     if (!points_.empty() && points_.back().first == 0) {
       emit();
     }
-    count_ += depth == 0 ? 1 : 0;
-    if (depth == 0 && point.number != 0 && point.number != count_) {
-      error_ = "test " + std::to_string(count_) + " has the number " + std::to_string(point.number);
+    end_subtests(point.report, depth);
+    const size_t count = ++levels_[depth].count;
+    if (depth == 0 && point.number != 0 && point.number != count) {
+      error_ = "test " + std::to_string(count) + " has the number " + std::to_string(point.number);
     }
     if (point.name.empty()) {
-      point.name = std::to_string(point.number == 0 ? count_ : point.number);
+      point.name = std::to_string(point.number == 0 ? count : point.number);
     }
     // The parent decides: it may expect its subtests to fail.
     for (auto at = points_.rbegin(); at != points_.rend() && at->first > depth; ++at) {
@@ -154,8 +192,7 @@ class TapReader final : public Reader {
   Output notes_;                                     // since the last of them
   std::optional<Instant> last_at_;                   // of the last test, or of the first line
   std::optional<size_t> yaml_indent_;                // within a block of YAML
-  std::optional<size_t> plan_;
-  size_t count_ = 0;  // without subtests
+  std::map<size_t, TapLevel> levels_;                // those that have not ended, by their depth
   std::string skip_reason_;
   std::string error_;
 };
