@@ -280,7 +280,7 @@ class RandomQuery:
     def tumble(self, step):
         size = self.chance.choice([2000, 3000, 4000, 4000])
         return self.window(step, f"tumble({{}}, t, {interval(size)})", floor("t", size),
-                           f"{floor('t', size)} + {size}")
+                           f"{floor('t', size)} + {size}", "{} WHERE t IS NOT NULL")
 
     def hop(self, step):
         slide, size = self.chance.choice([(2000, 4000), (2000, 6000), (1000, 3000)])

@@ -14,7 +14,7 @@ import redis
 from cluster import Cluster
 from test_stream_cluster import ENGINE, Workers, pytestmark, status, wait_until
 from test_stream_jobs import kill_one, produce, submit
-from test_stream_plans import engine, table
+from test_stream_plans import FIVE, HOP, engine, run, table
 from test_stream_random import current_rows
 
 assert pytestmark  # the same reason to skip
@@ -137,6 +137,67 @@ def test_a_limit_ends_a_job_whose_input_has_no_end(tmp_path, threads):
     assert (done.returncode, len(set(done.stdout.splitlines()))) == (0, 3), done.stderr
 
 
+@pytest.mark.parametrize("threads", ["1", "2"])
+@pytest.mark.parametrize("query, rows", [
+    ("SELECT x.n FROM x JOIN x y USING (n)", [(0,), (1,)]),
+    ("SELECT sum(n) FROM x", [(1,)]),
+    ("SELECT count(*) FROM tumble(x, t, INTERVAL 1 DAY) GROUP BY window_end", [(2,)])])
+def test_a_limit_ends_the_input_of_the_clauses_behind_it(tmp_path, query, rows, threads):
+    script = ENDLESS.format(", watermark = 't', rows_per_second = 100")
+    found = run(tmp_path, f"{script} WITH x AS (FROM a LIMIT 2) {query}", "--parallel", threads)
+    assert found == rows if threads == "1" else len(found) == len(rows)
+
+
+@pytest.mark.parametrize("rate", [0, 200])
+@pytest.mark.parametrize("query, is_unique", [
+    (f"SELECT n % 2, count(*) FROM {FIVE} GROUP BY window_end, n % 2", True),
+    (f"SELECT n % 2, median(n) FROM {FIVE} GROUP BY window_end, n % 2", True),
+    (f"SELECT n % 2, count(*) FROM {HOP.format(20)} GROUP BY window_end, n % 2", True),
+    (f"SELECT n % 2, count(*) FROM {FIVE} GROUP BY window_end, n % 2, n % 3", False),
+    (f"SELECT n % 2, median(n) FROM {FIVE} GROUP BY window_end, n % 2, n % 3", False),
+    ("SELECT n / 4, count(*) FROM a GROUP BY 1", False)])
+def test_rows_that_come_together_need_different_keys(tmp_path, query, is_unique, rate):
+    done = engine(tmp_path, table(options=f"rows_per_second = {rate}") + KEYED +
+                  f"INSERT INTO b {query}", "run")
+    assert done.returncode == (0 if is_unique else 1), done.stderr
+    assert is_unique or "two rows of the result have the key" in done.stderr
+
+
+@pytest.mark.parametrize("rate", [0, 200])
+@pytest.mark.parametrize("query, count", [
+    ("SELECT count(*) FROM tumble(c, t, INTERVAL 1 DAY) GROUP BY window_end", 5),
+    ("SELECT count(*) FROM tumble(c, t, INTERVAL 1 DAY)", 5),
+    (f"SELECT count(*) FROM {FIVE} GROUP BY year(window_end)", 18),
+    (f"SELECT count(*) FROM {HOP.format(20)} GROUP BY year(window_end) > 0", 36)])
+def test_a_row_without_a_time_is_in_no_window(tmp_path, query, count, rate):
+    script = table("n, CASE WHEN n < 18 THEN epoch_ms(n) END", options=f"rows_per_second = {rate}")
+    assert run(tmp_path, script + "WITH c AS (SELECT y.t FROM a x LEFT JOIN "
+               "(FROM a WHERE n < 5) y USING (n)) " + query) == [(count,)]
+
+
+@pytest.mark.parametrize("partition", ["", "PARTITION BY k"])
+def test_a_busy_key_does_not_expire_between_two_windows(tmp_path, partition):
+    assert run(tmp_path, table(options="rows_per_second = 50, state_ttl = '2 seconds'") + f"""
+        SELECT lag(count(*), 1, 0) OVER ({partition} ORDER BY window_end)
+        FROM (SELECT n // 99 AS k, window_end FROM {FIVE}) GROUP BY k, window_end
+        """) == [(0,), (5,), (5,), (5,)]
+
+
+@pytest.mark.parametrize("query, error", [
+    ("SELECT sum(n) FROM a GROUP BY ROLLUP (n % 2)", "would grow for ever"),
+    ("SELECT count(DISTINCT n) FROM a", "would grow for ever"),
+    ("SELECT sum(n) OVER (ORDER BY t) FROM a", "would grow for ever"),
+    ("FROM a WHERE n > (SELECT avg(n) FROM a)", "would grow for ever"),
+    ("SELECT sum(n), max(t) FROM a; FROM a ORDER BY -n LIMIT 3", ""),
+    ("SELECT median(n) FROM a GROUP BY n % 2, random() < 0.5", "in a subquery, and use its column"),
+    ("CREATE TABLE c (k INT PRIMARY KEY) WITH (connector = 'stdin', changes = 'upsert');"
+     "SELECT count(*) FROM c GROUP BY get_key(k::VARCHAR)", "cannot follow a changing table")])
+def test_a_key_must_be_there_to_expire_and_be_the_same_each_time(tmp_path, query, error):
+    done = engine(tmp_path, ENDLESS.format(", watermark = 't', state_ttl = '1 hour'") + query,
+                  "validate")
+    assert done.returncode == (1 if error else 0) and error in done.stderr, done.stderr
+
+
 @pytest.mark.parametrize("script, error", [
     ("SELECT rowid FROM a", "job.sql:2:1: a is a stream, whose rows have no rowid"),
     (KEYED + "INSERT INTO b SELECT n % 2, count(*) FROM a GROUP BY n % 2, n % 3",
@@ -144,7 +205,9 @@ def test_a_limit_ends_a_job_whose_input_has_no_end(tmp_path, threads):
     (KEYED + "INSERT INTO b SELECT n % 2, n FROM a ORDER BY n LIMIT 3",
      "job.sql:3:1: two rows of the result have the key '0'"),
     (KEYED + "INSERT INTO b SELECT n, n FROM a; INSERT INTO b SELECT -1, count(*) FROM a",
-     "only one of them has rows that change"),
+     "the rows of one of them change. Combine them by UNION ALL"),
+    (KEYED + "INSERT INTO b SELECT 1, sum(n) FROM a HAVING sum(n) > 9;" * 2,
+     "the rows of one of them change. Combine them by UNION ALL"),
     ("SET memory_limit = '30MB'; SELECT n, count(*) FROM a GROUP BY n HAVING count(*) > 1",
      "limit of 30 MB. The step 'group by n, count_star()' keeps the most"),
     ("SET memory_limit = '30MB'; SELECT x.n FROM a x JOIN a y ON x.n = -y.n - 1",

@@ -66,6 +66,8 @@ bool keeps_state(const kernel::Node& node) {
     case kernel::Node::Kind::kMap:
     case kernel::Node::Kind::kExpand:
     case kernel::Node::Kind::kUnion:
+    case kernel::Node::Kind::kTimed:
+    case kernel::Node::Kind::kUnique:
     case kernel::Node::Kind::kLookup: return false;
     default: return true;
   }

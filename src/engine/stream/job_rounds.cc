@@ -34,7 +34,7 @@ std::string megabytes(uint64_t bytes) { return std::to_string(bytes / 1'000'000)
 
 }  // namespace
 
-// Queries into one table share its sink, which has the column _deleted for all of them or none.
+// A query whose rows update must have its table alone: it would delete the rows of others.
 Status Job::prepare(kernel::Statement& statement) const {
   const bool is_updating = statement.plan.is_updating();
   const auto& columns = statement.plan.columns;
@@ -48,14 +48,16 @@ Status Job::prepare(kernel::Statement& statement) const {
     return Status::success();
   }
   for (const kernel::Statement& other : statements_) {
-    if (other.target == statement.target && other.plan.is_updating() != is_updating) {
+    if (other.target == statement.target && other.kind == statement.kind &&
+        (is_updating || other.plan.is_updating())) {
       return Status(Code::kInvalidArgument,
                     "another query writes into " + other.target +
-                        ", and only one of them has rows that change. Combine them by UNION ALL");
+                        ", and the rows of one of them change. Combine them by UNION ALL");
     }
   }
-  return is_updating ? prepare_updates(*engine_, tables_.at(statement.target), statement.plan)
-                     : Status::success();
+  const kernel::Table& target = tables_.at(statement.target);
+  return is_updating ? prepare_updates(*engine_, target, statement.plan)
+                     : prepare_final_rows(*engine_, target, statement.plan);
 }
 
 Status Job::update(bool is_seen) {

@@ -13,6 +13,8 @@ constexpr auto kLoadInterval = std::chrono::seconds(1);
 bool begins_step(const kernel::Node& node) {
   switch (node.kind) {
     case kernel::Node::Kind::kMap: return node.text.starts_with("where ");
+    case kernel::Node::Kind::kTimed:
+    case kernel::Node::Kind::kUnique:
     case kernel::Node::Kind::kExpand: return false;
     default: return true;
   }

@@ -39,6 +39,11 @@ std::optional<size_t> column_before_maps(const kernel::Plan& plan, size_t column
   return found;
 }
 
+Result<kernel::Chain> compile_key(kernel::Engine& engine, const kernel::Table& target) {
+  return engine.compile(target.columns,
+                        "SELECT (" + key_expression(target) + ")::VARCHAR FROM edge");
+}
+
 }  // namespace
 
 Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kernel::Plan& plan) {
@@ -71,10 +76,32 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
       return Status::success();
     }
   }
-  auto chain = engine.compile(target.columns, "SELECT (" + key + ")::VARCHAR FROM edge");
+  auto chain = compile_key(engine, target);
   RETURN_IF_ERROR(chain);
   plan.nodes.back().sink_key = std::move(*chain);
   plan.nodes.back().text += " by " + key;
+  return Status::success();
+}
+
+Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target, kernel::Plan& plan) {
+  using Kind = kernel::Node::Kind;
+  const kernel::Node* last = &plan.nodes.back();
+  while (last->kind == Kind::kMap) {
+    last = &plan.nodes[last->inputs[0]];
+  }
+  const bool has_windows = (last->kind == Kind::kAggregate || last->kind == Kind::kQuery) &&
+                           !last->windows[0].is_whole;  // a key may have several such sessions
+  // The option key of a topic only chooses the partition.
+  if (!has_windows || (target.key.empty() && option(target, "connector") != "keys")) {
+    return Status::success();
+  }
+  auto chain = compile_key(engine, target);
+  RETURN_IF_ERROR(chain);
+  kernel::Node& node = plan.nodes.emplace_back();
+  node.kind = Kind::kUnique;
+  node.text = "check of the key";
+  node.inputs = {plan.nodes.size() - 2};
+  node.sink_key = std::move(*chain);
   return Status::success();
 }
 

@@ -11,5 +11,9 @@ namespace quorate::stream {
 // Lets the plan give upserts if the table has a key. Fails if its rows cannot be written there.
 [[nodiscard]] Status prepare_updates(kernel::Engine& engine, const kernel::Table& target,
                                      kernel::Plan& plan);
+// The same for final rows. A later one replaces the row of its key, so the plan has to check the
+// keys of those that come together.
+[[nodiscard]] Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target,
+                                        kernel::Plan& plan);
 
 }  // namespace quorate::stream

@@ -47,6 +47,8 @@ struct Node {
     kAggregate,  // aggregation by window; adds two columns, begin and end
     kExpand,     // a row for each window that a pane is part of
     kUnion,      // all inputs
+    kTimed,      // the rows whose column times[0] is neither NULL nor infinite
+    kUnique,     // all rows; fails if two of one window have the same key of the sink
     kSession,    // rows whose session has ended, with its begin and end; query finds them
     kJoin,       // query over each new row of an input and all rows of the other
     kLookup,     // query over each batch and tables that do not change
@@ -75,7 +77,7 @@ struct Node {
   std::optional<size_t> greatest;
   bool left_waits = false;   // a join whose left rows wait until time has passed them by `delay`
   bool is_interval = false;  // a join of rows that are close in time; it drops late ones
-  bool counts_late = true;   // false: another node gets the same rows, and counts them
+  bool counts_late = true;   // false: another node counts the same rows, or they update
   Time delay = 0;            // by which the event time of its rows may be behind that of its inputs
   // For an ASOF join that forgets: finds the newest right row of each key. Its input is the result
   // of `map`, which appends the keys to right rows.
@@ -97,7 +99,7 @@ struct Node {
   Memory memory;                       // over
   uint64_t offset = 0;                 // limit
   uint64_t limit = 0;
-  std::optional<Chain> sink_key;  // changes: gives the key of each row as a text
+  std::optional<Chain> sink_key;  // changes, unique: gives the key of each row as a text
 };
 
 struct Plan {

@@ -286,17 +286,34 @@ Planner::Flow Planner::filter(duckdb::LogicalFilter& clause, Flow& input) {
   expand_unless_named(clause.expressions, clause.GetColumnBindings(), input);
   Expressions conditions;
   for (const auto& condition : clause.expressions) {
-    conditions.push_back(resolve(*condition, input));
+    if (const auto* const time = time_checked_by(*condition)) {
+      input = timed(input, *time);
+    } else {
+      conditions.push_back(resolve(*condition, input));
+    }
   }
+  const std::string text = conditions.empty() ? "columns" : "where " + list_of(clause.expressions);
   Flow flow{0, clause.GetColumnBindings(), clause.types};
   flow = input.is_updating() ? as_updating(flow) : flow;
   Expressions columns;
   for (const auto& name : names_of(flow)) {
     columns.push_back(resolve(*name, input));
   }
-  flow.node = map(input.node, std::move(conditions), std::move(columns),
-                  "where " + list_of(clause.expressions));
+  flow.node = map(input.node, std::move(conditions), std::move(columns), text);
   return flow;
+}
+
+Planner::Flow Planner::timed(Flow input, const duckdb::ColumnBinding& time) {
+  Node node;
+  node.kind = Node::Kind::kTimed;
+  node.text = "rows with a time";
+  node.inputs = {input.node};
+  node.times = {input.add(time, duckdb::LogicalType::TIMESTAMP)};
+  node.counts_late = !input.is_updating();
+  const std::string signature =
+      "timed " + std::to_string(input.node) + " " + std::to_string(node.times[0]);
+  input.node = add(std::move(node), signature);
+  return input;
 }
 
 Planner::Flow Planner::project(duckdb::LogicalProjection& clause, Flow& input) {

@@ -117,6 +117,7 @@ class Planner {
   std::optional<Flow> make_waiting(duckdb::LogicalOperator& clause);
   Flow source(duckdb::LogicalGet& scan);
   Flow filter(duckdb::LogicalFilter& clause, Flow& input);
+  Flow timed(Flow input, const duckdb::ColumnBinding& time);
   Flow project(duckdb::LogicalProjection& clause, Flow& input);
   std::optional<Flow> panes(duckdb::LogicalUnnest& clause, Flow& input);
   std::optional<Flow> unite(duckdb::LogicalSetOperation& clause);
@@ -180,6 +181,8 @@ class Planner {
   [[nodiscard]] Expressions keys_of_set(const duckdb::LogicalOperator& set,
                                         duckdb::LogicalOperator& input) const;
   [[nodiscard]] Time ttl_of(size_t node) const;
+  // For a node that keeps all under one key, which is never idle. Throws if it should be.
+  static void never_expire(Node& node, bool grows);
   [[nodiscard]] std::optional<int64_t> rank_limit(duckdb::LogicalOperator& clause) const;
   [[nodiscard]] std::optional<duckdb::ColumnBinding> time_order(
       const duckdb::vector<duckdb::BoundOrderByNode>& orders) const;

@@ -60,7 +60,11 @@ std::optional<Planner::Flow> Planner::aggregate(duckdb::LogicalAggregate& clause
     node.is_updating = true;
     node.is_one_group = aggregation->without_keys;
     node.formats = formats_of(*aggregation);
-    node.ttls = {node.is_one_group ? 0 : ttl_of(source)};
+    node.ttls = {ttl_of(source)};
+    if (node.is_one_group) {
+      never_expire(node, std::any_of(aggregation->functions.begin(), aggregation->functions.end(),
+                                     [](const auto& call) { return call->IsDistinct(); }));
+    }
     while (node.keys.size() < aggregation->keys.size()) {
       node.keys.push_back(node.keys.size());
     }

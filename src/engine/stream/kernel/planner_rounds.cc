@@ -43,6 +43,11 @@ ExpressionList common_partitions(const duckdb::LogicalOperator& clause) {
   return keys;
 }
 
+// A key is computed when its row comes, and again by the clause in each round.
+bool are_repeatable(const ExpressionList& keys) {
+  return std::none_of(keys.begin(), keys.end(), [](const auto& key) { return key->IsVolatile(); });
+}
+
 ExpressionList common_groups(const duckdb::LogicalAggregate& clause) {
   ExpressionList keys;
   for (size_t i = 0; i < clause.groups.size(); ++i) {
@@ -302,7 +307,8 @@ duckdb::unique_ptr<duckdb::Expression> Planner::hash_of(Expressions values) cons
   return hash;
 }
 
-// State is forgotten only if all tables that it comes from allow it.
+// State is forgotten only if all tables that it comes from allow it. Behind a window, even a busy
+// key has rows only when one closes, so it gets that much more time.
 Time Planner::ttl_of(size_t node) const {
   const Node& one = nodes_[node];
   Time longest = one.kind == Node::Kind::kSource ? tables_.at(one.table).state_ttl : 0;
@@ -313,7 +319,22 @@ Time Planner::ttl_of(size_t node) const {
     }
     longest = std::max(longest, ttl);
   }
-  return longest;
+  const bool is_window = one.kind == Node::Kind::kAggregate || one.kind == Node::Kind::kQuery ||
+                         one.kind == Node::Kind::kSession;
+  return is_window && longest > 0 ? longest + one.windows[0].size + one.windows[0].slide : longest;
+}
+
+void Planner::never_expire(Node& node, bool grows) {
+  if (grows && std::any_of(node.ttls.begin(), node.ttls.end(), [](Time ttl) { return ttl > 0; })) {
+    throw duckdb::BinderException(
+        "state_ttl forgets idle keys, but the step '%s' has no key, so it would grow for ever. "
+        "Give "
+        "it one (GROUP BY outside of ROLLUP, PARTITION BY, = in a join), use a window, or leave "
+        "the "
+        "option out",
+        node.text.substr(0, node.text.find('\n')));
+  }
+  node.ttls.assign(node.ttls.size(), 0);
 }
 
 // The rows end with the columns of the key, and the one that says whether it is deleted.
@@ -338,6 +359,12 @@ Planner::Flow Planner::upsert(const Table& table, Flow rows) {
 }
 
 Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Expressions& keys) {
+  if (!are_repeatable(keys)) {
+    throw Obstacle{
+        "the keys of GROUP BY, PARTITION BY and DISTINCT ON must be the same each time they are "
+        "computed. Call get_key(), now() and functions in Python in a subquery, and use its "
+        "column"};
+  }
   const std::vector<duckdb::LogicalOperator*> inputs = inputs_of(clause);
   const bool only_grows = !flows_.at(inputs[0]).is_updating();
   const auto rank_max = rank_limit(clause);
@@ -356,6 +383,9 @@ Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Express
   node.is_one_group = keys.empty();
   for (duckdb::LogicalOperator* const input : inputs) {
     add_keyed_input(*input, input == inputs[0] ? copy_of(keys) : keys_of_set(clause, *input), node);
+  }
+  if (keys.empty()) {
+    never_expire(node, !node.keeps_result_only);
   }
   Draft draft = draft_of(clause);
   Flow result = node.keeps_result_only ? draft.inputs[0] : Flow();
@@ -445,7 +475,7 @@ std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
     }
     node.memory.has_all |= over_of(call).Partitions().size() != keys.size();
   }
-  if (!column) {
+  if (!column || !are_repeatable(keys)) {
     return std::nullopt;
   }
   if (const auto rank_max = rank_limit(clause);
@@ -456,6 +486,9 @@ std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
   node.kind = Node::Kind::kOver;
   node.text = title_of(clause, *clause.children[0]);
   add_keyed_input(*clause.children[0], keys, node);
+  if (keys.empty() || !is_live(clause)) {
+    never_expire(node, node.memory.has_all && is_live(clause));
+  }
   Flow& input = flows_.at(clause.children[0].get());
   const TimeColumn time = *times_.of(*column);
   node.windows = {{.column = input.add(*column, duckdb::LogicalType::TIMESTAMP)}};
@@ -524,6 +557,9 @@ Planner::Flow Planner::updating_join(duckdb::LogicalOperator& clause) {
   for (const size_t side : {0, 1}) {
     add_keyed_input(*clause.children[side], keys[side], node);
     node.is_linear[side] = is_linear(clause, side);
+  }
+  if (keys[0].empty()) {
+    never_expire(node, true);
   }
   node.query = query_of(draft_of(clause), names_of(clause));
   node.result = format_of(clause.types);

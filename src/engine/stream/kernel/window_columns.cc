@@ -9,6 +9,7 @@
 namespace quorate::stream::kernel {
 namespace {
 
+constexpr const char* kIsTime = "stream_is_time";              // (time)
 constexpr const char* kBegin = "stream_window_begin";          // (time, slide)
 constexpr const char* kEnd = "stream_window_end";              // (begin, size)
 constexpr const char* kBegins = "stream_window_begins";        // (pane, slide, size), a list
@@ -131,6 +132,11 @@ void window_end(DataChunk& input, ExpressionState&, Vector& result) {
       });
 }
 
+void is_time(DataChunk& input, ExpressionState&, Vector& result) {
+  duckdb::UnaryExecutor::Execute<timestamp_t, bool>(
+      input.data[0], result, [](timestamp_t time) { return time.IsFinite(); });
+}
+
 // Only for rows that are no stream: the planner knows panes.
 void window_begins(DataChunk& input, ExpressionState&, Vector& result) {
   for (duckdb::idx_t row = 0; row < input.size(); ++row) {
@@ -194,7 +200,8 @@ void create_macro(duckdb::Connection& connection, const WindowMacro& macro,
       "'window_end')), " +
       std::string(macro.columns) + " FROM query_table(source)";
   if (!macro.has_end) {
-    query = "SELECT *, stream_window_end(window_start, size) AS window_end FROM (" + query + ")";
+    query = "SELECT *, stream_window_end(window_start, size) AS window_end FROM (" + query +
+            " WHERE stream_is_time(event_time))";
   }
   connection
       .Query("CREATE MACRO " + name + "(source, event_time, " + macro.parameters + ") AS TABLE " +
@@ -425,6 +432,13 @@ std::optional<Shift> shift_of(const duckdb::Expression& expression) {
   return shift;
 }
 
+const duckdb::ColumnBinding* time_checked_by(const duckdb::Expression& condition) {
+  const auto* const call = call_of(condition, kIsTime);
+  return call && call->GetChildren()[0]->GetReturnType() == LogicalType::TIMESTAMP
+             ? column_of(*call->GetChildren()[0])
+             : nullptr;
+}
+
 bool is_null_safe(const duckdb::LogicalComparisonJoin& join) {
   return join.join_type != duckdb::JoinType::MARK ||
          std::all_of(join.conditions.begin(), join.conditions.end(), [](const auto& condition) {
@@ -470,7 +484,9 @@ void add_window_functions(duckdb::Connection& connection) {
   };
   add(kBegin, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP,
       window_begin);
+  add(kIsTime, {LogicalType::TIMESTAMP}, LogicalType::BOOLEAN, is_time);
   // For a better error than that there is no such function.
+  add(kIsTime, {LogicalType::ANY}, LogicalType::BOOLEAN, not_in_a_stream);
   add(kBegin, {LogicalType::ANY, LogicalType::INTERVAL}, LogicalType::TIMESTAMP, not_in_a_stream);
   add(kEnd, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP, window_end);
   add(kBegins, {LogicalType::TIMESTAMP, LogicalType::INTERVAL, LogicalType::INTERVAL},

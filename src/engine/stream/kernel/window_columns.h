@@ -75,6 +75,9 @@ struct Shift {
 };
 [[nodiscard]] std::optional<Shift> shift_of(const duckdb::Expression& expression);
 
+// The column, if this is the condition by which tumble() and hop() leave out rows without a time.
+[[nodiscard]] const duckdb::ColumnBinding* time_checked_by(const duckdb::Expression& condition);
+
 // False for `x IN (...)` as a value: a NULL in any row of the subquery affects its result.
 [[nodiscard]] bool is_null_safe(const duckdb::LogicalComparisonJoin& join);
 [[nodiscard]] bool is_in_all_sets(const duckdb::LogicalAggregate& clause, size_t group);

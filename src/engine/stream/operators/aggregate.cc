@@ -169,10 +169,12 @@ Status AggregateOperator::close_part() {
 
 Status AggregateOperator::give(Closing window) {
   panes_.erase(panes_.begin(), panes_.upper_bound(window.begin));  // no later window has them
-  return window.results.each([&](Batch& rows) {
+  const Status status = window.results.each([&](Batch& rows) {
     return kernel::with_window(rows, window.begin, window.begin + window_.size,
                                [this](Batch& result) { return emit(result); });
   });
+  tell_window_end();
+  return status;
 }
 
 Status AggregateOperator::close_now() {
@@ -193,10 +195,12 @@ Status AggregateOperator::close_before_change(Time pane) {
 }
 
 Status AggregateOperator::finish(kernel::Groups& groups, Time begin) {
-  return groups.finish([&](Batch& rows) {
+  const Status status = groups.finish([&](Batch& rows) {
     return kernel::with_window(rows, begin, begin + window_.size,
                                [this](Batch& result) { return emit(result); });
   });
+  tell_window_end();
+  return status;
 }
 
 Status AggregateOperator::show(size_t, const ShowRows& visit) {

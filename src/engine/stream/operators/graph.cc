@@ -21,6 +21,8 @@ std::unique_ptr<Operator> make_operator(const kernel::Node& node, Time grain) {
     case kernel::Node::Kind::kSource: return std::make_unique<PassOperator>(1);
     case kernel::Node::Kind::kUnion: return std::make_unique<PassOperator>(node.inputs.size());
     case kernel::Node::Kind::kMap: return std::make_unique<MapOperator>(node.map);
+    case kernel::Node::Kind::kTimed: return std::make_unique<TimedOperator>(node);
+    case kernel::Node::Kind::kUnique: return std::make_unique<UniqueOperator>(node);
     case kernel::Node::Kind::kExpand:
       return std::make_unique<ExpandOperator>(node.windows.front(), node.times);
     case kernel::Node::Kind::kAggregate:

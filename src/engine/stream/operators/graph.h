@@ -31,7 +31,7 @@ class Graph {
   [[nodiscard]] Status settle() const;
   [[nodiscard]] Status update() const;
   [[nodiscard]] bool is_full() const;
-  // True if the query has given all its rows, because of a LIMIT.
+  // True if the query has given all its rows. Behind a LIMIT, that is before its sources end.
   [[nodiscard]] bool is_done() const { return operators_[last_]->is_done(); }
   // The memory of each operator, by node.
   [[nodiscard]] std::vector<size_t> bytes() const;

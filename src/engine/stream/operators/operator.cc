@@ -34,6 +34,12 @@ Status Operator::tell_time(Time time) {
   return Status::success();
 }
 
+void Operator::tell_window_end() {
+  for (const auto& [next, input] : next_) {
+    next->end_window();
+  }
+}
+
 void Operator::save_time(Writer& writer) const {
   for (const Time time : times_) {
     writer.u64(static_cast<uint64_t>(time));
@@ -64,6 +70,12 @@ Status Operator::emit(Batch& batch) {
   }
   work_.time -= std::chrono::steady_clock::now() - begin;
   return Status::success();
+}
+
+Status duplicate_key(std::string_view key) {
+  return Status(Code::kInvalidArgument,
+                "two rows of the result have the key '" + shortened(std::string(key)) +
+                    "'. Give the table a PRIMARY KEY that tells its rows apart");
 }
 
 size_t bytes_of(const std::vector<kernel::Rows>& inputs) {

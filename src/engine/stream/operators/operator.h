@@ -69,6 +69,9 @@ class Operator {
   // rows come.
   [[nodiscard]] Status advance(size_t input, Time time);
 
+  // The rows since the last such call were all that one window gives, or the end of the input.
+  virtual void end_window() {}
+
   // True while rows are still to be given for a time that has come. Operators behind this one learn
   // of that time afterwards.
   [[nodiscard]] virtual bool is_behind() const { return false; }
@@ -85,7 +88,7 @@ class Operator {
   // True if so many rows wait for that call that it should not be put off.
   [[nodiscard]] virtual bool is_full() const { return false; }
   // True if it will give no more rows, whatever comes.
-  [[nodiscard]] virtual bool is_done() const { return false; }
+  [[nodiscard]] virtual bool is_done() const { return now_ == kernel::kEndOfTime && !is_behind(); }
   // The memory that its state needs, roughly.
   [[nodiscard]] virtual size_t bytes() const { return 0; }
 
@@ -135,6 +138,7 @@ class Operator {
   [[nodiscard]] virtual Time done_to() const { return now_; }
   // Notifies the operators behind of the time, unless this one is behind.
   [[nodiscard]] Status tell_time(Time time);
+  void tell_window_end();
   [[nodiscard]] Status emit(Batch& batch);
   [[nodiscard]] Time now() const { return now_; }
 
@@ -147,6 +151,9 @@ class Operator {
   Work work_;
   std::vector<std::pair<Operator*, size_t>> next_;
 };
+
+// The error for two rows of a result that have this key of the sink.
+[[nodiscard]] Status duplicate_key(std::string_view key);
 
 [[nodiscard]] size_t bytes_of(const std::vector<kernel::Rows>& inputs);
 

@@ -35,6 +35,11 @@ class LimitOperator final : public RoundOperator {
 
  private:
   [[nodiscard]] Status round() override;
+  // After its last row, the input of those behind it has ended. A part of a job passes no rows, and
+  // must not end anything.
+  [[nodiscard]] Time done_to() const override {
+    return is_done() && passed_ > 0 ? kernel::kEndOfTime : done_to_;
+  }
 
   uint64_t passed_ = 0;  // rows that were given or left out
 };

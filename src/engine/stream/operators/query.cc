@@ -43,6 +43,7 @@ Status QueryOperator::on_time(Time time) {
       inputs.push_back(&rows);
     }
     RETURN_IF_ERROR(query_->run(inputs, [this](Batch& rows) { return emit(rows); }));
+    tell_window_end();
     open_.erase(open_.begin());
   }
   return Status::success();

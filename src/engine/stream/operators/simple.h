@@ -1,10 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// Operators without state.
+// Operators without state that a checkpoint would need.
 #pragma once
 
+#include <algorithm>
 #include <memory>
+#include <string>
+#include <unordered_set>
 #include <utility>
 
+#include "engine/stream/kernel/input.h"
 #include "engine/stream/kernel/plan.h"
 #include "engine/stream/operators/operator.h"
 
@@ -23,9 +27,57 @@ class MapOperator final : public Operator {
   [[nodiscard]] Status push(size_t, Batch& batch) override {
     return map_->push(batch, [this](Batch& result) { return emit(result); });
   }
+  void end_window() override { tell_window_end(); }
 
  private:
   const std::shared_ptr<kernel::Map> map_;
+};
+
+// Leaves out the rows that are in no window, because they have no time.
+class TimedOperator final : public Operator {
+ public:
+  explicit TimedOperator(const kernel::Node& node) : Operator(1), node_(node) {}
+  [[nodiscard]] Status push(size_t, Batch& batch) override {
+    const std::vector<Time> times = batch.times(node_.times[0]);
+    if (std::ranges::count(times, kernel::kBeginOfTime) == 0) {
+      return emit(batch);
+    }
+    std::vector<uint32_t> rows;
+    for (uint32_t row = 0; row < times.size(); ++row) {
+      if (times[row] != kernel::kBeginOfTime) {
+        rows.push_back(row);
+      }
+    }
+    timeless_rows_ += node_.counts_late ? times.size() - rows.size() : 0;
+    Status status;
+    kernel::pick(batch, std::move(rows), [&](Batch& some) { status = emit(some); });
+    return status;
+  }
+
+ private:
+  const kernel::Node& node_;
+};
+
+// The rows of one window have no order, so none of them may replace another one in the sink. A
+// window gives all its rows between two barriers.
+class UniqueOperator final : public Operator {
+ public:
+  explicit UniqueOperator(const kernel::Node& node) : Operator(1), node_(node) {}
+  [[nodiscard]] Status push(size_t, Batch& batch) override {
+    RETURN_IF_ERROR(node_.sink_key->push(batch, [this](Batch& keys) {
+      Status status;
+      keys.each_text(0, [&](std::string_view key) {
+        status = status.ok() && !keys_.emplace(key).second ? duplicate_key(key) : status;
+      });
+      return status;
+    }));
+    return emit(batch);
+  }
+  void end_window() override { keys_ = std::unordered_set<std::string>(); }
+
+ private:
+  const kernel::Node& node_;
+  std::unordered_set<std::string> keys_;
 };
 
 // Gives a row once for each sliding window that its pane is part of.

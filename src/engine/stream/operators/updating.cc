@@ -433,9 +433,7 @@ Status ChangesOperator::round() {
       return Status::success();
     }
     if (has_record(kept_[0].find(hash), "", text)) {
-      return Status(Code::kInvalidArgument,
-                    "two rows of the result have the key '" + shortened(std::string(text)) +
-                        "'. Give the table a PRIMARY KEY that tells its rows apart");
+      return duplicate_key(text);
     }
     kept_[0].append(hash, key, now());
     return Status::success();
