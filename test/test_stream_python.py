@@ -98,6 +98,19 @@ def test_only_the_rows_that_fail_are_skipped(tmp_path, batch):
     assert done.stderr.count("ZeroDivisionError") == 1
 
 
+@pytest.mark.parametrize("kind, body, options", [
+    ("BIGINT[]", "kept[0] = x; return kept", ""),
+    ("JSON", "kept[0] = x; return kept", ""),
+    ("STRUCT(a BIGINT[])", "kept[0] = x; return {'a': kept}", ""),
+    ("BIGINT[][]", "kept[0] = x; yield kept; kept[0] = -1", ""),
+    ("BIGINT[]", "for kept[0] in x: yield kept", "batch = true")])
+def test_a_function_may_use_its_result_again(tmp_path, kind, body, options):
+    definition = function(f"f(x BIGINT) RETURNS {kind}", body, options)
+    done = run(tmp_path, NUMBERS.format(3) + definition.replace("def f", "kept = [0]\ndef f")
+               + "SELECT f(n) AS r FROM t")
+    assert re.findall(r"-?\d", done.stdout) == ["0", "1", "2"], done.stderr
+
+
 @pytest.mark.parametrize("definition, said", [
     (function("f(x BIGINT) RETURNS BIGINT", "return 1 // (x - 3)"),
      r'job.sql", line 5, in f\n    return 1 // \(x - 3\).*ZeroDivisionError.*arguments were: 3'),
@@ -190,6 +203,32 @@ def test_streams_are_joined_and_cut_into_sessions(tmp_path):
         all=streams.apply(lambda group: [row["v"] for row in group], "BIGINT[]"))
     assert sorted(row["all"] for row in sessions.collect(program=BINARY)) == [
         list(range(begin + k, begin + 20, 3)) for begin in range(0, 200, 50) for k in range(3)]
+
+
+def increase(row):
+    row["v"] += 1
+    row["l"][0] += 1
+    return row
+
+
+def test_each_step_has_a_row_of_its_own(tmp_path):
+    stream = source(streams.Job("own"), tmp_path, "a", [1, 1])
+    columns, fixed = {"v": int, "l": "BIGINT[]"}, {"v": 1, "l": [1]}
+    twice = stream.flat_map(lambda row: [{"v": row["v"], "l": [1]}] * 2, columns)
+    assert twice.map(increase).collect(program=BINARY) == [{"v": 2, "l": [2]}] * 4
+    same = stream.map(lambda row: fixed, columns)
+    assert same.map(increase).collect(program=BINARY) == [{"v": 2, "l": [2]}] * 2
+
+
+def test_a_key_that_is_no_text_needs_its_kind(tmp_path):
+    stream = source(streams.Job("keys"), tmp_path, "a", [1, 4])
+
+    def counts(**kind):
+        keyed = stream.key_by(lambda row: (row["k"], "a"), **kind)
+        return keyed.aggregate(n=streams.count()).collect(program=BINARY)
+    with pytest.raises(streams.JobFailed, match=r'write key_by\(function, kind="JSON"\)'):
+        counts()
+    assert counts(kind="JSON") == [{"key": [1, "a"], "n": 2}]
 
 
 DIGITS = re.compile(r"\d")

@@ -40,7 +40,25 @@ _TYPES = {str: "VARCHAR", int: "BIGINT", float: "DOUBLE", bool: "BOOLEAN", bytes
 _TIME = '"_time"'
 _NO_ROW = "if row is None: raise TypeError('map() needs a row, and got None')"
 _STEPS = {"map": ["row = {}(row)", _NO_ROW], "filter": ["if not {}(row): {skip}"],
-          "flat_map": ["for row in {}(row):"], "key": ["row = dict(row, key={}(row))"]}
+          "flat_map": ["for row in {}(row):"], "key": ["row = dict(row, key={}(row))"],
+          "text_key": ["row = dict(row, key=_step_key({}(row)))"]}
+# Steps call these. A step may change its row, so that must not be one that another step still has.
+_HELPERS = """\
+def _step_copy(value, _nested=(dict, list, tuple, set, bytearray)):
+    if value.__class__ is dict:
+        return {name: _step_copy(one) if isinstance(one, _nested) else one
+                for name, one in value.items()}
+    if value.__class__ is list:
+        return [_step_copy(one) if isinstance(one, _nested) else one for one in value]
+    import copy
+    return copy.deepcopy(value)
+def _step_key(key):
+    if key is None or isinstance(key, str):
+        return key
+    kind = key.__class__.__name__
+    kind = '"JSON"' if isinstance(key, (tuple, list, dict)) else kind
+    raise TypeError(f"the key {key!r} is no str; write key_by(function, kind={kind})")
+"""
 
 
 def _quoted(name: str) -> str:
@@ -215,7 +233,8 @@ class Job:
         module = Module()
         for called, function in functions.items():
             module.add(called, function)
-        source = module.text() + f"def {name}(row):\n" + "".join(f"    {one}\n" for one in body)
+        source = (module.text() + _HELPERS + f"def {name}(row):\n"
+                  + "".join(f"    {one}\n" for one in body))
         quote = "$python$"
         while quote in source:
             quote = quote[:-1] + "_$"
@@ -251,9 +270,11 @@ class Stream:
                         self.has_time)
 
     def key_by(self, *keys: Union[str, Callable[[Row], Any]], kind: Kind = str) -> KeyedStream:
-        """Groups by columns; or by a function, whose result of this `kind` is the column "key"."""
+        """Groups by columns; or by a function, whose result of this `kind` is the column "key".
+        A tuple has the kind "JSON"."""
         if len(keys) == 1 and not isinstance(keys[0], str):
-            return KeyedStream(self._then("key", keys[0], {**self.columns, "key": kind}), ("key",))
+            step = "text_key" if kind is str else "key"
+            return KeyedStream(self._then(step, keys[0], {**self.columns, "key": kind}), ("key",))
         return KeyedStream(self, tuple(self._column(key) for key in keys))
 
     def window(self, window: Window) -> KeyedStream:
@@ -300,7 +321,8 @@ class Stream:
         self._job._statements.append(query + ";")
 
     def collect(self, *, program: str = "quorate") -> List[Row]:
-        """Runs only this stream, on this machine, and returns its rows as JSON has them."""
+        """Runs only this stream, on this machine, and returns its rows as JSON has them: times,
+        dates and bytes are strings."""
         query = self._query()
         script = [one for one in self._job._statements if one.startswith("CREATE")]
         with tempfile.TemporaryFile() as output:
@@ -342,7 +364,8 @@ class Stream:
             body += ["    " * depth + line.format(name, skip="continue" if depth else "return")
                      for line in _STEPS[step]]
             depth += step == "flat_map"
-        # A generator may change its row after it has given it.
+            if step in ("map", "flat_map") and number < len(self._steps):
+                body.append("    " * depth + "row = _step_copy(row)")
         body.append("    " * depth + ("yield dict.copy(row)" if is_list else "return row"))
         called = self._job._function(
             f"(given STRUCT({_declared(self._given)})) "

@@ -26,6 +26,7 @@ GENERATOR_FLAG = 0x20
 
 NUMBERS = {"TINYINT": "b", "SMALLINT": "h", "INTEGER": "i", "BIGINT": "q", "UTINYINT": "B",
            "USMALLINT": "H", "UINTEGER": "I", "UBIGINT": "Q", "FLOAT": "f", "DOUBLE": "d"}
+CONTAINERS = (dict, list, tuple, bytearray)
 EPOCH = datetime.datetime(1970, 1, 1)
 ZONED_EPOCH = EPOCH.replace(tzinfo=datetime.timezone.utc)
 MICROSECOND = datetime.timedelta(microseconds=1)
@@ -57,8 +58,26 @@ def require(values, *kinds):
             raise TypeError(f"expected {kinds[0].__name__}, not {kind.__name__}")
 
 
+def detached(value):
+    """A copy that shares nothing with the value that could change."""
+    if isinstance(value, dict):
+        return {name: detached(one) if isinstance(one, CONTAINERS) else one
+                for name, one in value.items()}
+    if isinstance(value, (list, tuple)):
+        return [detached(one) if isinstance(one, CONTAINERS) else one for one in value]
+    return bytes(value) if isinstance(value, bytearray) else value
+
+
+def detached_flat(value):
+    return value.copy() if type(value) is dict else detached(value)
+
+
 class Column:
     """The values of a type. Subclasses read and write those that are not NULL."""
+
+    # A function may change a result after it has given it, and results are written by the batch.
+    # So this copies each at once. None: the values cannot change.
+    detach = None
 
     def read(self, source, count):
         if source.take(1)[0] == 0:
@@ -99,6 +118,7 @@ class WideNumbers(Column):
 class Texts(Column):
     def __init__(self, is_binary):
         self.is_binary = is_binary
+        self.detach = detached if is_binary else None
 
     def read_values(self, source, count):
         lengths = source.numbers("I", count)
@@ -117,7 +137,7 @@ class Texts(Column):
 
 class Lists(Column):
     def __init__(self, element):
-        self.element = element
+        self.element, self.detach = element, detached
 
     def read_values(self, source, count):
         lengths = source.numbers("I", count)
@@ -132,6 +152,7 @@ class Lists(Column):
 class Structs(Column):
     def __init__(self, fields):
         self.fields = fields
+        self.detach = detached if any(one.detach for one in fields.values()) else detached_flat
         # A display is three times as fast as dict(zip()).
         names = [f"v{i}" for i in range(len(fields))]
         items = ", ".join(f"{field!r}: {name}" for field, name in zip(fields, names))
@@ -152,8 +173,8 @@ class Structs(Column):
 class Converted(Column):
     """A type whose values are kept as those of another one."""
 
-    def __init__(self, kept, load, store):
-        self.kept, self.load, self.store = kept, load, store
+    def __init__(self, kept, load, store, detach=None):
+        self.kept, self.load, self.store, self.detach = kept, load, store, detach
 
     def read_values(self, source, count):
         return list(map(self.load, self.kept.read_values(source, count)))
@@ -203,7 +224,8 @@ COLUMNS = {
     "VARCHAR": lambda: Texts(False),
     "BLOB": lambda: Texts(True),
     "JSON": lambda: Converted(Texts(False), json.loads,
-                              json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode),
+                              json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode,
+                              detached),
     "DATE": lambda: Converted(Numbers("i"), lambda days: EPOCH.date() + datetime.timedelta(days),
                               lambda day: datetime.date.toordinal(day) - EPOCH.toordinal()),
     "TIMESTAMP": lambda: Converted(Numbers("q"), lambda n: EPOCH + n * MICROSECOND, store_time),
@@ -214,7 +236,7 @@ COLUMNS = {
                                       for name, kind in fields.items()}),
     "MAP": lambda key, value: Converted(
         Lists(Structs({"key": column_of(key), "value": column_of(value)})),
-        lambda pairs: {pair["key"]: pair["value"] for pair in pairs}, store_map),
+        lambda pairs: {pair["key"]: pair["value"] for pair in pairs}, store_map, detached),
 }
 
 
@@ -239,8 +261,12 @@ class Function:
         self.skips, self.takes_lists = description["skips"], description["takes_lists"]
         self.failures, self.first_failure = 0, ""
         self.call = function = self.load(description)
+        self.detach = self.result.detach
         if getattr(getattr(function, "__code__", None), "co_flags", 0) & GENERATOR_FLAG:
-            self.call = lambda *arguments: list(function(*arguments))
+            is_list = isinstance(self.result, Lists) and not self.takes_lists
+            given = self.result.element if is_list else self.result
+            detach, self.detach = given.detach or (lambda value: value), None
+            self.call = lambda *arguments: list(map(detach, function(*arguments)))
 
     @staticmethod
     def load(description):
@@ -271,9 +297,10 @@ class Function:
         return struct.pack("=BII", 0, self.failures, len(first)) + first + result
 
     def call_lists(self, columns, count):
-        """None: a row is to blame, and the others must not be lost with it."""
+        """None: a row is to blame, and the others must not be lost with it. They are tried again,
+        so the function must not have changed them."""
         try:
-            return self.call_with([list(column) for column in columns], count)
+            return self.call_with(list(map(detached if self.skips else list, columns)), count)
         except Exception:
             if self.skips:
                 return None
@@ -281,7 +308,8 @@ class Function:
 
     def call_with(self, columns, count):
         values = self.call(*columns)
-        values = values.tolist() if hasattr(values, "tolist") else list(values)
+        values = values.tolist() if hasattr(values, "tolist") else values
+        values = list(map(self.detach, values) if self.detach else values)
         if len(values) != count:
             raise ValueError(f"the function got {count} rows, and returned {len(values)} values")
         return values
@@ -292,6 +320,7 @@ class Function:
 
         call = call_one if self.takes_lists else self.call
         calls = map(call, *columns) if columns else itertools.starmap(call, [()] * count)
+        calls = map(self.detach, calls) if self.detach else calls
         values = []
         while len(values) < count:
             try:
