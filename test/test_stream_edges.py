@@ -3,6 +3,7 @@
 import collections
 import csv
 import json
+import os
 import random
 import sqlite3
 import subprocess
@@ -10,6 +11,7 @@ import sys
 import time
 
 import pytest
+import redis
 
 from cluster import STEADY, Cluster
 from test_stream import ENGINE, ROOT, rows, run
@@ -49,6 +51,9 @@ def test_event_time_can_be_computed(tmp_path, options, text):
     ("(a INT, k AS (_key)) WITH (connector = 'stdin')", "needs a topic or a queue"),
     ("(a INT) WITH (connector = 'stdin', format = 'debezium')", "needs a PRIMARY KEY"),
     ("(a INT) WITH (connector = 'file', path = 'x', format = 'parquet')", "rotate = '1 minute'"),
+    ("(a STRUCT(t TIMESTAMP)) WITH (connector = 'stdin', timestamps = 'ms')", "inside the column"),
+    ("(a INTERVAL[]) WITH (connector = 'file', path = 'x', format = 'parquet', rotate = '1 hour')",
+     "cannot hold every INTERVAL"),
     ("(a INT) WITH (connector = 'file', path = 'x', rotate = '1 hour')", "no query can read it"),
     ("(a INT) WITH (connector = 'file', path = 'x', rotate = '1 hour', partition_by = 'a, b')",
      "none named b")])
@@ -82,6 +87,78 @@ def test_each_line_is_a_row_or_a_skipped_line(tmp_path):
     assert rows(done) == [
         (n, None if n % 9 else line.replace(b"\xff", rb"\xFF").decode())
         for n, line in enumerate(lines, 1)]
+
+
+def test_the_option_timestamps_applies_to_all_of_them(tmp_path):
+    at, utc = "2026-01-01T10:00:00+02:00", "2026-01-01 08:00:00"
+    script = """CREATE TABLE e (s TIMESTAMP_S, ms TIMESTAMP_MS, ns TIMESTAMP_NS{})
+                  WITH (connector = 'stdin', timestamps = '{}'); FROM e;"""
+    nested = """, x STRUCT("a TIMESTAMP," TIMESTAMP[], m MAP(VARCHAR, TIMESTAMP_MS),
+                           e ENUM('TIMESTAMP'))"""
+    line = {"s": at, "ms": at, "ns": at.replace("+", ".123456789+"),
+            "x": {"a TIMESTAMP,": [at], "m": {"k": at}, "e": "TIMESTAMP"}}
+    assert rows(run(tmp_path, script.format(nested, "zoned"), json.dumps(line))) == [
+        (utc, utc, utc + ".123456789", {"a TIMESTAMP,": [utc], "m": {"k": utc}, "e": "TIMESTAMP"})]
+    line = dict.fromkeys(("s", "ms", "ns"), 1767254400000)
+    assert rows(run(tmp_path, script.format("", "ms"), json.dumps(line))) == [(utc, utc, utc)]
+
+
+def test_the_line_null_is_no_row(tmp_path):
+    done = run(tmp_path, "CREATE TABLE e (n INT) WITH (connector = 'stdin', on_error = 'skip');"
+               "FROM e;", 'null\n{"n": 1}\n null\n')
+    assert rows(done) == [(1,)] and "2 lines of e could not be read" in done.stderr
+
+
+def test_csv_with_one_column_is_read_as_it_was_written(tmp_path):
+    table = "CREATE TABLE c (a VARCHAR) WITH (connector = 'file', path = 'c', format = 'csv');"
+    text = "".join(f'{{"a":{json.dumps(a)}}}\n' for a in (None, "x\r", None, "", None))
+    assert rows(run(tmp_path, table + "CREATE TABLE e (a VARCHAR) WITH (connector = 'stdin');"
+                    "INSERT INTO c FROM e;", text)) == []
+    assert run(tmp_path, table + "FROM c;").stdout == text
+
+
+@pytest.mark.parametrize("options", ["", ", rotate = '1 hour'"])
+def test_numbers_that_json_lacks_are_written_as_texts(tmp_path, options):
+    columns = "(v DOUBLE, l STRUCT(nan FLOAT)[], j JSON, t VARCHAR)"
+    lines = [{"v": v, "l": [{"nan": one}], "j": [one], "t": 'NaN \\" inf\1'} for v, one in [
+        ("Infinity", 1.5), (0.1, "-Infinity"), ("NaN", "NaN"), (None, None), (1e300, 2.0)]]
+    assert rows(run(tmp_path, f"""
+        CREATE TABLE e {columns} WITH (connector = 'stdin');
+        CREATE TABLE o {columns} WITH (connector = 'file', path = 'o'{options});
+        INSERT INTO o SELECT v, l, to_json([l[1].nan]), t FROM e;""",
+                    "\n".join(map(json.dumps, lines)))) == []
+    paths = sorted(visible(tmp_path / "o")) if options else [tmp_path / "o"]
+    assert [json.loads(line) for path in paths for line in path.read_text().splitlines()] == lines
+
+
+@pytest.mark.parametrize("other", ["./o", "d/../o", "link", "hard"])
+def test_two_sinks_cannot_have_one_file_by_two_names(tmp_path, other):
+    (tmp_path / "d").mkdir()
+    (tmp_path / "link").symlink_to("o")
+    if other == "hard":
+        (tmp_path / "o").touch()
+        os.link(tmp_path / "o", tmp_path / "hard")
+    done = run(tmp_path, f"""
+        CREATE TABLE e (n INT) WITH (connector = 'stdin');
+        CREATE TABLE a (n INT) WITH (connector = 'file', path = 'o');
+        CREATE TABLE b (n INT) WITH (connector = 'file', path = '{other}');
+        INSERT INTO a FROM e; INSERT INTO b FROM e;""")
+    assert done.returncode == 1 and "which table a writes" in done.stderr, done.stderr
+
+
+def test_a_job_does_not_continue_in_another_file(tmp_path):
+    def attempt(numbers):
+        (tmp_path / "in").write_text("".join(f'{{"n": {n}}}\n' for n in numbers))
+        with start(tmp_path, "CREATE TABLE e (n INT) WITH (connector = 'file', path = 'in');"
+                   "SELECT n FROM e WHERE n = 10000;", "--checkpoints", "state",
+                   stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as job:
+            return job.stderr.read(), job.wait()
+    first = list(range(10000, 20000))
+    assert attempt(first)[1] == 0
+    for other in ([99999] + first[1:], first[:-1] + [99999, 1], first[:-1]):
+        said, code = attempt(other)
+        assert code == 1 and "in is not the file of which the job has read" in said, said
+    assert attempt(first + [1])[1] == 0
 
 
 # ---- changing tables ----------------------------------------------------------------------------
@@ -152,6 +229,30 @@ def test_a_change_without_a_row_is_refused(tmp_path, line, said):
     assert done.returncode == 1 and said in done.stderr and "input:1" in done.stderr, done.stderr
 
 
+@pytest.mark.parametrize("before", [1, 2046, 2047])
+def test_an_update_is_skipped_as_a_whole(tmp_path, before):
+    """It is two rows, which may stand at the end of a batch."""
+    def row(number, amount=1):
+        return {"id": number, "shop": "a", "amount": amount}
+    events = [{"op": "c", "after": row(n)} for n in range(before)]
+    events.append({"op": "u", "before": row(0), "after": row(-1, "x")})
+    (tmp_path / "in").write_text("".join(json.dumps(event) + "\n" for event in events))
+    assert table_after(run(tmp_path, CHANGING.format(
+        "connector = 'file', path = 'in', format = 'debezium', on_error = 'skip'"))) == sorted(
+        ((n, "a", 1) for n in range(before)), key=str)
+
+
+def test_a_deletion_computes_only_its_key(tmp_path):
+    done = run(tmp_path, """
+        CREATE TABLE t (n INT, v INT, twice AS (2 * n), t AS (to_timestamp(v)::TIMESTAMP),
+          amount AS (coalesce(v::VARCHAR, 'no')::INT), id AS (twice + 1), shop AS ('a'),
+          PRIMARY KEY (id, shop))
+          WITH (connector = 'stdin', changes = 'upsert', watermark = 't');
+        SELECT id, shop, amount FROM t;""",
+               '{"n": 1, "v": 5}\n{"n": 2, "v": 6}\n{"n": 1, "_deleted": true}\n')
+    assert table_after(done) == [(5, "a", 6)]
+
+
 # ---- files that rotate --------------------------------------------------------------------------
 
 def visible(directory):
@@ -202,6 +303,17 @@ def test_each_row_is_in_one_file_whenever_the_job_is_killed(tmp_path, form, para
     assert numbers_in(taken, form) == list(range(count))
     counts = (tmp_path / "counts").read_text().splitlines()
     assert sum(json.loads(line)["n"] for line in counts) == count
+
+
+def test_parquet_keeps_all_digits_of_a_sum(tmp_path):
+    assert rows(run(tmp_path, f"""
+        CREATE TABLE t (n BIGINT) WITH (connector = 'generator', values = '{2 ** 53 + 1}',
+                                        rows = 1);
+        CREATE TABLE o (n HUGEINT, l UHUGEINT[])
+          WITH (connector = 'file', path = 'o', format = 'parquet', rotate = '1 hour');
+        INSERT INTO o SELECT sum(n), [sum(n)] FROM t;""")) == []
+    assert rows(run(tmp_path, "CREATE TABLE p AS FROM 'o/*.parquet'; "
+                    "SELECT n::VARCHAR, l[1]::VARCHAR FROM p")) == [(str(2 ** 53 + 1),) * 2]
 
 
 def test_a_changed_script_completes_the_file_of_the_old_one(tmp_path):
@@ -270,6 +382,17 @@ def test_a_batch_looks_up_many_keys(tmp_path, fleet):
                "--cluster", f"127.0.0.1:{node.resp}", stdout=subprocess.PIPE) as job:
         assert [json.loads(line)["v"] for line in job.stdout] == 3 * [
             None if n % 2 or n == 2 else n * n for n in range(1000)]
+
+
+def test_a_hash_cannot_be_looked_up(tmp_path, fleet):
+    port = fleet.running()[0].resp
+    with redis.Redis(port=port) as keys:
+        keys.hset("fields", "a", "b")
+    with start(tmp_path, """
+        CREATE TABLE t (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 1);
+        SELECT get_key('fields') FROM t;""",
+               "--cluster", f"127.0.0.1:{port}", stderr=subprocess.PIPE, text=True) as job:
+        assert "the key fields holds a hash" in job.stderr.read() and job.wait() == 1
 
 
 def test_a_job_fails_at_the_memory_limit_of_its_worker(tmp_path, fleet):

@@ -79,7 +79,13 @@ std::string place_of(const kernel::Table& table) {
     return connector == "stdin" ? std::string(kStandardInput) : "";
   }
   std::error_code ignored;
-  const auto path = std::filesystem::weakly_canonical(option(table, "path"), ignored);
+  auto path = std::filesystem::weakly_canonical(
+      std::filesystem::absolute(option(table, "path"), ignored), ignored);
+  // A link to a file that is not there yet.
+  for (int left = 40; left > 0 && std::filesystem::is_symlink(path, ignored); --left) {
+    path = std::filesystem::weakly_canonical(
+        path.parent_path() / std::filesystem::read_symlink(path, ignored), ignored);
+  }
   const bool is_device =
       std::filesystem::exists(path, ignored) && !std::filesystem::is_regular_file(path, ignored);
   return is_device ? "" : path.string();
@@ -194,7 +200,12 @@ Status Job::claim(const kernel::Statement& query) {
     if (place.empty()) {
       continue;
     }
-    const Claim& first = claims_.emplace(place, claim).first->second;
+    const auto linked = std::ranges::find_if(claims_, [&place](const auto& known) {
+      std::error_code ignored;
+      return std::filesystem::equivalent(known.first, place, ignored);
+    });
+    const Claim& first =
+        (linked == claims_.end() ? claims_.emplace(place, claim).first : linked)->second;
     const bool is_alone = first.writes || claim.writes || place == kStandardInput;
     if (is_alone && first != claim) {
       return Status(Code::kInvalidArgument,

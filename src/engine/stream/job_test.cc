@@ -200,14 +200,6 @@ TEST_F(Jobs, event_time_can_be_a_number) {
       << status.message();
 }
 
-TEST_F(Jobs, numbers_that_json_lacks_are_null) {
-  write("prices", {R"({"price":1e308})", R"({"price":1})"});
-  const Status status = run(table("prices", "price DOUBLE") + table("more", "price DOUBLE") +
-                            "INSERT INTO more SELECT price * 10 FROM prices;");
-  ASSERT_TRUE(status.ok()) << status.message();
-  EXPECT_EQ(read("more"), (std::vector<std::string>{"{\"price\":10.0}", "{\"price\":null}"}));
-}
-
 // A join compares it with the watermark to forget old rows.
 TEST_F(Jobs, the_event_time_must_be_a_timestamp) {
   write("visits", {R"({"ms":1767225600000})"});

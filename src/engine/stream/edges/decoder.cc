@@ -65,6 +65,20 @@ constexpr const char* kTimeHint =
 // The text is to blame, and not a lack of memory, say.
 bool is_unreadable(const Status& status) { return status.code() == Code::kInvalidArgument; }
 
+// The JSON functions refuse all other values that are no object.
+bool is_json_null(std::string_view line) {
+  return line.substr(std::min(line.find_first_not_of(" \t\r\n"), line.size())).starts_with("null");
+}
+
+// Returns the first place from `at` on where the texts of another line begin. An update of a key is
+// two texts, which must be read or skipped together.
+size_t next_line_at(std::span<const size_t> origins, size_t at) {
+  while (at < origins.size() && origins[at] == origins[at - 1]) {
+    ++at;
+  }
+  return std::min(at, origins.size());
+}
+
 }  // namespace
 
 Result<std::unique_ptr<Decoder>> Decoder::make(kernel::Engine& engine, const Table& table,
@@ -150,6 +164,9 @@ Status Decoder::prepare_rows(kernel::Engine& engine, const Table& table) {
 }
 
 Status Decoder::fill(Lines lines) {
+  if (!csv_ && std::ranges::any_of(lines, is_json_null)) {
+    return Status(Code::kInvalidArgument, "the line is no object of JSON");
+  }
   if (has_gaps_) {
     fill_complete(lines);
     return Status::success();
@@ -206,8 +223,8 @@ Status Decoder::push_changes(const Input& input) {
     origins.resize(objects.size(), line);
   }
   const std::vector<std::string_view> texts(objects.begin(), objects.end());
-  for (size_t begin = 0; begin < texts.size(); begin += kernel::kBatchRowsMax) {
-    const size_t count = std::min(texts.size() - begin, kernel::kBatchRowsMax);
+  for (size_t begin = 0, count = 0; begin < texts.size(); begin += count) {
+    count = next_line_at(origins, begin + kernel::kBatchRowsMax - 1) - begin;
     RETURN_IF_ERROR(push_texts(Lines(texts).subspan(begin, count),
                                Origins(origins).subspan(begin, count), input));
   }
@@ -278,11 +295,12 @@ Status Decoder::give(kernel::Batch& rows, const kernel::Visit& visit) const {
 }
 
 Status Decoder::push_each(Lines texts, Origins origins, const Input& input) {
-  for (size_t row = 0; row < texts.size(); ++row) {
+  for (size_t row = 0, count = 0; row < texts.size(); row += count) {
+    count = next_line_at(origins, row + 1) - row;
     bool is_read = false;
-    Status status = fill(texts.subspan(row, 1));
+    Status status = fill(texts.subspan(row, count));
     if (status.ok()) {
-      status = convert(chain_, texts_->batch(1), origins.subspan(row, 1), input, is_read);
+      status = convert(chain_, texts_->batch(count), origins.subspan(row, count), input, is_read);
     }
     RETURN_IF_ERROR(is_read || !is_unreadable(status) ? status
                                                       : reject(input, origins[row], status));

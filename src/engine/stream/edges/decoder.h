@@ -42,6 +42,8 @@ class Decoder {
                             uint64_t first, const kernel::Visit& visit,
                             std::span<const Message> messages = {});
   [[nodiscard]] bool needs_messages() const { return message_rows_ || changes_; }
+  // True if an empty line is a row: in CSV with one column, that is how NULL is written.
+  [[nodiscard]] bool reads_empty_lines() const { return csv_ && fields_ == 1; }
   [[nodiscard]] uint64_t skipped_lines() const { return skipped_; }
   // Those since the last call.
   [[nodiscard]] std::vector<SkippedLine> take_skipped() { return std::exchange(unread_, {}); }

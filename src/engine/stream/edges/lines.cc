@@ -9,12 +9,15 @@
 #include <cstring>
 #include <utility>
 
+#include "base/crc.h"
+
 namespace quorate::stream {
 namespace {
 
 constexpr size_t kReadBytes = 64 << 10;
 constexpr size_t kBufferBytes = 512 << 10;
 constexpr size_t kLineBytesMax = 16 << 20;
+constexpr uint64_t kChecksumBytes = 16 << 10;
 constexpr std::string_view kByteOrderMark = "\xef\xbb\xbf";  // Excel begins its CSV files with it
 
 }  // namespace
@@ -84,6 +87,24 @@ Status LineReader::seek(uint64_t position) {
   begin_ = scanned_ = 0;
   ended_ = false;
   return Status::success();
+}
+
+Result<uint32_t> LineReader::checksum(uint64_t position) const {
+  std::string bytes(std::min(position, kChecksumBytes), '\0');
+  uint32_t sum = 0;
+  for (const uint64_t begin : {uint64_t{0}, position - bytes.size()}) {
+    const ssize_t got =
+        bytes.empty() ? 0
+                      : ::pread(descriptor_, bytes.data(), bytes.size(), static_cast<off_t>(begin));
+    if (got < 0) {
+      return Status(Code::kUnavailable, name_ + ": " + std::strerror(errno));
+    }
+    if (static_cast<size_t>(got) < bytes.size()) {
+      return Status(Code::kPreconditionFailed, name_ + " is shorter than what the job has read");
+    }
+    sum = crc32c(bytes, sum);
+  }
+  return sum;
 }
 
 void LineReader::take(std::vector<std::string_view>& lines, size_t most) {

@@ -33,6 +33,9 @@ class LineReader {
   // Returns where in the file the next line begins; fails for a pipe, which cannot be read again.
   [[nodiscard]] Result<uint64_t> position() const;
   [[nodiscard]] Status seek(uint64_t position);
+  // Covers the first and the last bytes before the position, so that a file is known again. Fails
+  // if the file is shorter.
+  [[nodiscard]] Result<uint32_t> checksum(uint64_t position) const;
 
  private:
   [[nodiscard]] bool has_line();

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "engine/stream/edges/names.h"
 
+#include <algorithm>
+
 #include "base/text.h"
 
 namespace quorate::stream {
@@ -34,6 +36,26 @@ std::string as_text(std::string_view bytes) {
     }
   }
   return text;
+}
+
+std::string with_types(std::string_view type,
+                       const std::map<std::string_view, std::string_view>& others) {
+  std::string result;
+  while (!type.empty()) {
+    const bool is_quoted = type[0] == '"' || type[0] == '\'';  // a doubled quote begins anew
+    const size_t end = is_quoted ? std::min(type.find(type[0], 1), type.size() - 1) + 1
+                                 : std::max<size_t>(type.find_first_of(" ,()[]"), 1);
+    const std::string_view word = type.substr(0, end);
+    type.remove_prefix(word.size());
+    // A space follows the name of a field, and the words of a longer type.
+    const auto other = type.starts_with(' ') ? others.end() : others.find(word);
+    result += other == others.end() ? word : other->second;
+  }
+  return result;
+}
+
+bool has_type(std::string_view type, std::string_view part) {
+  return with_types(type, {{part, ""}}) != type;
 }
 
 }  // namespace quorate::stream

@@ -2,6 +2,7 @@
 #include "engine/stream/edges/options.h"
 
 #include <algorithm>
+#include <array>
 #include <filesystem>
 #include <sstream>
 #include <vector>
@@ -98,6 +99,20 @@ std::string mismatch_of(const kernel::Table& table) {
   if (std::ranges::count(table.key, table.arrival) > 0) {
     return "the time of arrival cannot be in the PRIMARY KEY";
   }
+  const std::string times = option(table, "timestamps");
+  const bool has_numbers = times == "s" || times == "ms" || times == "us";
+  for (const kernel::Column& column : table.columns) {
+    const bool is_nested = column.type.find_first_of("([") != std::string::npos;
+    if (has_numbers && is_nested && has_timestamps(column) && !is_computed(column.name)) {
+      return "timestamps = '" + times + "' cannot read the times inside the column " + column.name +
+             ". Declare them as numbers and convert them, for example by "
+             "sent TIMESTAMP AS (epoch_ms((payload).sent))";
+    }
+    if (format == "parquet" && has_type(column.type, "INTERVAL")) {
+      return "Parquet cannot hold every INTERVAL, which the column " + column.name +
+             " has. Write a number, such as epoch(length), or a text";
+    }
+  }
   return partition_columns(table).status().message();
 }
 
@@ -117,6 +132,11 @@ Result<std::string> partition_columns(const kernel::Table& table) {
     list += (list.empty() ? "" : ", ") + stream::quoted(name);
   }
   return list;
+}
+
+bool has_timestamps(const kernel::Column& column) {
+  return std::ranges::any_of(std::array{"TIMESTAMP", "TIMESTAMP_S", "TIMESTAMP_MS", "TIMESTAMP_NS"},
+                             [&column](const char* type) { return has_type(column.type, type); });
 }
 
 bool is_complete(const kernel::Table& table) {

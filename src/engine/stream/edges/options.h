@@ -48,4 +48,7 @@ namespace quorate::stream {
          option == "rows_per_second" || option == "state_ttl";
 }
 
+// True if the option `timestamps` applies to the column, or to something inside it.
+[[nodiscard]] bool has_timestamps(const kernel::Column& column);
+
 }  // namespace quorate::stream

@@ -362,9 +362,14 @@ Layout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& 
   kernel::RowFiles files{.select = "", .options = "FORMAT " + format};
   for (const kernel::Column& column : columns) {
     files.names.push_back(column.name);
+    const std::string name = stream::quoted(column.name);
+    // Parquet has no integers of this size, and DuckDB would round them to a DOUBLE.
+    const std::string type = format == "parquet"
+                                 ? with_types(column.type, {{"HUGEINT", "DECIMAL(38, 0)"},
+                                                            {"UHUGEINT", "DECIMAL(38, 0)"}})
+                                 : column.type;
     files.select += (files.select.empty() ? "" : ", ") +
-                    (format == "json" ? json_value(column) : stream::quoted(column.name)) +
-                    "::" + column.type + " AS " + stream::quoted(column.name);
+                    (format == "json" ? json_value(column) : name + "::" + type) + " AS " + name;
   }
   if (format == "csv") {
     files.options += option(table, "header") == "false" ? ", HEADER false" : ", HEADER true";

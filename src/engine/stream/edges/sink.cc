@@ -74,10 +74,33 @@ std::string encoding(const std::vector<kernel::Column>& columns, bool csv) {
     const std::string name = stream::quoted(column.name);
     const std::string text = name + "::VARCHAR";
     list += (list.empty() ? "" : " || ',' || ") + ("coalesce(CASE WHEN regexp_matches(" + text) +
-            ", '[\",\\n]') OR " + text + " = '' THEN '\"' || replace(" + text +
+            ", '[\",\\r\\n]') OR " + text + " = '' THEN '\"' || replace(" + text +
             ", '\"', '\"\"') || '\"' ELSE " + text + " END, '')";
   }
   return "SELECT " + list + " FROM edge";
+}
+
+// A condition that holds at least if the value has a number that is not finite. Empty: it cannot.
+std::string may_be_infinite(const kernel::Column& column) {
+  const std::string name = stream::quoted(column.name);
+  if (column.type == "DOUBLE" || column.type == "FLOAT") {
+    return "NOT isfinite(" + name + ")";
+  }
+  const bool has_numbers = has_type(column.type, "DOUBLE") || has_type(column.type, "FLOAT") ||
+                           has_type(column.type, "JSON") || has_type(column.type, "VARIANT");
+  return has_numbers ? "regexp_matches(" + name + "::VARCHAR, '(?i)inf|nan')" : "";
+}
+
+// The value as a text of JSON. DuckDB writes numbers that are not finite as bare words. If the
+// condition holds, these get a mark on both sides, which becomes a quote; texts get an empty pair.
+std::string valid_json(const std::string& value, const std::string& condition) {
+  const std::string text = "to_json(" + value + ")::VARCHAR";
+  const std::string marked = "regexp_replace(" + text +
+                             R"sql(, '("(?:[^"\\]|\\.)*")|((?i)-?(?:nan|inf(?:inity)?))', )sql"
+                             R"sql('\1' || chr(1) || '\2' || chr(1), 'g'))sql";
+  return condition.empty() ? text
+                           : "CASE WHEN " + condition + " THEN replace(replace(" + marked +
+                                 ", chr(1) || chr(1), ''), chr(1), '\"') ELSE " + text + " END";
 }
 
 class LineSink final : public Sink {
@@ -162,22 +185,29 @@ class LineSink final : public Sink {
 }  // namespace
 
 std::string json_value(const kernel::Column& column) {
-  const std::string name = stream::quoted(column.name);
-  const bool has_more = column.type == "DOUBLE" || column.type == "FLOAT";  // than JSON knows
-  return has_more ? "CASE WHEN isfinite(" + name + ") THEN " + name + " END" : name;
+  const std::string value = stream::quoted(column.name) + "::" + column.type;
+  const std::string condition = may_be_infinite(column);
+  return condition.empty() ? value : "(" + valid_json(value, condition) + ")::JSON";
 }
 
 std::string json_expression(const std::vector<kernel::Column>& columns) {
   std::string list;
+  std::string conditions;
+  const auto object = [&](const std::string& more) {
+    return valid_json("struct_pack(" + list + more + ")", conditions);
+  };
   for (const kernel::Column& column : columns) {
     const std::string name = stream::quoted(column.name);
     if (column.marks_deletion) {
-      return "CASE WHEN " + name + " THEN to_json(struct_pack(" + list + ", " + name +
-             " := true))::VARCHAR ELSE to_json(struct_pack(" + list + "))::VARCHAR END";
+      return "CASE WHEN " + name + " THEN " + object(", " + name + " := true") + " ELSE " +
+             object("") + " END";
     }
-    list += (list.empty() ? "" : ", ") + name + " := " + json_value(column);
+    list += (list.empty() ? "" : ", ") + name + " := " + name;
+    if (const std::string condition = may_be_infinite(column); !condition.empty()) {
+      conditions += (conditions.empty() ? "" : " OR ") + condition;
+    }
   }
-  return "to_json(struct_pack(" + list + "))::VARCHAR";
+  return object("");
 }
 
 std::string key_expression(const kernel::Table& table) {

@@ -68,7 +68,8 @@ class NullSink final : public Sink {
   [[nodiscard]] Status flush() override { return Status::success(); }
 };
 
-// The column as an expression of SQL. JSON has no infinity, which becomes null.
+// The column as an expression of SQL, to be written as JSON. That has no numbers for "Infinity",
+// "-Infinity" and "NaN", so they become these texts, which a source reads as numbers again.
 [[nodiscard]] std::string json_value(const kernel::Column& column);
 // An object with all columns, likewise. A row that is taken back has the field _deleted.
 // Before: each name is there once.

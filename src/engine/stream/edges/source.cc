@@ -38,9 +38,10 @@ class LineSource final : public Source {
     if (lines->empty()) {
       return false;
     }
-    // Without the empty ones.
     for (auto begin = lines->begin(); begin != lines->end();) {
-      const auto end = std::find(begin, lines->end(), std::string_view());
+      const auto end = decoder_->reads_empty_lines()
+                           ? lines->end()
+                           : std::find(begin, lines->end(), std::string_view());
       if (begin != end) {
         const auto first = static_cast<uint64_t>(begin - lines->begin());
         RETURN_IF_ERROR(decoder_->push({begin, end}, reader_->name(), next_line_ + first, visit));
@@ -66,11 +67,14 @@ class LineSource final : public Source {
   Result<std::string> position() const override {
     const auto position = reader_->position();
     RETURN_IF_ERROR(position);
+    const auto checksum = reader_->checksum(*position);
+    RETURN_IF_ERROR(checksum);
     std::string bytes;
     Writer writer(bytes);
     writer.varint(*position);
     writer.varint(next_line_);
     writer.varint(skipped());
+    writer.varint(*checksum);
     return bytes;
   }
 
@@ -79,9 +83,19 @@ class LineSource final : public Source {
     const uint64_t offset = reader.varint();
     const uint64_t next_line = reader.varint();
     skipped_before_ = reader.varint();
+    const uint64_t known = reader.varint();
     if (!reader.ok()) {
       return Status(Code::kCorrupted, "the position in " + reader_->name() + " is damaged");
     }
+    const auto checksum = reader_->checksum(offset);
+    if (checksum.ok() ? *checksum != known
+                      : checksum.status().code() == Code::kPreconditionFailed) {
+      return Status(
+          Code::kPreconditionFailed,
+          reader_->name() + " is not the file of which the job has read " + std::to_string(offset) +
+              " bytes: it was replaced or changed. Bring it back, or begin without the state");
+    }
+    RETURN_IF_ERROR(checksum);
     if (next_line > next_line_) {  // otherwise nothing was read, not even the header
       RETURN_IF_ERROR(open());
       next_line_ = next_line;

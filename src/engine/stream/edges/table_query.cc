@@ -2,9 +2,11 @@
 #include "engine/stream/edges/table_query.h"
 
 #include <algorithm>
+#include <cctype>
 #include <set>
 #include <tuple>
 
+#include "base/text.h"
 #include "engine/stream/edges/names.h"
 #include "engine/stream/edges/options.h"
 #include "engine/stream/kernel/input.h"
@@ -56,19 +58,51 @@ struct Form {
 };
 
 Form form_of(const kernel::Table& table, const kernel::Column& column, const std::string& value) {
-  const std::string form = column.type == "TIMESTAMP" ? option(table, "timestamps") : "";
+  const std::string form = has_timestamps(column) ? option(table, "timestamps") : "";
+  const std::string cast = "::" + column.type;
   if (form.empty() || form == "text") {
-    return {column.type, value + "::" + column.type};
+    return {column.type, value + cast};
   }
   if (form == "zoned") {
-    return {"TIMESTAMPTZ", value + "::TIMESTAMPTZ::TIMESTAMP"};
+    const std::string plain =
+        with_types(column.type, {{"TIMESTAMP_S", "TIMESTAMP"}, {"TIMESTAMP_MS", "TIMESTAMP"}});
+    const std::string zoned =
+        with_types(plain, {{"TIMESTAMP", "TIMESTAMPTZ"}, {"TIMESTAMP_NS", "TIMESTAMPTZ_NS"}});
+    return {zoned, value + "::" + zoned + "::" + plain + cast};
   }
   if (form == "us") {
-    return {"BIGINT", "make_timestamp(" + value + "::BIGINT)"};
+    return {"BIGINT", "make_timestamp(" + value + "::BIGINT)" + cast};
   }
   // Many programs write seconds with a fraction. A double has the microseconds of such a time.
   const std::string unit = form == "ms" ? "1000" : "1000000";
-  return {"DOUBLE", "make_timestamp(round(" + value + "::DOUBLE * " + unit + ")::BIGINT)"};
+  return {"DOUBLE", "make_timestamp(round(" + value + "::DOUBLE * " + unit + ")::BIGINT)" + cast};
+}
+
+bool has_word(const std::string& text, const std::string& word) {
+  const auto is_letter = [&text](size_t at) {
+    return at < text.size() && (std::isalnum(static_cast<unsigned char>(text[at])) != 0);
+  };
+  size_t at = text.find(word);
+  while (at != std::string::npos && (is_letter(at - 1) || is_letter(at + word.size()))) {
+    at = text.find(word, at + 1);
+  }
+  return at != std::string::npos;
+}
+
+// A deletion may have nothing but its key, so it computes only the columns that the key may need.
+kernel::Table sparing_deletions(kernel::Table table) {
+  std::string needed;  // the expressions of those
+  for (size_t i = table.computed.size(); table.is_changing && i-- > 0;) {
+    auto& [name, expression] = table.computed[i];
+    if (std::ranges::count(table.key, name) > 0 || name.find('"') != std::string::npos ||
+        has_word(needed, lower_case(name))) {
+      needed += lower_case(expression) + " ";
+    } else {
+      expression =
+          "CASE WHEN NOT " + std::string(kernel::kDeleted) + " THEN " + expression + " END";
+    }
+  }
+  return table;
 }
 
 }  // namespace
@@ -110,7 +144,7 @@ std::string table_query(const kernel::Table& table, const std::string& from) {
   const std::string watermark = option(table, "watermark");
   return "SELECT *, CAST(" + (watermark.empty() ? "NULL" : watermark) +
          " AS TIMESTAMP) AS \"the watermark\" FROM (SELECT " + columns + " FROM " +
-         kernel::with_computed(table, from) + ")";
+         kernel::with_computed(sparing_deletions(table), from) + ")";
 }
 
 std::string generated_rows(const kernel::Table& table) {
