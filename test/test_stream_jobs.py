@@ -84,6 +84,7 @@ def test_a_job_goes_on_with_a_changed_script(tmp_path, directory, keep):
         seen = subprocess.run([BINARY, "stream", "run", tmp_path / "look.sql"], capture_output=True,
                               text=True, timeout=60, check=True).stdout
         assert str(sum(range(rows))) in seen, seen
+        assert f"{sum(range(rows))}.0" not in seen, "a DOUBLE would round a large sum"
         submit(cluster, tmp_path, "sum", count + table.format("last")
                + "INSERT INTO last SELECT n FROM numbers WHERE n % 100 = 0;", "--from", "sum")
         assert wait_until(lambda: status(cluster, "sum").get("rows")) >= rows, "it began anew"

@@ -1,10 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "engine/stream/kernel/row_files.h"
 
+#include <duckdb/common/type_visitor.hpp>
+
 #include "base/codec.h"
 #include "engine/stream/kernel/guarded.h"
 
 namespace quorate::stream::kernel {
+namespace {
+
+// Parquet has no integers of 128 bits, and DuckDB would round them to a DOUBLE.
+duckdb::LogicalType with_decimals(const duckdb::LogicalType& whole) {
+  return duckdb::TypeVisitor::VisitReplace(whole, [](const duckdb::LogicalType& type) {
+    const bool is_huge =
+        type == duckdb::LogicalType::HUGEINT || type == duckdb::LogicalType::UHUGEINT;
+    return is_huge ? duckdb::LogicalType::DECIMAL(38, 0) : type;
+  });
+}
+
+}  // namespace
 
 Status append_batch(Batch& batch, std::string& bytes) {
   return guarded([&] {
@@ -49,7 +63,7 @@ Status copy_rows(duckdb::DuckDB& database, const RowFiles& files, const Produce&
           const std::string name =
               files.names.empty() ? "column" + std::to_string(i + 1) : files.names.at(i);
           columns += (i == 0 ? "" : ", ") + duckdb::SQLIdentifier::ToString(name) + " " +
-                     types[i].ToString();
+                     (files.select == "*" ? with_decimals(types[i]) : types[i]).ToString();
         }
         connection.Query("SET TimeZone = 'UTC'; CREATE TEMP TABLE written(" + columns + ")")
             ->ThrowIfError();
