@@ -57,9 +57,11 @@ class Fleet:
         self.environment = {**os.environ, "QUORATE_NODES": nodes_of(cluster)}
 
     def __enter__(self):
+        # The killed workers of an earlier test stay listed, and get tasks, until their leases end.
+        earlier = self.instances()
         for worker in self.workers:
             worker.start()
-        self.wait_for_workers()
+        self.wait_for_workers(earlier)
         return self
 
     def __exit__(self, kind, *_):
@@ -90,9 +92,13 @@ class Fleet:
         living = ("blocked", "waiting", "running")
         return sum(run["tasks"] - sum(run[state] for state in living) for run in runs)
 
-    def wait_for_workers(self):
+    def instances(self):
+        listed = self.get("/v1/workers")["workers"]
+        return {(worker["pool"], worker["name"], worker["instance"]) for worker in listed}
+
+    def wait_for_workers(self, besides=frozenset()):
         deadline = time.monotonic() + ENDS_WITHIN
-        while len(self.get("/v1/workers")["workers"]) < len(self.workers):
+        while len(self.instances() - besides) < len(self.workers):
             assert time.monotonic() < deadline, "the workers do not register"
             time.sleep(0.05)
 
