@@ -108,10 +108,18 @@ inline constexpr size_t kKvCompressBytesMax = 256 * 1024;
 inline constexpr uint64_t kKvWorkBytesMax = 64 * 1024 * 1024;
 // The same for all commands of one entry of the log: reads of the group wait for all of them.
 inline constexpr uint64_t kKvEntryWorkBytesMax = 2 * kKvWorkBytesMax;
-// The size of a hash, names and values: each change of a field rewrites it.
-inline constexpr size_t kKvHashBytesMax = 1024 * 1024;
-// A pattern for the names of its fields, which is compared with each of them at every position.
-inline constexpr size_t kKvHashPatternBytesMax = 256;
+// A member of a set or sorted set, a field's name, a channel: each is the key of a row.
+inline constexpr size_t kRedisMemberBytesMax = 1024 * 1024;
+// The values in the response to a command, a transaction or a script; it has to fit into a frame.
+inline constexpr size_t kRedisReplyBytesMax = 15 * 1024 * 1024;
+// A pattern of MATCH or PSUBSCRIBE: each byte of a name is compared with all its positions.
+inline constexpr size_t kRedisPatternBytesMax = 4 * 1024;
+// The rows that a read may visit in one turn of the loop, about 3 ms. A longer one is tried.
+inline constexpr uint64_t kRedisReadStepsMax = 20'000;
+// The old records that a trial keeps to undo its scripts.
+inline constexpr uint64_t kRedisUndoBytesMax = 256 * 1024 * 1024;
+// The time of one tried command, during which its group serves nobody else.
+inline constexpr int64_t kTrialMillisMax = 5'000;
 // Indexes of a keyspace: each write updates all of them.
 inline constexpr size_t kKvIndexesMax = 16;
 // The size of a field's path, and of its value in an index; a longer value is not indexed.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Entries: a key and a record in one block of a Slab; what the indexes of a Table point to.
 //
-//   entry = key length u16, record length u32, key, record
+//   entry = key length u24, record length u24, key, record
 #pragma once
 
 #include <cstdint>
@@ -24,16 +24,14 @@ struct RecordParts {
 
 class Entries {
  public:
-  static constexpr size_t kKeyBytesMax = 0xffff;
+  static constexpr size_t kKeyBytesMax = 0xff'ffff;
 
   [[nodiscard]] Ref make(std::string_view key, const RecordParts& record) {
     ASSERT(key.size() <= kKeyBytesMax);
     const Ref ref = slab_.allocate(kHeaderBytes + key.size() + record.size());
     char* const at = slab_.at(ref);
-    const auto key_bytes = static_cast<uint16_t>(key.size());
-    std::memcpy(at, &key_bytes, sizeof(key_bytes));
     copy(at + kHeaderBytes, key);
-    fill(at, key_bytes, record);
+    fill(at, static_cast<uint32_t>(key.size()), record);
     return ref;
   }
 
@@ -59,9 +57,7 @@ class Entries {
 
   [[nodiscard]] std::string_view key(Ref ref) const {
     const char* const at = slab_.at(ref);
-    uint16_t key_bytes = 0;
-    std::memcpy(&key_bytes, at, sizeof(key_bytes));
-    return {at + kHeaderBytes, key_bytes};
+    return {at + kHeaderBytes, sizes_at(at).key};
   }
   [[nodiscard]] std::string_view record(Ref ref) const {
     const char* const at = slab_.at(ref);
@@ -75,27 +71,28 @@ class Entries {
   void check_invariants() const { slab_.check_invariants(); }
 
  private:
-  static constexpr size_t kHeaderBytes = sizeof(uint16_t) + sizeof(uint32_t);
+  static constexpr size_t kHeaderBytes = 6;
   struct Sizes {
-    uint16_t key;
+    uint32_t key;
     uint32_t record;
   };
 
+  // The two words overlap, so that each length takes one load.
   static Sizes sizes_at(const char* at) {
-    Sizes sizes{};
-    std::memcpy(&sizes.key, at, sizeof(sizes.key));
-    std::memcpy(&sizes.record, at + sizeof(sizes.key), sizeof(sizes.record));
-    return sizes;
+    Sizes words{};
+    std::memcpy(&words.key, at, sizeof(words.key));
+    std::memcpy(&words.record, at + 2, sizeof(words.record));
+    return {words.key & uint32_t{kKeyBytesMax}, words.record >> 8};
   }
   static void copy(char* to, std::string_view bytes) {
     if (!bytes.empty()) {
       std::memcpy(to, bytes.data(), bytes.size());
     }
   }
-  static void fill(char* at, uint16_t key_bytes, const RecordParts& record) {
-    const auto record_bytes = static_cast<uint32_t>(record.size());
-    ASSERT(record_bytes == record.size());
-    std::memcpy(at + sizeof(key_bytes), &record_bytes, sizeof(record_bytes));
+  static void fill(char* at, uint32_t key_bytes, const RecordParts& record) {
+    ASSERT(record.size() <= kKeyBytesMax);
+    const uint64_t sizes = record.size() << 24 | key_bytes;
+    std::memcpy(at, &sizes, kHeaderBytes);
     char* const to = at + kHeaderBytes + key_bytes;
     copy(to, record.head);
     copy(to + record.head.size(), record.body);

@@ -57,6 +57,32 @@ inline constexpr uint8_t kFormatLevel = 0;
 // simulator and the fuzzer of the machines fail if a command has needed more.
 inline constexpr uint64_t kCommandWorkMax = 500'000;
 
+// Lets the loop continue in the middle of a long command. The command calls breathe() after each
+// small amount of work. The call may return turns later; nothing changes the machine meanwhile, and
+// no client reads it.
+class Breath {
+ public:
+  virtual ~Breath() = default;
+  // Returns false if the command must end at once: its trial has taken too long or was stopped, or
+  // the machine is about to be replaced.
+  [[nodiscard]] virtual bool breathe() = 0;
+};
+
+enum class Effort : uint8_t {
+  kShort,  // within kCommandWorkMax
+  kLong,   // calls Moment::breath
+  // Its result may differ between replicas, so only the leader runs it, in a trial. The log gets a
+  // command that repeats its changes.
+  kTried,
+};
+
+// The result of a command in a trial.
+struct Tried {
+  std::string command = {};  // goes into the log in its place
+  std::string answer = {};   // that `command` will have
+  bool changes = false;      // if not, the answer may be given as that of a linearizable read
+};
+
 // The position of a command in the history.
 //
 // Stamps come from the clock of the present leader, so they may leap when the leader changes, and
@@ -67,6 +93,7 @@ struct Moment {
   Stamp at;
   Index index;
   Duration leapt = {};  // the sum of what the stamps moved between two leaders, so far
+  Breath* breath = nullptr;  // null: a long command does not pause
 
   [[nodiscard]] Stamp measured() const { return at - leapt; }
 };
@@ -80,6 +107,10 @@ class Heard {
   // new leader cannot know which owners have died, and so grants every lease once more.
   [[nodiscard]] virtual Duration silence_of(ServiceId service, std::string_view subject) const = 0;
 };
+
+// The query that every leader understands: it stops the command that the group is trying. The
+// answer is a status: ok, or not_found if there is none.
+inline constexpr std::string_view kStopTrialQuery = "\xfe";
 
 // The next step for records that are due.
 struct DueStep {
@@ -108,6 +139,14 @@ class Hosted {
   // false if this release does not know the command: then nothing was done, and the replica must
   // stop.
   virtual bool apply(std::string_view command, const Moment& moment, std::string* answer) = 0;
+  [[nodiscard]] virtual Effort effort_of(std::string_view) const { return Effort::kShort; }
+  // A trial runs the commands of a batch before it is proposed, and undoes them. Between its begin
+  // and its end, nothing else may change, freeze or read the machine. try_out() takes each command
+  // of the service in order, and fills `tried` for those of Effort::kTried. Their replacements do
+  // nothing, and answer kUnavailable, unless they meet the same state and stamp as in the trial.
+  virtual void begin_trial() {}
+  virtual void try_out(std::string_view, const Moment&, Tried&) {}
+  virtual void end_trial(Breath*) {}
   // Prefetches the memory that apply() uses for any command, in steps 0, 1, 2 with other work
   // between them. Each step uses the data that the previous one has fetched. Changes nothing.
   virtual void prefetch_self(int) const {}

@@ -4,9 +4,9 @@
 #include <algorithm>
 #include <bit>
 #include <cstring>
+#include <numeric>
 
 #include "base/assert.h"
-#include "base/prng.h"
 
 namespace quorate::service {
 namespace {
@@ -72,7 +72,7 @@ void OrderedIndex::fit_prefix(Node& node, std::string_view key) {
     return;
   }
   if (node.count == 0) {
-    node.prefix = static_cast<uint16_t>(key.size());
+    node.prefix = static_cast<uint32_t>(key.size());
     return;
   }
   const size_t prefix = common_prefix(entries_.key(node.refs[0]), key);
@@ -165,7 +165,7 @@ void OrderedIndex::close_slot(Node& node, size_t at) {
 }
 
 void OrderedIndex::set_prefix(Node& node, size_t prefix) {
-  node.prefix = static_cast<uint16_t>(prefix);
+  node.prefix = static_cast<uint32_t>(prefix);
   for (size_t at = 0; at < node.count; ++at) {
     entries_.prefetch(node.refs[at]);
   }
@@ -187,6 +187,8 @@ void OrderedIndex::insert(Ref ref) {
     top->is_leaf = false;
     top->children[0] = root_;
     top->children[1] = split.right;
+    top->sizes[0] = size_of(*root_);
+    top->sizes[1] = size_of(*split.right);
     add_separator(*top, 0, split.separator);
     root_ = top;
   }
@@ -206,12 +208,17 @@ OrderedIndex::Split OrderedIndex::insert_into(Node& node, Ref ref, const Fences&
   Inner& here = *inner(&node);
   const size_t child = child_of(here, key);
   const Split below = insert_into(*here.children[child], ref, fences_of(here, child, fences));
+  ++here.sizes[child];
   if (below.separator == Slab::kNone) {
     return {};
   }
   std::memmove(here.children + child + 2, here.children + child + 1,
                (here.count - child) * sizeof(Node*));
+  std::memmove(here.sizes + child + 2, here.sizes + child + 1,
+               (here.count - child) * sizeof(uint32_t));
   here.children[child + 1] = below.right;
+  here.sizes[child + 1] = size_of(*below.right);
+  here.sizes[child] -= here.sizes[child + 1];
   add_separator(here, child, below.separator);
   if (here.count < kSlots) {
     return {};
@@ -263,6 +270,7 @@ OrderedIndex::Split OrderedIndex::split_inner(Inner& left, bool at_end, const Fe
   right->count = static_cast<uint16_t>(kSlots - middle - 1);
   std::memcpy(right->refs, left.refs + middle + 1, right->count * sizeof(Ref));
   std::memcpy(right->children, left.children + middle + 1, (right->count + 1u) * sizeof(Node*));
+  std::memcpy(right->sizes, left.sizes + middle + 1, (right->count + 1u) * sizeof(uint32_t));
   std::memcpy(right->heads, left.heads + middle + 1, right->count * sizeof(uint32_t));
   right->prefix = left.prefix;
   left.count = static_cast<uint16_t>(middle);
@@ -296,6 +304,7 @@ Ref OrderedIndex::erase_from(Node& node, std::string_view key, const Fences& fen
   Inner& here = *inner(&node);
   const size_t child = child_of(here, key);
   const Ref ref = erase_from(*here.children[child], key, fences_of(here, child, fences));
+  --here.sizes[child];
   if (here.children[child]->count < kMergeBelow && here.count > 0) {
     merge_child(here, child, fences);
   }
@@ -322,6 +331,9 @@ void OrderedIndex::merge_child(Inner& parent, size_t child, const Fences& fences
   close_slot(parent, first);
   std::memmove(parent.children + first + 1, parent.children + first + 2,
                (parent.count - first) * sizeof(Node*));
+  parent.sizes[first] += parent.sizes[first + 1];
+  std::memmove(parent.sizes + first + 1, parent.sizes + first + 2,
+               (parent.count - first) * sizeof(uint32_t));
   const Fences around = fences_of(parent, first, fences);
   left->is_open = is_open(around);
   set_prefix(*left, prefix_of(*left, around));
@@ -342,6 +354,7 @@ void OrderedIndex::merge_inners(Inner& left, Inner& right, Ref separator) {
   left.refs[left.count] = separator;
   std::memcpy(left.refs + left.count + 1, right.refs, right.count * sizeof(Ref));
   std::memcpy(left.children + left.count + 1, right.children, (right.count + 1u) * sizeof(Node*));
+  std::memcpy(left.sizes + left.count + 1, right.sizes, (right.count + 1u) * sizeof(uint32_t));
   left.count = static_cast<uint16_t>(left.count + right.count + 1);
   delete &right;
   --inner_count_;
@@ -448,61 +461,37 @@ OrderedIndex::Cursor OrderedIndex::before(std::string_view key) const {
   return cursor;
 }
 
-// The entries of a small range are counted. In a large one it draws until an entry is hit, which
-// takes a few draws. A small range would take thousands of them where it lies across the border
-// between two nodes.
-OrderedIndex::Cursor OrderedIndex::any_between(std::string_view begin, std::string_view end,
-                                               uint64_t chance) const {
-  const Cursor first = at_or_after(begin);
-  const auto is_inside = [&](const Cursor& at) {
-    return at.valid() && entries_.key(at.ref()) < end;
-  };
-  size_t count = 0;
-  for (Cursor at = first; count < 2 * kSlots && is_inside(at); at.next()) {
-    ++count;
-  }
-  if (count < 2 * kSlots) {
-    Cursor any = first;
-    for (uint64_t left = count == 0 ? 0 : mix64(chance) % count; left > 0; --left) {
-      any.next();
-    }
-    return count == 0 ? Cursor() : any;
-  }
-  constexpr int kDraws = 1'000;
-  for (int left = kDraws; left > 0 && root_ != nullptr; --left) {
-    chance = mix64(chance);
-    const Cursor hit = draw(begin, end, chance);
-    if (hit.valid()) {
-      return hit;
-    }
-  }
-  return first;
+uint32_t OrderedIndex::size_of(const Node& node) {
+  return node.is_leaf
+             ? node.count
+             : std::accumulate(inner(&node)->sizes, inner(&node)->sizes + node.count + 1, 0u);
 }
 
-// One way down from the root. Places that are not in use are drawn like the others, and miss:
-// otherwise the entries of a node that is half empty would come up twice as often.
-OrderedIndex::Cursor OrderedIndex::draw(std::string_view begin, std::string_view end,
-                                        uint64_t chance) const {
+size_t OrderedIndex::rank(std::string_view key) const {
+  size_t rank = 0;
   const Node* node = root_;
-  bool holds_all = true;  // the whole range lies below this node
-  while (!node->is_leaf) {
+  while (node != nullptr && !node->is_leaf) {
     const Inner& parent = *inner(node);
-    const size_t low = holds_all ? child_of(parent, begin) : 0;
-    const size_t high = holds_all ? child_of(parent, end) : kSlots - 1;
-    const size_t child = low + chance % (high - low + 1);
-    if (child > parent.count) {
-      return {};
-    }
-    holds_all = holds_all && low == high;
+    const size_t child = child_of(parent, key);
+    rank = std::accumulate(parent.sizes, parent.sizes + child, rank);
     node = parent.children[child];
-    chance = mix64(chance);
   }
-  const size_t low = holds_all ? lower_bound(*node, begin) : 0;
-  const size_t high = holds_all ? lower_bound(*node, end) : kSlots;
-  const size_t at = low == high ? high : low + chance % (high - low);
-  const bool is_hit = at < node->count && entries_.key(node->refs[at]) >= begin &&
-                      entries_.key(node->refs[at]) < end;
-  return is_hit ? Cursor(static_cast<const Leaf*>(node), at) : Cursor();
+  return node == nullptr ? 0 : rank + lower_bound(*node, key);
+}
+
+OrderedIndex::Cursor OrderedIndex::at_rank(size_t rank) const {
+  if (rank >= size_) {
+    return {};
+  }
+  const Node* node = root_;
+  while (!node->is_leaf) {
+    size_t child = 0;
+    for (; rank >= inner(node)->sizes[child]; ++child) {
+      rank -= inner(node)->sizes[child];
+    }
+    node = inner(node)->children[child];
+  }
+  return {static_cast<const Leaf*>(node), rank};
 }
 
 size_t OrderedIndex::memory_bytes() const {
@@ -527,7 +516,9 @@ size_t OrderedIndex::check_node(const Node& node, const Fences& fences, size_t d
   size_t sum = 0;
   const Inner& here = *inner(&node);
   for (size_t child = 0; child <= here.count; ++child) {
-    sum += check_node(*here.children[child], fences_of(here, child, fences), depth + 1);
+    const Fences inside = fences_of(here, child, fences);
+    ASSERT(check_node(*here.children[child], inside, depth + 1) == here.sizes[child]);
+    sum += here.sizes[child];
   }
   return sum;
 }

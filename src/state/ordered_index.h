@@ -17,6 +17,7 @@
 //   2. node.prefix is the length of the common prefix of its fences; where one is missing, at most
 //      that of the node's own keys.
 //   3. A node has room for one more whenever an insert begins.
+//   4. An inner node knows the number of entries below each child, so that ranks cost a search.
 #pragma once
 
 #include <cstdint>
@@ -30,8 +31,8 @@ namespace quorate::service {
 class OrderedIndex {
   static constexpr size_t kSlots = 64;
   struct Node {
+    uint32_t prefix = 0;
     uint16_t count = 0;
-    uint16_t prefix = 0;
     bool is_leaf = true;
     bool is_open = true;  // lacks a fence
     uint32_t heads[kSlots];
@@ -93,10 +94,10 @@ class OrderedIndex {
   // The last entry whose key is less than `key`.
   [[nodiscard]] Cursor before(std::string_view key) const;
 
-  // Returns a random entry with begin <= key < end, each with the same probability; invalid if none
-  // is found. `chance` is any number, and the same one finds the same entry.
-  [[nodiscard]] Cursor any_between(std::string_view begin, std::string_view end,
-                                   uint64_t chance) const;
+  // The number of entries whose key is less than `key`.
+  [[nodiscard]] size_t rank(std::string_view key) const;
+  // The entry that has so many before it; invalid if there are too few.
+  [[nodiscard]] Cursor at_rank(size_t rank) const;
 
   [[nodiscard]] size_t size() const { return size_; }
   [[nodiscard]] size_t memory_bytes() const;
@@ -113,6 +114,7 @@ class OrderedIndex {
   };
   struct Inner : Node {
     Node* children[kSlots + 1];
+    uint32_t sizes[kSlots + 1];
   };
   struct Fences {
     std::optional<std::string_view> low;
@@ -133,7 +135,7 @@ class OrderedIndex {
   [[nodiscard]] size_t child_of(const Inner& node, std::string_view key) const;
   [[nodiscard]] Fences fences_of(const Inner& node, size_t child, const Fences& fences) const;
   [[nodiscard]] const Leaf* leaf_of(std::string_view key) const;
-  [[nodiscard]] Cursor draw(std::string_view begin, std::string_view end, uint64_t chance) const;
+  [[nodiscard]] static uint32_t size_of(const Node& node);
 
   static void open_slot(Node& node, size_t at, uint32_t head, Ref ref);
   static void close_slot(Node& node, size_t at);

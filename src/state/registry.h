@@ -80,6 +80,15 @@ concept Quick = requires(M machine, std::string_view command, const Moment& mome
   { machine.apply_quickly(command, moment, answer) } -> std::same_as<bool>;
 };
 
+// A machine with long or tried commands; see Hosted.
+template <class M>
+concept Trying = requires(M machine, std::string_view command, const Moment& moment, Tried& tried) {
+  { M::effort_of(command) } -> std::same_as<Effort>;
+  machine.begin_trial();
+  machine.try_out(command, moment, tried);
+  machine.end_trial(moment.breath);
+};
+
 // A machine that can prefetch; see Hosted.
 template <class M>
 concept Prefetching = requires(const M& seen, std::string_view command, uint64_t hint, int step) {
@@ -139,6 +148,27 @@ class HostedMachine final : public Hosted {
       M::encode_answer(said, *answer);
     }
     return true;
+  }
+  [[nodiscard]] Effort effort_of(std::string_view command) const override {
+    if constexpr (Trying<M>) {
+      return M::effort_of(command);
+    }
+    return Effort::kShort;
+  }
+  void begin_trial() override {
+    if constexpr (Trying<M>) {
+      machine_.begin_trial();
+    }
+  }
+  void try_out(std::string_view command, const Moment& moment, Tried& tried) override {
+    if constexpr (Trying<M>) {
+      machine_.try_out(command, moment, tried);
+    }
+  }
+  void end_trial(Breath* breath) override {
+    if constexpr (Trying<M>) {
+      machine_.end_trial(breath);
+    }
   }
   void prefetch_self(int step) const override {
     if constexpr (Prefetching<M>) {

@@ -8,6 +8,7 @@
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/mutant.h"
+#include "base/prng.h"
 
 namespace quorate::service {
 namespace {
@@ -146,10 +147,20 @@ std::optional<std::string_view> Table::find(std::string_view key) const {
   return entries_.record(place.ref_);
 }
 
+Table::Cursor Table::any_between(std::string_view begin, std::string_view end,
+                                 uint64_t chance) const {
+  const size_t first = rank(begin);
+  const size_t behind = rank(end);
+  return at_rank(first < behind ? first + mix64(chance) % (behind - first) : size());
+}
+
 void Table::put(const Place& place, const RecordParts& record) {
   ASSERT(record.size() <= kRecordBytesMax, "the machine limits what it keeps");
   if (freeze_ != nullptr) {
     keep_old(place);
+  }
+  if (journal_ != nullptr) {
+    journal_->add(place.key_, place.found() ? std::optional(this->record(place)) : std::nullopt);
   }
   if (place.found()) {
     replace(place, record);
@@ -188,6 +199,9 @@ void Table::erase(const Place& place) {
     keep_old(place);
   }
   const std::string_view old = entries_.record(place.ref_);
+  if (journal_ != nullptr) {
+    journal_->add(place.key_, old);
+  }
   digest_ -= hash64(old, hash_.unseeded(place.key_, place.hash_));
   bytes_ -= place.key_.size() + old.size();
   hash_.erase(place.hash_, place.ref_);

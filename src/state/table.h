@@ -32,6 +32,7 @@
 #include "state/hash_index.h"
 #include "state/machine.h"
 #include "state/ordered_index.h"
+#include "state/journal.h"
 
 namespace quorate::service {
 
@@ -125,11 +126,20 @@ class Table {
   }
   [[nodiscard]] Cursor before(std::string_view key) const { return {*this, order_.before(key)}; }
 
-  // A random entry with begin <= key < end, each with the same probability: see OrderedIndex.
-  [[nodiscard]] Cursor any_between(std::string_view begin, std::string_view end,
-                                   uint64_t chance) const {
-    return {*this, order_.any_between(begin, end, chance)};
+  // The number of entries whose key is less than `key`.
+  [[nodiscard]] size_t rank(std::string_view key) const {
+    ++work_;
+    return order_.rank(key);
   }
+  // The entry that has so many before it.
+  [[nodiscard]] Cursor at_rank(size_t rank) const { return {*this, order_.at_rank(rank)}; }
+  // A random entry with begin <= key < end, each with the same probability; invalid if there is
+  // none. Equal tables find the same entry for the same `chance`, which is any number.
+  [[nodiscard]] Cursor any_between(std::string_view begin, std::string_view end,
+                                   uint64_t chance) const;
+
+  // From now on each change first writes the old record to the journal; null ends that.
+  void set_journal(Journal* journal) { journal_ = journal; }
 
   [[nodiscard]] size_t size() const { return order_.size(); }
   // The size of keys and records without overhead; the same on every replica.
@@ -202,6 +212,7 @@ class Table {
   uint64_t digest_ = 0;
   mutable uint64_t work_ = 0;
   std::unique_ptr<Freeze> freeze_;
+  Journal* journal_ = nullptr;
   Restore restore_;
 };
 

@@ -240,6 +240,41 @@ TEST(table, any_key_of_a_range_is_as_likely_as_any_other) {
   }
 }
 
+TEST(table, ranks_follow_inserts_and_erasures) {
+  Table table;
+  std::map<std::string, int> model;
+  Prng prng(7);
+  for (int step = 1; step <= 60'000; ++step) {
+    const std::string key = std::to_string(prng.next() % 20'000);
+    if (prng.next() % 60'000 > static_cast<uint64_t>(step)) {
+      table.put(key, "");
+      model[key] = step;
+    } else {
+      EXPECT_EQ(table.erase(key), model.erase(key) == 1);
+    }
+    if (step % 6'000 != 0) {
+      continue;
+    }
+    table.check_invariants();
+    size_t rank = 0;
+    for (const auto& [each, unused] : model) {
+      ASSERT_EQ(table.rank(each), rank);
+      ASSERT_EQ(table.at_rank(rank++).key(), each);
+    }
+    EXPECT_FALSE(table.at_rank(rank).valid());
+  }
+}
+
+TEST(table, keys_of_a_megabyte_keep_their_order) {
+  Table table;
+  const std::string common(1 << 20, 'k');
+  for (char last = 1; last < 70; ++last) {
+    table.put(common + last, std::string(1, last));
+  }
+  table.check_invariants();
+  EXPECT_EQ(table.at_rank(64).record(), "A");
+}
+
 TEST(table, an_empty_table_has_no_ends) {
   const Table table;
   EXPECT_FALSE(table.first().valid());

@@ -19,7 +19,7 @@
 #include "base/histogram.h"
 #include "edge/connection.h"
 #include "edge/resp/parser.h"
-#include "edge/resp/reply.h"
+#include "redis/wire/reply.h"
 #include "edge/resp/server.h"
 
 namespace quorate::edge::resp {

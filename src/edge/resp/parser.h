@@ -21,10 +21,12 @@
 #include <vector>
 
 #include "base/limits.h"
+#include "redis/wire/reply.h"
 
 namespace quorate::edge::resp {
 
 using Arguments = std::span<const std::string_view>;
+using redis::Reply;
 
 class Parser {
  public:

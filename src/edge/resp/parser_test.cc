@@ -7,7 +7,7 @@
 #include <memory>
 
 #include "base/prng.h"
-#include "edge/resp/reply.h"
+#include "redis/wire/reply.h"
 #include "testing/seed.h"
 
 namespace quorate::edge::resp {
@@ -194,7 +194,7 @@ TEST(resp_reply, each_kind_in_both_protocols) {
     reply.null();
     reply.null_array();
     reply.boolean(true);
-    reply.number(0.5);
+    reply.number("0.5");
     reply.verbatim("hi");
     reply.map(1);
     reply.set(2);

@@ -8,8 +8,9 @@
 #include <string_view>
 #include <vector>
 
-#include "edge/resp/reply.h"
+#include "redis/wire/reply.h"
 #include "verb/any_api.h"
+#include "edge/resp/parser.h"
 
 namespace quorate::edge::resp {
 

@@ -103,39 +103,40 @@ struct Page {  // scan
   bool operator==(const Page&) const = default;
 };
 
-struct Hashed {  // of a hash: read, and written
-  // Each field takes about this much in a response besides its name and value.
-  static constexpr size_t kEntryBytes = 8;
-  struct Entry {
-    std::string_view name = {};  // empty where the question named it
-    std::string_view value = {};
-    bool is_there = true;
-    static void fields(auto& self, auto& io) {
-      io("is_there", self.is_there);
-      io("name", self.name);
-      io("value", self.value);
-    }
-    bool operator==(const Entry&) const = default;
+struct Ran {  // run
+  enum class End : uint8_t {
+    kDone = 0,
+    kBlocked = 1,  // the reply is the one for the end of the wait
+    // A query ends in these ways. The commands without a reply must be sent as a command, ...
+    kWrites = 2,
+    kTooLong = 3,  // ... or as one that is tried
   };
-  int64_t number = 0;               // fields there are, that came or that went; or the sum
-  Revision revision = {};           // of a write that changed something
-  std::vector<Entry> entries = {};  // those asked for; or the sum, if it is decimal
-  [[nodiscard]] size_t bytes() const {
-    size_t bytes = entries.size() * kEntryBytes;
-    for (const Entry& entry : entries) {
-      bytes += entry.name.size() + entry.value.size();
-    }
-    return bytes;
-  }
+  End end = End::kDone;
+  bool held = true;                // the conditions held
+  redis::Db db = 0;                // that is selected afterwards
+  Revision revision = {};          // of the group, afterwards
+  std::string_view replies = {};   // in RESP
+  std::vector<uint64_t> sizes = {};  // of the reply of each command that has run
+  bool is_holding = false;         // see Run::holder
+  uint64_t timeout_millis = 0;     // of kBlocked; 0: for ever
+  std::string_view again = {};     // of kBlocked: the encoded command to repeat; empty: the same
   static void fields(auto& self, auto& io) {
-    io("number", self.number);
+    io("end", self.end);
+    io("held", self.held);
+    io("db", self.db);
     io("revision", self.revision);
-    io("entries", self.entries);
+    io("replies", self.replies);
+    io("sizes", self.sizes);
+    io("is_holding", self.is_holding);
+    if (self.end == End::kBlocked) {
+      io("timeout_millis", self.timeout_millis);
+      io("again", self.again);
+    }
   }
-  bool operator==(const Hashed&) const = default;
+  bool operator==(const Ran&) const = default;
 };
 
-using OpAnswer = std::variant<Status, Found, Written, Removed, Touched, Counted, Hashed>;
+using OpAnswer = std::variant<Status, Found, Written, Removed, Touched, Counted>;
 
 struct TxnDone {
   bool held = false;  // the compares held: `then` was done
@@ -166,9 +167,9 @@ struct Rated {  // rate_limit
 // A refusal, or one kind per verb.
 using Answer = std::variant<Status, Found, Written, Removed, Touched, Counted, Stored, Items, Page,
                             TxnDone, Rated, ChangeList, Usage, Expired, Settled, Dumped, Hits,
-                            IndexList, Hashed, Trailed>;
+                            IndexList, Ran, Trailed>;
 
-// The refusal for a hash where a string is needed, and the other way round.
+// The refusal for a collection where a string is needed.
 inline constexpr char kWrongKind[] = "the key holds a value of another kind";
 [[nodiscard]] inline Status wrong_kind() { return Status(Code::kPreconditionFailed, kWrongKind); }
 
@@ -190,3 +191,8 @@ void encode(const Written& written, std::string& out);
 [[nodiscard]] Answer decode_answer(std::string_view bytes);
 
 }  // namespace quorate::service::kv
+
+template <>
+inline constexpr std::array<std::string_view, 4>
+    quorate::service::kNamesOf<quorate::service::kv::Ran::End> = {"done", "blocked", "writes",
+                                                                  "too_long"};

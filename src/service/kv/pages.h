@@ -12,6 +12,7 @@
 #include "base/time.h"
 #include "service/kv/ordered.h"
 #include "verb/rules.h"
+#include "redis/store.h"
 
 namespace quorate::service::kv {
 
@@ -25,7 +26,11 @@ struct Item {
   Revision created = {};
   Revision modified = {};
   Stamp expires = Stamp::never();
-  uint64_t value_bytes = 0;
+  uint64_t value_bytes = 0;  // of a collection: with all its rows
+  // A collection has no value, except in a Dump, where that is its head.
+  redis::Type type = redis::Type::kString;
+  uint64_t count = 0;  // of its elements
+  [[nodiscard]] bool is_collection() const { return type != redis::Type::kString; }
   [[nodiscard]] bool found() const { return version != 0; }
   // In microseconds of the wall; 0: never, or there is no such key.
   [[nodiscard]] uint64_t ends() const {
@@ -42,6 +47,10 @@ struct Item {
     io("created", self.created);
     io("modified", self.modified);
     io("value_bytes", self.value_bytes);
+    io("type", self.type);
+    if (self.type != redis::Type::kString) {
+      io("count", self.count);
+    }
     io("has_end", has_end);
     if (has_end) {
       io("expires", self.expires);
@@ -61,6 +70,11 @@ struct Change {
     kDrop = 5,
     kIndex = 6,  // `key` is the name of an index, `value` its path, `version` 1 if it is unique
     kUnindex = 7,
+    kRow = 8,  // `key` is the table key of a row (redis/store.h)
+    kUnrow = 9,
+    kMessage = 10,  // `key` is its channel
+    kShardMessage = 11,
+    kForgotten = 12,  // subscriptions of the listener `version` were removed
   };
   Kind kind = Kind::kPut;
   Revision revision = {};
@@ -68,13 +82,18 @@ struct Change {
   std::string_view value = {};
   uint64_t version = 0;  // of a put or a touch
   std::string_view previous = {};
-  bool had_previous = false;
+  bool had_previous = false;  // and it was a string
+  // Of a put. A collection has no value, except in a Trail, where that is its head.
+  redis::Type type = redis::Type::kString;
+  uint64_t count = 0;  // of its elements
   static void fields(auto& self, auto& io) {
     io("kind", self.kind);
     io("revision", self.revision);
     io("key", self.key);
     io("value", self.value);
     io("version", self.version);
+    io("type", self.type);
+    io("count", self.count);
     io("had_previous", self.had_previous);
     if (self.had_previous) {
       io("previous", self.previous);
@@ -192,11 +211,13 @@ struct Dumped {  // dump
   struct Entry {
     KeyspaceId keyspace = {};
     std::string_view key = {};
-    Item item = {};  // not found(): it is there no more
+    Item item = {};       // not found(): it is there no more
+    bool is_row = false;  // then `key` is its table key (redis/store.h), and the item has its value
     static void fields(auto& self, auto& io) {
       io("keyspace", self.keyspace);
       io("key", self.key);
       io("item", self.item);
+      io("is_row", self.is_row);
     }
     bool operator==(const Entry&) const = default;
   };
@@ -250,8 +271,10 @@ struct Trailed {  // trail
 
 namespace quorate::service {
 template <>
-inline constexpr std::array<std::string_view, 8> kNamesOf<kv::Change::Kind> = {
-    "put", "delete", "expire", "touch", "settle", "drop", "index", "unindex"};
+inline constexpr std::array<std::string_view, 13> kNamesOf<kv::Change::Kind> = {
+    "put", "delete", "expire", "touch", "settle", "drop", "index", "unindex", "row", "unrow", "message", "shard_message", "forgotten"};
+template <>
+inline constexpr std::array<std::string_view, 6> kNamesOf<redis::Type> = redis::kTypeNames;
 // Clients see no difference between the stages of a failure.
 template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<kv::IndexStage> = {

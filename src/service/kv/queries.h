@@ -30,8 +30,7 @@ inline constexpr Rule kKeyPrefix = {.max = limits::kKeyBytesMax};
 inline constexpr Rule kRangeBound = {.max = limits::kKeyBytesMax + 1};  // just behind a key
 inline constexpr Rule kIndexName = {.min = 1, .max = limits::kNameBytesMax};
 inline constexpr Rule kIndexPlace = {.max = limits::kKvIndexedBytesMax + limits::kKeyBytesMax + 1};
-inline constexpr Rule kTablePlace = {.max = limits::kKvIndexedBytesMax + limits::kKeyBytesMax + 16};
-inline constexpr Rule kHashWords = {.max = limits::kBatchItemsMax};
+inline constexpr Rule kTablePlace = {.max = limits::kRedisMemberBytesMax + 128};
 
 // Keys k with begin <= k < end; an empty end means the end of the keyspace.
 struct Range {
@@ -44,6 +43,7 @@ struct Range {
   bool operator==(const Range&) const = default;
 };
 
+// With the value, it refuses a collection (kWrongKind).
 struct Get {
   using Answer = Found;
   static constexpr Verb kVerb = {"get", "Get a key.", rights::kRead};
@@ -157,10 +157,13 @@ struct Trail {
   Revision after = {};
   uint64_t limit = 0;      // changes; 0: the greatest page
   uint64_t bytes_max = 0;  // as of Changes
+  // For the Redis clients of a node instead: changes of keys without their values, and messages.
+  bool is_news = false;
   static void fields(auto& self, auto& io) {
     io("after", self.after);
     io("limit", self.limit);
     io("bytes_max", self.bytes_max);
+    io("is_news", self.is_news);
   }
   bool operator==(const Trail&) const = default;
 };
@@ -222,55 +225,4 @@ struct Indexes {
   bool operator==(const Indexes&) const = default;
 };
 
-// The fields of a hash (service/kv/hash_value.h); a missing key is a hash without fields.
-// Precondition_failed (kWrongKind) if the value is no hash. Too_large if the answer has more than
-// the largest hash: a short query may name a large field thousands of times.
-struct HashRead {
-  using Answer = Hashed;
-  static constexpr service::Verb kVerb = {"read_hash", "Read fields of a hash.", rights::kRead};
-  enum class Verb : uint8_t {
-    kFields = 0,  // those that are named, in the order of the question
-    kAll = 1,     // with their names
-    kCount = 2,
-    kMatching = 3,  // as kAll, whose names match the pattern in `words`
-    kRandom = 4,    // as kAll, but only some: see `count`
-  };
-  KeyspaceId keyspace = {};
-  std::string_view key = {};
-  Verb verb = Verb::kFields;
-  std::vector<std::string_view> words = {};  // names; see Verb
-  // The number of random fields: different ones, or all in order if the hash has no more. If it is
-  // negative, there are exactly -count, and a field may be there several times.
-  int64_t count = 0;
-  uint64_t chance = 0;  // the seed
-  bool with_values = true;
-  [[nodiscard]] Fault error() const;
-  // The work (limits::kKvWorkBytesMax) if the key has a value of this size. A search for one field
-  // is several times faster than the other reads.
-  [[nodiscard]] uint64_t work(uint64_t value_bytes) const {
-    const uint64_t hash_bytes = std::min<uint64_t>(value_bytes, limits::kKvHashBytesMax);
-    const bool is_search = verb == Verb::kFields && words.size() == 1;
-    return verb == Verb::kCount ? 0 : hash_bytes * (is_search ? 1 : kWorkOfMany);
-  }
-  static constexpr uint64_t kWorkOfMany = 8;
-  static constexpr void fields(auto& self, auto& io) {
-    io("keyspace", self.keyspace, kInKeyspace);
-    io("key", self.key, kKeyName);
-    io("verb", self.verb);
-    io("words", self.words, kHashWords);
-    io("count", self.count);
-    io("chance", self.chance);
-    io("with_values", self.with_values);
-  }
-  bool operator==(const HashRead&) const = default;
-};
-
-using Query =
-    std::variant<Get, GetMany, Scan, Changes, Stats, Dump, Find, Indexes, HashRead, Trail>;
-
 }  // namespace quorate::service::kv
-
-template <>
-inline constexpr std::array<std::string_view, 5>
-    quorate::service::kNamesOf<quorate::service::kv::HashRead::Verb> = {"fields", "all", "count",
-                                                                        "matching", "random"};

@@ -21,7 +21,7 @@
 #include "base/time.h"
 #include "edge/resp/connection.h"
 #include "edge/resp/parser.h"
-#include "edge/resp/reply.h"
+#include "redis/wire/reply.h"
 #include "edge/resp/session.h"
 #include "service/kv/answers.h"
 #include "service/kv/commands.h"

@@ -11,14 +11,15 @@
 #include <string>
 #include <string_view>
 
-namespace quorate::edge::resp {
+namespace quorate::redis {
 
 class Reply {
  public:
-  // Appends to `out`.
-  Reply(std::string& out, int protocol) : out_(out), protocol_(protocol) {}
+  // Appends to `out`. A bulk string that would exceed `weight_max` is left out: see is_full().
+  Reply(std::string& out, int protocol, size_t weight_max = SIZE_MAX)
+      : out_(out), protocol_(protocol), weight_max_(weight_max) {}
 
-  void ok() { out_.append("+OK\r\n"); }
+  void ok() { simple("OK"); }
   // A short text without line ends.
   void simple(std::string_view text);
   // An error such as "ERR something is wrong"; line ends become blanks.
@@ -28,7 +29,8 @@ class Reply {
   void null();
   void null_array();
   void boolean(bool value);
-  void number(double value);
+  // A number with a fraction, given as its digits.
+  void number(std::string_view digits);
   // Text for people, such as that of INFO.
   void verbatim(std::string_view text);
   void array(size_t size) { head('*', size); }
@@ -46,14 +48,32 @@ class Reply {
   // A message that is no reply to a command; in RESP2 it is an array.
   void push(size_t size);
 
+  // A position to which the reply can return.
+  struct Mark {
+    size_t bytes;
+    size_t weight;
+  };
+  [[nodiscard]] Mark mark() const { return {out_.size(), weight_}; }
+  void return_to(Mark mark);
+  // Puts the head of an array before the elements that were written since `mark`.
+  void array_since(Mark mark, size_t size);
+  // An upper limit for the bytes so far that does not depend on the texts of errors, so that
+  // replicas of different releases agree on it.
+  [[nodiscard]] size_t weight() const { return weight_; }
+  // True if the reply is over its limit, and so incomplete.
+  [[nodiscard]] bool is_full() const { return weight_ > weight_max_; }
+
   [[nodiscard]] int protocol() const { return protocol_; }
   [[nodiscard]] std::string& out() { return out_; }
 
  private:
   void head(char kind, size_t size);
+  void append(std::string_view bytes);
 
   std::string& out_;
   const int protocol_;
+  const size_t weight_max_;
+  size_t weight_ = 0;
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::redis

@@ -1,15 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "edge/resp/reply.h"
+#include "redis/wire/reply.h"
 
 #include <algorithm>
 #include <charconv>
 
 #include "base/text.h"
 
-namespace quorate::edge::resp {
+namespace quorate::redis {
 namespace {
 
 constexpr int kResp3 = 3;
+// An error counts as so many bytes, whatever its text is.
+constexpr size_t kErrorWeight = 64;
 
 }  // namespace
 
@@ -19,12 +21,35 @@ void Reply::head(char kind, size_t size) {
   char* end = std::to_chars(text + 1, text + sizeof(text) - 2, size).ptr;
   *end++ = '\r';
   *end++ = '\n';
-  out_.append(text, static_cast<size_t>(end - text));
+  append({text, end});
 }
 
-void Reply::simple(std::string_view text) { out_.append("+").append(text).append("\r\n"); }
+void Reply::append(std::string_view bytes) {
+  weight_ += bytes.size();
+  out_.append(bytes);
+}
+
+void Reply::return_to(Mark mark) {
+  out_.resize(mark.bytes);
+  weight_ = mark.weight;
+}
+
+void Reply::array_since(Mark mark, size_t size) {
+  const auto end = static_cast<std::ptrdiff_t>(out_.size());
+  array(size);
+  std::rotate(out_.begin() + static_cast<std::ptrdiff_t>(mark.bytes), out_.begin() + end,
+              out_.end());
+}
+
+void Reply::simple(std::string_view text) {
+  out_ += '+';
+  append(text);
+  append("\r\n");
+  ++weight_;
+}
 
 void Reply::error(std::string_view text) {
+  weight_ += kErrorWeight;
   out_ += '-';
   const size_t begin = out_.size();
   out_.append(text);
@@ -40,33 +65,35 @@ void Reply::integer(int64_t value) {
   char* end = std::to_chars(text + 1, text + sizeof(text) - 2, value).ptr;
   *end++ = '\r';
   *end++ = '\n';
-  out_.append(text, static_cast<size_t>(end - text));
+  append({text, end});
 }
 
 void Reply::bulk(std::string_view bytes) {
-  head('$', bytes.size());
-  append_part(bytes, out_);
-  out_.append("\r\n");
+  weight_ += bytes.size();
+  if (!is_full()) {
+    head('$', bytes.size());
+    append_part(bytes, out_);
+    append("\r\n");
+  }
 }
 
-void Reply::null() { out_.append(protocol_ == kResp3 ? "_\r\n" : "$-1\r\n"); }
+void Reply::null() { append(protocol_ == kResp3 ? "_\r\n" : "$-1\r\n"); }
 
-void Reply::null_array() { out_.append(protocol_ == kResp3 ? "_\r\n" : "*-1\r\n"); }
+void Reply::null_array() { append(protocol_ == kResp3 ? "_\r\n" : "*-1\r\n"); }
 
 void Reply::boolean(bool value) {
   if (protocol_ == kResp3) {
-    out_.append(value ? "#t\r\n" : "#f\r\n");
+    append(value ? "#t\r\n" : "#f\r\n");
   } else {
     integer(value ? 1 : 0);
   }
 }
 
-void Reply::number(double value) {
-  char text[40];
-  const char* const end = std::to_chars(text, text + sizeof(text), value).ptr;
-  const std::string_view digits(text, static_cast<size_t>(end - text));
+void Reply::number(std::string_view digits) {
   if (protocol_ == kResp3) {
-    out_.append(",").append(digits).append("\r\n");
+    append(",");
+    append(digits);
+    append("\r\n");
   } else {
     bulk(digits);
   }
@@ -78,7 +105,9 @@ void Reply::verbatim(std::string_view text) {
     return;
   }
   head('=', text.size() + 4);
-  out_.append("txt:").append(text).append("\r\n");
+  append("txt:");
+  append(text);
+  append("\r\n");
 }
 
 void Reply::map(size_t pairs) {
@@ -93,4 +122,4 @@ void Reply::push(size_t size) { head(protocol_ == kResp3 ? '>' : '*', size); }
 
 void Reply::set(size_t size) { head(protocol_ == kResp3 ? '~' : '*', size); }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::redis

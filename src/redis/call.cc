@@ -1,0 +1,313 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/call.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/limits.h"
+#include "base/mutant.h"
+#include "base/prng.h"
+#include "redis/collection.h"
+#include "redis/messages.h"
+#include "state/decimal.h"
+#include "state/machine.h"
+
+namespace quorate::redis {
+namespace {
+
+// Ends a command early.
+struct Ending {
+  Outcome outcome;
+  std::string error;
+};
+
+constexpr char kReplyTooLarge[] = "TOOLARGE the response would have more than 15 MiB; ask for less";
+constexpr char kWasStopped[] =
+    "ERR the command was stopped, or ran for more than 5 seconds; it has changed nothing";
+
+void check(const Status& status) {
+  if (!status.ok()) {
+    Call::fail(std::string(row_of(status.code()).resp) + " " + status.message());
+  }
+}
+
+void add_effect(Session& session, Arguments arguments) {
+  if (session.effects_db != session.db) {
+    const std::string db = std::to_string(session.db);
+    append_command(std::array<std::string_view, 2>{"select", db}, *session.effects);
+    session.effects_db = session.db;
+  }
+  append_command(arguments, *session.effects);
+}
+
+void perform(Session& session, const Command& command, Arguments arguments, Reply& reply) {
+  const bool is_tried = (command.flags & kTried) != 0;
+  if (is_tried && session.store != nullptr && session.effects == nullptr) {
+    Call::fail("ERR this command needs a trial");
+  }
+  const uint64_t revision = session.view.revision();
+  Call call(session, command, arguments, reply);
+  call.breathe(4);
+  command.function(call);
+  Call::require(!reply.is_full(), kReplyTooLarge);
+  if (session.effects != nullptr && !is_tried && session.view.revision() != revision) {
+    add_effect(session, arguments);
+  }
+  if (session.store != nullptr && command.may_change()) {
+    check(session.store->commit());
+  }
+}
+
+Outcome execute(Session& session, const Command& command, Arguments arguments, Reply& reply) {
+  const Reply::Mark mark = reply.mark();
+  const size_t effects = session.effects == nullptr ? 0 : session.effects->size();
+  const Db effects_db = session.effects_db;
+  const Db db = session.db;
+  const bool may_change = session.store != nullptr && command.may_change();
+  if (may_change) {
+    session.store->begin();
+  }
+  Ending ending;
+  try {
+    perform(session, command, arguments, reply);
+    return Outcome::kDone;
+  } catch (Ending& thrown) {
+    ending = std::move(thrown);  // the undo may pause, which a handler must not
+  }
+  if (may_change) {
+    session.store->undo();
+  }
+  if (session.effects != nullptr) {
+    session.effects->resize(effects);
+  }
+  session.effects_db = effects_db;
+  session.db = db;
+  reply.return_to(mark);
+  if (!ending.error.empty()) {
+    reply.error(ending.error);
+  }
+  return ending.outcome;
+}
+
+// The error if the client may not run the command here, or nothing.
+std::string_view fault_of_access(const Access& access, const Command& command,
+                                 Arguments arguments) {
+  constexpr char kNoRight[] =
+      "NOPERM this user has no permissions to access one of the keys used as arguments";
+  if ((command.flags & kAllKeys) != 0) {
+    if (!access.may(command.may_change() ? rights::kWrite : rights::kRead, {})) {
+      return kNoRight;
+    }
+    if (!access.has_all_slots()) {
+      return "ERR this keyspace has several partitions, and a script only sees one of them";
+    }
+  }
+  KeyUses uses;
+  command.add_keys(arguments, uses);
+  for (const KeyUse& use : uses) {
+    if (!access.may(use.rights, use.key)) {
+      return kNoRight;
+    }
+    if (!access.has_all_slots() && command.group != kMessageGroup &&
+        (slot_of(use.key) < access.first_slot || slot_of(use.key) >= access.end_slot)) {
+      return "ERR Script attempted to access a non local key in a cluster node";
+    }
+  }
+  return {};
+}
+
+}  // namespace
+
+Outcome execute(Session& session, Arguments arguments, Reply& reply) {
+  std::string error;
+  const Command* const command = find_command(arguments, error);
+  if (command == nullptr) {
+    reply.error(error);
+    return Outcome::kDone;
+  }
+  return execute(session, *command, arguments, reply);
+}
+
+Outcome Call::run(Arguments words, Reply& out) noexcept {
+  std::string error;
+  const Command* const inner = find_command(words, error);
+  if (inner != nullptr && !MUTANT(scripts_have_all_rights)) {
+    error = fault_of_access(session.access, *inner, words);
+  }
+  if (!error.empty()) {
+    out.error(error);
+    return Outcome::kDone;
+  }
+  const bool may_block = std::exchange(session.may_block, false);
+  const Outcome outcome = execute(session, *inner, words, out);
+  session.may_block = may_block;
+  return outcome;
+}
+
+bool Access::may(uint8_t rights, std::string_view name) const {
+  for (const Grant& grant : grants) {
+    if (name.starts_with(grant.prefix)) {
+      rights &= static_cast<uint8_t>(~grant.rights);
+    }
+  }
+  return !is_limited || rights == 0;
+}
+
+void help(Call& call, std::string_view name, std::span<const Command> subcommands) {
+  call.reply.array(1 + 2 * subcommands.size());
+  call.reply.simple(std::string(name) + " <subcommand> [<argument> ...]. Subcommands are:");
+  for (const Command& each : subcommands) {
+    call.reply.simple(upper_case(each.name));
+    call.reply.simple("    " + std::string(each.summary));
+  }
+}
+
+std::string_view fault_of_key(std::string_view key) {
+  static_assert(limits::kKeyBytesMax == 4096);
+  return key.empty()                         ? "ERR a key must not be empty"
+         : key.size() > limits::kKeyBytesMax ? "TOOLARGE a key is over 4096 bytes"
+                                             : "";
+}
+
+int64_t Call::integer(size_t at, std::string_view error) const {
+  int64_t value = 0;
+  require(service::parse_whole((*this)[at], value), error);
+  return value;
+}
+
+void Call::fail(std::string_view error) { throw Ending{Outcome::kDone, std::string(error)}; }
+
+void Call::end_like(Outcome outcome) {
+  throw Ending{outcome, outcome == Outcome::kStopped ? kWasStopped : ""};
+}
+
+uint64_t Call::chance() {
+  if ((command.flags & kWrite) == 0 || MUTANT(writes_draw_by_the_seed)) {
+    return mix64(++session.seed);
+  }
+  return mix64(mix64(session.view.revision()) + ++chances_);
+}
+
+void Call::pause() {
+  require(!reply.is_full(), kReplyTooLarge);
+  if (session.steps > session.steps_max) {
+    end_like(Outcome::kTooLong);
+  }
+  if (session.breath != nullptr && !session.breath->breathe()) {
+    end_like(Outcome::kStopped);
+  }
+}
+
+// ---- keys ---------------------------------------------------------------------------------------
+
+// No key has a wrong name, so it is missing for a read, and only a write is refused.
+Key Call::find(Address at, bool with_value) {
+  const Key key = fault_of_key(at.key).empty() ? session.view.find(at, with_value) : Key();
+  breathe_for(with_value ? key.value.size() : 0);
+  return key;
+}
+
+Key Call::find(std::string_view key, Type type) {
+  const Key found = find(address(key), true);
+  require(!found.found || found.type == type, kWrongType);
+  return found;
+}
+
+Store& Call::store() const {
+  ASSERT(command.may_change(), "its flags must say that it changes the state");
+  if (session.store == nullptr) {
+    end_like(Outcome::kWrites);
+  }
+  return *session.store;
+}
+
+void Call::put(Address at, const Key& key) {
+  require(fault_of_key(at.key).empty(), fault_of_key(at.key));
+  require(key.value.size() <= limits::kValueBytesMax,
+          "ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+  if (key.expires <= now()) {
+    remove(at);
+    return;
+  }
+  const bool is_new = session.view.has_listeners() && !find(at).found;
+  check(store().put(at, key));
+  if (is_new) {
+    notify(Event::kNew, "new", at);
+  }
+  breathe_for(4 * key.value.size());
+}
+
+bool Call::remove(Address at) {
+  if (!find(at).found) {
+    return false;
+  }
+  store().remove(at, false);
+  breathe(4);
+  return true;
+}
+
+bool Call::expire(std::string_view key, Stamp expires) {
+  if (expires <= now()) {
+    return remove(key);
+  }
+  const Key found = find(key);
+  if (found.found) {
+    store().expire(address(key), expires);
+    breathe_for(found.value.size());
+  }
+  return found.found;
+}
+
+void Call::move(Address source, Address target) {
+  Key key = find(source, true);
+  const std::string value(key.value);
+  key.value = value;
+  store().remove(source, true);
+  remove(target);
+  put(target, key);
+}
+
+void Call::copy(Address source, Address target) {
+  remove(target);
+  const Key key = find(source, true);
+  if (key.type == Type::kString) {
+    const std::string value(key.value);
+    return put(target, {.value = value, .expires = key.expires});
+  }
+  Collection from(*this, source, key.type);
+  Collection to(*this, target, key.type, Collection::kAnew);
+  const Rows rows = to.rows("");
+  for (Rows::Cursor at = from.rows("").first(); at.valid(); at.next()) {
+    rows.put(at.name(), at.value());
+  }
+  to.count = from.count;
+  to.fields = from.fields;
+  to.expires = from.expires;
+  to.save();
+}
+
+// ---- other clients ------------------------------------------------------------------------------
+
+void Call::notify(Event event, std::string_view name, Address at) {
+  if (session.view.has_listeners()) {
+    breathe(redis::notify(store(), event, name, at));
+  }
+}
+
+void Call::block(Blocked blocked) {
+  if (session.may_block) {
+    session.blocked = std::move(blocked);
+  }
+}
+
+void Call::hold(Arguments putting_back) {
+  if (session.may_block) {
+    std::string bytes;
+    append_command(putting_back, bytes);
+    require(bytes.size() <= limits::kValueBytesMax + limits::kKeyBytesMax * 2,
+            "TOOLARGE a blocking pop takes at most 8 MiB; ask for less");
+    store().hold(session.db, bytes);
+  }
+}
+
+}  // namespace quorate::redis

@@ -1,0 +1,235 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/collection.h"
+
+#include <algorithm>
+#include <bit>
+#include <utility>
+
+#include "base/limits.h"
+
+namespace quorate::redis {
+namespace {
+
+// The room for a tag and numbers before a member.
+constexpr size_t kRowNameBytesMax = limits::kRedisMemberBytesMax + 64;
+// A row needs about so much memory besides its name and value.
+constexpr uint64_t kRowOverheadBytes = 16;
+
+// The first key behind all that begin with this. Before: it does not consist of 0xff.
+std::string behind(std::string prefix) {
+  while (static_cast<uint8_t>(prefix.back()) == 0xff) {
+    prefix.pop_back();
+  }
+  ++prefix.back();
+  return prefix;
+}
+
+}  // namespace
+
+void append_big_endian(uint64_t number, std::string& out, size_t bytes) {
+  for (; bytes > 0; --bytes) {
+    out.push_back(static_cast<char>(number >> (8 * (bytes - 1))));
+  }
+}
+
+uint64_t read_big_endian(std::string_view text, size_t bytes) {
+  uint64_t number = 0;
+  for (const char byte : text.substr(0, bytes)) {
+    number = number << 8 | static_cast<uint8_t>(byte);
+  }
+  return number;
+}
+
+bool parse_head(std::string_view value, Head& head) {
+  Reader reader(value);
+  head.id = reader.varint();
+  head.count = reader.varint();
+  head.bytes = reader.varint();
+  head.fields = reader.rest();
+  return reader.ok();
+}
+
+void append_head(const Head& head, std::string& out) {
+  ShortWriter<30> numbers;
+  numbers.varint(head.id);
+  numbers.varint(head.count);
+  numbers.varint(head.bytes);
+  numbers.move_to(out);
+  out.append(head.fields);
+}
+
+std::string rows_prefix(uint64_t id) {
+  const auto bytes = static_cast<size_t>(std::bit_width(id | 1) + 7) / 8;
+  std::string prefix{kRowMark, static_cast<char>(bytes)};
+  append_big_endian(id, prefix, bytes);
+  return prefix;
+}
+
+std::string shelves_prefix(uint32_t keyspace) {
+  std::string prefix{kRowMark, 0};
+  append_big_endian(keyspace, prefix, sizeof(keyspace));
+  return prefix;
+}
+
+// ---- collections --------------------------------------------------------------------------------
+
+Collection::Collection(Call& call, Address at, Type type, Open open)
+    : call_(call), at_(at), type_(type) {
+  const Key key = open == kAnew ? Key() : call.find(at);
+  if (key.found) {
+    Call::require(key.type == type, kWrongType);
+    Head head;
+    found_ = parse_head(key.value, head);
+    ASSERT(found_, "the machine has checked it");
+    id_ = head.id;
+    count = head.count;
+    bytes_ = head.bytes;
+    fields = head.fields;
+    expires = key.expires;
+  }
+  prefix_ = rows_prefix(id_);
+}
+
+bool Collection::save() {
+  const bool stays = count > 0 || type_ == Type::kStream;
+  // The head of an empty collection is written only if the store has yet to learn of its rows.
+  if (stays || (!found_ && id_ != 0)) {
+    std::string value;
+    append_head({id_, count, bytes_, fields}, value);
+    call_.put(at_, {.type = type_, .value = value, .expires = expires});
+  }
+  if (!stays) {
+    call_.remove(at_);
+    id_ = bytes_ = 0;
+    prefix_ = rows_prefix(id_);
+    expires = Stamp::never();
+  }
+  found_ = stays;
+  return stays;
+}
+
+// ---- rows ---------------------------------------------------------------------------------------
+
+Rows::Rows(Call& call, Shelf shelf, std::string_view tag)
+    : call_(&call), tag_(shelves_prefix(call.session.view.keyspace())) {
+  tag_.append(1, static_cast<char>(shelf)).append(tag);
+}
+
+// A name that is too long for a row keeps its place in the order, and equals none.
+std::string Rows::key_of(std::string_view name) const {
+  name = name.substr(0, kRowNameBytesMax + 1);
+  call_->breathe_for(name.size());
+  std::string key;
+  key.reserve((owner_ == nullptr ? 0 : owner_->prefix_.size()) + tag_.size() + name.size());
+  if (owner_ != nullptr) {
+    key.append(owner_->prefix_);
+  }
+  key.append(tag_).append(name);
+  return key;
+}
+
+std::optional<std::string_view> Rows::find(std::string_view name) const {
+  return table().find(key_of(name));
+}
+
+bool Rows::put(std::string_view name, std::string_view value) const {
+  Call::require(tag_.size() + name.size() <= kRowNameBytesMax,
+                "TOOLARGE a member or a name has at most 1 MiB");
+  Call::require(value.size() <= limits::kValueBytesMax, "TOOLARGE an element has at most 8 MiB");
+  Store& store = call_->store();
+  if (owner_ != nullptr && owner_->id_ == 0) {
+    owner_->id_ = store.revision() + 1;  // of this change
+    owner_->prefix_ = rows_prefix(owner_->id_);
+  }
+  const std::string key = key_of(name);
+  const std::optional<std::string_view> old = table().find(key);
+  if (owner_ != nullptr) {
+    owner_->bytes_ += value.size();
+    owner_->bytes_ += old.has_value() ? -old->size() : tag_.size() + name.size() + kRowOverheadBytes;
+  }
+  store.put_row(key, value);
+  call_->breathe(4 + value.size() / 64);
+  return !old.has_value();
+}
+
+bool Rows::erase(std::string_view name) const {
+  const std::string key = key_of(name);
+  const std::optional<std::string_view> old = table().find(key);
+  if (!old.has_value()) {
+    return false;
+  }
+  if (owner_ != nullptr) {
+    owner_->bytes_ -= tag_.size() + name.size() + old->size() + kRowOverheadBytes;
+  }
+  const size_t bytes = old->size();
+  call_->store().erase_row(key);
+  call_->breathe(4 + bytes / 128);
+  return true;
+}
+
+uint64_t Rows::rank(std::string_view name) const {
+  return table().rank(key_of(name)) - table().rank(key_of({}));
+}
+
+uint64_t Rows::size() const { return table().rank(behind(key_of({}))) - table().rank(key_of({})); }
+
+Rows::Cursor Rows::last() const {
+  return {*call_, key_of({}), table().before(behind(key_of({})))};
+}
+
+Rows::Cursor Rows::at_or_after(std::string_view name) const {
+  return {*call_, key_of({}), table().at_or_after(key_of(name))};
+}
+
+Rows::Cursor Rows::before(std::string_view name) const {
+  return {*call_, key_of({}), table().before(key_of(name))};
+}
+
+Rows::Cursor Rows::at_rank(uint64_t rank) const {
+  const uint64_t place = table().rank(key_of({})) + std::min<uint64_t>(rank, table().size());
+  return {*call_, key_of({}), table().at_rank(place)};
+}
+
+Rows::Cursor::Cursor(Call& call, std::string prefix, service::Table::Cursor at)
+    : call_(&call), at_(at), key_(std::move(prefix)), prefix_(key_.size()) {
+  take();
+}
+
+void Rows::Cursor::take() {
+  is_valid_ = at_.valid() && at_.key().starts_with(std::string_view(key_).substr(0, prefix_));
+  if (is_valid_) {
+    key_.assign(at_.key());
+    revision_ = call_->session.view.revision();
+    call_->breathe_for(key_.size() + at_.record().size());
+  }
+}
+
+std::string_view Rows::Cursor::value() const {
+  const View& view = call_->session.view;
+  return revision_ == view.revision() ? at_.record() : view.table().find(key_).value();
+}
+
+void Rows::Cursor::next() {
+  ASSERT(is_valid_);
+  const View& view = call_->session.view;
+  if (revision_ == view.revision()) {
+    at_.next();
+  } else {
+    key_.push_back('\0');
+    at_ = view.table().at_or_after(key_);
+  }
+  take();
+}
+
+void Rows::Cursor::previous() {
+  ASSERT(is_valid_);
+  const View& view = call_->session.view;
+  if (revision_ == view.revision()) {
+    at_.previous();
+  } else {
+    at_ = view.table().before(key_);
+  }
+  take();
+}
+
+}  // namespace quorate::redis

@@ -1,0 +1,166 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/command.h"
+
+#include <algorithm>
+#include <array>
+
+#include "base/assert.h"
+#include "base/text.h"
+#include "redis/families.h"
+#include "state/decimal.h"
+
+namespace quorate::redis {
+namespace {
+
+constexpr size_t kQuotedBytesMax = 128;
+
+// Every replica looks up each command that it applies, so this neither copies nor allocates.
+class Directory {
+ public:
+  Directory() {
+    for (const std::span<const Command> family :
+         {string_commands(), key_commands(), bit_commands(), hyperloglog_commands(),
+          hash_commands(), set_commands(), sort_commands(), list_commands(), sorted_set_commands(),
+          geo_commands(), stream_commands(), script_commands(), message_commands(),
+          server_commands()}) {
+      for (const Command& command : family) {
+        const size_t slot = slot_of(command.name);
+        ASSERT(slots_[slot] == nullptr, "two commands have one name");
+        slots_[slot] = all_.emplace_back(&command);
+      }
+    }
+    ASSERT(all_.size() < kSlotCount / 2);
+  }
+
+  [[nodiscard]] const Command* find(std::string_view name) const {
+    return name.size() > kNameBytesMax ? nullptr : slots_[slot_of(name)];
+  }
+  [[nodiscard]] std::span<const Command* const> all() const { return all_; }
+
+ private:
+  static constexpr size_t kSlotCount = 1024;
+  static constexpr size_t kNameBytesMax = 32;
+
+  // The slot of the name, or the free one that it would get.
+  [[nodiscard]] size_t slot_of(std::string_view name) const {
+    size_t slot = 0;
+    for (const char letter : name) {
+      slot = slot * 31 + static_cast<uint8_t>(lower_case_of(letter));
+    }
+    for (slot %= kSlotCount; slots_[slot] != nullptr && !is_word(name, slots_[slot]->name);) {
+      slot = (slot + 1) % kSlotCount;
+    }
+    return slot;
+  }
+
+  std::array<const Command*, kSlotCount> slots_{};
+  std::vector<const Command*> all_;
+};
+
+const Directory& directory() {
+  static const Directory kDirectory;
+  return kDirectory;
+}
+
+// Redis formats a word as a C string.
+std::string quoted_part(std::string_view word, size_t bytes_max) {
+  return "'" + std::string(word.substr(0, std::min(word.find('\0'), bytes_max))) + "'";
+}
+
+}  // namespace
+
+std::span<const Command* const> commands() { return directory().all(); }
+
+const Command* find_command(std::string_view name) { return directory().find(name); }
+
+const Command* find_command(Arguments arguments, std::string& error) {
+  const Command* const command = find_command(arguments.front());
+  if (command == nullptr) {
+    error = unknown_command(arguments);
+    return nullptr;
+  }
+  if (!has_arity(command->arity, arguments)) {
+    error = wrong_arity(command->name);
+    return nullptr;
+  }
+  if (command->subcommands.empty()) {
+    return command;
+  }
+  for (const Command& each : command->subcommands) {
+    if (is_word(arguments[1], each.name)) {
+      if (has_arity(each.arity, arguments)) {
+        return &each;
+      }
+      error = wrong_arity(std::string(command->name) + "|" + std::string(each.name));
+      return nullptr;
+    }
+  }
+  error = unknown_subcommand(arguments);
+  return nullptr;
+}
+
+std::string wrong_arity(std::string_view name) {
+  return "ERR wrong number of arguments for '" + std::string(name) + "' command";
+}
+
+std::string unknown_command(Arguments arguments) {
+  std::string shown;
+  for (size_t at = 1; at < arguments.size() && shown.size() < kQuotedBytesMax; ++at) {
+    shown += quoted_part(arguments[at], kQuotedBytesMax - shown.size()) + " ";
+  }
+  return "ERR unknown command " + quoted_part(arguments[0], kQuotedBytesMax) +
+         ", with args beginning with: " + shown;
+}
+
+std::string unknown_subcommand(Arguments arguments) {
+  return "ERR unknown subcommand " + quoted_part(arguments[1], kQuotedBytesMax) + ". Try " +
+         upper_case(arguments[0]) + " HELP.";
+}
+
+void Command::add_keys(Arguments arguments, KeyUses& uses) const {
+  if (keys.find != nullptr) {
+    return keys.find(arguments, uses);
+  }
+  const uint8_t needed = (flags & kWrite) == 0   ? rights::kRead
+                         : (flags & kBlind) != 0 ? rights::kWrite
+                                                 : kReadWrite;
+  const auto count = static_cast<int>(arguments.size());
+  const int last = std::min(keys.last < 0 ? count + keys.last : keys.last, count - 1);
+  for (int at = keys.first; at > 0 && at <= last; at += keys.step) {
+    uses.push_back({arguments[static_cast<size_t>(at)], needed});
+  }
+}
+
+void add_counted_keys(Arguments arguments, size_t at, uint8_t rights, KeyUses& uses) {
+  int64_t count = 0;
+  if (at < arguments.size() && service::parse_whole(arguments[at], count) && count > 0 &&
+      static_cast<uint64_t>(count) < arguments.size() - at) {
+    for (const std::string_view key : arguments.subspan(at + 1, static_cast<size_t>(count))) {
+      uses.push_back({key, rights});
+    }
+  }
+}
+
+void append_command(Arguments arguments, std::string& out) {
+  Writer writer(out);
+  writer.varint(arguments.size());
+  for (const std::string_view word : arguments) {
+    writer.bytes(word);
+  }
+}
+
+bool read_command(Reader& reader, std::vector<std::string_view>& words) {
+  if (reader.left() == 0) {
+    return false;
+  }
+  words.resize(reader.count(1));
+  for (std::string_view& word : words) {
+    word = reader.bytes();
+  }
+  if (words.empty()) {
+    reader.fail();
+  }
+  return reader.ok();
+}
+
+}  // namespace quorate::redis

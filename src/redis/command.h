@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+// Command: a row of the table of Redis's commands on keys. Its one function serves plain calls,
+// transactions and scripts.
+#pragma once
+
+#include <cstdint>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/caller.h"
+#include "base/codec.h"
+
+namespace quorate::redis {
+
+class Call;
+
+// The words of a command; the first is its name.
+using Arguments = std::span<const std::string_view>;
+
+enum Flag : uint32_t {
+  // COMMAND shows these by the names that Redis has for them.
+  kWrite = 1u << 0,
+  kReadOnly = 1u << 1,
+  kDenyOom = 1u << 2,  // may make the state larger
+  kFast = 1u << 3,
+  kAdmin = 1u << 4,
+  kNoAuth = 1u << 5,
+  kLoading = 1u << 6,
+  kStale = 1u << 7,
+  kNoScript = 1u << 8,
+  kNoMulti = 1u << 9,
+  kAllowBusy = 1u << 10,
+  kBlocking = 1u << 11,      // may call Call::block()
+  kMayReplicate = 1u << 12,  // changes the state, but no key by itself: PUBLISH, EVAL
+  // The others are our own.
+  kBlind = 1u << 13,       // its response shows no value, so it needs no right to read
+  kAllKeys = 1u << 14,     // needs its right for every key of the keyspace: KEYS, FLUSHDB
+  kEveryGroup = 1u << 15,  // runs in each group of the keyspace: SCRIPT LOAD
+  kInternal = 1u << 16,    // for nodes and other commands; its name begins with an underscore
+  // Its result may differ between replicas, as that of Lua or of a sine does. It never stands in
+  // the log, and makes its changes only by Call::run().
+  kTried = 1u << 17,
+  kFirstEdgeFlag = 1u << 20,
+};
+inline constexpr uint32_t kStore = kWrite | kDenyOom;
+inline constexpr uint32_t kStoreFast = kStore | kFast;
+inline constexpr uint32_t kLookFast = kReadOnly | kFast;
+
+// A key that a command uses, with the rights (base/caller.h) that it needs.
+struct KeyUse {
+  std::string_view key;
+  uint8_t rights;
+};
+using KeyUses = std::vector<KeyUse>;
+inline constexpr uint8_t kReadWrite = rights::kRead | rights::kWrite;
+
+struct Keys {
+  int first = 0;  // position among the arguments; 0: none
+  int last = 0;   // negative: counted from the end
+  int step = 0;
+  // Appends the keys if their positions depend on the arguments, or if their rights differ. It gets
+  // any arguments of the right arity; where they are wrong, the command must fail.
+  void (*find)(Arguments arguments, KeyUses& uses) = nullptr;
+};
+inline constexpr Keys kNoKey = {};
+inline constexpr Keys kOneKey = {1, 1, 1};
+inline constexpr Keys kEachKey = {1, -1, 1};
+// For `find`: appends the keys that follow their number at position `at`.
+void add_counted_keys(Arguments arguments, size_t at, uint8_t rights, KeyUses& uses);
+
+struct Command {
+  std::string_view name;  // lower case
+  int arity;              // with the name; negative: at least so many
+  uint32_t flags;
+  Keys keys;
+  std::string_view group;  // "string", as COMMAND DOCS has it
+  std::string_view since;  // the version of Redis that brought it
+  std::string_view summary;
+  void (*function)(Call& call) = nullptr;     // null if there are subcommands
+  std::span<const Command> subcommands = {};  // with their own names only: "create"
+
+  [[nodiscard]] bool may_change() const { return (flags & (kWrite | kMayReplicate)) != 0; }
+  // Before: the arguments have its arity.
+  void add_keys(Arguments arguments, KeyUses& uses) const;
+};
+
+[[nodiscard]] std::span<const Command* const> commands();
+// Finds a command by its name in any case; null if there is none.
+[[nodiscard]] const Command* find_command(std::string_view name);
+// Finds the command or subcommand, and checks its arity; otherwise null, and Redis's error text.
+[[nodiscard]] const Command* find_command(Arguments arguments, std::string& error);
+[[nodiscard]] constexpr bool has_arity(int arity, Arguments arguments) {
+  const auto count = static_cast<int64_t>(arguments.size());
+  return arity < 0 ? count >= -arity : count == arity;
+}
+[[nodiscard]] std::string wrong_arity(std::string_view name);
+[[nodiscard]] std::string unknown_command(Arguments arguments);
+[[nodiscard]] std::string unknown_subcommand(Arguments arguments);
+
+// Commands in the log: for each, the number of its words as a varint, and each word as bytes.
+void append_command(Arguments arguments, std::string& out);
+// Returns false at the end, or if the bytes are damaged, which `reader` then says.
+[[nodiscard]] bool read_command(Reader& reader, std::vector<std::string_view>& words);
+
+}  // namespace quorate::redis

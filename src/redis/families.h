@@ -1,0 +1,26 @@
+// SPDX-License-Identifier: Apache-2.0
+// The families of commands, which command.cc joins into one table.
+#pragma once
+
+#include <span>
+
+#include "redis/command.h"
+
+namespace quorate::redis {
+
+[[nodiscard]] std::span<const Command> string_commands();
+[[nodiscard]] std::span<const Command> key_commands();
+[[nodiscard]] std::span<const Command> bit_commands();
+[[nodiscard]] std::span<const Command> hyperloglog_commands();
+[[nodiscard]] std::span<const Command> hash_commands();
+[[nodiscard]] std::span<const Command> set_commands();
+[[nodiscard]] std::span<const Command> sort_commands();
+[[nodiscard]] std::span<const Command> list_commands();
+[[nodiscard]] std::span<const Command> sorted_set_commands();
+[[nodiscard]] std::span<const Command> geo_commands();
+[[nodiscard]] std::span<const Command> stream_commands();
+[[nodiscard]] std::span<const Command> script_commands();
+[[nodiscard]] std::span<const Command> message_commands();
+[[nodiscard]] std::span<const Command> server_commands();
+
+}  // namespace quorate::redis

@@ -1,0 +1,123 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/members.h"
+
+#include <algorithm>
+#include <map>
+#include <numeric>
+#include <utility>
+
+#include "base/hash.h"
+#include "base/limits.h"
+
+namespace quorate::redis {
+namespace {
+
+// Redis returns a collection up to this size in one page, and programs have come to rely on that.
+constexpr uint64_t kOnePageCount = 128;
+// The shortest element of a reply has six bytes.
+constexpr uint64_t kRandomCountMax = limits::kRedisReplyBytesMax / 6;
+
+}  // namespace
+
+std::string member_row(std::string_view member) {
+  std::string row;
+  row.reserve(sizeof(uint32_t) + member.size());
+  append_big_endian(hash64(member), row, sizeof(uint32_t));
+  row.append(member);
+  return row;
+}
+
+Pattern::Pattern(Call& call, std::string_view text) : call_(&call), words_(1 + text.size() / 64) {
+  Call::require(text.size() <= limits::kRedisPatternBytesMax, "TOOLARGE the pattern is too long");
+  if (text != "*") {
+    call.breathe(text.size());
+    glob_.emplace(text);
+  }
+}
+
+bool Pattern::matches(std::string_view name) const {
+  call_->breathe(name.size() * words_ / 32);
+  return !glob_.has_value() || glob_->matches(name);
+}
+
+// Redis reads a cursor with strtoul(), which takes a sign and an empty text.
+uint64_t scan_cursor(const Call& call, size_t at) {
+  std::string_view text = call[at];
+  const bool is_negative = text.size() > 1 && text.front() == '-';
+  text.remove_prefix(is_negative || (text.size() > 1 && text.front() == '+') ? 1 : 0);
+  uint64_t cursor = 0;
+  Call::require(text.empty() || read_whole(text, cursor), "ERR invalid cursor");
+  return is_negative ? -cursor : cursor;
+}
+
+ScanOptions scan_options(Call& call, size_t at, bool has_type) {
+  ScanOptions options{Pattern(call, "*")};
+  for (; at < call.size(); at += 2) {
+    if (call.is(at, "count")) {
+      const int64_t count = call.integer(at + 1);
+      Call::require(count > 0, kSyntaxError);
+      options.count = static_cast<uint64_t>(count);
+    } else if (call.is(at, "match")) {
+      options.pattern = Pattern(call, call[at + 1]);
+    } else {
+      Call::require(has_type && call.is(at, "type"), kSyntaxError);
+      options.type = call[at + 1];
+    }
+  }
+  return options;
+}
+
+void scan_members(Call& call, Collection& collection, size_t each, const WriteMember& write) {
+  const uint64_t cursor = scan_cursor(call, 2);
+  const ScanOptions options = scan_options(call, collection.found() ? 3 : call.size(), false);
+  const uint64_t most = collection.count <= kOnePageCount ? kOnePageCount : options.count;
+  const Rows rows = collection.rows(kMemberTag);
+  std::string begin;
+  append_big_endian(cursor, begin, sizeof(uint32_t));
+  // The reply begins with the next cursor, so the end of the page is found first. A page never ends
+  // between two members with the same hash.
+  const uint64_t first = rows.rank(begin);
+  const Rows::Cursor last = rows.at_rank(first + std::min(most, collection.count + 1) - 1);
+  const bool has_more = last.valid() && first + most < collection.count;
+  const uint64_t end = has_more ? read_big_endian(last.name(), sizeof(uint32_t)) + 1 : 1ull << 32;
+  call.reply.array(2);
+  call.reply.bulk(std::to_string(static_cast<uint32_t>(end)));
+  const Reply::Mark mark = call.reply.mark();
+  size_t count = 0;
+  for (Rows::Cursor at = rows.at_rank(first);
+       at.valid() && read_big_endian(at.name(), sizeof(uint32_t)) < end; at.next()) {
+    if (options.pattern.matches(member_of(at.name()))) {
+      write(member_of(at.name()), at.value());
+      count += each;
+    }
+  }
+  call.reply.array_since(mark, count);
+}
+
+std::vector<uint64_t> random_ranks(Call& call, uint64_t size, int64_t count) {
+  const uint64_t wanted = count < 0 ? -static_cast<uint64_t>(count)
+                                    : std::min(static_cast<uint64_t>(count), size);
+  Call::require(size == 0 || wanted <= kRandomCountMax,
+                "TOOLARGE the response would be too large; ask for less");
+  std::vector<uint64_t> ranks(size == 0 ? 0 : wanted);
+  if (count >= 0 && wanted == size) {
+    std::iota(ranks.begin(), ranks.end(), 0);
+    return ranks;
+  }
+  // The first steps of a shuffle, which only stores the places that it has touched.
+  std::map<uint64_t, uint64_t> moved;
+  for (uint64_t at = 0; at < ranks.size(); ++at) {
+    call.breathe(2);
+    if (count < 0) {
+      ranks[at] = call.chance() % size;
+      continue;
+    }
+    const uint64_t other = at + call.chance() % (size - at);
+    const uint64_t here = moved.try_emplace(at, at).first->second;
+    ranks[at] = std::exchange(moved.try_emplace(other, other).first->second, here);
+    moved.erase(at);
+  }
+  return ranks;
+}
+
+}  // namespace quorate::redis

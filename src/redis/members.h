@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+// The members of sets, sorted sets and large hashes: rows whose names begin with a hash of the
+// member. That hash is the cursor of a scan, so a cursor needs no state and is valid at every node.
+//
+//   row = kMemberTag, hash of the member u32 big-endian, member
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/glob.h"
+#include "redis/collection.h"
+
+namespace quorate::redis {
+
+inline constexpr std::string_view kMemberTag = "m";
+
+// The name of a member's row, and the way back.
+[[nodiscard]] std::string member_row(std::string_view member);
+[[nodiscard]] inline std::string_view member_of(std::string_view row) {
+  return row.substr(sizeof(uint32_t));
+}
+
+// A pattern of a client, whose comparisons count as work.
+class Pattern {
+ public:
+  Pattern(Call& call, std::string_view text);
+  [[nodiscard]] bool matches(std::string_view name) const;
+
+ private:
+  Call* call_;
+  size_t words_;
+  std::optional<service::Glob> glob_;  // none: everything matches
+};
+
+// The cursor of a scan at this position of the arguments.
+[[nodiscard]] uint64_t scan_cursor(const Call& call, size_t at);
+struct ScanOptions {
+  Pattern pattern;
+  uint64_t count = 10;
+  std::optional<std::string_view> type = {};
+};
+// Reads MATCH and COUNT from this position on, and TYPE if it is allowed.
+[[nodiscard]] ScanOptions scan_options(Call& call, size_t at, bool has_type);
+
+// Writes the whole reply of SSCAN, HSCAN or ZSCAN. `write` appends `each` elements for a member.
+using WriteMember = std::function<void(std::string_view member, std::string_view value)>;
+void scan_members(Call& call, Collection& collection, size_t each, const WriteMember& write);
+
+// The ranks of `count` random elements among `size`: different ones, or all in order if there are
+// no more. For a negative count there are exactly -count, which may repeat.
+[[nodiscard]] std::vector<uint64_t> random_ranks(Call& call, uint64_t size, int64_t count);
+
+}  // namespace quorate::redis

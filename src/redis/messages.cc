@@ -1,0 +1,213 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/messages.h"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+#include "base/limits.h"
+#include "redis/families.h"
+#include "redis/members.h"
+
+namespace quorate::redis {
+namespace {
+
+std::string subscriptions_prefix(const View& view, Subscription kind) {
+  return shelves_prefix(view.keyspace()) + static_cast<char>(Shelf::kSubscriptions) +
+         static_cast<char>(kind);
+}
+
+// Calls visit(channel or pattern, count) for each row that begins with `name`, or for all.
+template <class Visit>
+void each_subscription(const View& view, Subscription kind, const std::string_view* name,
+                       Visit&& visit) {
+  std::string prefix = subscriptions_prefix(view, kind);
+  const size_t begin = prefix.size();
+  if (name != nullptr) {
+    Writer(prefix).bytes(name->substr(0, limits::kRedisMemberBytesMax + 1));
+  }
+  for (auto at = view.table().at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
+       at.next()) {
+    visit(Reader(at.key().substr(begin)).bytes(), Reader(at.record()).varint());
+  }
+}
+
+uint64_t count_subscribers(const View& view, Subscription kind, std::string_view channel) {
+  uint64_t sum = 0;
+  each_subscription(view, kind, &channel, [&](std::string_view, uint64_t count) { sum += count; });
+  return sum;
+}
+
+// `work` gets the steps of each comparison.
+template <class Work>
+uint64_t count_receivers(const View& view, std::string_view channel, Work&& work) {
+  uint64_t sum = count_subscribers(view, Subscription::kChannel, channel);
+  each_subscription(view, Subscription::kPattern, nullptr,
+                    [&](std::string_view pattern, uint64_t count) {
+                      work(1);
+                      if (channel.starts_with(service::literal_prefix(pattern))) {
+                        work(pattern.size() + channel.size() * (1 + pattern.size() / 64) / 32);
+                        sum += service::matches(pattern, channel) ? count : 0;
+                      }
+                    });
+  return sum;
+}
+
+void check_channel(std::string_view channel) {
+  Call::require(channel.size() <= limits::kRedisPatternBytesMax,
+                "TOOLARGE a channel or a pattern has at most 4096 bytes");
+}
+
+template <bool kIsSharded>
+void publish(Call& call) {
+  const View& view = call.session.view;
+  check_channel(call[1]);
+  Call::require(call[2].size() <= limits::kValueBytesMax, "TOOLARGE a message has at most 8 MiB");
+  const uint64_t receivers =
+      kIsSharded ? count_subscribers(view, Subscription::kShard, call[1])
+                 : count_receivers(view, call[1], [&](uint64_t steps) { call.breathe(steps); });
+  if (receivers > 0) {
+    call.store().emit(call[1], call[2], kIsSharded);
+  }
+  call.reply.integer(static_cast<int64_t>(receivers));
+}
+
+template <Subscription kKind>
+void list_channels(Call& call) {
+  Call::require(call.size() <= 3, "ERR unknown subcommand or wrong number of arguments for '" +
+                                      std::string(call[1]) + "'. Try PUBSUB HELP.");
+  const Pattern pattern(call, call.size() == 3 ? call[2] : "*");
+  const Reply::Mark mark = call.reply.mark();
+  std::optional<std::string_view> last;
+  size_t count = 0;
+  each_subscription(call.session.view, kKind, nullptr, [&](std::string_view channel, uint64_t) {
+    call.breathe();
+    if (std::exchange(last, channel) != channel && pattern.matches(channel)) {
+      call.reply.bulk(channel);
+      ++count;
+    }
+  });
+  call.reply.array_since(mark, count);
+}
+
+template <Subscription kKind>
+void count_channels(Call& call) {
+  call.reply.array(2 * (call.size() - 2));
+  for (const std::string_view channel : call.arguments.subspan(2)) {
+    call.breathe_for(channel.size());
+    call.reply.field(channel, count_subscribers(call.session.view, kKind, channel));
+  }
+}
+
+void count_patterns(Call& call) {
+  std::optional<std::string_view> last;
+  int64_t count = 0;
+  each_subscription(call.session.view, Subscription::kPattern, nullptr,
+                    [&](std::string_view pattern, uint64_t) {
+                      call.breathe();
+                      count += std::exchange(last, pattern) != pattern ? 1 : 0;
+                    });
+  call.reply.integer(count);
+}
+
+void pubsub_help(Call& call) {
+  help(call, "PUBSUB", find_command("pubsub")->subcommands);
+}
+
+// _subscribe listener kind name count: the number of this listener's clients, which may be 0.
+void set_subscribers(Call& call) {
+  uint64_t listener = 0;
+  uint64_t count = 0;
+  Call::require(read_whole(call[1], listener) && read_whole(call[4], count), kNotAnInteger);
+  Call::require(call[2] == "c" || call[2] == "p" || call[2] == "s", kSyntaxError);
+  check_channel(call[3]);
+  const Rows rows(call, Shelf::kSubscriptions, call[2]);
+  std::string name;
+  Writer(name).bytes(call[3]);
+  append_big_endian(listener, name);
+  std::string value;
+  Writer(value).varint(std::min<uint64_t>(count, UINT32_MAX));
+  count == 0 ? rows.erase(name) : rows.put(name, value);
+  call.reply.integer(static_cast<int64_t>(call.session.view.revision()));
+}
+
+void channel_key(Arguments arguments, KeyUses& uses) {
+  uses.push_back({arguments[1], rights::kWrite});
+}
+
+void channel_keys(Arguments arguments, KeyUses& uses) {
+  for (const std::string_view channel : arguments.subspan(2)) {
+    uses.push_back({channel, rights::kRead});
+  }
+}
+
+// The names of channels are shown only to a client that may read all names.
+void every_channel(Arguments, KeyUses& uses) { uses.push_back({"", rights::kRead}); }
+
+constexpr uint32_t kAnyState = kLoading | kStale;
+constexpr Keys kListed = {.find = every_channel};
+constexpr Keys kCounted = {.find = channel_keys};
+
+constexpr Command kPubsub[] = {
+    {"channels", -2, kAnyState, kListed, kMessageGroup, "2.8.0",
+     "Lists the channels that have subscribers.", list_channels<Subscription::kChannel>},
+    {"shardchannels", -2, kAnyState, kListed, kMessageGroup, "7.0.0",
+     "Lists the shard channels that have subscribers.", list_channels<Subscription::kShard>},
+    {"numsub", -2, kAnyState, kCounted, kMessageGroup, "2.8.0",
+     "Counts the subscribers of channels.", count_channels<Subscription::kChannel>},
+    {"shardnumsub", -2, kAnyState, kCounted, kMessageGroup, "7.0.0",
+     "Counts the subscribers of shard channels.", count_channels<Subscription::kShard>},
+    {"numpat", 2, kAnyState, kNoKey, kMessageGroup, "2.8.0",
+     "Counts the patterns that have subscribers.", count_patterns},
+    {"help", 2, kAnyState, kNoKey, kMessageGroup, "6.2.0", "Lists the subcommands.", pubsub_help},
+};
+
+constexpr uint32_t kPublishes = kAnyState | kFast | kMayReplicate;
+
+constexpr Command kMessageCommands[] = {
+    {"publish", 3, kPublishes, {.find = channel_key}, kMessageGroup, "2.0.0",
+     "Sends a message to the subscribers of a channel on all nodes.", publish<false>},
+    {"spublish", 3, kPublishes, {1, 1, 1, channel_key}, kMessageGroup, "7.0.0",
+     "Sends a message to the subscribers of a shard channel.", publish<true>},
+    {"pubsub", -2, 0, kNoKey, kMessageGroup, "2.8.0", "Shows the subscriptions of all nodes.",
+     nullptr, kPubsub},
+    {"_subscribe", 5, kInternal | kMayReplicate, kNoKey, kMessageGroup, "", "", set_subscribers},
+};
+
+}  // namespace
+
+std::span<const Command> message_commands() { return kMessageCommands; }
+
+uint64_t listener_of(std::string_view table_key) {
+  return read_big_endian(table_key.substr(table_key.size() - sizeof(uint64_t)));
+}
+
+std::string_view setting_of(const View& view, std::string_view name) {
+  std::string key = shelves_prefix(view.keyspace()) + static_cast<char>(Shelf::kSettings);
+  return view.table().find(key.append(name)).value_or("");
+}
+
+uint64_t notify(Store& store, Event event, std::string_view name, Address at) {
+  const std::string flags(setting_of(store, kNotifySetting));
+  const auto has = [&](char flag) { return flags.find(flag) != std::string::npos; };
+  uint64_t steps = 1;
+  if (!has(static_cast<char>(event)) && (event == Event::kNew || !has('A'))) {
+    return steps;
+  }
+  const std::string key(at.key);
+  const auto send = [&](std::string channel, std::string_view subject, std::string_view message) {
+    channel.append(std::to_string(at.db)).append("__:").append(subject);
+    if (count_receivers(store, channel, [&](uint64_t more) { steps += more; }) > 0) {
+      store.emit(channel, message, false);
+    }
+  };
+  if (has('K')) {
+    send("__keyspace@", key, name);
+  }
+  if (has('E')) {
+    send("__keyevent@", name, key);
+  }
+  return steps;
+}
+
+}  // namespace quorate::redis

@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+// Test support: runs commands of Redis on a key-value machine as a leader does, and on a replica.
+//
+// After each command it checks that the replica has the same digest, that the invariants hold, and
+// that a refused command has changed nothing.
+#pragma once
+
+#include <gtest/gtest.h>
+
+#include <string>
+#include <vector>
+
+#include "redis/lua/lua.h"
+#include "redis/wire/part.h"
+#include "service/kv/state.h"
+
+namespace quorate::redis {
+
+class Rig {
+ public:
+  // Returns the reply in RESP.
+  std::string run(const std::vector<std::string>& given) {
+    namespace kv = service::kv;
+    const std::vector<std::string_view> words(given.begin(), given.end());
+    std::string error;
+    const Command* const row = find_command(words, error);
+    std::string commands;
+    append_command(words, commands);
+    std::string body;
+    kv::encode(kv::Command(kv::Run{.is_tried = row != nullptr && (row->flags & kTried) != 0,
+                                   .kind = kv::Run::Kind::kBlocking,
+                                   .db = db,
+                                   .is_resp3 = is_resp3,
+                                   .seed = index_.value() << 20,
+                                   .commands = commands,
+                                   .access = access,
+                                   .holder = holder}),
+               body);
+    const uint64_t digest = leader.digest();
+    const service::Moment moment{.at = now, .index = ++index_, .breath = breath};
+    if (leader.effort_of(body) == service::Effort::kTried) {
+      service::Tried tried;
+      leader.begin_trial();
+      leader.try_out(body, moment, tried);
+      leader.end_trial(nullptr);
+      EXPECT_EQ(leader.digest(), digest);
+      body = tried.command;
+    }
+    answer_.clear();
+    EXPECT_TRUE(leader.apply(body, {.at = now, .index = index_}, &answer_));
+    EXPECT_TRUE(replica_.apply(body, {.at = now, .index = index_}, nullptr));
+    EXPECT_EQ(leader.digest(), replica_.digest());
+    if (checks_invariants) {
+      leader.check_invariants();
+    }
+    last = std::get<kv::Ran>(kv::decode_answer(answer_));
+    db = last.db;
+    const bool is_script = row != nullptr && (row->flags & kTried) != 0;
+    EXPECT_TRUE(!last.replies.starts_with('-') || is_script || leader.digest() == digest);
+    return std::string(last.replies);
+  }
+
+  // Takes words with blanks between them. The parts of the reply have blanks between them, too, and
+  // a string stands for itself: "*2 a :1", "_", "+OK", "-ERR syntax error".
+  std::string operator()(std::string_view line) {
+    std::vector<std::string> words(1);
+    for (const char letter : line) {
+      letter == ' ' ? (void)words.emplace_back() : words.back().push_back(letter);
+    }
+    return shown(run(words));
+  }
+  static std::string shown(std::string_view reply) {
+    std::string text;
+    for (Part part; take_part(reply, part);) {
+      text.append(text.empty() ? "" : " ").append(part.kind == '$' ? 0 : 1, part.kind);
+      text.append(part.text);
+    }
+    return text;
+  }
+
+  service::HostedMachine<service::kv::State> leader{
+      service::kv::State::Options{.make_interpreter = make_lua}};
+  Stamp now = Stamp::from_millis(1'700'000'000'000);
+  Db db = 0;
+  bool is_resp3 = false;
+  bool checks_invariants = true;  // which visits every row
+  Access access;
+  std::string holder;
+  service::Breath* breath = nullptr;  // of trials
+  service::kv::Ran last;
+
+ private:
+  service::HostedMachine<service::kv::State> replica_;
+  Index index_;
+  std::string answer_;
+};
+
+}  // namespace quorate::redis

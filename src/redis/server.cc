@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands without keys that transactions and scripts need, and the settings of a keyspace.
+#include <algorithm>
+
+#include "redis/collection.h"
+#include "redis/families.h"
+#include "redis/messages.h"
+
+namespace quorate::redis {
+namespace {
+
+void ping(Call& call) {
+  Call::require(call.size() <= 2, wrong_arity("ping"));
+  call.size() == 1 ? call.reply.simple("PONG") : call.reply.bulk(call[1]);
+}
+
+void echo(Call& call) { call.reply.bulk(call[1]); }
+
+void tell_time(Call& call) {
+  call.reply.array(2);
+  call.reply.bulk(std::to_string(call.now().micros() / 1'000'000));
+  call.reply.bulk(std::to_string(call.now().micros() % 1'000'000));
+}
+
+void select_db(Call& call) {
+  const int64_t db = call.integer(1);
+  Call::require(db >= 0 && db < call.session.view.databases(), "ERR DB index is out of range");
+  call.session.db = static_cast<Db>(db);
+  call.reply.ok();
+}
+
+// The letters in the order in which Redis shows them.
+std::string normal_events(std::string_view given) {
+  constexpr std::string_view kAll = "g$lshzxetd";
+  const auto has = [&](char flag) { return given.find(flag) != std::string_view::npos; };
+  Call::require(given.find_first_not_of("Ag$lshzxetdnKE") == std::string_view::npos,
+                "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - "
+                "Invalid event class character. Use 'Ag$lshzxeKEtdn'.");
+  const bool has_all = has('A') || std::all_of(kAll.begin(), kAll.end(), has);
+  std::string flags = has_all ? "A" : "";
+  for (const char flag : std::string_view(has_all ? "nKE" : "g$lshzxetdnKE")) {
+    flags.append(has(flag) ? 1 : 0, flag);
+  }
+  return flags;
+}
+
+std::string one_of(Call& call, std::initializer_list<std::string_view> values) {
+  std::string listed;
+  for (const std::string_view value : values) {
+    if (call.is(2, value)) {
+      return std::string(value);
+    }
+    listed.append(listed.empty() ? "" : ", ").append(value);
+  }
+  Call::fail("ERR CONFIG SET failed (possibly related to argument '" + std::string(call[1]) +
+             "') - argument(s) must be one of the following: " + listed);
+}
+
+// _set name value
+void put_setting(Call& call) {
+  std::string value;
+  if (call[1] == kNotifySetting) {
+    value = normal_events(call[2]);
+  } else if (call[1] == kPopsSetting) {
+    value = one_of(call, {"held", "once"});
+  } else {
+    Call::require(call[1] == kPolicySetting, kSyntaxError);
+    value = one_of(call, {"volatile-lru", "volatile-random", "volatile-ttl", "allkeys-lru",
+                          "allkeys-random", "noeviction"});
+  }
+  Rows(call, Shelf::kSettings).put(call[1], value);
+  call.reply.ok();
+}
+
+// _get name
+void get_setting(Call& call) {
+  call.reply.bulk(Rows(call, Shelf::kSettings).find(call[1]).value_or(""));
+}
+
+constexpr uint32_t kAlways = kFast | kLoading | kStale;
+
+constexpr Command kServerCommands[] = {
+    {"ping", -1, kFast, kNoKey, "connection", "1.0.0", "Answers, perhaps with a text.", ping},
+    {"echo", 2, kAlways, kNoKey, "connection", "1.0.0", "Returns the text.", echo},
+    {"select", 2, kAlways, kNoKey, "connection", "1.0.0", "Chooses a database.", select_db},
+    {"time", 1, kAlways, kNoKey, "server", "2.6.0", "Returns the time of the cluster.", tell_time},
+    {"_set", 3, kInternal | kMayReplicate, kNoKey, "server", "", "", put_setting},
+    {"_get", 2, kInternal, kNoKey, "server", "", "", get_setting},
+};
+
+}  // namespace
+
+std::span<const Command> server_commands() { return kServerCommands; }
+
+}  // namespace quorate::redis

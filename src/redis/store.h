@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: Apache-2.0
+// Store: the keys of one keyspace in one group, as the commands of Redis see them. The key-value
+// machine implements it; commands use it through Call and Collection.
+//
+// The value of a collection's key is its head, and its elements are rows of the machine's table:
+//
+//   head      = id varint, count varint, bytes of the rows varint, fields of the type
+//   row's key = kRowMark, length of the id u8, id big-endian, name
+//   shelf row = kRowMark, 0, keyspace u32 big-endian, shelf u8, name
+//
+// The id is a revision, so it is unique in the group, and a key is renamed by moving its head. It is
+// 0 while a collection has never had a row. Shelves hold what a keyspace has besides its keys.
+#pragma once
+
+#include <array>
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+#include "base/status.h"
+#include "base/time.h"
+
+namespace quorate::service {
+class Table;
+}
+
+namespace quorate::redis {
+
+// The numbers are in records.
+enum class Type : uint8_t { kString, kList, kSet, kSortedSet, kHash, kStream };
+inline constexpr std::array<std::string_view, 6> kTypeNames = {"string", "list", "set",
+                                                               "zset",   "hash", "stream"};
+[[nodiscard]] constexpr std::string_view name_of(Type type) {
+  return kTypeNames[static_cast<size_t>(type)];
+}
+
+// The number that SELECT takes. Only the default keyspace has more than one database.
+using Db = uint8_t;
+inline constexpr Db kDatabases = 16;
+
+struct Head {
+  uint64_t id = 0;
+  uint64_t count = 0;  // of elements
+  uint64_t bytes = 0;
+  std::string_view fields = {};
+};
+// Returns false if the bytes are no head.
+[[nodiscard]] bool parse_head(std::string_view value, Head& head);
+void append_head(const Head& head, std::string& out);
+
+enum class Shelf : char {
+  kSettings = 'c',
+  kFunctions = 'f',
+  kScripts = 'l',
+  kSubscriptions = 's',
+};
+inline constexpr char kRowMark = 4;
+// The prefixes of table keys: all rows of a collection, and all shelves of a keyspace.
+[[nodiscard]] std::string rows_prefix(uint64_t id);
+[[nodiscard]] std::string shelves_prefix(uint32_t keyspace);
+
+struct Key {
+  bool found = false;  // an expired key is not
+  Type type = Type::kString;
+  std::string_view value = {};  // valid until the next change, or the next key that is looked up
+  Stamp expires = Stamp::never();
+};
+
+struct Address {
+  Db db;
+  std::string_view key;
+};
+
+class View {
+ public:
+  virtual ~View() = default;
+  // Without `with_value`, the value of a string may be missing.
+  [[nodiscard]] virtual Key find(Address at, bool with_value) const = 0;
+  [[nodiscard]] virtual const service::Table& table() const = 0;
+  // The table has an entry for each key of a database, perhaps an expired one: this, and its name.
+  [[nodiscard]] virtual std::string keys_prefix(Db db) const = 0;
+  [[nodiscard]] virtual uint32_t keyspace() const = 0;
+  // Grows with each change of a key or a row, and with each message.
+  [[nodiscard]] virtual uint64_t revision() const = 0;
+  // False if the group has no subscriptions at all.
+  [[nodiscard]] virtual bool has_listeners() const = 0;
+
+  [[nodiscard]] Db databases() const { return keyspace() == 0 ? kDatabases : 1; }
+};
+
+// Arguments may be views of the table.
+class Store : public View {
+ public:
+  // Replaces a key. If it had a head with another id, those rows go. Fails if a unique index has
+  // the value for another key.
+  [[nodiscard]] virtual Status put(Address at, const Key& key) = 0;
+  // Before: the key is found. With `keeps_rows`, its head must be put under another key.
+  virtual void remove(Address at, bool keeps_rows) = 0;
+  // Before: the key is found, and the time is in the future.
+  virtual void expire(Address at, Stamp expires) = 0;
+  virtual void put_row(std::string_view table_key, std::string_view value) = 0;
+  // Before: the row exists.
+  virtual void erase_row(std::string_view table_key) = 0;
+  // Hands a message to the subscribers of all nodes.
+  virtual void emit(std::string_view channel, std::string_view message, bool is_sharded) = 0;
+  // Keeps an encoded command that the group runs unless the client has received its response.
+  virtual void hold(Db db, std::string_view command) = 0;
+
+  // A command's changes stand between begin() and commit() or undo(); commands may be nested.
+  // commit() fails if the changes exceed a quota; then undo() must follow.
+  virtual void begin() = 0;
+  [[nodiscard]] virtual Status commit() = 0;
+  virtual void undo() = 0;
+};
+
+}  // namespace quorate::redis

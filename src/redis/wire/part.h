@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+// Part: one element of an encoded reply, for code that reads replies.
+#pragma once
+
+#include <cstdint>
+#include <string_view>
+
+#include "base/text.h"
+
+namespace quorate::redis {
+
+struct Part {
+  char kind = 0;  // the first byte: + - : $ * _ # , ( = % ~ > |; the nulls of RESP2 are '_', too
+  std::string_view text = {};
+  int64_t number = 0;  // of an integer; the size of an array, set or map, whose elements follow
+};
+
+// Takes the next part from the front of `bytes`. Returns false, and takes nothing, if it is
+// incomplete or damaged.
+[[nodiscard]] inline bool take_part(std::string_view& bytes, Part& part) {
+  constexpr std::string_view kEnd = "\r\n";
+  const size_t line = bytes.find(kEnd);
+  if (line == std::string_view::npos || line == 0) {
+    return false;
+  }
+  part = {.kind = bytes.front(), .text = bytes.substr(1, line - 1)};
+  size_t size = line + kEnd.size();
+  if (std::string_view(":$=*%~>|").find(part.kind) != std::string_view::npos &&
+      !read_whole(part.text, part.number)) {
+    return false;
+  }
+  if (part.kind != ':' && part.number < 0) {
+    part = {.kind = '_'};
+  } else if (part.kind == '$' || part.kind == '=') {
+    if (bytes.size() - size < static_cast<uint64_t>(part.number) + kEnd.size()) {
+      return false;
+    }
+    part.text = bytes.substr(size, static_cast<size_t>(part.number));
+    size += part.text.size() + kEnd.size();
+  }
+  bytes.remove_prefix(size);
+  return true;
+}
+
+}  // namespace quorate::redis
