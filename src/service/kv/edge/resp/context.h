@@ -3,6 +3,7 @@
 #pragma once
 
 #include <functional>
+#include <map>
 #include <span>
 #include <string>
 
@@ -10,8 +11,13 @@
 #include "edge/gate.h"
 #include "edge/resp/server.h"
 #include "env/clock.h"
+#include "env/timer.h"
 #include "service/kv/api.h"
 #include "service/kv/edge/resp/cursors.h"
+#include "service/kv/edge/resp/feed/feed.h"
+#include "service/kv/edge/resp/feed/sentinel.h"
+#include "service/kv/edge/resp/feed/subscribers.h"
+#include "service/kv/edge/resp/feed/tracking.h"
 #include "service/kv/edge/resp/figures.h"
 #include "service/kv/edge/resp/scripts.h"
 #include "service/kv/edge/resp/table.h"
@@ -29,6 +35,7 @@ struct Context {
     service::kv::Keyspaces& keyspaces;
     std::span<const service::AnyApi> services;  // all whose verbs are declared
     const env::Clock& clock;
+    env::Timer& timer;
     Topology& topology;
     Server& server;
     Table& table;
@@ -38,10 +45,19 @@ struct Context {
         keyspaces(parts.keyspaces),
         services(parts.services),
         clock(parts.clock),
+        timer(parts.timer),
         topology(parts.topology),
         server(parts.server),
         table(parts.table) {}
 
+  // Runs the callback at that time, unless it is cancelled (timer.cancel) or the Context is gone.
+  env::TimerId wake_at(Instant when, UniqueFunction<void()> callback) {
+    return timer.start(when, lifetime.guard(std::move(callback)));
+  }
+  // With one partition, the keyspace looks like a single Redis, otherwise like a Redis Cluster.
+  [[nodiscard]] bool is_cluster(service::kv::KeyspaceId keyspace) const {
+    return kv.groups_of(keyspace, {}).size() > 1;
+  }
   [[nodiscard]] uint64_t chance() { return mix64(++random); }
   // The typed Api of a machine, for commands that are special to its service.
   template <class M>
@@ -53,9 +69,16 @@ struct Context {
   service::kv::Keyspaces& keyspaces;
   std::span<const service::AnyApi> services;
   const env::Clock& clock;
+  env::Timer& timer;
   Topology& topology;
   Server& server;
   Table& table;
+  Lifetime lifetime;
+  Feed feed{kv, clock, timer};
+  Subscribers subscribers{*this};
+  Tracking tracking{*this};
+  Sentinel sentinel{*this};
+  std::map<std::string_view, int64_t> ignored_settings;  // as CONFIG SET has changed them
   Cursors cursors;
   Scripts scripts;
   Watching* watching = nullptr;

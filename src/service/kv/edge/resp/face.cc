@@ -10,13 +10,14 @@ namespace quorate::edge::resp {
 Face::Face(const Parts& parts, Options options)
     : table_(parts.commands, parts.metrics),
       server_(parts.loop, parts.clock, std::move(options.server), parts.metrics),
-      context_({parts.kv, parts.keyspaces, parts.services, parts.clock, parts.topology, server_,
-                table_}),
+      context_({parts.kv, parts.keyspaces, parts.services, parts.clock, parts.timer,
+                parts.topology, server_, table_}),
       watches_(std::make_shared<KvWatches>(parts.kv, parts.clock, parts.timer)) {
   context_.watching = watches_.get();
   context_.version = std::move(options.version);
   context_.process = options.process;
   context_.process_figures = std::move(options.process_figures);
+  context_.idle_timeout = options.server.idle_timeout;
   context_.gate = options.gate;
   context_.begun = parts.clock.now();
   const auto wall = static_cast<uint64_t>(parts.clock.wall().micros());
@@ -26,6 +27,11 @@ Face::Face(const Parts& parts, Options options)
   context_.cursors.begin_at((mix64(wall ^ options.process) >> 12) + 1);
   server_.set_sessions(
       [this](Connection& connection) { return std::make_unique<Client>(context_, connection); });
+}
+
+void Face::drain(UniqueFunction<void()> done) {
+  server_.drain(context_.lifetime.guard(
+      [this, done = std::move(done)]() mutable { context_.subscribers.stop(std::move(done)); }));
 }
 
 Result<uint16_t> Face::listen(const ListenOptions& options) {

@@ -39,7 +39,7 @@ class Face {
   Face& operator=(const Face&) = delete;
 
   [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
-  void drain(UniqueFunction<void()> done) { server_.drain(std::move(done)); }
+  void drain(UniqueFunction<void()> done);
   [[nodiscard]] Server& server() { return server_; }
   [[nodiscard]] Context& context() { return context_; }
 
