@@ -1,12 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "base/caller.h"
 
+#include "base/limits.h"
+
 namespace quorate {
 namespace {
 
 bool covers(const Caller::Grant& grant, Caller::Place place) {
+  // The last keyspaces are Redis's databases 1 to 15, which are parts of the default keyspace.
+  constexpr uint8_t kKvService = 1;
+  constexpr uint64_t kDatabases = 15;
+  const bool is_database =
+      place.service == kKvService && limits::kKeyspacesMax - place.scope < kDatabases;
   return (grant.service == Caller::kEveryService || grant.service == place.service) &&
-         (grant.every_scope || grant.scope == place.scope);
+         (grant.every_scope || grant.scope == (is_database ? Caller::kDefaultScope : place.scope));
 }
 
 // Every name of the range begins with the prefix if the range ends before the prefix's own end,
@@ -50,6 +57,16 @@ bool Caller::may_range(uint8_t wanted, Place place, std::string_view begin,
     }
   }
   return (has & wanted) == wanted;
+}
+
+std::vector<const Caller::Grant*> Caller::grants_in(Place place) const {
+  std::vector<const Grant*> found;
+  for (const Grant& grant : grants_) {
+    if (covers(grant, place)) {
+      found.push_back(&grant);
+    }
+  }
+  return found;
 }
 
 bool Caller::administers() const {

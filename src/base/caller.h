@@ -52,6 +52,8 @@ class Caller {
   // The same for every name n with begin <= n < end; an empty end is the end of all names.
   [[nodiscard]] bool may_range(uint8_t wanted, Place place, std::string_view begin,
                                std::string_view end) const;
+  // The grants that apply to a place.
+  [[nodiscard]] std::vector<const Grant*> grants_in(Place place) const;
   // True if the caller may manage the cluster itself: members, users, and everything else that
   // belongs to no single service.
   [[nodiscard]] bool administers() const;

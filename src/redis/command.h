@@ -86,6 +86,13 @@ struct Command {
   void add_keys(Arguments arguments, KeyUses& uses) const;
 };
 
+// True if the command is refused while a node is short of memory.
+[[nodiscard]] constexpr bool may_grow(const Command& command) {
+  constexpr uint32_t kScript = kTried | kMayReplicate;
+  return (command.flags & kDenyOom) != 0 ||
+         (command.flags & (kScript | kReadOnly)) == kScript;
+}
+
 [[nodiscard]] std::span<const Command* const> commands();
 // Finds a command by its name in any case; null if there is none.
 [[nodiscard]] const Command* find_command(std::string_view name);

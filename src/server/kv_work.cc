@@ -21,6 +21,8 @@ bool is(std::string_view bytes) {
   return (static_cast<uint8_t>(bytes.front()) & service::verb_tag::kPositionMask) == kPosition;
 }
 
+uint64_t string_bytes(const kv::Item& item) { return item.is_collection() ? 0 : item.value_bytes; }
+
 class Copied {
  public:
   Copied(const kv::State& state, Stamp now) : state_(state), now_(now) {}
@@ -28,17 +30,10 @@ class Copied {
   void operator()(const kv::Append& command) { grow(command); }
   void operator()(const kv::SetRange& command) { grow(command); }
   void operator()(const kv::Touch& command) { copy(command); }
-  void operator()(const kv::Copy& command) { copy(command); }
   void operator()(const kv::Get& command) {  // in a transaction, whose answer has the value
     if (command.with_value) {
       copy(command);
     }
-  }
-  void operator()(const kv::HashRead& command) {  // likewise
-    if (command.verb != kv::HashRead::Verb::kCount) {
-      copy(command);
-    }
-    grown_ = {};
   }
   void operator()(const kv::Txn& command) {
     for (const auto* const ops : {&command.then, &command.otherwise}) {
@@ -59,7 +54,7 @@ class Copied {
   template <class Single>
   void copy(const Single& command) {
     const kv::Get query{.keyspace = command.keyspace, .key = command.key, .with_value = false};
-    bytes_ += state_.get_more(query, now_).value_bytes;
+    bytes_ += string_bytes(state_.get_more(query, now_));
     grown_ = {};
   }
   // Adjacent ones on one key are one change.
@@ -86,7 +81,7 @@ class Read {
     uint64_t bytes = 0;
     for (const std::string_view key : query.keys) {
       bytes +=
-          query.with_values ? state_.get_more({query.keyspace, key, false}, now_).value_bytes : 0;
+          query.with_values ? string_bytes(state_.get_more({query.keyspace, key, false}, now_)) : 0;
     }
     return bytes;
   }
@@ -95,7 +90,7 @@ class Read {
     const auto* const page = std::get_if<kv::Page>(&answer);
     uint64_t bytes = 0;
     for (size_t at = 0; page != nullptr && at < page->items.size() && bytes < most(query); ++at) {
-      bytes += page->items[at].value_bytes;
+      bytes += string_bytes(page->items[at]);
     }
     return bytes;
   }
@@ -144,7 +139,7 @@ class Read {
 bool may_copy(std::string_view command) {
   return !command.empty() &&
          (is<kv::Append>(command) || is<kv::SetRange>(command) || is<kv::Touch>(command) ||
-          is<kv::Copy>(command) || is<kv::Txn>(command) || is<kv::Fenced>(command));
+          is<kv::Txn>(command) || is<kv::Fenced>(command));
 }
 
 uint64_t copied_by(std::string_view command, const service::Hosted& machine, Stamp now) {

@@ -20,9 +20,28 @@ class TouchedKeys {
   template <class Single>
   requires requires(const Single& command) { command.key; }
   void operator()(const Single& command) { add(command.keyspace, command.key); }
-  void operator()(const kv::Copy& command) {
-    add(command.keyspace, command.key);
-    add(command.keyspace, command.target);
+  // The other databases are in no region, but a key may move from there to database 0.
+  void operator()(const kv::Run& run) {
+    std::vector<std::string_view> words;
+    std::string error;
+    redis::KeyUses uses;
+    for (const std::string_view commands : {run.commands, run.otherwise}) {
+      for (Reader reader(commands); redis::read_command(reader, words);) {
+        const redis::Command* const command = redis::find_command(words, error);
+        if (command != nullptr && (command->flags & redis::kWrite) != 0) {
+          out_.everything = out_.everything || (command->flags & redis::kAllKeys) != 0;
+          command->add_keys(words, uses);
+        }
+      }
+    }
+    for (const redis::KeyUse& use : uses) {
+      if ((use.rights & rights::kWrite) != 0 && redis::fault_of_key(use.key).empty()) {
+        add(run.keyspace, use.key);
+      }
+    }
+  }
+  void operator()(const kv::Release& command) {
+    out_.everything = out_.everything || command.gives_back;
   }
   void operator()(const kv::PutMany& command) {
     for (const kv::PutMany::Item& item : command.items) {
@@ -52,7 +71,8 @@ class TouchedKeys {
   void operator()(const kv::ExpireDue&) {}
   // These change no value.
   void operator()(const kv::Get&) {}
-  void operator()(const kv::HashRead&) {}
+  void operator()(const kv::Sweep&) {}
+  void operator()(const kv::Forget&) {}
   void operator()(const kv::RateLimit&) {}
   void operator()(const kv::SetKeyspace&) {}
   void operator()(const kv::SetCompression&) {}

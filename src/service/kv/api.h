@@ -32,6 +32,9 @@
 
 namespace quorate::service::kv {
 
+// With this session, the node itself repeats a command that it has forwarded, exactly once.
+inline constexpr SessionId kNodeSession{UINT64_MAX};
+
 struct WriteOptions {
   SessionId session = {};  // of the key's group; with `sequence`
   uint64_t sequence = 0;
@@ -81,8 +84,7 @@ class Api {
 
   // --- One key -------------------------------------------------------------------------------
 
-  // Runs a Put, Delete, Touch, Increment, Append, SetRange, AddDecimal or HashWrite; or a Copy,
-  // whose target must live in the same group.
+  // Runs a Put, Delete, Touch, Increment, Append or SetRange.
   template <class Single, class F>
   requires requires(const Single& command) {
     Command(command).index();
@@ -98,7 +100,7 @@ class Api {
     command.key;
   }
   void write_to(GroupId group, const Single& command, const WriteOptions& options, F&& done) {
-    if (Status status = permit(options.caller, command); !status.ok()) {
+    if (Status status = kv::permit(options.caller, command); !status.ok()) {
       done(status, typename Single::Answer{}, Origin{});
       return;
     }
@@ -106,7 +108,7 @@ class Api {
   }
   template <class F>
   void rate_limit(const RateLimit& command, const WriteOptions& options, F&& done) {
-    if (Status status = permit(options.caller, command); !status.ok()) {
+    if (Status status = kv::permit(options.caller, command); !status.ok()) {
       done(status, Rated{}, Origin{});
       return;
     }
@@ -116,7 +118,7 @@ class Api {
   // Returns not_found if the key does not exist.
   template <class F>
   void get(const Get& query, const ReadOptions& options, F&& done) {
-    if (Status status = permit(options.caller, query); !status.ok()) {
+    if (Status status = kv::permit(options.caller, query); !status.ok()) {
       done(status, Found{}, Origin{});
       return;
     }
@@ -134,20 +136,28 @@ class Api {
     if (!query.with_value) {
       found.item.value = {};
     }
+    if (query.with_value && found.item.is_collection()) {
+      done(wrong_kind(), Found{}, here.origin);
+      return;
+    }
     done(found.item.found() ? Status() : Status(Code::kNotFound, "no such key"), found,
          here.origin);
   }
 
-  template <class F>
-  void hash_read(const HashRead& query, const ReadOptions& options, F&& done) {
-    if (Status status = permit(options.caller, query); !status.ok()) {
-      done(status, Hashed{}, Origin{});
-      return;
-    }
-    std::string body;
-    encode(Query(query), body);
-    ask<HashRead>(group_of(query.keyspace, query.key), body, options, std::forward<F>(done));
-  }
+  // --- Commands of Redis ---------------------------------------------------------------------
+
+  // Checks the rights for the keys of one command, and refuses internal ones. Before: the arguments
+  // have its arity.
+  [[nodiscard]] static Status permit(const Caller* caller, KeyspaceId keyspace,
+                                     const redis::Command& command, redis::Arguments arguments);
+  // The rights and the partition for a Run in the group of this slot; it has views of the caller.
+  // Only a tried Run needs the grants.
+  [[nodiscard]] redis::Access access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
+                                        bool with_grants) const;
+  // These check no rights, except those for a fence.
+  void run(GroupId group, const Run& command, const WriteOptions& options, DoneOf<Run> done);
+  void look(GroupId group, const Run& query, const ReadOptions& options, DoneOf<Run> done);
+  void listen(GroupId group, const Listen& query, DoneOf<Listen> done);
 
   // --- Several keys --------------------------------------------------------------------------
 
@@ -195,7 +205,7 @@ class Api {
   // Sets the group of each partition of a keyspace. With an empty list, the keys are in all groups,
   // by slot. Must come before any other call that names the keyspace.
   void define(KeyspaceId keyspace, const std::vector<GroupId>& partitions);
-  // Sends a SetKeyspace, SetCompression or DropKeyspace to one group.
+  // Sends a SetKeyspace, SetCompression, DropKeyspace, Release or Forget to one group.
   void settle(GroupId group, const Command& command, const WriteOptions& options,
               DoneOf<SetKeyspace> done);
 
@@ -213,7 +223,7 @@ class Api {
  private:
   template <class V, class F>
   void propose(GroupId group, const V& command, const WriteOptions& options, F&& done) {
-    if (may_grow(command) && proposer_.is_short_of_memory(ServiceId::kKv) &&
+    if (proposer_.is_short_of_memory(ServiceId::kKv) && may_grow(command) &&
         !shrinks(group, command)) {
       return done(short_of_memory(), typename V::Answer{}, Origin{});
     }
@@ -226,7 +236,7 @@ class Api {
       }
     }
     uint8_t level = 0;
-    if constexpr (std::is_same_v<V, Put>) {
+    if constexpr (std::is_same_v<V, Put> || std::is_same_v<V, Run>) {
       level = encode(command, body);
     } else {
       level = encode(Command(command), body);

@@ -25,7 +25,6 @@ struct PutMany {
     std::string_view key = {};
     std::string_view value = {};
     Lifetime lifetime = {};
-    [[nodiscard]] Fault error() const { return fault_of(value); }
     static void fields(auto& self, auto& io) {
       io("key", self.key, kKeyName);
       io("value", self.value, kNewValue);
@@ -113,8 +112,7 @@ struct Compare {
 struct Txn {
   using Answer = TxnDone;
   static constexpr Verb kVerb = {"transact", "Do several operations at once."};
-  using Op = std::variant<Get, Put, Delete, Touch, Increment, Append, SetRange, Copy, AddDecimal,
-                          HashRead, HashWrite>;
+  using Op = std::variant<Get, Put, Delete, Touch, Increment, Append, SetRange>;
   KeyspaceId keyspace = {};  // of the compares
   std::vector<Compare> compares = {};
   std::vector<Op> then = {};

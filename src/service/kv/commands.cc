@@ -9,7 +9,6 @@
 #include "base/limits.h"
 #include "service/kv/json_field.h"
 #include "service/kv/ordered.h"
-#include "state/decimal.h"
 #include "verb/bytes.h"
 #include "verb/call.h"
 #include "verb/machine_verbs.h"
@@ -20,35 +19,17 @@ namespace {
 constexpr Fault invalid(std::string_view text) { return {Code::kInvalidArgument, text}; }
 constexpr Fault too_large(std::string_view text) { return {Code::kTooLarge, text}; }
 
-constexpr Fault kNotWhole = invalid("value is not an integer or out of range");
-constexpr Fault kNotDecimal = invalid("value is not a valid float");
-
-Fault fault_of(const std::vector<std::string_view>& words) {
-  size_t bytes = 0;
-  for (const std::string_view word : words) {
-    bytes += word.size();
-  }
-  return bytes <= limits::kKvHashBytesMax ? Fault() : too_large("a hash is over its limit");
-}
-
-// A condition of many puts stands at the first of them.
-Fault fault_of_together(const std::vector<Txn::Op>& ops) {
-  size_t left = 0;
-  for (size_t at = 0; at < ops.size(); ++at) {
-    const Put* const put = std::get_if<Put>(&ops[at]);
-    if (left > 0) {
-      if (put == nullptr || put->condition != Condition() || put->with_previous) {
-        return invalid("what is put together are puts without conditions of their own");
-      }
-      --left;
-    } else if (put != nullptr && put->condition.speaks_of_many()) {
-      if (put->condition.number == 0 || put->condition.number > ops.size() - at) {
-        return invalid("a condition counts more puts than there are");
-      }
-      left = put->condition.number - 1;
+// True if the bytes are commands of Redis, and `accepts` returns true for the words of each.
+template <class Accepts>
+bool all_commands(std::string_view commands, Accepts&& accepts) {
+  Reader reader(commands);
+  std::vector<std::string_view> words;
+  while (redis::read_command(reader, words)) {
+    if (!accepts(words)) {
+      return false;
     }
   }
-  return {};
+  return reader.done();
 }
 
 // A value in the order of an index; empty if it was not given.
@@ -76,6 +57,7 @@ uint8_t encode(const Command& command, std::string& out) {
   return write_verb<Command>(command, out);
 }
 uint8_t encode(const Put& put, std::string& out) { return write_verb<Command>(put, out); }
+uint8_t encode(const Run& run, std::string& out) { return write_verb<Command>(run, out); }
 void encode(const Query& query, std::string& out) { (void)write_verb<Query>(query, out); }
 void encode(const Get& get, std::string& out) { (void)write_verb<Query>(get, out); }
 
@@ -123,12 +105,6 @@ Answer decode_answer(std::string_view bytes) { return read_answer<Answer>(bytes)
 
 // ---- limits -------------------------------------------------------------------------------------
 
-Fault fault_of_image(std::string_view value) {
-  return value.size() <= limits::kKvHashBytesMax && is_hash_image(value)
-             ? Fault()
-             : invalid("the value begins as the image of a hash, and is none");
-}
-
 Fault Lifetime::fault_of_end() const {
   if (kind_ == Kind::kFor) {
     return micros_ > 0 && micros_ <= limits::kTtlMillisMax * 1'000
@@ -146,39 +122,20 @@ Fault SetRange::error() const {
              : too_large("a value must have at most 8 MiB");
 }
 
-Fault AddDecimal::error() const {
-  Decimal number;
-  return Decimal::parse(delta, number) ? Fault() : kNotDecimal;
+// Each command checks its own words when it runs.
+Fault Run::error() const {
+  return commands.size() + otherwise.size() + answer.size() <= limits::kRequestBytesMax
+             ? Fault()
+             : too_large("the commands are over the limit of a request");
 }
 
-Fault HashRead::error() const {
-  if (verb == Verb::kMatching) {
-    return words.size() == 1 && words[0].size() <= limits::kKvHashPatternBytesMax
-               ? Fault()
-               : too_large("a pattern of fields is over its limit");
-  }
-  if (count < -static_cast<int64_t>(limits::kBatchItemsMax)) {
-    return too_large("too many random fields");
-  }
-  return words.empty() == (verb != Verb::kFields) ? fault_of(words)
-                                                  : invalid("the names of the fields are missing");
-}
-
-Fault HashWrite::error() const {
-  const bool is_list = verb == Verb::kDelete;
-  const bool is_any_pairs = verb == Verb::kPut && words.size() % 2 == 0;
-  if (words.empty() || (!is_list && !is_any_pairs && words.size() != 2)) {
-    return invalid("each field of a hash needs a value");
-  }
-  int64_t whole = 0;
-  Decimal decimal;
-  if (verb == Verb::kAdd && !parse_whole(words[1], whole)) {
-    return kNotWhole;
-  }
-  if (verb == Verb::kAddDecimal && !Decimal::parse(words[1], decimal)) {
-    return kNotDecimal;
-  }
-  return fault_of(words);
+bool Run::may_grow() const {
+  const auto is_harmless = [](redis::Arguments words) {
+    std::string error;
+    const redis::Command* const command = redis::find_command(words, error);
+    return command == nullptr || !redis::may_grow(*command);
+  };
+  return !all_commands(commands, is_harmless) || !all_commands(otherwise, is_harmless);
 }
 
 Fault Txn::error() const {
@@ -190,9 +147,6 @@ Fault Txn::error() const {
     return too_large("a batch is over its limit");
   }
   for (const auto* ops : {&then, &otherwise}) {
-    if (const Fault fault = fault_of_together(*ops); fault.code != Code::kOk) {
-      return fault;
-    }
     const auto is_elsewhere = [this](const Op& op) {
       return std::visit([](const auto& verb) { return verb.keyspace; }, op) != keyspace;
     };

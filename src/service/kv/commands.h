@@ -22,6 +22,7 @@
 #include "verb/check.h"
 #include "verb/fence.h"
 #include "verb/permit.h"
+#include "service/kv/redis_verbs.h"
 
 namespace quorate::service::kv {
 
@@ -32,7 +33,7 @@ struct Fenced {
   // These are the first alternatives of Command, so that a command's own bytes may follow the
   // fence.
   using Op = std::variant<Put, Delete, Touch, Increment, Append, SetRange, PutMany, DeleteMany,
-                          TouchMany, DeleteRange, Txn>;
+                          TouchMany, DeleteRange, Txn, Run>;
   Fence fence = {};
   Op op = {};
   static void fields(auto& self, auto& io) {
@@ -44,8 +45,7 @@ struct Fenced {
 
 using Command =
     std::variant<Put, Delete, Touch, Increment, Append, SetRange, PutMany, DeleteMany, TouchMany,
-                 DeleteRange, Txn, RateLimit, ExpireDue, SetKeyspace, DropKeyspace, Tend, Copy,
-                 AddDecimal, SetCompression, CreateIndex, DropIndex, HashWrite, Fenced>;
+                 DeleteRange, Txn, Run, RateLimit, ExpireDue, SetKeyspace, DropKeyspace, Tend, SetCompression, CreateIndex, DropIndex, Fenced, Release, Sweep, Forget, Evict>;
 
 template <class Verb>
 inline constexpr bool kMayBeFenced = std::is_constructible_v<Fenced::Op, const Verb&>;
@@ -54,6 +54,7 @@ inline constexpr bool kMayBeFenced = std::is_constructible_v<Fenced::Op, const V
 uint8_t encode(const Command& command, std::string& out);
 // The same bytes for the hot path, without the variant.
 uint8_t encode(const Put& put, std::string& out);
+uint8_t encode(const Run& run, std::string& out);
 void encode(const Query& query, std::string& out);
 void encode(const Get& get, std::string& out);
 

@@ -57,14 +57,7 @@ struct Condition {
     kVersion = 3,   // else precondition_failed, as the next two
     kModified = 4,  // the revision of its last change
     kValue = 5,
-    kNoHash = 6,  // absent, or a value that is no hash; the next: and present
-    kPresentNoHash = 7,
-    // In a transaction the `number` puts that begin here are all done or none; with kAllAbsent if
-    // all their keys are absent. Elsewhere these are kNone and kAbsent.
-    kTogether = 8,
-    kAllAbsent = 9,
   };
-  [[nodiscard]] bool speaks_of_many() const { return kind >= Kind::kTogether; }
   Kind kind = Kind::kNone;
   uint64_t number = 0;
   std::string_view value = {};
@@ -88,7 +81,6 @@ template <>
 inline constexpr std::array<std::string_view, 4> kNamesOf<kv::Lifetime::Kind> = {"forever", "keep",
                                                                                  "for", "until"};
 template <>
-inline constexpr std::array<std::string_view, 10> kNamesOf<kv::Condition::Kind> = {
-    "none",  "absent",  "present",         "version",  "modified",
-    "value", "no_hash", "present_no_hash", "together", "all_absent"};
+inline constexpr std::array<std::string_view, 6> kNamesOf<kv::Condition::Kind> = {
+    "none", "absent", "present", "version", "modified", "value"};
 }  // namespace quorate::service

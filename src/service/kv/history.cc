@@ -17,10 +17,10 @@ constexpr uint8_t kValueIsPacked = 2;
 constexpr uint8_t kPreviousIsPacked = 4;
 constexpr uint8_t kEnds = 8;
 constexpr uint8_t kBegins = 16;
-constexpr unsigned kKindShift = 5;
+constexpr unsigned kTypeShift = 5;
 
-// All of an entry but its strings: a tag, numbers, and an end.
-constexpr size_t kFieldsBytesMax = 1 + 8 * 10 + sizeof(uint64_t);
+// All of an entry but its strings: a tag, its kind, numbers, and an end.
+constexpr size_t kFieldsBytesMax = 2 + 8 * 10 + sizeof(uint64_t);
 
 // Writes where there is room for whatever comes.
 class Pen {
@@ -82,7 +82,7 @@ char* History::Bytes::open_end(size_t room) {
 void History::write(const Entry& entry, bool begins, Stamp before, Bytes& out) {
   const Change& change = entry.change;
   const bool has_end = entry.expires != Stamp::never();
-  unsigned tag = static_cast<unsigned>(change.kind) << kKindShift;
+  unsigned tag = static_cast<unsigned>(change.type) << kTypeShift;
   tag |= change.had_previous ? kHadPrevious : 0u;
   tag |= entry.packed.value > 0 ? kValueIsPacked : 0u;
   tag |= entry.packed.previous > 0 ? kPreviousIsPacked : 0u;
@@ -91,6 +91,7 @@ void History::write(const Entry& entry, bool begins, Stamp before, Bytes& out) {
   Pen pen(out.open_end(kFieldsBytesMax + change.key.size() + change.value.size() +
                        change.previous.size()));
   pen.u8(static_cast<uint8_t>(tag));
+  pen.u8(static_cast<uint8_t>(change.kind));
   write_signed(pen, (entry.at - before).micros());
   pen.varint(entry.keyspace.value());
   pen.value(change.key, 0);
@@ -108,7 +109,8 @@ void History::write(const Entry& entry, bool begins, Stamp before, Bytes& out) {
 History::Entry History::read_one(Reader& reader, Stamp before) {
   Entry entry;
   const uint8_t tag = reader.u8();
-  entry.change.kind = static_cast<Change::Kind>(tag >> kKindShift);
+  entry.change.kind = static_cast<Change::Kind>(reader.u8());
+  entry.change.type = static_cast<redis::Type>(tag >> kTypeShift);
   entry.begins = (tag & kBegins) != 0;
   entry.change.had_previous = (tag & kHadPrevious) != 0;
   entry.at = before + Duration::micros(read_signed(reader));
@@ -123,6 +125,9 @@ History::Entry History::read_one(Reader& reader, Stamp before) {
   }
   if ((tag & kEnds) != 0) {
     entry.expires = reader.stamp();
+  }
+  if (redis::Head head; entry.change.type != redis::Type::kString && redis::parse_head(entry.change.value, head)) {
+    entry.change.count = head.count;
   }
   ASSERT(reader.ok());
   return entry;
@@ -164,6 +169,32 @@ void History::make_room() {
     blocks_.pop_front();
     begin_ = blocks_.empty() ? end_ : blocks_.front().before;
   }
+}
+
+History::Mark History::mark() const {
+  return {end_, last_, blocks_.empty() ? 0 : blocks_.back().bytes.view().size(),
+          blocks_.empty() ? 0 : blocks_.back().counted, begins_};
+}
+
+// The block that was the last one may have been dropped meanwhile.
+void History::return_to(const Mark& mark) {
+  while (!blocks_.empty() && end_ > mark.end) {
+    Block& block = blocks_.back();
+    const bool stays = block.before < mark.end;
+    bytes_ -= block.bytes.view().size() - (stays ? mark.bytes : 0);
+    counted_ -= block.counted - (stays ? mark.counted : 0);
+    if (stays) {
+      block.bytes.close_end(block.bytes.view().data() + mark.bytes);
+      block.counted = mark.counted;
+      break;
+    }
+    end_ = block.before;
+    blocks_.pop_back();
+  }
+  begin_ = blocks_.empty() ? mark.end : begin_;
+  end_ = mark.end;
+  last_ = mark.last;
+  begins_ = mark.begins;
 }
 
 void History::reset(Revision revision) {
@@ -212,6 +243,7 @@ void History::read(const Changes& query, ChangeList& list,
     Change& change = entry.change;
     if (entry.keyspace == query.keyspace && change.kind <= Change::Kind::kExpire &&
         change.key.starts_with(query.prefix)) {
+      change.value = change.type == redis::Type::kString ? change.value : std::string_view();
       open(entry, unpacked);
       unpack_into(entry.packed.previous, change.previous, unpacked);
       if (!room.take(change.key.size() + change.value.size() + change.previous.size())) {

@@ -88,6 +88,16 @@ class History {
   }
   // Before: revisions grow by one.
   void append(const Entry& entry);
+  // A position to which the history can return, if a command is undone.
+  struct Mark {
+    Revision end;
+    Stamp last;
+    size_t bytes;  // of the last block
+    size_t counted;
+    bool begins;
+  };
+  [[nodiscard]] Mark mark() const;
+  void return_to(const Mark& mark);
   // Drops everything; the next change has the revision after `revision`.
   void reset(Revision revision);
 

@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // The bytes of the records in the machine's table.
 //
-//   table key = (keyspace number * 4 + kind) varint, name        kind: 0 key, 1 bucket, 2 space,
-//                                                                3 index
+//   table key = (keyspace number * 8 + kind) varint, name        kind: 0 key, 1 bucket, 2 space,
+//                                                                3 index, 4 row, 5 chore
 //   key       = flags u8, modified varint, modified - created varint, version varint,
 //               [end stamp, if flag 1], [value bytes varint, if flag 2], value; packed if flag 2
-//               (service/kv/packed.h)
+//               (service/kv/packed.h). The flags from 4 on are its type; the value of a collection
+//               is its head
+//   row       = see redis/store.h; like chores, the rows of all keyspaces are in keyspace 0
+//   chore     = see service/kv/redis_part.h
 //   bucket    = end stamp, filled at stamp, micro-tokens varint, remainder varint
 //   space     = fate u8 (0 lives, 1 is being removed, 2 removed; 4 more if the last two are there),
 //               revision varint, greatest keys varint, greatest bytes varint, [revision of the
@@ -32,8 +35,9 @@
 
 namespace quorate::service::kv {
 
-enum class RecordKind : uint8_t { kKey = 0, kBucket = 1, kSpace = 2, kIndex = 3 };
-inline constexpr unsigned kKindBits = 2;
+enum class RecordKind : uint8_t { kKey = 0, kBucket = 1, kSpace = 2, kIndex = 3, kRow = 4, kChore = 5 };
+inline constexpr unsigned kKindBits = 3;
+static_assert(static_cast<char>(RecordKind::kRow) == redis::kRowMark);
 
 // A table key, built in place, because the hot path must not allocate one.
 class TableKey {
@@ -83,8 +87,10 @@ struct TableKeyParts {
   parts.kind = static_cast<RecordKind>(kind);
   parts.name = reader.rest();
   const size_t name_bytes_max =
+      parts.kind == RecordKind::kRow ? kTablePlace.max - 1 :
       limits::kKeyBytesMax + (parts.kind == RecordKind::kIndex ? kEntryOverheadBytesMax : 0);
-  return reader.ok() && prefix >> kKindBits <= limits::kKeyspacesMax && !parts.name.empty() &&
+  const bool is_known = parts.kind < RecordKind::kRow || prefix <= static_cast<uint64_t>(RecordKind::kChore);
+  return reader.ok() && is_known && prefix >> kKindBits <= limits::kKeyspacesMax && !parts.name.empty() &&
          parts.name.size() <= name_bytes_max;
 }
 
@@ -118,10 +124,15 @@ class KeyHeader {
     append(value_bytes);
   }
 
+  void set_type(redis::Type type) {
+    bytes_[0] = static_cast<char>(bytes_[0] | static_cast<int>(type) << kTypeShift);
+  }
+
   [[nodiscard]] std::string_view view() const { return {bytes_, size_}; }
 
   static constexpr char kHasEnd = 1;
   static constexpr char kIsPacked = 2;
+  static constexpr int kTypeShift = 2;
 
  private:
   void append(uint64_t value) {
@@ -138,9 +149,13 @@ class KeyHeader {
 
 // The decoded record of a key.
 struct KeyRecord {
-  Item item = {};                // without key; without value if that is packed
+  Item item = {};                // without key; without value if that is packed, or a head
   std::string_view stored = {};  // the value as it lies in the record
   bool is_packed = false;
+  // The bytes that compression has saved.
+  [[nodiscard]] int64_t saved() const {
+    return is_packed ? static_cast<int64_t>(item.value_bytes - stored.size()) : 0;
+  }
 };
 
 [[nodiscard]] inline bool parse_key_record(std::string_view bytes, KeyRecord& record) {
@@ -161,9 +176,19 @@ struct KeyRecord {
   record.stored = reader.rest();
   item.value = record.is_packed ? std::string_view() : record.stored;
   item.value_bytes = record.is_packed ? value_bytes : record.stored.size();
-  return reader.ok() && flags <= (kHasEnd | kIsPacked) && age <= item.modified.value() &&
-         item.found() && item.value_bytes <= limits::kValueBytesMax &&
-         (!record.is_packed || record.stored.size() < value_bytes);
+  item.type = static_cast<redis::Type>(flags >> KeyHeader::kTypeShift);
+  item.count = 0;
+  const bool is_valid = reader.ok() && age <= item.modified.value() && item.found() &&
+                        item.value_bytes <= limits::kValueBytesMax;
+  if (!item.is_collection()) {
+    return is_valid && (!record.is_packed || record.stored.size() < value_bytes);
+  }
+  redis::Head head;
+  const bool is_head = redis::parse_head(record.stored, head) && head.bytes <= limits::kKvBytesMax * 2;
+  item.value = {};
+  item.count = head.count;
+  item.value_bytes += head.bytes;
+  return is_valid && is_head && !record.is_packed && item.type <= redis::Type::kStream;
 }
 
 // Before: `bytes` consist of a KeyHeader and a value.

@@ -10,7 +10,7 @@
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
-#include "service/kv/hash_value.h"
+#include "service/kv/redis_part.h"
 #include "service/kv/packed.h"
 #include "state/decimal.h"
 
@@ -19,10 +19,8 @@ namespace {
 
 Status check_condition(const Condition& condition, const Item& item) {
   switch (condition.kind) {
-    case Condition::Kind::kNone:
-    case Condition::Kind::kTogether: break;
+    case Condition::Kind::kNone: break;
     case Condition::Kind::kAbsent:
-    case Condition::Kind::kAllAbsent:
       return item.found() ? Status(Code::kAlreadyExists, "the key exists") : Status();
     case Condition::Kind::kPresent:
       return item.found() ? Status() : Status(Code::kNotFound, "no such key");
@@ -35,23 +33,16 @@ Status check_condition(const Condition& condition, const Item& item) {
                  ? Status()
                  : Status(Code::kPreconditionFailed, "the key was changed at another revision");
     case Condition::Kind::kValue:
-      return item.found() && item.value == condition.value
+      return item.found() && !item.is_collection() && item.value == condition.value
                  ? Status()
                  : Status(Code::kPreconditionFailed, "the key has another value");
-    case Condition::Kind::kPresentNoHash:
-      if (!item.found()) {
-        return Status(Code::kNotFound, "no such key");
-      }
-      [[fallthrough]];
-    case Condition::Kind::kNoHash: return is_hash(item.value) ? wrong_kind() : Status();
   }
   return {};
 }
 
 bool touch_applies(Touch::When when, Stamp before, Stamp after) {
   switch (when) {
-    case Touch::When::kAlways:
-    case Touch::When::kIfNoHash: return true;
+    case Touch::When::kAlways: return true;
     case Touch::When::kIfForever: return before == Stamp::never();
     case Touch::When::kIfEnding: return before != Stamp::never();
     case Touch::When::kIfLater: return after > before;
@@ -66,7 +57,10 @@ bool touch_applies(Touch::When when, Stamp before, Stamp after) {
 State::State(const Options& options)
     : table_(options.hash_seed),
       history_(options.history_bytes_max),
+      redis_(std::make_unique<RedisPart>(*this, options.make_interpreter)),
       tend_items_(options.tend_items) {}
+
+State::~State() = default;
 
 // Reads of the group wait until an entry is applied completely, so its commands share a limit of
 // work. A command that is refused here may be repeated at once.
@@ -161,42 +155,48 @@ bool State::packs(KeyspaceId keyspace, std::string_view value) {
   const auto space = spaces_.find(keyspace);
   const uint64_t above = space == spaces_.end() ? limits::kKvCompressAboveDefault
                                                 : space->second.record.compress_above;
-  // A hash changes field by field, and would be compressed again each time.
-  if (above == 0 || value.size() < above || value.size() > limits::kKvCompressBytesMax ||
-      is_hash(value)) {
+  if (above == 0 || value.size() < above || value.size() > limits::kKvCompressBytesMax) {
     return false;
   }
   work_ += kPackingWork * value.size();
   return pack(value, packed_);
 }
 
-int64_t State::saved_by(const Spot& spot) {
-  return spot.is_packed ? static_cast<int64_t>(spot.item.value_bytes - spot.stored.size()) : 0;
+void State::record(const History::Entry& entry) {
+  if (!redis_->is_trying()) {
+    history_.append(entry);
+  }
 }
 
 // Before: `value` does not point into the table. The spot has the previous state of the key.
-Written State::write(Spot& spot, std::string_view value, Stamp expires) {
+Written State::write(Spot& spot, std::string_view value, Stamp expires, redis::Type type) {
   const Item& before = spot.item;
+  const bool is_string = type == redis::Type::kString;
+  redis::Head head;
+  const bool is_valid = is_string || redis::parse_head(value, head);
+  ASSERT(is_valid);
+  const redis::Head old_head = RedisPart::head_of(spot);
+  news_ += !is_string && (type == redis::Type::kStream || type != before.type) ? 1 : 0;
   ++revision_;
   work_ += value.size() + spot.stored.size() / kRemovedPerWork;
   const uint64_t version = before.version + 1;
-  const bool is_packed = packs(spot.keyspace, value);
+  const bool is_packed = is_string && packs(spot.keyspace, value);
   const std::string_view stored = is_packed ? packed_ : value;
-  history_.append(
+  record(
       {.keyspace = spot.keyspace,
        .change = {.kind = Change::Kind::kPut,
                   .revision = revision_,
                   .key = spot.name,
                   .value = stored,
                   .version = version,
-                  .previous = spot.stored,
-                  .had_previous = before.found()},
+                  .previous = before.is_collection() ? std::string_view() : spot.stored,
+                  .had_previous = before.found() && !before.is_collection(), .type = type},
        .packed = {is_packed ? value.size() : 0, spot.is_packed ? before.value_bytes : 0},
        .at = at_,
        .expires = expires});
   set_due(spot.key.view(), before.expires, expires);
-  const auto grown = static_cast<int64_t>(value.size()) - static_cast<int64_t>(before.value_bytes);
-  const auto saved = static_cast<int64_t>(value.size() - stored.size()) - saved_by(spot);
+  const auto grown = static_cast<int64_t>(value.size() + head.bytes - before.value_bytes);
+  const auto saved = static_cast<int64_t>(value.size() - stored.size()) - spot.saved();
   const int64_t ending = has_end(expires) - has_end(before.expires);
   if (before.found()) {
     count(spot.keyspace, {0, grown, saved, ending});
@@ -207,31 +207,45 @@ Written State::write(Spot& spot, std::string_view value, Stamp expires) {
   if (is_packed) {
     header.set_packed(value.size());
   }
-  plan_entries(spot, value);
+  header.set_type(type);
+  plan_entries(spot, is_string ? value : std::string_view());
   table_.put(spot.place, {header.view(), stored});
   keep_entries();
+  if (old_head.id != head.id) {
+    redis_->drop_rows(old_head);
+  }
+  redis_->note_use(spot.key.view(), at_);
   return {.revision = revision_, .version = version, .value_bytes = value.size(), .previous = {}};
 }
 
 // After: the spot is empty.
-void State::remove(Spot& spot, Change::Kind kind) {
+void State::remove(Spot& spot, Change::Kind kind, bool keeps_rows) {
   ASSERT(spot.place.found());
+  const redis::Head head = RedisPart::head_of(spot);
+  const bool was_string = !spot.item.is_collection();
+  news_ += spot.item.type == redis::Type::kStream ? 1 : 0;
   ++revision_;
   work_ += spot.stored.size() / kRemovedPerWork;
-  history_.append({.keyspace = spot.keyspace,
+  record({.keyspace = spot.keyspace,
                    .change = {.kind = kind,
                               .revision = revision_,
                               .key = spot.name,
-                              .previous = spot.stored,
-                              .had_previous = true},
+                              .previous = was_string ? spot.stored : std::string_view(),
+                              .had_previous = was_string},
                    .packed = {0, spot.is_packed ? spot.item.value_bytes : 0},
                    .at = at_});
   set_due(spot.key.view(), spot.item.expires, Stamp::never());
   count(spot.keyspace, {-1, -static_cast<int64_t>(spot.name.size() + spot.item.value_bytes),
-                        -saved_by(spot), -has_end(spot.item.expires)});
+                        -spot.saved(), -has_end(spot.item.expires)});
   plan_entries(spot, std::nullopt);
   table_.erase(spot.place);
   keep_entries();
+  if (!keeps_rows || MUTANT(rows_are_swept_early)) {
+    redis_->drop_rows(head);
+  }
+  if (kind == Change::Kind::kExpire) {
+    redis_->notify(redis::Event::kExpired, "expired", spot);
+  }
   spot.item = {};
   spot.stored = {};
   spot.is_packed = false;
@@ -259,6 +273,7 @@ bool State::touch(Spot& spot, Stamp expires, Touch::When when) {
   if (spot.is_packed) {
     header.set_packed(item.value_bytes);
   }
+  header.set_type(item.type);
   table_.put(spot.place, {header.view(), scratch_});
   note(spot.keyspace, {.kind = Change::Kind::kTouch, .key = spot.name, .version = item.version},
        expires);
@@ -267,7 +282,7 @@ bool State::touch(Spot& spot, Stamp expires, Touch::When when) {
 
 void State::note(KeyspaceId keyspace, Change change, Stamp expires) {
   change.revision = ++revision_;
-  history_.append({.keyspace = keyspace, .change = change, .at = at_, .expires = expires});
+  record({.keyspace = keyspace, .change = change, .at = at_, .expires = expires});
 }
 
 void State::set_due(std::string_view table_key, Stamp before, Stamp after) {
@@ -308,7 +323,10 @@ Answer State::run(const Put& command, const Moment& moment) {
 Status State::put(const Put& command, const Moment& moment, Written& written) {
   Spot spot(command.keyspace, command.key);
   find(spot, moment.at);
-  if (command.with_previous || command.condition.kind >= Condition::Kind::kValue) {
+  if (command.with_previous && spot.item.is_collection()) {
+    return wrong_kind();
+  }
+  if (command.with_previous || command.condition.kind == Condition::Kind::kValue) {
     open(spot);
   }
   RETURN_IF_ERROR(check_condition(command.condition, spot.item));
@@ -319,13 +337,17 @@ Status State::put(const Put& command, const Moment& moment, Written& written) {
   }
   written = write(spot, command.value, command.lifetime.end(moment.at, spot.item.expires));
   written.previous = previous;
+  redis_->notify_put(spot, command.lifetime.kind() >= Lifetime::Kind::kFor);
   return Status::success();
 }
 
 Answer State::run(const Delete& command, const Moment& moment) {
   Spot spot(command.keyspace, command.key);
   find(spot, moment.at);
-  if (command.with_previous || command.condition.kind >= Condition::Kind::kValue) {
+  if (command.with_previous && spot.item.is_collection()) {
+    return wrong_kind();
+  }
+  if (command.with_previous || command.condition.kind == Condition::Kind::kValue) {
     open(spot);
   }
   RETURN_IF_ERROR(check_condition(command.condition, spot.item));
@@ -335,6 +357,7 @@ Answer State::run(const Delete& command, const Moment& moment) {
       RETURN_IF_ERROR(keep_item(spot.item, removed.previous));
     }
     remove(spot, Change::Kind::kDelete);
+    redis_->notify(redis::Event::kGeneric, "del", spot);
     removed.count = 1;
   }
   removed.revision = revision_;
@@ -347,10 +370,6 @@ Answer State::run(const Touch& command, const Moment& moment) {
   if (!spot.item.found()) {
     return Status(Code::kNotFound, "no such key");
   }
-  if (command.when == Touch::When::kIfNoHash) {
-    open(spot);
-    RETURN_IF_ERROR(is_hash(spot.item.value) ? wrong_kind() : Status());
-  }
   const Stamp expires = command.lifetime.end(moment.at, spot.item.expires);
   const bool is_new = touch(spot, expires, command.when);
   return Touched{.count = is_new ? 1u : 0u, .expires = is_new ? expires : spot.item.expires};
@@ -358,7 +377,7 @@ Answer State::run(const Touch& command, const Moment& moment) {
 
 Answer State::run(const Increment& command, const Moment& moment) {
   Spot spot(command.keyspace, command.key);
-  RETURN_IF_ERROR(look_no_hash(spot, moment.at));
+  RETURN_IF_ERROR(look_for_string(spot, moment.at));
   int64_t value = 0;
   if (spot.item.found() && !parse_whole(spot.item.value, value)) {
     return Status(Code::kPreconditionFailed, "value is not an integer or out of range");
@@ -375,75 +394,23 @@ Answer State::run(const Increment& command, const Moment& moment) {
   return Counted{.value = value, .revision = written.revision, .version = written.version};
 }
 
-Answer State::run(const AddDecimal& command, const Moment& moment) {
-  Spot spot(command.keyspace, command.key);
-  RETURN_IF_ERROR(look_no_hash(spot, moment.at));
-  Decimal value;
-  Decimal delta;
-  const bool is_number = Decimal::parse(command.delta, delta);
-  ASSERT(is_number, "check() has read it");
-  if (spot.item.found() && !Decimal::parse(spot.item.value, value)) {
-    return Status(Code::kPreconditionFailed, "value is not a valid float");
-  }
-  if (!value.add(delta)) {
-    return Status(Code::kPreconditionFailed, "increment would produce NaN or Infinity");
-  }
-  const std::string_view text = kept_.emplace_back(value.text());
-  RETURN_IF_ERROR(check_write(spot, text, moment.at));
-  const Item before = spot.item;
-  const Written written = write(spot, text, before.expires);
-  return Found{{.key = {},
-                .value = text,
-                .version = written.version,
-                .created = before.found() ? before.created : written.revision,
-                .modified = written.revision,
-                .expires = before.expires,
-                .value_bytes = text.size()}};
+Status State::look_for_string(Spot& spot, Stamp at) {
+  look(spot, at);
+  return spot.item.is_collection() ? wrong_kind() : Status::success();
 }
 
-Answer State::run(const Copy& command, const Moment& moment) {
-  // The order matters: removing an expired target may move the record with the source's value.
-  Spot target(command.keyspace, command.target);
-  find(target, moment.at);
-  Spot source(command.keyspace, command.key);
-  look(source, moment.at);
-  if (!source.item.found()) {
-    return Status(Code::kNotFound, "no such key");
-  }
-  if (target.item.found() && command.if_absent) {
-    return Status(Code::kAlreadyExists, "the target exists");
-  }
-  if (command.key == command.target) {
-    return Written{.revision = revision_,
-                   .version = source.item.version,
-                   .value_bytes = source.item.value_bytes,
-                   .previous = {}};
-  }
-  scratch_.assign(source.item.value);  // the table moves what lies in it
-  if (command.moves) {
-    // The value moves, so only the name can need more room.
-    const bool is_new = !target.item.found();
-    const auto grown =
-        static_cast<int64_t>(command.target.size()) - static_cast<int64_t>(command.key.size());
-    RETURN_IF_ERROR(check_room(command.keyspace, 0, is_new ? grown : 0));
-    RETURN_IF_ERROR(check_unique(target, scratch_, moment.at, command.key));
-  } else {
-    RETURN_IF_ERROR(check_write(target, scratch_, moment.at));
-  }
-  const Written written = write(target, scratch_, source.item.expires);
-  if (command.moves) {
-    Spot moved(command.keyspace, command.key);
-    find(moved, moment.at);
-    remove(moved, Change::Kind::kDelete);
-  }
-  return written;
+Answer State::write_grown(Spot& spot, Stamp at) {
+  RETURN_IF_ERROR(check_write(spot, scratch_, at));
+  return write(spot, scratch_, spot.item.expires);
 }
 
 // Before: check_many() has accepted the item.
 Written State::write(KeyspaceId keyspace, const PutMany::Item& item, Stamp at) {
   Spot spot(keyspace, item.key);
   find(spot, at);
-  return write(spot, item.value, item.lifetime.end(at, spot.item.expires));
+  const Written written = write(spot, item.value, item.lifetime.end(at, spot.item.expires));
+  redis_->notify_put(spot, item.lifetime.kind() >= Lifetime::Kind::kFor);
+  return written;
 }
 
 Answer State::run(const PutMany& command, const Moment& moment) {
@@ -473,6 +440,7 @@ Answer State::run(const DeleteMany& command, const Moment& moment) {
     find(spot, moment.at);
     if (spot.item.found()) {
       remove(spot, Change::Kind::kDelete);
+      redis_->notify(redis::Event::kGeneric, "del", spot);
       ++removed.count;
     }
   }

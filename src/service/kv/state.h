@@ -3,8 +3,9 @@
 //
 // All keys and buckets are in one Table (record.h), so that snapshot and digest cover all of them;
 // records that expire are also in a Due. Besides the table there is one number, the revision. It
-// grows by one with each change of a key's value or expiry, of a keyspace's settings and of its
-// indexes, and each change has its own.
+// grows by one with each change of a key's value or expiry, of a row, of a keyspace's settings and
+// of its indexes, and with each message. The commands of Redis run in a part of their own
+// (redis_part.h).
 //
 //   1. An expired key counts as missing: reads skip it, and a write removes it first (with a change
 //      of its own), so that nothing depends on when the leader's expiry command comes.
@@ -12,7 +13,8 @@
 //   3. A refusal changes nothing, except that it may remove an expired key and update a fence.
 //   4. No answer is larger than a request may be.
 //   5. A ready index has an entry for each key that has a value for it, and no other entries.
-//   6. No write makes a keyspace larger than its quota, and none changes a dropped one.
+//   6. No write makes a keyspace larger than its quota, unless it evicts keys, and none changes a
+//      dropped one.
 //   7. No command costs more work than limits::kKvWorkBytesMax, and those of one entry of the log
 //      little more than kKvEntryWorkBytesMax together: further ones are refused and change nothing.
 #pragma once
@@ -32,7 +34,6 @@
 #include "base/status.h"
 #include "service/kv/answers.h"
 #include "service/kv/commands.h"
-#include "service/kv/hash_value.h"
 #include "service/kv/history.h"
 #include "service/kv/record.h"
 #include "state/due.h"
@@ -50,9 +51,12 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     size_t history_bytes_max = limits::kKvHistoryBytesMax;
     // The size of one step that builds, clears or drops, when the leader requests it.
     uint64_t tend_items = limits::kExpireItemsMax;
+    // Called at the first script that this replica tries. Without it, scripts are refused.
+    std::unique_ptr<redis::Interpreter> (*make_interpreter)() = nullptr;
   };
   State() : State(Options{}) {}
   explicit State(const Options& options);
+  ~State() override;
 
   // Before: the command passed check(). The answer's views are good until the next apply().
   [[nodiscard]] Answer apply(const Command& command, const Moment& moment);
@@ -61,6 +65,10 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] bool apply_quickly(std::string_view bytes, const Moment& moment,
                                    std::string* answer);
   // See Hosted.
+  [[nodiscard]] static Effort effort_of(std::string_view command);
+  void begin_trial();
+  void try_out(std::string_view command, const Moment& moment, Tried& tried);
+  void end_trial(Breath* breath);
   void prefetch_self(int step) const;
   // For commands on one key.
   [[nodiscard]] uint64_t prefetch(std::string_view bytes) const;
@@ -73,9 +81,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // For a query that reads several keys: values that were decompressed before stay valid until the
   // next get() or query(). Leaves out the value if the query does not ask for it.
   [[nodiscard]] Item get_more(const Get& query, Stamp now) const;
-  // If the key holds a string, the answer is the refusal kWrongKind. The views are valid until the
-  // next change, because a hash is never compressed.
-  [[nodiscard]] OpAnswer read_hash(const HashRead& query, Stamp now) const;
+  // Runs one command of Redis as a read, in the keyspace and with the rights of `run`.
+  [[nodiscard]] redis::Outcome read(const Run& run, redis::Arguments words, Stamp now,
+                                    redis::Reply& reply) const;
 
   [[nodiscard]] Revision revision() const { return revision_; }
   [[nodiscard]] const History& history() const { return history_; }
@@ -88,12 +96,14 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] bool is_removed(KeyspaceId keyspace) const;
 
   // At most the year 2262, or never, so that the time from now until then fits into a Duration.
-  [[nodiscard]] Stamp next_due() const {
-    constexpr Stamp kLatest = Stamp::from_micros(INT64_MAX / 1'000);
-    const Stamp next = tending_.empty() ? due_.next() : Stamp();
-    return next == Stamp::never() ? next : std::min(next, kLatest);
-  }
+  [[nodiscard]] Stamp next_due() const;
+  [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard) const;
   [[nodiscard]] std::string due_command(Stamp now) const;
+  // The subjects of heartbeats are listeners.
+  void subjects(const Query& query, std::vector<std::string>& out) const;
+  [[nodiscard]] bool has_subject(std::string_view subject) const;
+  // Grows with each message, and each change that a blocked client may wait for.
+  [[nodiscard]] uint64_t news() const { return news_; }
 
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
   void restore_begin() override;
@@ -103,7 +113,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Status restore_end();
   [[nodiscard]] uint64_t digest() const;
   void check_invariants() const;
-  [[nodiscard]] uint64_t work() const { return table_.work(); }
+  [[nodiscard]] uint64_t work() const { return table_.work() - paused_work_; }
   [[nodiscard]] size_t memory_bytes() const;
 
  private:
@@ -147,15 +157,16 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     std::string entry;
     bool adds;
   };
-  // A search for other keys with a value: entries with this prefix, except those of two keys.
+  // A search for other keys with a value: entries with this prefix, except that of one key.
   struct Taken {
     KeyspaceId keyspace;
     std::string prefix;
     std::string_view key;
-    std::string_view besides;
   };
 
   class Plan;
+  class RedisPart;
+  class RedisStore;
   // The cost of a byte relative to one that is copied: if it is compressed; if a command of many
   // writes stores it in a value that is too large for that (table and history allocate new memory);
   // if an index parses it for its field. kRemovedPerWork is the number of removed bytes that cost
@@ -177,10 +188,6 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Answer run_growing(const Op& command, const Moment& moment);
   Answer run(const Append& command, const Moment& moment) { return run_growing(command, moment); }
   Answer run(const SetRange& command, const Moment& moment) { return run_growing(command, moment); }
-  Answer run(const Copy& command, const Moment& moment);
-  Answer run(const AddDecimal& command, const Moment& moment);
-  Answer run(const HashWrite& command, const Moment& moment);
-  Answer run(const HashRead& query, const Moment& moment);
   Answer run(const PutMany& command, const Moment& moment);
   Answer run(const DeleteMany& command, const Moment& moment);
   Answer run(const TouchMany& command, const Moment& moment);
@@ -196,6 +203,11 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Answer run(const DropIndex& command, const Moment& moment);
   Answer run(const Fenced& command, const Moment& moment);
   Answer run(const Get& query, const Moment& moment);
+  Answer run(const Run& command, const Moment& moment);
+  Answer run(const Release& command, const Moment& moment);
+  Answer run(const Sweep& command, const Moment& moment);
+  Answer run(const Forget& command, const Moment& moment);
+  Answer run(const Evict& command, const Moment& moment);
 
   Answer answer(const Get& query, Stamp now) const;
   Answer answer(const GetMany& query, Stamp now) const;
@@ -205,23 +217,28 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Answer answer(const Dump& query, Stamp now) const;
   Answer answer(const Find& query, Stamp now) const;
   Answer answer(const Indexes& query, Stamp now) const;
-  Answer answer(const HashRead& query, Stamp now) const;
+  Answer answer(const Run& query, Stamp now) const;
+  Answer answer(const Listen& query, Stamp now) const;
   Answer answer(const Trail& query, Stamp now) const;
   [[nodiscard]] bool dump_changes(Stamp now, uint64_t bytes_max, Dumped& dumped) const;
 
   // look() includes the value; find() is for callers that do not need it, or not always.
   void look(Spot& spot, Stamp at);
   void find(Spot& spot, Stamp at);
-  [[nodiscard]] Status look_no_hash(Spot& spot, Stamp at);
+  [[nodiscard]] Status look_for_string(Spot& spot, Stamp at);
   void read(Spot& spot);
   void open(Spot& spot);
   [[nodiscard]] static Item opened(const KeyRecord& record, std::string& unpacked);
   [[nodiscard]] KeyRecord find_key(KeyspaceId keyspace, std::string_view key, Stamp now) const;
   // Converts a record for an answer.
   [[nodiscard]] Item shown(const KeyRecord& record, bool with_value) const;
-  // Checks that a keyspace may be written to, and may grow by so many keys and bytes.
-  [[nodiscard]] Status check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes) const;
+  [[nodiscard]] Item dumped_item(const KeyRecord& record) const;
+  // Checks that a keyspace may be written to, and may grow by so many keys and bytes, or may
+  // have grown by them.
+  [[nodiscard]] Status check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, bool has_grown = false) const;
   [[nodiscard]] Status check_room(const Spot& spot, size_t value_bytes) const;
+  // The keys and bytes that count against the quota of a keyspace.
+  [[nodiscard]] Amount against_quota(KeyspaceId keyspace) const;
   // Checks the quota and every unique index.
   [[nodiscard]] Status check_write(const Spot& spot, std::string_view value, Stamp at) const;
   [[nodiscard]] Status check_many(const PutMany& command, Stamp at);
@@ -229,21 +246,15 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void find_quotas();
   void put_space(KeyspaceId keyspace, const SpaceRecord& record);
   [[nodiscard]] bool tend_dropped(KeyspaceId keyspace, uint64_t& left);
-  [[nodiscard]] bool holds(const Compare& compare, KeyspaceId keyspace, Stamp at);
-  void run_together(std::span<const Txn::Op> puts, const Moment& moment,
-                    std::vector<OpAnswer>& answers);
+  [[nodiscard]] bool holds(const Compare& compare, KeyspaceId keyspace, Stamp at) const;
   void run_as_one_change(std::span<const Txn::Op> ops, const Moment& moment,
                          std::vector<OpAnswer>& answers);
-  Written write(Spot& spot, std::string_view value, Stamp expires);
+  Written write(Spot& spot, std::string_view value, Stamp expires,
+                redis::Type type = redis::Type::kString);
   Written write(KeyspaceId keyspace, const PutMany::Item& item, Stamp at);
   Answer write_grown(Spot& spot, Stamp at);  // what stands in scratch_
-  // Hashes: state_hash.cc.
-  Answer put_fields(Spot& spot, const std::vector<HashField>& fields, Stamp at);
-  Answer erase_fields(Spot& spot, const std::vector<std::string_view>& names, Stamp at);
-  Answer add_whole(Spot& spot, const HashWrite& command, Stamp at);
-  Answer add_decimal(Spot& spot, const HashWrite& command, Stamp at);
   [[nodiscard]] bool packs(KeyspaceId keyspace, std::string_view value);
-  void remove(Spot& spot, Change::Kind kind);
+  void remove(Spot& spot, Change::Kind kind, bool keeps_rows = false);
   [[nodiscard]] bool touch(Spot& spot, Stamp expires, Touch::When when);
   [[nodiscard]] Status pass_fence(KeyspaceId keyspace, const Fence& fence, Stamp at);
   // Indexes: state_index.cc.
@@ -254,8 +265,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void keep_entries();
   void add_entry(Index& index, const std::string& entry);
   [[nodiscard]] bool is_taken(const Taken& wanted, Stamp at) const;
-  [[nodiscard]] Status check_unique(const Spot& spot, std::string_view value, Stamp at,
-                                    std::string_view besides = {}) const;
+  [[nodiscard]] Status check_unique(const Spot& spot, std::string_view value, Stamp at) const;
   [[nodiscard]] Status check_unique(const PutMany& command, Stamp at) const;
   [[nodiscard]] static uint16_t free_number(const Space& space);
   void put_index(KeyspaceId keyspace, const Index& index);
@@ -264,7 +274,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] bool clear(KeyspaceId keyspace, Index& index, uint64_t& left);
   [[nodiscard]] static bool has_work(const Space& space);
   [[nodiscard]] static Status check_ready(const Index* index);
-  [[nodiscard]] bool on_restored_index(const TableKeyParts& parts, std::string_view record);
+  [[nodiscard]] bool derive_index(const TableKeyParts& parts, std::string_view record, int64_t sign);
   void check_indexes(KeyspaceId keyspace, const Space& space) const;
   void find_indexes();
   void forget_if_empty(KeyspaceId keyspace);
@@ -278,7 +288,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Status take_room(size_t bytes);
   [[nodiscard]] Status keep_item(Item item, Item& kept);
   void count(KeyspaceId keyspace, const Amount& grown);
-  static int64_t saved_by(const Spot& spot);
+  void record(const History::Entry& entry);
+  // Adds what follows from a record to the derived data, or with a sign of -1 takes it away.
+  [[nodiscard]] bool derive(std::string_view key, std::string_view record, int64_t sign);
   static int64_t has_end(Stamp expires) { return expires == Stamp::never() ? 0 : 1; }
   bool on_header(std::string_view header) override;
   bool on_restored(std::string_view key, std::string_view record) override;
@@ -290,6 +302,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   quorate::Index entry_;  // that the command at hand came with
   uint64_t work_ = 0;     // of the commands of that entry so far, in bytes
   History history_;
+  std::unique_ptr<RedisPart> redis_;
+  uint64_t news_ = 0;
+  uint64_t paused_work_ = 0;  // of the table, in commands that may pause
   uint64_t tend_items_;                     // not state: what the command says counts
   std::map<KeyspaceId, Space> spaces_;      // those with keys or a record; derived
   bool has_quota_ = false;                  // some space has; derived

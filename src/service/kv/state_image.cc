@@ -1,18 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 // Snapshot, digest and invariants of the key-value machine.
 //
-//   image = version u8 (2), revision u64, image of the table (table.h)
+//   image = version u8 (3), revision u64, image of the table (table.h)
 #include <utility>
 
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "base/prng.h"
 #include "service/kv/state.h"
+#include "service/kv/redis_part.h"
 
 namespace quorate::service::kv {
 namespace {
 
-constexpr uint8_t kImageVersion = 2;
+constexpr uint8_t kImageVersion = 3;
 constexpr size_t kImageHeaderBytes = sizeof(uint8_t) + sizeof(uint64_t);
 
 }  // namespace
@@ -29,6 +30,7 @@ void State::restore_begin() {
   table_.restore_begin(kImageHeaderBytes);
   due_.clear();
   spaces_.clear();
+  redis_->clear();
   tending_.clear();
   has_quota_ = false;
   has_indexes_ = false;
@@ -54,16 +56,27 @@ Status State::restore_end() {
 }
 
 bool State::on_restored(std::string_view key, std::string_view record) {
+  return derive(key, record, 1);
+}
+
+// The records of keyspaces and the definitions of indexes are never taken away.
+bool State::derive(std::string_view key, std::string_view record, int64_t sign) {
   TableKeyParts parts;
   if (!parse_key(key, parts)) {
     return false;
+  }
+  const auto derive_end = [&](Stamp end) {
+    sign > 0 ? set_due(key, Stamp::never(), end) : set_due(key, end, Stamp::never());
+  };
+  if (parts.kind >= RecordKind::kRow) {
+    return redis_->derive(key, record, sign);
   }
   if (parts.kind == RecordKind::kBucket) {
     Bucket bucket;
     if (!parse_bucket(record, bucket)) {
       return false;
     }
-    set_due(key, Stamp::never(), bucket.end);
+    derive_end(bucket.end);
     return true;
   }
   if (is_mark(parts)) {
@@ -71,7 +84,7 @@ bool State::on_restored(std::string_view key, std::string_view record) {
     if (!parse_mark(record, mark)) {
       return false;
     }
-    set_due(key, Stamp::never(), MUTANT(fences_forgotten_in_snapshot) ? Stamp() : mark.end);
+    derive_end(MUTANT(fences_forgotten_in_snapshot) ? Stamp() : mark.end);
     return true;
   }
   if (parts.kind == RecordKind::kSpace) {
@@ -86,16 +99,17 @@ bool State::on_restored(std::string_view key, std::string_view record) {
     return parts.name == kSpaceName;
   }
   if (parts.kind == RecordKind::kIndex) {
-    return on_restored_index(parts, record);
+    return derive_index(parts, record, sign);
   }
   KeyRecord found;
   if (parts.name.size() > limits::kKeyBytesMax || !parse_key_record(record, found)) {
     return false;
   }
-  set_due(key, Stamp::never(), found.item.expires);
-  const uint64_t saved = found.is_packed ? found.item.value_bytes - found.stored.size() : 0;
-  count(parts.keyspace, {1, static_cast<int64_t>(parts.name.size() + found.item.value_bytes),
-                         static_cast<int64_t>(saved), has_end(found.item.expires)});
+  if (!(MUTANT(undo_forgets_expiry) && sign < 0)) {
+    derive_end(found.item.expires);
+  }
+  count(parts.keyspace, {sign, sign * static_cast<int64_t>(parts.name.size() + found.item.value_bytes),
+                         sign * found.saved(), sign * has_end(found.item.expires)});
   return true;
 }
 
@@ -109,7 +123,9 @@ Stamp State::end_of(std::string_view table_key, std::string_view record) {
     case RecordKind::kKey: return key_record_of(record).item.expires;
     case RecordKind::kBucket: return bucket_of(record).end;
     case RecordKind::kSpace: return is_mark(parts) ? mark_of(record).end : Stamp::never();
-    case RecordKind::kIndex: break;
+    case RecordKind::kIndex:
+    case RecordKind::kRow:
+    case RecordKind::kChore: break;
   }
   return Stamp::never();
 }
@@ -131,11 +147,11 @@ void State::check_invariants() const {
       std::string unpacked;
       const Item item = opened(record, unpacked);
       ASSERT(item.created <= item.modified && item.modified <= revision_);
-      ASSERT(item.value.size() == item.value_bytes);
+      ASSERT(item.is_collection() || item.value.size() == item.value_bytes);
       Space& space = spaces[parts.keyspace];
       space.keys += 1;
       space.bytes += parts.name.size() + item.value_bytes;
-      space.saved += item.value_bytes - record.stored.size();
+      space.saved += static_cast<uint64_t>(record.saved());
       space.expiring += end == Stamp::never() ? 0 : 1;
     } else if (parts.kind == RecordKind::kSpace && !is_mark(parts)) {
       spaces[parts.keyspace].has_record = true;
@@ -158,11 +174,12 @@ void State::check_invariants() const {
     }
   }
   ASSERT(history_.end() == revision_);
+  redis_->check_invariants();
 }
 
 size_t State::memory_bytes() const {
   return table_.memory_bytes() + due_.memory_bytes() + history_.memory_bytes() +
-         scratch_.capacity() + packed_.capacity() + kept_bytes_;
+         redis_->memory_bytes() + scratch_.capacity() + packed_.capacity() + kept_bytes_;
 }
 
 }  // namespace quorate::service::kv

@@ -117,12 +117,12 @@ void State::add_entry(Index& index, const std::string& entry) {
   }
 }
 
-// True if a key other than these two has the value; an expired key does not count.
+// True if a key other than this one has the value; an expired key does not count.
 bool State::is_taken(const Taken& wanted, Stamp at) const {
   for (Table::Cursor entry = table_.at_or_after(wanted.prefix);
        entry.valid() && entry.key().starts_with(wanted.prefix); entry.next()) {
     const std::string_view key = entry.key().substr(wanted.prefix.size());
-    if (key != wanted.key && key != wanted.besides &&
+    if (key != wanted.key &&
         find_key(wanted.keyspace, key, at).item.found()) {
       return true;
     }
@@ -130,9 +130,7 @@ bool State::is_taken(const Taken& wanted, Stamp at) const {
   return false;
 }
 
-// `besides` is a key that gives up its value with the same command.
-Status State::check_unique(const Spot& spot, std::string_view value, Stamp at,
-                           std::string_view besides) const {
+Status State::check_unique(const Spot& spot, std::string_view value, Stamp at) const {
   const Space* const space = indexed_space(spot.keyspace);
   if (space == nullptr || MUTANT(index_lets_twins_in)) {
     return Status::success();
@@ -143,7 +141,7 @@ Status State::check_unique(const Spot& spot, std::string_view value, Stamp at,
                                     : std::string();
     if (!ordered.empty() &&
         is_taken({spot.keyspace, entry_prefix(spot.keyspace, index.record.number) + ordered,
-                  spot.name, besides},
+                  spot.name},
                  at)) {
       return not_unique(index.name);
     }
@@ -171,8 +169,7 @@ Status State::check_unique(const PutMany& command, Stamp at) const {
       if ((!is_new && owner->second != item.key) ||
           is_taken({command.keyspace,
                     entry_prefix(command.keyspace, index.record.number) + ordered,
-                    item.key,
-                    {}},
+                    item.key},
                    at)) {
         return not_unique(index.name);
       }
@@ -305,7 +302,7 @@ bool State::build(KeyspaceId keyspace, Index& index, Stamp at, uint64_t& left) {
       continue;
     }
     if (index.record.unique && item.expires > at &&
-        is_taken({keyspace, prefix + ordered, index.record.cursor, {}}, at)) {
+        is_taken({keyspace, prefix + ordered, index.record.cursor}, at)) {
       index.record.stage = Stage::kClearing;
       break;
     }
@@ -416,7 +413,7 @@ Answer State::answer(const Find& query, Stamp now) const {
 
 // ---- restore, invariants -----------------------------------------------------------------------
 
-bool State::on_restored_index(const TableKeyParts& parts, std::string_view record) {
+bool State::derive_index(const TableKeyParts& parts, std::string_view record, int64_t sign) {
   if (parts.name.front() == kDefinition) {
     Index index;
     index.name = parts.name.substr(1);
@@ -437,7 +434,7 @@ bool State::on_restored_index(const TableKeyParts& parts, std::string_view recor
   Space& space = spaces_[parts.keyspace];
   for (Index& index : space.indexes) {
     if (index.record.number == entry.number) {
-      ++index.entries;
+      index.entries += static_cast<uint64_t>(sign);
       return true;
     }
   }

@@ -3,11 +3,13 @@
 #include <algorithm>
 #include <set>
 #include <utility>
+#include <tuple>
 
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "service/kv/state.h"
+#include "service/kv/redis_part.h"
 
 namespace quorate::service::kv {
 namespace {
@@ -19,6 +21,27 @@ bool has_ended(const Item& item, Stamp now) {
   return item.expires <= now && !MUTANT(ended_keys_are_found);
 }
 
+// Takes from a change what the reader of a trail does not need; returns false if that is all. An
+// archive gets an empty message in place of messages and subscriptions, so that it sees no gap.
+bool trim_for(const Trail& query, History::Entry& entry) {
+  Change& change = entry.change;
+  const bool is_row = change.kind == Change::Kind::kRow || change.kind == Change::Kind::kUnrow;
+  const bool is_message = change.kind >= Change::Kind::kMessage;
+  if (query.is_news && !is_message) {
+    change.value = {};
+    entry.packed.value = 0;
+  } else if (!query.is_news && (is_message || (is_row && is_subscription(change.key)))) {
+    change = {.kind = Change::Kind::kMessage, .revision = change.revision};
+  }
+  return !query.is_news || !is_row;
+}
+
+Dumped::Entry dumped_row(std::string_view key, std::optional<std::string_view> value) {
+  return {.key = key,
+          .item = {.value = value.value_or(""), .version = value.has_value() ? 1u : 0u},
+          .is_row = true};
+}
+
 }  // namespace
 
 KeyRecord State::find_key(KeyspaceId keyspace, std::string_view key, Stamp now) const {
@@ -28,6 +51,7 @@ KeyRecord State::find_key(KeyspaceId keyspace, std::string_view key, Stamp now) 
     return {};
   }
   const KeyRecord record = key_record_of(*bytes);
+  redis_->note_use(table_key.view(), now);
   return has_ended(record.item, now) ? KeyRecord() : record;
 }
 
@@ -38,6 +62,12 @@ Item State::shown(const KeyRecord& record, bool with_value) const {
     return item;
   }
   return record.is_packed ? opened(record, unpacked_.emplace_back()) : record.item;
+}
+
+Item State::dumped_item(const KeyRecord& record) const {
+  Item item = shown(record, true);
+  item.value = item.is_collection() ? record.stored : item.value;
+  return item;
 }
 
 Item State::get(KeyspaceId keyspace, std::string_view key, Stamp now) const {
@@ -62,6 +92,9 @@ Answer State::query(const Query& query, Stamp now) const {
 
 Answer State::answer(const Get& query, Stamp now) const {
   const Item item = shown(find_key(query.keyspace, query.key, now), query.with_value);
+  if (query.with_value && item.is_collection()) {
+    return wrong_kind();
+  }
   return item.found() ? Answer(Found{item}) : Status(Code::kNotFound, "no such key");
 }
 
@@ -71,7 +104,7 @@ Answer State::answer(const GetMany& query, Stamp now) const {
   size_t bytes = 0;
   for (const std::string_view key : query.keys) {
     const KeyRecord record = find_key(query.keyspace, key, now);
-    bytes += (query.with_values ? record.item.value_bytes : 0) + kItemOverheadBytes;
+    bytes += (query.with_values && !record.item.is_collection() ? record.item.value_bytes : 0) + kItemOverheadBytes;
     if (bytes > limits::kRequestBytesMax) {
       return Status(Code::kTooLarge, "the response would be too large; ask for fewer keys");
     }
@@ -157,6 +190,10 @@ Answer State::answer(const Trail& query, Stamp now) const {
     if (trailed.entries.size() == most) {
       return false;
     }
+    if (!trim_for(query, entry)) {
+      trailed.through = entry.change.revision;
+      return true;
+    }
     History::open(entry, unpacked_);
     if (!room.take(entry.change.key.size() + entry.change.value.size() + kItemOverheadBytes)) {
       return false;
@@ -173,18 +210,23 @@ Answer State::answer(const Trail& query, Stamp now) const {
 // Adds the changes after dumped.since, with the present values. Returns false if not all of them
 // fitted.
 bool State::dump_changes(Stamp now, uint64_t bytes_max, Dumped& dumped) const {
-  std::set<std::pair<KeyspaceId, std::string_view>> seen;
+  std::set<std::tuple<bool, KeyspaceId, std::string_view>> seen;
   PageRoom room(bytes_max);
   bool fitted = true;
   history_.visit(dumped.since, [&](const History::Entry& entry) {
     const Change& change = entry.change;
-    if (change.kind <= Change::Kind::kTouch && seen.emplace(entry.keyspace, change.key).second) {
-      const Item item = shown(find_key(entry.keyspace, change.key, now), true);
-      fitted = room.take(change.key.size() + item.value.size() + kItemOverheadBytes);
+    const bool is_row = change.kind == Change::Kind::kRow || change.kind == Change::Kind::kUnrow;
+    const bool is_wanted = is_row ? !is_subscription(change.key) : change.kind <= Change::Kind::kTouch;
+    if (is_wanted && seen.emplace(is_row, entry.keyspace, change.key).second) {
+      const Dumped::Entry present =
+          is_row ? dumped_row(change.key, table_.find(change.key))
+                 : Dumped::Entry{entry.keyspace, change.key,
+                                 dumped_item(find_key(entry.keyspace, change.key, now))};
+      fitted = room.take(change.key.size() + present.item.value.size() + kItemOverheadBytes);
       if (!fitted) {
         return false;
       }
-      dumped.entries.push_back({entry.keyspace, change.key, item});
+      dumped.entries.push_back(present);
     }
     dumped.since = change.revision;
     return true;
@@ -216,12 +258,14 @@ Answer State::answer(const Dump& query, Stamp now) const {
     const TableKeyParts parts = parts_of(at.key());
     const KeyRecord record =
         parts.kind == RecordKind::kKey ? key_record_of(at.record()) : KeyRecord();
-    if (record.item.found() && !has_ended(record.item, now)) {
-      const Item item = shown(record, true);
-      if (!room.take(parts.name.size() + item.value.size() + kItemOverheadBytes)) {
+    const bool is_row = parts.kind == RecordKind::kRow && !is_subscription(at.key());
+    if (is_row || (record.item.found() && !has_ended(record.item, now))) {
+      const Dumped::Entry entry = is_row ? dumped_row(at.key(), at.record())
+                                         : Dumped::Entry{parts.keyspace, parts.name, dumped_item(record)};
+      if (!room.take(entry.key.size() + entry.item.value.size() + kItemOverheadBytes)) {
         break;
       }
-      dumped.entries.push_back({parts.keyspace, parts.name, item});
+      dumped.entries.push_back(entry);
     }
     dumped.after = at.key();
   }

@@ -13,11 +13,16 @@
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "service/kv/state.h"
+#include "service/kv/redis_part.h"
 
 namespace quorate::service::kv {
 namespace {
 
 bool has_quota(const SpaceRecord& record) { return record.keys_max > 0 || record.bytes_max > 0; }
+
+// The leader evicts after the writes. So a keyspace that evicts may have twice its quota, and this.
+constexpr int64_t kEvictionLagKeys = 100'000;
+constexpr int64_t kEvictionLagBytes = 2 * limits::kRequestBytesMax;
 
 using Wide = unsigned __int128;
 constexpr uint64_t kMicro = 1'000'000;
@@ -81,27 +86,52 @@ void State::forget_if_empty(KeyspaceId keyspace) {
   }
 }
 
-Status State::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes) const {
+Status State::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, bool has_grown) const {
   const uint64_t grown = bytes > 0 ? static_cast<uint64_t>(bytes) : 0;
-  if (table_.bytes() + grown > limits::kKvBytesMax) {
+  if (table_.bytes() + (has_grown ? 0 : grown) > limits::kKvBytesMax) {
     return Status(Code::kQuotaExceeded, "the group has reached its limit of bytes");
   }
-  const auto found = spaces_.find(keyspace);
+  const auto found = spaces_.find(home_of(keyspace));
   if (found == spaces_.end() || !found->second.has_record) {
     return Status::success();
   }
-  const Space& space = found->second;
-  if (space.record.fate != SpaceRecord::Fate::kLives) {
+  const SpaceRecord& quota = found->second.record;
+  if (quota.fate != SpaceRecord::Fate::kLives) {
     return Status(Code::kNotFound, kDropped);
   }
-  const bool is_full = space.keys + keys > space.record.keys_max && !MUTANT(quota_of_keys_unasked);
-  if (keys > 0 && space.record.keys_max > 0 && is_full) {
+  Amount used = against_quota(found->first);
+  if (!has_grown) {
+    used.keys += static_cast<int64_t>(keys);
+    used.bytes += static_cast<int64_t>(grown);
+  }
+  if (redis_->may_evict(found->first, used) && grown <= quota.bytes_max - 1) {
+    used.keys = std::max<int64_t>(used.keys - kEvictionLagKeys, 0) / 2;
+    used.bytes = std::max<int64_t>(used.bytes - kEvictionLagBytes, 0) / 2;
+  }
+  const bool is_full = static_cast<uint64_t>(used.keys) > quota.keys_max && !MUTANT(quota_of_keys_unasked);
+  if (keys > 0 && quota.keys_max > 0 && is_full) {
     return Status(Code::kQuotaExceeded, "the keyspace has reached its quota of keys");
   }
-  if (grown > 0 && space.record.bytes_max > 0 && space.bytes + grown > space.record.bytes_max) {
+  if (grown > 0 && quota.bytes_max > 0 && static_cast<uint64_t>(used.bytes) > quota.bytes_max) {
     return Status(Code::kQuotaExceeded, "the keyspace has reached its quota of bytes");
   }
   return Status::success();
+}
+
+State::Amount State::against_quota(KeyspaceId keyspace) const {
+  Amount sum;
+  const auto add = [&](const Space& space) {
+    sum.keys += static_cast<int64_t>(space.keys);
+    sum.bytes += static_cast<int64_t>(space.bytes);
+    sum.expiring += static_cast<int64_t>(space.expiring);
+  };
+  if (const auto found = spaces_.find(keyspace); found != spaces_.end()) {
+    add(found->second);
+  }
+  for (auto db = spaces_.lower_bound(keyspace_of({}, 1)); keyspace.none() && db != spaces_.end(); ++db) {
+    add(db->second);
+  }
+  return sum;
 }
 
 Status State::check_room(const Spot& spot, size_t value_bytes) const {
@@ -120,7 +150,7 @@ Status State::check_write(const Spot& spot, std::string_view value, Stamp at) co
 // Removes expired keys before a write, because they must not count against the quota, even if the
 // leader's expiry command is late. One command removes a limited number of them.
 void State::make_room(KeyspaceId keyspace, Stamp at) {
-  const auto found = spaces_.find(keyspace);
+  const auto found = spaces_.find(home_of(keyspace));
   if (found == spaces_.end() || !has_quota(found->second.record)) {
     return;
   }
@@ -139,7 +169,7 @@ void State::find_quotas() {
 Status State::check_many(const PutMany& command, Stamp at) {
   uint64_t keys = 0;
   int64_t bytes = 0;
-  const auto space = spaces_.find(command.keyspace);
+  const auto space = spaces_.find(home_of(command.keyspace));
   const bool is_limited = space != spaces_.end() && has_quota(space->second.record);
   const bool surely_fits = table_.bytes() + limits::kRequestBytesMax <= limits::kKvBytesMax;
   const bool looks = command.if_all_absent || is_limited || !surely_fits;
@@ -230,6 +260,7 @@ Answer State::run(const DropKeyspace& command, const Moment&) {
     put_index(command.keyspace, index);
   }
   tending_.insert(command.keyspace);
+  redis_->drop_shelves(command.keyspace);
   note(command.keyspace, {.kind = Change::Kind::kDrop});
   return Settled{1};
 }
@@ -325,13 +356,36 @@ void State::expire_first() {
   remove(spot, Change::Kind::kExpire);
 }
 
+Stamp State::next_due() const {
+  constexpr Stamp kLatest = Stamp::from_micros(INT64_MAX / 1'000);
+  const Stamp next = tending_.empty() ? std::min(due_.next(), redis_->next_due()) : Stamp();
+  return next == Stamp::never() ? next : std::min(next, kLatest);
+}
+
 // Expiry comes first, because it has a promised time; all other work is only due soon.
+DueStep State::due_step(Stamp now, const Heard& heard) const {
+  DueStep step;
+  if (due_.next() <= now) {
+    kv::encode(kv::Command(ExpireDue{now, limits::kExpireItemsMax}), step.command);
+    return step;
+  }
+  step = redis_->due_step(now, heard);
+  if (step.command.empty() && !tending_.empty()) {
+    kv::encode(kv::Command(Tend{tend_items_}), step.command);
+  }
+  step.pause = std::min(now + step.pause, due_.next()) - now;
+  return step;
+}
+
 std::string State::due_command(Stamp now) const {
-  std::string bytes;
-  if (due_.next() <= now || tending_.empty()) {
+  class Nobody final : public Heard {
+    [[nodiscard]] Duration silence_of(ServiceId, std::string_view) const override {
+      return kListenerSilenceMax;
+    }
+  };
+  std::string bytes = due_step(now, Nobody()).command;
+  if (bytes.empty()) {
     kv::encode(kv::Command(ExpireDue{now, limits::kExpireItemsMax}), bytes);
-  } else {
-    kv::encode(kv::Command(Tend{tend_items_}), bytes);
   }
   return bytes;
 }

@@ -39,12 +39,6 @@ OpAnswer narrow(Answer answer) {
   return narrowed;
 }
 
-// The number of puts from this one on that are applied all or none; 0 if it stands alone.
-size_t count_together(const Txn::Op& op) {
-  const Put* const put = std::get_if<Put>(&op);
-  return put != nullptr && put->condition.speaks_of_many() ? put->condition.number : 0;
-}
-
 // The number of consecutive appends and set_ranges of one key from this operation on.
 size_t count_growing(std::span<const Txn::Op> ops) {
   const auto key_of = [](const Txn::Op& op) {
@@ -111,10 +105,6 @@ class State::Plan {
       read(op.key);
     }
   }
-  void add(const HashRead& op) {
-    work_ += op.work(size_of(op.key));
-    grown_ = {};
-  }
   void add(const Put& op) {
     if (op.with_previous || op.condition.kind >= Condition::Kind::kValue) {
       read(op.key);
@@ -130,21 +120,9 @@ class State::Plan {
     work_ += size_of(op.key);
   }
   void add(const Increment& op) { rewrite_number(op.key); }
-  void add(const AddDecimal& op) { rewrite_number(op.key); }
   void add(const Append& op) { grow(op.key, size_of(op.key) + op.value.size()); }
   void add(const SetRange& op) {
     grow(op.key, std::max(size_of(op.key), op.offset + op.value.size()));
-  }
-  void add(const Copy& op) {
-    read(op.key);
-    write(op.target, size_of(op.key));
-  }
-  void add(const HashWrite& op) {
-    uint64_t bytes = size_of(op.key);
-    for (const std::string_view word : op.words) {
-      bytes += word.size() + kWordOverheadBytes;
-    }
-    write(op.key, bytes, bytes > limits::kKvCompressBytesMax ? kLargeWork : 1);  // never packed
   }
   void add(const std::vector<Txn::Op>& ops) {
     for (const Txn::Op& op : ops) {
@@ -179,15 +157,10 @@ class State::Plan {
   // An upper limit for the result of add(), whatever the keys contain, so that it needs no look at
   // the table.
   static uint64_t most_of(const Put& op) { return kReplacedMost + kLargeWork * op.value.size(); }
-  static uint64_t most_of(const HashRead& op) { return op.work(limits::kKvHashBytesMax); }
-  static uint64_t most_of(const HashWrite&) {
-    return kReplacedMost + kLargeWork * limits::kKvHashBytesMax;
-  }
   static uint64_t most_of(const Touch&) { return kReadMost + limits::kValueBytesMax; }
   template <class Op>
   static uint64_t most_of(const Op&) {
-    constexpr bool kWritesLittle = std::is_same_v<Op, Delete> || std::is_same_v<Op, Increment> ||
-                                   std::is_same_v<Op, AddDecimal>;
+    constexpr bool kWritesLittle = std::is_same_v<Op, Delete> || std::is_same_v<Op, Increment>;
     return std::is_same_v<Op, Get> ? kReadMost
            : kWritesLittle         ? kReplacedMost
                                    : kReplacedMost + kLargeWork * limits::kValueBytesMax;
@@ -213,7 +186,6 @@ class State::Plan {
   static uint64_t most_of(const TouchMany& many) { return many.keys.size() * most_of(Touch()); }
 
  private:
-  static constexpr uint64_t kWordOverheadBytes = 4;
   static constexpr uint64_t kNumberBytesMax = 32;
   static constexpr uint64_t kReadMost = limits::kKvCompressBytesMax;
   static constexpr uint64_t kReplacedMost =
@@ -222,7 +194,8 @@ class State::Plan {
   uint64_t& size_of(std::string_view key) {
     const auto [size, is_new] = sizes_.try_emplace(key);
     if (is_new) {
-      size->second = state_.find_key(keyspace_, key, now_).item.value_bytes;
+      const KeyRecord record = state_.find_key(keyspace_, key, now_);
+      size->second = record.item.is_collection() ? record.stored.size() : record.item.value_bytes;
     }
     return size->second;
   }
@@ -318,10 +291,9 @@ Status State::check_work(const Command& command, Stamp at) const {
 
 // ---- transactions -------------------------------------------------------------------------------
 
-bool State::holds(const Compare& compare, KeyspaceId keyspace, Stamp at) {
-  Spot spot(keyspace, compare.key);
-  find(spot, at);
-  const Item& item = spot.item;
+bool State::holds(const Compare& compare, KeyspaceId keyspace, Stamp at) const {
+  const KeyRecord record = find_key(keyspace, compare.key, at);
+  const Item& item = record.item;
   switch (compare.what) {
     case Compare::What::kVersion: return relates(compare.relation, item.version, compare.number);
     case Compare::What::kCreated:
@@ -329,34 +301,17 @@ bool State::holds(const Compare& compare, KeyspaceId keyspace, Stamp at) {
     case Compare::What::kModified:
       return relates(compare.relation, item.modified.value(), compare.number);
     case Compare::What::kEnds: return relates(compare.relation, item.ends(), compare.number);
-    case Compare::What::kValue: open(spot); break;
+    case Compare::What::kValue: break;
   }
-  return item.found() ? relates(compare.relation, item.value, compare.value)
+  std::string unpacked;
+  return item.found() && !item.is_collection() ? relates(compare.relation, opened(record, unpacked).value, compare.value)
                       : compare.relation == Compare::Relation::kNotEqual;
-}
-
-// All are puts, as check() has seen.
-void State::run_together(std::span<const Txn::Op> puts, const Moment& moment,
-                         std::vector<OpAnswer>& answers) {
-  PutMany many;
-  many.if_all_absent = std::get<Put>(puts.front()).condition.kind == Condition::Kind::kAllAbsent;
-  for (const Txn::Op& op : puts) {
-    const Put& put = std::get<Put>(op);
-    many.keyspace = put.keyspace;
-    many.items.push_back({put.key, put.value, put.lifetime});
-  }
-  const Status refusal = check_many(many, moment.at);
-  const bool is_free = refusal.ok() || MUTANT(together_is_one_by_one);
-  for (const PutMany::Item& item : many.items) {
-    answers.push_back(is_free ? OpAnswer(write(many.keyspace, item, moment.at))
-                              : OpAnswer(refusal));
-  }
 }
 
 template <class Op>
 Answer State::run_growing(const Op& command, const Moment& moment) {
   Spot spot(command.keyspace, command.key);
-  RETURN_IF_ERROR(look_no_hash(spot, moment.at));
+  RETURN_IF_ERROR(look_for_string(spot, moment.at));
   scratch_.assign(spot.item.value);
   RETURN_IF_ERROR(grow(command, scratch_));
   return write_grown(spot, moment.at);
@@ -372,7 +327,7 @@ void State::run_as_one_change(std::span<const Txn::Op> ops, const Moment& moment
   const auto [keyspace, key] =
       std::visit([](const auto& op) { return std::pair(op.keyspace, op.key); }, ops.front());
   Spot spot(keyspace, key);
-  const Status refusal = look_no_hash(spot, moment.at);
+  const Status refusal = look_for_string(spot, moment.at);
   scratch_.assign(refusal.ok() ? spot.item.value : std::string_view());
   const size_t first = answers.size();
   bool has_changed = false;
@@ -407,10 +362,7 @@ Answer State::run(const Txn& command, const Moment& moment) {
   const std::vector<Txn::Op>& ops = done.held ? command.then : command.otherwise;
   done.answers.reserve(ops.size());
   for (size_t at = 0; at < ops.size();) {
-    if (const size_t count = count_together(ops[at]); count > 0) {
-      run_together({ops.data() + at, count}, moment, done.answers);
-      at += count;
-    } else if (const size_t growing = count_growing({ops.data() + at, ops.size() - at});
+    if (const size_t growing = count_growing({ops.data() + at, ops.size() - at});
                growing > 1) {
       run_as_one_change({ops.data() + at, growing}, moment, done.answers);
       at += growing;
@@ -428,6 +380,9 @@ Answer State::run(const Get& query, const Moment& moment) {
   const KeyRecord record = find_key(query.keyspace, query.key, moment.at);
   if (!record.item.found()) {
     return Status(Code::kNotFound, "no such key");
+  }
+  if (query.with_value && record.item.is_collection()) {
+    return wrong_kind();
   }
   std::string unpacked;
   Item item = query.with_value ? opened(record, unpacked) : record.item;

@@ -8,6 +8,7 @@
 #include "service/kv/keyspaces.h"
 #include "service/kv/state.h"
 #include "verb/describe.h"
+#include "redis/lua/lua.h"
 
 namespace quorate::service {
 namespace {

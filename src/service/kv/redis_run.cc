@@ -1,0 +1,398 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands of Redis in the machine: as reads, from the log, and in a trial.
+#include <algorithm>
+#include <utility>
+
+#include "base/mutant.h"
+#include "service/kv/redis_part.h"
+#include "verb/to_bytes.h"
+
+namespace quorate::service::kv {
+namespace {
+
+// A pipeline ends behind the command whose reply passes this.
+constexpr size_t kPipelineReplyBytes = 1024 * 1024;
+// Effects and replies go into one command of the log.
+constexpr size_t kTriedBytesMax = limits::kRequestBytesMax - 256 * 1024;
+// A buffer that has grown beyond this is not kept for the next command.
+constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
+constexpr size_t kUndoneBetweenBreaths = 256;
+
+void reuse(std::string& buffer) {
+  buffer.clear();
+  if (buffer.capacity() > kKeptBufferBytes) {
+    buffer.shrink_to_fit();
+  }
+}
+
+// A trial skips the commands whose derived data it could not restore. The effects that come behind
+// one of them then meet another digest, and are tried again.
+bool can_be_undone(const Command& command) {
+  return !std::holds_alternative<SetKeyspace>(command) &&
+         !std::holds_alternative<SetCompression>(command) &&
+         !std::holds_alternative<DropKeyspace>(command) && !std::holds_alternative<Tend>(command) &&
+         !std::holds_alternative<CreateIndex>(command) &&
+         !std::holds_alternative<DropIndex>(command);
+}
+
+// Stops a script that has changed too much to be undone, besides what the node's Breath stops.
+class TrialBreath final : public Breath {
+ public:
+  TrialBreath(Breath* outer, const Journal& journal, const std::string& effects)
+      : outer_(outer), journal_(journal), effects_(effects) {}
+  bool breathe() override {
+    return (outer_ == nullptr || outer_->breathe()) && effects_.size() <= kTriedBytesMax &&
+           journal_.bytes() <= limits::kRedisUndoBytesMax;
+  }
+
+ private:
+  Breath* const outer_;
+  const Journal& journal_;
+  const std::string& effects_;
+};
+
+}  // namespace
+
+// ---- the machine's side -------------------------------------------------------------------------
+
+Effort State::effort_of(std::string_view command) {
+  const size_t position =
+      command.size() < 2 ? 0 : static_cast<uint8_t>(command.front()) & verb_tag::kPositionMask;
+  if (position == position_of<Run, Command>()) {
+    return command[1] != 0 ? Effort::kTried : Effort::kLong;
+  }
+  if (position == position_of<Fenced, Command>()) {
+    const Result<Command> decoded = decode_command(command);
+    const Run* const run = decoded.ok() ? std::get_if<Run>(&std::get<Fenced>(*decoded).op) : nullptr;
+    return run == nullptr ? Effort::kShort : run->is_tried ? Effort::kTried : Effort::kLong;
+  }
+  return position == position_of<Release, Command>() ? Effort::kLong : Effort::kShort;
+}
+
+void State::begin_trial() { redis_->begin_trial(); }
+
+void State::try_out(std::string_view command, const Moment& moment, Tried& tried) {
+  redis_->try_out(command, moment, tried);
+}
+
+void State::end_trial(Breath* breath) { redis_->end_trial(breath); }
+
+Answer State::run(const Run& command, const Moment& moment) {
+  const uint64_t work = table_.work();
+  Answer answer = redis_->run(command, moment);
+  paused_work_ += table_.work() - work;
+  return answer;
+}
+
+Answer State::answer(const Run& query, Stamp now) const { return redis_->look(query, now); }
+
+redis::Outcome State::read(const Run& run, redis::Arguments words, Stamp now,
+                           redis::Reply& reply) const {
+  const RedisStore view(const_cast<State&>(*this), run.keyspace, now);
+  redis::Session session{.view = view, .access = run.access, .now = now, .db = run.db,
+                         .seed = run.seed, .steps_max = limits::kRedisReadStepsMax};
+  return redis::execute(session, words, reply);
+}
+
+// ---- runs ---------------------------------------------------------------------------------------
+
+Answer State::RedisPart::look(const Run& query, Stamp now) {
+  if (query.kind == Run::Kind::kEffects) {
+    return Status(Code::kInvalidArgument, "effects are no query");
+  }
+  const RedisStore view(state_, query.keyspace, now);
+  redis::Session session{.view = view, .access = query.access, .now = now,
+                         .steps_max = limits::kRedisReadStepsMax};
+  return perform(query, session);
+}
+
+Answer State::RedisPart::run(const Run& command, const Moment& moment) {
+  breath_ = moment.breath;
+  if (command.kind == Run::Kind::kEffects) {
+    return replay(command, moment);
+  }
+  const bool is_tried = is_trying_ && command.is_tried;
+  digest_ = state_.digest();
+  const auto space = state_.spaces_.find(command.keyspace);
+  if (space != state_.spaces_.end() && space->second.record.fate != SpaceRecord::Fate::kLives) {
+    return Status(Code::kNotFound, kDropped);
+  }
+  RedisStore store(state_, command.keyspace, moment.at, &command);
+  redis::Session session{.view = store, .store = &store, .access = command.access,
+                         .now = moment.at, .breath = moment.breath};
+  if (!is_tried) {
+    return perform(command, session);
+  }
+  if (interpreter_ == nullptr && make_interpreter_ != nullptr) {
+    interpreter_ = make_interpreter_();
+  }
+  TrialBreath breath(moment.breath, journal_, effects_);
+  session.breath = &breath;
+  session.interpreter = interpreter_.get();
+  session.effects = &effects_;
+  begin(command.keyspace);
+  Ran ran = perform(command, session);
+  if (ran.end == Ran::End::kDone) {
+    end();
+    return ran;
+  }
+  undo();
+  effects_.clear();
+  return Status(Code::kInvalidArgument,
+                interpreter_ == nullptr ? "this node runs no scripts"
+                : "the transaction was stopped, ran for too long or changed too much; it was undone");
+}
+
+bool State::RedisPart::conditions_hold(const Run& run, Stamp now) const {
+  const auto is_unchanged = [&](const Run::Watched& watched) {
+    const Item item = state_.find_key(keyspace_of(run.keyspace, run.keyspace.none() ? watched.db : 0), watched.key, now).item;
+    return item.modified == watched.modified && item.ends() == watched.ends;
+  };
+  const auto holds = [&](const Compare& compare) {
+    return state_.holds(compare, keyspace_of(run.keyspace, run.keyspace.none() ? run.db : 0), now);
+  };
+  return std::all_of(run.watched.begin(), run.watched.end(), is_unchanged) &&
+         std::all_of(run.compares.begin(), run.compares.end(), holds);
+}
+
+Ran State::RedisPart::perform(const Run& run, redis::Session& session) {
+  reuse(replies_);
+  redis::Reply reply(replies_, run.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
+  session.db = std::min<redis::Db>(run.db, session.view.databases() - 1);
+  session.seed = run.seed;
+  session.may_block = run.kind == Run::Kind::kBlocking && session.effects == nullptr;
+  is_holding_ = false;
+  Ran ran{.held = conditions_hold(run, session.now)};
+  const bool is_atomic = run.kind == Run::Kind::kAtomic;
+  for (Reader reader(ran.held ? run.commands : run.otherwise); redis::read_command(reader, words_);) {
+    const size_t begin = replies_.size();
+    const redis::Outcome outcome = step(session, reply);
+    const bool is_stopped = outcome == redis::Outcome::kStopped;
+    if (outcome != redis::Outcome::kDone && (is_atomic || !is_stopped)) {
+      ran.end = outcome == redis::Outcome::kWrites ? Ran::End::kWrites : Ran::End::kTooLong;
+      if (is_atomic) {
+        return {.end = ran.end, .db = run.db};
+      }
+      break;
+    }
+    ran.sizes.push_back(replies_.size() - begin);
+    if (!is_atomic && (is_stopped || reply.weight() + (session.effects == nullptr ? 0 : effects_.size()) > kPipelineReplyBytes)) {
+      break;
+    }
+  }
+  if (session.blocked.has_value() && !replies_.starts_with('-')) {
+    again_.clear();
+    if (const std::vector<std::string>& again = session.blocked->again; !again.empty()) {
+      redis::append_command(std::vector<std::string_view>(again.begin(), again.end()), again_);
+    }
+    ran.end = Ran::End::kBlocked;
+    ran.timeout_millis = static_cast<uint64_t>(session.blocked->timeout_millis);
+    ran.again = again_;
+  }
+  ran.db = session.db;
+  ran.revision = state_.revision_;
+  ran.replies = replies_;
+  ran.is_holding = is_holding_;
+  return ran;
+}
+
+// Only when a tried command has ended is it known whether its effects and its reply fit.
+redis::Outcome State::RedisPart::step(redis::Session& session, redis::Reply& reply) {
+  if (session.effects == nullptr) {
+    return redis::execute(session, words_, reply);
+  }
+  const redis::Reply::Mark mark = reply.mark();
+  const size_t effects = effects_.size();
+  const redis::Db effects_db = session.effects_db;
+  begin(KeyspaceId(session.view.keyspace()));
+  const redis::Outcome outcome = redis::execute(session, words_, reply);
+  if (effects_.size() + replies_.size() <= kTriedBytesMax) {
+    end();
+    return outcome;
+  }
+  undo();
+  effects_.resize(effects);
+  session.effects_db = effects_db;
+  reply.return_to(mark);
+  reply.error("TOOLARGE the changes and the response have more than 15 MiB; nothing was changed");
+  return redis::Outcome::kStopped;
+}
+
+Answer State::RedisPart::replay(const Run& effects, const Moment& moment) {
+  const bool is_same = effects.digest == state_.digest() && effects.at == moment.at;
+  if (!is_same && !MUTANT(effects_ignore_the_digest)) {
+    return Status(Code::kUnavailable, "another command came between the trial and the log");
+  }
+  RedisStore store(state_, effects.keyspace, moment.at, &effects);
+  redis::Session session{.view = store, .store = &store, .access = effects.access,
+                         .now = moment.at, .breath = moment.breath};
+  run_quietly(session, effects.commands);
+  return kv::decode_answer(effects.answer);
+}
+
+void State::RedisPart::run_quietly(redis::Session& session, std::string_view commands) {
+  redis::Outcome outcome = redis::Outcome::kDone;
+  for (Reader reader(commands); outcome == redis::Outcome::kDone && redis::read_command(reader, words_);) {
+    replies_.clear();
+    redis::Reply reply(replies_, 2);
+    outcome = redis::execute(session, words_, reply);
+  }
+}
+
+// ---- trials -------------------------------------------------------------------------------------
+
+void State::RedisPart::begin_trial() {
+  ASSERT(marks_.empty());
+  begin({});
+  is_trying_ = true;
+}
+
+void State::RedisPart::try_out(std::string_view bytes, const Moment& moment, Tried& tried) {
+  const Result<Command> command = decode_command(bytes);
+  if (effort_of(bytes) != Effort::kTried) {
+    if (command.ok() && can_be_undone(*command)) {
+      (void)state_.apply(*command, moment);
+    }
+    return;
+  }
+  const uint64_t before = digest_ = state_.digest();
+  reuse(effects_);
+  const Answer answer = command.ok() ? state_.apply(*command, moment) : Answer(command.status());
+  tried = {.changes = state_.digest() != before};
+  kv::encode(answer, tried.answer);
+  Run effects{.kind = Run::Kind::kEffects, .commands = effects_, .digest = digest_,
+              .at = moment.at, .answer = tried.answer};
+  if (command.ok()) {
+    const auto* const fenced = std::get_if<Fenced>(&*command);
+    effects.keyspace = (fenced == nullptr ? std::get<Run>(*command) : std::get<Run>(fenced->op)).keyspace;
+    if (fenced != nullptr && tried.changes) {
+      begin_fenced(fenced->fence, tried.command);
+    }
+  }
+  kv::encode(effects, tried.command);
+}
+
+void State::RedisPart::end_trial(Breath* breath) {
+  breath_ = breath;
+  undo();
+  is_trying_ = false;
+  state_.entry_ = {};  // so that the work of the trial does not count for the entry
+}
+
+// ---- undoing ------------------------------------------------------------------------------------
+
+void State::RedisPart::begin(KeyspaceId keyspace) {
+  state_.table_.set_journal(&journal_);
+  marks_.push_back({journal_.size(), state_.revision_, state_.history_.mark(),
+                    state_.has_quota_ ? state_.against_quota(keyspace) : Amount(),
+                    state_.table_.bytes()});
+}
+
+void State::RedisPart::end() {
+  marks_.pop_back();
+  if (marks_.empty()) {
+    state_.table_.set_journal(nullptr);
+    journal_.clear();
+  }
+}
+
+void State::RedisPart::undo() {
+  const Mark mark = marks_.back();
+  Table& table = state_.table_;
+  table.set_journal(nullptr);
+  for (; journal_.size() > mark.journal; journal_.remove_last()) {
+    const Journal::Old old = journal_.last();
+    const Table::Place place = table.locate(old.key);
+    const bool is_derived = (!place.found() || state_.derive(old.key, table.record(place), -1)) &&
+                            (!old.record.has_value() || state_.derive(old.key, *old.record, 1));
+    ASSERT(is_derived, "the machine has written both records");
+    old.record.has_value() ? table.put(place, {*old.record, {}}) : table.erase(place);
+    if (breath_ != nullptr && journal_.size() % kUndoneBetweenBreaths == kUndoneBetweenBreaths - 1) {
+      (void)breath_->breathe();
+    }
+  }
+  table.set_journal(&journal_);
+  state_.revision_ = mark.revision;
+  state_.history_.return_to(mark.history);
+  end();
+}
+
+// ---- the store ----------------------------------------------------------------------------------
+
+State::RedisStore::OwnSpot::OwnSpot(RedisStore& store, redis::Address at)
+    : Spot(keyspace_of(store.home_, at.db), at.key) {
+  name = key.view().substr(key.prefix().size());
+  store.state_.find(*this, store.now_);
+}
+
+redis::Key State::RedisStore::find(redis::Address at, bool with_value) const {
+  const KeyRecord record = state_.find_key(keyspace_of(home_, at.db), at.key, now_);
+  const bool opens = record.is_packed && with_value;
+  return {record.item.found(), record.item.type,
+          opens ? opened(record, part_.unpacked_).value : record.is_packed ? "" : record.stored,
+          record.item.expires};
+}
+
+std::string State::RedisStore::keys_prefix(redis::Db db) const {
+  return std::string(TableKey(keyspace_of(home_, db), RecordKind::kKey, {}).view());
+}
+
+Status State::RedisStore::put(redis::Address at, const redis::Key& key) {
+  part_.copied_.assign(key.value);
+  OwnSpot spot(*this, at);
+  if (key.type == redis::Type::kString && state_.has_indexes_) {
+    RETURN_IF_ERROR(state_.check_unique(spot, part_.copied_, now_));
+  }
+  state_.write(spot, part_.copied_, key.expires, key.type);
+  return Status::success();
+}
+
+void State::RedisStore::remove(redis::Address at, bool keeps_rows) {
+  OwnSpot spot(*this, at);
+  state_.remove(spot, Change::Kind::kDelete, keeps_rows);
+}
+
+void State::RedisStore::expire(redis::Address at, Stamp expires) {
+  OwnSpot spot(*this, at);
+  (void)state_.touch(spot, expires, Touch::When::kAlways);
+}
+
+void State::RedisStore::put_row(std::string_view table_key, std::string_view value) {
+  state_.note(home_, {.kind = Change::Kind::kRow, .key = table_key, .value = value});
+  part_.put(table_key, part_.copied_.assign(value));
+}
+
+void State::RedisStore::erase_row(std::string_view table_key) {
+  state_.note(home_, {.kind = Change::Kind::kUnrow, .key = table_key});
+  part_.erase(table_key);
+}
+
+void State::RedisStore::emit(std::string_view channel, std::string_view message, bool is_sharded) {
+  ++state_.news_;
+  state_.note(home_, {.kind = is_sharded ? Change::Kind::kShardMessage : Change::Kind::kMessage,
+                      .key = channel, .value = message});
+}
+
+void State::RedisStore::hold(redis::Db db, std::string_view command) {
+  if (run_ != nullptr && !run_->holder.empty()) {
+    part_.hold(*run_, db, command);
+  }
+}
+
+Status State::RedisStore::commit() {
+  const RedisPart::Mark& mark = part_.marks_.back();
+  if (run_ != nullptr && state_.has_quota_) {
+    const Amount used = state_.against_quota(home_);
+    if (used.keys > mark.used.keys || used.bytes > mark.used.bytes) {
+      RETURN_IF_ERROR(state_.check_room(home_, used.keys > mark.used.keys ? 1 : 0, used.bytes - mark.used.bytes, true));
+    }
+  }
+  // A pop makes the table larger by its hold, and must be possible in a full group.
+  if (run_ != nullptr && !part_.is_holding_ && state_.table_.bytes() > std::max(mark.table_bytes, limits::kKvBytesMax)) {
+    return Status(Code::kQuotaExceeded, "the group has reached its limit of bytes");
+  }
+  part_.end();
+  return Status::success();
+}
+
+}  // namespace quorate::service::kv
