@@ -25,6 +25,11 @@ struct Entry {
   uint64_t revision = 0;  // of its last change
   Stamp expires = Stamp::never();
   Duration staleness;  // zero if the read was linearizable; beyond all bounds: unknown
+  // As Redis's TYPE names it. A list, set, zset, hash or stream has a count of elements instead of
+  // a value. get() refuses such a key; the calls on many keys show it.
+  std::string type = "string";
+  uint64_t count = 0;
+  [[nodiscard]] bool is_collection() const { return type != "string"; }
 };
 
 // The replicas that may answer a read, and how old the answer may be.
@@ -124,11 +129,13 @@ struct Change {
   enum class Kind : uint8_t { kPut, kDelete, kExpire };
   Kind kind = Kind::kPut;
   std::string key;
-  std::string value;                    // of a put
-  std::optional<std::string> previous;  // what was there before
+  std::string value;                    // of a put of a string
+  std::optional<std::string> previous;  // the string that was there before
   uint64_t version = 0;
   uint64_t revision = 0;
   std::string cursor;  // a watch that begins after it gives all that follows
+  std::string type = "string";  // of a put, as in Entry
+  uint64_t count = 0;
 };
 
 }  // namespace quorate

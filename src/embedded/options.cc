@@ -73,7 +73,7 @@ Result<kv::Condition> condition_of(const PutOptions& options) {
 
 Entry entry_of(const kv::Item& item, const service::Origin& origin) {
   return {std::string(item.value), item.version, item.modified.value(), item.expires,
-          origin.staleness};
+          origin.staleness, std::string(redis::name_of(item.type)), item.count};
 }
 
 }  // namespace quorate

@@ -60,6 +60,8 @@ class Sink final : public kv::Watches::Sink {
       change.kind = kind_of(each.kind);
       change.key = each.key;
       change.value = each.value;
+      change.type = redis::name_of(each.type);
+      change.count = each.count;
       change.version = each.version;
       change.revision = each.revision.value();
       change.cursor = kv::Watches::cursor_of(keyspace_, positions_);

@@ -54,6 +54,10 @@ Duration staleness_of(const Reply& millis) {
 Entry entry_of(const Reply& map) {
   Entry entry;
   entry.value = text_of(map, "value");
+  if (reply_field(map, "type") != nullptr) {
+    entry.type = text_of(map, "type");
+    entry.count = number_of(map, "count");
+  }
   entry.version = number_of(map, "version");
   entry.revision = number_of(map, "revision");
   const Reply* const expires = reply_field(map, "expires");

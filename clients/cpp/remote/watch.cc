@@ -16,7 +16,7 @@ namespace {
 
 constexpr size_t kChangeFields = 7;
 
-// kind, cursor, key, value, version, revision, previous
+// kind, cursor, key, value, version, revision, previous; for a collection also type, count
 Change change_of(Reply& event) {
   const std::string& kind = event.items[0].text;
   Change change;
@@ -30,6 +30,10 @@ Change change_of(Reply& event) {
   change.revision = static_cast<uint64_t>(event.items[5].integer);
   if (event.items[6].kind == Reply::Kind::kText) {
     change.previous = std::move(event.items[6].text);
+  }
+  if (event.items.size() > 8) {
+    change.type = std::move(event.items[7].text);
+    change.count = static_cast<uint64_t>(event.items[8].integer);
   }
   return change;
 }

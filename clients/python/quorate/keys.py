@@ -9,6 +9,7 @@ from typing import (Any, Callable, Dict, Iterable, List, Mapping, Optional, Tupl
 from urllib.parse import quote, urlencode
 
 from .calls import Call, Connecting
+from .errors import PreconditionFailed
 from .http import Answer
 from .types import (Change, Condition, Fence, Finding, Item, Rated, Scanning, Text, TxnResult,
                     duration, fence_query, put_bytes, take_bytes, to_bytes)
@@ -69,7 +70,7 @@ class Keys:
     def get(self, key: Text, default: D) -> Call[Union[Item, D]]:
         call: Call[Union[Item, D]] = self.read(
             "GET", _path(key),
-            lambda answer: default if answer.status == 404 else Item.of(answer.json()))
+            lambda answer: default if answer.status == 404 else _string(Item.of(answer.json())))
         call.headers["Accept"] = "application/json"
         call.may_miss = True
         return call
@@ -227,12 +228,19 @@ class Changes:
         key, previous = take_bytes(event, "key"), take_bytes(event, "previous")
         return Change(event["type"], event["cursor"], key, take_bytes(event, "value"),
                       None if previous is None else Item(key or b"", previous),
-                      event.get("revision", 0))
+                      event.get("revision", 0), event.get("key_type", "string"),
+                      event.get("count", 0))
 
 
 def once_only() -> Dict[str, str]:
     """Headers by which a request counts once, however often it is sent."""
     return {"Idempotency-Key": os.urandom(16).hex()}
+
+
+def _string(item: Item) -> Item:
+    if item.type != "string":
+        raise PreconditionFailed(f"the key holds a {item.type}; read it with a Redis client")
+    return item
 
 
 def json_of(answer: Answer) -> Any:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 from dataclasses import dataclass, field
-from typing import Any, Dict, List, Mapping, Optional, Tuple, TypedDict, Union
+from typing import Any, Dict, List, Mapping, Optional, Tuple, TypedDict, Union, cast
 
 Text = Union[str, bytes, bytearray, memoryview]
 
@@ -106,6 +106,10 @@ class Item:
     created: int = 0
     modified: int = 0
     ttl: Optional[float] = None
+    # As Redis's TYPE names it. A list, set, zset, hash or stream has a count of elements, and its
+    # value is None. get() refuses such a key; the calls on many keys show it.
+    type: str = "string"
+    count: int = 0
 
     @property
     def text(self) -> str:
@@ -114,9 +118,11 @@ class Item:
     @classmethod
     def of(cls, record: Mapping[str, Any]) -> Item:
         ttl = record.get("ttl_ms")
-        return cls(take_bytes(record, "key") or b"", take_bytes(record, "value") or b"",
+        value = None if "type" in record else take_bytes(record, "value") or b""
+        return cls(take_bytes(record, "key") or b"", cast(bytes, value),
                    record.get("version", 0), record.get("created", 0), record.get("modified", 0),
-                   None if ttl is None else ttl / 1000)
+                   None if ttl is None else ttl / 1000, record.get("type", "string"),
+                   record.get("count", 0))
 
 
 @dataclass(frozen=True)
@@ -143,3 +149,5 @@ class Change:
     value: Optional[bytes] = None
     previous: Optional[Item] = None
     revision: int = 0
+    type: str = "string"           # of a put, as in Item
+    count: int = 0

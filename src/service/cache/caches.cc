@@ -8,7 +8,6 @@
 #include "base/limits.h"
 #include "service/cache/redis_address.h"
 #include "service/kv/commands.h"
-#include "service/kv/hash_value.h"
 
 namespace quorate::service::cache {
 namespace {
@@ -35,16 +34,9 @@ kv::Lifetime lifetime_of(Duration ttl, const Region& region) {
 }
 
 Entry entry_of(std::string_view key, const kv::Item& item) {
-  return item.value == kLoadingMark || is_hash(item.value)
+  return item.value == kLoadingMark || item.is_collection()
              ? Entry{.key = key}
              : Entry{key, item.value, item.version, item.expires};
-}
-
-// Redis clients keep hashes in the same keyspaces.
-Status check_kind(const Status& status, const kv::Item& item) {
-  return status.ok() && is_hash(item.value)
-             ? Status(Code::kPreconditionFailed, "the key holds a hash; read it by /v1/kv")
-             : status;
 }
 
 // The idempotency key of one of several writes of a call, which is repeated as late as the call.
@@ -87,9 +79,8 @@ Caches::Caches(Proposer& proposer)
 uint64_t Caches::run(const Get& verb, const Region& region, const CallOptions& options,
                      Done<Get> done) {
   keys_.get({region.keyspace, verb.key}, reading(region, options),
-            [done = std::move(done)](const Status& outcome, const kv::Found& found,
+            [done = std::move(done)](const Status& status, const kv::Found& found,
                                      const Origin& origin) mutable {
-              const Status status = check_kind(outcome, found.item);
               const Entry entry = entry_of({}, found.item);
               done(status.ok() && entry.version != 0 ? Result<Entry>(entry)
                    : status.ok() ? Result<Entry>(Status(Code::kNotFound, "no such key"))
@@ -279,8 +270,7 @@ void Caches::look(uint64_t id, const std::shared_ptr<Loading>& loading) {
              .caller = loading->caller.get(),
              .routing = to_log(*loading->keyspace)},
             [this, id, loading, alive = waiters_.alive()](
-                const Status& outcome, const kv::Found& found, const Origin& origin) {
-              const Status status = check_kind(outcome, found.item);
+                const Status& status, const kv::Found& found, const Origin& origin) {
               const Entry entry = entry_of({}, found.item);
               if (!*alive) {
                 return;

@@ -9,7 +9,6 @@
 #include <vector>
 
 #include "service/cache/home_front_test.h"
-#include "service/kv/hash_value.h"
 
 namespace quorate::service::cache {
 namespace {
@@ -200,14 +199,6 @@ TEST_F(CachesTest, nothing_is_written_before_the_settings_of_the_region_are_know
   EXPECT_EQ(put("a", "1"), "unavailable");
   cluster.weather.clear();
   EXPECT_EQ(put("a", "2"), "1") << "the first version";
-}
-
-TEST_F(CachesTest, a_hash_of_a_redis_client_is_no_value) {
-  std::string image;
-  (void)put_hash_fields({}, {{"field", "1"}}, image);
-  ASSERT_EQ(put("h", image), "1");
-  EXPECT_EQ(get("h"), "precondition_failed");
-  EXPECT_EQ(load("h"), "precondition_failed");
 }
 
 TEST_F(CachesTest, a_caller_needs_the_rights_over_the_keys) {

@@ -27,6 +27,10 @@ Peeked value_at_home(std::string& answer) {
 Peeked value_of_key(std::string& answer) {
   const kv::Answer decoded = kv::decode_answer(answer);
   const auto* const found = std::get_if<kv::Found>(&decoded);
+  const auto* const refusal = std::get_if<Status>(&decoded);
+  if (refusal != nullptr && refusal->code() != Code::kNotFound) {
+    return Peeked::kNothing;  // a collection, for example: the usual way gives the error
+  }
   if (found == nullptr || !found->item.found() || found->item.value == kLoadingMark) {
     return Peeked::kAbsent;
   }

@@ -28,8 +28,6 @@ constexpr size_t kLookupsAtOnce = 256;
 constexpr auto kPauseWhileFull = std::chrono::milliseconds(100);
 // After this time the cluster shows that the job waits for room.
 constexpr auto kPatienceWithKeys = std::chrono::seconds(5);
-// The value of a hash begins with this (service/kv/hash_value.h).
-constexpr std::string_view kHashMark("\x00\xffhash!\x01", 8);
 
 // The keyspace or the queue has reached its quota, or a node is short of memory.
 bool is_full(Code code) { return code == Code::kResourceExhausted || code == Code::kQuotaExceeded; }
@@ -385,10 +383,10 @@ Result<kernel::Outside::Values> ClusterTables::look_up(const std::string& keyspa
       return Status(entries.status().code(), "get_key(): " + entries.status().message());
     }
     for (const std::optional<Entry>& entry : *entries) {
-      if (entry && entry->value.starts_with(kHashMark)) {
+      if (entry && entry->is_collection()) {
         return Status(Code::kInvalidArgument,
                       "get_key(): the key " + as_text(keys[values.size()]) +
-                          " holds a hash, and only strings can be read. Store it as JSON");
+                          " holds a " + entry->type + ", and only strings can be read. Store it as JSON");
       }
       values.push_back(entry ? std::optional(as_text(entry->value)) : std::nullopt);
     }

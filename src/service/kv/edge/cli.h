@@ -35,6 +35,8 @@ namespace quorate::cli {
 [[nodiscard]] Exit kv_delete_range(Session& session);
 [[nodiscard]] Exit kv_stats(Session& session);
 
+// The value of an item or an event; for a collection, its type and count: "(list of 3)".
+[[nodiscard]] std::string value_or_type(const boost::json::object& item);
 // --limit, or as many as there are.
 [[nodiscard]] Result<uint64_t> read_limit(const Session& session);
 // Asks `path` for the items of `query` and prints them page by page, until the limit or the end.

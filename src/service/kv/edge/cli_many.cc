@@ -76,11 +76,10 @@ void set_ttl(const std::string& ttl, json::array& items) {
 
 // Prints the exact bytes, except on a terminal, which would interpret some of them.
 std::string line_of(Session& session, const json::object& item, bool keys_only) {
-  const auto text = [&session, &item](const char* name) {
-    const std::string bytes = get_bytes(item, name);
+  const auto text = [&session](const std::string& bytes) {
     return session.io().out_is_terminal ? shown(bytes) : bytes;
   };
-  return keys_only ? text("key") + "\n" : text("key") + "\t" + text("value") + "\n";
+  return text(get_bytes(item, "key")) + (keys_only ? "" : "\t" + text(value_or_type(item))) + "\n";
 }
 
 Result<Answer> ask_for(Session& session, const std::vector<std::string>& keys, bool keys_only) {
@@ -138,6 +137,13 @@ Result<bool> print_page(Session& session, const Target& target, json::object& qu
 }
 
 }  // namespace
+
+std::string value_or_type(const json::object& item) {
+  const std::string type = get_bytes(item, item.contains("key_type") ? "key_type" : "type");
+  return item.contains("count")
+             ? "(" + type + " of " + std::to_string(get_number(item, "count")) + ")"
+             : get_bytes(item, "value");
+}
 
 // Sends batches of a size that the server accepts. Each is one request, stored atomically per
 // group.

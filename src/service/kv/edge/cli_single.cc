@@ -66,7 +66,7 @@ Exit put_with(Session& session, size_t conditions_min) {
 }
 
 std::string describe_item(const json::object& body, const Answer& answer) {
-  return get_bytes(body, "value") + "\nversion " + std::to_string(get_number(body, "version")) +
+  return value_or_type(body) + "\nversion " + std::to_string(get_number(body, "version")) +
          ", created at " + std::to_string(get_number(body, "created")) + ", modified at " +
          std::to_string(get_number(body, "modified")) + ", " + describe_expiry(body) +
          "\nfrom node " + std::string(answer.header("Quorate-Node").value_or("?")) + ", group " +

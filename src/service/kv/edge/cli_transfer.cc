@@ -6,6 +6,7 @@
 
 #include "cli/files.h"
 #include "cli/requests.h"
+#include "cli/table.h"
 #include "service/kv/edge/cli.h"
 #include "service/kv/edge/cli_upload.h"
 
@@ -43,6 +44,12 @@ Result<bool> export_page(Session& session, const Target& target, json::object& q
   }
   std::string lines;
   for (const json::value& item : get_list(page, "items")) {
+    if (item.get_object().contains("type")) {
+      return Status(Code::kPreconditionFailed,
+                    "the key " + shown(get_bytes(item.get_object(), "key")) + " holds a " +
+                        get_bytes(item.get_object(), "type") +
+                        ", and JSON lines hold only strings: use --format resp");
+    }
     lines += exported_line(item.get_object());
     ++exported;
   }

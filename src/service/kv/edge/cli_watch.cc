@@ -80,7 +80,7 @@ class Follower {
 
   static std::string describe(const std::string& type, const json::object& event) {
     std::string text = type + "\t" + get_bytes(event, "key");
-    return text + (type == "put" ? "\t" + get_bytes(event, "value") : "") + "\n";
+    return text + (type == "put" ? "\t" + value_or_type(event) : "") + "\n";
   }
 
   Session& session_;

@@ -8,7 +8,6 @@
 #include "base/limits.h"
 #include "base/text.h"
 #include "edge/http/arguments.h"
-#include "service/kv/hash_value.h"
 
 namespace quorate::edge::http {
 
@@ -264,30 +263,11 @@ void write_expiry(Stamp expires, Stamp now, JsonWriter& json) {
   json.field("ttl_ms", expires > now ? expires.millis() - now.millis() : int64_t{0});
 }
 
-namespace {
-
-// Adds the fields to the value itself, which a client may write back unchanged.
-void write_hash(std::string_view image, JsonWriter& json) {
-  json.field("type", "hash");
-  json.key("fields").begin_array();
-  service::HashReader reader(image);
-  for (service::HashField field; reader.next(field);) {
-    json.begin_object();
-    write_bytes("field", field.name, json);
-    write_bytes("value", field.value, json);
-    json.end_object();
-  }
-  json.end_array();
-}
-
-}  // namespace
-
 void write_item(const kv::Item& item, bool with_value, Stamp now, JsonWriter& json) {
-  if (with_value) {
+  if (item.is_collection()) {
+    json.field("type", redis::name_of(item.type)).field("count", item.count);
+  } else if (with_value) {
     write_bytes("value", item.value, json);
-  }
-  if (service::is_hash(item.value)) {
-    write_hash(item.value, json);
   }
   json.field("version", item.version).field("created", item.created.value());
   json.field("modified", item.modified.value()).field("bytes", item.value_bytes);

@@ -48,7 +48,7 @@ namespace quorate::edge::http {
                                                            Arena& arena);
 
 void write_expiry(Stamp expires, Stamp now, JsonWriter& json);
-// Writes the fields of an item, without braces, including those of a hash.
+// Writes the fields of an item, without braces. A collection has a type and a count, and no value.
 void write_item(const service::kv::Item& item, bool with_value, Stamp now, JsonWriter& json);
 // Writes "previous" if the request asked for it and there was a previous value.
 void write_previous(const service::kv::Item& previous, Stamp now, JsonWriter& json);

@@ -39,15 +39,28 @@ Result<kv::Dump> read_cursor(const std::optional<std::string>& text, std::string
   return std::get<kv::Dump>(*query);
 }
 
+// The head of a collection has another name than a value, so that nobody takes it for a string.
+void write_stored(redis::Type type, std::string_view value, JsonWriter& json) {
+  write_bytes(type == redis::Type::kString ? "value" : "head", value, json);
+  if (type != redis::Type::kString) {
+    json.field("key_type", redis::name_of(type));
+  }
+}
+
 void write_entry(const kv::Dumped::Entry& entry, JsonWriter& json) {
-  json.begin_object().field("keyspace", entry.keyspace.value());
-  write_bytes("key", entry.key, json);
+  json.begin_object();
+  if (!entry.is_row) {
+    json.field("keyspace", entry.keyspace.value());
+  }
+  write_bytes(entry.is_row ? "row" : "key", entry.key, json);
   if (!entry.item.found()) {
     json.field("gone", true).end_object();
     return;
   }
-  write_bytes("value", entry.item.value, json);
-  json.field("version", entry.item.version);
+  write_stored(entry.item.type, entry.item.value, json);
+  if (!entry.is_row) {
+    json.field("version", entry.item.version);
+  }
   if (entry.item.expires != Stamp::never()) {
     json.field("expires_at_ms", entry.item.expires.millis());
   }
@@ -72,14 +85,16 @@ void write_entry(const kv::Trailed::Entry& entry, JsonWriter& json) {
   json.field("revision", change.revision.value()).field("at_ms", entry.at.millis());
   if (change.kind == Kind::kIndex || change.kind == Kind::kUnindex) {
     write_bytes("index", change.key, json);
+  } else if (change.kind == Kind::kRow || change.kind == Kind::kUnrow) {
+    write_bytes("row", change.key, json);
   } else if (!change.key.empty()) {
     write_bytes("key", change.key, json);
   }
   if (change.kind == Kind::kIndex) {
     write_bytes("field", change.value, json);
     json.field("unique", change.version != 0);
-  } else if (change.kind == Kind::kPut) {
-    write_bytes("value", change.value, json);
+  } else if (change.kind == Kind::kPut || change.kind == Kind::kRow) {
+    write_stored(change.type, change.value, json);
   }
   if (change.kind == Kind::kPut || change.kind == Kind::kTouch) {
     json.field("version", change.version);

@@ -4,7 +4,6 @@
 
 #include "edge/http/arguments.h"
 #include "service/kv/edge/http_rows.h"
-#include "service/kv/hash_value.h"
 
 namespace quorate::edge::http {
 
@@ -52,13 +51,12 @@ bool is_large_here(kv::Api& api, const kv::Get& get) {
          state->get_more({get.keyspace, get.key, false}, here.now).value_bytes > kLargeBytes;
 }
 
-// The value itself, or JSON if that is what the client accepts or the value is a hash.
+// The value itself, or JSON if that is what the client accepts.
 Response value_response(const Request& request, const kv::Item& item, bool meta, Stamp now) {
   Response response;
   const std::string tag = tag_of(item);
-  const bool is_hash = service::is_hash(item.value);
   const bool is_json =
-      meta || is_hash || request.header("Accept").value_or("").starts_with("application/json");
+      meta || item.is_collection() || request.header("Accept").value_or("").starts_with("application/json");
   const bool counts_down = is_json && item.expires != Stamp::never();  // ttl_ms
   if (!counts_down && names_tag(request.header("If-None-Match").value_or(""), tag)) {
     response.status = 304;
@@ -74,8 +72,8 @@ Response value_response(const Request& request, const kv::Item& item, bool meta,
     response.body = std::string(item.value);
   }
   response.headers.reserve(10);
-  if (is_hash) {
-    response.headers.emplace_back("Quorate-Type", "hash");
+  if (item.is_collection()) {
+    response.headers.emplace_back("Quorate-Type", redis::name_of(item.type));
   }
   response.headers.emplace_back("ETag", tag);
   response.headers.emplace_back("Vary", "Accept");

@@ -5,7 +5,6 @@
 #include "base/text.h"
 #include "edge/http/arguments.h"
 #include "service/kv/edge/http_testing.h"
-#include "service/kv/hash_value.h"
 
 namespace quorate::edge::http {
 namespace {
@@ -26,25 +25,6 @@ TEST_F(KvOverHttp, any_bytes_go_in_and_come_out) {
   EXPECT_EQ(base64_decode(std::string_view(parsed.at("value_base64").as_string())), bytes);
   EXPECT_EQ(say(Method::kPut, "/v1/kv/a/b/c", "x").status, 200);
   EXPECT_EQ(say(Method::kGet, "/v1/kv/a%2Fb%2Fc").body, "x");
-}
-
-TEST_F(KvOverHttp, a_hash_says_what_it_is_and_may_be_put_where_it_was_taken_from) {
-  std::string image;
-  service::put_hash_fields({}, {{"a", "1"}, {"\xff", "2"}}, image);
-  EXPECT_EQ(say(Method::kPut, "/v1/kv/h", image).status, 200);
-  const Response got = say(Method::kGet, "/v1/kv/h");
-  EXPECT_EQ(header(got, "Quorate-Type"), "hash");
-  EXPECT_EQ(got.content_type, "application/json");
-  const boost::json::value parsed = boost::json::parse(got.body);
-  EXPECT_EQ(parsed.at("type"), "hash");
-  EXPECT_EQ(parsed.at("fields").at(0), boost::json::parse(R"({"field":"a","value":"1"})"));
-  EXPECT_EQ(parsed.at("fields").at(1),
-            boost::json::parse(R"({"field_base64":"/w==","value":"2"})"));
-  EXPECT_EQ(base64_decode(std::string_view(parsed.at("value_base64").as_string())), image);
-  EXPECT_EQ(say(Method::kPost, "/v1/kv/h/increment").status, 412);
-  EXPECT_EQ(say(Method::kPut, "/v1/kv/x", image.substr(0, image.size() - 1)).status, 400);
-  say(Method::kPut, "/v1/kv/s", "text");
-  EXPECT_EQ(header(say(Method::kGet, "/v1/kv/s"), "Quorate-Type"), "none");
 }
 
 TEST_F(KvOverHttp, a_body_that_nobody_would_read_is_refused_and_changes_nothing) {

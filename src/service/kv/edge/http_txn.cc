@@ -256,7 +256,6 @@ struct OpAnswerWriter {
     out.field("count", touched.count);
     write_expiry(touched.expires, now, out);
   }
-  void operator()(const kv::Hashed& hashed) { out.field("value", hashed.number); }
   void operator()(const kv::Counted& counted) {
     out.field("value", counted.value).field("version", counted.version);
     out.field("revision", counted.revision.value());

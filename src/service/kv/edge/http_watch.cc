@@ -39,7 +39,11 @@ void write_change(GroupId group, const kv::Change& change, std::string& out) {
   json.begin_object().field("type", name_of(change.kind));
   write_bytes("key", change.key, json);
   if (change.kind == kv::Change::Kind::kPut) {
-    write_bytes("value", change.value, json);
+    if (change.type == redis::Type::kString) {
+      write_bytes("value", change.value, json);
+    } else {
+      json.field("key_type", redis::name_of(change.type)).field("count", change.count);
+    }
     json.field("version", change.version);
   }
   if (change.had_previous) {
