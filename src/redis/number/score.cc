@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/number/score.h"
+
+#include <bit>
+#include <cerrno>
+#include <charconv>
+#include <clocale>
+#include <cmath>
+#include <cstdlib>
+
+namespace quorate::redis {
+namespace {
+
+constexpr uint64_t kSignBit = uint64_t{1} << 63;
+
+}  // namespace
+
+std::optional<Score> Score::parse(std::string_view text, Syntax syntax) {
+  // A program that embeds this library may have chosen a locale with a decimal comma.
+  static const locale_t kPlain = newlocale(LC_ALL_MASK, "C", nullptr);
+  const std::string copy(text);
+  char* end = nullptr;
+  errno = 0;
+  const double value = strtod_l(copy.c_str(), &end, kPlain);
+  const bool is_in_range = errno != ERANGE;
+  bool is_right = *end == '\0' && !std::isnan(value);
+  if (syntax == kValue) {
+    is_right = is_right && copy[0] > ' ' && end == copy.c_str() + copy.size() &&
+               (is_in_range || (std::isfinite(value) && value != 0));
+  } else if (syntax == kSortKey) {
+    is_right = is_right && is_in_range;
+  }
+  return is_right ? std::optional(Score(value)) : std::nullopt;
+}
+
+Score Score::of(int64_t whole) { return Score(static_cast<double>(whole)); }
+
+Score Score::from_bytes(std::string_view bytes) {
+  uint64_t bits = 0;
+  for (const char byte : bytes.substr(0, kBytes)) {
+    bits = bits << 8 | static_cast<uint8_t>(byte);
+  }
+  return Score(std::bit_cast<double>((bits & kSignBit) != 0 ? bits ^ kSignBit : ~bits));
+}
+
+std::string Score::text() const {
+  char text[32];
+  // Most scores are whole, and those are written five times as fast. Zero may have a sign.
+  if (value_ != 0 && std::abs(value_) < 1e17 && value_ == std::trunc(value_)) {
+    return {text, std::to_chars(text, std::end(text), static_cast<int64_t>(value_)).ptr};
+  }
+  return {text, std::to_chars(text, std::end(text), value_, std::chars_format::general, 17).ptr};
+}
+
+std::string Score::bytes() const {
+  uint64_t bits = value_ == 0 ? 0 : std::bit_cast<uint64_t>(value_);
+  bits = (bits & kSignBit) != 0 ? ~bits : bits ^ kSignBit;
+  std::string bytes(kBytes, '\0');
+  for (size_t at = kBytes; at > 0; bits >>= 8) {
+    bytes[--at] = static_cast<char>(bits);
+  }
+  return bytes;
+}
+
+std::optional<int64_t> Score::whole() const {
+  return std::abs(value_) <= 0x1p62 ? std::optional(static_cast<int64_t>(value_)) : std::nullopt;
+}
+
+[[gnu::noinline]] Score Score::operator+(Score other) const { return Score(value_ + other.value_); }
+
+[[gnu::noinline]] Score Score::operator*(Score other) const { return Score(value_ * other.value_); }
+
+}  // namespace quorate::redis
