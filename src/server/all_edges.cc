@@ -8,6 +8,8 @@
 #include "service/cache/edge/http.h"
 #include "service/cache/edge/resp.h"
 #include "service/kv/edge/resp/families.h"
+#include "service/kv/edge/resp/feed/sentinel.h"
+#include "service/kv/edge/resp/feed/subscribers.h"
 #include "service/kv/edge/resp/kv_families.h"
 #include "service/kv/edge/resp/verb_rows.h"
 #include "service/lock/edge/http.h"
@@ -54,6 +56,8 @@ resp::Table::Families all_commands() {
         resp::server_rows(),  resp::cluster_rows(),     resp::script_rows(),
         resp::kv_rows(),      resp::kv_page_rows(),     resp::kv_txn_rows(),
         resp::kv_watch_rows()};
+    families.push_back(resp::subscriber_rows());
+    families.push_back(resp::sentinel_rows());
     std::vector<std::span<const resp::Row>> special;
     for (const SpecialService& service : kSpecial) {
       if (service.commands != nullptr) {

@@ -2,10 +2,10 @@
 // The commands about the server: CONFIG, COMMAND, TIME, INFO, WAIT, and unsupported ones.
 #include <algorithm>
 
-#include "base/glob.h"
 #include "service/kv/edge/resp/client.h"
 #include "service/kv/edge/resp/command_docs.h"
 #include "service/kv/edge/resp/families.h"
+#include "service/kv/edge/resp/feed/settings.h"
 #include "service/kv/edge/resp/help.h"
 #include "service/kv/edge/resp/info.h"
 
@@ -55,71 +55,6 @@ void run_wait(Client& client, Arguments arguments, Reply& reply) {
 }
 
 // ---- CONFIG -------------------------------------------------------------------------------------
-
-struct Parameter {
-  std::string_view name;
-  std::string (*value)(Context& context);
-};
-
-constexpr Parameter kParameters[] = {
-    {"appendfsync", [](Context&) { return std::string("always"); }},
-    {"appendonly", [](Context&) { return std::string("yes"); }},
-    {"cluster-enabled", [](Context&) { return std::string("yes"); }},
-    {"databases", [](Context&) { return std::string("1"); }},
-    {"latency-monitor-threshold", [](Context&) { return std::string("0"); }},
-    {"maxclients",
-     [](Context& context) { return std::to_string(context.server.connections_max()); }},
-    {"maxmemory", [](Context& context) { return std::to_string(context.memory_limit()); }},
-    {"maxmemory-policy", [](Context&) { return std::string("noeviction"); }},
-    {"notify-keyspace-events", [](Context&) { return std::string(); }},
-    {"proto-max-bulk-len", [](Context&) { return std::to_string(limits::kValueBytesMax); }},
-    {"save", [](Context&) { return std::string(); }},
-    {"slowlog-log-slower-than", [](Context&) { return std::string("-1"); }},
-    {"slowlog-max-len", [](Context&) { return std::string("0"); }},
-    {"timeout",
-     [](Context& context) { return std::to_string(context.idle_timeout.millis() / 1'000); }},
-};
-
-void run_config_get(Client& client, Arguments arguments, Reply& reply) {
-  std::vector<const Parameter*> found;
-  for (const Parameter& parameter : kParameters) {
-    const Arguments patterns = arguments.subspan(2);
-    if (std::any_of(patterns.begin(), patterns.end(), [&](std::string_view pattern) {
-          return service::matches(lower_case(pattern), parameter.name);
-        })) {
-      found.push_back(&parameter);
-    }
-  }
-  reply.map(found.size());
-  for (const Parameter* parameter : found) {
-    reply.bulk(parameter->name);
-    reply.bulk(parameter->value(client.context()));
-  }
-}
-
-// Values come from the node's own configuration, so CONFIG SET only accepts the present value.
-void run_config_set(Client& client, Arguments arguments, Reply& reply) {
-  if (arguments.size() % 2 != 0) {
-    reply.error("ERR wrong number of arguments for 'config|set' command");
-    return;
-  }
-  for (size_t at = 2; at < arguments.size(); at += 2) {
-    const auto* const known =
-        std::find_if(std::begin(kParameters), std::end(kParameters),
-                     [&](const Parameter& each) { return is_word(arguments[at], each.name); });
-    const std::string name(arguments[at].substr(0, 128));
-    if (known == std::end(kParameters)) {
-      reply.error("ERR Unknown option or number of arguments for CONFIG SET - '" + name + "'");
-      return;
-    }
-    if (known->value(client.context()) != arguments[at + 1]) {
-      reply.error("ERR CONFIG SET failed (possibly related to argument '" + name +
-                  "') - can't set immutable config");
-      return;
-    }
-  }
-  reply.ok();
-}
 
 void run_config_resetstat(Client& client, Arguments, Reply& reply) {
   Context& context = client.context();
@@ -180,10 +115,9 @@ constexpr Row kLatencyRows[] = {
 };
 
 constexpr Row kConfigRows[] = {
-    {"get", -3, kAnyTime | kAdmin, 0, 0, 0, "server", "2.0.0",
-     "Gives settings that match patterns.", run_config_get},
-    {"set", -4, kAnyTime | kAdmin, 0, 0, 0, "server", "2.0.0", "Takes what is set already.",
-     run_config_set},
+    {"get", -3, kAnyTime | kBehindMulti, 0, 0, 0, "server", "2.0.0",
+     "Gives settings that match patterns.", start_config_get},
+    {"set", -4, kAnyTime, 0, 0, 0, "server", "2.0.0", "Changes settings.", start_config_set},
     {"resetstat", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.0.0",
      "Forgets what INFO has counted.", run_config_resetstat},
     {"rewrite", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.0", "Refused.", run_config_rewrite},
@@ -218,7 +152,7 @@ constexpr Row kAdministrationCommands[] = {
     {"slowlog", -2, kAnyTime, 0, 0, 0, "server", "2.2.12", "Empty.", kSlowlogRows},
     {"latency", -2, kAnyTime, 0, 0, 0, "server", "2.8.13", "How long commands take.", kLatencyRows},
     {"debug", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "1.0.0", "Refused.", run_debug},
-    {"config", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.0.0", "About settings.", kConfigRows},
+    {"config", -2, kAnyTime, 0, 0, 0, "server", "2.0.0", "About settings.", kConfigRows},
     {"acl", -2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Who a connection is.", kAclRows},
     {"module", -2, kAnyTime, 0, 0, 0, "server", "4.0.0", "There are none.", kModuleRows},
     {"command",

@@ -22,6 +22,9 @@ std::string_view user_of(Connection& connection) {
 
 std::string client_flags(Client& client) {
   std::string flags;
+  flags += client.subscriptions > 0 ? "P" : "";
+  flags += client.is_blocked() ? "b" : "";
+  flags += client.is_tracking ? "t" : "";
   flags += client.read_only ? "r" : "";
   flags += client.queued() >= 0 ? "x" : "";
   flags += client.no_evict ? "e" : "";
@@ -40,18 +43,25 @@ std::string described(Connection& connection, Instant now) {
   const auto seconds = [now](Instant since) {
     return static_cast<uint64_t>(std::max<int64_t>((now - since).millis(), 0) / 1'000);
   };
+  const auto subscriptions = [&](std::string_view name, redis::Subscription kind) {
+    return number(name, client.context().subscribers.count(client, kind));
+  };
+  const Tracking::Tracker* const tracker = client.context().tracking.find(client);
   return "id=" + std::to_string(connection.id()) + field("addr", connection.peer()) +
          field("laddr", local_address(connection)) + field("name", client.name) +
          number("age", seconds(connection.since())) +
          number("idle", seconds(connection.used_at())) + field("flags", client_flags(client)) +
-         " db=0 sub=0 psub=0 ssub=0" + field("multi", std::to_string(client.queued())) +
-         number("watch", client.watched()) + number("qbuf", connection.input_bytes()) +
-         number("qbuf-free", connection.input_room()) + " argv-mem=0 multi-mem=0" +
-         number("obl", connection.output_bytes()) + " oll=0" +
+         number("db", client.db()) + subscriptions("sub", redis::Subscription::kChannel) +
+         subscriptions("psub", redis::Subscription::kPattern) +
+         subscriptions("ssub", redis::Subscription::kShard) +
+         field("multi", std::to_string(client.queued())) + number("watch", client.watched()) +
+         number("qbuf", connection.input_bytes()) + number("qbuf-free", connection.input_room()) +
+         " argv-mem=0 multi-mem=0" + number("obl", connection.output_bytes()) + " oll=0" +
          number("omem", connection.output_bytes()) +
          number("tot-mem", connection.input_bytes() + connection.output_bytes()) + " events=r" +
          number("tot-cmds", client.commands()) + field("cmd", client.last_command()) +
-         field("user", user_of(connection)) + " redir=-1" +
+         field("user", user_of(connection)) +
+         (tracker == nullptr ? " redir=-1" : number("redir", tracker->options.redirect)) +
          field("resp", std::to_string(connection.protocol())) +
          field("lib-name", client.library_name) + field("lib-ver", client.library_version) + "\n";
 }
@@ -61,6 +71,10 @@ bool is_known_type(std::string_view type) {
          is_word(type, "slave") || is_word(type, "pubsub");
 }
 
+bool has_type(Connection& connection, std::optional<std::string_view> type) {
+  return !type || is_word(*type, client_of(connection).subscriptions > 0 ? "pubsub" : "normal");
+}
+
 // ---- CLIENT KILL --------------------------------------------------------------------------------
 
 struct KillFilter {
@@ -68,11 +82,11 @@ struct KillFilter {
   std::optional<std::string_view> address;
   std::optional<std::string_view> local;
   std::optional<std::string_view> user;
-  bool nobody = false;  // a type that no connection has
+  std::optional<std::string_view> type;
   bool skip_me = true;
 
   [[nodiscard]] bool takes(Connection& connection) const {
-    return !nobody && (!id || *id == connection.id()) &&
+    return has_type(connection, type) && (!id || *id == connection.id()) &&
            (!address || *address == connection.peer()) &&
            (!local || *local == local_address(connection)) &&
            (!user || *user == user_of(connection));
@@ -99,7 +113,7 @@ std::string parse_filter(Arguments words, KillFilter& filter) {
       if (!is_known_type(value)) {
         return "ERR Unknown client type '" + std::string(value) + "'";
       }
-      filter.nobody = filter.nobody || !is_word(value, "normal");
+      filter.type = value;
     } else if (is_word(words[at], "user")) {
       filter.user = value;
     } else if (is_word(words[at], "skipme") && (is_word(value, "yes") || is_word(value, "no"))) {
@@ -129,13 +143,13 @@ int64_t kill(Client& client, const KillFilter& filter) {
 
 void run_client_list(Client& client, Arguments arguments, Reply& reply) {
   std::vector<uint64_t> ids;
-  bool nobody = false;
+  std::optional<std::string_view> type;
   if (arguments.size() == 4 && is_word(arguments[2], "type")) {
     if (!is_known_type(arguments[3])) {
       reply.error("ERR Unknown client type '" + std::string(arguments[3]) + "'");
       return;
     }
-    nobody = !is_word(arguments[3], "normal");
+    type = arguments[3];
   } else if (arguments.size() > 3 && is_word(arguments[2], "id")) {
     for (const std::string_view word : arguments.subspan(3)) {
       int64_t id = 0;
@@ -152,7 +166,7 @@ void run_client_list(Client& client, Arguments arguments, Reply& reply) {
   std::string text;
   for (const std::shared_ptr<Connection>& each : client.context().server.all()) {
     const bool is_asked = ids.empty() || std::find(ids.begin(), ids.end(), each->id()) != ids.end();
-    if (is_asked && !nobody) {
+    if (is_asked && has_type(*each, type)) {
       text += described(*each, client.context().clock.now());
     }
   }
@@ -182,6 +196,27 @@ void run_client_kill(Client& client, Arguments arguments, Reply& reply) {
     return;
   }
   reply.integer(kill(client, filter));
+}
+
+void run_client_unblock(Client& client, Arguments arguments, Reply& reply) {
+  const std::string_view reason = arguments.size() == 4 ? arguments[3] : "timeout";
+  int64_t id = 0;
+  if (arguments.size() > 4) {
+    return reply.error(kSyntaxError);
+  }
+  if (!is_word(reason, "timeout") && !is_word(reason, "error")) {
+    return reply.error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
+  }
+  if (!parse_integer(arguments[2], id)) {
+    return reply.error(kNotAnInteger);
+  }
+  for (const std::shared_ptr<Connection>& each : client.context().server.all()) {
+    if (each->id() == static_cast<uint64_t>(id) && client_of(*each).is_blocked()) {
+      client_of(*each).unblock(is_word(reason, "error"));
+      return reply.integer(1);
+    }
+  }
+  reply.integer(0);
 }
 
 }  // namespace quorate::edge::resp

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// CLIENT LIST, CLIENT INFO and CLIENT KILL: the connections of this node.
+// CLIENT LIST, INFO, KILL and UNBLOCK: the connections of this node.
 #pragma once
 
 #include "service/kv/edge/resp/command.h"
@@ -9,5 +9,6 @@ namespace quorate::edge::resp {
 void run_client_list(Client& client, Arguments arguments, Reply& reply);
 void run_client_info(Client& client, Arguments arguments, Reply& reply);
 void run_client_kill(Client& client, Arguments arguments, Reply& reply);
+void run_client_unblock(Client& client, Arguments arguments, Reply& reply);
 
 }  // namespace quorate::edge::resp

@@ -14,9 +14,12 @@ namespace {
 
 // ---- small ones ---------------------------------------------------------------------------------
 
-void run_ping(Client&, Arguments arguments, Reply& reply) {
+void run_ping(Client& client, Arguments arguments, Reply& reply) {
   if (arguments.size() > 2) {
     reply.error("ERR wrong number of arguments for 'ping' command");
+  } else if (client.subscriptions > 0 && reply.protocol() == 2) {
+    reply.array(2);
+    reply.field("pong", arguments.size() == 2 ? arguments[1] : "");
   } else if (arguments.size() == 2) {
     reply.bulk(arguments[1]);
   } else {
@@ -136,13 +139,13 @@ std::string parse_hello(Arguments arguments, Hello& hello) {
   return {};
 }
 
-void tell_hello(uint64_t id, int64_t protocol, Reply& reply) {
+void tell_hello(Client& client, Reply& reply) {
   reply.map(7);
   reply.field("server", "redis");
   reply.field("version", kRedisVersion);
-  reply.field("proto", protocol);
-  reply.field("id", id);
-  reply.field("mode", "cluster");
+  reply.field("proto", reply.protocol());
+  reply.field("id", client.connection().id());
+  reply.field("mode", client.context().is_cluster(client.keyspace()) ? "cluster" : "standalone");
   reply.field("role", "master");
   reply.bulk("modules");
   reply.array(0);
@@ -155,8 +158,7 @@ void greet(Client& client, const Hello& hello, Ticket ticket) {
     client.name = *hello.name;
   }
   connection.set_protocol(static_cast<int>(hello.protocol));
-  connection.finish(ticket,
-                    [&](Reply& reply) { tell_hello(connection.id(), hello.protocol, reply); });
+  connection.finish(ticket, [&](Reply& reply) { tell_hello(client, reply); });
 }
 
 constexpr char kHelloNoAuth[] =
@@ -263,37 +265,6 @@ void run_client_pause(Client&, Arguments, Reply& reply) {
 
 void run_client_unpause(Client&, Arguments, Reply& reply) { reply.ok(); }
 
-void run_client_getredir(Client&, Arguments, Reply& reply) { reply.integer(-1); }
-
-void run_client_unblock(Client&, Arguments arguments, Reply& reply) {
-  int64_t id = 0;
-  parse_integer(arguments[2], id) ? reply.integer(0) : reply.error(kNotAnInteger);
-}
-
-void run_client_tracking(Client&, Arguments arguments, Reply& reply) {
-  if (is_word(arguments[2], "off")) {
-    reply.ok();
-  } else {
-    reply.error("ERR client tracking is not served");
-  }
-}
-
-void run_client_trackinginfo(Client&, Arguments, Reply& reply) {
-  reply.map(3);
-  reply.bulk("flags");
-  reply.set(1);
-  reply.bulk("off");
-  reply.field("redirect", -1);
-  reply.bulk("prefixes");
-  reply.array(0);
-}
-
-void run_client_caching(Client&, Arguments, Reply& reply) {
-  reply.error(
-      "ERR CLIENT CACHING can be called only when the client is in tracking mode with "
-      "OPTIN or OPTOUT mode enabled");
-}
-
 constexpr uint32_t kAnyAlone = kAnyTime | kNoMulti;
 constexpr uint32_t kEver = kAnyTime | kFast | kNoAuth | kOwnInMulti | kWhileWatching;
 
@@ -321,16 +292,16 @@ constexpr Row kClientRows[] = {
     {"pause", -3, kAnyTime | kAdmin, 0, 0, 0, "connection", "3.0.0", "Refused.", run_client_pause},
     {"unpause", 2, kAnyTime | kAdmin, 0, 0, 0, "connection", "6.2.0", "Nothing is ever paused.",
      run_client_unpause},
-    {"getredir", 2, kAnyTime, 0, 0, 0, "connection", "6.0.0", "Always -1: no tracking.",
-     run_client_getredir},
-    {"unblock", -3, kAnyTime | kAdmin, 0, 0, 0, "connection", "5.0.0", "Nothing is ever blocked.",
-     run_client_unblock},
-    {"tracking", -3, kAnyTime, 0, 0, 0, "connection", "6.0.0", "Refused, but for OFF.",
-     run_client_tracking},
-    {"trackinginfo", 2, kAnyTime, 0, 0, 0, "connection", "6.2.0", "Always off.",
+    {"getredir", 2, kAnyTime, 0, 0, 0, "connection", "6.0.0",
+     "The connection that gets the invalidations.", run_client_getredir},
+    {"unblock", -3, kAnyTime | kAdmin, 0, 0, 0, "connection", "5.0.0",
+     "Ends the wait of a blocked connection.", run_client_unblock},
+    {"tracking", -3, kAnyAlone, 0, 0, 0, "connection", "6.0.0",
+     "Asks for invalidations of keys that change.", start_client_tracking},
+    {"trackinginfo", 2, kAnyTime, 0, 0, 0, "connection", "6.2.0", "Shows the options of tracking.",
      run_client_trackinginfo},
-    {"caching", 3, kAnyTime, 0, 0, 0, "connection", "6.0.0", "Refused: no tracking.",
-     run_client_caching},
+    {"caching", 3, kAnyAlone, 0, 0, 0, "connection", "6.0.0",
+     "Says whether the next read is tracked.", run_client_caching},
     {"help", 2, kAnyTime, 0, 0, 0, "connection", "5.0.0", "Lists the subcommands.", run_help},
 };
 

@@ -2,11 +2,13 @@
 #include "service/kv/edge/resp/info.h"
 
 #include <algorithm>
-#include <functional>
+#include <array>
 
 #include "service/kv/edge/resp/client.h"
 #include "service/kv/edge/resp/families.h"
+#include "service/kv/edge/resp/feed/settings.h"
 #include "service/kv/edge/resp/help.h"
+#include "service/kv/edge/resp/place.h"
 
 namespace quorate::edge::resp {
 namespace {
@@ -31,7 +33,9 @@ class Page {
 
 struct Facts {
   Context& context;
-  const kv::Usage& usage;
+  bool is_cluster = false;
+  std::string policy = {};                              // empty: unknown
+  std::array<kv::Usage, redis::kDatabases> usage = {};  // of each database
 };
 
 void add_server(const Facts& facts, Page& page) {
@@ -39,7 +43,7 @@ void add_server(const Facts& facts, Page& page) {
   const ClusterView view = facts.context.topology.view();
   const auto uptime = static_cast<uint64_t>((context.clock.now() - context.begun).millis() / 1'000);
   page.line("redis_version", kRedisVersion);
-  page.line("redis_mode", "cluster");
+  page.line("redis_mode", facts.is_cluster ? "cluster" : "standalone");
   page.line("quorate_version", context.version);
   page.line("os", "Linux");
   page.line("arch_bits", 64);
@@ -56,7 +60,13 @@ void add_server(const Facts& facts, Page& page) {
 void add_clients(const Facts& facts, Page& page) {
   page.line("connected_clients", facts.context.server.connections());
   page.line("maxclients", facts.context.server.connections_max());
-  page.line("blocked_clients", uint64_t{0});
+  uint64_t blocked = 0;
+  for (const std::shared_ptr<Connection>& each : facts.context.server.all()) {
+    blocked += static_cast<Client*>(each->session())->is_blocked() ? 1 : 0;
+  }
+  page.line("blocked_clients", blocked);
+  page.line("pubsub_clients", facts.context.subscribers.clients());
+  page.line("tracking_clients", facts.context.tracking.figures().clients);
 }
 
 // Formats a size like Redis: "1.50M".
@@ -83,9 +93,13 @@ void add_memory(const Facts& facts, Page& page) {
       page.line(std::string(name) + "_human", human(resident));
     }
   }
-  page.line("used_memory_dataset", facts.usage.bytes);
+  uint64_t bytes = 0;
+  std::ranges::for_each(facts.usage, [&bytes](const kv::Usage& each) { bytes += each.bytes; });
+  page.line("used_memory_dataset", bytes);
   page.line("maxmemory", facts.context.memory_limit());
-  page.line("maxmemory_policy", "noeviction");
+  if (!facts.policy.empty()) {
+    page.line("maxmemory_policy", facts.policy);
+  }
 }
 
 void add_persistence(const Facts&, Page& page) {
@@ -103,7 +117,14 @@ void add_stats(const Facts& facts, Page& page) {
   page.line("total_error_replies", facts.context.errors);
   page.line("keyspace_hits", facts.context.lookups.hits);
   page.line("keyspace_misses", facts.context.lookups.misses);
-  page.line("evicted_keys", uint64_t{0});
+  const Subscribers& subscribers = facts.context.subscribers;
+  page.line("pubsub_channels", subscribers.topics(redis::Subscription::kChannel));
+  page.line("pubsub_patterns", subscribers.topics(redis::Subscription::kPattern));
+  page.line("pubsubshard_channels", subscribers.topics(redis::Subscription::kShard));
+  const Tracking::Figures tracked = facts.context.tracking.figures();
+  page.line("tracking_total_keys", tracked.keys);
+  page.line("tracking_total_items", tracked.items);
+  page.line("tracking_total_prefixes", tracked.prefixes);
   page.line("quorate_reads_here", facts.context.reads_here);
 }
 
@@ -149,12 +170,16 @@ void add_command_stats(const Facts& facts, Page& page) {
   }
 }
 
-void add_cluster(const Facts&, Page& page) { page.line("cluster_enabled", 1); }
+void add_cluster(const Facts& facts, Page& page) {
+  page.line("cluster_enabled", uint64_t{facts.is_cluster});
+}
 
 void add_keyspace(const Facts& facts, Page& page) {
-  if (facts.usage.keys > 0) {
-    page.line("db0", "keys=" + std::to_string(facts.usage.keys) +
-                         ",expires=" + std::to_string(facts.usage.expiring) + ",avg_ttl=0");
+  for (size_t db = 0; db < facts.usage.size(); ++db) {
+    if (const kv::Usage& usage = facts.usage[db]; usage.keys > 0) {
+      page.line("db" + std::to_string(db), "keys=" + std::to_string(usage.keys) + ",expires=" +
+                                               std::to_string(usage.expiring) + ",avg_ttl=0");
+    }
   }
 }
 
@@ -187,6 +212,26 @@ bool is_wanted(const Section& section, const std::vector<std::string>& words) {
            (word == "default" && section.by_default);
   });
 }
+
+// An INFO that waits for the groups.
+struct Info {
+  Place place;
+  Facts facts;
+  std::vector<const Section*> sections = {};
+  size_t awaited = 1;
+
+  void arrive() {
+    if (--awaited > 0) {
+      return;
+    }
+    Page page;
+    for (const Section* const section : sections) {
+      page.section(section->title);
+      section->add(facts, page);
+    }
+    place.finish([&page](Reply& reply) { reply.verbatim(page.text()); });
+  }
+};
 
 // Collects the latencies of one command, or of each subcommand.
 void collect_latencies(const Table::Entry& entry, std::vector<const Table::Entry*>& all) {
@@ -242,27 +287,42 @@ void run_latency_histogram(Client& client, Arguments arguments, Reply& reply) {
   }
 }
 
+// Without a leader, or without the right, the keys are not counted, but the other sections are
+// still useful.
 void start_info(Client& client, Arguments arguments, Ticket ticket) {
   std::vector<std::string> words;
   for (const std::string_view word : arguments.subspan(1)) {
     words.push_back(lower_case(word));
   }
-  Context& context = client.context();
-  context.kv.stats(
-      {.keyspace = client.keyspace()}, {.caller = client.caller()},
-      [&context, ticket, words = std::move(words), owner = client.connection().shared_from_this()](
-          const Status&, const kv::Usage& usage, const service::Origin&) {
-        // Without a leader, or without the right, the keys are not counted, but the other sections
-        // are still useful.
-        Page page;
-        for (const Section& section : kSections) {
-          if (is_wanted(section, words)) {
-            page.section(section.title);
-            section.add({context, usage}, page);
-          }
-        }
-        owner->finish(ticket, [&page](Reply& reply) { reply.verbatim(page.text()); });
-      });
+  const auto info = std::make_shared<Info>(
+      place_of(client, ticket),
+      Facts{client.context(), client.context().is_cluster(client.keyspace())});
+  bool counts_keys = false;
+  for (const Section& section : kSections) {
+    if (is_wanted(section, words)) {
+      info->sections.push_back(&section);
+      counts_keys = counts_keys || section.add == add_memory || section.add == add_keyspace;
+    }
+  }
+  if (counts_keys) {
+    ++info->awaited;
+    ask_setting(client, redis::kPolicySetting,
+                [info](const Status& status, std::string_view value) {
+                  info->facts.policy = status.ok() ? value : "";
+                  info->arrive();
+                });
+  }
+  const size_t databases = client.keyspace().none() ? redis::kDatabases : 1;
+  for (redis::Db db = 0; counts_keys && db < databases && client.may_range(rights::kRead, "");
+       ++db) {
+    ++info->awaited;
+    client.context().kv.stats({.keyspace = kv::keyspace_of(client.keyspace(), db)}, {},
+                              [info, db](const Status&, const kv::Usage& usage, const auto&) {
+                                info->facts.usage[db] = usage;
+                                info->arrive();
+                              });
+  }
+  info->arrive();
 }
 
 }  // namespace quorate::edge::resp

@@ -41,8 +41,8 @@ class Feed final : private service::AppliedListener {
   void follow(GroupId group, Revision after, Listener& listener);
   // Does nothing if it does not follow. A listener must leave before it is destroyed.
   void leave(GroupId group, Listener& listener);
-  // Runs `done` when the listener has got the changes up to the revision; never if it leaves before.
-  // Follows from there if it does not follow yet.
+  // Runs `done` when the listener has got the changes up to the revision; never if it leaves
+  // before. Follows from there if it does not follow yet.
   void reach(GroupId group, Revision revision, Listener& listener, UniqueFunction<void()> done);
 
  private:

@@ -57,7 +57,7 @@ Tracking::~Tracking() {
 }
 
 void Tracking::start(Client& client, Options options, Ticket ticket) {
-  struct Start {
+  struct Starting {
     Place place;
     Options options;
     size_t groups_left;
@@ -65,7 +65,7 @@ void Tracking::start(Client& client, Options options, Ticket ticket) {
   };
   const std::vector<GroupId> groups = context_.kv.groups_of(client.keyspace(), {});
   const auto start =
-      std::make_shared<Start>(place_of(client, ticket), std::move(options), groups.size());
+      std::make_shared<Starting>(place_of(client, ticket), std::move(options), groups.size());
   const auto arrive = [this, start] {
     if (--start->groups_left > 0) {
       return;
