@@ -334,6 +334,7 @@ Status Assembly::open_resp() {
       edge::resp::Face::Parts{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
                               services_->apis(), *resp_topology_, edge::all_commands(), &metrics_},
       std::move(options));
+  console_->set_clients([this] { return resp_->list_clients(); });
   edge::ListenOptions listen;
   listen.address = config_.resp_listen->host;
   listen.port = config_.resp_listen->port;

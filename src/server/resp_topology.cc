@@ -6,6 +6,7 @@
 
 #include "base/hash.h"
 #include "server/config.h"
+#include "server/console/sample.h"
 
 namespace quorate::server {
 
@@ -79,6 +80,14 @@ resp::SlotsView RespTopology::slots_of(const meta::Group& group) const {
 bool RespTopology::leads(GroupId id) {
   const node::Group* const group = node_.group(id);
   return group != nullptr && group->leads();
+}
+
+// An older release answers a question that it does not know with something else.
+void RespTopology::ask_for_clients(NodeId node, UniqueFunction<void(std::string_view)> done) {
+  node_.ask(node, std::string(1, static_cast<char>(kAsksForClients)), Duration::seconds(1),
+            [done = std::move(done)](const Status& status, std::string_view lines) mutable {
+              done(status.ok() && lines.starts_with("id=") ? lines : "");
+            });
 }
 
 }  // namespace quorate::server

@@ -19,6 +19,7 @@ class RespTopology final : public edge::resp::Topology {
 
   [[nodiscard]] edge::resp::ClusterView view() override;
   [[nodiscard]] bool leads(GroupId group) override;
+  void ask_for_clients(NodeId node, UniqueFunction<void(std::string_view lines)> done) override;
 
  private:
   [[nodiscard]] edge::resp::SlotsView slots_of(const service::meta::Group& group) const;

@@ -73,6 +73,9 @@ std::string Console::answer(std::string_view question) const {
   if (question.starts_with(static_cast<char>(kAsksForCache))) {
     return answer_usage(parts_.node, question);
   }
+  if (question.starts_with(static_cast<char>(kAsksForClients))) {
+    return clients_ ? clients_() : "";
+  }
   const Result<SampleQuestion> asked = decode_question(question);
   NodeSample sample = sampler_.sample();
   (void)admin_.ready(sample.unready);

@@ -8,6 +8,7 @@
 //   .000 sample    .100 ask    .300 publish: values, history, events
 #pragma once
 
+#include <functional>
 #include <map>
 #include <span>
 #include <string>
@@ -33,6 +34,8 @@ class Console {
           std::span<const service::AnyApi> services);
 
   [[nodiscard]] const ClusterView& view() const { return view_; }
+  // Sets the source of the answer to kAsksForClients.
+  void set_clients(std::function<std::string()> clients) { clients_ = std::move(clients); }
   // Adds its routes.
   void bind(edge::http::Router& router) {
     live_.bind(router);
@@ -61,6 +64,7 @@ class Console {
   Live::Board board_;
   Live live_;
   BusyLocks busy_locks_;
+  std::function<std::string()> clients_;
 };
 
 }  // namespace quorate::server

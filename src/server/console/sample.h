@@ -54,6 +54,7 @@ struct NodeSample {
 inline constexpr uint8_t kAsksForSample = 1;
 inline constexpr uint8_t kAsksForLocks = 2;     // busy_locks.h
 inline constexpr uint8_t kAsksForTransfer = 3;  // transfer.h
+inline constexpr uint8_t kAsksForClients = 5;   // the lines of CLIENT LIST
 // 4: server/cache_usages.h
 
 struct SampleQuestion {

@@ -116,7 +116,8 @@ bool State::has_subject(std::string_view subject) const {
 void State::RedisPart::put(std::string_view key, std::string_view record) {
   Table& table = state_.table_;
   const Table::Place place = table.locate(key);
-  const bool is_valid = (!place.found() || derive(key, table.record(place), -1)) && derive(key, record, 1);
+  const bool is_valid =
+      (!place.found() || derive(key, table.record(place), -1)) && derive(key, record, 1);
   ASSERT(is_valid);
   table.put(place, {record, {}});
 }
@@ -146,11 +147,16 @@ bool State::RedisPart::derive(std::string_view key, std::string_view record, int
     }
     const auto rows = listeners_.try_emplace(redis::listener_of(key)).first;
     sign > 0 ? (void)rows->second.emplace(key) : (void)rows->second.erase(rows->second.find(key));
-    if (rows->second.empty()) {
+    if (sign > 0) {
+      subscribed_at_[rows->first] = state_.at_;
+    } else if (rows->second.empty()) {
+      subscribed_at_.erase(rows->first);
       listeners_.erase(rows);
     }
-  } else if (is_on_shelf(key, redis::Shelf::kSettings) && key.substr(kShelfAt + 1) == redis::kPolicySetting && record != "noeviction") {
-    const KeyspaceId keyspace(static_cast<uint32_t>(redis::read_big_endian(key.substr(2), sizeof(uint32_t))));
+  } else if (is_on_shelf(key, redis::Shelf::kSettings) &&
+             key.substr(kShelfAt + 1) == redis::kPolicySetting && record != "noeviction") {
+    const KeyspaceId keyspace(
+        static_cast<uint32_t>(redis::read_big_endian(key.substr(2), sizeof(uint32_t))));
     sign > 0 ? (void)policies_.emplace(keyspace, record) : (void)policies_.erase(keyspace);
     used_at_.resize(sign > 0 ? kUseSlots : used_at_.size());
   }
@@ -162,6 +168,7 @@ void State::RedisPart::clear() {
   garbage_ = 0;
   holds_.clear();
   listeners_.clear();
+  subscribed_at_.clear();
   policies_.clear();
 }
 
@@ -249,8 +256,12 @@ void State::RedisPart::release(std::string_view holder, bool gives_back, const M
     breath_ = moment.breath;
     RedisStore store(state_, hold.keyspace, moment.at);
     const redis::Access access;
-    redis::Session session{.view = store, .store = &store, .access = access, .now = moment.at,
-                           .db = hold.db, .breath = moment.breath};
+    redis::Session session{.view = store,
+                           .store = &store,
+                           .access = access,
+                           .now = moment.at,
+                           .db = hold.db,
+                           .breath = moment.breath};
     run_quietly(session, hold.command);
   }
 }
@@ -334,7 +345,9 @@ std::string State::RedisPart::choose_victims(KeyspaceId home, Stamp now) const {
       const int64_t age = static_cast<uint32_t>(tick_of(now) - used_at_[slot_of_use(any.key())]);
       if ((!is_volatile || item.expires != Stamp::never()) &&
           std::find(evict.keys.begin(), evict.keys.end(), name) == evict.keys.end()) {
-        const int64_t worth = policy.ends_with("lru") ? -age : policy.ends_with("ttl") ? item.expires.micros() : static_cast<int64_t>(sample);
+        const int64_t worth = policy.ends_with("lru")   ? -age
+                              : policy.ends_with("ttl") ? item.expires.micros()
+                                                        : static_cast<int64_t>(sample);
         worst = std::min(worst, {worth, name, name.size() + item.value_bytes});
       }
     }
@@ -358,7 +371,8 @@ Stamp State::RedisPart::next_due() const {
     const Amount used = state_.against_quota(policy.first);
     return may_evict(policy.first, used) && is_over_quota(policy.first, used);
   };
-  const bool has_work = garbage_ > 0 || !listeners_.empty() || std::any_of(policies_.begin(), policies_.end(), evicts);
+  const bool has_work = garbage_ > 0 || !listeners_.empty() ||
+                        std::any_of(policies_.begin(), policies_.end(), evicts);
   return has_work ? Stamp() : holds_.next();
 }
 
@@ -375,8 +389,9 @@ DueStep State::RedisPart::due_step(Stamp now, const Heard& heard) const {
     kv::encode(Command(std::move(release)), step.command);
     return step;
   }
-  for (const auto& [listener, rows] : listeners_) {
-    const Duration left = kListenerSilenceMax - heard.silence_of(ServiceId::kKv, subject_of(listener));
+  for (const auto& [listener, at] : subscribed_at_) {
+    const Duration silence = heard.silence_of(ServiceId::kKv, subject_of(listener));
+    const Duration left = kListenerSilenceMax - std::min(silence, now - at);
     if (left <= Duration()) {
       kv::encode(Command(Forget{listener}), step.command);
       return step;

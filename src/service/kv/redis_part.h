@@ -111,7 +111,9 @@ class State::RedisPart {
   [[nodiscard]] bool is_over_quota(KeyspaceId keyspace, const Amount& used) const;
   [[nodiscard]] std::string choose_victims(KeyspaceId home, Stamp now) const;
   [[nodiscard]] size_t slot_of_use(std::string_view table_key) const;
-  [[nodiscard]] static uint32_t tick_of(Stamp now) { return static_cast<uint32_t>(now.millis() / 4); }
+  [[nodiscard]] static uint32_t tick_of(Stamp now) {
+    return static_cast<uint32_t>(now.millis() / 4);
+  }
 
   State& state_;
   const MakeInterpreter make_interpreter_;
@@ -125,16 +127,17 @@ class State::RedisPart {
   std::vector<std::string_view> words_;
   std::string replies_;
   std::string again_;
-  std::string effects_;      // of the tried command at hand ...
-  uint64_t digest_ = 0;      // ... and the state that it met
-  std::string copied_;       // a value that may have been a view of the table
+  std::string effects_;  // of the tried command at hand ...
+  uint64_t digest_ = 0;  // ... and the state that it met
+  std::string copied_;   // a value that may have been a view of the table
   std::string unpacked_;
 
   uint64_t garbage_ = 0;
   Due holds_;
   std::map<uint64_t, std::set<std::string, std::less<>>> listeners_;  // the keys of their rows
+  std::map<uint64_t, Stamp> subscribed_at_;     // of each of them: a subscription is a sign of life
   std::map<KeyspaceId, std::string> policies_;  // of the keyspaces that evict
-  std::vector<uint32_t> used_at_;  // by the hash of a key; empty if no keyspace evicts
+  std::vector<uint32_t> used_at_;               // by the hash of a key; empty if no keyspace evicts
 };
 
 class State::RedisStore final : public redis::Store {

@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <optional>
 
-#include "service/kv/edge/resp/client.h"
+#include "service/kv/edge/resp/place.h"
 
 namespace quorate::edge::resp {
 namespace {
@@ -32,7 +32,7 @@ std::string client_flags(Client& client) {
   return flags.empty() ? "N" : flags;
 }
 
-std::string described(Connection& connection, Instant now) {
+std::string described(Connection& connection, Instant now, uint64_t id_offset = 0) {
   Client& client = client_of(connection);
   const auto field = [](std::string_view name, std::string_view value) {
     return " " + std::string(name) + "=" + std::string(value);
@@ -47,7 +47,7 @@ std::string described(Connection& connection, Instant now) {
     return number(name, client.context().subscribers.count(client, kind));
   };
   const Tracking::Tracker* const tracker = client.context().tracking.find(client);
-  return "id=" + std::to_string(connection.id()) + field("addr", connection.peer()) +
+  return "id=" + std::to_string(id_offset + connection.id()) + field("addr", connection.peer()) +
          field("laddr", local_address(connection)) + field("name", client.name) +
          number("age", seconds(connection.since())) +
          number("idle", seconds(connection.used_at())) + field("flags", client_flags(client)) +
@@ -139,38 +139,83 @@ int64_t kill(Client& client, const KillFilter& filter) {
   return killed;
 }
 
+// ---- CLIENT LIST --------------------------------------------------------------------------------
+
+struct ClientList {
+  std::optional<std::string> type;
+  std::vector<uint64_t> ids;
+  std::string text;
+  size_t awaited = 1;
+
+  std::string parse(Arguments arguments) {
+    if (arguments.size() == 4 && is_word(arguments[2], "type")) {
+      type = arguments[3];
+      return is_known_type(*type) ? "" : "ERR Unknown client type '" + *type + "'";
+    }
+    if (arguments.size() > 3 && is_word(arguments[2], "id")) {
+      for (const std::string_view word : arguments.subspan(3)) {
+        if (!read_whole(word, ids.emplace_back())) {
+          return "ERR Invalid client ID";
+        }
+      }
+      std::ranges::sort(ids);
+      return {};
+    }
+    return arguments.size() > 2 ? kSyntaxError : "";
+  }
+
+  void add(std::string_view lines) {
+    while (!lines.empty()) {
+      const std::string_view line =
+          lines.substr(0, std::min(lines.find('\n'), lines.size() - 1) + 1);
+      lines.remove_prefix(line.size());
+      const bool is_subscriber = line.find(" flags=P") != std::string_view::npos;
+      if (!type || is_word(*type, is_subscriber ? "pubsub" : "normal")) {
+        text += line;
+      }
+    }
+  }
+};
+
 }  // namespace
 
-void run_client_list(Client& client, Arguments arguments, Reply& reply) {
-  std::vector<uint64_t> ids;
-  std::optional<std::string_view> type;
-  if (arguments.size() == 4 && is_word(arguments[2], "type")) {
-    if (!is_known_type(arguments[3])) {
-      reply.error("ERR Unknown client type '" + std::string(arguments[3]) + "'");
-      return;
-    }
-    type = arguments[3];
-  } else if (arguments.size() > 3 && is_word(arguments[2], "id")) {
-    for (const std::string_view word : arguments.subspan(3)) {
-      int64_t id = 0;
-      if (!parse_integer(word, id) || id < 0) {
-        reply.error("ERR Invalid client ID");
-        return;
-      }
-      ids.push_back(static_cast<uint64_t>(id));
-    }
-  } else if (arguments.size() > 2) {
-    reply.error(kSyntaxError);
-    return;
-  }
+std::string clients_for_peer(Context& context) {
+  constexpr uint64_t kIdsPerNode = 1'000'000'000'000;
+  const uint64_t offset = kIdsPerNode * context.topology.view().self.value();
   std::string text;
-  for (const std::shared_ptr<Connection>& each : client.context().server.all()) {
-    const bool is_asked = ids.empty() || std::find(ids.begin(), ids.end(), each->id()) != ids.end();
-    if (is_asked && has_type(*each, type)) {
-      text += described(*each, client.context().clock.now());
+  for (const std::shared_ptr<Connection>& each : context.server.all()) {
+    if (text.size() < limits::kValueBytesMax) {  // it has to fit into a frame
+      text += described(*each, context.clock.now(), offset);
     }
   }
-  reply.verbatim(text);
+  return text;
+}
+
+void start_client_list(Client& client, Arguments arguments, Ticket ticket) {
+  Context& context = client.context();
+  const auto list = std::make_shared<ClientList>();
+  if (const std::string error = list->parse(arguments); !error.empty()) {
+    return place_of(client, ticket).fail(error);
+  }
+  for (const std::shared_ptr<Connection>& each : context.server.all()) {
+    if (list->ids.empty() || std::ranges::binary_search(list->ids, each->id())) {
+      list->add(described(*each, context.clock.now()));
+    }
+  }
+  const auto arrive = [list, place = place_of(client, ticket)](std::string_view lines) {
+    list->add(lines);
+    if (--list->awaited == 0) {
+      place.finish([&](Reply& reply) { reply.verbatim(list->text); });
+    }
+  };
+  const ClusterView view = context.topology.view();
+  for (const NodeView& node : view.nodes) {
+    if (list->ids.empty() && node.id != view.self && node.alive && !node.host.empty()) {
+      ++list->awaited;
+      context.topology.ask_for_clients(node.id, arrive);
+    }
+  }
+  arrive("");
 }
 
 void run_client_info(Client& client, Arguments, Reply& reply) {

@@ -4,6 +4,7 @@
 #include "base/prng.h"
 
 #include "service/kv/edge/resp/client.h"
+#include "service/kv/edge/resp/client_list.h"
 
 namespace quorate::edge::resp {
 
@@ -33,6 +34,8 @@ void Face::drain(UniqueFunction<void()> done) {
   server_.drain(context_.lifetime.guard(
       [this, done = std::move(done)]() mutable { context_.subscribers.stop(std::move(done)); }));
 }
+
+std::string Face::list_clients() { return clients_for_peer(context_); }
 
 Result<uint16_t> Face::listen(const ListenOptions& options) {
   context_.host = options.address;

@@ -40,6 +40,8 @@ class Face {
 
   [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
   void drain(UniqueFunction<void()> done);
+  // The lines of CLIENT LIST for another node.
+  [[nodiscard]] std::string list_clients();
   [[nodiscard]] Server& server() { return server_; }
   [[nodiscard]] Context& context() { return context_; }
 

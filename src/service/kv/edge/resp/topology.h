@@ -4,8 +4,10 @@
 
 #include <cstdint>
 #include <string>
+#include <string_view>
 #include <vector>
 
+#include "base/function.h"
 #include "base/ids.h"
 
 namespace quorate::edge::resp {
@@ -49,6 +51,10 @@ class Topology {
   [[nodiscard]] virtual ClusterView view() = 0;
   // Commands of the group that this node is given take effect in the order in which they come.
   [[nodiscard]] virtual bool leads(GroupId group) = 0;
+  // Asks another node for the lines of its clients (Face::list_clients).
+  virtual void ask_for_clients(NodeId, UniqueFunction<void(std::string_view lines)> done) {
+    done("");
+  }
 };
 
 }  // namespace quorate::edge::resp

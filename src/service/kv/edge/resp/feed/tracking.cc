@@ -146,7 +146,7 @@ Tracking::Figures Tracking::figures() const {
 
 // ---- the table ----------------------------------------------------------------------------------
 
-// Where it is in doubt which command CLIENT CACHING was meant for, the keys are tracked.
+// The keys are tracked if it is in doubt which command CLIENT CACHING was meant for.
 void Tracking::before_read(Client& client, const redis::KeyUses& uses) {
   Tracker& tracker = *find(client);
   const Mode mode = tracker.options.mode;

@@ -7,7 +7,7 @@
 //      client never stores a value after the invalidation that was meant for it.
 //   3. If keys cannot be named, after a gap or for a client that does not read, all are invalid.
 //
-// As in Redis, the databases of a keyspace share the names of their keys here.
+// The databases of a keyspace share the names of their keys here, as in Redis.
 #pragma once
 
 #include <map>

@@ -1,0 +1,298 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Subscribers, client tracking and SENTINEL on three nodes; also while nodes are killed."""
+import json
+import socket
+import threading
+import time
+import urllib.request
+
+import pytest
+import redis
+import redis.sentinel
+
+from cluster import GROUPS, STEADY, Cluster
+
+ONE_PARTITION = {"cluster.partitions": 1}
+ROOT = "r" * 48
+
+
+class Link:
+    """A connection that shows each reply and push, in its order. An error is a text with "-"."""
+
+    def __init__(self, node, *commands):
+        self.socket = socket.create_connection(("127.0.0.1", node.resp), 60)
+        self.file = self.socket.makefile("rb")
+        for command in commands:
+            said = self.ask(command)
+            assert not str(said).startswith("-"), said
+
+    def send(self, *commands):
+        self.socket.sendall("".join(f"{command}\r\n" for command in commands).encode())
+
+    def read(self):
+        line = self.file.readline().decode()
+        if not line:
+            raise ConnectionError("closed")
+        kind, rest = line[0], line[1:-2]
+        if kind == "_" or kind in "$*" and rest == "-1":
+            return None
+        if kind in "$=":
+            return self.file.read(int(rest) + 2)[:-2].decode()
+        if kind in "*>~%":
+            return [self.read() for _ in range(int(rest) * (2 if kind == "%" else 1))]
+        return int(rest) if kind == ":" else rest if kind == "+" else "-" + rest
+
+    def ask(self, command):
+        self.send(command)
+        return self.read()
+
+    def read_to_the_end(self):
+        with pytest.raises(ConnectionError):
+            while True:
+                self.read()
+
+    def close(self):
+        self.file.close()
+        self.socket.close()
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory):
+    """Four partitions, for the tests that break nothing."""
+    with Cluster(tmp_path_factory.mktemp("messages") / "cluster", settings=STEADY) as made:
+        yield made.start().wait_settled()
+
+
+def until(cluster, link, command, expected):
+    cluster.wait(lambda: "" if (said := link.ask(command)) == expected else f"{command}: {said}")
+
+
+def home_leader(cluster):
+    """The leader of the default keyspace, once all nodes name it; and the other nodes."""
+    links = [Link(node) for node in cluster.running()]
+    ports = set()
+
+    def look():
+        ports.clear()
+        ports.update((it.ask("sentinel get-master-addr-by-name x") or [0, 0])[1] for it in links)
+        return "" if len(ports) == 1 and 0 not in ports else f"they name {ports}"
+    cluster.wait(look)
+    leader = next(node for node in cluster.running() if str(node.resp) in ports)
+    return leader, [node for node in cluster.running() if node is not leader]
+
+
+# ---- subscribers --------------------------------------------------------------------------------
+
+def test_messages_reach_the_subscribers_of_all_nodes(shared):
+    plain = Link(shared.nodes[1], "subscribe news")
+    pattern = Link(shared.nodes[2], "hello 3", "psubscribe n*")
+    shard = Link(shared.nodes[3], "ssubscribe news")
+    sender = Link(shared.nodes[3])
+    assert sender.ask("publish news 1") == 2
+    assert sender.ask("spublish news 2") == 1
+    assert plain.read() == ["message", "news", "1"]
+    assert pattern.read() == ["pmessage", "n*", "news", "1"]
+    assert shard.read() == ["smessage", "news", "2"]
+    assert plain.ask("ping") == ["pong", ""] and pattern.ask("ping") == "PONG"
+    assert "Can't execute 'get'" in plain.ask("get a") and pattern.ask("get absent") is None
+    listed = sender.ask("client list type pubsub").splitlines()
+    assert sorted(line[line.index(" sub="):][:20] for line in listed) == [
+        " sub=0 psub=0 ssub=1", " sub=0 psub=1 ssub=0", " sub=1 psub=0 ssub=0"]
+    assert len({line.split()[0] for line in listed}) == 3
+    assert plain.ask("reset") == "RESET"
+    pattern.close()
+    until(shared, sender, "publish news 3", 0)
+    assert plain.ask("subscribe " + "x" * 5000).startswith("-TOOLARGE")
+
+
+def test_a_subscriber_gets_exactly_the_messages_that_have_counted_it(shared):
+    counted, stop = [], threading.Event()
+
+    def publish():
+        link, number = Link(shared.nodes[1]), 0
+        while not stop.is_set():
+            link.send(*(f"publish race {number + n}" for n in range(4)))
+            counted.extend([number + n for n in range(4) if link.read() == 1])
+            number += 4
+    publisher = threading.Thread(target=publish)
+    publisher.start()
+    got = []
+    try:
+        for node in shared.nodes.values():
+            link = Link(node)
+            for _ in range(10):
+                assert link.ask("subscribe race") == ["subscribe", "race", 1]
+                got.append(int(link.read()[2]))
+                link.send("unsubscribe")
+                while (said := link.read())[0] == "message":
+                    got.append(int(said[2]))
+                assert said == ["unsubscribe", "race", 0]
+    finally:
+        stop.set()
+        publisher.join()
+    assert got == counted
+
+
+def test_notifications_are_a_setting_of_the_keyspace(shared):
+    first, second = Link(shared.nodes[1]), Link(shared.nodes[2])
+    assert first.ask("config set notify-keyspace-events KEA hash-max-ziplist-value 7") == "OK"
+    assert second.ask("config get notify*") == ["notify-keyspace-events", "AKE"]
+    assert first.ask("config get hash-max-listpack-value")[1] == "7"
+    assert "immutable" in first.ask("config set appendfsync no")
+    assert "one of the following" in first.ask("config set maxmemory-policy sometimes")
+    second.ask("subscribe __keyevent@0__:expired")
+    first.ask("set brief 1 px 1")
+    assert second.read() == ["message", "__keyevent@0__:expired", "brief"]
+    assert first.ask('config set notify-keyspace-events ""') == "OK"
+
+
+def test_a_subscriber_that_does_not_read_is_disconnected(shared):
+    slow = Link(shared.nodes[1], "subscribe flood")
+    sender = redis.Redis(port=shared.nodes[1].resp, socket_timeout=60)
+    assert any(sender.publish("flood", "x" * (1 << 20)) == 0 for _ in range(100))
+    slow.read_to_the_end()
+
+
+def test_no_message_is_lost_or_doubled_when_the_leader_is_killed(directory, keep):
+    with Cluster(directory, settings=ONE_PARTITION) as cluster:
+        leader, others = home_leader(cluster.start().wait_settled())
+        links = [Link(node, "subscribe numbers") for node in others]
+        sender = Link(others[0])
+        assert "redis_mode:standalone" in sender.ask("info server")
+        for begin in range(0, 600, 100):
+            sender.send(*(f"publish numbers {n}" for n in range(begin, begin + 100)))
+            if begin == 300:
+                leader.kill()
+            assert [sender.read() for _ in range(100)] == [2] * 100
+        for link in links:
+            assert [int(link.read()[2]) for _ in range(600)] == list(range(600))
+            assert link.ask("unsubscribe") == ["unsubscribe", "numbers", 0]
+        keep(cluster)
+
+
+def test_a_node_without_a_replica_delivers_too(directory, keep):
+    with Cluster(directory, count=4, settings={**STEADY, **ONE_PARTITION}) as cluster:
+        cluster.start().wait_settled()
+        links = [Link(node, "subscribe all") for node in cluster.nodes.values()]
+        sender = Link(cluster.nodes[1])
+        assert [sender.ask(f"publish all {n}") for n in range(20)] == [4] * 20
+        for link in links:
+            assert [int(link.read()[2]) for _ in range(20)] == list(range(20))
+        keep(cluster)
+
+
+@pytest.mark.soak
+def test_idle_subscribers_write_no_log_and_those_of_a_silent_node_are_forgotten(steady):
+    steady.wait_settled()
+    time.sleep(11)  # the leaders are older than the silence that they allow
+    links = [Link(node, "subscribe idle") for node in steady.nodes.values()]
+    sender = Link(steady.nodes[1])
+
+    def commits():
+        return [group["commit"] for group in steady.nodes[1].status()["groups"][1:GROUPS + 1]]
+    time.sleep(1)
+    before = commits()
+    time.sleep(12)
+    assert commits() == before
+    assert sender.ask("publish idle 1") == 3
+    steady.nodes[3].pause()
+    until(steady, sender, "pubsub numsub idle", ["idle", 2])
+    steady.nodes[3].resume()
+    links[2].read_to_the_end()
+    again = Link(steady.nodes[3], "subscribe idle")
+    assert sender.ask("publish idle 2") == 3 and again.read()[2] == "2"
+    assert steady.nodes[3].stop() == 0
+    assert sender.ask("publish idle 3") == 2
+
+
+# ---- tracking -----------------------------------------------------------------------------------
+
+def test_a_tracked_key_is_invalidated_by_a_write_at_any_node(shared):
+    writer = Link(shared.nodes[1])
+    reader = Link(shared.nodes[2], "hello 3", "client tracking on optin")
+    target = Link(shared.nodes[3])
+    number = target.ask("client id")
+    target.ask("subscribe __redis__:invalidate")
+    prefixed = Link(shared.nodes[3], f"client tracking on bcast prefix t: redirect {number}")
+    assert prefixed.ask("client getredir") == number
+    assert [reader.ask(each) for each in ("get {t}a", "client caching yes", "get t:{t}")] == [
+        None, "OK", None]
+    writer.ask("set {t}a 1")
+    writer.ask("rpush t:{t} 1")
+    assert reader.read() == ["invalidate", ["t:{t}"]]
+    assert target.read() == ["message", "__redis__:invalidate", ["t:{t}"]]
+
+
+def test_a_cache_that_obeys_invalidations_is_never_left_stale(shared):
+    """The read and the write race; the value that the client holds in the end must be the last."""
+    writer = Link(shared.nodes[1])
+    readers = [Link(node, "hello 3", "client tracking on") for node in shared.nodes.values()]
+    for number in range(40):
+        writer.send(f"set raced {number}")
+        for reader in readers:
+            reader.send("get raced")
+        assert writer.read() == "OK"
+        for reader in readers:
+            while isinstance(value := reader.read(), list):
+                pass  # an invalidation of the round before
+            if value != str(number):
+                assert reader.read() == ["invalidate", ["raced"]]
+
+
+# ---- SENTINEL and rights ------------------------------------------------------------------------
+
+def put_user(node, prefix):
+    user = {"password": "correct horse battery", "grants": [
+        {"service": "kv", "prefix": prefix, "rights": ["read", "write"]}]}
+    urllib.request.urlopen(urllib.request.Request(
+        f"http://127.0.0.1:{node.http}/access/users/ada", json.dumps(user).encode(),
+        {"Authorization": f"Bearer {ROOT}"}, method="PUT"), timeout=60).close()
+
+
+def test_channels_have_the_rights_of_keys(directory, tmp_path, keep):
+    token = tmp_path / "root.token"
+    token.write_text(ROOT)
+    token.chmod(0o600)
+    settings = {**STEADY, "access.control": True, "access.root_token_file": str(token)}
+    with Cluster(directory, count=1, settings=settings) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        cluster.wait(lambda: "" if node.ready() else "not ready")
+        put_user(node, "app/")
+        root, ada, cache = Link(node, f"auth {ROOT}"), Link(node), Link(node)
+        assert ada.ask("sentinel masters").startswith("-NOAUTH")
+        for link in (ada, cache):
+            until(cluster, link, 'auth ada "correct horse battery"', "OK")
+        for command in ("subscribe app/a b", "psubscribe ap*", "config set pops once"):
+            assert ada.ask(command).startswith("-NOPERM"), command
+        assert "not exist" in cache.ask(f"client tracking on redirect {root.ask('client id')}")
+        cache.ask("hello 3")
+        cache.ask("client tracking on bcast")
+        root.ask("mset {app/}secret 1 app/{app/} 1")
+        assert cache.read() == ["invalidate", ["app/{app/}"]]
+        login = {"username": "ada", "password": "correct horse battery"}
+        found = redis.sentinel.Sentinel([("127.0.0.1", node.resp)], sentinel_kwargs=login, **login)
+        assert found.master_for("mymaster").get("app/{app/}") == b"1"
+        assert ada.ask("psubscribe app/*") == ["psubscribe", "app/*", 1]
+        assert ada.ask("subscribe +switch-master") == ["subscribe", "+switch-master", 2]
+        put_user(node, "other/")
+        ada.read_to_the_end()
+        keep(cluster)
+
+
+def test_clients_of_sentinel_leave_a_dead_node(directory, keep):
+    with Cluster(directory, settings=ONE_PARTITION) as cluster:
+        leader, others = home_leader(cluster.start().wait_settled())
+        watcher = Link(others[0], "subscribe +switch-master")
+        sentinel = redis.sentinel.Sentinel(
+            [("127.0.0.1", node.resp) for node in (leader, *others)], min_other_sentinels=2,
+            sentinel_kwargs={"retry": None}, socket_timeout=60)
+        client = sentinel.master_for("mymaster")
+        assert client.set("kept", 1)
+        leader.kill()
+        _, _, old, _, new = watcher.read()[2].split()
+        assert int(old) == leader.resp and int(new) in [node.resp for node in others]
+        assert client.get("kept") == b"1"
+        others[1].kill()
+        until(cluster, Link(others[0]), "sentinel get-master-addr-by-name mymaster", None)
+        keep(cluster)
