@@ -203,7 +203,9 @@ void Call::pause() {
 // No key has a wrong name, so it is missing for a read, and only a write is refused.
 Key Call::find(Address at, bool with_value) {
   const Key key = fault_of_key(at.key).empty() ? session.view.find(at, with_value) : Key();
-  breathe_for(with_value ? key.value.size() : 0);
+  // A read of one value, however large, is never too long.
+  constexpr size_t kCountedBytesMax = 1024 * 1024;
+  breathe_for(with_value ? std::min(key.value.size(), kCountedBytesMax) : 0);
   return key;
 }
 

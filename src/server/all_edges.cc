@@ -49,9 +49,8 @@ resp::Table::Families all_commands() {
   static const std::vector<std::span<const resp::Row>> kFamilies = [] {
     // The dialect of Redis, whose names are keys.
     std::vector<std::span<const resp::Row>> families = {
-        resp::string_rows(),  resp::hash_rows(),        resp::key_rows(),
-        resp::walk_rows(),    resp::transaction_rows(), resp::connection_rows(),
-        resp::server_rows(),  resp::cluster_rows(),     resp::script_rows(),
+                resp::walk_rows(),    resp::transaction_rows(), resp::connection_rows(),
+        resp::server_rows(),  resp::cluster_rows(),     
         resp::kv_rows(),      resp::kv_page_rows(),     resp::kv_txn_rows(),
         resp::kv_watch_rows()};
     std::vector<std::span<const resp::Row>> special;

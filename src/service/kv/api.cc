@@ -631,6 +631,15 @@ GroupId Api::group_in(KeyspaceId keyspace, std::string_view key) const {
   return group_of_slot(keyspace, slot_of(key));
 }
 
+GroupId Api::only_group_of(KeyspaceId keyspace) const {
+  if (keyspace.none() && !home_.none()) {
+    return home_;
+  }
+  const auto found = partitions_.find(home_of(keyspace));
+  const size_t count = found == partitions_.end() ? proposer_.groups() : found->second.size();
+  return count == 1 ? group_of_slot(keyspace, 0) : GroupId();
+}
+
 // The slots are divided into as many ranges as there are partitions.
 GroupId Api::group_of_slot(KeyspaceId keyspace, uint16_t slot) const {
   const auto found = partitions_.find(home_of(keyspace));

@@ -215,6 +215,8 @@ class Api {
   [[nodiscard]] GroupId group_of(std::string_view key) const {
     return home_.none() ? group_in({}, key) : home_;
   }
+  // The group of a keyspace with one partition; otherwise none.
+  [[nodiscard]] GroupId only_group_of(KeyspaceId keyspace) const;
   [[nodiscard]] GroupId group_of_slot(KeyspaceId keyspace, uint16_t slot) const;
   // The groups that may have keys of the range; a single one for a prefix with a complete {tag}.
   [[nodiscard]] std::vector<GroupId> groups_of(KeyspaceId keyspace, const Range& range) const;

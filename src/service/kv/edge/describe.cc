@@ -62,7 +62,7 @@ ServiceInfo describe_kv() {
                    .text = "Keys and values",
                    .about = "read and write keys",
                    .view = "keys"},
-          .make = make_machine<kv::State>,
+          .make = [](SpillDisk*) { return host<kv::State>(kv::State::Options{.make_interpreter = redis::make_lua}); },
           .report_objects = report_keyspaces,
           .live = [](const Hosted& machine, Stamp) -> LiveView {
             const kv::Usage usage = typed<kv::State>(&machine)->usage();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The families of commands for locks: LOCK.*, and the scripts that lock libraries bring.
+// The commands for locks: LOCK.*.
 #pragma once
 
 #include <span>
@@ -9,6 +9,5 @@
 namespace quorate::edge::resp {
 
 [[nodiscard]] std::span<const Row> lock_rows();
-[[nodiscard]] std::span<const Row> script_rows();
 
 }  // namespace quorate::edge::resp

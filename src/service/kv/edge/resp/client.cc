@@ -29,23 +29,32 @@ bool speaks_http(std::string_view name) {
          (name.size() == 5 && is_word(name, "host:"));
 }
 
+bool is_in_machine(const Table::Entry& entry) {
+  return entry.command != nullptr && entry.row->action.is_none();
+}
+
+bool is_on_keys(const Table::Entry& entry) {
+  const Action& action = entry.row->action;
+  return is_in_machine(entry) || action.build != nullptr || action.flow != nullptr;
+}
+
 // With a fence, even a read writes, because it updates the fence. Locks support no fences.
-bool may_be_once(const Row& row, bool is_fenced) {
-  const bool is_on_keys = row.action.build != nullptr || row.action.flow != nullptr;
-  return is_on_keys ? (row.flags & kWrite) != 0 || is_fenced
+bool may_be_once(const Table::Entry& entry, bool is_fenced) {
+  const Row& row = *entry.row;
+  return is_on_keys(entry) ? (row.flags & (kWrite | kMayReplicate)) != 0 || is_fenced
                     : (row.flags & kOnceToo) != 0 && !is_fenced;
 }
 
-bool may_be_fenced(const Row& row, bool in_multi) {
+bool may_be_fenced(const Table::Entry& entry, bool in_multi) {
+  const Row& row = *entry.row;
   const bool writes =
       (row.action.flow != nullptr && (row.flags & kWrite) != 0) || (row.flags & kFencedToo) != 0;
   return in_multi ? row.name == "exec"
-                  : row.action.build != nullptr || writes || row.name == "once";
+                  : is_in_machine(entry) || row.action.build != nullptr || writes || row.name == "once";
 }
 
-bool may_have_level(const Row& row) {
-  return (row.flags & kReadOnly) != 0 &&
-         (row.action.build != nullptr || row.action.flow != nullptr);
+bool may_have_level(const Table::Entry& entry) {
+  return (entry.row->flags & kReadOnly) != 0 && is_on_keys(entry);
 }
 
 // Has no rights. Commands that are under way when their user is deleted go on as this caller:
@@ -57,13 +66,16 @@ const CallerRef& nobody() {
 
 }  // namespace
 
+Client::Client(Context& context, Connection& connection)
+    : context_(context), connection_(connection), id_(context.chance()) {
+  set_caller(nullptr);
+}
+
 // A pipeline mostly repeats one command with the same spelling. A command with subcommands cannot
 // be found by its name alone.
 Table::Entry* Client::find(Arguments arguments, std::string& error) {
   if (last_ != nullptr && arguments[0] == last_name_) {
-    const int arity = last_->row->arity;
-    const auto count = static_cast<int>(arguments.size());
-    if (arity < 0 ? count >= -arity : count == arity) {
+    if (redis::has_arity(last_->row->arity, arguments)) {
       return last_;
     }
   }
@@ -105,6 +117,10 @@ Session::Taken Client::take(Arguments arguments) {
     return refuse("ERR Can't execute '" + entry->name +
                   "': only KV.UNWATCH / PING / QUIT / RESET are allowed in this context");
   }
+  if (subscriptions > 0 && connection_.protocol() == 2 && (entry->row->flags & kWhileWatching) == 0) {
+    return refuse("ERR Can't execute '" + entry->name +
+                  "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context");
+  }
   if (!keyspace_name_.empty()) {
     find_keyspace_again();
   }
@@ -119,9 +135,11 @@ Session::Taken Client::take(Arguments arguments) {
   }
   context_.table.measure(*entry);
   taken_ = entry;
-  const Taken taken = entry->row->action.flow != nullptr ? entry->row->action.flow(*this, arguments)
-                      : entry->row->action.build != nullptr ? on_keys(*entry, arguments)
-                                                            : alone(*entry, arguments);
+  const Action& action = entry->row->action;
+  const Taken taken = action.is_none()         ? run_on_keys(*entry, arguments)
+                      : action.flow != nullptr  ? action.flow(*this, arguments)
+                      : action.build != nullptr ? run_typed(*entry, arguments)
+                                                : alone(*entry, arguments);
   taken_ = nullptr;
   if (taken == Taken::kYes) {
     ++context_.commands;
@@ -151,7 +169,7 @@ Session::Taken Client::once(Arguments arguments) {
     command = command.subspan(2);
   }
   const Table::Entry* const entry = find(command, error);
-  if (entry != nullptr && !may_be_once(*entry->row, !fence_.none())) {
+  if (entry != nullptr && !may_be_once(*entry, !fence_.none())) {
     error = "ERR ONCE stands before a command that writes keys or locks";
   }
   if (id.empty() || id.size() > kOnceBytesMax) {
@@ -191,7 +209,7 @@ Session::Taken Client::fence(Arguments arguments) {
     error = kNotAnInteger;
   } else if (const Status status = service::check(fence); !status.ok()) {
     error = "ERR " + status.message();
-  } else if (entry != nullptr && !may_be_fenced(*entry->row, multi_ != nullptr)) {
+  } else if (entry != nullptr && !may_be_fenced(*entry, multi_ != nullptr)) {
     error = multi_ != nullptr ? "ERR inside a MULTI, FENCE stands before EXEC"
                               : "ERR FENCE stands before a command on keys";
   }
@@ -226,7 +244,7 @@ Session::Taken Client::at_level(Arguments arguments) {
   }
   std::string error;
   const Table::Entry* const entry = find(command, error);
-  if (entry != nullptr && !may_have_level(*entry->row)) {
+  if (entry != nullptr && !may_have_level(*entry)) {
     error = "ERR READ stands before a command that reads keys";
   }
   if (!error.empty()) {
@@ -238,7 +256,29 @@ Session::Taken Client::at_level(Arguments arguments) {
   return taken;
 }
 
+void Client::unblock(bool with_error) {
+  blocked_->end_wait(with_error ? "UNBLOCKED client unblocked via CLIENT UNBLOCK" : "");
+}
+
+std::string Client::next_holder() {
+  std::string holder;
+  Writer writer(holder);
+  writer.u64(id_);
+  writer.u64(mix64(context_.process) ^ static_cast<uint64_t>(context_.begun.nanos()));
+  writer.varint(++pops_);
+  return holder;
+}
+
 void Client::on_gone() {
+  if (blocked_ != nullptr) {
+    std::shared_ptr(blocked_)->abandon();
+  }
+  context_.blockers.release(id_);
+  if (connection_.is_closed()) {
+    context_.subscribers.on_closed(*this);
+    context_.tracking.on_closed(*this);
+    (void)send_gathered();
+  }
   if (give_up_) {
     UniqueFunction<void()> give_up = std::move(give_up_);
     give_up_ = nullptr;
@@ -321,13 +361,26 @@ void Client::use(const std::string& keyspace, UniqueFunction<void(const Status&)
                              [this, connection, keyspace, done = std::move(done)](
                                  const Status& status, service::kv::KeyspaceId found) mutable {
                                if (status.ok()) {
-                                 keyspace_ = found;
-                                 keyspace_name_ = found.none() ? "" : keyspace;
+                                 keyspace_ = service::kv::home_of(found);
+                                 db_ = service::kv::db_of(found);
+                                 keyspace_name_ = keyspace_.none() ? "" : keyspace;
                                  is_dropped_ = false;
                                  keyspace_found_at_ = context_.clock.now();
                                }
                                done(status);
                              });
+}
+
+void Client::select(Arguments arguments, Reply& reply) {
+  int64_t db = 0;
+  if (!parse_integer(arguments[1], db)) {
+    return reply.error(kNotAnInteger);
+  }
+  if (db < 0 || db >= (keyspace_.none() ? redis::kDatabases : 1)) {
+    return reply.error("ERR DB index is out of range");
+  }
+  db_ = static_cast<redis::Db>(db);
+  reply.ok();
 }
 
 void Client::find_keyspace_again() {
@@ -360,6 +413,14 @@ Session::Taken Client::alone(Table::Entry& entry, Arguments arguments) {
   return Taken::kYes;
 }
 
+std::optional<Ticket> Client::begin_alone() {
+  if (connection_.in_flight() > 0) {
+    return std::nullopt;
+  }
+  running_ = Running::kAlone;
+  return connection_.begin(&taken_->figures);
+}
+
 Session::Taken Client::refuse(std::string_view error) {
   ++context_.errors;
   if (multi_ != nullptr) {
@@ -371,16 +432,22 @@ Session::Taken Client::refuse(std::string_view error) {
 
 void Client::queue(Table::Entry& entry, Arguments arguments) {
   const uint32_t flags = entry.row->flags;
-  const bool looks = (flags & kBehindMulti) != 0;
-  const bool is_alone = entry.row->action.start != nullptr || entry.row->action.flow != nullptr;
-  if ((is_alone && !looks) || (flags & kNoMulti) != 0) {
+  // The machine only sees the keys of its own group.
+  const uint32_t whole = context_.kv.only_group_of(keyspace_).none() ? kAllKeys | kEveryGroup : 0;
+  const bool in_machine = entry.command != nullptr && (entry.command->flags & whole) == 0;
+  const bool looks = !in_machine && (flags & kBehindMulti) != 0;
+  if (const std::string error = in_machine ? fault_of(*entry.command, arguments) : ""; !error.empty()) {
+    refuse(error);
+    return;
+  }
+  if ((!in_machine && !looks && entry.row->action.run == nullptr) || (flags & kNoMulti) != 0) {
     ++entry.rejected;
     refuse("ERR Command not allowed inside a transaction");
     return;
   }
   // These commands run after the transaction, so they would see later writes.
-  if (multi_->looks > 0 && (flags & kWrite) != 0) {
-    refuse("ERR inside a transaction, no write may follow INFO, KEYS and similar commands");
+  if (multi_->looks > 0 && (flags & (kWrite | kMayReplicate)) != 0) {
+    refuse("ERR inside a transaction, no write may follow INFO and similar commands");
     return;
   }
   multi_->looks += looks ? 1 : 0;
@@ -388,7 +455,7 @@ void Client::queue(Table::Entry& entry, Arguments arguments) {
     refuse("TOOLARGE the transaction looks at the whole cluster too often");
     return;
   }
-  Queued queued{&entry, {}};
+  Queued queued{&entry, {}, in_machine};
   for (const std::string_view argument : arguments) {
     multi_->size += argument.size() + kArgumentBytes;
   }
@@ -430,6 +497,9 @@ void Client::reset() {
   credentials_ = {};
   keyspace_name_.clear();
   keyspace_ = {};
+  db_ = 0;
+  context_.subscribers.on_closed(*this);
+  context_.tracking.on_closed(*this);
   is_dropped_ = false;
   unwatch();
   name.clear();

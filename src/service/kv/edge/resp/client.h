@@ -3,11 +3,10 @@
 // of its commands.
 //
 // A pipeline behaves as if its commands ran one after the other, though many are in flight:
-//   1. reads wait for earlier writes, and writes for earlier reads; all other commands wait for
-//      everything before them (running_);
-//   2. writes of one group take effect in the order in which its leader receives them. A command to
-//      a leader elsewhere may have to be sent twice and so arrive late. Hence a write waits while a
-//      write to a slot of its keys is on its way to another node (forwarded_).
+//   1. Redis's commands on keys keep their order in the lane of their group (lane.h);
+//   2. of the others, reads wait for earlier writes and writes for earlier reads, and all the rest
+//      waits for everything before it (running_). A write to a leader elsewhere may have to be sent
+//      twice, so it waits while one to a slot of its keys is on its way there (forwarded_).
 //
 // If access is controlled, a client has no rights until AUTH or HELLO. Its credentials are checked
 // again each second, so that deleting or changing a user also affects open connections.
@@ -18,25 +17,26 @@
 // Writes to different groups may become visible in any order, as in Redis Cluster.
 #pragma once
 
-#include <bitset>
 #include <deque>
 #include <memory>
 #include <optional>
 #include <string>
 #include <vector>
+#include <set>
 
 #include "base/hash.h"
 #include "edge/resp/connection.h"
 #include "edge/resp/session.h"
 #include "service/kv/edge/resp/context.h"
+#include "service/kv/edge/resp/lane.h"
 
 namespace quorate::edge::resp {
 
 class Client final : public Session {
  public:
-  Client(Context& context, Connection& connection) : context_(context), connection_(connection) {
-    set_caller(nullptr);
-  }
+  using Answered = UniqueFunction<void(const Status&, std::string_view reply)>;
+
+  Client(Context& context, Connection& connection);
 
   [[nodiscard]] Taken take(Arguments arguments) override;
   [[nodiscard]] bool send_gathered() override;
@@ -68,17 +68,49 @@ class Client final : public Session {
   // From now on all commands on keys use this keyspace, if it exists.
   void use(const std::string& keyspace, UniqueFunction<void(const Status&)> done);
   [[nodiscard]] service::kv::KeyspaceId keyspace() const { return keyspace_; }
+  void select(Arguments arguments, Reply& reply);
+  [[nodiscard]] redis::Db db() const { return db_; }
+  // The keyspace of the selected database.
+  [[nodiscard]] service::kv::KeyspaceId database() const { return service::kv::keyspace_of(keyspace_, db_); }
+  // True if the user has these rights for the key, and so for all keys that begin with it.
+  [[nodiscard]] bool may(uint8_t rights, std::string_view key) const;
+
+  // ---- Redis's commands on keys: data.cc ------------------------------------------------------
+  // These run a command of the machine, in each group of the keyspace or in the first. They check no
+  // rights. Before: nothing else is in flight.
+  void run_everywhere(Arguments words, Answered done);
+  void ask(Arguments words, Answered done);
+  // The error if the client may not run the command now, or nothing.
+  [[nodiscard]] std::string fault_of(const redis::Command& command, Arguments arguments);
+  // Adds the keys of a command, which are in uses() afterwards; false if they are in another group.
+  [[nodiscard]] bool add_route(const redis::Command& command, Arguments arguments, Route& route);
+  [[nodiscard]] const redis::KeyUses& uses() const { return uses_; }
+  [[nodiscard]] Lane& lane_of(GroupId group);
+  // Sends a Run with the options of the present command. Before: nothing else is in flight.
+  void start(GroupId group, Batch batch, Batch::Done done);
+  // Ends a command with its failure or its reply. Without an answer, a plain one closes the connection.
+  void finish(Ticket ticket, const Status& status, bool is_plain, UniqueFunction<void(Reply&)> write);
+
+  [[nodiscard]] bool is_blocked() const { return blocked_ != nullptr && blocked_->is_waiting(); }
+  // Before: is_blocked().
+  void unblock(bool with_error);
+  void end_blocking() { blocked_.reset(); }
+  [[nodiscard]] uint64_t id() const { return id_; }
+  // A name for the hold of a pop: this connection in the whole cluster, and a new number.
+  [[nodiscard]] std::string next_holder();
+  bool pops_at_once = false;  // its last blocking command did not wait
+  bool is_tracking = false;
+  size_t subscriptions = 0;
 
   // ---- for rows that send by themselves (Flow) ------------------------------------------------
   // The assumed size of an answer if nothing is known about it.
   static constexpr size_t kUnknownBytes = 64 * 1024;
-  // The size of the values in the answers of the operations.
-  [[nodiscard]] size_t expected_bytes(const Ops& ops) const;
   // Returns the place of the answer, or nothing if earlier commands have to end first.
   [[nodiscard]] std::optional<Ticket> begin_read(size_t expected = kUnknownBytes);
-  // `touched` has an operation for each key. `group` is the group of all keys, if it is known.
-  [[nodiscard]] std::optional<Ticket> begin_write(const Ops& touched, GroupId group = {},
-                                                  size_t expected = 0);
+  // `touched` has an operation for each key.
+  [[nodiscard]] std::optional<Ticket> begin_write(const Ops& touched);
+  // Returns the place for a command that waits for all others, and that the next ones wait for.
+  [[nodiscard]] std::optional<Ticket> begin_alone();
   // The options of the present command, valid until it is taken.
   [[nodiscard]] service::kv::WriteOptions write_options() const {
     return {.key = once_, .fence = fence_, .caller = caller()};
@@ -105,13 +137,13 @@ class Client final : public Session {
   [[nodiscard]] uint64_t commands() const { return commands_; }
 
  private:
-  enum class Running : uint8_t { kReads, kWrites, kAlone };
-  using Slots = std::bitset<kSlots>;
+  enum class Running : uint8_t { kLanes, kReads, kWrites, kAlone };
 
   // A command of a MULTI; its arguments are views of the Multi's own bytes.
   struct Queued {
     const Table::Entry* entry;
     std::vector<std::string_view> arguments;
+    bool is_in_machine;
   };
   struct Multi {
     explicit Multi(ByteShare taken) : share(std::move(taken)) {}
@@ -124,6 +156,7 @@ class Client final : public Session {
     size_t looks = 0;     // commands that look at the whole cluster
   };
   struct Watched {
+    redis::Db db;
     std::string key;
     Revision modified;  // zero: it was absent
     uint64_t ends;      // kv::Item::ends()
@@ -165,65 +198,41 @@ class Client final : public Session {
   [[nodiscard]] Taken at_level(Arguments arguments);
   [[nodiscard]] Taken alone(Table::Entry& entry, Arguments arguments);
 
-  // keyed.cc
-  [[nodiscard]] Taken on_keys(Table::Entry& entry, Arguments arguments);
-  [[nodiscard]] Taken read(Table::Entry& entry, GroupId group, const Form& form);
-  void read_elsewhere(Ticket ticket, const Form& form);
-  void send(Ticket ticket, GroupId group, const Form& form);
-  void send_spread(Ticket ticket, const Form& form);
-  [[nodiscard]] bool may_send(const Ops& touched, GroupId common);
-  [[nodiscard]] bool is_on_its_way(const service::kv::Txn::Op& op) const;
-  [[nodiscard]] bool follows_writes(std::optional<GroupId> group) const;
-  [[nodiscard]] bool may_gather(std::optional<GroupId> group) const;
-  [[nodiscard]] Taken gather(const Row& row, Arguments arguments, GroupId group, const Form& form);
-  void forget_forwarded();
-  [[nodiscard]] std::optional<service::LocalRead> read_here(GroupId group);
-  template <class Op>
-  [[nodiscard]] service::kv::OpAnswer look(const service::kv::State& state, const Op& query,
-                                           Stamp now) const;
+  [[nodiscard]] static std::string dropped_error();
+
+  // data.cc
+  [[nodiscard]] Taken run_on_keys(Table::Entry& entry, Arguments arguments);
+  [[nodiscard]] bool read_here(Table::Entry& entry, Arguments arguments, GroupId group);
+  [[nodiscard]] Taken run_alone(Table::Entry& entry, Arguments arguments, Route route);
+  void run_spread(const redis::Command& command, Arguments arguments, Ticket ticket);
+  void run_in(const std::vector<GroupId>& groups, Arguments words, Answered done);
+  void start_all(std::vector<std::pair<GroupId, Batch>> batches,
+                 UniqueFunction<void(const Status&, std::span<const std::string>)> done);
+  void stop_trials(Ticket ticket);
+
+  // typed.cc
+  [[nodiscard]] Taken run_typed(Table::Entry& entry, Arguments arguments);
 
   // transaction.cc
   void add_watches(std::span<const std::string> names, const service::kv::Items& items,
                    Reply& reply);
-  [[nodiscard]] std::shared_ptr<Exec> build_exec();
-  void run_exec(const std::shared_ptr<Exec>& exec, Ticket ticket);
-  void tell_exec(const Exec& exec, std::span<const service::kv::OpAnswer> answers, Stamp now);
-
-  // Consecutive writes to a group that is led by another node; they are sent together.
-  struct Gathered {
-    struct Part {
-      Ticket ticket;
-      Form form;
-      size_t begin;
-      size_t count;
-    };
-    GroupId group = {};
-    size_t bytes = 0;
-    std::deque<std::string> words = {};  // arguments: the operations are their views
-    Ops ops = {};
-    std::vector<Part> parts = {};
-  };
-  struct Sending {
-    Gathered all;
-    std::vector<std::pair<size_t, size_t>> left;  // ranges of parts; the next one stands last
-  };
-  void send_parts(const std::shared_ptr<Sending>& sending);
-  void tell_parts(std::span<const Gathered::Part> parts, const Status& status,
-                  const service::kv::TxnDone& done);
+  [[nodiscard]] std::string plan_exec(Exec& exec, Batch& batch, Route& route);
+  void tell_exec(const Exec& exec, const service::kv::Ran& ran);
 
   Context& context_;
   Connection& connection_;
-  Gathered gathered_;
+  const uint64_t id_;  // random
+  uint64_t pops_ = 0;
   Table::Entry* taken_ = nullptr;         // the command that is being begun; else null
   const Table::Entry* latest_ = nullptr;  // of CLIENT LIST: begun, queued or refused
   Table::Entry* last_ = nullptr;          // found last by its name, which often comes again
   std::string last_name_;
   uint64_t commands_ = 0;
   Running running_ = Running::kAlone;
-  Ops ops_;  // of the command at hand; kept for its capacity
-  std::vector<service::kv::OpAnswer> answers_;
-  std::unique_ptr<Slots> forwarded_;  // slots with a write on its way to another node
-  std::vector<uint16_t> forwarded_list_;
+  redis::KeyUses uses_;  // of the command at hand; kept for its capacity
+  std::vector<std::unique_ptr<Lane>> lanes_;
+  std::shared_ptr<Blocked> blocked_;
+  std::set<uint16_t> forwarded_;  // slots with a write on its way to another node
   service::CommandKey once_;  // of the command at hand; none unless ONCE stands before it
   service::Fence fence_;      // likewise, of FENCE
   service::ReadMode mode_;    // likewise, of READ
@@ -233,20 +242,12 @@ class Client final : public Session {
   uint64_t logins_ = 0;        // and resets
   std::string keyspace_name_;  // empty: the default one
   service::kv::KeyspaceId keyspace_;
+  redis::Db db_ = 0;
   bool is_dropped_ = false;  // the keyspace
   Instant keyspace_found_at_;
   std::unique_ptr<Multi> multi_;
   std::unique_ptr<Watches> watches_;  // null before the first WATCH
   UniqueFunction<void()> give_up_;    // of the command that waits; it holds the connection
 };
-
-void place_in(service::kv::KeyspaceId keyspace, Ops& ops);
-[[nodiscard]] GroupId group_of(const service::kv::Api& kv, const service::kv::Txn::Op& op);
-// The group of all keys of the operations; nothing if there are several. Before: not empty.
-[[nodiscard]] std::optional<GroupId> common_group(const service::kv::Api& kv, const Ops& ops);
-// The error in the keys or values of the operations, or nothing.
-[[nodiscard]] std::string check(const Ops& ops);
-[[nodiscard]] bool reads_only(const Ops& ops);
-[[nodiscard]] std::string_view key_of(const service::kv::Txn::Op& op);
 
 }  // namespace quorate::edge::resp

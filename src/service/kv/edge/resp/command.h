@@ -2,13 +2,9 @@
 // Command: a row of the table of commands. Parsing, COMMAND, COMMAND DOCS and the guide are all
 // generated from it.
 //
-// Most commands are a few operations on keys and a function that writes their answers. Such a row
-// builds operations of a kv transaction and names that function; it neither sends nor waits. So the
-// same row works alone, in a pipeline and in a MULTI, and is atomic in each of them:
-//
-//   GETEX k PERSIST   build:  { Get k, Touch k for ever }      tell:  answer 0 as a bulk string
-//
-// All other commands run at once (run), or use the cluster themselves (start).
+// Redis's commands on keys run in the machine (redis/command.h), and the table makes their rows. The
+// rows here run at once (run), use the cluster themselves (start, flow), or build typed operations
+// on keys and name the function that writes their answer (build), as KV.PUT does.
 #pragma once
 
 #include <cstdint>
@@ -25,6 +21,7 @@
 #include "edge/resp/session.h"
 #include "service/kv/answers.h"
 #include "service/kv/commands.h"
+#include "redis/call.h"
 
 namespace quorate::edge::resp {
 
@@ -38,19 +35,16 @@ struct Form;
 struct Told {
   const Form& form;
   std::span<const service::kv::OpAnswer> answers;  // one per operation that was built
-  Stamp now;
   Duration staleness = {};  // of what was read
 };
 struct Form {
   using Tell = void (*)(const Told& told, Reply& reply);
   Tell tell = nullptr;
   int64_t first = 0;  // whatever the builder left for the teller
-  int64_t second = 0;
 };
 
 struct Task {
   Ops& ops;             // empty at first; views of the arguments
-  uint64_t chance = 0;  // differs from task to task
   Form form = {};
 };
 
@@ -62,35 +56,19 @@ using Start = void (*)(Client& client, Arguments arguments, Ticket ticket);
 // begin_write() allows it.
 using Flow = Session::Taken (*)(Client& client, Arguments arguments);
 
-// The flags, with their names in COMMAND.
-enum Flag : uint32_t {
-  kWrite = 1u << 0,
-  kReadOnly = 1u << 1,
-  kDenyOom = 1u << 2,
-  kFast = 1u << 3,
-  kAdmin = 1u << 4,
-  kNoAuth = 1u << 5,
-  kLoading = 1u << 6,
-  kStale = 1u << 7,
-  kNoScript = 1u << 8,
-  kNoMulti = 1u << 9,  // not allowed inside a MULTI
-  kAllowBusy = 1u << 10,
-  kOwnInMulti = 1u << 11,     // done at once also inside a MULTI: EXEC, DISCARD, WATCH, QUIT, RESET
-  kPrefix = 1u << 12,         // stands before another command: ONCE, FENCE, READ
-  kSpread = 1u << 13,         // its keys may live in several groups
-  kWhileWatching = 1u << 14,  // over RESP2, beside a watch
-  kOnceToo = 1u << 15,        // ONCE may stand before it, although it writes no keys
-  kFencedToo = 1u << 16,      // likewise FENCE
-  kBehindMulti = 1u << 17,    // looks at the whole cluster, behind the writes of a MULTI
-  kMovableKeys = 1u << 18,    // their number is its second argument, and they stand behind it
-  kInternalMask =
-      kOwnInMulti | kPrefix | kSpread | kWhileWatching | kOnceToo | kFencedToo | kBehindMulti,
-};
-
-// Combinations that many commands use.
-constexpr uint32_t kStore = kWrite | kDenyOom;
-constexpr uint32_t kStoreFast = kStore | kFast;
-constexpr uint32_t kLookFast = kReadOnly | kFast;
+using enum redis::Flag;
+using redis::kLookFast;
+using redis::kStore;
+using redis::kStoreFast;
+// The flags that only a connection knows.
+constexpr uint32_t kOwnInMulti = kFirstEdgeFlag;   // done at once in a MULTI: EXEC, WATCH, QUIT
+constexpr uint32_t kPrefix = kFirstEdgeFlag << 1;  // stands before a command: ONCE, FENCE, READ
+constexpr uint32_t kSpread = kFirstEdgeFlag << 2;  // its keys may live in several groups
+constexpr uint32_t kWhileWatching = kFirstEdgeFlag << 3;  // over RESP2, beside a watch
+constexpr uint32_t kOnceToo = kFirstEdgeFlag << 4;    // ONCE may stand before it, without keys
+constexpr uint32_t kFencedToo = kFirstEdgeFlag << 5;  // likewise FENCE
+// It looks at the whole cluster, behind the writes of a MULTI.
+constexpr uint32_t kBehindMulti = kFirstEdgeFlag << 6;
 constexpr uint32_t kAnyTime = kLoading | kStale | kNoScript;
 
 // The function of a command, which is one of four kinds, or its subcommands. A prefix such as ONCE
@@ -107,6 +85,10 @@ struct Action {
   // COMMAND, which also runs without a subcommand.
   template <size_t kCount>
   constexpr Action(Run function, const Row (&rows)[kCount]) : run(function), subcommands(rows) {}
+
+  [[nodiscard]] bool is_none() const {
+    return build == nullptr && run == nullptr && start == nullptr && flow == nullptr;
+  }
 
   Build build = nullptr;
   Run run = nullptr;
@@ -131,36 +113,17 @@ struct Row {
   const VerbCommand* verb = nullptr;  // of a row that verb_rows() has made
 };
 
-// One of several commands that run together: its operations are in their common list.
-struct Part {
-  const Row* row = nullptr;
-  Arguments arguments = {};
-  Form form = {};
-  size_t begin = 0;
-  size_t count = 0;
-  std::string error = {};  // it cannot be done, and says so at its place
-};
-// `chance` is the one of Task. The operations are those of the default keyspace: see place_in().
-[[nodiscard]] Part build_part(const Row& row, Arguments arguments, uint64_t chance, Ops& all);
-// Before: its row has operations, or it has an error.
-void tell_part(const Part& part, std::span<const service::kv::OpAnswer> answers, Stamp now,
-               Reply& reply);
-
 // MULTI, EXEC and related commands; the other families are in service/kv/edge/resp/families.h.
 [[nodiscard]] std::span<const Row> transaction_rows();
 
 // ---- texts and words that several families need -------------------------------------------------
-inline constexpr char kSyntaxError[] = "ERR syntax error";
-inline constexpr char kNotAFloat[] = "ERR value is not a valid float";
-inline constexpr char kNotAnInteger[] = "ERR value is not an integer or out of range";
-inline constexpr char kWrongType[] =
-    "WRONGTYPE Operation against a key holding the wrong kind of value";
+using redis::kCrossSlot;
+using redis::kNotAnInteger;
+using redis::kSyntaxError;
+using redis::kWrongType;
 inline constexpr char kTransactionsBusy[] =
     "BUSY too many unfinished transactions wait at this node; try again later";
-inline constexpr char kCrossSlot[] = "CROSSSLOT Keys in request don't hash to the same slot";
 
-// True for "inf" and similar words, which Redis reads as a number and refuses with another error.
-[[nodiscard]] bool is_infinite(std::string_view argument);
 // Writes a refusal or an environment error. If Redis has no text for it, that of the code table is
 // used.
 void tell_failure(const Status& status, Reply& reply);

@@ -20,7 +20,7 @@ constexpr FlagName kFlagNames[] = {
     {kWrite, "write"},      {kReadOnly, "readonly"},    {kDenyOom, "denyoom"},
     {kFast, "fast"},        {kAdmin, "admin"},          {kNoAuth, "no_auth"},
     {kLoading, "loading"},  {kStale, "stale"},          {kNoScript, "noscript"},
-    {kNoMulti, "no_multi"}, {kAllowBusy, "allow_busy"}, {kMovableKeys, "movablekeys"},
+    {kNoMulti, "no_multi"}, {kAllowBusy, "allow_busy"}, {kBlocking, "blocking"},
 };
 
 // The effects of a command on its keys, with Redis's names: the access to the key (RO, RW, OW for a
@@ -56,8 +56,18 @@ void tell_uses(const Row& row, Reply& reply) {
   }
 }
 
-std::vector<std::string_view> flags_of(const Row& row) {
+// The positions of its keys depend on its arguments.
+bool has_movable_keys(const Table::Entry& entry) {
+  return entry.command != nullptr && entry.command->keys.find != nullptr &&
+         entry.row->first_key == 0 && entry.row->group != "pubsub";
+}
+
+std::vector<std::string_view> flags_of(const Table::Entry& entry) {
+  const Row& row = *entry.row;
   std::vector<std::string_view> names;
+  if (has_movable_keys(entry)) {
+    names.emplace_back("movablekeys");
+  }
   for (const FlagName& each : kFlagNames) {
     if ((row.flags & each.flag) != 0) {
       names.push_back(each.name);
@@ -82,14 +92,14 @@ std::vector<std::string> categories_of(const Row& row) {
     names.emplace_back("@admin");
     names.emplace_back("@dangerous");
   }
-  if (row.group == "string" || row.group == "hash" || row.group == "connection") {
-    names.push_back("@" + std::string(row.group));
+  for (const std::string_view group : {"string", "hash", "list", "set", "sorted-set", "stream", "geo", "bitmap", "hyperloglog", "pubsub", "scripting", "connection"}) {
+    if (row.group == group) {
+      names.push_back(group == "sorted-set" ? "@sortedset" : "@" + std::string(group));
+    }
   }
   names.emplace_back((row.flags & kFast) != 0 ? "@fast" : "@slow");
   return names;
 }
-
-constexpr int kKeyCountAt = 2;  // of a command with kMovableKeys
 
 struct SpecField {
   std::string_view name;
@@ -108,8 +118,7 @@ void tell_spec(std::string_view type, std::initializer_list<SpecField> fields, R
 }
 
 void tell_key_specs(const Row& row, Reply& reply) {
-  const bool is_movable = (row.flags & kMovableKeys) != 0;
-  if (row.first_key == 0 && !is_movable) {
+  if (row.first_key == 0) {
     reply.array(0);
     return;
   }
@@ -118,12 +127,8 @@ void tell_key_specs(const Row& row, Reply& reply) {
   reply.bulk("flags");
   tell_uses(row, reply);
   reply.bulk("begin_search");
-  tell_spec("index", {{"index", is_movable ? kKeyCountAt : row.first_key}}, reply);
+  tell_spec("index", {{"index", row.first_key}}, reply);
   reply.bulk("find_keys");
-  if (is_movable) {
-    tell_spec("keynum", {{"keynumidx", 0}, {"firstkey", 1}, {"keystep", 1}}, reply);
-    return;
-  }
   const int last = row.last_key < 0 ? row.last_key : row.last_key - row.first_key;
   tell_spec("range", {{"lastkey", last}, {"keystep", row.key_step}, {"limit", 0}}, reply);
 }
@@ -133,7 +138,7 @@ void tell_info(const Table::Entry& entry, Reply& reply) {
   reply.array(10);
   reply.bulk(entry.name);
   reply.integer(row.arity);
-  const std::vector<std::string_view> flags = flags_of(row);
+  const std::vector<std::string_view> flags = flags_of(entry);
   reply.set(flags.size());
   for (const std::string_view flag : flags) {
     reply.simple(flag);
@@ -276,26 +281,18 @@ std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Row
   }
   const Row& row = *entry->row;
   found = &row;
-  const auto count = static_cast<int>(whole.size());
-  if ((row.flags & kMovableKeys) != 0) {
-    int64_t keys = 0;
-    if (!parse_integer(whole[kKeyCountAt], keys) || keys < 0 || keys > count - kKeyCountAt - 1) {
-      reply.error("ERR Invalid arguments specified for command");
-      return {};
-    }
-    if (keys > 0) {
-      const Arguments named = whole.subspan(kKeyCountAt + 1, static_cast<size_t>(keys));
-      return {named.begin(), named.end()};
-    }
+  redis::Command plain{.name = {}, .arity = 0, .flags = 0, .keys = {row.first_key, row.last_key, row.key_step}, .group = {}, .since = {}, .summary = {}};
+  redis::KeyUses uses;
+  if (row.group != "pubsub" || row.first_key != 0) {
+    (entry->command != nullptr ? *entry->command : plain).add_keys(whole, uses);
   }
-  if (row.first_key == 0) {
-    reply.error("ERR The command has no key arguments");
-    return {};
+  if (uses.empty()) {
+    reply.error(has_movable_keys(*entry) ? "ERR Invalid arguments specified for command"
+                                         : "ERR The command has no key arguments");
   }
-  const int last = row.last_key < 0 ? count + row.last_key : row.last_key;
   std::vector<std::string_view> keys;
-  for (int at = row.first_key; at <= last && at < count; at += row.key_step) {
-    keys.push_back(whole[static_cast<size_t>(at)]);
+  for (const redis::KeyUse& use : uses) {
+    keys.push_back(use.key);
   }
   return keys;
 }

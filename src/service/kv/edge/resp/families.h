@@ -11,9 +11,6 @@
 
 namespace quorate::edge::resp {
 
-[[nodiscard]] std::span<const Row> string_rows();
-[[nodiscard]] std::span<const Row> hash_rows();
-[[nodiscard]] std::span<const Row> key_rows();
 [[nodiscard]] std::span<const Row> walk_rows();
 [[nodiscard]] std::span<const Row> connection_rows();
 [[nodiscard]] std::span<const Row> server_rows();

@@ -4,11 +4,9 @@
 #pragma once
 
 #include <cstdint>
-#include <span>
-#include <variant>
+#include <string_view>
 
 #include "base/time.h"
-#include "service/kv/answers.h"
 
 namespace quorate::edge::resp {
 
@@ -24,16 +22,11 @@ struct Lookups {
   uint64_t hits = 0;
   uint64_t misses = 0;
 
-  // `answers` are those of a command that only reads.
-  void add(std::span<const service::kv::OpAnswer> answers) {
-    for (const service::kv::OpAnswer& answer : answers) {
-      const auto* const hashed = std::get_if<service::kv::Hashed>(&answer);
-      const auto* const refusal = std::get_if<Status>(&answer);
-      const bool is_missing = (hashed != nullptr && hashed->number == 0) ||
-                              (refusal != nullptr && refusal->code() == Code::kNotFound);
-      hits += !is_missing && refusal == nullptr ? 1 : 0;
-      misses += is_missing ? 1 : 0;
-    }
+  // A read of keys counts as a miss if its reply is null or empty.
+  void add(std::string_view reply) {
+    const bool is_missing = reply.starts_with('_') || reply.substr(1).starts_with("-1\r") ||
+                            (reply.size() == 4 && reply[1] == '0' && reply[0] != '$');
+    ++(is_missing ? misses : hits);
   }
 };
 

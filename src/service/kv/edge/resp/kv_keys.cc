@@ -224,14 +224,14 @@ constexpr std::string_view kSince = "0.1.0";
 constexpr uint32_t kManyKeys = kSpread | kNoMulti;
 
 constexpr Row kKvCommands[] = {
-    {"kv.put", -3, kStoreFast, 1, 1, 1, kGroup, kSince,
+    {"kv.put", -3, kStoreFast | kNoMulti, 1, 1, 1, kGroup, kSince,
      "Sets a key: EX PX EXAT PXAT KEEPTTL, one of NX XX IFVERSION IFREVISION IFVALUE, GET.",
      build_kv_put},
-    {"kv.get", -2, kReadOnly | kFast, 1, 1, 1, kGroup, kSince,
+    {"kv.get", -2, kLookFast | kNoMulti, 1, 1, 1, kGroup, kSince,
      "Gives a key with its version and revisions: NOVALUE.", build_kv_get},
-    {"kv.del", -2, kWrite | kFast, 1, 1, 1, kGroup, kSince,
+    {"kv.del", -2, kWrite | kFast | kNoMulti, 1, 1, 1, kGroup, kSince,
      "Deletes a key: one of XX IFVERSION IFREVISION IFVALUE, GET.", build_kv_delete},
-    {"kv.incr", -3, kStoreFast, 1, 1, 1, kGroup, kSince,
+    {"kv.incr", -3, kStoreFast | kNoMulti, 1, 1, 1, kGroup, kSince,
      "Adds to an integer, and tells its version: EX PX EXAT PXAT.", build_kv_increment},
     {"kv.mput", -4, kWrite | kDenyOom | kManyKeys, 0, 0, 0, kGroup, kSince,
      "Sets so many keys, in whatever groups: count key value ..., EX PX EXAT PXAT, NX.",

@@ -32,7 +32,7 @@ Taken scan(Client& client, Arguments arguments) {
   }
   const std::string prefix_end = kv::prefix_end(words.prefix.value_or(""));
   std::string behind;
-  kv::Scan query{.keyspace = client.keyspace(),
+  kv::Scan query{.keyspace = client.database(),
                  .range = {words.range.from.value_or(""), words.range.below.value_or("")},
                  .backwards = words.backwards,
                  .with_values = !words.is_bare,
@@ -73,7 +73,7 @@ Taken find(Client& client, Arguments arguments) {
     return Taken::kLater;
   }
   client.context().kv.find(
-      {.keyspace = client.keyspace(),
+      {.keyspace = client.database(),
        .index = arguments[1],
        .begin = bounds->begin,
        .end = bounds->end,
@@ -112,7 +112,7 @@ Taken create_index(Client& client, Arguments arguments) {
   if (!ticket.has_value()) {
     return Taken::kLater;
   }
-  client.context().kv.create_index({.keyspace = client.keyspace(),
+  client.context().kv.create_index({.keyspace = client.database(),
                                     .index = arguments[1],
                                     .path = arguments[2],
                                     .unique = is_unique},
@@ -126,7 +126,7 @@ Taken drop_index(Client& client, Arguments arguments) {
   if (!ticket.has_value()) {
     return Taken::kLater;
   }
-  client.context().kv.drop_index({.keyspace = client.keyspace(), .index = arguments[1]},
+  client.context().kv.drop_index({.keyspace = client.database(), .index = arguments[1]},
                                  client.write_options(), told_at(client, *ticket, tell_changed));
   return Taken::kYes;
 }
@@ -137,7 +137,7 @@ Taken indexes(Client& client, Arguments) {
   if (!ticket.has_value()) {
     return Taken::kLater;
   }
-  client.context().kv.indexes({.keyspace = client.keyspace()}, client.read_options(),
+  client.context().kv.indexes({.keyspace = client.database()}, client.read_options(),
                               told_at(client, *ticket, [](const kv::IndexList& list, Reply& reply) {
                                 reply.array(list.indexes.size());
                                 for (const kv::IndexList::Index& index : list.indexes) {

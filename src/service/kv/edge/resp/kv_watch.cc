@@ -162,7 +162,7 @@ class WatchSink final : public kv::Watches::Sink {
 
 Result<uint64_t> KvWatches::start(Client& client, std::string_view prefix,
                                   std::optional<std::string_view> after, Ticket ticket) {
-  const kv::Changes changes{.keyspace = client.keyspace(), .prefix = prefix};
+  const kv::Changes changes{.keyspace = client.database(), .prefix = prefix};
   RETURN_IF_ERROR(service::check(changes));
   RETURN_IF_ERROR(kv::permit(client.caller(), changes));
   if (watches_.size() >= limits::kWatchesMax) {

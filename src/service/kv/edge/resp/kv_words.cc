@@ -3,7 +3,6 @@
 
 #include "base/text.h"
 #include "service/kv/edge/resp/expiry.h"
-#include "service/kv/hash_value.h"
 
 namespace quorate::edge::resp {
 
@@ -124,8 +123,8 @@ void tell_item(const kv::Item& item, bool with_value, Reply& reply, size_t more)
     reply.field("key", item.key);
   }
   if (with_value) {
-    reply.field("value", item.value);
-    reply.field("type", service::is_hash(item.value) ? "hash" : "string");
+    item.is_collection() ? reply.field("count", item.count) : reply.field("value", item.value);
+    reply.field("type", redis::name_of(item.type));
   }
   reply.field("version", item.version);
   reply.field("revision", item.modified.value());

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "service/kv/edge/resp/table.h"
+#include "verb/call.h"
 
 #include <algorithm>
 #include <utility>
@@ -9,35 +10,18 @@ namespace {
 
 constexpr size_t kNameBytesMax = 32;
 
-bool fits(int arity, size_t arguments) {
-  return arity >= 0 ? arguments == static_cast<size_t>(arity)
-                    : arguments >= static_cast<size_t>(-arity);
-}
-
-std::string unknown(Arguments arguments) {
-  constexpr size_t kShown = 128;
-  std::string text = "ERR unknown command '" + std::string(arguments[0].substr(0, kShown)) +
-                     "', with args beginning with: ";
-  std::string shown;
-  for (size_t at = 1; at < arguments.size() && shown.size() < kShown; ++at) {
-    const std::string_view part = arguments[at].substr(0, kShown - shown.size());
-    shown.append("'").append(part).append("' ");
-  }
-  return text + shown;
-}
+// With several partitions, these commands on many keys run in each group that has some of them.
+constexpr std::string_view kSpreadNames[] = {"mget", "mset", "del", "unlink", "exists", "touch"};
 
 }  // namespace
-
-bool is_infinite(std::string_view argument) {
-  if (!argument.empty() && (argument[0] == '+' || argument[0] == '-')) {
-    argument.remove_prefix(1);
-  }
-  return is_word(argument, "inf") || is_word(argument, "infinity");
-}
 
 void tell_failure(const Status& status, Reply& reply) {
   if (status.message() == service::kv::kWrongKind) {
     reply.error(kWrongType);
+    return;
+  }
+  if (status.message() == service::short_of_memory().message()) {
+    reply.error("OOM " + status.message());
     return;
   }
   // The condition that failed is that of an increment, whose error already has Redis's text.
@@ -65,6 +49,18 @@ Table::Table(Families families, Metrics* metrics) : metrics_(metrics) {
       }
     }
   }
+  for (const redis::Command* const command : redis::commands()) {
+    if (Entry* const own = find(command->name)) {
+      own->command = command;
+    } else if ((command->flags & kInternal) == 0) {
+      Entry& entry = add(*command, nullptr);
+      commands_.push_back(&entry);
+      by_name_.emplace(command->name, &entry);
+      for (const redis::Command& subcommand : command->subcommands) {
+        entry.subcommands.push_back(&add(subcommand, entry.row));
+      }
+    }
+  }
   std::sort(commands_.begin(), commands_.end(),
             [](const Entry* left, const Entry* right) { return left->name < right->name; });
 }
@@ -75,6 +71,15 @@ Table::Entry& Table::add(const Row& row, const Row* parent) {
   entry.parent = parent;
   entry.name = parent == nullptr ? std::string(row.name)
                                  : std::string(parent->name) + "|" + std::string(row.name);
+  return entry;
+}
+
+Table::Entry& Table::add(const redis::Command& command, const Row* parent) {
+  const bool is_spread = std::ranges::count(kSpreadNames, command.name) > 0;
+  Entry& entry = add(rows_.emplace_back(Row{command.name, command.arity, command.flags | (is_spread ? kSpread : 0),
+                         command.keys.first, command.keys.last, command.keys.step, command.group,
+                         command.since, command.summary}), parent);
+  entry.command = command.function == nullptr ? nullptr : &command;
   return entry;
 }
 
@@ -104,7 +109,7 @@ Table::Entry* Table::find(std::string_view name) {
 Table::Entry* Table::find(Arguments arguments, std::string& error) {
   Entry* entry = find(arguments[0]);
   if (entry == nullptr) {
-    error = unknown(arguments);
+    error = redis::unknown_command(arguments);
     return nullptr;
   }
   if (!entry->subcommands.empty() && arguments.size() > 1) {
@@ -113,19 +118,15 @@ Table::Entry* Table::find(Arguments arguments, std::string& error) {
                      [&](const Entry* each) { return is_word(arguments[1], each->row->name); });
     // COMMAND without a subcommand is a command of its own; so are others that have both forms.
     if (named == entry->subcommands.end()) {
-      error = "ERR unknown subcommand '" + std::string(arguments[1].substr(0, 128)) + "'. Try " +
-              upper_case(entry->name) + " HELP.";
+      error = redis::unknown_subcommand(arguments);
       return nullptr;
     }
     entry = *named;
   }
-  const bool is_container =
-      entry->row->action.build == nullptr && entry->row->action.run == nullptr &&
-      entry->row->action.start == nullptr && entry->row->action.flow == nullptr &&
-      (entry->row->flags & kPrefix) == 0;
-  if (is_container || !fits(entry->row->arity, arguments.size())) {
+  const bool is_container = entry->row->action.is_none() && entry->command == nullptr && (entry->row->flags & kPrefix) == 0;
+  if (is_container || !redis::has_arity(entry->row->arity, arguments)) {
     ++entry->rejected;
-    error = "ERR wrong number of arguments for '" + entry->name + "' command";
+    error = redis::wrong_arity(entry->name);
     return nullptr;
   }
   return entry;

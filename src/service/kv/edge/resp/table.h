@@ -18,6 +18,8 @@ class Table {
   struct Entry {
     const Row* row = nullptr;
     const Row* parent = nullptr;  // of a subcommand
+    // If the machine has it. A row with an action of its own takes its place outside a MULTI.
+    const redis::Command* command = nullptr;
     std::string name;             // "client|id" of a subcommand
     uint64_t calls = 0;
     uint64_t rejected = 0;  // by their arity, or because they were not allowed
@@ -29,7 +31,7 @@ class Table {
 
   using Families = std::span<const std::span<const Row>>;
 
-  // `metrics` may be null. No name is in two families.
+  // Has the machine's commands, too. `metrics` may be null. No name is in two families.
   Table(Families families, Metrics* metrics);
   Table(const Table&) = delete;
   Table& operator=(const Table&) = delete;
@@ -47,8 +49,10 @@ class Table {
 
  private:
   Entry& add(const Row& row, const Row* parent);
+  Entry& add(const redis::Command& command, const Row* parent);
 
   Metrics* const metrics_;
+  std::deque<Row> rows_;  // of the machine's commands
   std::deque<Entry> entries_;
   std::vector<Entry*> commands_;
   std::unordered_map<std::string_view, Entry*> by_name_;

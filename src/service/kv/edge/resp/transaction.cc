@@ -11,36 +11,7 @@ namespace quorate::edge::resp {
 
 namespace kv = service::kv;
 
-Part build_part(const Row& row, Arguments arguments, uint64_t chance, Ops& all) {
-  Part part{.row = &row, .arguments = arguments};
-  part.begin = all.size();
-  if (row.action.build == nullptr) {
-    return part;
-  }
-  Ops ops;
-  Task task{ops, chance};
-  part.error = row.action.build(arguments, task);
-  part.error = part.error.empty() ? check(ops) : part.error;
-  part.form = task.form;
-  if (part.error.empty()) {
-    part.count = ops.size();
-    all.insert(all.end(), ops.begin(), ops.end());
-  }
-  return part;
-}
-
-void tell_part(const Part& part, std::span<const kv::OpAnswer> answers, Stamp now, Reply& reply) {
-  if (!part.error.empty()) {
-    reply.error(part.error);
-    return;
-  }
-  ASSERT(part.begin + part.count <= answers.size());
-  part.form.tell({part.form, answers.subspan(part.begin, part.count), now}, reply);
-}
-
 namespace {
-
-bool looks(const Part& part) { return (part.row->flags & kBehindMulti) != 0; }
 
 // Writes the answer at the first place; the others stay empty.
 template <class Write>
@@ -54,17 +25,14 @@ void tell_instead(Connection& connection, std::span<const Ticket> places, Write&
 }  // namespace
 
 struct Client::Exec {
-  std::unique_ptr<Multi> multi;  // whose bytes the arguments are
-  std::vector<Part> parts;
-  Ops ops;
-  std::vector<kv::Compare> compares;
-  std::unique_ptr<Watches> watches;  // whose keys the compares are; may be null
-  // The places of the answer: one for each part that reads from the whole cluster, and one for the
-  // parts before, between and after them.
+  std::unique_ptr<Multi> multi;      // whose bytes the arguments are
+  std::unique_ptr<Watches> watches;  // whose keys the Run has views of; may be null
+  // The places of the answer: one for each command that reads from the whole cluster, and one for
+  // the commands before, between and after them.
   std::vector<Ticket> places;
 
-  [[nodiscard]] std::span<const Watched> watched() const {
-    return watches == nullptr ? std::span<const Watched>() : watches->keys;
+  [[nodiscard]] static bool looks(const Queued& queued) {
+    return !queued.is_in_machine && queued.entry->row->action.run == nullptr;
   }
 };
 
@@ -89,24 +57,34 @@ void Client::discard(Reply& reply) {
 
 void Client::unwatch() { watches_.reset(); }
 
-std::shared_ptr<Client::Exec> Client::build_exec() {
-  auto exec = std::make_shared<Exec>();
-  exec->multi = std::move(multi_);
-  exec->watches = std::move(watches_);
-  for (const Queued& queued : exec->multi->commands) {
-    exec->parts.push_back(
-        build_part(*queued.entry->row, queued.arguments, context_.chance(), exec->ops));
+// Returns the error that ends the whole transaction, or nothing.
+std::string Client::plan_exec(Exec& exec, Batch& batch, Route& route) {
+  for (const Queued& queued : exec.multi->commands) {
+    if (!queued.is_in_machine) {
+      continue;
+    }
+    const redis::Command& command = *queued.entry->command;
+    if (const std::string error = fault_of(command, queued.arguments); !error.empty()) {
+      return "EXECABORT Transaction discarded because of: " + error;
+    }
+    if (!add_route(command, queued.arguments, route)) {
+      return kCrossSlot;
+    }
+    if (is_tracking && (command.flags & kReadOnly) != 0) {
+      context_.tracking.before_read(*this, uses_);
+    }
+    batch.add(command, queued.arguments);
   }
-  place_in(keyspace_, exec->ops);
-  for (const Watched& watched : exec->watched()) {
-    exec->compares.push_back({.key = watched.key,
-                              .what = kv::Compare::What::kModified,
-                              .number = watched.modified.value()});
-    // EXPIRE and similar commands do not change the revision, so the expiry is compared, too.
-    exec->compares.push_back(
-        {.key = watched.key, .what = kv::Compare::What::kEnds, .number = watched.ends});
+  for (const Watched& watched : exec.watches == nullptr ? std::span<const Watched>() : exec.watches->keys) {
+    const std::string_view words[] = {"get", watched.key};
+    if (!add_route(*redis::find_command("get"), words, route)) {
+      return kCrossSlot;
+    }
+    batch.run.watched.push_back({watched.db, watched.key, watched.modified, watched.ends});
   }
-  return exec;
+  batch.slot = route.slot;
+  batch.run.kind = kv::Run::Kind::kAtomic;
+  return {};
 }
 
 void Client::exec(Ticket ticket) {
@@ -124,90 +102,64 @@ void Client::exec(Ticket ticket) {
     say("EXECABORT Transaction discarded because of previous errors.");
     return;
   }
-  const std::shared_ptr<Exec> exec = build_exec();
-  Ops everything = exec->ops;  // the watched keys have to live in the same group
-  for (const Watched& watched : exec->watched()) {
-    everything.emplace_back(kv::Get{.keyspace = keyspace_, .key = watched.key});
+  const auto exec = std::make_shared<Exec>(Exec{std::move(multi_), std::move(watches_), {ticket}});
+  Batch batch;
+  Route route;
+  if (const std::string error = plan_exec(*exec, batch, route); !error.empty()) {
+    return say(error);
   }
-  if (is_dropped_) {
-    say(std::string(row_of(Code::kNotFound).resp) + " " + kv::kDropped);
-  } else if (exec->ops.size() + exec->compares.size() > limits::kBatchItemsMax) {
-    say("TOOLARGE the transaction is too large");
-  } else if (!everything.empty() && !common_group(context_.kv, everything)) {
-    say(kCrossSlot);
-  } else {
-    run_exec(exec, ticket);
-  }
-}
-
-void Client::run_exec(const std::shared_ptr<Exec>& exec, Ticket ticket) {
-  const Stamp now = context_.clock.wall();
-  ops_ = exec->ops;
-  exec->places.push_back(ticket);
-  for (const Part& part : exec->parts) {
-    if (looks(part)) {
+  for (const Queued& queued : exec->multi->commands) {
+    if (Exec::looks(queued)) {
       exec->places.push_back(connection_.begin_part());
       exec->places.push_back(connection_.begin_part());
     }
   }
-  const bool is_read = exec->compares.empty() && reads_only(ops_) && fence_.none();
-  if (ops_.empty() && exec->compares.empty()) {
-    tell_exec(*exec, {}, now);
-    return;
+  if (route.group.none()) {
+    return tell_exec(*exec, {.db = db_});
   }
-  if (is_read) {
-    if (const auto here = read_here(*common_group(context_.kv, ops_))) {
-      tell_exec(*exec, answers_, here->now);
-      return;
+  start(route.group, std::move(batch), [this, exec, is_plain = fence_.none()](const Status& status, const kv::Ran& ran) {
+    if (status.ok() && ran.held) {
+      return tell_exec(*exec, ran);
     }
-  }
-  kv::Txn txn;
-  txn.keyspace = keyspace_;
-  txn.compares = exec->compares;
-  txn.then = exec->ops;
-  context_.kv.txn(txn, {.fence = fence_, .caller = caller()},
-                  [this, exec, connection = connection_.shared_from_this()](
-                      const Status& status, const kv::TxnDone& done, const service::Origin&) {
-                    if (status.ok() && done.held) {
-                      tell_exec(*exec, done.answers, context_.clock.wall());
-                      return;
-                    }
-                    tell_instead(*connection, exec->places, [&](Reply& reply) {
-                      status.ok() ? reply.null_array() : tell_refusal(status, reply);
-                    });
-                  });
+    if (is_plain && is_unanswered(status)) {
+      return connection_.close();
+    }
+    tell_instead(connection_, exec->places, [&](Reply& reply) {
+      status.ok() ? reply.null_array() : tell_refusal(status, reply);
+    });
+  });
 }
 
-// Parts that read from the whole cluster begin now, when all writes have been applied.
+// The commands that read from the whole cluster begin now, when all writes have been applied.
 //
 // A closed connection never calls the writers that finish() is given, so they must not advance this
 // loop.
-void Client::tell_exec(const Exec& exec, std::span<const kv::OpAnswer> answers, Stamp now) {
-  const auto tell = [&](const Part& part, Reply& reply) {
-    if (part.row->action.build == nullptr) {
-      part.row->action.run(*this, part.arguments, reply);
-      return;
+void Client::tell_exec(const Exec& exec, const kv::Ran& ran) {
+  db_ = ran.db;
+  std::string_view replies = ran.replies;
+  size_t told = 0;
+  const auto tell = [&](const Queued& queued, Reply& reply) {
+    if (!queued.is_in_machine) {
+      return queued.entry->row->action.run(*this, queued.arguments, reply);
     }
-    if ((part.row->flags & kReadOnly) != 0) {
-      context_.lookups.add(answers.subspan(part.begin, part.count));
-    }
-    tell_part(part, answers, now, reply);
+    const std::string_view bytes = replies.substr(0, told < ran.sizes.size() ? ran.sizes[told++] : 0);
+    replies.remove_prefix(bytes.size());
+    reply.out().append(bytes);
   };
-  const auto all = exec.parts.end();
+  const std::vector<Queued>& all = exec.multi->commands;
   auto place = exec.places.begin();
-  auto begin = exec.parts.begin();
-  while (true) {
-    const auto end = std::find_if(begin, all, looks);
+  for (auto begin = all.begin();;) {
+    const auto end = std::find_if(begin, all.end(), Exec::looks);
     connection_.finish(*place++, [&](Reply& reply) {
-      if (begin == exec.parts.begin()) {
-        reply.array(exec.parts.size());
+      if (begin == all.begin()) {
+        reply.array(all.size());
       }
-      std::for_each(begin, end, [&](const Part& part) { tell(part, reply); });
+      std::for_each(begin, end, [&](const Queued& queued) { tell(queued, reply); });
     });
-    if (end == all) {
+    if (end == all.end()) {
       return;
     }
-    end->row->action.start(*this, end->arguments, *place++);
+    end->entry->row->action.start(*this, end->arguments, *place++);
     begin = end + 1;
   }
 }
@@ -217,24 +169,23 @@ void Client::tell_exec(const Exec& exec, std::span<const kv::OpAnswer> answers, 
 // EXEC compares the present state of the keys. All keys are read before the answer, since the
 // client reads them next and decides by their values.
 void Client::watch(Arguments keys, Ticket ticket) {
-  ops_.clear();
+  std::string error;
+  Route route;
   for (const std::string_view key : keys) {
-    ops_.emplace_back(kv::Get{.keyspace = keyspace_, .key = key, .with_value = false});
+    const std::string_view words[] = {"get", key};
+    const std::string_view fault = add_route(*redis::find_command("get"), words, route) ? redis::fault_of_key(key) : kCrossSlot;
+    error = fault.empty() ? error : std::string(fault);
   }
-  std::string error = check(ops_);
   if (error.empty() && watched() + keys.size() > limits::kRespWatchedMax) {
     error =
         "TOOLARGE a client watches at most " + std::to_string(limits::kRespWatchedMax) + " keys";
-  }
-  if (error.empty() && !common_group(context_.kv, ops_)) {
-    error = kCrossSlot;
   }
   if (!error.empty()) {
     connection_.finish(ticket, [&](Reply& reply) { reply.error(error); });
     return;
   }
   kv::GetMany many;
-  many.keyspace = keyspace_;
+  many.keyspace = database();
   many.with_values = false;
   many.keys.assign(keys.begin(), keys.end());
   std::vector<std::string> names(keys.begin(), keys.end());
@@ -242,13 +193,7 @@ void Client::watch(Arguments keys, Ticket ticket) {
       many, {.caller = caller()},
       [this, ticket, names = std::move(names), connection = connection_.shared_from_this()](
           const Status& status, const kv::Items& items, const service::Origin&) {
-        connection->finish(ticket, [&](Reply& reply) {
-          if (!status.ok()) {
-            tell_failure(status, reply);
-            return;
-          }
-          add_watches(names, items, reply);
-        });
+        finish(ticket, status, true, [&](Reply& reply) { add_watches(names, items, reply); });
       });
 }
 
@@ -267,7 +212,7 @@ void Client::add_watches(std::span<const std::string> names, const kv::Items& it
   watches_->size = size;
   for (size_t at = 0; at < names.size(); ++at) {
     const kv::Item& item = items.items[at];
-    watches_->keys.push_back({names[at], item.modified, item.ends()});
+    watches_->keys.push_back({db_, names[at], item.modified, item.ends()});
   }
   reply.ok();
 }

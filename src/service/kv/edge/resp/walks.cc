@@ -10,7 +10,6 @@
 #include "service/kv/edge/resp/families.h"
 #include "service/kv/edge/resp/place.h"
 #include "service/kv/edge/resp/walk.h"
-#include "service/kv/hash_value.h"
 
 namespace quorate::edge::resp {
 namespace {
@@ -22,8 +21,7 @@ namespace kv = service::kv;
 struct ScanWords {
   std::string pattern = "*";
   uint64_t count = 10;
-  enum class Type : uint8_t { kAny, kString, kHash, kNone };
-  Type type = Type::kAny;
+  std::optional<std::string> type;
 };
 
 std::string parse_scan(Arguments arguments, ScanWords& words) {
@@ -36,10 +34,7 @@ std::string parse_scan(Arguments arguments, ScanWords& words) {
     if (is_word(arguments[at], "match")) {
       words.pattern = value;
     } else if (is_word(arguments[at], "type")) {
-      using Type = ScanWords::Type;
-      words.type = is_word(value, "string") ? Type::kString
-                   : is_word(value, "hash") ? Type::kHash
-                                            : Type::kNone;
+      words.type = lower_case(value);
     } else if (!is_word(arguments[at], "count")) {
       return kSyntaxError;
     } else if (!parse_integer(value, count)) {
@@ -56,7 +51,7 @@ std::string parse_scan(Arguments arguments, ScanWords& words) {
 // Covers all keys of the keyspace that the client uses.
 Walk::Plan plan_of(Client& client) {
   Walk::Plan plan;
-  plan.keyspace = client.keyspace();
+  plan.keyspace = client.database();
   plan.groups = client.context().kv.groups_of(plan.keyspace, {});
   plan.caller = client.caller();
   return plan;
@@ -103,11 +98,8 @@ struct Scanning {
     return looked_at < words.count && bytes < limits::kScanBytesMax;
   }
 
-  // If a type is requested, pages include the values, which show the type.
   [[nodiscard]] bool is_wanted(const kv::Item& item) const {
-    using Type = ScanWords::Type;
-    const Type type = service::is_hash(item.value) ? Type::kHash : Type::kString;
-    return words.type == Type::kAny || words.type == type;
+    return !words.type.has_value() || words.type == redis::name_of(item.type);
   }
 
   void on_end(const Status& status) {
@@ -154,8 +146,6 @@ void start_scan(Client& client, Arguments arguments, Ticket ticket) {
   scanning->last = plan.groups.back();
   plan.prefix = service::literal_prefix(scanning->words.pattern);
   plan.page_items = std::min<uint64_t>(scanning->words.count, limits::kScanItemsMax);
-  plan.with_values = scanning->words.type == ScanWords::Type::kString ||
-                     scanning->words.type == ScanWords::Type::kHash;
   if (cursor != 0 && !go_on_at(context.cursors.find(cursor), plan)) {
     return place.fail("ERR invalid cursor");
   }
@@ -215,7 +205,7 @@ void start_keys(Client& client, Arguments arguments, Ticket ticket) {
 
 void start_dbsize(Client& client, Arguments, Ticket ticket) {
   client.context().kv.stats(
-      {.keyspace = client.keyspace()}, {.caller = client.caller()},
+      {.keyspace = client.database()}, {.caller = client.caller()},
       [place = place_of(client, ticket)](const Status& status, const kv::Usage& usage,
                                          const service::Origin&) {
         place.finish([&](Reply& reply) {
@@ -254,12 +244,13 @@ void start_randomkey(Client& client, Arguments, Ticket ticket) {
 
 // Deletes the keys that exist when it begins, in batches; keys that are added meanwhile may be
 // deleted, too.
-void flush(const Place& place, kv::KeyspaceId keyspace, const Caller* caller) {
+void flush(const Place& place, redis::Db db, redis::Db end, const Caller* caller) {
   place.client().context().kv.delete_range(
-      {.keyspace = keyspace}, {.caller = caller},
-      [place, keyspace](const Status& status, const kv::Removed& removed, const service::Origin&) {
-        if (status.ok() && removed.more) {
-          flush(place, keyspace, nullptr);  // who began may go on
+      {.keyspace = kv::keyspace_of(place.client().keyspace(), db)}, {.caller = caller},
+      [place, db, end](const Status& status, const kv::Removed& removed, const service::Origin&) {
+        const auto next = static_cast<redis::Db>(db + (removed.more ? 0 : 1));
+        if (status.ok() && next < end) {
+          flush(place, next, end, nullptr);  // who began may go on
           return;
         }
         place.finish([&](Reply& reply) { status.ok() ? reply.ok() : tell_failure(status, reply); });
@@ -273,7 +264,8 @@ void start_flush(Client& client, Arguments arguments, Ticket ticket) {
   if (!is_known || arguments.size() > 2) {
     return place.fail(kSyntaxError);
   }
-  flush(place, client.keyspace(), client.caller());
+  const bool is_all = is_word(arguments[0], "flushall") && client.keyspace().none();
+  flush(place, is_all ? 0 : client.db(), is_all ? redis::kDatabases : client.db() + 1, client.caller());
 }
 
 constexpr Row kWalkCommands[] = {
@@ -285,8 +277,8 @@ constexpr Row kWalkCommands[] = {
      start_dbsize},
     {"randomkey", 1, kReadOnly | kBehindMulti, 0, 0, 0, "generic", "1.0.0", "Gives some key.",
      start_randomkey},
-    {"flushall", -1, kWrite, 0, 0, 0, "server", "1.0.0", "Deletes all keys.", start_flush},
-    {"flushdb", -1, kWrite, 0, 0, 0, "server", "1.0.0", "Deletes all keys.", start_flush},
+    {"flushall", -1, kWrite, 0, 0, 0, "server", "1.0.0", "Deletes the keys of all databases.", start_flush},
+    {"flushdb", -1, kWrite, 0, 0, 0, "server", "1.0.0", "Deletes the keys of the database.", start_flush},
 };
 
 }  // namespace
