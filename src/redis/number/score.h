@@ -30,6 +30,9 @@ class Score {
   [[nodiscard]] static Score from_bytes(std::string_view bytes);
 
   Score() = default;  // zero
+  // These two are only for this folder.
+  explicit Score(double value) : value_(value) {}
+  [[nodiscard]] double value() const { return value_; }
 
   // With 17 digits, or "inf" or "-inf".
   [[nodiscard]] std::string text() const;
@@ -46,9 +49,6 @@ class Score {
   std::partial_ordering operator<=>(const Score&) const = default;
 
  private:
-  friend class Earth;
-  explicit Score(double value) : value_(value) {}
-
   double value_ = 0;
 };
 

@@ -1,0 +1,205 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/number/earth.h"
+
+#include <algorithm>
+#include <charconv>
+#include <cmath>
+#include <numbers>
+
+#include "base/text.h"
+
+namespace quorate::redis {
+namespace {
+
+constexpr int kFinestLevel = 26;
+constexpr double kLongitudeMax = 180;
+constexpr double kLatitudeMax = 85.05112878;  // where the Mercator map is a square
+constexpr double kRadiusMeters = 6372797.560856;
+constexpr double kHalfEquatorMeters = 20037726.37;
+constexpr double kRadiansPerDegree = std::numbers::pi / 180;
+
+// A coordinate from -reach to reach, cut into 2^level strips.
+struct Axis {
+  double reach;
+  int level;
+
+  // The far edge has a strip of its own.
+  [[nodiscard]] uint32_t strip_of(Score degrees) const {
+    return static_cast<uint32_t>(std::ldexp((degrees.value() + reach) / (2 * reach), level));
+  }
+  [[nodiscard]] double begin_of(uint32_t strip) const {
+    return -reach + std::ldexp(strip, -level) * (2 * reach);
+  }
+  [[nodiscard]] double end_of(uint32_t strip) const { return begin_of(strip + 1); }
+  [[nodiscard]] Score middle_of(uint32_t strip) const {
+    return Score(std::clamp((begin_of(strip) + end_of(strip)) / 2, -reach, reach));
+  }
+  // Strips wrap around.
+  [[nodiscard]] uint32_t beside(uint32_t strip, int way) const {
+    return way == 0 ? strip : (strip + static_cast<uint32_t>(way)) & ((1u << level) - 1);
+  }
+};
+
+// The degrees that an area has on one axis.
+struct Extent {
+  Score center;
+  double half;
+
+  // True if the center's strip and its two neighbours are enough.
+  [[nodiscard]] bool fits(Axis axis) const {
+    const uint32_t strip = axis.strip_of(center);
+    return !(axis.end_of(axis.beside(strip, 1)) < center.value() + half ||
+             axis.begin_of(axis.beside(strip, -1)) > center.value() - half);
+  }
+  // True if the center's strip is enough on one side.
+  [[nodiscard]] bool spares(Axis axis, int way) const {
+    const uint32_t strip = axis.strip_of(center);
+    return axis.level > 1 && ((way < 0 && axis.begin_of(strip) < center.value() - half) ||
+                              (way > 0 && axis.end_of(strip) > center.value() + half));
+  }
+};
+
+uint64_t interleaved(uint32_t column, uint32_t row) {
+  uint64_t bits = 0;
+  for (int bit = 31; bit >= 0; --bit) {
+    bits = bits << 2 | (column >> bit & 1) << 1 | (row >> bit & 1);
+  }
+  return bits;
+}
+
+uint32_t even_bits(uint64_t bits) {
+  uint32_t even = 0;
+  for (int bit = 62; bit >= 0; bit -= 2) {
+    even = even << 1 | static_cast<uint32_t>(bits >> bit & 1);
+  }
+  return even;
+}
+
+uint64_t finest_cell(Place place, double latitude_max) {
+  return interleaved(Axis{kLongitudeMax, kFinestLevel}.strip_of(place.longitude),
+                     Axis{latitude_max, kFinestLevel}.strip_of(place.latitude));
+}
+
+double radians(Score degrees) { return degrees.value() * kRadiansPerDegree; }
+
+// The haversine formula.
+double meters_between(Place from, Place to) {
+  const double north = radians(to.latitude) - radians(from.latitude);
+  const double east_sine = std::sin((radians(to.longitude) - radians(from.longitude)) / 2);
+  if (east_sine == 0) {
+    return kRadiusMeters * std::abs(north);
+  }
+  const double north_sine = std::sin(north / 2);
+  const double cosines = std::cos(radians(from.latitude)) * std::cos(radians(to.latitude));
+  const double haversine = north_sine * north_sine + cosines * east_sine * east_sine;
+  return 2 * kRadiusMeters * std::asin(std::sqrt(std::min(haversine, 1.0)));
+}
+
+// A grid whose cells are about as large as this radius. They get narrow towards the poles.
+int level_for(double meters, Score latitude) {
+  const double degrees = std::abs(latitude.value());
+  int level = degrees > 80 ? -3 : degrees > 66 ? -2 : -1;
+  for (; meters < kHalfEquatorMeters && level < kFinestLevel; meters *= 2) {
+    ++level;
+  }
+  return std::max(level, 1);
+}
+
+}  // namespace
+
+Place Place::of(Score score) {
+  const auto bits = static_cast<uint64_t>(score.whole().value_or(0));
+  return {Axis{kLongitudeMax, kFinestLevel}.middle_of(even_bits(bits >> 1)),
+          Axis{kLatitudeMax, kFinestLevel}.middle_of(even_bits(bits))};
+}
+
+bool Place::is_on_the_map() const {
+  return std::abs(longitude.value()) <= kLongitudeMax && std::abs(latitude.value()) <= kLatitudeMax;
+}
+
+Score Place::score() const { return Score(static_cast<double>(finest_cell(*this, kLatitudeMax))); }
+
+std::string Place::geohash() const {
+  const uint64_t bits = finest_cell(*this, 90);
+  std::string text;
+  for (int shift = 2 * kFinestLevel - 5; shift >= 0; shift -= 5) {
+    text += "0123456789bcdefghjkmnpqrstuvwxyz"[bits >> shift & 31];
+  }
+  return text + '0';
+}
+
+Score Place::distance_to(Place other, Score unit) const {
+  return Score(meters_between(*this, other) / unit.value());
+}
+
+std::vector<std::pair<Score, Score>> Area::cover() const {
+  const double east = is_box ? width.value() / 2 : width.value();
+  const double north = is_box ? height.value() / 2 : height.value();
+  const Extent tall{center.latitude, unit.value() * north / kRadiusMeters / kRadiansPerDegree};
+  // The area is widest in degrees at its edge towards the pole.
+  const double edge = (std::abs(center.latitude.value()) + tall.half) * kRadiansPerDegree;
+  const Extent wide{center.longitude,
+                    unit.value() * east / kRadiusMeters / std::cos(edge) / kRadiansPerDegree};
+  const double radius = is_box ? std::sqrt(east * east + north * north) : east;
+  int level = level_for(radius * unit.value(), center.latitude);
+  if (level > 1 && !(wide.fits({kLongitudeMax, level}) && tall.fits({kLatitudeMax, level}))) {
+    --level;
+  }
+  const Axis columns{kLongitudeMax, level};
+  const Axis rows{kLatitudeMax, level};
+  constexpr std::pair<int, int> kWays[] = {{0, 0}, {0, 1},  {0, -1}, {1, 0},  {-1, 0},
+                                           {1, 1}, {-1, 1}, {1, -1}, {-1, -1}};
+  std::vector<std::pair<Score, Score>> ranges;
+  for (const auto& [right, up] : kWays) {
+    const auto cell =
+        static_cast<int64_t>(interleaved(columns.beside(columns.strip_of(center.longitude), right),
+                                         rows.beside(rows.strip_of(center.latitude), up)));
+    const int shift = 2 * (kFinestLevel - level);
+    const std::pair range(Score::of(cell << shift), Score::of((cell + 1) << shift));
+    if (!wide.spares(columns, right) && !tall.spares(rows, up) &&
+        std::ranges::count(ranges, range) == 0) {
+      ranges.push_back(range);
+    }
+  }
+  return ranges;
+}
+
+std::optional<Score> Area::distance_of(Place place) const {
+  const double meters = meters_between(center, place);
+  const Place corner{center.longitude, place.latitude};
+  const bool is_inside = is_box ? meters_between(corner, center) <= (height * unit).value() / 2 &&
+                                      meters_between(place, corner) <= (width * unit).value() / 2
+                                : meters <= (width * unit).value();
+  return is_inside ? std::optional(Score(meters / unit.value())) : std::nullopt;
+}
+
+std::optional<Score> unit_of(std::string_view name) {
+  constexpr std::pair<std::string_view, double> kUnits[] = {
+      {"m", 1}, {"km", 1000}, {"ft", 0.3048}, {"mi", 1609.34}};
+  for (const auto& [word, meters] : kUnits) {
+    if (is_word(name, word)) {
+      return Score(meters);
+    }
+  }
+  return std::nullopt;
+}
+
+std::string fixed_text(Score number, int digits) {
+  char text[400];  // the largest number has 309 digits
+  return {
+      text,
+      std::to_chars(text, std::end(text), number.value(), std::chars_format::fixed, digits).ptr};
+}
+
+std::string coordinate_text(Score degrees) {
+  std::string text = fixed_text(degrees, 17);
+  text.erase(text.find_last_not_of('0') + 1);
+  return text.ends_with('.') ? text.substr(0, text.size() - 1) : text;
+}
+
+// Redis rounds the product, which is not always the nearest of the texts.
+std::string distance_text(Score distance) {
+  return fixed_text(Score(std::rint(distance.value() * 1e4) / 1e4), 4);
+}
+
+}  // namespace quorate::redis

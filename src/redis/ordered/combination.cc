@@ -1,0 +1,184 @@
+// SPDX-License-Identifier: Apache-2.0
+// Unions, intersections and differences of sorted sets. A plain set counts with scores of 1.
+#include <algorithm>
+#include <deque>
+#include <functional>
+#include <map>
+#include <set>
+#include <utility>
+#include <vector>
+
+#include "base/limits.h"
+#include "redis/ordered/sorted_set.h"
+
+namespace quorate::redis::ordered {
+namespace {
+
+Score or_zero(Score score) { return score.is_number() ? score : Score(); }
+
+class Combination {
+ public:
+  // Returns false to end the search.
+  using Emit = std::function<bool(Scored)>;
+  enum Kind : uint8_t { kUnion, kIntersection, kDifference, kCardinality };
+
+  Combination(Call& call, Kind kind);
+  void run();
+
+ private:
+  enum Aggregate : uint8_t { kSum, kLeast, kGreatest };
+  struct Source {
+    Rows members;
+    uint64_t count;
+    Score weight = Score::of(1);
+
+    // From the value of a member's row.
+    [[nodiscard]] Score weighted(std::string_view value) const {
+      return value.empty() ? weight : weight * Score::from_bytes(value);
+    }
+  };
+
+  size_t read_option(size_t at);
+  void search(const Emit& emit) const { kind_ == kUnion ? merge(emit) : filter(emit); }
+  void merge(const Emit& emit) const;
+  void filter(const Emit& emit) const;
+  void write_sorted() const;
+  [[nodiscard]] Score aggregated(Score total, Score score) const {
+    return aggregate_ == kSum     ? or_zero(total + score)
+           : aggregate_ == kLeast ? std::min(total, score)
+                                  : std::max(total, score);
+  }
+
+  Call& call_;
+  const Kind kind_;
+  const bool stores_ = call_.command.may_change();
+  std::deque<Collection> collections_;
+  std::vector<Source> sources_;
+  Aggregate aggregate_ = kSum;
+  bool with_scores_ = false;
+  uint64_t limit_ = 0;  // 0: none
+};
+
+Combination::Combination(Call& call, Kind kind) : call_(call), kind_(kind) {
+  const size_t keys_at = stores_ ? 3 : 2;
+  const int64_t keys = call.integer(keys_at - 1);
+  if (keys < 1) {
+    Call::fail("ERR at least 1 input key is needed for '" + std::string(call.command.name) +
+               "' command");
+  }
+  Call::require(static_cast<uint64_t>(keys) <= call.size() - keys_at, kSyntaxError);
+  for (const std::string_view key : call.arguments.subspan(keys_at, static_cast<size_t>(keys))) {
+    const Type type = call.find(key).type == Type::kSet ? Type::kSet : Type::kSortedSet;
+    Collection& collection = collections_.emplace_back(call, key, type);
+    sources_.push_back({collection.rows(kMemberTag), collection.count});
+  }
+  for (size_t at = keys_at + sources_.size(); at < call.size();) {
+    at = read_option(at);
+  }
+  // The smallest set leads an intersection. A union adds in this order, too, to round like Redis.
+  if (kind != kDifference) {
+    std::ranges::stable_sort(sources_, {}, &Source::count);
+  }
+}
+
+// Returns the position of the next one.
+size_t Combination::read_option(size_t at) {
+  const bool has_weights = kind_ == kUnion || kind_ == kIntersection;
+  if (has_weights && call_.is(at, "weights") && at + sources_.size() < call_.size()) {
+    for (Source& source : sources_) {
+      source.weight = score_at(call_, ++at, "ERR weight value is not a float");
+    }
+  } else if (has_weights && call_.is(at, "aggregate")) {
+    ++at;
+    aggregate_ = call_.is(at, "min") ? kLeast : call_.is(at, "max") ? kGreatest : kSum;
+    Call::require(aggregate_ != kSum || call_.is(at, "sum"), kSyntaxError);
+  } else if (kind_ == kCardinality && call_.is(at, "limit")) {
+    limit_ = at_least(call_, ++at, 0, "ERR LIMIT can't be negative");
+  } else {
+    with_scores_ = !stores_ && kind_ != kCardinality && call_.is(at, "withscores");
+    Call::require(with_scores_, kSyntaxError);
+  }
+  return at + 1;
+}
+
+// All sets have their members in one order, so a union needs no memory for them.
+void Combination::merge(const Emit& emit) const {
+  std::vector<Rows::Cursor> cursors;
+  std::set<std::pair<std::string, size_t>> heads;
+  for (const Source& source : sources_) {
+    if (cursors.emplace_back(source.members.first()).valid()) {
+      heads.emplace(cursors.back().name(), cursors.size() - 1);
+    }
+  }
+  std::optional<Score> total;
+  while (!heads.empty()) {
+    const auto [row, index] = std::move(heads.extract(heads.begin()).value());
+    Rows::Cursor& at = cursors[index];
+    const Score score = or_zero(sources_[index].weighted(at.value()));
+    total = total.has_value() ? aggregated(*total, score) : score;
+    if (at.next(); at.valid()) {
+      heads.emplace(at.name(), index);
+    }
+    if (heads.empty() || heads.begin()->first != row) {
+      emit({member_of(row), *std::exchange(total, std::nullopt)});
+    }
+  }
+}
+
+void Combination::filter(const Emit& emit) const {
+  for (Rows::Cursor at = sources_.front().members.first(); at.valid(); at.next()) {
+    Score total = or_zero(sources_.front().weighted(at.value()));
+    const bool stays = std::all_of(sources_.begin() + 1, sources_.end(), [&](const Source& other) {
+      const std::optional<std::string_view> value = other.members.find(at.name());
+      total = value.has_value() ? aggregated(total, other.weighted(*value)) : total;
+      return value.has_value() != (kind_ == kDifference);
+    });
+    if (stays && !emit({member_of(at.name()), total})) {
+      return;
+    }
+  }
+}
+
+void Combination::write_sorted() const {
+  std::map<std::string, Score> sorted;  // a row does not keep the sign of zero
+  size_t bytes = 0;
+  search([&](Scored scored) {
+    bytes += sorted.emplace(scored.row(), scored.score).first->first.size();
+    Call::require(bytes <= limits::kRedisReplyBytesMax,
+                  "TOOLARGE the response would be too large; store the result");
+    call_.breathe(4);
+    return true;
+  });
+  const MemberList list(call_.reply, sorted.size(), with_scores_);
+  for (; !sorted.empty(); sorted.erase(sorted.begin())) {
+    const auto& [row, score] = *sorted.begin();
+    list.write({Scored::of_row(row).member, score});
+    call_.breathe_for(row.size());
+  }
+}
+
+void Combination::run() {
+  if (kind_ == kCardinality) {
+    uint64_t count = 0;
+    search([&](Scored) { return ++count != limit_; });
+    return write_count(call_, count);
+  }
+  if (!stores_) {
+    return write_sorted();
+  }
+  SortedSet result(call_, call_[1], Collection::kAnew);
+  search([&](Scored scored) {
+    result.put(scored);
+    return true;
+  });
+  store_result(call_, result);
+}
+
+}  // namespace
+
+void zunion(Call& call) { Combination(call, Combination::kUnion).run(); }
+void zinter(Call& call) { Combination(call, Combination::kIntersection).run(); }
+void zdiff(Call& call) { Combination(call, Combination::kDifference).run(); }
+void zintercard(Call& call) { Combination(call, Combination::kCardinality).run(); }
+
+}  // namespace quorate::redis::ordered

@@ -1,0 +1,414 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands that deliver the entries of streams, and those on pending entries. One that finds
+// nothing changes nothing, so that idle consumers write no log.
+#include <algorithm>
+#include <string>
+#include <vector>
+
+#include "redis/ordered/stream.h"
+
+namespace quorate::redis::ordered {
+namespace {
+
+void require_key_and_group(const Group& group, std::string_view key, std::string_view name,
+                           std::string_view context = {}) {
+  if (!group.found()) {
+    Call::fail("NOGROUP No such key " + in_quotes(key) + " or consumer group " + in_quotes(name) +
+               std::string(context));
+  }
+}
+
+int64_t idle_millis(const Call& call, const Pending& pending) {
+  return std::max<int64_t>(call.now().millis() - pending.delivered_millis, 0);
+}
+
+// ---- reading ------------------------------------------------------------------------------------
+
+class Reading {
+ public:
+  explicit Reading(Call& call);
+  void run();
+
+ private:
+  size_t read_option(size_t at);
+  [[nodiscard]] EntryId read_position(size_t index) const;
+  // These return false if they have written nothing.
+  bool serve(std::string_view key, EntryId after) const;
+  bool serve_group(Stream& stream, EntryId after) const;
+  void write_key(std::string_view key) const;
+  void deliver_new(const Stream& stream, Group& group) const;
+  void deliver_again(const Stream& stream, const Group& group, EntryId after) const;
+
+  Call& call_;
+  const bool has_group_ = call_.command.may_change();
+  std::optional<std::string_view> group_;
+  std::string_view consumer_;
+  std::optional<int64_t> timeout_millis_;
+  uint64_t most_ = UINT64_MAX;
+  bool needs_acknowledgements_ = true;
+  Arguments keys_;
+  std::vector<EntryId> positions_;  // for a group, the greatest id asks for new entries
+};
+
+Reading::Reading(Call& call) : call_(call) {
+  size_t at = 1;
+  while (!call.is(at, "streams")) {
+    at = read_option(at);
+  }
+  const size_t left = call.size() - at - 1;
+  Call::require(left > 0, kSyntaxError);
+  Call::require(
+      left % 2 == 0,
+      "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.");
+  Call::require(!has_group_ || group_.has_value(), "ERR Missing GROUP option for XREADGROUP");
+  keys_ = call.arguments.subspan(at + 1, left / 2);
+  for (size_t index = 0; index < keys_.size(); ++index) {
+    positions_.push_back(read_position(index));
+  }
+}
+
+// Returns the position of the next one.
+size_t Reading::read_option(size_t at) {
+  if (call_.is(at, "block")) {
+    timeout_millis_ = timeout_in_millis(call_, ++at);
+  } else if (call_.is(at, "count")) {
+    const int64_t count = call_.integer(++at);
+    most_ = count > 0 ? static_cast<uint64_t>(count) : UINT64_MAX;
+  } else if (call_.is(at, "group")) {
+    group_ = call_[++at];
+    consumer_ = call_[++at];
+    Call::require(
+        has_group_,
+        "ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.");
+  } else {
+    Call::require(call_.is(at, "noack"), kSyntaxError);
+    Call::require(
+        has_group_,
+        "ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.");
+    needs_acknowledgements_ = false;
+  }
+  return at + 1;
+}
+
+EntryId Reading::read_position(size_t index) const {
+  const std::string_view text = call_.arguments.last(keys_.size())[index];
+  Stream stream(call_, keys_[index]);
+  if (!has_group_) {
+    Call::require(text != ">",
+                  "ERR The > ID can be specified only when calling XREADGROUP using the GROUP "
+                  "<group> <consumer> option.");
+    return text == "$" ? stream.last_id : id_of(text);
+  }
+  require_key_and_group(Group(stream, *group_), stream.key(), *group_,
+                        " in XREADGROUP with GROUP option");
+  Call::require(text != "$",
+                "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the "
+                "history of this consumer by specifying a proper ID, or use the > ID to get new "
+                "messages. The $ ID would just return an empty result set.");
+  return text == ">" ? kGreatestId : id_of(text);
+}
+
+void Reading::run() {
+  Reply& reply = call_.reply;
+  const Reply::Mark mark = reply.mark();
+  size_t served = 0;
+  for (size_t index = 0; index < keys_.size(); ++index) {
+    served += serve(keys_[index], positions_[index]) ? 1 : 0;
+  }
+  if (served > 0) {
+    reply.array_since(mark, served);
+    reply.out()[mark.bytes] = reply.protocol() == 2 ? '*' : '%';  // RESP3 has a map here
+    return;
+  }
+  if (timeout_millis_.has_value()) {
+    // Each repetition must wait for the same entries, whatever "$" means by then.
+    Blocked blocked{*timeout_millis_};
+    if (!has_group_) {
+      blocked.again.assign(call_.arguments.begin(), call_.arguments.end() - std::ssize(keys_));
+      std::ranges::transform(positions_, std::back_inserter(blocked.again), &EntryId::text);
+    }
+    call_.block(std::move(blocked));
+  }
+  reply.null_array();
+}
+
+bool Reading::serve(std::string_view key, EntryId after) const {
+  Stream stream(call_, key);
+  if (has_group_) {
+    return serve_group(stream, after);
+  }
+  if (stream.id_at(End::kLast) <= after) {
+    return false;
+  }
+  write_key(key);
+  stream.write_entries(after.next(), kGreatestId, most_);
+  return true;
+}
+
+bool Reading::serve_group(Stream& stream, EntryId after) const {
+  Group group(stream, *group_);
+  if (after == kGreatestId && stream.id_at(End::kLast) <= group.last_id) {
+    return false;
+  }
+  write_key(stream.key());
+  after == kGreatestId ? deliver_new(stream, group) : deliver_again(stream, group, after);
+  stream.save_changes();
+  return true;
+}
+
+void Reading::write_key(std::string_view key) const {
+  if (call_.reply.protocol() == 2) {
+    call_.reply.array(2);
+  }
+  call_.reply.bulk(key);
+}
+
+void Reading::deliver_new(const Stream& stream, Group& group) const {
+  group.see(consumer_);
+  const Pending pending{std::string(consumer_), call_.now().millis()};
+  const Reply::Mark mark = call_.reply.mark();
+  uint64_t count = 0;
+  for (Rows::Cursor at = stream.entries.at_or_after(group.last_id.next().row());
+       at.valid() && count < most_; at.next(), ++count) {
+    stream.write_entry(at.name(), at.value());
+    group.advance(EntryId::of_row(at.name()));
+    if (needs_acknowledgements_) {
+      group.assign(group.last_id, pending);
+    }
+  }
+  call_.reply.array_since(mark, count);
+  group.save();
+}
+
+void Reading::deliver_again(const Stream& stream, const Group& group, EntryId after) const {
+  Rows::Cursor at = group.pending_of(consumer_).at_or_after(after.next().row());
+  if (at.valid() || !group.consumers.find(consumer_).has_value()) {
+    group.see(consumer_);
+  }
+  const Reply::Mark mark = call_.reply.mark();
+  uint64_t count = 0;
+  for (; at.valid() && count < most_; at.next(), ++count) {
+    const EntryId id = EntryId::of_row(at.name());
+    if (const std::optional<std::string_view> value = stream.entries.find(at.name())) {
+      stream.write_entry(at.name(), *value);
+      group.assign(id, {std::string(consumer_), call_.now().millis(),
+                        group.find(id).value().deliveries + 1});
+    } else {
+      call_.reply.array(2);
+      call_.reply.bulk(id.text());
+      call_.reply.null_array();
+    }
+  }
+  call_.reply.array_since(mark, count);
+}
+
+// ---- pending entries ----------------------------------------------------------------------------
+
+void write_pending_summary(Call& call, const Group& group) {
+  Reply& reply = call.reply;
+  reply.array(4);
+  write_count(call, group.pending.size());
+  for (const End end : {End::kFirst, End::kLast}) {
+    const Rows::Cursor at = at_end(group.pending, end);
+    at.valid() ? reply.bulk(EntryId::of_row(at.name()).text()) : reply.null();
+  }
+  const Reply::Mark mark = reply.mark();
+  size_t consumers = 0;
+  for (Rows::Cursor at = group.consumers.first(); at.valid(); at.next()) {
+    if (const uint64_t count = group.pending_of(at.name()).size(); count > 0) {
+      reply.array(2);
+      reply.field(at.name(), std::to_string(count));
+      ++consumers;
+    }
+  }
+  consumers > 0 ? reply.array_since(mark, consumers) : reply.null_array();
+}
+
+// The passing of pending entries to the consumer that XCLAIM or XAUTOCLAIM names.
+struct Claim {
+  Call& call;
+  Stream stream{call, call[1]};
+  Group group{stream, call[2]};
+  int64_t idle_millis_min = 0;
+  int64_t delivered_millis = call.now().millis();
+  int64_t deliveries = -1;  // negative: they are counted
+  bool is_forced = false;
+  bool only_ids = false;
+  std::vector<EntryId> claimed = {};
+  std::vector<EntryId> deleted = {};  // from the stream; they are no longer pending
+
+  size_t read_option(size_t at, EntryId& last_id);
+  void take(EntryId id);
+  void write(const std::vector<EntryId>& ids, bool with_fields) const;
+};
+
+// Reads an option of XCLAIM, and returns the position of the next one.
+size_t Claim::read_option(size_t at, EntryId& last_id) {
+  const int64_t now = call.now().millis();
+  const bool has_value = at + 1 < call.size();
+  if (call.is(at, "force")) {
+    is_forced = true;
+  } else if (call.is(at, "justid")) {
+    only_ids = true;
+  } else if (has_value && call.is(at, "idle")) {
+    const int64_t idle = call.integer(++at, "ERR Invalid IDLE option argument for XCLAIM");
+    delivered_millis = idle >= 0 && idle <= now ? now - idle : now;
+  } else if (has_value && call.is(at, "time")) {
+    const int64_t time = call.integer(++at, "ERR Invalid TIME option argument for XCLAIM");
+    delivered_millis = time >= 0 && time <= now ? time : now;
+  } else if (has_value && call.is(at, "retrycount")) {
+    deliveries = call.integer(++at, "ERR Invalid RETRYCOUNT option argument for XCLAIM");
+  } else if (has_value && call.is(at, "lastid")) {
+    last_id = id_of(call[++at]);
+  } else {
+    Call::fail("ERR Unrecognized XCLAIM option " + in_quotes(call[at]));
+  }
+  return at + 1;
+}
+
+void Claim::take(EntryId id) {
+  if (!stream.entries.find(id.row()).has_value()) {
+    if (group.acknowledge(id)) {
+      deleted.push_back(id);
+    }
+    return;
+  }
+  const std::optional<Pending> old = group.find(id);
+  if (old.has_value() ? idle_millis(call, *old) < idle_millis_min : !is_forced) {
+    return;
+  }
+  if (claimed.empty()) {
+    group.see(call[3]);
+  }
+  const uint64_t counted = old.value_or(Pending()).deliveries + (only_ids ? 0 : 1);
+  group.assign(id, {std::string(call[3]), delivered_millis,
+                    deliveries < 0 ? counted : static_cast<uint64_t>(deliveries)});
+  claimed.push_back(id);
+}
+
+void Claim::write(const std::vector<EntryId>& ids, bool with_fields) const {
+  call.reply.array(ids.size());
+  for (const EntryId id : ids) {
+    call.breathe();
+    with_fields ? stream.write_entry(id.row(), stream.entries.find(id.row()).value())
+                : call.reply.bulk(id.text());
+  }
+}
+
+}  // namespace
+
+void xread(Call& call) { Reading(call).run(); }
+
+void xread_keys(Arguments arguments, KeyUses& uses) {
+  size_t at = 1;
+  while (at < arguments.size() && !is_word(arguments[at], "streams")) {
+    at += is_word(arguments[at], "group") ? 3 : is_word(arguments[at], "noack") ? 1 : 2;
+  }
+  const uint8_t needed = is_word(arguments[0], "xread") ? rights::kRead : kReadWrite;
+  for (size_t index = 0; at + 2 * index + 2 < arguments.size(); ++index) {
+    uses.push_back({arguments[at + 1 + index], needed});
+  }
+}
+
+void xack(Call& call) {
+  Stream stream(call, call[1]);
+  const Group group(stream, call[2]);
+  uint64_t count = 0;
+  for (size_t at = 3; group.found() && at < call.size(); ++at) {
+    count += group.acknowledge(id_of(call[at])) ? 1 : 0;
+  }
+  if (count > 0) {
+    stream.save_changes();
+  }
+  write_count(call, count);
+}
+
+void xpending(Call& call) {
+  const bool has_range = call.size() > 3;
+  Call::require(!has_range || (call.size() >= 6 && call.size() <= 9), kSyntaxError);
+  const size_t range_at = call.is(3, "idle") ? 5 : 3;
+  const int64_t idle_millis_min = call.is(3, "idle") ? call.integer(4) : 0;
+  const int64_t most = has_range ? call.integer(range_at + 2) : 0;
+  const EntryId first = has_range ? bound_of(call[range_at], End::kFirst) : kLeastId;
+  const EntryId last = has_range ? bound_of(call[range_at + 1], End::kLast) : kLeastId;
+  Stream stream(call, call[1]);
+  const Group group(stream, call[2]);
+  require_key_and_group(group, call[1], call[2]);
+  if (!has_range) {
+    return write_pending_summary(call, group);
+  }
+  const Rows rows =
+      range_at + 3 < call.size() ? group.pending_of(call[range_at + 3]) : group.pending;
+  const Reply::Mark mark = call.reply.mark();
+  int64_t count = 0;
+  for (Rows::Cursor at = rows.at_or_after(first.row());
+       count < most && at.valid() && EntryId::of_row(at.name()) <= last; at.next()) {
+    const EntryId id = EntryId::of_row(at.name());
+    if (const Pending pending = group.find(id).value();
+        idle_millis(call, pending) >= idle_millis_min) {
+      call.reply.array(4);
+      call.reply.bulk(id.text());
+      call.reply.field(pending.consumer, idle_millis(call, pending));
+      write_count(call, pending.deliveries);
+      ++count;
+    }
+  }
+  call.reply.array_since(mark, static_cast<size_t>(count));
+}
+
+void xclaim(Call& call) {
+  Claim claim{call};
+  require_key_and_group(claim.group, call[1], call[2]);
+  claim.idle_millis_min = call.integer(4, "ERR Invalid min-idle-time argument for XCLAIM");
+  size_t options_at = 5;
+  for (; options_at < call.size() && EntryId::parse(call[options_at]).has_value(); ++options_at) {
+    call.breathe();
+  }
+  EntryId last_id;
+  for (size_t at = options_at; at < call.size();) {
+    at = claim.read_option(at, last_id);
+  }
+  if (last_id > claim.group.last_id) {
+    claim.group.last_id = last_id;
+    claim.group.save();
+  }
+  for (size_t at = 5; at < options_at; ++at) {
+    claim.take(id_of(call[at]));
+  }
+  claim.stream.save_changes();
+  claim.write(claim.claimed, !claim.only_ids);
+}
+
+void xautoclaim(Call& call) {
+  constexpr uint64_t kVisitsPerEntry = 10;
+  constexpr char kWrongCount[] = "ERR COUNT must be > 0";
+  const int64_t idle_millis_min =
+      call.integer(4, "ERR Invalid min-idle-time argument for XAUTOCLAIM");
+  const EntryId first = bound_of(call[5], End::kFirst);
+  uint64_t most = 100;
+  bool only_ids = false;
+  for (size_t at = 6; at < call.size(); ++at) {
+    if (call.is(at, "count")) {
+      most = at_least(call, ++at, 1, kWrongCount);
+      Call::require(most <= INT64_MAX / 16, kWrongCount);
+    } else {
+      only_ids = call.is(at, "justid");
+      Call::require(only_ids, kSyntaxError);
+    }
+  }
+  Claim claim{.call = call, .idle_millis_min = idle_millis_min, .only_ids = only_ids};
+  require_key_and_group(claim.group, call[1], call[2]);
+  Rows::Cursor at = claim.group.pending.at_or_after(first.row());
+  for (uint64_t visits = 0; at.valid() && visits < most * kVisitsPerEntry &&
+                            claim.claimed.size() + claim.deleted.size() < most;
+       ++visits, at.next()) {
+    claim.take(EntryId::of_row(at.name()));
+  }
+  claim.stream.save_changes();
+  call.reply.array(3);
+  call.reply.bulk((at.valid() ? EntryId::of_row(at.name()) : kLeastId).text());
+  claim.write(claim.claimed, !only_ids);
+  claim.write(claim.deleted, false);
+}
+
+}  // namespace quorate::redis::ordered

@@ -1,0 +1,352 @@
+// SPDX-License-Identifier: Apache-2.0
+// Places in sorted sets. A distance may differ between machines, so a search that stores its result
+// is tried, and the log gets the DEL and the ZADD that it has run.
+#include <map>
+#include <string>
+#include <vector>
+
+#include "redis/families.h"
+#include "redis/number/earth.h"
+#include "redis/ordered/sorted_set.h"
+
+namespace quorate::redis::ordered {
+namespace {
+
+Place place_at(const Call& call, size_t at) {
+  const Place place{score_at(call, at), score_at(call, at + 1)};
+  if (!place.is_on_the_map()) {
+    Call::fail("ERR invalid longitude,latitude pair " + fixed_text(place.longitude, 6) + "," +
+               fixed_text(place.latitude, 6));
+  }
+  return place;
+}
+
+Score unit_at(const Call& call, size_t at) {
+  const std::optional<Score> unit = unit_of(call[at]);
+  Call::require(unit.has_value(), "ERR unsupported unit provided. please use M, KM, FT, MI");
+  return *unit;
+}
+
+void write_place(Reply& reply, Place place) {
+  reply.array(2);
+  reply.number(coordinate_text(place.longitude));
+  reply.number(coordinate_text(place.latitude));
+}
+
+void geoadd(Call& call) {
+  Addition addition;
+  size_t at = 2;
+  for (; call.is(at, "nx") || call.is(at, "xx") || call.is(at, "ch"); ++at) {
+    addition.take(call[at]);
+  }
+  Call::require(
+      at < call.size() && (call.size() - at) % 3 == 0 && !(addition.only_new && addition.only_old),
+      kSyntaxError);
+  std::vector<Scored> added;
+  for (; at < call.size(); at += 3) {
+    added.push_back({call[at + 2], place_at(call, at).score()});
+    call.breathe(4);
+  }
+  addition.run(call, added);
+}
+
+void geopos(Call& call) {
+  const SortedSet set(call, call[1]);
+  call.reply.array(call.size() - 2);
+  for (const std::string_view member : call.arguments.subspan(2)) {
+    const std::optional<Score> score = set.score_of(member);
+    score.has_value() ? write_place(call.reply, Place::of(*score)) : call.reply.null_array();
+  }
+}
+
+void geohash(Call& call) {
+  const SortedSet set(call, call[1]);
+  call.reply.array(call.size() - 2);
+  for (const std::string_view member : call.arguments.subspan(2)) {
+    const std::optional<Score> score = set.score_of(member);
+    score.has_value() ? call.reply.bulk(Place::of(*score).geohash()) : call.reply.null();
+  }
+}
+
+void geodist(Call& call) {
+  Call::require(call.size() <= 5, kSyntaxError);
+  const Score unit = call.size() == 5 ? unit_at(call, 4) : Score::of(1);
+  const SortedSet set(call, call[1]);
+  const std::optional<Score> from = set.score_of(call[2]);
+  const std::optional<Score> to = set.score_of(call[3]);
+  if (!from.has_value() || !to.has_value()) {
+    return call.reply.null();
+  }
+  call.reply.bulk(distance_text(Place::of(*from).distance_to(Place::of(*to), unit)));
+}
+
+// ---- searches -----------------------------------------------------------------------------------
+
+class Search {
+ public:
+  enum Form : uint8_t { kAroundPlace, kAroundMember, kByOptions };
+
+  Search(Call& call, Form form);
+  void run() const { target_.has_value() ? store(hits()) : write(hits()); }
+
+ private:
+  struct Hit {
+    std::string row;
+    Score distance;
+  };
+  // By their distance times `direction_`, and then in the order in which they were found.
+  using Hits = std::multimap<Score, Hit>;
+
+  // These return the position behind what they have read.
+  size_t read_center(size_t at, Form form);
+  size_t read_size(size_t at, bool is_box);
+  size_t read_option(size_t at);
+  size_t read_area_option(size_t at);
+  void check_options() const;
+
+  [[nodiscard]] Hits hits() const;
+  void write(const Hits& hits) const;
+  void store(const Hits& hits) const;
+  void run_inside(Arguments words) const;
+
+  Call& call_;
+  const Form form_;
+  const bool may_store_ = call_.command.may_change();
+  const size_t key_at_ = form_ == kByOptions && may_store_ ? 2 : 1;
+  const SortedSet set_{call_, call_[key_at_]};
+  Area area_;
+  std::optional<Form> center_;  // the way in which it was given
+  bool has_size_ = false;
+  bool with_distance_ = false;
+  bool with_score_ = false;
+  bool with_place_ = false;
+  int64_t direction_ = 0;
+  uint64_t most_ = UINT64_MAX;
+  bool takes_any_ = false;
+  std::optional<std::string_view> target_;
+  bool stores_distance_ = false;
+};
+
+Search::Search(Call& call, Form form) : call_(call), form_(form) {
+  size_t at = key_at_ + 1;
+  if (form != kByOptions) {
+    at = read_center(at, form);
+    at = form == kAroundMember && !set_.found() ? at + 2 : read_size(at, false);
+  } else if (may_store_) {
+    target_ = call[1];
+  }
+  while (at < call.size()) {
+    at = read_option(at);
+  }
+  check_options();
+  if (direction_ == 0 && most_ != UINT64_MAX && !takes_any_) {
+    direction_ = 1;
+  }
+}
+
+size_t Search::read_center(size_t at, Form form) {
+  center_ = form;
+  if (form == kAroundPlace) {
+    area_.center = place_at(call_, at);
+    return at + 2;
+  }
+  const std::optional<Score> score = set_.score_of(call_[at]);
+  Call::require(score.has_value() || !set_.found(), "ERR could not decode requested zset member");
+  area_.center = Place::of(score.value_or(Score()));
+  return at + 1;
+}
+
+size_t Search::read_size(size_t at, bool is_box) {
+  has_size_ = true;
+  area_.is_box = is_box;
+  area_.width =
+      score_at(call_, at++, is_box ? "ERR need numeric width" : "ERR need numeric radius");
+  area_.height = is_box ? score_at(call_, at++, "ERR need numeric height") : area_.width;
+  Call::require(
+      area_.width >= Score() && area_.height >= Score(),
+      is_box ? "ERR height or width cannot be negative" : "ERR radius cannot be negative");
+  area_.unit = unit_at(call_, at);
+  return at + 1;
+}
+
+size_t Search::read_option(size_t at) {
+  if (call_.is(at, "withdist")) {
+    with_distance_ = true;
+  } else if (call_.is(at, "withhash")) {
+    with_score_ = true;
+  } else if (call_.is(at, "withcoord")) {
+    with_place_ = true;
+  } else if (call_.is(at, "any")) {
+    takes_any_ = true;
+  } else if (call_.is(at, "asc") || call_.is(at, "desc")) {
+    direction_ = call_.is(at, "asc") ? 1 : -1;
+  } else if (call_.is(at, "count")) {
+    Call::require(call_.integer(++at) > 0, "ERR COUNT must be > 0");
+    most_ = static_cast<uint64_t>(call_.integer(at));
+  } else if (may_store_ &&
+             (call_.is(at, "storedist") || (form_ != kByOptions && call_.is(at, "store")))) {
+    stores_distance_ = call_.is(at, "storedist");
+    target_ = form_ == kByOptions ? call_[1] : call_[++at];
+  } else {
+    Call::require(form_ == kByOptions, kSyntaxError);
+    return read_area_option(at);
+  }
+  return at + 1;
+}
+
+size_t Search::read_area_option(size_t at) {
+  const size_t left = call_.size() - at - 1;
+  if (call_.is(at, "frommember") && center_ != kAroundPlace) {
+    return read_center(at + 1, kAroundMember);
+  }
+  if (call_.is(at, "fromlonlat") && left >= 2 && center_ != kAroundMember) {
+    return read_center(at + 1, kAroundPlace);
+  }
+  const bool is_box = call_.is(at, "bybox");
+  Call::require((is_box ? left >= 3 : left >= 2 && call_.is(at, "byradius")) &&
+                    (!has_size_ || area_.is_box == is_box),
+                kSyntaxError);
+  return read_size(at + 1, is_box);
+}
+
+void Search::check_options() const {
+  if (target_.has_value() && (with_distance_ || with_score_ || with_place_)) {
+    Call::fail(
+        std::string(form_ == kByOptions ? "ERR GEOSEARCHSTORE" : "ERR STORE option in GEORADIUS") +
+        " is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
+  }
+  if (form_ == kByOptions && (!center_.has_value() || !has_size_)) {
+    Call::fail(std::string("ERR exactly one of ") +
+               (center_.has_value() ? "BYRADIUS and BYBOX" : "FROMMEMBER or FROMLONLAT") +
+               " can be specified for " + std::string(call_[0]));
+  }
+  Call::require(!takes_any_ || most_ != UINT64_MAX, "ERR the ANY argument requires COUNT argument");
+}
+
+Search::Hits Search::hits() const {
+  Hits found;
+  for (const auto& [begin, end] : area_.cover()) {
+    for (Rows::Cursor at = set_.order.at_or_after(begin.bytes());
+         at.valid() && Score::from_bytes(at.name()) < end && !(takes_any_ && found.size() == most_);
+         at.next()) {
+      call_.breathe(4);
+      if (const auto distance = area_.distance_of(Place::of(Score::from_bytes(at.name())))) {
+        found.emplace(*distance * Score::of(direction_), Hit{std::string(at.name()), *distance});
+      }
+      if (found.size() > most_) {
+        found.erase(std::prev(found.end()));
+      }
+    }
+  }
+  return found;
+}
+
+void Search::write(const Hits& hits) const {
+  Reply& reply = call_.reply;
+  reply.array(hits.size());
+  for (const auto& [order, hit] : hits) {
+    const auto [member, score] = Scored::of_row(hit.row);
+    if (const int details = with_distance_ + with_score_ + with_place_; details > 0) {
+      reply.array(1 + static_cast<size_t>(details));
+    }
+    reply.bulk(member);
+    if (with_distance_) {
+      reply.bulk(distance_text(hit.distance));
+    }
+    if (with_score_) {
+      reply.integer(score.whole().value_or(0));
+    }
+    if (with_place_) {
+      write_place(reply, Place::of(score));
+    }
+    call_.breathe(4);
+  }
+}
+
+void Search::store(const Hits& hits) const {
+  std::vector<std::string> scores;
+  scores.reserve(hits.size());
+  std::vector<std::string_view> words = {"zadd", *target_};
+  for (const auto& [order, hit] : hits) {
+    const auto [member, score] = Scored::of_row(hit.row);
+    words.push_back(scores.emplace_back((stores_distance_ ? hit.distance : score).text()));
+    words.push_back(member);
+    call_.breathe();
+  }
+  run_inside(std::array<std::string_view, 2>{"del", *target_});
+  if (!hits.empty()) {
+    run_inside(words);
+  }
+  write_count(call_, hits.size());
+}
+
+void Search::run_inside(Arguments words) const {
+  std::string text;
+  Reply reply(text, 2);
+  if (const Outcome outcome = call_.run(words, reply); outcome != Outcome::kDone) {
+    Call::end_like(outcome);
+  }
+  if (text.starts_with('-')) {
+    Call::fail(text.substr(1, text.find('\r') - 1));
+  }
+}
+
+template <Search::Form kForm>
+void geosearch(Call& call) {
+  Search(call, kForm).run();
+}
+
+// The options begin at this position, and the last target counts.
+template <size_t kOptionsAt>
+void georadius_keys(Arguments arguments, KeyUses& uses) {
+  uses.push_back({arguments[1], rights::kRead});
+  std::optional<std::string_view> target;
+  for (size_t at = kOptionsAt; at + 1 < arguments.size(); ++at) {
+    if (is_word(arguments[at], "store") || is_word(arguments[at], "storedist")) {
+      target = arguments[++at];
+    }
+  }
+  if (target.has_value()) {
+    uses.push_back({*target, rights::kWrite});
+  }
+}
+
+constexpr uint32_t kMeasures = kReadOnly | kTried;
+
+constexpr Command kGeoCommands[] = {
+    {"geoadd", -5, kStore | kBlind, kOneKey, "geo", "3.2.0", "Adds places.", geoadd},
+    {"geopos", -2, kReadOnly, kOneKey, "geo", "3.2.0", "Returns coordinates.", geopos},
+    {"geohash", -2, kReadOnly, kOneKey, "geo", "3.2.0", "Returns geohashes.", geohash},
+    {"geodist", -4, kMeasures, kOneKey, "geo", "3.2.0", "Measures a distance.", geodist},
+    {"geosearch", -7, kMeasures, kOneKey, "geo", "6.2.0", "Finds the places in a circle or a box.",
+     geosearch<Search::kByOptions>},
+    {"geosearchstore", -8, kStore | kBlind | kTried, kTargetAndSource, "geo", "6.2.0",
+     "Stores the places in a circle or a box.", geosearch<Search::kByOptions>},
+    {"georadius",
+     -6,
+     kStore | kTried,
+     {1, 1, 1, georadius_keys<6>},
+     "geo",
+     "3.2.0",
+     "Finds or stores the places around a point.",
+     geosearch<Search::kAroundPlace>},
+    {"georadius_ro", -6, kMeasures, kOneKey, "geo", "3.2.10", "Finds the places around a point.",
+     geosearch<Search::kAroundPlace>},
+    {"georadiusbymember",
+     -5,
+     kStore | kTried,
+     {1, 1, 1, georadius_keys<5>},
+     "geo",
+     "3.2.0",
+     "Finds or stores the places around a member.",
+     geosearch<Search::kAroundMember>},
+    {"georadiusbymember_ro", -5, kMeasures, kOneKey, "geo", "3.2.10",
+     "Finds the places around a member.", geosearch<Search::kAroundMember>},
+};
+
+}  // namespace
+}  // namespace quorate::redis::ordered
+
+std::span<const quorate::redis::Command> quorate::redis::geo_commands() {
+  return ordered::kGeoCommands;
+}

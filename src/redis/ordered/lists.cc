@@ -1,0 +1,356 @@
+// SPDX-License-Identifier: Apache-2.0
+// Lists. The name of an element's row is its position; pushes leave gaps for later insertions.
+#include <algorithm>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "redis/families.h"
+#include "redis/ordered/sequence.h"
+
+namespace quorate::redis::ordered {
+namespace {
+
+class List : public Collection {
+ public:
+  List(Call& call, std::string_view key) : Collection(call, key, Type::kList) {}
+
+  void push(End end, Arguments pushed) {
+    uint64_t position = count == 0 ? kFirstPosition : beyond(position_of(at_end(all, end)), end);
+    for (const std::string_view element : pushed) {
+      all.put(name_at(position), element);
+      position = beyond(position, end);
+    }
+    count += pushed.size();
+  }
+
+  // Erases up to so many elements at an end, after showing each to `visit`.
+  void pop(End end, uint64_t most, const auto& visit) {
+    walk(all, end, {0, most}, [&](const Rows::Cursor& at) {
+      visit(at.value());
+      erase(at);
+    });
+  }
+
+  void erase(const Rows::Cursor& at) {
+    all.erase(at.name());
+    --count;
+  }
+
+  // Where there is no gap, the elements before the new one move towards the head until there is.
+  // So this visits no more rows than the search for `next` did.
+  void insert_before(Rows::Cursor next, std::string_view element) {
+    std::string carried(element);
+    uint64_t position = position_of(next);
+    for (next.previous(); next.valid() && position_of(next) + 1 == position; next.previous()) {
+      std::string displaced(next.value());
+      all.put(name_at(--position), carried);
+      carried = std::move(displaced);
+    }
+    all.put(name_at(position - (next.valid() ? (position - position_of(next)) / 2 : kGap)),
+            carried);
+    ++count;
+  }
+
+  const Rows all = rows("p");
+
+ private:
+  // It takes 2^55 pushes at one end to run out of positions.
+  static constexpr uint64_t kFirstPosition = uint64_t{1} << 63;
+  static constexpr uint64_t kGap = 256;
+
+  static uint64_t position_of(const Rows::Cursor& at) { return read_big_endian(at.name()); }
+  static uint64_t beyond(uint64_t position, End end) {
+    return end == End::kFirst ? position - kGap : position + kGap;
+  }
+  static std::string name_at(uint64_t position) {
+    std::string name;
+    append_big_endian(position, name);
+    return name;
+  }
+};
+
+constexpr std::string_view push_name(End end) { return end == End::kFirst ? "lpush" : "rpush"; }
+constexpr std::string_view pop_name(End end) { return end == End::kFirst ? "lpop" : "rpop"; }
+End side_at(const Call& call, size_t at) { return end_at(call, at, "left", "right"); }
+End end_by_sign(int64_t number) { return number < 0 ? End::kLast : End::kFirst; }
+uint64_t magnitude(int64_t number) {
+  return number < 0 ? -static_cast<uint64_t>(number) : static_cast<uint64_t>(number);
+}
+
+// ---- the ends -----------------------------------------------------------------------------------
+
+template <End kEnd, bool kCreates>
+void lpush(Call& call) {
+  List list(call, call[1]);
+  if (kCreates || list.found()) {
+    list.push(kEnd, call.arguments.subspan(2));
+    finish(call, list, Event::kList, push_name(kEnd));
+  }
+  write_count(call, list.count);
+}
+
+void write_popped(Call& call, List& list, const Pop& pop) {
+  if (pop.count.has_value()) {
+    call.reply.array(std::min(*pop.count, list.count));
+  }
+  std::vector<std::string> held;
+  list.pop(pop.end, pop.count.value_or(1), [&](std::string_view element) {
+    call.reply.bulk(element);
+    if (pop.timeout_millis.has_value()) {
+      held.emplace_back(element);
+    }
+  });
+  finish(call, list, Event::kList, pop_name(pop.end));
+  if (!held.empty()) {
+    std::vector<std::string_view> words = {push_name(pop.end), list.key()};
+    words.insert(words.end(), held.rbegin(), held.rend());
+    call.hold(words);
+  }
+}
+
+template <End kEnd>
+void lpop(Call& call) {
+  if (call.size() > 3) {
+    Call::fail(wrong_arity(call.command.name));
+  }
+  Pop pop{.keys = {}, .end = kEnd};
+  if (call.size() == 3) {
+    pop.count = at_least(call, 2, 0, kNotPositive);
+  }
+  List list(call, call[1]);
+  if (!list.found()) {
+    pop.count.has_value() ? call.reply.null_array() : call.reply.null();
+  } else if (pop.count == 0) {
+    call.reply.array(0);
+  } else {
+    write_popped(call, list, pop);
+  }
+}
+
+void pop_any_list(Call& call, const Pop& pop) {
+  if (const std::optional<std::string_view> key = pop.choose_key(call)) {
+    List list(call, *key);
+    call.reply.array(2);
+    call.reply.bulk(*key);
+    write_popped(call, list, pop);
+  }
+}
+
+template <End kEnd>
+void blpop(Call& call) {
+  pop_any_list(call, Pop::blocking(call, kEnd));
+}
+
+void lmpop(Call& call) { pop_any_list(call, Pop::multiple(call, "left", "right")); }
+
+void move_element(Call& call, End from, End to) {
+  const bool is_blocking = (call.command.flags & kBlocking) != 0;
+  const int64_t timeout_millis = is_blocking ? timeout_in_seconds(call, call.size() - 1) : 0;
+  List source(call, call[1]);
+  if (!source.found()) {
+    if (!is_blocking || !call.session.may_block) {
+      return call.reply.null();
+    }
+    call.block({.timeout_millis = timeout_millis});
+    return call.reply.null_array();
+  }
+  std::optional<List> other;
+  List& target = call[2] == call[1] ? source : other.emplace(call, call[2]);
+  std::string element;
+  source.pop(from, 1, [&](std::string_view popped) { element = popped; });
+  target.push(to, std::array{std::string_view(element)});
+  finish(call, target, Event::kList, push_name(to));
+  if (other.has_value()) {
+    finish(call, source, Event::kList, pop_name(from));
+  } else {
+    call.notify(Event::kList, pop_name(from), source.key());
+  }
+  call.reply.bulk(element);
+}
+
+void lmove(Call& call) { move_element(call, side_at(call, 3), side_at(call, 4)); }
+void rpoplpush(Call& call) { move_element(call, End::kLast, End::kFirst); }
+
+// ---- by index -----------------------------------------------------------------------------------
+
+void llen(Call& call) { write_count(call, List(call, call[1]).count); }
+
+void lindex(Call& call) {
+  const List list(call, call[1]);
+  const int64_t index = list.found() ? call.integer(2) : 0;
+  const Span span = span_of(index, index, list.count);
+  if (span.count == 0) {
+    return call.reply.null();
+  }
+  call.reply.bulk(list.all.at_rank(span.skip).value());
+}
+
+void lset(Call& call) {
+  List list(call, call[1]);
+  Call::require(list.found(), kNoSuchKey);
+  const Span span = span_of(call.integer(2), call.integer(2), list.count);
+  Call::require(span.count > 0, "ERR index out of range");
+  list.all.put(list.all.at_rank(span.skip).name(), call[3]);
+  finish(call, list, Event::kList, "lset");
+  call.reply.ok();
+}
+
+void lrange(Call& call) {
+  const int64_t start = call.integer(2);
+  const int64_t stop = call.integer(3);
+  const List list(call, call[1]);
+  const Span span = span_of(start, stop, list.count);
+  call.reply.array(span.count);
+  walk(list.all, End::kFirst, span, [&](const Rows::Cursor& at) { call.reply.bulk(at.value()); });
+}
+
+void ltrim(Call& call) {
+  const int64_t start = call.integer(2);
+  const int64_t stop = call.integer(3);
+  List list(call, call[1]);
+  const Span kept = span_of(start, stop, list.count);
+  if (kept.count == 0) {
+    list.count = 0;  // the rows go with the key, in the background
+  } else {
+    list.pop(End::kFirst, kept.skip, [](std::string_view) {});
+    list.pop(End::kLast, list.count - kept.count, [](std::string_view) {});
+  }
+  if (list.found()) {
+    finish(call, list, Event::kList, "ltrim");
+  }
+  call.reply.ok();
+}
+
+// ---- by value -----------------------------------------------------------------------------------
+
+void linsert(Call& call) {
+  const End side = end_at(call, 2, "before", "after");
+  List list(call, call[1]);
+  Rows::Cursor at = list.all.first();
+  while (at.valid() && at.value() != call[3]) {
+    at.next();
+  }
+  if (!at.valid()) {
+    return call.reply.integer(list.found() ? -1 : 0);
+  }
+  if (side == End::kLast) {
+    at.next();
+  }
+  at.valid() ? list.insert_before(at, call[4]) : list.push(End::kLast, call.arguments.subspan(4));
+  finish(call, list, Event::kList, "linsert");
+  write_count(call, list.count);
+}
+
+void lrem(Call& call) {
+  const int64_t most = call.integer(2);
+  const End from = end_by_sign(most);
+  List list(call, call[1]);
+  uint64_t removed = 0;
+  for (Rows::Cursor at = at_end(list.all, from); at.valid(); step(at, from)) {
+    if (at.value() == call[3]) {
+      list.erase(at);
+      if (++removed == magnitude(most)) {
+        break;
+      }
+    }
+  }
+  if (removed > 0) {
+    finish(call, list, Event::kList, "lrem");
+  }
+  write_count(call, removed);
+}
+
+void lpos(Call& call) {
+  int64_t rank = 1;
+  std::optional<uint64_t> most;  // 0: all
+  uint64_t visits_max = 0;       // 0: all
+  for (size_t at = 3; at < call.size(); at += 2) {
+    if (call.is(at, "rank")) {
+      rank = call.integer(at + 1);
+      Call::require(rank != 0,
+                    "ERR RANK can't be zero: use 1 to start from the first match, 2 from the "
+                    "second ... or use negative to start from the end of the list");
+    } else if (call.is(at, "count")) {
+      most = at_least(call, at + 1, 0, "ERR COUNT can't be negative");
+    } else {
+      Call::require(call.is(at, "maxlen"), kSyntaxError);
+      visits_max = at_least(call, at + 1, 0, "ERR MAXLEN can't be negative");
+    }
+  }
+  const List list(call, call[1]);
+  const End from = end_by_sign(rank);
+  const Reply::Mark mark = call.reply.mark();
+  uint64_t matches = 0;
+  uint64_t written = 0;
+  uint64_t visits = 0;
+  for (Rows::Cursor at = at_end(list.all, from); at.valid(); step(at, from)) {
+    if (at.value() == call[2] && ++matches >= magnitude(rank)) {
+      write_count(call, from == End::kFirst ? visits : list.count - 1 - visits);
+      if (++written == most.value_or(1)) {
+        break;
+      }
+    }
+    if (++visits == visits_max) {
+      break;
+    }
+  }
+  if (most.has_value()) {
+    call.reply.array_since(mark, written);
+  } else if (written == 0) {
+    call.reply.null();
+  }
+}
+
+constexpr Keys kSourceAndTarget = {1, 2, 1, two_keys<kReadWrite, rights::kWrite>};
+constexpr uint32_t kWaits = kWrite | kNoScript | kBlocking;
+
+constexpr Command kListCommands[] = {
+    {"lpush", -3, kStoreFast | kBlind, kOneKey, "list", "1.0.0", "Adds elements at the head.",
+     lpush<End::kFirst, true>},
+    {"rpush", -3, kStoreFast | kBlind, kOneKey, "list", "1.0.0", "Adds elements at the tail.",
+     lpush<End::kLast, true>},
+    {"lpushx", -3, kStoreFast | kBlind, kOneKey, "list", "2.2.0",
+     "Adds elements at the head of a list that exists.", lpush<End::kFirst, false>},
+    {"rpushx", -3, kStoreFast | kBlind, kOneKey, "list", "2.2.0",
+     "Adds elements at the tail of a list that exists.", lpush<End::kLast, false>},
+    {"lpop", -2, kWrite | kFast, kOneKey, "list", "1.0.0", "Takes elements from the head.",
+     lpop<End::kFirst>},
+    {"rpop", -2, kWrite | kFast, kOneKey, "list", "1.0.0", "Takes elements from the tail.",
+     lpop<End::kLast>},
+    {"blpop", -3, kWaits, kKeysBeforeTimeout, "list", "2.0.0",
+     "Waits for an element at the head of any list, and takes it.", blpop<End::kFirst>},
+    {"brpop", -3, kWaits, kKeysBeforeTimeout, "list", "2.0.0",
+     "Waits for an element at the tail of any list, and takes it.", blpop<End::kLast>},
+    {"lmpop", -4, kWrite, kPoppedKeys, "list", "7.0.0",
+     "Takes elements from the first list that has any.", lmpop},
+    {"blmpop", -5, kWrite | kBlocking, kPoppedKeysAfterTimeout, "list", "7.0.0",
+     "Like LMPOP, but waits for elements.", lmpop},
+    {"lmove", 5, kStore, kSourceAndTarget, "list", "6.2.0",
+     "Moves an element from an end of one list to an end of another.", lmove},
+    {"blmove", 6, kStore | kWaits, kSourceAndTarget, "list", "6.2.0",
+     "Like LMOVE, but waits for an element.", lmove},
+    {"rpoplpush", 3, kStore, kSourceAndTarget, "list", "1.2.0",
+     "Moves the tail of one list to the head of another.", rpoplpush},
+    {"brpoplpush", 4, kStore | kWaits, kSourceAndTarget, "list", "2.2.0",
+     "Like RPOPLPUSH, but waits for an element.", rpoplpush},
+    {"llen", 2, kLookFast, kOneKey, "list", "1.0.0", "Counts the elements.", llen},
+    {"lindex", 3, kReadOnly, kOneKey, "list", "1.0.0", "Returns the element at an index.", lindex},
+    {"lset", 4, kStore | kBlind, kOneKey, "list", "1.0.0", "Replaces the element at an index.",
+     lset},
+    {"lrange", 4, kReadOnly, kOneKey, "list", "1.0.0", "Returns a range of elements.", lrange},
+    {"ltrim", 4, kWrite | kBlind, kOneKey, "list", "1.0.0", "Keeps only a range of elements.",
+     ltrim},
+    {"linsert", 5, kStore | kBlind, kOneKey, "list", "2.2.0",
+     "Adds an element before or after another.", linsert},
+    {"lrem", 4, kWrite | kBlind, kOneKey, "list", "1.0.0", "Removes elements by their value.",
+     lrem},
+    {"lpos", -3, kReadOnly, kOneKey, "list", "6.0.6", "Finds the indexes of a value.", lpos},
+};
+
+}  // namespace
+}  // namespace quorate::redis::ordered
+
+std::span<const quorate::redis::Command> quorate::redis::list_commands() {
+  return ordered::kListCommands;
+}

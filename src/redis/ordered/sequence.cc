@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/ordered/sequence.h"
+
+#include <algorithm>
+
+#include "redis/number/score.h"
+
+namespace quorate::redis::ordered {
+namespace {
+
+int64_t checked_timeout(int64_t millis) {
+  // This is 35 years, and leaves room for sums in nanoseconds.
+  constexpr int64_t kForEverMillis = int64_t{1} << 40;
+  Call::require(millis >= 0, "ERR timeout is negative");
+  return std::min(millis, kForEverMillis);
+}
+
+}  // namespace
+
+Span span_of(int64_t start, int64_t stop, uint64_t size) {
+  const auto length = static_cast<int64_t>(size);
+  start = start < 0 ? std::max<int64_t>(start + length, 0) : start;
+  stop = stop < 0 ? stop + length : std::min(stop, length - 1);
+  return start > stop ? Span()
+                      : Span{static_cast<uint64_t>(start), static_cast<uint64_t>(stop - start + 1)};
+}
+
+void finish(Call& call, Collection& collection, Event event, std::string_view name) {
+  const bool stays = collection.save();
+  call.notify(event, name, collection.key());
+  if (!stays) {
+    call.notify(Event::kGeneric, "del", collection.key());
+  }
+}
+
+uint64_t at_least(const Call& call, size_t at, int64_t least, std::string_view error) {
+  const int64_t value = call.integer(at, error);
+  Call::require(value >= least, error);
+  return static_cast<uint64_t>(value);
+}
+
+int64_t timeout_in_seconds(const Call& call, size_t at) {
+  const std::optional<Score> seconds = Score::parse(call[at]);
+  Call::require(seconds.has_value(), "ERR timeout is not a float or out of range");
+  const Score millis = *seconds * Score::of(1000);
+  const std::optional<int64_t> whole = millis.whole();
+  // Redis rounds up, and calls a timeout negative if it overflows.
+  return checked_timeout(whole.has_value() ? *whole + (Score::of(*whole) < millis ? 1 : 0) : -1);
+}
+
+int64_t timeout_in_millis(const Call& call, size_t at) {
+  return checked_timeout(call.integer(at, "ERR timeout is not an integer or out of range"));
+}
+
+End end_at(const Call& call, size_t at, std::string_view first, std::string_view last) {
+  Call::require(call.is(at, first) || call.is(at, last), kSyntaxError);
+  return call.is(at, first) ? End::kFirst : End::kLast;
+}
+
+Pop Pop::blocking(const Call& call, End end) {
+  return {.keys = call.arguments.subspan(1, call.size() - 2),
+          .end = end,
+          .timeout_millis = timeout_in_seconds(call, call.size() - 1)};
+}
+
+Pop Pop::multiple(const Call& call, std::string_view first, std::string_view last) {
+  const bool is_blocking = (call.command.flags & kBlocking) != 0;
+  const size_t keys_at = is_blocking ? 3 : 2;
+  const uint64_t keys = at_least(call, keys_at - 1, 1, "ERR numkeys should be greater than 0");
+  const End end = end_at(call, keys_at + keys, first, last);
+  Pop pop{.keys = call.arguments.subspan(keys_at, keys), .end = end, .count = 1};
+  if (const size_t at = keys_at + keys + 1; at < call.size()) {
+    Call::require(call.is(at, "count"), kSyntaxError);
+    pop.count = at_least(call, at + 1, 1, "ERR count should be greater than 0");
+    Call::require(at + 2 == call.size(), kSyntaxError);
+  }
+  if (is_blocking) {
+    pop.timeout_millis = timeout_in_seconds(call, 1);
+  }
+  return pop;
+}
+
+std::optional<std::string_view> Pop::choose_key(Call& call) const {
+  for (const std::string_view key : keys) {
+    if (call.find(key).found) {
+      return key;
+    }
+  }
+  if (timeout_millis.has_value()) {
+    call.block({.timeout_millis = *timeout_millis});
+  }
+  call.reply.null_array();
+  return std::nullopt;
+}
+
+}  // namespace quorate::redis::ordered

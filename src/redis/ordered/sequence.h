@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: Apache-2.0
+// Sequence: rows in an order, with two ends. Lists, sorted sets and streams share these ways to
+// walk them, and the arguments of pops.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string_view>
+
+#include "redis/collection.h"
+
+namespace quorate::redis::ordered {
+
+enum class End : uint8_t { kFirst, kLast };
+
+// So many elements, after skipping some from one end.
+struct Span {
+  uint64_t skip = 0;
+  uint64_t count = 0;
+};
+// The elements from one index to another; a negative index counts from the far end.
+[[nodiscard]] Span span_of(int64_t start, int64_t stop, uint64_t size);
+
+[[nodiscard]] inline Rows::Cursor at_end(const Rows& rows, End end) {
+  return end == End::kFirst ? rows.first() : rows.last();
+}
+inline void step(Rows::Cursor& at, End from) { from == End::kFirst ? at.next() : at.previous(); }
+
+// Calls `visit` with a cursor at each row of a span, which it may erase.
+void walk(const Rows& rows, End from, Span span, const auto& visit) {
+  if (span.count == 0) {
+    return;
+  }
+  Rows::Cursor at =
+      span.skip == 0 ? at_end(rows, from)
+                     : rows.at_rank(from == End::kFirst ? span.skip : rows.size() - 1 - span.skip);
+  for (; at.valid(); step(at, from)) {
+    visit(at);
+    if (--span.count == 0) {
+      break;  // a step after a change would cost a search
+    }
+  }
+}
+
+// Saves a collection, and tells subscribers of the change, and of the key's end if it is empty.
+void finish(Call& call, Collection& collection, Event event, std::string_view name);
+
+// An argument that must not be less than `least`; any other text has the same error.
+[[nodiscard]] uint64_t at_least(const Call& call, size_t at, int64_t least, std::string_view error);
+// Both return milliseconds.
+[[nodiscard]] int64_t timeout_in_seconds(const Call& call, size_t at);
+[[nodiscard]] int64_t timeout_in_millis(const Call& call, size_t at);
+
+// A pop from the first of several keys that exists.
+struct Pop {
+  Arguments keys;
+  End end;
+  std::optional<uint64_t> count = {};          // of the forms whose reply has a list of elements
+  std::optional<int64_t> timeout_millis = {};  // of the blocking forms
+
+  // Reads "key ... timeout".
+  [[nodiscard]] static Pop blocking(const Call& call, End end);
+  // Reads "[timeout] numkeys key ... end [COUNT count]", with these words for the ends.
+  [[nodiscard]] static Pop multiple(const Call& call, std::string_view first,
+                                    std::string_view last);
+  // If no key exists, this writes the reply and blocks.
+  [[nodiscard]] std::optional<std::string_view> choose_key(Call& call) const;
+};
+[[nodiscard]] End end_at(const Call& call, size_t at, std::string_view first,
+                         std::string_view last);
+
+// For Keys::find: the keys follow their number at this position.
+template <size_t kAt, uint8_t kRights>
+void counted_keys(Arguments arguments, KeyUses& uses) {
+  add_counted_keys(arguments, kAt, kRights, uses);
+}
+// For Keys::find: the first two arguments are keys.
+template <uint8_t kFirstRights, uint8_t kSecondRights>
+void two_keys(Arguments arguments, KeyUses& uses) {
+  uses.push_back({arguments[1], kFirstRights});
+  uses.push_back({arguments[2], kSecondRights});
+}
+inline constexpr Keys kKeysBeforeTimeout = {1, -2, 1};
+inline constexpr Keys kPoppedKeys = {.find = counted_keys<1, kReadWrite>};
+inline constexpr Keys kPoppedKeysAfterTimeout = {.find = counted_keys<2, kReadWrite>};
+inline constexpr Keys kTargetAndSource = {1, 2, 1, two_keys<rights::kWrite, rights::kRead>};
+
+inline void write_count(Call& call, uint64_t count) {
+  call.reply.integer(static_cast<int64_t>(count));
+}
+
+}  // namespace quorate::redis::ordered

@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/ordered/sorted_set.h"
+
+namespace quorate::redis::ordered {
+
+void SortedSet::put(Scored scored, std::optional<Score> old) {
+  if (old.has_value()) {
+    order.erase(Scored{scored.member, *old}.row());
+  } else {
+    ++count;
+  }
+  members.put(member_row(scored.member), scored.score.bytes());
+  order.put(scored.row(), {});
+}
+
+void SortedSet::erase(Scored scored) {
+  members.erase(member_row(scored.member));
+  order.erase(scored.row());
+  --count;
+}
+
+std::optional<Score> SortedSet::score_of(std::string_view member) const {
+  const std::optional<std::string_view> bytes = members.find(member_row(member));
+  return bytes.has_value() ? std::optional(Score::from_bytes(*bytes)) : std::nullopt;
+}
+
+Score score_at(const Call& call, size_t at, std::string_view error) {
+  const std::optional<Score> score = Score::parse(call[at]);
+  Call::require(score.has_value(), error);
+  return *score;
+}
+
+bool Addition::take(std::string_view word) {
+  bool* const option = is_word(word, "nx")     ? &only_new
+                       : is_word(word, "xx")   ? &only_old
+                       : is_word(word, "gt")   ? &only_greater
+                       : is_word(word, "lt")   ? &only_less
+                       : is_word(word, "ch")   ? &counts_changes
+                       : is_word(word, "incr") ? &increments
+                                               : nullptr;
+  if (option != nullptr) {
+    *option = true;
+  }
+  return option != nullptr;
+}
+
+void Addition::run(Call& call, std::span<const Scored> added) const {
+  SortedSet set(call, call[1]);
+  const uint64_t count_before = set.count;
+  uint64_t changes = 0;
+  std::optional<Score> result;
+  for (auto [member, score] : added) {
+    const std::optional<Score> old = set.score_of(member);
+    if (old.has_value() ? only_new : only_old) {
+      continue;
+    }
+    if (old.has_value()) {
+      score = increments ? score + *old : score;
+      Call::require(score.is_number(), "ERR resulting score is not a number (NaN)");
+      if ((only_greater && score <= *old) || (only_less && score >= *old)) {
+        continue;
+      }
+    }
+    result = score;
+    if (score != old) {
+      set.put({member, score}, old);
+      ++changes;
+    }
+  }
+  if (changes > 0) {
+    finish(call, set, Event::kSortedSet, increments ? "zincr" : "zadd");
+  }
+  if (!increments) {
+    return write_count(call, counts_changes ? changes : set.count - count_before);
+  }
+  result.has_value() ? call.reply.number(result->text()) : call.reply.null();
+}
+
+void MemberList::write(Scored scored) const {
+  if (with_scores_ && reply_.protocol() != 2) {
+    reply_.array(2);
+  }
+  reply_.bulk(scored.member);
+  if (with_scores_) {
+    reply_.number(scored.score.text());
+  }
+}
+
+void store_result(Call& call, SortedSet& result) {
+  if (result.count > 0) {
+    finish(call, result, Event::kSortedSet, call.command.name);
+  } else if (call.remove(result.key())) {
+    call.notify(Event::kGeneric, "del", result.key());
+  }
+  write_count(call, result.count);
+}
+
+}  // namespace quorate::redis::ordered

@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+// SortedSet: a collection with two rows for each member, one by its name and one by its score.
+#pragma once
+
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+
+#include "redis/members.h"
+#include "redis/number/score.h"
+#include "redis/ordered/sequence.h"
+
+namespace quorate::redis::ordered {
+
+struct Scored {
+  std::string_view member;
+  Score score;
+
+  // The name of its row in the order, and the way back.
+  [[nodiscard]] std::string row() const { return score.bytes().append(member); }
+  [[nodiscard]] static Scored of_row(std::string_view row) {
+    return {row.substr(Score::kBytes), Score::from_bytes(row)};
+  }
+};
+
+class SortedSet : public Collection {
+ public:
+  SortedSet(Call& call, std::string_view key, Open open = kAsItIs)
+      : Collection(call, key, Type::kSortedSet, open) {}
+
+  // `old` is the score that the member has.
+  void put(Scored scored, std::optional<Score> old = {});
+  // Before: the member has this score.
+  void erase(Scored scored);
+  [[nodiscard]] std::optional<Score> score_of(std::string_view member) const;
+
+  const Rows members = rows(kMemberTag);
+  const Rows order = rows("s");
+};
+
+[[nodiscard]] Score score_at(const Call& call, size_t at, std::string_view error = kNotAFloat);
+
+// The options of ZADD.
+struct Addition {
+  bool only_new = false;
+  bool only_old = false;
+  bool only_greater = false;
+  bool only_less = false;
+  bool counts_changes = false;
+  bool increments = false;
+
+  // Returns false if the word is no option.
+  bool take(std::string_view word);
+  // Adds to the command's key, and writes the reply.
+  void run(Call& call, std::span<const Scored> added) const;
+};
+
+// Writes a list of members, in RESP3 as pairs with their scores.
+class MemberList {
+ public:
+  MemberList(Reply& reply, uint64_t count, bool with_scores)
+      : reply_(reply), with_scores_(with_scores) {
+    reply.array(with_scores && reply.protocol() == 2 ? 2 * count : count);
+  }
+  void write(Scored scored) const;
+
+ private:
+  Reply& reply_;
+  const bool with_scores_;
+};
+
+// Replaces a key by a set that was opened anew, and writes its size as the reply.
+void store_result(Call& call, SortedSet& result);
+
+// These are ZUNION, ZINTER and ZDIFF, each also with STORE, and ZINTERCARD.
+void zunion(Call& call);
+void zinter(Call& call);
+void zdiff(Call& call);
+void zintercard(Call& call);
+
+}  // namespace quorate::redis::ordered

@@ -1,0 +1,454 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands of sorted sets. Every range, by score or by name too, becomes a span of ranks.
+#include <algorithm>
+#include <string>
+#include <vector>
+
+#include "redis/families.h"
+#include "redis/ordered/sorted_set.h"
+
+namespace quorate::redis::ordered {
+namespace {
+
+void walk_members(const SortedSet& set, End from, Span span, const auto& visit) {
+  walk(set.order, from, span, [&](const Rows::Cursor& at) { visit(Scored::of_row(at.name())); });
+}
+
+// ---- single members -----------------------------------------------------------------------------
+
+size_t read_addition(Arguments arguments, Addition& addition) {
+  size_t at = 2;
+  while (at < arguments.size() && addition.take(arguments[at])) {
+    ++at;
+  }
+  return at;
+}
+
+void zadd_keys(Arguments arguments, KeyUses& uses) {
+  Addition addition;
+  read_addition(arguments, addition);
+  uses.push_back({arguments[1], addition.increments ? kReadWrite : rights::kWrite});
+}
+
+template <bool kIncrements>
+void zadd(Call& call) {
+  Addition addition{.increments = kIncrements};
+  size_t at = read_addition(call.arguments, addition);
+  Call::require(at < call.size() && (call.size() - at) % 2 == 0, kSyntaxError);
+  Call::require(!addition.only_new || !addition.only_old,
+                "ERR XX and NX options at the same time are not compatible");
+  Call::require(addition.only_new + addition.only_greater + addition.only_less <= 1,
+                "ERR GT, LT, and/or NX options at the same time are not compatible");
+  Call::require(!addition.increments || at + 2 == call.size(),
+                "ERR INCR option supports a single increment-element pair");
+  std::vector<Scored> added;
+  for (; at < call.size(); at += 2) {
+    added.push_back({call[at + 1], score_at(call, at)});
+    call.breathe_for(call[at].size());
+  }
+  addition.run(call, added);
+}
+
+void zrem(Call& call) {
+  SortedSet set(call, call[1]);
+  const uint64_t count_before = set.count;
+  for (const std::string_view member : call.arguments.subspan(2)) {
+    if (const std::optional<Score> score = set.score_of(member)) {
+      set.erase({member, *score});
+    }
+  }
+  if (set.count != count_before) {
+    finish(call, set, Event::kSortedSet, "zrem");
+  }
+  write_count(call, count_before - set.count);
+}
+
+void zcard(Call& call) { write_count(call, SortedSet(call, call[1]).count); }
+
+void zscore(Call& call) {
+  const SortedSet set(call, call[1]);
+  for (const std::string_view member : call.arguments.subspan(2)) {
+    const std::optional<Score> score = set.score_of(member);
+    score.has_value() ? call.reply.number(score->text()) : call.reply.null();
+  }
+}
+
+void zmscore(Call& call) {
+  call.reply.array(call.size() - 2);
+  zscore(call);
+}
+
+template <End kFrom>
+void zrank(Call& call) {
+  const SortedSet set(call, call[1]);
+  const std::optional<Score> score = set.score_of(call[2]);
+  if (!score.has_value()) {
+    return call.reply.null();
+  }
+  const uint64_t rank = set.order.rank(Scored{call[2], *score}.row());
+  write_count(call, kFrom == End::kFirst ? rank : set.count - 1 - rank);
+}
+
+// ---- ranges -------------------------------------------------------------------------------------
+
+enum class By : uint8_t { kRank, kScore, kName };
+
+// One side of a range.
+class Bound {
+ public:
+  Bound(const Call& call, size_t at, By by, End side);
+
+  // The index, or else the number of members below the place where it cuts the order.
+  [[nodiscard]] int64_t index() const { return index_; }
+  [[nodiscard]] uint64_t rank_in(const SortedSet& set, By by) const;
+
+ private:
+  int64_t index_ = 0;
+  std::optional<std::string> cut_;  // the least score or name above the cut; none if there is none
+};
+
+Bound::Bound(const Call& call, size_t at, By by, End side) {
+  const std::string_view text = call[at];
+  const bool is_open = text.starts_with('(');
+  const bool cuts_above = is_open == (side == End::kFirst);
+  if (by == By::kRank) {
+    index_ = call.integer(at);
+  } else if (by == By::kScore) {
+    const std::optional<Score> score = Score::parse(text.substr(is_open ? 1 : 0), Score::kBound);
+    Call::require(score.has_value(), "ERR min or max is not a float");
+    append_big_endian(read_big_endian(score->bytes()) + (cuts_above ? 1 : 0), cut_.emplace());
+  } else if (text == "-") {
+    cut_.emplace();
+  } else if (text != "+") {
+    Call::require(is_open || text.starts_with('['), "ERR min or max not valid string range item");
+    cut_.emplace(text.substr(1)).append(cuts_above ? 1 : 0, '\0');
+  }
+}
+
+uint64_t Bound::rank_in(const SortedSet& set, By by) const {
+  if (!cut_.has_value() || set.count == 0) {
+    return set.count;
+  }
+  if (by == By::kScore) {
+    return set.order.rank(*cut_);
+  }
+  const Score score = Score::from_bytes(set.order.first().name());
+  if (score == Score::from_bytes(set.order.last().name())) {
+    return set.order.rank(Scored{*cut_, score}.row());
+  }
+  // With different scores, a range of names makes sense as long as the names ascend, too.
+  uint64_t low = 0;
+  for (uint64_t high = set.count; low < high;) {
+    const uint64_t middle = low + (high - low) / 2;
+    if (Scored::of_row(set.order.at_rank(middle).name()).member < *cut_) {
+      low = middle + 1;
+    } else {
+      high = middle;
+    }
+  }
+  return low;
+}
+
+// Two arguments, of which the first is at the end where the range begins.
+class Range {
+ public:
+  Range(const Call& call, size_t at, By by, End from = End::kFirst)
+      : by_(by),
+        from_(from),
+        low_(call, at + (is_swapped() ? 1 : 0), by, End::kFirst),
+        high_(call, at + (is_swapped() ? 0 : 1), by, End::kLast) {}
+
+  [[nodiscard]] Span span_in(const SortedSet& set) const {
+    if (by_ == By::kRank) {
+      return span_of(low_.index(), high_.index(), set.count);
+    }
+    const uint64_t begin = low_.rank_in(set, by_);
+    const uint64_t end = std::max(begin, high_.rank_in(set, by_));
+    return {from_ == End::kFirst ? begin : set.count - end, end - begin};
+  }
+
+ private:
+  [[nodiscard]] bool is_swapped() const { return from_ == End::kLast && by_ != By::kRank; }
+
+  By by_;
+  End from_;
+  Bound low_;
+  Bound high_;
+};
+
+// The options of ZRANGE. The older commands have chosen the first two by their names.
+struct RangeOptions {
+  std::optional<By> by = {};
+  std::optional<End> from = {};
+  bool with_scores = false;
+  int64_t offset = 0;
+  int64_t limit = -1;
+
+  void read(const Call& call, size_t at);
+};
+
+void RangeOptions::read(const Call& call, size_t at) {
+  for (; at < call.size(); ++at) {
+    if (call.is(at, "withscores") && !call.command.may_change()) {
+      with_scores = true;
+    } else if (call.is(at, "limit") && at + 2 < call.size()) {
+      offset = call.integer(++at);
+      limit = call.integer(++at);
+    } else if (call.is(at, "rev") && !from.has_value()) {
+      from = End::kLast;
+    } else {
+      Call::require(!by.has_value() && (call.is(at, "bylex") || call.is(at, "byscore")),
+                    kSyntaxError);
+      by = call.is(at, "bylex") ? By::kName : By::kScore;
+    }
+  }
+  by = by.value_or(By::kRank);
+  from = from.value_or(End::kFirst);
+  Call::require(
+      limit == -1 || by != By::kRank,
+      "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX");
+  Call::require(!with_scores || by != By::kName,
+                "ERR syntax error, WITHSCORES not supported in combination with BYLEX");
+}
+
+void select_range(Call& call, RangeOptions options) {
+  const bool stores = call.command.may_change();
+  const size_t key_at = stores ? 2 : 1;
+  options.read(call, key_at + 3);
+  const Range range(call, key_at + 1, *options.by, *options.from);
+  const SortedSet set(call, call[key_at]);
+  Span span = range.span_in(set);
+  if (options.by != By::kRank) {
+    // A negative offset skips everything, and a negative limit is none.
+    const uint64_t offset = std::min(static_cast<uint64_t>(options.offset), span.count);
+    span = {span.skip + offset,
+            std::min(span.count - offset, static_cast<uint64_t>(options.limit))};
+  }
+  if (stores) {
+    SortedSet result(call, call[1], Collection::kAnew);
+    walk_members(set, *options.from, span, [&](Scored scored) { result.put(scored); });
+    return store_result(call, result);
+  }
+  const MemberList list(call.reply, span.count, options.with_scores);
+  walk_members(set, *options.from, span, [&](Scored scored) { list.write(scored); });
+}
+
+void zrange(Call& call) { select_range(call, {}); }
+
+template <By kBy, End kFrom>
+void zrangeby(Call& call) {
+  select_range(call, {.by = kBy, .from = kFrom});
+}
+
+template <By kBy>
+void zcount(Call& call) {
+  const Range range(call, 2, kBy);
+  write_count(call, range.span_in(SortedSet(call, call[1])).count);
+}
+
+template <By kBy>
+void zremrange(Call& call) {
+  const Range range(call, 2, kBy);
+  SortedSet set(call, call[1]);
+  const Span span = range.span_in(set);
+  if (span.count == set.count) {
+    set.count = 0;  // the rows go with the key, in the background
+  } else {
+    walk_members(set, End::kFirst, span, [&](Scored scored) { set.erase(scored); });
+  }
+  if (span.count > 0) {
+    finish(call, set, Event::kSortedSet, call.command.name);
+  }
+  write_count(call, span.count);
+}
+
+// ---- pops ---------------------------------------------------------------------------------------
+
+// Writes each member and its score, without the head of their list.
+void write_popped(Call& call, SortedSet& set, const Pop& pop, bool as_pairs) {
+  std::vector<std::string> held;
+  walk_members(set, pop.end, {0, pop.count.value_or(1)}, [&](Scored scored) {
+    if (as_pairs) {
+      call.reply.array(2);
+    }
+    call.reply.bulk(scored.member);
+    call.reply.number(scored.score.text());
+    if (pop.timeout_millis.has_value()) {
+      held.push_back(scored.score.text());
+      held.emplace_back(scored.member);
+    }
+    set.erase(scored);
+  });
+  finish(call, set, Event::kSortedSet, pop.end == End::kFirst ? "zpopmin" : "zpopmax");
+  if (!held.empty()) {
+    std::vector<std::string_view> words = {"zadd", set.key(), "nx"};
+    words.insert(words.end(), held.begin(), held.end());
+    call.hold(words);
+  }
+}
+
+template <End kEnd>
+void zpop(Call& call) {
+  Call::require(call.size() <= 3, kSyntaxError);
+  const uint64_t most = call.size() == 3 ? at_least(call, 2, 0, kNotPositive) : 1;
+  SortedSet set(call, call[1]);
+  const uint64_t count = std::min(most, set.count);
+  const bool as_pairs = call.size() == 3 && call.reply.protocol() != 2;
+  call.reply.array(as_pairs ? count : 2 * count);
+  if (count > 0) {
+    write_popped(call, set, {.keys = {}, .end = kEnd, .count = count}, as_pairs);
+  }
+}
+
+void pop_any_set(Call& call, const Pop& pop) {
+  if (const std::optional<std::string_view> key = pop.choose_key(call)) {
+    SortedSet set(call, *key);
+    call.reply.array(pop.count.has_value() ? 2 : 3);
+    call.reply.bulk(*key);
+    if (pop.count.has_value()) {
+      call.reply.array(std::min(*pop.count, set.count));
+    }
+    write_popped(call, set, pop, pop.count.has_value());
+  }
+}
+
+template <End kEnd>
+void bzpop(Call& call) {
+  pop_any_set(call, Pop::blocking(call, kEnd));
+}
+
+void zmpop(Call& call) { pop_any_set(call, Pop::multiple(call, "min", "max")); }
+
+// ---- samples and scans --------------------------------------------------------------------------
+
+void zrandmember(Call& call) {
+  const int64_t count = call.size() > 2 ? call.integer(2) : 1;
+  Call::require(
+      count != INT64_MIN,
+      "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807");
+  const bool with_scores = call.is(3, "withscores");
+  Call::require(call.size() <= (with_scores ? 4 : 3), kSyntaxError);
+  Call::require(!with_scores || std::abs(count) <= INT64_MAX / 2, "ERR value is out of range");
+  const SortedSet set(call, call[1]);
+  const std::vector<uint64_t> ranks = random_ranks(call, set.count, count);
+  if (call.size() == 2) {
+    return ranks.empty()
+               ? call.reply.null()
+               : call.reply.bulk(Scored::of_row(set.order.at_rank(ranks[0]).name()).member);
+  }
+  const MemberList list(call.reply, ranks.size(), with_scores);
+  for (const uint64_t rank : ranks) {
+    list.write(Scored::of_row(set.order.at_rank(rank).name()));
+  }
+}
+
+void zscan(Call& call) {
+  // Redis returns a set up to this size in one page, in the order of its scores.
+  constexpr uint64_t kSmallCount = 128;
+  std::ignore = scan_cursor(call, 2);  // its error comes before that of a wrong type
+  SortedSet set(call, call[1]);
+  if (set.count == 0 || set.count > kSmallCount) {
+    return scan_members(call, set, 2, [&](std::string_view member, std::string_view score) {
+      call.reply.field(member, Score::from_bytes(score).text());
+    });
+  }
+  const ScanOptions options = scan_options(call, 3, false);
+  call.reply.array(2);
+  call.reply.bulk("0");
+  const Reply::Mark mark = call.reply.mark();
+  size_t count = 0;
+  walk_members(set, End::kFirst, {0, set.count}, [&](Scored scored) {
+    if (options.pattern.matches(scored.member)) {
+      call.reply.field(scored.member, scored.score.text());
+      count += 2;
+    }
+  });
+  call.reply.array_since(mark, count);
+}
+
+void stored_combination_keys(Arguments arguments, KeyUses& uses) {
+  uses.push_back({arguments[1], rights::kWrite});
+  add_counted_keys(arguments, 2, rights::kRead, uses);
+}
+
+constexpr Keys kCombined = {.find = counted_keys<1, rights::kRead>};
+constexpr Keys kTargetAndCombined = {1, 1, 1, stored_combination_keys};
+constexpr uint32_t kWaitsFast = kWrite | kNoScript | kFast | kBlocking;
+constexpr std::string_view kSorted = "sorted-set";
+
+constexpr Command kSortedSetCommands[] = {
+    {"zadd",
+     -4,
+     kStoreFast,
+     {1, 1, 1, zadd_keys},
+     kSorted,
+     "1.2.0",
+     "Adds members, or changes their scores.",
+     zadd<false>},
+    {"zincrby", 4, kStoreFast, kOneKey, kSorted, "1.2.0", "Adds to a score.", zadd<true>},
+    {"zrem", -3, kWrite | kFast | kBlind, kOneKey, kSorted, "1.2.0", "Removes members.", zrem},
+    {"zcard", 2, kLookFast, kOneKey, kSorted, "1.2.0", "Counts the members.", zcard},
+    {"zscore", 3, kLookFast, kOneKey, kSorted, "1.2.0", "Returns a member's score.", zscore},
+    {"zmscore", -3, kLookFast, kOneKey, kSorted, "6.2.0", "Returns several scores.", zmscore},
+    {"zrank", 3, kLookFast, kOneKey, kSorted, "2.0.0", "Counts the members below one.",
+     zrank<End::kFirst>},
+    {"zrevrank", 3, kLookFast, kOneKey, kSorted, "2.0.0", "Counts the members above one.",
+     zrank<End::kLast>},
+    {"zrange", -4, kReadOnly, kOneKey, kSorted, "1.2.0",
+     "Returns a range of ranks, scores or names.", zrange},
+    {"zrangestore", -5, kStore | kBlind, kTargetAndSource, kSorted, "6.2.0",
+     "Copies a range to another key.", zrange},
+    {"zrevrange", -4, kReadOnly, kOneKey, kSorted, "1.2.0",
+     "Returns a range of ranks from the top.", zrangeby<By::kRank, End::kLast>},
+    {"zrangebyscore", -4, kReadOnly, kOneKey, kSorted, "1.0.5", "Returns a range of scores.",
+     zrangeby<By::kScore, End::kFirst>},
+    {"zrevrangebyscore", -4, kReadOnly, kOneKey, kSorted, "2.2.0",
+     "Returns a range of scores from the top.", zrangeby<By::kScore, End::kLast>},
+    {"zrangebylex", -4, kReadOnly, kOneKey, kSorted, "2.8.9", "Returns a range of names.",
+     zrangeby<By::kName, End::kFirst>},
+    {"zrevrangebylex", -4, kReadOnly, kOneKey, kSorted, "2.8.9",
+     "Returns a range of names from the top.", zrangeby<By::kName, End::kLast>},
+    {"zcount", 4, kLookFast, kOneKey, kSorted, "2.0.0", "Counts the members in a range of scores.",
+     zcount<By::kScore>},
+    {"zlexcount", 4, kLookFast, kOneKey, kSorted, "2.8.9",
+     "Counts the members in a range of names.", zcount<By::kName>},
+    {"zremrangebyrank", 4, kWrite | kBlind, kOneKey, kSorted, "2.0.0", "Removes a range of ranks.",
+     zremrange<By::kRank>},
+    {"zremrangebyscore", 4, kWrite | kBlind, kOneKey, kSorted, "1.2.0",
+     "Removes a range of scores.", zremrange<By::kScore>},
+    {"zremrangebylex", 4, kWrite | kBlind, kOneKey, kSorted, "2.8.9", "Removes a range of names.",
+     zremrange<By::kName>},
+    {"zpopmin", -2, kWrite | kFast, kOneKey, kSorted, "5.0.0", "Takes the lowest members.",
+     zpop<End::kFirst>},
+    {"zpopmax", -2, kWrite | kFast, kOneKey, kSorted, "5.0.0", "Takes the highest members.",
+     zpop<End::kLast>},
+    {"bzpopmin", -3, kWaitsFast, kKeysBeforeTimeout, kSorted, "5.0.0",
+     "Waits for members in any set, and takes the lowest.", bzpop<End::kFirst>},
+    {"bzpopmax", -3, kWaitsFast, kKeysBeforeTimeout, kSorted, "5.0.0",
+     "Waits for members in any set, and takes the highest.", bzpop<End::kLast>},
+    {"zmpop", -4, kWrite, kPoppedKeys, kSorted, "7.0.0",
+     "Takes members from the first set that has any.", zmpop},
+    {"bzmpop", -5, kWrite | kBlocking, kPoppedKeysAfterTimeout, kSorted, "7.0.0",
+     "Like ZMPOP, but waits for members.", zmpop},
+    {"zrandmember", -2, kReadOnly, kOneKey, kSorted, "6.2.0", "Returns random members.",
+     zrandmember},
+    {"zscan", -3, kReadOnly, kOneKey, kSorted, "2.8.0", "Returns a page of members.", zscan},
+    {"zunion", -3, kReadOnly, kCombined, kSorted, "6.2.0", "Returns a union.", zunion},
+    {"zinter", -3, kReadOnly, kCombined, kSorted, "6.2.0", "Returns an intersection.", zinter},
+    {"zdiff", -3, kReadOnly, kCombined, kSorted, "6.2.0", "Returns a difference.", zdiff},
+    {"zintercard", -3, kReadOnly, kCombined, kSorted, "7.0.0",
+     "Counts the members of an intersection.", zintercard},
+    {"zunionstore", -4, kStore | kBlind, kTargetAndCombined, kSorted, "2.0.0", "Stores a union.",
+     zunion},
+    {"zinterstore", -4, kStore | kBlind, kTargetAndCombined, kSorted, "2.0.0",
+     "Stores an intersection.", zinter},
+    {"zdiffstore", -4, kStore | kBlind, kTargetAndCombined, kSorted, "6.2.0",
+     "Stores a difference.", zdiff},
+};
+
+}  // namespace
+}  // namespace quorate::redis::ordered
+
+std::span<const quorate::redis::Command> quorate::redis::sorted_set_commands() {
+  return ordered::kSortedSetCommands;
+}

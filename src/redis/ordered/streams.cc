@@ -1,0 +1,467 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands that change streams and their groups, and describe them.
+#include <algorithm>
+#include <string>
+
+#include "redis/families.h"
+#include "redis/ordered/stream.h"
+
+namespace quorate::redis::ordered {
+namespace {
+
+void finish_stream(Call& call, Stream& stream, std::string_view event) {
+  stream.save_changes();
+  call.notify(Event::kStream, event, stream.key());
+}
+
+// ---- entries ------------------------------------------------------------------------------------
+
+// The options of XADD and XTRIM. Redis trims whole blocks of entries for "~". There are no blocks
+// here, so that only limits the number of entries that one command removes.
+class Trim {
+ public:
+  // Returns false if there is no option at this position; otherwise moves behind it.
+  bool read(const Call& call, size_t& at);
+  void check(bool is_required) const;
+  // Returns the number of removed entries.
+  uint64_t run(Stream& stream) const;
+
+ private:
+  static constexpr uint64_t kRoughCountMax = 10'000;
+
+  bool is_given_ = false;
+  bool is_rough_ = false;
+  uint64_t count_max_ = UINT64_MAX;
+  EntryId least_id_;
+  std::optional<uint64_t> limit_;  // 0: none
+};
+
+bool Trim::read(const Call& call, size_t& at) {
+  const bool by_count = call.is(at, "maxlen");
+  if (at + 1 >= call.size() || !(by_count || call.is(at, "minid") || call.is(at, "limit"))) {
+    return false;
+  }
+  if (call.is(at++, "limit")) {
+    Call::require(call.integer(at) >= 0, "ERR The LIMIT argument must be >= 0.");
+    limit_ = static_cast<uint64_t>(call.integer(at++));
+    return true;
+  }
+  Call::require(!is_given_,
+                "ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
+  is_given_ = true;
+  if (at + 1 < call.size() && (call[at] == "~" || call[at] == "=")) {
+    is_rough_ = call[at++] == "~";
+  }
+  if (by_count) {
+    Call::require(call.integer(at) >= 0, "ERR The MAXLEN argument must be >= 0.");
+    count_max_ = static_cast<uint64_t>(call.integer(at++));
+  } else {
+    least_id_ = id_of(call[at++]);
+  }
+  return true;
+}
+
+void Trim::check(bool is_required) const {
+  Call::require(is_given_ || limit_.value_or(0) == 0,
+                "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy");
+  Call::require(is_given_ || !is_required,
+                "ERR syntax error, XTRIM must be called with a trimming strategy");
+  Call::require(is_rough_ || !limit_.has_value(),
+                "ERR syntax error, LIMIT cannot be used without the special ~ option");
+}
+
+uint64_t Trim::run(Stream& stream) const {
+  uint64_t count = least_id_ != kLeastId ? stream.entries.rank(least_id_.row())
+                                         : stream.count - std::min(stream.count, count_max_);
+  if (is_rough_ && limit_ != 0) {
+    count = std::min(count, limit_.value_or(kRoughCountMax));
+  }
+  walk(stream.entries, End::kFirst, {0, count},
+       [&](const Rows::Cursor& at) { stream.entries.erase(at.name()); });
+  stream.count -= count;
+  return count;
+}
+
+void xadd(Call& call) {
+  Trim trim;
+  bool creates = true;
+  size_t at = 2;
+  for (bool is_option = true; is_option;) {
+    for (; call.is(at, "nomkstream"); ++at) {
+      creates = false;
+    }
+    is_option = trim.read(call, at);
+  }
+  // The id is "*", "5-*" or complete.
+  const std::string_view text = at < call.size() ? call[at] : "*";
+  const bool has_millis = text != "*";
+  const bool has_sequence =
+      has_millis && !(text.ends_with("-*") && text.find('-') == text.size() - 2);
+  EntryId id = has_millis ? id_of(text.substr(0, text.size() - (has_sequence ? 0 : 2)))
+                          : EntryId{static_cast<uint64_t>(call.now().millis()), 0};
+  trim.check(false);
+  if (at + 2 >= call.size() || (call.size() - at) % 2 == 0) {
+    Call::fail(wrong_arity(call.command.name));
+  }
+  Call::require(!has_sequence || id != kLeastId,
+                "ERR The ID specified in XADD must be greater than 0-0");
+  Stream stream(call, call[1]);
+  if (!stream.found() && !creates) {
+    return call.reply.null();
+  }
+  Call::require(stream.last_id != kGreatestId,
+                "ERR The stream has exhausted the last possible ID, unable to add more items");
+  if (!has_millis || (!has_sequence && id.millis == stream.last_id.next().millis)) {
+    id = std::max(id, stream.last_id.next());
+  }
+  Call::require(id > stream.last_id,
+                "ERR The ID specified in XADD is equal or smaller than the target stream top item");
+  stream.add(id, call.arguments.subspan(at + 1));
+  const uint64_t trimmed = trim.run(stream);
+  finish_stream(call, stream, "xadd");
+  if (trimmed > 0) {
+    call.notify(Event::kStream, "xtrim", stream.key());
+  }
+  call.reply.bulk(id.text());
+}
+
+void xtrim(Call& call) {
+  Trim trim;
+  for (size_t at = 2; at < call.size();) {
+    Call::require(trim.read(call, at), kSyntaxError);
+  }
+  trim.check(true);
+  Stream stream(call, call[1]);
+  const uint64_t count = trim.run(stream);
+  if (count > 0) {
+    finish_stream(call, stream, "xtrim");
+  }
+  write_count(call, count);
+}
+
+void xdel(Call& call) {
+  Stream stream(call, call[1]);
+  const uint64_t count_before = stream.count;
+  for (size_t at = 2; stream.found() && at < call.size(); ++at) {
+    if (const EntryId id = id_of(call[at]); stream.entries.erase(id.row())) {
+      stream.greatest_deleted_id = std::max(stream.greatest_deleted_id, id);
+      --stream.count;
+    }
+  }
+  if (stream.count != count_before) {
+    finish_stream(call, stream, "xdel");
+  }
+  write_count(call, count_before - stream.count);
+}
+
+void xsetid(Call& call) {
+  const EntryId id = id_of(call[2]);
+  std::optional<uint64_t> added;
+  EntryId deleted;
+  for (size_t at = 3; at < call.size(); at += 2) {
+    if (call.is(at, "entriesadded")) {
+      Call::require(call.integer(at + 1) >= 0, "ERR entries_added must be positive");
+      added = static_cast<uint64_t>(call.integer(at + 1));
+    } else {
+      Call::require(call.is(at, "maxdeletedid"), kSyntaxError);
+      deleted = id_of(call[at + 1]);
+      Call::require(
+          deleted <= id,
+          "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id");
+    }
+  }
+  Stream stream(call, call[1]);
+  Call::require(stream.found(), kNoSuchKey);
+  Call::require(id >= stream.id_at(End::kLast),
+                "ERR The ID specified in XSETID is smaller than the target stream top item");
+  Call::require(
+      added.value_or(stream.count) >= stream.count,
+      "ERR The entries_added specified in XSETID is smaller than the target stream length");
+  stream.last_id = id;
+  stream.added = added.value_or(stream.added);
+  stream.greatest_deleted_id = deleted == kLeastId ? stream.greatest_deleted_id : deleted;
+  finish_stream(call, stream, "xsetid");
+  call.reply.ok();
+}
+
+void xlen(Call& call) { write_count(call, Stream(call, call[1]).count); }
+
+template <End kFrom>
+void xrange(Call& call) {
+  const EntryId first = bound_of(call[kFrom == End::kFirst ? 2 : 3], End::kFirst);
+  const EntryId last = bound_of(call[kFrom == End::kFirst ? 3 : 2], End::kLast);
+  int64_t most = INT64_MAX;
+  for (size_t at = 4; at < call.size(); at += 2) {
+    Call::require(call.is(at, "count"), kSyntaxError);
+    most = call.integer(at + 1);
+  }
+  const Stream stream(call, call[1]);
+  if (most <= 0 && stream.found()) {
+    return call.reply.null_array();
+  }
+  stream.write_entries(first, last, static_cast<uint64_t>(most), kFrom);
+}
+
+// ---- XGROUP -------------------------------------------------------------------------------------
+
+void require_syntax(const Call& call, bool holds) {
+  if (!holds) {
+    Call::fail("ERR unknown subcommand or wrong number of arguments for " + in_quotes(call[1]) +
+               ". Try " + upper_case(call[0]) + " HELP.");
+  }
+}
+
+void require_group(const Call& call, const Group& group) {
+  if (!group.found()) {
+    Call::fail("NOGROUP No such consumer group " + in_quotes(call[3]) + " for key name " +
+               in_quotes(call[2]));
+  }
+}
+
+// The stream and the group that a subcommand names.
+struct NamedGroup {
+  enum Needs : uint8_t { kNothing, kStream, kGroup };
+
+  NamedGroup(Call& call, Needs needs) : stream(call, call[2]), group(stream, call[3]) {
+    Call::require(needs == kNothing || stream.found(),
+                  "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you "
+                  "may want to use the MKSTREAM option to create an empty stream automatically.");
+    if (needs == kGroup) {
+      require_group(call, group);
+    }
+  }
+
+  Stream stream;
+  Group group;
+};
+
+// This is CREATE or SETID.
+template <bool kCreates>
+void xgroup_place(Call& call) {
+  NamedGroup::Needs needs = kCreates ? NamedGroup::kStream : NamedGroup::kGroup;
+  int64_t read = -1;
+  for (size_t at = 5; at < call.size(); ++at) {
+    if (kCreates && call.is(at, "mkstream")) {
+      needs = NamedGroup::kNothing;
+    } else {
+      require_syntax(call, call.is(at, "entriesread") && at + 1 < call.size());
+      read = call.integer(++at);
+      Call::require(read >= -1, "ERR value for ENTRIESREAD must be positive or -1");
+    }
+  }
+  auto [stream, group] = NamedGroup(call, needs);
+  require_syntax(call, call.size() <= 8);
+  group.last_id = call[4] == "$" ? stream.last_id
+                  : kCreates     ? id_of(call[4])
+                                 : id_or_edge_of(call[4]);
+  group.read = read < 0 ? Stream::kUnknown : static_cast<uint64_t>(read);
+  Call::require(!kCreates || !group.found(), "BUSYGROUP Consumer Group name already exists");
+  group.save();
+  finish_stream(call, stream, kCreates ? "xgroup-create" : "xgroup-setid");
+  call.reply.ok();
+}
+
+void xgroup_destroy(Call& call) {
+  auto [stream, group] = NamedGroup(call, NamedGroup::kStream);
+  if (group.found()) {
+    group.destroy();
+    finish_stream(call, stream, "xgroup-destroy");
+  }
+  call.reply.integer(group.found() ? 1 : 0);
+}
+
+void xgroup_createconsumer(Call& call) {
+  auto [stream, group] = NamedGroup(call, NamedGroup::kGroup);
+  const bool is_new = !group.consumers.find(call[4]).has_value();
+  if (is_new) {
+    group.see(call[4]);
+    stream.save_changes();
+  }
+  call.reply.integer(is_new ? 1 : 0);
+}
+
+void xgroup_delconsumer(Call& call) {
+  auto [stream, group] = NamedGroup(call, NamedGroup::kGroup);
+  if (!group.consumers.find(call[4]).has_value()) {
+    return call.reply.integer(0);
+  }
+  write_count(call, group.remove(call[4]));
+  finish_stream(call, stream, "xgroup-delconsumer");
+}
+
+// ---- XINFO --------------------------------------------------------------------------------------
+
+// Writes a list with an element for each of the first rows.
+void write_rows(Call& call, const Rows& rows, uint64_t most, const auto& write) {
+  const uint64_t count = std::min(rows.size(), most);
+  call.reply.array(count);
+  walk(rows, End::kFirst, {0, count}, write);
+}
+
+void write_progress(Call& call, const Group& group) {
+  call.reply.field("last-delivered-id", group.last_id.text());
+  call.reply.bulk("entries-read");
+  group.read == Stream::kUnknown ? call.reply.null() : write_count(call, group.read);
+  call.reply.bulk("lag");
+  const std::optional<uint64_t> lag = group.lag();
+  lag.has_value() ? write_count(call, *lag) : call.reply.null();
+}
+
+// Writes two fields on the pending entries of a group, or of one of its consumers.
+void write_pending(Call& call, const Group& group, std::optional<std::string_view> consumer,
+                   uint64_t most) {
+  const Rows rows = consumer.has_value() ? group.pending_of(*consumer) : group.pending;
+  call.reply.field("pel-count", rows.size());
+  call.reply.bulk("pending");
+  write_rows(call, rows, most, [&](const Rows::Cursor& at) {
+    const EntryId id = EntryId::of_row(at.name());
+    const Pending pending = group.find(id).value();
+    call.reply.array(consumer.has_value() ? 3 : 4);
+    call.reply.bulk(id.text());
+    if (!consumer.has_value()) {
+      call.reply.bulk(pending.consumer);
+    }
+    call.reply.integer(pending.delivered_millis);
+    write_count(call, pending.deliveries);
+  });
+}
+
+void write_whole_group(Call& call, Stream& stream, std::string_view name, uint64_t most) {
+  const Group group(stream, name);
+  call.reply.map(7);
+  call.reply.field("name", name);
+  write_progress(call, group);
+  write_pending(call, group, std::nullopt, most);
+  call.reply.bulk("consumers");
+  write_rows(call, group.consumers, UINT64_MAX, [&](const Rows::Cursor& at) {
+    call.reply.map(4);
+    call.reply.field("name", at.name());
+    call.reply.field("seen-time", Group::seen_millis(at.value()));
+    write_pending(call, group, at.name(), most);
+  });
+}
+
+void xinfo_stream(Call& call) {
+  constexpr int64_t kUsualCount = 10;
+  Stream stream(call, call[2]);
+  Call::require(stream.found(), kNoSuchKey);
+  const bool is_full = call.is(3, "full");
+  const bool has_count = is_full && call.is(4, "count");
+  require_syntax(call, call.size() == (has_count ? 6 : is_full ? 4 : 3));
+  const int64_t count = has_count ? call.integer(5) : kUsualCount;
+  const uint64_t most =
+      count == 0 ? UINT64_MAX : static_cast<uint64_t>(count < 0 ? kUsualCount : count);
+  Reply& reply = call.reply;
+  reply.map(is_full ? 9 : 10);
+  reply.field("length", stream.count);
+  reply.field("radix-tree-keys", 0);  // there is no such tree, but clients expect its fields
+  reply.field("radix-tree-nodes", 0);
+  reply.field("last-generated-id", stream.last_id.text());
+  reply.field("max-deleted-entry-id", stream.greatest_deleted_id.text());
+  reply.field("entries-added", stream.added);
+  reply.field("recorded-first-entry-id", stream.id_at(End::kFirst).text());
+  if (is_full) {
+    reply.bulk("entries");
+    stream.write_entries(kLeastId, kGreatestId, most);
+    reply.bulk("groups");
+    return write_rows(call, stream.groups, UINT64_MAX, [&](const Rows::Cursor& at) {
+      write_whole_group(call, stream, at.name(), most);
+    });
+  }
+  reply.field("groups", stream.groups.size());
+  for (const End end : {End::kFirst, End::kLast}) {
+    reply.bulk(end == End::kFirst ? "first-entry" : "last-entry");
+    const Rows::Cursor at = at_end(stream.entries, end);
+    at.valid() ? stream.write_entry(at.name(), at.value()) : reply.null();
+  }
+}
+
+void xinfo_groups(Call& call) {
+  Stream stream(call, call[2]);
+  Call::require(stream.found(), kNoSuchKey);
+  write_rows(call, stream.groups, UINT64_MAX, [&](const Rows::Cursor& at) {
+    const Group group(stream, at.name());
+    call.reply.map(6);
+    call.reply.field("name", at.name());
+    call.reply.field("consumers", group.consumers.size());
+    call.reply.field("pending", group.pending.size());
+    write_progress(call, group);
+  });
+}
+
+void xinfo_consumers(Call& call) {
+  Stream stream(call, call[2]);
+  Call::require(stream.found(), kNoSuchKey);
+  const Group group(stream, call[3]);
+  require_group(call, group);
+  write_rows(call, group.consumers, UINT64_MAX, [&](const Rows::Cursor& at) {
+    call.reply.map(3);
+    call.reply.field("name", at.name());
+    call.reply.field("pending", group.pending_of(at.name()).size());
+    call.reply.field("idle",
+                     std::max<int64_t>(call.now().millis() - Group::seen_millis(at.value()), 0));
+  });
+}
+
+void stream_help(Call& call) {
+  help(call, upper_case(call[0]), find_command(call[0])->subcommands);
+}
+
+constexpr Keys kKeyOfSubcommand = {2, 2, 1};
+constexpr Keys kReadStreams = {.find = xread_keys};
+
+constexpr Command kXgroupCommands[] = {
+    {"create", -5, kStore | kBlind, kKeyOfSubcommand, "stream", "5.0.0",
+     "Creates a group of consumers.", xgroup_place<true>},
+    {"setid", -5, kWrite | kBlind, kKeyOfSubcommand, "stream", "5.0.0",
+     "Sets the last delivered id of a group.", xgroup_place<false>},
+    {"destroy", 4, kWrite | kBlind, kKeyOfSubcommand, "stream", "5.0.0", "Removes a group.",
+     xgroup_destroy},
+    {"createconsumer", 5, kStore | kBlind, kKeyOfSubcommand, "stream", "6.2.0",
+     "Adds a consumer to a group.", xgroup_createconsumer},
+    {"delconsumer", 5, kWrite | kBlind, kKeyOfSubcommand, "stream", "5.0.0",
+     "Removes a consumer and its pending entries.", xgroup_delconsumer},
+    {"help", 2, kLoading | kStale, kNoKey, "stream", "5.0.0", "Prints this help.", stream_help},
+};
+
+constexpr Command kXinfoCommands[] = {
+    {"stream", -3, kReadOnly, kKeyOfSubcommand, "stream", "5.0.0", "Describes a stream.",
+     xinfo_stream},
+    {"groups", 3, kReadOnly, kKeyOfSubcommand, "stream", "5.0.0", "Lists the groups of a stream.",
+     xinfo_groups},
+    {"consumers", 4, kReadOnly, kKeyOfSubcommand, "stream", "5.0.0",
+     "Lists the consumers of a group.", xinfo_consumers},
+    {"help", 2, kLoading | kStale, kNoKey, "stream", "5.0.0", "Prints this help.", stream_help},
+};
+
+constexpr Command kStreamCommands[] = {
+    {"xadd", -5, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", "Appends an entry.", xadd},
+    {"xtrim", -4, kWrite | kBlind, kOneKey, "stream", "5.0.0", "Removes old entries.", xtrim},
+    {"xdel", -3, kWrite | kFast | kBlind, kOneKey, "stream", "5.0.0", "Removes entries.", xdel},
+    {"xsetid", -3, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", "Sets the last id.", xsetid},
+    {"xlen", 2, kLookFast, kOneKey, "stream", "5.0.0", "Counts the entries.", xlen},
+    {"xrange", -4, kReadOnly, kOneKey, "stream", "5.0.0", "Returns a range of entries.",
+     xrange<End::kFirst>},
+    {"xrevrange", -4, kReadOnly, kOneKey, "stream", "5.0.0",
+     "Returns a range of entries, the newest first.", xrange<End::kLast>},
+    {"xread", -4, kReadOnly | kBlocking, kReadStreams, "stream", "5.0.0",
+     "Returns the entries after some ids, or waits for them.", xread},
+    {"xreadgroup", -7, kWrite | kBlocking, kReadStreams, "stream", "5.0.0",
+     "Delivers entries to a consumer, or waits for them.", xread},
+    {"xack", -4, kWrite | kFast | kBlind, kOneKey, "stream", "5.0.0",
+     "Acknowledges pending entries.", xack},
+    {"xpending", -3, kReadOnly, kOneKey, "stream", "5.0.0", "Lists pending entries.", xpending},
+    {"xclaim", -6, kWrite | kFast, kOneKey, "stream", "5.0.0",
+     "Passes pending entries to a consumer.", xclaim},
+    {"xautoclaim", -6, kWrite | kFast, kOneKey, "stream", "6.2.0",
+     "Finds idle entries, and passes them to a consumer.", xautoclaim},
+    {"xgroup", -2, 0, kNoKey, "stream", "5.0.0", "Changes groups.", nullptr, kXgroupCommands},
+    {"xinfo", -2, 0, kNoKey, "stream", "5.0.0", "Describes streams.", nullptr, kXinfoCommands},
+};
+
+}  // namespace
+}  // namespace quorate::redis::ordered
+
+std::span<const quorate::redis::Command> quorate::redis::stream_commands() {
+  return ordered::kStreamCommands;
+}
