@@ -1,0 +1,15 @@
+// SPDX-License-Identifier: Apache-2.0
+// The estimate of a HyperLogLog, by algorithm 6 of Otmar Ertl, "New cardinality estimation
+// algorithms for HyperLogLog sketches" (2017). It needs only operations that IEEE 754 rounds
+// exactly.
+#pragma once
+
+#include <cstdint>
+#include <span>
+
+namespace quorate::redis {
+
+// histogram[k] of the registers have the value k. Its last entry is for the highest value.
+[[nodiscard]] int64_t estimate_count(std::span<const uint32_t> histogram, uint32_t registers);
+
+}  // namespace quorate::redis

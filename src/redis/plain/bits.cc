@@ -1,0 +1,290 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands on the bits of strings. Bit 0 is the highest bit of the first byte.
+#include <algorithm>
+#include <bit>
+#include <vector>
+
+#include "redis/families.h"
+#include "redis/plain/parts.h"
+#include "state/decimal.h"
+
+namespace quorate::redis::plain {
+namespace {
+
+// Bits behind the end are zeros.
+bool bit_at(std::string_view value, uint64_t offset) {
+  return offset / 8 < value.size() && (value[offset / 8] & 0x80 >> offset % 8) != 0;
+}
+
+void put_bit(std::string& value, uint64_t offset, bool bit) {
+  if (bit != bit_at(value, offset)) {
+    value[offset / 8] ^= static_cast<char>(0x80 >> offset % 8);
+  }
+}
+
+// With a width, "#3" is the offset of the fourth field.
+uint64_t bit_offset(std::string_view text, int64_t width = 0) {
+  const bool is_counted = width > 0 && text.starts_with('#');
+  const int64_t factor = is_counted ? width : 1;
+  int64_t number = 0;
+  Call::require(service::parse_whole(text.substr(is_counted), number) && number >= 0 &&
+                    number <= int64_t{UINT32_MAX} / factor,
+                "ERR bit offset is not an integer or out of range");
+  return static_cast<uint64_t>(number * factor);
+}
+
+void getbit(Call& call) {
+  const uint64_t offset = bit_offset(call[2]);
+  call.reply.integer(bit_at(call.find_string(call[1]).value, offset));
+}
+
+void setbit(Call& call) {
+  const uint64_t offset = bit_offset(call[2]);
+  Call::require(call[3] == "0" || call[3] == "1", "ERR bit is not an integer or out of range");
+  const bool bit = call[3] == "1";
+  const Key key = call.find_string(call[1]);
+  call.reply.integer(bit_at(key.value, offset));
+  if (offset / 8 >= key.value.size() || bit_at(key.value, offset) != bit) {
+    std::string value = grown(call, key.value, offset / 8 + 1);
+    put_bit(value, offset, bit);
+    call.put_string(call[1], value, key.expires);
+    call.notify(Event::kString, "setbit", call[1]);
+  }
+}
+
+// ---- ranges -------------------------------------------------------------------------------------
+
+// The bits in each position of a range, by the last argument if that is at this place.
+uint64_t unit_at(const Call& call, size_t at) {
+  Call::require(at >= call.size() || call.is(at, "bit") || call.is(at, "byte"), kSyntaxError);
+  return call.is(at, "bit") ? 1 : 8;
+}
+
+Span bit_span(int64_t first, int64_t last, uint64_t unit, std::string_view value) {
+  const Span span = span_of(first, last, value.size() * 8 / unit);
+  return {span.begin * unit, span.end * unit};
+}
+
+// The next bits of a span: 64 where they are whole bytes, otherwise one. Their order is lost.
+struct Word {
+  uint64_t bits;
+  uint64_t width;
+};
+Word word_at(Call& call, std::string_view value, Span span) {
+  if (span.begin % 8 != 0 || span.end - span.begin < 64) {
+    return {bit_at(value, span.begin), 1};
+  }
+  if (span.begin % 8192 < 64) {
+    call.breathe(4);
+  }
+  Word word{0, 64};
+  std::memcpy(&word.bits, &value[span.begin / 8], sizeof(word.bits));
+  return word;
+}
+
+void bitcount(Call& call) {
+  const Key key = call.find_string(call[1]);
+  Span span{0, key.value.size() * 8};
+  if (key.found && call.size() > 2) {
+    Call::require(call.size() == 4 || call.size() == 5, kSyntaxError);
+    const int64_t first = call.integer(2);
+    const int64_t last = call.integer(3);
+    span = first < 0 && first > last ? Span() : bit_span(first, last, unit_at(call, 4), key.value);
+  }
+  int64_t count = 0;
+  for (Word word; span.begin < span.end; span.begin += word.width) {
+    word = word_at(call, key.value, span);
+    count += std::popcount(word.bits);
+  }
+  call.reply.integer(count);
+}
+
+void bitpos(Call& call) {
+  const int64_t wanted = call.integer(2);
+  Call::require(wanted == 0 || wanted == 1, "ERR The bit argument must be 1 or 0.");
+  const Key key = call.find_string(call[1]);
+  if (!key.found) {
+    return call.reply.integer(-wanted);
+  }
+  Call::require(call.size() <= 6, kSyntaxError);
+  const int64_t first = call.size() > 3 ? call.integer(3) : 0;
+  const uint64_t unit = unit_at(call, 5);
+  const bool has_last = call.size() > 4;
+  Span span = bit_span(first, has_last ? call.integer(4) : -1, unit, key.value);
+  // Without a last position, the zeros behind the value count, too.
+  const bool finds_end = wanted == 0 && !has_last && span.begin < span.end;
+  while (span.begin < span.end && bit_at(key.value, span.begin) != (wanted == 1)) {
+    const Word word = word_at(call, key.value, span);
+    span.begin += word.bits == (wanted == 1 ? 0 : UINT64_MAX) ? word.width : 1;
+  }
+  call.reply.integer(span.begin < span.end || finds_end ? static_cast<int64_t>(span.begin) : -1);
+}
+
+void bitop(Call& call) {
+  const bool is_and = call.is(1, "and");
+  const bool is_or = call.is(1, "or");
+  const bool is_not = call.is(1, "not");
+  Call::require(is_and || is_or || is_not || call.is(1, "xor"), kSyntaxError);
+  Call::require(!is_not || call.size() == 4,
+                "ERR BITOP NOT must be called with a single source key.");
+  std::string result;
+  size_t longest = 0;
+  for (size_t at = 3; at < call.size(); ++at) {
+    const std::string_view value = call.find_string(call[at]).value;
+    longest = std::max(longest, value.size());
+    // AND only keeps the bytes that all sources have. NOT is XOR with ones.
+    const bool shrinks = is_and && at > 3;
+    result.resize(shrinks ? std::min(result.size(), value.size()) : longest,
+                  is_and || is_not ? '\xff' : '\0');
+    const size_t size = std::min(result.size(), value.size());
+    std::transform(value.begin(), value.begin() + size, result.begin(), result.begin(),
+                   [=](char a, char b) { return is_and  ? a & b
+                                                : is_or ? a | b
+                                                        : a ^ b; });
+    call.breathe(size / 64);
+  }
+  result.resize(longest);
+  if (result.empty()) {
+    delete_key(call, call[2]);
+  } else {
+    call.put_string(call[2], result, Stamp::never());
+    call.notify(Event::kString, "set", call[2]);
+  }
+  call.reply.integer(std::ssize(result));
+}
+
+// ---- fields -------------------------------------------------------------------------------------
+
+using Wide = __int128;
+
+struct FieldStep {
+  enum class Verb : uint8_t { kGet, kSet, kAdd };
+  enum class Overflow : uint8_t { kWrap, kSaturate, kFail };
+
+  [[nodiscard]] Wide least() const { return is_signed ? -(Wide{1} << (width - 1)) : 0; }
+  [[nodiscard]] Wide most() const { return least() + (Wide{1} << width) - 1; }
+  [[nodiscard]] int64_t wrapped(Wide number) const {
+    return static_cast<int64_t>(least() + ((number - least()) & (most() - least())));
+  }
+
+  Verb verb = Verb::kGet;
+  Overflow overflow = Overflow::kWrap;
+  bool is_signed = false;
+  int64_t width = 0;
+  uint64_t offset = 0;
+  int64_t operand = 0;
+};
+
+std::vector<FieldStep> field_steps(Call& call) {
+  using enum FieldStep::Verb;
+  using enum FieldStep::Overflow;
+  std::vector<FieldStep> steps;
+  FieldStep step;
+  for (size_t at = 2; at < call.size();) {
+    call.breathe();
+    if (call.is(at, "overflow") && at + 1 < call.size()) {
+      step.overflow = call.is(at + 1, "sat") ? kSaturate : call.is(at + 1, "fail") ? kFail : kWrap;
+      Call::require(step.overflow != kWrap || call.is(at + 1, "wrap"),
+                    "ERR Invalid OVERFLOW type specified");
+      at += 2;
+      continue;
+    }
+    step.verb = call.is(at, "set") ? kSet : call.is(at, "incrby") ? kAdd : kGet;
+    const size_t words = step.verb == kGet ? 3 : 4;
+    Call::require((step.verb != kGet || call.is(at, "get")) && at + words <= call.size(),
+                  kSyntaxError);
+    const std::string_view type = call[at + 1];
+    step.is_signed = type.starts_with('i');
+    Call::require((step.is_signed || type.starts_with('u')) &&
+                      service::parse_whole(type.substr(1), step.width) && step.width > 0 &&
+                      step.width <= (step.is_signed ? 64 : 63),
+                  "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not "
+                  "supported but i64 is.");
+    step.offset = bit_offset(call[at + 2], step.width);
+    step.operand = step.verb == kGet ? 0 : call.integer(at + 3);
+    steps.push_back(step);
+    at += words;
+  }
+  return steps;
+}
+
+int64_t read_field(std::string_view value, const FieldStep& step) {
+  Wide bits = 0;
+  for (int64_t at = 0; at < step.width; ++at) {
+    bits = bits << 1 | bit_at(value, step.offset + static_cast<uint64_t>(at));
+  }
+  return step.wrapped(bits);
+}
+
+// Returns the new number, or nothing if an overflow refuses it.
+std::optional<int64_t> write_field(std::string& value, const FieldStep& step, int64_t old) {
+  const Wide wanted = step.verb == FieldStep::Verb::kAdd ? Wide{old} + step.operand
+                      : step.is_signed                   ? Wide{step.operand}
+                                                         : static_cast<uint64_t>(step.operand);
+  const Wide nearest = std::clamp(wanted, step.least(), step.most());
+  if (nearest != wanted && step.overflow == FieldStep::Overflow::kFail) {
+    return std::nullopt;
+  }
+  const int64_t number =
+      step.wrapped(step.overflow == FieldStep::Overflow::kWrap ? wanted : nearest);
+  for (int64_t at = 0; at < step.width; ++at) {
+    put_bit(value, step.offset + static_cast<uint64_t>(at), number >> (step.width - 1 - at) & 1);
+  }
+  return number;
+}
+
+void bitfield(Call& call) {
+  const std::vector<FieldStep> steps = field_steps(call);
+  uint64_t written_bytes = 0;
+  for (const FieldStep& step : steps) {
+    const uint64_t end = (step.offset + static_cast<uint64_t>(step.width) + 7) / 8;
+    written_bytes = std::max(written_bytes, step.verb == FieldStep::Verb::kGet ? 0 : end);
+  }
+  Call::require(written_bytes == 0 || call.command.may_change(),
+                "ERR BITFIELD_RO only supports the GET subcommand");
+  const Key key = call.find_string(call[1]);
+  const bool grows = written_bytes > key.value.size();
+  std::string value = written_bytes > 0 ? grown(call, key.value, written_bytes) : "";
+  bool has_changed = false;
+  call.reply.array(steps.size());
+  for (const FieldStep& step : steps) {
+    call.breathe(2);
+    const int64_t old = read_field(written_bytes > 0 ? value : key.value, step);
+    if (step.verb == FieldStep::Verb::kGet) {
+      call.reply.integer(old);
+    } else if (const std::optional<int64_t> number = write_field(value, step, old)) {
+      call.reply.integer(step.verb == FieldStep::Verb::kSet ? old : *number);
+      has_changed = has_changed || grows || *number != old;
+    } else {
+      call.reply.null();
+    }
+  }
+  if (has_changed || grows) {
+    call.put_string(call[1], value, key.expires);
+  }
+  if (has_changed) {
+    call.notify(Event::kString, "setbit", call[1]);
+  }
+}
+
+constexpr Command kBitCommands[] = {
+    {"getbit", 3, kLookFast, kOneKey, "bitmap", "2.2.0", "Returns a bit of a value.", getbit},
+    {"setbit", 4, kStore, kOneKey, "bitmap", "2.2.0", "Sets a bit and returns the old one.",
+     setbit},
+    {"bitcount", -2, kReadOnly, kOneKey, "bitmap", "2.6.0", "Counts the ones in a value.",
+     bitcount},
+    {"bitpos", -3, kReadOnly, kOneKey, "bitmap", "2.8.7", "Finds the first one or zero.", bitpos},
+    {"bitop", -4, kStore, Keys{2, -1, 1, target_and_sources<2>}, "bitmap", "2.6.0",
+     "Stores the AND, OR, XOR or NOT of values.", bitop},
+    {"bitfield", -2, kStore, kOneKey, "bitmap", "3.2.0",
+     "Reads and changes integers of any width in a value.", bitfield},
+    {"bitfield_ro", -2, kLookFast, kOneKey, "bitmap", "6.0.0",
+     "Reads integers of any width in a value.", bitfield},
+};
+
+}  // namespace
+}  // namespace quorate::redis::plain
+
+std::span<const quorate::redis::Command> quorate::redis::bit_commands() {
+  return plain::kBitCommands;
+}

@@ -1,0 +1,165 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands on hashes.
+#include "redis/families.h"
+#include "redis/plain/hash.h"
+#include "state/decimal.h"
+
+namespace quorate::redis::plain {
+namespace {
+
+template <bool kCounts>
+void hset(Call& call) {
+  if (call.size() % 2 != 0) {
+    Call::fail(wrong_arity(call.command.name));
+  }
+  Hash hash(call, call[1]);
+  int64_t added = 0;
+  for (size_t at = 2; at < call.size(); at += 2) {
+    added += hash.put(call[at], call[at + 1]);
+  }
+  save_changed(call, hash, Event::kHash, "hset");
+  kCounts ? call.reply.integer(added) : call.reply.ok();
+}
+
+void hsetnx(Call& call) {
+  Hash(call, call[1]).find(call[2]).has_value() ? call.reply.integer(0) : hset<true>(call);
+}
+
+void hdel(Call& call) {
+  Hash hash(call, call[1]);
+  int64_t erased = 0;
+  for (const std::string_view name : call.arguments.subspan(2)) {
+    erased += hash.erase(name);
+  }
+  if (erased > 0) {
+    save_changed(call, hash, Event::kHash, "hdel");
+  }
+  call.reply.integer(erased);
+}
+
+void hincrby(Call& call) {
+  const int64_t delta = call.integer(3);
+  Hash hash(call, call[1]);
+  const int64_t sum = add_integer(hash.find(call[2]), delta, "ERR hash value is not an integer");
+  hash.put(call[2], std::to_string(sum));
+  save_changed(call, hash, Event::kHash, "hincrby");
+  call.reply.integer(sum);
+}
+
+void hincrbyfloat(Call& call) {
+  service::Decimal delta;
+  Call::require(!is_infinite(call[3]), "ERR value is NaN or Infinity");
+  Call::require(service::Decimal::parse(call[3], delta), kNotAFloat);
+  Hash hash(call, call[1]);
+  const std::string sum = add_decimal(hash.find(call[2]), call[3], "ERR hash value is not a float");
+  hash.put(call[2], sum);
+  save_changed(call, hash, Event::kHash, "hincrbyfloat");
+  call.reply.bulk(sum);
+}
+
+void hget(Call& call) { tell_value(call.reply, Hash(call, call[1]).find(call[2])); }
+
+void hmget(Call& call) {
+  Hash hash(call, call[1]);
+  call.reply.array(call.size() - 2);
+  for (const std::string_view name : call.arguments.subspan(2)) {
+    tell_value(call.reply, hash.find(name));
+  }
+}
+
+void hlen(Call& call) { call.reply.integer(static_cast<int64_t>(Hash(call, call[1]).count)); }
+
+void hexists(Call& call) { call.reply.integer(Hash(call, call[1]).find(call[2]).has_value()); }
+
+void hstrlen(Call& call) {
+  call.reply.integer(std::ssize(Hash(call, call[1]).find(call[2]).value_or("")));
+}
+
+void hgetall(Call& call) {
+  Hash hash(call, call[1]);
+  call.reply.map(hash.count);
+  hash.for_each([&](auto name, auto value) { call.reply.field(name, value); });
+}
+
+template <bool kNames>
+void hkeys(Call& call) {
+  Hash hash(call, call[1]);
+  call.reply.array(hash.count);
+  hash.for_each([&](auto name, auto value) { call.reply.bulk(kNames ? name : value); });
+}
+
+void hscan(Call& call) {
+  (void)scan_cursor(call, 2);  // its error comes before that of the type
+  Hash hash(call, call[1]);
+  if (!hash.found() || !hash.is_small()) {
+    return scan_members(call, hash, 2, [&](auto name, auto its) { call.reply.field(name, its); });
+  }
+  const ScanOptions options = scan_options(call, 3, false);
+  call.reply.array(2);
+  call.reply.bulk("0");
+  const Reply::Mark mark = call.reply.mark();
+  size_t count = 0;
+  hash.for_each([&](auto name, auto value) {
+    if (options.pattern.matches(name)) {
+      call.reply.field(name, value);
+      count += 2;
+    }
+  });
+  call.reply.array_since(mark, count);
+}
+
+void hrandfield(Call& call) {
+  const bool has_count = call.size() > 2;
+  const int64_t count = has_count ? integer_between(call, 2, -INT64_MAX, INT64_MAX) : 1;
+  const bool with_values = call.size() == 4 && call.is(3, "withvalues");
+  Call::require(call.size() <= 3 || with_values, kSyntaxError);
+  Call::require(!with_values || std::abs(count) <= INT64_MAX / 2, "ERR value is out of range");
+  Hash hash(call, call[1]);
+  const std::vector<uint64_t> ranks = random_ranks(call, hash.count, count);
+  const bool has_pairs = with_values && call.reply.protocol() > 2;
+  if (has_count) {
+    call.reply.array(ranks.size() * (with_values && !has_pairs ? 2 : 1));
+  } else if (ranks.empty()) {
+    call.reply.null();
+  }
+  for (const uint64_t rank : ranks) {
+    if (has_pairs) {
+      call.reply.array(2);
+    }
+    hash.visit_at(rank, [&](auto name, auto value) {
+      with_values ? call.reply.field(name, value) : call.reply.bulk(name);
+    });
+  }
+}
+
+constexpr Command kHashCommands[] = {
+    {"hset", -4, kStoreFast | kBlind, kOneKey, "hash", "2.0.0",
+     "Sets fields of a hash and counts the new ones.", hset<true>},
+    {"hmset", -4, kStoreFast | kBlind, kOneKey, "hash", "2.0.0", "Sets fields of a hash.",
+     hset<false>},
+    {"hsetnx", 4, kStoreFast | kBlind, kOneKey, "hash", "2.0.0",
+     "Sets a field of a hash if there is none.", hsetnx},
+    {"hdel", -3, kWrite | kFast | kBlind, kOneKey, "hash", "2.0.0", "Deletes fields of a hash.",
+     hdel},
+    {"hincrby", 4, kStoreFast, kOneKey, "hash", "2.0.0", "Adds to the integer in a field.",
+     hincrby},
+    {"hincrbyfloat", 4, kStoreFast, kOneKey, "hash", "2.6.0",
+     "Adds to the number in a field, exactly.", hincrbyfloat},
+    {"hget", 3, kLookFast, kOneKey, "hash", "2.0.0", "Returns the value of a field.", hget},
+    {"hmget", -3, kLookFast, kOneKey, "hash", "2.0.0", "Returns the values of fields.", hmget},
+    {"hlen", 2, kLookFast, kOneKey, "hash", "2.0.0", "Counts the fields of a hash.", hlen},
+    {"hexists", 3, kLookFast, kOneKey, "hash", "2.0.0", "Says whether a field exists.", hexists},
+    {"hstrlen", 3, kLookFast, kOneKey, "hash", "3.2.0", "Returns the length of a field.", hstrlen},
+    {"hgetall", 2, kReadOnly, kOneKey, "hash", "2.0.0", "Returns all fields and values.", hgetall},
+    {"hkeys", 2, kReadOnly, kOneKey, "hash", "2.0.0", "Returns all field names.", hkeys<true>},
+    {"hvals", 2, kReadOnly, kOneKey, "hash", "2.0.0", "Returns all values.", hkeys<false>},
+    {"hscan", -3, kReadOnly, kOneKey, "hash", "2.8.0", "Returns a page of fields.", hscan},
+    {"hrandfield", -2, kReadOnly, kOneKey, "hash", "6.2.0", "Returns random fields.", hrandfield},
+};
+
+}  // namespace
+}  // namespace quorate::redis::plain
+
+std::span<const quorate::redis::Command> quorate::redis::hash_commands() {
+  return plain::kHashCommands;
+}

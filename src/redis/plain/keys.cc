@@ -1,0 +1,357 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands on keys of any type, and on all keys of a database.
+#include <algorithm>
+
+#include "base/limits.h"
+#include "redis/families.h"
+#include "redis/plain/hash.h"
+#include "redis/plain/set.h"
+#include "state/decimal.h"
+
+namespace quorate::redis::plain {
+namespace {
+
+constexpr char kSameKey[] = "ERR source and destination objects are the same";
+
+void del(Call& call) {
+  call.reply.integer(std::ranges::count_if(call.arguments.subspan(1),
+                                           [&](auto key) { return delete_key(call, key); }));
+}
+
+void exists(Call& call) {
+  call.reply.integer(std::ranges::count_if(call.arguments.subspan(1),
+                                           [&](auto key) { return call.find(key).found; }));
+}
+
+void tell_type(Call& call) {
+  const Key key = call.find(call[1]);
+  call.reply.simple(key.found ? name_of(key.type) : "none");
+}
+
+// ---- expiry -------------------------------------------------------------------------------------
+
+template <Time kForm>
+void expire(Call& call) {
+  const Arguments options = call.arguments.subspan(3);
+  for (const std::string_view word : options) {
+    if (!is_word(word, "nx") && !is_word(word, "xx") && !is_word(word, "gt") &&
+        !is_word(word, "lt")) {
+      Call::fail("ERR Unsupported option " + std::string(word.substr(0, 128)));
+    }
+  }
+  const auto has = [options](std::string_view option) {
+    return std::ranges::any_of(options, [option](auto word) { return is_word(word, option); });
+  };
+  Call::require(!(has("nx") && (has("xx") || has("gt") || has("lt"))),
+                "ERR NX and XX, GT or LT options at the same time are not compatible");
+  Call::require(!(has("gt") && has("lt")),
+                "ERR GT and LT options at the same time are not compatible");
+  const Stamp expires = expiry_at(call, 2, kForm, false);
+  const Stamp old = call.find(call[1]).expires;
+  const bool is_refused = has(old == Stamp::never() ? "xx" : "nx") ||
+                          (has("gt") && expires.millis() <= old.millis()) ||
+                          (has("lt") && expires.millis() >= old.millis());
+  call.reply.integer(!is_refused && expire_key(call, call[1], expires));
+}
+
+template <Time kForm>
+void ttl(Call& call) {
+  const Key key = call.find(call[1]);
+  if (!key.found || key.expires == Stamp::never()) {
+    return call.reply.integer(key.found ? -1 : -2);
+  }
+  const int64_t millis = key.expires.millis() - (is_absolute(kForm) ? 0 : call.now().millis());
+  call.reply.integer((millis + millis_of(kForm) / 2) / millis_of(kForm));
+}
+
+void persist(Call& call) { call.reply.integer(persist_key(call, call[1])); }
+
+// ---- moving and copying -------------------------------------------------------------------------
+
+Db database_at(const Call& call, size_t at) {
+  const int64_t db = integer_between(call, at, INT32_MIN, INT32_MAX);
+  Call::require(db >= 0 && db < call.session.view.databases(), "ERR DB index is out of range");
+  return static_cast<Db>(db);
+}
+
+template <bool kReplaces>
+void rename_key(Call& call) {
+  Call::require(call.find(call[1]).found, kNoSuchKey);
+  const bool moves = call[1] != call[2] && (kReplaces || !call.find(call[2]).found);
+  if (moves) {
+    call.move(call.address(call[1]), call.address(call[2]));
+    call.notify(Event::kGeneric, "rename_from", call[1]);
+    call.notify(Event::kGeneric, "rename_to", call[2]);
+  }
+  kReplaces ? call.reply.ok() : call.reply.integer(moves);
+}
+
+void move_key(Call& call) {
+  const Address target{database_at(call, 2), call[1]};
+  Call::require(target.db != call.session.db, kSameKey);
+  const bool moves = call.find(call[1]).found && !call.find(target).found;
+  if (moves) {
+    call.move(call.address(call[1]), target);
+    call.notify(Event::kGeneric, "move_from", call[1]);
+    call.notify(Event::kGeneric, "move_to", target);
+  }
+  call.reply.integer(moves);
+}
+
+void copy_key(Call& call) {
+  Address target = call.address(call[2]);
+  bool replaces = false;
+  for (size_t at = 3; at < call.size(); ++at) {
+    if (call.is(at, "replace")) {
+      replaces = true;
+    } else {
+      Call::require(call.is(at, "db"), kSyntaxError);
+      target.db = database_at(call, ++at);
+    }
+  }
+  Call::require(target.db != call.session.db || call[1] != call[2], kSameKey);
+  const bool copies = call.find(call[1]).found && (replaces || !call.find(target).found);
+  if (copies) {
+    call.copy(call.address(call[1]), target);
+    call.notify(Event::kGeneric, "copy_to", target);
+  }
+  call.reply.integer(copies);
+}
+
+// ---- OBJECT and MEMORY --------------------------------------------------------------------------
+
+// The name of the form in which Redis would keep a new key with this content.
+std::string_view encoding_of(Call& call, std::string_view name, const Key& key) {
+  constexpr size_t kEmbeddedBytesMax = 44;
+  constexpr size_t kPackedBytesMax = 64;
+  constexpr uint64_t kPackedCountMax = 128;
+  if (key.type == Type::kString) {
+    int64_t number = 0;
+    return service::parse_whole(key.value, number) ? "int"
+           : key.value.size() <= kEmbeddedBytesMax ? "embstr"
+                                                   : "raw";
+  }
+  if (key.type == Type::kSet) {
+    return Set(call, name).integers().empty() ? "hashtable" : "intset";
+  }
+  if (key.type == Type::kList || key.type == Type::kStream) {
+    return key.type == Type::kList ? "quicklist" : "stream";
+  }
+  Collection collection(call, name, key.type);
+  bool is_packed = collection.count <= kPackedCountMax;
+  const auto check = [&is_packed](std::string_view member, std::string_view value) {
+    is_packed = is_packed && std::max(member.size(), value.size()) <= kPackedBytesMax;
+  };
+  if (!collection.fields.empty() && key.type == Type::kHash) {
+    Hash(call, name).for_each(check);
+  }
+  for (Rows::Cursor at = collection.rows(kMemberTag).first(); is_packed && at.valid(); at.next()) {
+    check(member_of(at.name()), at.value());
+  }
+  return is_packed ? "listpack" : key.type == Type::kHash ? "hashtable" : "skiplist";
+}
+
+void object_encoding(Call& call) {
+  const Key key = call.find(call.address(call[2]), true);
+  key.found ? call.reply.bulk(encoding_of(call, call[2], key)) : call.reply.null();
+}
+
+void object_refcount(Call& call) {
+  call.find(call[2]).found ? call.reply.integer(1) : call.reply.null();
+}
+
+void object_idletime(Call& call) {
+  Call::require(!call.find(call[2]).found, "ERR the idle time of keys is not tracked");
+  call.reply.null();
+}
+
+void object_freq(Call& call) {
+  Call::require(!call.find(call[2]).found,
+                "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please "
+                "note that when switching between policies at runtime LRU and LFU data will take "
+                "some time to adjust.");
+  call.reply.null();
+}
+
+void memory_usage(Call& call) {
+  constexpr uint64_t kKeyOverheadBytes = 56;
+  for (size_t at = 3; at < call.size(); at += 2) {
+    Call::require(call.is(at, "samples") && call.integer(at + 1) >= 0, kSyntaxError);
+  }
+  const Key key = call.find(call.address(call[2]), true);
+  if (!key.found) {
+    return call.reply.null();
+  }
+  const uint64_t bytes =
+      key.type == Type::kString ? key.value.size() : Collection(call, call[2], key.type).bytes();
+  call.reply.integer(static_cast<int64_t>(kKeyOverheadBytes + call[2].size() + bytes));
+}
+
+void list_subcommands(Call& call) {
+  help(call, upper_case(call[0]), find_command(call[0])->subcommands);
+}
+
+// ---- all keys -----------------------------------------------------------------------------------
+
+// Visits the keys of a database from this name on, until `visit` returns false. It may remove them.
+using VisitKey = std::function<bool(std::string_view name, Type type)>;
+bool for_each_key(Call& call, Db db, std::string_view first, const VisitKey& visit) {
+  const View& view = call.session.view;
+  const std::string prefix = view.keys_prefix(db);
+  std::string place = prefix + std::string(first);
+  for (auto at = view.table().at_or_after(place); at.valid() && at.key().starts_with(prefix);) {
+    place = at.key();
+    const std::string_view name = std::string_view(place).substr(prefix.size());
+    const uint64_t revision = view.revision();
+    if (const Key key = call.find(Address{db, name}); key.found && !visit(name, key.type)) {
+      return false;
+    }
+    revision == view.revision() ? at.next() : void(at = view.table().at_or_after(place + '\0'));
+  }
+  return true;
+}
+
+// The ranks of the selected database in the table. As in Redis, expired keys count until they have
+// been removed.
+Span ranks_of_keys(const Call& call) {
+  const std::string prefix = call.session.view.keys_prefix(call.session.db);
+  const service::Table& table = call.session.view.table();
+  return {table.rank(prefix), table.rank(prefix + std::string(limits::kKeyBytesMax + 1, '\xff'))};
+}
+
+void tell_keys(Call& call, const ScanOptions& options) {
+  const Reply::Mark mark = call.reply.mark();
+  size_t count = 0;
+  for_each_key(call, call.session.db, {}, [&](std::string_view name, Type type) {
+    if ((!options.type.has_value() || is_word(*options.type, name_of(type))) &&
+        options.pattern.matches(name)) {
+      call.reply.bulk(name);
+      ++count;
+    }
+    return true;
+  });
+  call.reply.array_since(mark, count);
+}
+
+void match_keys(Call& call) { tell_keys(call, {Pattern(call, call[1])}); }
+
+// A connection has cursors of its own. In a script or transaction, the first page has everything.
+void scan_keys(Call& call) {
+  (void)scan_cursor(call, 1);
+  const ScanOptions options = scan_options(call, 2, true);
+  call.reply.array(2);
+  call.reply.bulk("0");
+  tell_keys(call, options);
+}
+
+void dbsize(Call& call) {
+  const Span ranks = ranks_of_keys(call);
+  call.reply.integer(static_cast<int64_t>(ranks.end - ranks.begin));
+}
+
+void randomkey(Call& call) {
+  const Span ranks = ranks_of_keys(call);
+  if (ranks.begin == ranks.end) {
+    return call.reply.null();
+  }
+  const View& view = call.session.view;
+  const Db db = call.session.db;
+  const uint64_t rank = ranks.begin + call.chance() % (ranks.end - ranks.begin);
+  const std::string drawn(view.table().at_rank(rank).key().substr(view.keys_prefix(db).size()));
+  const auto tell = [&call](std::string_view name, Type) {
+    call.reply.bulk(name);
+    return false;
+  };
+  if (for_each_key(call, db, drawn, tell) && for_each_key(call, db, {}, tell)) {
+    call.reply.null();
+  }
+}
+
+template <bool kEveryDatabase>
+void flush(Call& call) {
+  Call::require(
+      call.size() == 1 || (call.size() == 2 && (call.is(1, "sync") || call.is(1, "async"))),
+      kSyntaxError);
+  for (Db db = 0; db < call.session.view.databases(); ++db) {
+    if (kEveryDatabase || db == call.session.db) {
+      for_each_key(call, db, {}, [&](auto name, Type) { return call.remove(Address{db, name}); });
+    }
+  }
+  call.reply.ok();
+}
+
+constexpr Keys kSecondKey = {2, 2, 1};
+constexpr Keys kRenamed = {1, 2, 1, source_and_target<kReadWrite>};
+constexpr uint32_t kQuickBlind = kWrite | kFast | kBlind;
+
+constexpr Command kObjectCommands[] = {
+    {"encoding", 3, kReadOnly, kSecondKey, "generic", "2.2.3",
+     "Names the form in which Redis would keep a value.", object_encoding},
+    {"refcount", 3, kReadOnly, kSecondKey, "generic", "2.2.3", "Returns 1.", object_refcount},
+    {"idletime", 3, kReadOnly, kSecondKey, "generic", "2.2.3", "Fails: reads are not recorded.",
+     object_idletime},
+    {"freq", 3, kReadOnly, kSecondKey, "generic", "4.0.0", "Fails: reads are not counted.",
+     object_freq},
+    {"help", 2, kLoading | kStale, kNoKey, "generic", "6.2.0", "Lists the subcommands.",
+     list_subcommands},
+};
+
+constexpr Command kMemoryCommands[] = {
+    {"usage", -3, kReadOnly, kSecondKey, "server", "4.0.0", "Estimates the bytes of a key.",
+     memory_usage},
+    {"help", 2, kLoading | kStale, kNoKey, "server", "4.0.0", "Lists the subcommands.",
+     list_subcommands},
+};
+
+constexpr Command kKeyCommands[] = {
+    {"del", -2, kWrite | kBlind, kEachKey, "generic", "1.0.0", "Deletes keys.", del},
+    {"unlink", -2, kQuickBlind, kEachKey, "generic", "4.0.0", "Deletes keys.", del},
+    {"exists", -2, kLookFast, kEachKey, "generic", "1.0.0", "Counts the keys that exist.", exists},
+    {"touch", -2, kLookFast, kEachKey, "generic", "3.2.1", "Counts the keys that exist.", exists},
+    {"type", 2, kLookFast, kOneKey, "generic", "1.0.0", "Returns the type of a key.", tell_type},
+    {"expire", -3, kQuickBlind, kOneKey, "generic", "1.0.0", "Lets a key expire after seconds.",
+     expire<Time::kEx>},
+    {"pexpire", -3, kQuickBlind, kOneKey, "generic", "2.6.0",
+     "Lets a key expire after milliseconds.", expire<Time::kPx>},
+    {"expireat", -3, kQuickBlind, kOneKey, "generic", "1.2.0",
+     "Lets a key expire at a Unix time in seconds.", expire<Time::kExAt>},
+    {"pexpireat", -3, kQuickBlind, kOneKey, "generic", "2.6.0",
+     "Lets a key expire at a Unix time in milliseconds.", expire<Time::kPxAt>},
+    {"ttl", 2, kLookFast, kOneKey, "generic", "1.0.0", "Returns the seconds until a key expires.",
+     ttl<Time::kEx>},
+    {"pttl", 2, kLookFast, kOneKey, "generic", "2.6.0",
+     "Returns the milliseconds until a key expires.", ttl<Time::kPx>},
+    {"expiretime", 2, kLookFast, kOneKey, "generic", "7.0.0",
+     "Returns the Unix time of a key's expiry in seconds.", ttl<Time::kExAt>},
+    {"pexpiretime", 2, kLookFast, kOneKey, "generic", "7.0.0",
+     "Returns the Unix time of a key's expiry in milliseconds.", ttl<Time::kPxAt>},
+    {"persist", 2, kQuickBlind, kOneKey, "generic", "2.2.0", "Removes a key's expiry.", persist},
+    {"rename", 3, kWrite, kRenamed, "generic", "1.0.0", "Renames a key.", rename_key<true>},
+    {"renamenx", 3, kWrite | kFast, kRenamed, "generic", "1.0.0",
+     "Renames a key if the new name is free.", rename_key<false>},
+    {"move", 3, kWrite | kFast, kOneKey, "generic", "1.0.0", "Moves a key to another database.",
+     move_key},
+    {"copy", -3, kStore, Keys{1, 2, 1, source_and_target<rights::kRead>}, "generic", "6.2.0",
+     "Copies a key.", copy_key},
+    {"object", -2, 0, kNoKey, "generic", "2.2.3", "Describes a key.", nullptr, kObjectCommands},
+    {"memory", -2, 0, kNoKey, "server", "4.0.0", "Describes the use of memory.", nullptr,
+     kMemoryCommands},
+    {"keys", 2, kReadOnly | kAllKeys, kNoKey, "generic", "1.0.0",
+     "Returns the keys that match a pattern.", match_keys},
+    {"scan", -2, kReadOnly | kAllKeys, kNoKey, "generic", "2.8.0", "Returns a page of keys.",
+     scan_keys},
+    {"dbsize", 1, kLookFast | kAllKeys, kNoKey, "server", "1.0.0", "Counts the keys.", dbsize},
+    {"randomkey", 1, kReadOnly | kAllKeys, kNoKey, "generic", "1.0.0", "Returns a random key.",
+     randomkey},
+    {"flushdb", -1, kWrite | kBlind | kAllKeys, kNoKey, "server", "1.0.0",
+     "Deletes all keys of the database.", flush<false>},
+    {"flushall", -1, kWrite | kBlind | kAllKeys, kNoKey, "server", "1.0.0",
+     "Deletes all keys of all databases.", flush<true>},
+};
+
+}  // namespace
+}  // namespace quorate::redis::plain
+
+std::span<const quorate::redis::Command> quorate::redis::key_commands() {
+  return plain::kKeyCommands;
+}

@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/plain/parts.h"
+
+#include <algorithm>
+
+#include "base/limits.h"
+#include "state/decimal.h"
+
+namespace quorate::redis::plain {
+namespace {
+
+// The last second of the year 9999, as for the keys of the other protocols.
+constexpr int64_t kExpiryMillisMax = 253'402'300'799'000;
+
+}  // namespace
+
+int64_t integer_between(const Call& call, size_t at, int64_t least, int64_t most) {
+  const int64_t number = call.integer(at);
+  if (number < least || number > most) {
+    Call::fail("ERR value is out of range, value must between " + std::to_string(least) + " and " +
+               std::to_string(most));
+  }
+  return number;
+}
+
+Stamp expiry_at(const Call& call, size_t at, Time form, bool must_be_positive) {
+  const int64_t number = call.integer(at);
+  const Stamp base = is_absolute(form) ? Stamp() : call.now();
+  int64_t millis = 0;
+  if (__builtin_mul_overflow(number, millis_of(form), &millis) ||
+      millis > kExpiryMillisMax - base.millis() || (must_be_positive && number <= 0)) {
+    Call::fail("ERR invalid expire time in '" + std::string(call.command.name) + "' command");
+  }
+  return millis < 0 ? Stamp() : Stamp::from_micros(base.micros() + millis * 1'000);
+}
+
+Span span_of(int64_t first, int64_t last, uint64_t size) {
+  const auto place = [size](int64_t position) {
+    const int64_t from_start = position < 0 ? position + static_cast<int64_t>(size) : position;
+    return static_cast<uint64_t>(std::max<int64_t>(from_start, 0));
+  };
+  const uint64_t end = std::min(place(last) + 1, size);
+  return {std::min(place(first), end), end};
+}
+
+int64_t add_integer(Value value, int64_t delta, std::string_view error) {
+  int64_t sum = 0;
+  Call::require(!value.has_value() || service::parse_whole(*value, sum), error);
+  Call::require(!__builtin_add_overflow(sum, delta, &sum),
+                "ERR increment or decrement would overflow");
+  return sum;
+}
+
+std::string add_decimal(Value value, std::string_view delta, std::string_view error) {
+  const std::string_view text = value.value_or("0");
+  service::Decimal sum;
+  service::Decimal added;
+  Call::require(service::Decimal::parse(text, sum) || is_infinite(text), error);
+  Call::require(service::Decimal::parse(delta, added) || is_infinite(delta), kNotAFloat);
+  Call::require(!is_infinite(text) && !is_infinite(delta) && sum.add(added),
+                "ERR increment would produce NaN or Infinity");
+  return sum.text();
+}
+
+bool is_infinite(std::string_view text) {
+  text.remove_prefix(text.starts_with('+') || text.starts_with('-') ? 1 : 0);
+  return is_word(text, "inf") || is_word(text, "infinity");
+}
+
+void tell_value(Reply& reply, Value value) {
+  value.has_value() ? reply.bulk(*value) : reply.null();
+}
+
+std::string grown(Call& call, std::string_view value, uint64_t size) {
+  Call::require(size <= limits::kValueBytesMax,
+                "ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+  std::string copy;
+  copy.reserve(std::max<size_t>(size, value.size()));
+  copy.append(value).resize(std::max<size_t>(size, value.size()));
+  call.breathe_for(copy.size());
+  return copy;
+}
+
+bool delete_key(Call& call, std::string_view key) {
+  const bool was_found = call.remove(key);
+  if (was_found) {
+    call.notify(Event::kGeneric, "del", key);
+  }
+  return was_found;
+}
+
+bool expire_key(Call& call, std::string_view key, Stamp expires) {
+  const bool was_found = call.expire(key, expires);
+  if (was_found) {
+    call.notify(Event::kGeneric, expires <= call.now() ? "del" : "expire", key);
+  }
+  return was_found;
+}
+
+bool persist_key(Call& call, std::string_view key) {
+  const Key old = call.find(key);
+  if (!old.found || old.expires == Stamp::never()) {
+    return false;
+  }
+  call.expire(key, Stamp::never());
+  call.notify(Event::kGeneric, "persist", key);
+  return true;
+}
+
+void save_changed(Call& call, Collection& collection, Event event, std::string_view name) {
+  const bool stays = collection.save();
+  call.notify(event, name, collection.key());
+  if (!stays) {
+    call.notify(Event::kGeneric, "del", collection.key());
+  }
+}
+
+void save_result(Call& call, Collection& result, Event event, std::string_view name) {
+  if (result.count == 0) {
+    delete_key(call, result.key());
+  } else {
+    save_changed(call, result, event, name);
+  }
+  call.reply.integer(static_cast<int64_t>(result.count));
+}
+
+}  // namespace quorate::redis::plain

@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+// The parts that several families of this folder share: rights, times, ranges and sums.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "redis/collection.h"
+
+namespace quorate::redis::plain {
+
+// ---- for Keys::find -----------------------------------------------------------------------------
+template <size_t kTargetAt>
+void target_and_sources(Arguments arguments, KeyUses& uses) {
+  uses.push_back({arguments[kTargetAt], rights::kWrite});
+  for (const std::string_view source : arguments.subspan(kTargetAt + 1)) {
+    uses.push_back({source, rights::kRead});
+  }
+}
+template <uint8_t kSourceRights>
+void source_and_target(Arguments arguments, KeyUses& uses) {
+  uses.push_back({arguments[1], kSourceRights});
+  uses.push_back({arguments[2], rights::kWrite});
+}
+
+// ---- arguments ----------------------------------------------------------------------------------
+[[nodiscard]] int64_t integer_between(const Call& call, size_t at, int64_t least, int64_t most);
+
+// The forms of a time of expiry, by the options of SET.
+enum class Time : uint8_t { kEx, kPx, kExAt, kPxAt };
+[[nodiscard]] constexpr int64_t millis_of(Time form) {
+  return form == Time::kEx || form == Time::kExAt ? 1'000 : 1;
+}
+[[nodiscard]] constexpr bool is_absolute(Time form) { return form >= Time::kExAt; }
+// Reads a time of expiry, which may have passed.
+[[nodiscard]] Stamp expiry_at(const Call& call, size_t at, Time form, bool must_be_positive);
+
+// Positions from `begin` up to `end`, which is not one of them.
+struct Span {
+  uint64_t begin = 0;
+  uint64_t end = 0;
+};
+// Negative positions count from the end, and `last` belongs to the span.
+[[nodiscard]] Span span_of(int64_t first, int64_t last, uint64_t size);
+
+// ---- sums ---------------------------------------------------------------------------------------
+// A missing value counts as 0; one that is no number fails with `error`.
+using Value = std::optional<std::string_view>;
+[[nodiscard]] int64_t add_integer(Value value, int64_t delta, std::string_view error);
+[[nodiscard]] std::string add_decimal(Value value, std::string_view delta, std::string_view error);
+[[nodiscard]] bool is_infinite(std::string_view text);
+
+// ---- changes and replies ------------------------------------------------------------------------
+[[nodiscard]] inline Value value_of(const Key& key) {
+  return key.found ? Value(key.value) : Value();
+}
+void tell_value(Reply& reply, Value value);
+// Returns a copy of the string, filled up with zeros to at least this size.
+[[nodiscard]] std::string grown(Call& call, std::string_view value, uint64_t size);
+
+// These change a key, and send the notifications. The first three return true if they did.
+bool delete_key(Call& call, std::string_view key);
+bool expire_key(Call& call, std::string_view key, Stamp expires);
+bool persist_key(Call& call, std::string_view key);
+void save_changed(Call& call, Collection& collection, Event event, std::string_view name);
+// For a collection that was opened anew; its count is the reply.
+void save_result(Call& call, Collection& result, Event event, std::string_view name);
+
+}  // namespace quorate::redis::plain

@@ -1,0 +1,329 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/plain/set.h"
+
+#include <algorithm>
+#include <deque>
+#include <set>
+
+#include "redis/families.h"
+#include "redis/plain/parts.h"
+#include "state/decimal.h"
+
+namespace quorate::redis::plain {
+
+bool Set::add(std::string_view row) {
+  const bool is_new = !has(row) && members().put(row, {});
+  count += is_new;
+  return is_new;
+}
+
+bool Set::erase(std::string_view row) {
+  const bool was_found = members().erase(row);
+  count -= was_found;
+  return was_found;
+}
+
+std::vector<int64_t> Set::integers() {
+  std::vector<int64_t> numbers;
+  for (Rows::Cursor at = members().first(); count <= kOrderedIntegersMax && at.valid(); at.next()) {
+    if (!service::parse_whole(member_of(at.name()), numbers.emplace_back())) {
+      return {};
+    }
+  }
+  std::ranges::sort(numbers);
+  return numbers;
+}
+
+namespace {
+
+// ---- several sets -------------------------------------------------------------------------------
+
+// Gets the row of each member of a result, until it returns false.
+using TakeRow = std::function<bool(std::string_view row)>;
+using Sets = std::deque<Set>;
+
+// Opens each key once, however often it is named.
+void open_sets(Call& call, Arguments keys, Sets& sets) {
+  std::set<std::string_view> seen;
+  for (const std::string_view key : keys) {
+    call.breathe(2);
+    if (seen.insert(key).second) {
+      sets.emplace_back(call, key);
+    }
+  }
+}
+
+// The rows of several sets as one sequence. All sets have the same order.
+class Merge {
+ public:
+  Merge(Call& call, Arguments keys) {
+    open_sets(call, keys, sets_);
+    for (Set& each : sets_) {
+      push({&each, each.members().first()});
+    }
+  }
+
+  [[nodiscard]] bool valid() const { return !heap_.empty(); }
+  [[nodiscard]] std::string_view row() const { return heap_.front().at.name(); }
+  // Moves to the first row that is not less than this one.
+  void skip_to(std::string_view wanted) {
+    while (valid() && row() < wanted) {
+      std::ranges::pop_heap(heap_, is_later);
+      Source source = std::move(heap_.back());
+      heap_.pop_back();
+      source.at.next();
+      if (source.at.valid() && source.at.name() < wanted) {
+        source.at = source.set->members().at_or_after(wanted);
+      }
+      push(std::move(source));
+    }
+  }
+
+ private:
+  struct Source {
+    Set* set;
+    Rows::Cursor at;
+  };
+  static bool is_later(const Source& a, const Source& b) { return a.at.name() > b.at.name(); }
+  void push(Source source) {
+    if (source.at.valid()) {
+      heap_.push_back(std::move(source));
+      std::ranges::push_heap(heap_, is_later);
+    }
+  }
+
+  Sets sets_;
+  std::vector<Source> heap_;
+};
+
+void unite(Call& call, Arguments keys, const TakeRow& take) {
+  for (Merge all(call, keys); all.valid() && take(all.row());) {
+    all.skip_to(std::string(all.row()) + '\0');
+  }
+}
+
+void subtract(Call& call, Arguments keys, const TakeRow& take) {
+  Set first(call, keys[0]);
+  Merge others(call, keys.subspan(1));
+  for (Rows::Cursor at = first.members().first(); at.valid(); at.next()) {
+    others.skip_to(at.name());
+    if (!(others.valid() && others.row() == at.name()) && !take(at.name())) {
+      return;
+    }
+  }
+}
+
+void intersect(Call& call, Arguments keys, const TakeRow& take) {
+  Sets sets;
+  open_sets(call, keys, sets);
+  Set& smallest = *std::ranges::min_element(sets, {}, &Set::count);
+  for (Rows::Cursor at = smallest.members().first(); at.valid(); at.next()) {
+    const auto has_it = [&](Set& each) { return &each == &smallest || each.has(at.name()); };
+    if (std::ranges::all_of(sets, has_it) && !take(at.name())) {
+      return;
+    }
+  }
+}
+
+using Combine = void (*)(Call& call, Arguments keys, const TakeRow& take);
+
+void tell_set(Call& call, Combine combine, Arguments keys) {
+  Reply& reply = call.reply;
+  const Reply::Mark mark = reply.mark();
+  size_t count = 0;
+  std::vector<int64_t> numbers;
+  combine(call, keys, [&](std::string_view row) {
+    int64_t number = 0;
+    if (++count <= kOrderedIntegersMax && service::parse_whole(member_of(row), number)) {
+      numbers.push_back(number);
+    }
+    reply.bulk(member_of(row));
+    return true;
+  });
+  if (numbers.size() == count) {
+    reply.return_to(mark);
+    std::ranges::sort(numbers);
+    std::ranges::for_each(numbers, [&](int64_t number) { reply.bulk(std::to_string(number)); });
+  }
+  reply.array_since(mark, count);
+  reply.out()[mark.bytes] = reply.protocol() > 2 ? '~' : '*';
+}
+
+template <Combine kCombine>
+void tell_combined(Call& call) {
+  tell_set(call, kCombine, call.arguments.subspan(1));
+}
+
+template <Combine kCombine>
+void store_combined(Call& call) {
+  Set result(call, call[1], Set::kAnew);
+  kCombine(call, call.arguments.subspan(2), [&](std::string_view row) { return result.add(row); });
+  save_result(call, result, Event::kSet, call.command.name);
+}
+
+void sintercard(Call& call) {
+  constexpr char kNoKeys[] = "ERR numkeys should be greater than 0";
+  constexpr char kNegative[] = "ERR LIMIT can't be negative";
+  const int64_t given = call.integer(1, kNoKeys);
+  Call::require(given > 0, kNoKeys);
+  const auto keys = static_cast<size_t>(given);
+  Call::require(keys <= call.size() - 2, "ERR Number of keys can't be greater than number of args");
+  int64_t limit = 0;
+  for (size_t at = 2 + keys; at < call.size(); at += 2) {
+    Call::require(call.is(at, "limit"), kSyntaxError);
+    limit = call.integer(at + 1, kNegative);
+    Call::require(limit >= 0, kNegative);
+  }
+  int64_t count = 0;
+  intersect(call, call.arguments.subspan(2, keys), [&](auto) { return ++count != limit; });
+  call.reply.integer(count);
+}
+
+void keys_of_sintercard(Arguments arguments, KeyUses& uses) {
+  add_counted_keys(arguments, 1, rights::kRead, uses);
+}
+
+// ---- one set ------------------------------------------------------------------------------------
+
+template <bool (Set::*kChange)(std::string_view)>
+void change_members(Call& call) {
+  Set members(call, call[1]);
+  int64_t changed = 0;
+  for (const std::string_view member : call.arguments.subspan(2)) {
+    changed += (members.*kChange)(member_row(member));
+  }
+  if (changed > 0) {
+    save_changed(call, members, Event::kSet, call.command.name);
+  }
+  call.reply.integer(changed);
+}
+
+void smove(Call& call) {
+  Set source(call, call[1]);
+  if (!source.found()) {
+    return call.reply.integer(0);
+  }
+  Set target(call, call[2]);
+  const std::string row = member_row(call[3]);
+  call.reply.integer(source.has(row));
+  if (call[1] != call[2] && source.erase(row)) {
+    save_changed(call, source, Event::kSet, "srem");
+    if (target.add(row)) {
+      save_changed(call, target, Event::kSet, "sadd");
+    }
+  }
+}
+
+void spop(Call& call) {
+  Call::require(call.size() <= 3, kSyntaxError);
+  const bool has_count = call.size() == 3;
+  const int64_t wanted = has_count ? call.integer(2, kNotPositive) : 1;
+  Call::require(wanted >= 0, kNotPositive);
+  Set source(call, call[1]);
+  const uint64_t count = std::min(static_cast<uint64_t>(wanted), source.count);
+  if (has_count && count == source.count) {
+    tell_set(call, intersect, call.arguments.subspan(1, 1));
+    source.count = 0;  // its rows go with the key
+  } else if (has_count) {
+    call.reply.set(count);
+  } else if (count == 0) {
+    call.reply.null();
+  }
+  for (uint64_t taken = 0; taken < count && source.count > 0; ++taken) {
+    const Rows::Cursor at = source.members().at_rank(call.chance() % source.count);
+    call.reply.bulk(member_of(at.name()));
+    source.erase(at.name());
+  }
+  if (count > 0) {
+    save_changed(call, source, Event::kSet, "spop");
+  }
+}
+
+void srandmember(Call& call) {
+  Call::require(call.size() <= 3, kSyntaxError);
+  const bool has_count = call.size() == 3;
+  const int64_t count = has_count ? integer_between(call, 2, -INT64_MAX, INT64_MAX) : 1;
+  Set source(call, call[1]);
+  const std::vector<uint64_t> ranks = random_ranks(call, source.count, count);
+  if (has_count) {
+    call.reply.array(ranks.size());
+  } else if (ranks.empty()) {
+    call.reply.null();
+  }
+  for (const uint64_t rank : ranks) {
+    call.reply.bulk(member_of(source.members().at_rank(rank).name()));
+  }
+}
+
+void scard(Call& call) { call.reply.integer(static_cast<int64_t>(Set(call, call[1]).count)); }
+
+void sismember(Call& call) {
+  Set source(call, call[1]);
+  for (const std::string_view member : call.arguments.subspan(2)) {
+    call.reply.integer(source.has(member_row(member)));
+  }
+}
+
+void smismember(Call& call) {
+  call.reply.array(call.size() - 2);
+  sismember(call);
+}
+
+void sscan(Call& call) {
+  (void)scan_cursor(call, 2);  // its error comes before that of the type
+  Set source(call, call[1]);
+  std::vector<int64_t> numbers = source.integers();
+  if (numbers.empty()) {
+    return scan_members(call, source, 1, [&](auto member, auto) { call.reply.bulk(member); });
+  }
+  const Pattern pattern = scan_options(call, 3, false).pattern;
+  std::erase_if(numbers, [&](int64_t number) { return !pattern.matches(std::to_string(number)); });
+  call.reply.array(2);
+  call.reply.bulk("0");
+  call.reply.array(numbers.size());
+  for (const int64_t number : numbers) {
+    call.reply.bulk(std::to_string(number));
+  }
+}
+
+constexpr Keys kSetFromSets = {1, -1, 1, target_and_sources<1>};
+
+constexpr Command kSetCommands[] = {
+    {"sadd", -3, kStoreFast | kBlind, kOneKey, "set", "1.0.0", "Adds members to a set.",
+     change_members<&Set::add>},
+    {"srem", -3, kWrite | kFast | kBlind, kOneKey, "set", "1.0.0", "Removes members from a set.",
+     change_members<&Set::erase>},
+    {"smove", 4, kWrite | kFast, Keys{1, 2, 1, source_and_target<kReadWrite>}, "set", "1.0.0",
+     "Moves a member to another set.", smove},
+    {"spop", -2, kWrite | kFast, kOneKey, "set", "1.0.0", "Takes random members.", spop},
+    {"srandmember", -2, kReadOnly, kOneKey, "set", "1.0.0", "Returns random members.", srandmember},
+    {"scard", 2, kLookFast, kOneKey, "set", "1.0.0", "Counts the members of a set.", scard},
+    {"sismember", 3, kLookFast, kOneKey, "set", "1.0.0", "Says whether a set has a member.",
+     sismember},
+    {"smismember", -3, kLookFast, kOneKey, "set", "6.2.0", "Says which of some members a set has.",
+     smismember},
+    {"smembers", 2, kReadOnly, kOneKey, "set", "1.0.0", "Returns all members of a set.",
+     tell_combined<intersect>},
+    {"sscan", -3, kReadOnly, kOneKey, "set", "2.8.0", "Returns a page of members.", sscan},
+    {"sinter", -2, kReadOnly, kEachKey, "set", "1.0.0", "Returns the intersection of sets.",
+     tell_combined<intersect>},
+    {"sunion", -2, kReadOnly, kEachKey, "set", "1.0.0", "Returns the union of sets.",
+     tell_combined<unite>},
+    {"sdiff", -2, kReadOnly, kEachKey, "set", "1.0.0", "Returns the difference of sets.",
+     tell_combined<subtract>},
+    {"sinterstore", -3, kStore, kSetFromSets, "set", "1.0.0", "Stores the intersection of sets.",
+     store_combined<intersect>},
+    {"sunionstore", -3, kStore, kSetFromSets, "set", "1.0.0", "Stores the union of sets.",
+     store_combined<unite>},
+    {"sdiffstore", -3, kStore, kSetFromSets, "set", "1.0.0", "Stores the difference of sets.",
+     store_combined<subtract>},
+    {"sintercard", -3, kReadOnly, Keys{.find = keys_of_sintercard}, "set", "7.0.0",
+     "Counts the intersection of sets.", sintercard},
+};
+
+}  // namespace
+}  // namespace quorate::redis::plain
+
+std::span<const quorate::redis::Command> quorate::redis::set_commands() {
+  return plain::kSetCommands;
+}

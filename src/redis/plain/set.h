@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+// Set: the members of a key. The commands on sets are in its source, too.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "redis/members.h"
+
+namespace quorate::redis::plain {
+
+// Redis keeps a set of up to so many integers in ascending order, and programs rely on that.
+inline constexpr uint64_t kOrderedIntegersMax = 512;
+
+class Set : public Collection {
+ public:
+  Set(Call& call, std::string_view name, Open open = kAsItIs)
+      : Collection(call, name, Type::kSet, open) {}
+
+  // Both take the name of a member's row, and return true if the set has changed.
+  bool add(std::string_view row);
+  bool erase(std::string_view row);
+
+  [[nodiscard]] Rows members() { return rows(kMemberTag); }
+  [[nodiscard]] bool has(std::string_view row) { return members().find(row).has_value(); }
+  // All members in ascending order if they are a few integers; otherwise none.
+  [[nodiscard]] std::vector<int64_t> integers();
+};
+
+}  // namespace quorate::redis::plain

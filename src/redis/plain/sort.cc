@@ -1,0 +1,226 @@
+// SPDX-License-Identifier: Apache-2.0
+// SORT and SORT_RO. Texts are compared by their bytes, as in Redis with the locale "C".
+#include <algorithm>
+#include <vector>
+
+#include "redis/families.h"
+#include "redis/number/score.h"
+#include "redis/plain/hash.h"
+#include "redis/plain/set.h"
+
+namespace quorate::redis::plain {
+namespace {
+
+// The bytes that one command may copy. Patterns can fetch the same large value many times.
+constexpr uint64_t kSortBytesMax = 512 * 1024 * 1024;
+constexpr uint64_t kSortOverheadBytes = 96;
+// The positions of a new list (README.md).
+constexpr uint64_t kFirstPosition = uint64_t{1} << 63;
+constexpr uint64_t kPositionStep = 256;
+
+bool has_star(std::string_view pattern) { return pattern.find('*') != std::string_view::npos; }
+
+class Sort {
+ public:
+  explicit Sort(Call& call) : call_(call) {
+    for (size_t at = 2; at < call.size(); ++at) {
+      if (call.is(at, "asc") || call.is(at, "desc")) {
+        descends_ = call.is(at, "desc");
+      } else if (call.is(at, "alpha")) {
+        is_alpha_ = true;
+      } else if (call.is(at, "limit") && at + 2 < call.size()) {
+        offset_ = call.integer(++at);
+        limit_ = call.integer(++at);
+      } else if (call.is(at, "store") && call.command.may_change()) {
+        target_ = call[++at];
+      } else if (call.is(at, "by")) {
+        by_ = pattern_at(++at);
+        keeps_order_ = keeps_order_ || !has_star(*by_);
+      } else {
+        Call::require(call.is(at, "get"), kSyntaxError);
+        gets_.push_back(pattern_at(++at));
+      }
+    }
+    if (gets_.empty()) {
+      gets_.emplace_back("#");
+    }
+  }
+
+  void run() {
+    const Type type = load();
+    if (type == Type::kSet && keeps_order_ &&
+        (target_.has_value() || call_.session.interpreter != nullptr)) {
+      keeps_order_ = false;  // a set has no order that Redis would repeat
+      is_alpha_ = true;
+      by_.reset();
+    }
+    if (!keeps_order_) {
+      arrange();
+    } else if (descends_ && type != Type::kSet) {
+      std::ranges::reverse(items_);
+    }
+    const int64_t begin = std::clamp<int64_t>(offset_, 0, std::ssize(items_));
+    const int64_t rest = std::ssize(items_) - begin;
+    const auto page = std::span(items_).subspan(begin, limit_ < 0 ? rest : std::min(limit_, rest));
+    target_.has_value() ? store(page) : tell(page);
+  }
+
+ private:
+  struct Item {
+    std::string element;
+    Score number = {};
+    std::optional<std::string> text = {};  // with ALPHA and BY
+  };
+
+  // The keys that a pattern names are not declared, so no node has checked them.
+  [[nodiscard]] std::string_view pattern_at(size_t at) const {
+    const Access& access = call_.session.access;
+    if (has_star(call_[at]) && !(access.has_all_slots() && access.may(rights::kRead, {}))) {
+      Call::fail(
+          "ERR " + upper_case(call_[at - 1]) + " option of SORT denied " +
+          (access.has_all_slots() ? "due to insufficient ACL permissions." : "in Cluster mode."));
+    }
+    return call_[at];
+  }
+
+  std::string_view counted(std::string_view text) {
+    bytes_ += text.size() + kSortOverheadBytes;
+    Call::require(bytes_ <= kSortBytesMax, "TOOLARGE SORT would need more than 512 MiB");
+    call_.breathe_for(text.size());
+    return text;
+  }
+
+  // Takes the elements in the order of their type.
+  Type load() {
+    const Key key = call_.find(call_[1]);
+    const Type type = key.found ? key.type : Type::kList;
+    Call::require(type == Type::kList || type == Type::kSet || type == Type::kSortedSet,
+                  kWrongType);
+    if (type == Type::kSet) {
+      for (const int64_t number : Set(call_, call_[1]).integers()) {
+        items_.push_back({std::to_string(number)});
+      }
+    }
+    Collection source(call_, call_[1], type);
+    const Rows rows = source.rows(type == Type::kList  ? "p"
+                                  : type == Type::kSet ? kMemberTag
+                                                       : "s");
+    for (Rows::Cursor at = rows.first(); at.valid() && items_.size() < source.count; at.next()) {
+      items_.push_back(
+          {std::string(counted(type == Type::kList  ? at.value()
+                               : type == Type::kSet ? member_of(at.name())
+                                                    : at.name().substr(Score::kBytes)))});
+    }
+    return type;
+  }
+
+  // "#" is the element. In "a*b" it replaces the star to name a string, in "a*b->field" a hash.
+  std::optional<std::string> fetch(std::string_view pattern, std::string_view element) {
+    const size_t star = counted(pattern).find('*');
+    if (star == std::string_view::npos) {
+      return pattern == "#" ? std::optional(std::string(counted(element))) : std::nullopt;
+    }
+    const size_t arrow = pattern.find("->", star);
+    const bool has_field = arrow != std::string_view::npos && arrow + 2 < pattern.size();
+    std::string name(has_field ? pattern.substr(0, arrow) : pattern);
+    name.replace(star, 1, counted(element));
+    const Key key = call_.find(call_.address(name), true);
+    if (!key.found || key.type != (has_field ? Type::kHash : Type::kString)) {
+      return std::nullopt;
+    }
+    if (!has_field) {
+      return std::string(counted(key.value));
+    }
+    Hash hash(call_, name);
+    const Value value = hash.find(pattern.substr(arrow + 2));
+    return value.has_value() ? std::optional(std::string(counted(*value))) : std::nullopt;
+  }
+
+  void arrange() {
+    for (Item& item : items_) {
+      item.text = by_.has_value() ? fetch(*by_, item.element) : std::nullopt;
+      if (!is_alpha_ && (item.text.has_value() || !by_.has_value())) {
+        const auto number = Score::parse(item.text.value_or(item.element), Score::kSortKey);
+        Call::require(number.has_value(), "ERR One or more scores can't be converted into double");
+        call_.breathe_for(item.element.size());
+        item.number = *number;
+      }
+    }
+    std::ranges::stable_sort(items_, [this](const Item& a, const Item& b) {
+      return descends_ ? is_less(b, a) : is_less(a, b);
+    });
+  }
+
+  [[nodiscard]] bool is_less(const Item& a, const Item& b) const {
+    call_.breathe_for(a.element.size() + (a.text.has_value() ? a.text->size() : 0));
+    if (is_alpha_ && by_.has_value()) {
+      return a.text < b.text;
+    }
+    return a.number == b.number ? a.element < b.element : a.number < b.number;
+  }
+
+  void tell(std::span<const Item> page) {
+    call_.reply.array(page.size() * gets_.size());
+    for (const Item& item : page) {
+      for (const std::string_view pattern : gets_) {
+        tell_value(call_.reply, fetch(pattern, item.element));
+      }
+    }
+  }
+
+  void store(std::span<const Item> page) {
+    Collection list(call_, *target_, Type::kList, Collection::kAnew);
+    for (const Item& item : page) {
+      for (const std::string_view pattern : gets_) {
+        std::string position;
+        append_big_endian(kFirstPosition + kPositionStep * list.count++, position);
+        list.rows("p").put(position, fetch(pattern, item.element).value_or(""));
+      }
+    }
+    save_result(call_, list, Event::kList, "sortstore");
+  }
+
+  Call& call_;
+  bool descends_ = false;
+  bool is_alpha_ = false;
+  bool keeps_order_ = false;
+  int64_t offset_ = 0;
+  int64_t limit_ = -1;
+  std::optional<std::string_view> by_;
+  std::vector<std::string_view> gets_;
+  std::optional<std::string_view> target_;
+  std::vector<Item> items_;
+  uint64_t bytes_ = 0;
+};
+
+void sort_key(Call& call) { Sort(call).run(); }
+
+// It must skip the operands of options as Sort does.
+void keys_of_sort(Arguments arguments, KeyUses& uses) {
+  uses.push_back({arguments[1], rights::kRead});
+  std::optional<std::string_view> target;
+  for (size_t at = 2; at + 1 < arguments.size(); ++at) {
+    const std::string_view word = arguments[at];
+    if (is_word(word, "store")) {
+      target = arguments[++at];
+    }
+    at += is_word(word, "limit") ? 2 : is_word(word, "by") || is_word(word, "get") ? 1 : 0;
+  }
+  if (target.has_value()) {
+    uses.push_back({*target, rights::kWrite});
+  }
+}
+
+constexpr Command kSortCommands[] = {
+    {"sort", -2, kStore, Keys{1, 1, 1, keys_of_sort}, "generic", "1.0.0",
+     "Sorts a list, set or sorted set, and returns or stores the result.", sort_key},
+    {"sort_ro", -2, kReadOnly, kOneKey, "generic", "7.0.0",
+     "Returns the sorted elements of a list, set or sorted set.", sort_key},
+};
+
+}  // namespace
+}  // namespace quorate::redis::plain
+
+std::span<const quorate::redis::Command> quorate::redis::sort_commands() {
+  return plain::kSortCommands;
+}

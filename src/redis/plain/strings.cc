@@ -1,0 +1,337 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands on strings.
+#include <algorithm>
+#include <array>
+#include <utility>
+#include <vector>
+
+#include "redis/families.h"
+#include "redis/plain/parts.h"
+
+namespace quorate::redis::plain {
+namespace {
+
+// ---- setting and getting ------------------------------------------------------------------------
+
+// The options of SET and GETEX.
+struct SetOptions {
+  bool if_absent = false;
+  bool if_present = false;
+  bool with_old = false;
+  bool has_no_time = false;  // KEEPTTL or PERSIST
+  std::optional<Time> time = {};
+  size_t time_at = 0;
+};
+
+SetOptions set_options(const Call& call, bool is_set) {
+  constexpr std::array<std::string_view, 4> kTimes = {"ex", "px", "exat", "pxat"};
+  SetOptions options;
+  for (size_t at = is_set ? 3 : 2; at < call.size(); ++at) {
+    if (is_set && call.is(at, "nx")) {
+      options.if_absent = true;
+    } else if (is_set && call.is(at, "xx")) {
+      options.if_present = true;
+    } else if (is_set && call.is(at, "get")) {
+      options.with_old = true;
+    } else if (call.is(at, is_set ? "keepttl" : "persist")) {
+      options.has_no_time = true;
+    } else {
+      const auto word = std::ranges::find_if(kTimes, [&](auto each) { return call.is(at, each); });
+      const auto form = static_cast<Time>(word - kTimes.begin());
+      options.time_at = ++at;
+      Call::require(word != kTimes.end() && options.time.value_or(form) == form && at < call.size(),
+                    kSyntaxError);
+      options.time = form;
+    }
+  }
+  Call::require(!(options.if_absent && options.if_present), kSyntaxError);
+  Call::require(!(options.has_no_time && options.time.has_value()), kSyntaxError);
+  return options;
+}
+
+void set_string(Call& call, std::string_view key, std::string_view value,
+                Stamp expires = Stamp::never()) {
+  call.put_string(key, value, expires);
+  call.notify(Event::kString, "set", key);
+}
+
+void get(Call& call) { tell_value(call.reply, value_of(call.find_string(call[1]))); }
+
+void set(Call& call) {
+  const SetOptions options = set_options(call, true);
+  const bool has_time = options.time.has_value();
+  const Stamp expires =
+      has_time ? expiry_at(call, options.time_at, *options.time, true) : Stamp::never();
+  const Key old = options.with_old ? call.find_string(call[1]) : call.find(call[1]);
+  const bool is_refused = old.found ? options.if_absent : options.if_present;
+  if (options.with_old) {
+    tell_value(call.reply, value_of(old));
+  } else {
+    is_refused ? call.reply.null() : call.reply.ok();
+  }
+  if (!is_refused) {
+    set_string(call, call[1], call[2], options.has_no_time ? old.expires : expires);
+    if (has_time) {
+      call.notify(Event::kGeneric, "expire", call[1]);
+    }
+  }
+}
+
+void keys_of_set(Arguments arguments, KeyUses& uses) {
+  const bool with_old =
+      std::ranges::any_of(arguments.subspan(3), [](auto word) { return is_word(word, "get"); });
+  uses.push_back({arguments[1], with_old ? kReadWrite : rights::kWrite});
+}
+
+template <Time kForm>
+void setex(Call& call) {
+  set_string(call, call[1], call[3], expiry_at(call, 2, kForm, true));
+  call.notify(Event::kGeneric, "expire", call[1]);
+  call.reply.ok();
+}
+
+void getset(Call& call) {
+  get(call);
+  set_string(call, call[1], call[2]);
+}
+
+void getdel(Call& call) {
+  get(call);
+  delete_key(call, call[1]);
+}
+
+void getex(Call& call) {
+  const SetOptions options = set_options(call, false);
+  const Key key = call.find_string(call[1]);
+  tell_value(call.reply, value_of(key));
+  if (key.found && options.time.has_value()) {
+    expire_key(call, call[1], expiry_at(call, options.time_at, *options.time, true));
+  } else if (options.has_no_time) {
+    persist_key(call, call[1]);
+  }
+}
+
+void mget(Call& call) {
+  call.reply.array(call.size() - 1);
+  for (const std::string_view name : call.arguments.subspan(1)) {
+    const Key key = call.find(call.address(name), true);
+    tell_value(call.reply, key.type == Type::kString ? value_of(key) : Value());
+  }
+}
+
+template <bool kIfAbsent>
+void mset(Call& call) {
+  if (call.size() % 2 == 0) {
+    Call::fail(wrong_arity(call.command.name));
+  }
+  for (size_t at = 1; kIfAbsent && at < call.size(); at += 2) {
+    if (call.find(call[at]).found) {
+      return call.reply.integer(0);
+    }
+  }
+  for (size_t at = 1; at < call.size(); at += 2) {
+    set_string(call, call[at], call[at + 1]);
+  }
+  kIfAbsent ? call.reply.integer(1) : call.reply.ok();
+}
+
+// ---- numbers ------------------------------------------------------------------------------------
+
+template <int64_t kSign>
+void incrby(Call& call) {
+  const int64_t amount = call.size() == 2 ? 1 : call.integer(2);
+  Call::require(kSign > 0 || amount != INT64_MIN, "ERR decrement would overflow");
+  const Key key = call.find_string(call[1]);
+  const int64_t sum = add_integer(value_of(key), kSign * amount, kNotAnInteger);
+  call.put_string(call[1], std::to_string(sum), key.expires);
+  call.notify(Event::kString, "incrby", call[1]);
+  call.reply.integer(sum);
+}
+
+void incrbyfloat(Call& call) {
+  const Key key = call.find_string(call[1]);
+  const std::string sum = add_decimal(value_of(key), call[2], kNotAFloat);
+  call.put_string(call[1], sum, key.expires);
+  call.notify(Event::kString, "incrbyfloat", call[1]);
+  call.reply.bulk(sum);
+}
+
+// ---- parts of a value ---------------------------------------------------------------------------
+
+void overwrite(Call& call, const Key& key, uint64_t offset, std::string_view part) {
+  std::string value = grown(call, key.value, offset + part.size());
+  value.replace(offset, part.size(), part);
+  call.put_string(call[1], value, key.expires);
+  call.notify(Event::kString, call.command.name, call[1]);
+  call.reply.integer(std::ssize(value));
+}
+
+void append(Call& call) {
+  const Key key = call.find_string(call[1]);
+  overwrite(call, key, key.value.size(), call[2]);
+}
+
+void string_length(Call& call) { call.reply.integer(std::ssize(call.find_string(call[1]).value)); }
+
+void setrange(Call& call) {
+  const int64_t offset = call.integer(2);
+  Call::require(offset >= 0, "ERR offset is out of range");
+  if (call[3].empty()) {
+    return string_length(call);
+  }
+  overwrite(call, call.find_string(call[1]), static_cast<uint64_t>(offset), call[3]);
+}
+
+void getrange(Call& call) {
+  const int64_t first = call.integer(2);
+  const int64_t last = call.integer(3);
+  const std::string_view value = call.find_string(call[1]).value;
+  const Span span = first < 0 && first > last ? Span() : span_of(first, last, value.size());
+  call.reply.bulk(value.substr(span.begin, span.end - span.begin));
+}
+
+// ---- the longest common subsequence -------------------------------------------------------------
+
+// A piece of the subsequence that has no gap in either string.
+struct Match {
+  size_t in_a;
+  size_t in_b;
+  size_t length;
+};
+
+// Returns the last match first. The table of lengths is kept as one row, and a bit for each cell
+// that says which way leads back.
+std::vector<Match> common_pieces(Call& call, std::string_view a, std::string_view b) {
+  constexpr uint64_t kCellsMax = 128 * 1024 * 1024;  // as in Redis
+  Call::require((a.size() + 1) * (b.size() + 1) <= kCellsMax,
+                "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
+  std::vector<bool> skips_a(a.size() * b.size());
+  std::vector<uint32_t> lengths(b.size() + 1);
+  for (size_t i = 0; i < a.size(); ++i) {
+    call.breathe(1 + b.size() / 32);
+    uint32_t diagonal = 0;
+    for (size_t j = 0; j < b.size(); ++j) {
+      const uint32_t above = lengths[j + 1];
+      skips_a[i * b.size() + j] = above > lengths[j];
+      lengths[j + 1] = a[i] == b[j] ? diagonal + 1 : std::max(above, lengths[j]);
+      diagonal = above;
+    }
+  }
+  std::vector<Match> matches;
+  for (size_t i = a.size(), j = b.size(); i > 0 && j > 0;) {
+    size_t length = 0;
+    for (; i > 0 && j > 0 && a[i - 1] == b[j - 1]; --i, --j) {
+      ++length;
+    }
+    if (length > 0) {
+      matches.push_back({i, j, length});
+    } else {
+      --(skips_a[(i - 1) * b.size() + j - 1] ? i : j);
+    }
+  }
+  return matches;
+}
+
+void tell_matches(Reply& reply, const std::vector<Match>& matches, bool with_lengths) {
+  reply.array(matches.size());
+  for (const Match& match : matches) {
+    reply.array(with_lengths ? 3 : 2);
+    for (const size_t begin : {match.in_a, match.in_b}) {
+      reply.array(2);
+      reply.integer(static_cast<int64_t>(begin));
+      reply.integer(static_cast<int64_t>(begin + match.length - 1));
+    }
+    if (with_lengths) {
+      reply.integer(static_cast<int64_t>(match.length));
+    }
+  }
+}
+
+void lcs(Call& call) {
+  const auto string_at = [&call](size_t at) {
+    const Key key = call.find(call.address(call[at]), true);
+    Call::require(key.type == Type::kString, "ERR The specified keys must contain string values");
+    return std::string(key.value);
+  };
+  const std::string a = string_at(1);
+  const std::string b = string_at(2);
+  bool wants_length = false;
+  bool wants_places = false;
+  bool with_lengths = false;
+  int64_t shortest = 0;
+  for (size_t at = 3; at < call.size(); ++at) {
+    if (call.is(at, "len")) {
+      wants_length = true;
+    } else if (call.is(at, "idx")) {
+      wants_places = true;
+    } else if (call.is(at, "withmatchlen")) {
+      with_lengths = true;
+    } else {
+      Call::require(call.is(at, "minmatchlen"), kSyntaxError);
+      shortest = call.integer(++at);
+    }
+  }
+  Call::require(!(wants_length && wants_places),
+                "ERR If you want both the length and indexes, please just use IDX.");
+  std::vector<Match> matches = common_pieces(call, a, b);
+  std::string common;
+  for (auto match = matches.rbegin(); match != matches.rend(); ++match) {
+    common.append(a, match->in_a, match->length);
+  }
+  if (!wants_places) {
+    return wants_length ? call.reply.integer(std::ssize(common)) : call.reply.bulk(common);
+  }
+  std::erase_if(matches, [&](const Match& each) { return std::cmp_less(each.length, shortest); });
+  call.reply.map(2);
+  call.reply.bulk("matches");
+  tell_matches(call.reply, matches, with_lengths);
+  call.reply.field("len", common.size());
+}
+
+constexpr Keys kKeysOfPairs = {1, -1, 2};
+
+constexpr Command kStringCommands[] = {
+    {"set", -3, kStore, Keys{1, 1, 1, keys_of_set}, "string", "1.0.0",
+     "Sets the value of a key, with conditions and an expiry as wanted.", set},
+    {"setnx", 3, kStoreFast | kBlind, kOneKey, "string", "1.0.0", "Sets a key if there is none.",
+     mset<true>},
+    {"setex", 4, kStore | kBlind, kOneKey, "string", "2.0.0",
+     "Sets a key that expires after seconds.", setex<Time::kEx>},
+    {"psetex", 4, kStore | kBlind, kOneKey, "string", "2.6.0",
+     "Sets a key that expires after milliseconds.", setex<Time::kPx>},
+    {"get", 2, kLookFast, kOneKey, "string", "1.0.0", "Returns the value of a key.", get},
+    {"getset", 3, kStoreFast, kOneKey, "string", "1.0.0", "Sets a key and returns its old value.",
+     getset},
+    {"getdel", 2, kWrite | kFast, kOneKey, "string", "6.2.0",
+     "Deletes a key and returns its value.", getdel},
+    {"getex", -2, kWrite | kFast, kOneKey, "string", "6.2.0",
+     "Returns the value of a key and sets its expiry.", getex},
+    {"mget", -2, kLookFast, kEachKey, "string", "1.0.0", "Returns the values of keys.", mget},
+    {"mset", -3, kStore | kBlind, kKeysOfPairs, "string", "1.0.1", "Sets several keys at once.",
+     mset<false>},
+    {"msetnx", -3, kStore | kBlind, kKeysOfPairs, "string", "1.0.1",
+     "Sets several keys if none of them exists.", mset<true>},
+    {"incr", 2, kStoreFast, kOneKey, "string", "1.0.0", "Adds one to an integer.", incrby<1>},
+    {"decr", 2, kStoreFast, kOneKey, "string", "1.0.0", "Takes one from an integer.", incrby<-1>},
+    {"incrby", 3, kStoreFast, kOneKey, "string", "1.0.0", "Adds to an integer.", incrby<1>},
+    {"decrby", 3, kStoreFast, kOneKey, "string", "1.0.0", "Takes from an integer.", incrby<-1>},
+    {"incrbyfloat", 3, kStoreFast, kOneKey, "string", "2.6.0", "Adds to a number, exactly.",
+     incrbyfloat},
+    {"append", 3, kStoreFast | kBlind, kOneKey, "string", "2.0.0",
+     "Adds bytes to the end of a value.", append},
+    {"strlen", 2, kLookFast, kOneKey, "string", "2.2.0", "Returns the length of a value.",
+     string_length},
+    {"getrange", 4, kReadOnly, kOneKey, "string", "2.4.0", "Returns a part of a value.", getrange},
+    {"substr", 4, kReadOnly, kOneKey, "string", "1.0.0", "Returns a part of a value.", getrange},
+    {"setrange", 4, kStore | kBlind, kOneKey, "string", "2.2.0", "Overwrites a part of a value.",
+     setrange},
+    {"lcs", -3, kReadOnly, Keys{1, 2, 1}, "string", "7.0.0",
+     "Finds the longest common subsequence of two values.", lcs},
+};
+
+}  // namespace
+}  // namespace quorate::redis::plain
+
+std::span<const quorate::redis::Command> quorate::redis::string_commands() {
+  return plain::kStringCommands;
+}
