@@ -39,7 +39,7 @@ def flat(reply):
 def drawing(width, may_repeat):
     """The judge of a step that reads all elements, and then draws some."""
     def view(everything, drawn):
-        if isinstance(drawn, str) or not drawn:
+        if isinstance(drawn, str) or drawn in (None, []):
             return drawn
         words = in_order(flat(drawn), width)
         return (len(words), {*words} <= {*in_order(everything, width)},
@@ -49,7 +49,7 @@ def drawing(width, may_repeat):
 
 
 def popping(_copied, before, popped, after, _deleted):
-    if not isinstance(before, list) or not popped:
+    if not isinstance(before, list) or popped is None:
         return in_order(before), popped, in_order(after)
     return len(flat(popped)), in_order(flat(popped) + after), in_order(before)
 
