@@ -147,7 +147,7 @@ STEPS = {
             "PEXPIREAT key milli")),
         "! EXPIRE key seconds", ("( TTL | EXPIRETIME ) key", near(1000)),
         ("( PTTL | PEXPIRETIME ) key", near(1_000_000)),
-        "PEXPIREAT key milli ; EXPIRETIME =key ; PEXPIRETIME =key ; PERSIST =key ; TTL =key",
+        "PERSIST key ; PEXPIREAT =key milli ; EXPIRETIME =key ; PEXPIRETIME =key",
         "( RENAME | RENAMENX ) key key", "COPY key key [ REPLACE | DB db ] ...",
         "MOVE key ( db | db | 16 | 2147483648 )", "! SELECT ( 0 | 0 | 0 | db | 16 | 'x )", "DBSIZE",
         ("KEYS pattern", unordered), (f"! SCAN 0 {SCAN}", page(1)),

@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+// These tests show what a comparison with Redis (test/redis_random.py) cannot: time, rights,
+// limits.
+#include <set>
+#include <sstream>
+
+#include "base/limits.h"
+#include "redis/rig_test.h"
+
+namespace quorate::redis {
+namespace {
+
+std::string rights_of(const std::vector<std::string_view>& words) {
+  std::string error;
+  KeyUses uses;
+  find_command(words, error)->add_keys(words, uses);
+  std::string text;
+  for (const KeyUse& use : uses) {
+    text += std::string(use.key) + ((use.rights & rights::kRead) != 0 ? ":r" : ":") +
+            ((use.rights & rights::kWrite) != 0 ? "w " : " ");
+  }
+  return text;
+}
+
+TEST(plain, each_key_needs_only_the_rights_for_its_use) {
+  EXPECT_EQ(rights_of({"set", "k", "get"}), "k:w ");
+  EXPECT_EQ(rights_of({"set", "k", "v", "nx", "GET"}), "k:rw ");
+  EXPECT_EQ(rights_of({"rename", "a", "b"}), "a:rw b:w ");
+  EXPECT_EQ(rights_of({"copy", "a", "b", "replace"}), "a:r b:w ");
+  EXPECT_EQ(rights_of({"bitop", "and", "t", "a", "b"}), "t:w a:r b:r ");
+  EXPECT_EQ(rights_of({"sintercard", "2", "a", "b", "limit", "1"}), "a:r b:r ");
+  EXPECT_EQ(rights_of({"sort", "a", "store", "x", "store", "by", "get", "store", "asc"}),
+            "a:r by:w ");
+}
+
+TEST(plain, sort_follows_patterns_only_for_a_client_that_may_read_every_key) {
+  Rig rig;
+  rig("sadd s 1");
+  rig("set secret1 v");
+  EXPECT_EQ(rig("sort s get secret*"), "*1 v");
+  rig.access = {.is_limited = true, .grants = {{"s", kReadWrite}}};
+  EXPECT_EQ(rig("sort s by nosort get #"), "*1 1");
+  EXPECT_EQ(rig("sort s get secret*"),
+            "-ERR GET option of SORT denied due to insufficient ACL permissions.");
+  rig.access = {.end_slot = kSlots / 2};
+  EXPECT_EQ(rig("sort s by secret*"), "-ERR BY option of SORT denied in Cluster mode.");
+}
+
+TEST(plain, an_expired_key_is_missing_before_it_is_removed) {
+  Rig rig;
+  for (const char* line : {"set a 1 px 1500", "hset b f v", "sadd c m", "set d v", "pexpire b 1500",
+                           "pexpire c 1500"}) {
+    rig(line);
+  }
+  EXPECT_EQ(rig("ttl a"), ":2");
+  rig.now = rig.now + Duration::millis(1'499);
+  EXPECT_EQ(rig("pttl a"), ":1");
+  rig.now = rig.now + Duration::millis(1);
+  EXPECT_EQ(rig("keys *"), "*1 d");
+  for (int draw = 0; draw < 10; ++draw) {
+    EXPECT_EQ(rig("randomkey"), "d");
+  }
+  EXPECT_EQ(rig("incr a"), ":1");
+  EXPECT_EQ(rig("ttl a"), ":-1");
+  EXPECT_EQ(rig("sadd b m"), ":1");
+  EXPECT_EQ(rig("flushall"), "+OK");
+  EXPECT_EQ(rig("randomkey"), "$-1");
+}
+
+TEST(plain, what_exceeds_a_limit_is_refused) {
+  Rig rig;
+  const std::string too_long = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)";
+  EXPECT_EQ(rig("setrange k 9223372036854775807 x"), too_long);
+  EXPECT_EQ(rig("setbit k 4294967295 1"), too_long);
+  EXPECT_EQ(rig("bitfield k set i64 67108801 1"), too_long);
+  EXPECT_EQ(rig("set k v exat 253402300799"), "+OK");
+  EXPECT_EQ(rig("expireat k 253402300800"), "-ERR invalid expire time in 'expireat' command");
+  EXPECT_EQ(rig("mset a 1  2"), "-ERR a key must not be empty");
+  EXPECT_EQ(rig("setrange k 20000 x"), ":20001");
+  EXPECT_TRUE(rig("lcs k k").starts_with("-ERR Insufficient memory"));
+  EXPECT_TRUE(
+      rig.run({"hset", "h", "a", "1", std::string(2 * limits::kRedisMemberBytesMax, 'f'), "v"})
+          .starts_with("-TOOLARGE"));
+  rig("sadd s m");
+  EXPECT_TRUE(rig("srandmember s -9223372036854775807").starts_with("-TOOLARGE"));
+}
+
+TEST(plain, a_scan_finds_each_field_of_a_hash_that_changes) {
+  Rig rig;
+  rig.checks_invariants = false;
+  for (int field = 0; field < 300; ++field) {
+    rig("hset h kept" + std::to_string(field) + " v");
+  }
+  std::set<std::string> found;
+  std::string cursor = "0";
+  int pages = 0;
+  do {
+    std::istringstream parts(rig("hscan h " + cursor + " match kept*"));
+    std::string word;
+    parts >> word >> cursor >> word;
+    for (std::string value; parts >> word >> value;) {
+      EXPECT_TRUE(found.insert(word).second);
+    }
+    rig("hset h new" + std::to_string(++pages) + " v");
+  } while (cursor != "0");
+  EXPECT_EQ(found.size(), 300u);
+  EXPECT_GE(pages, 30);
+}
+
+}  // namespace
+}  // namespace quorate::redis
