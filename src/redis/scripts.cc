@@ -1,8 +1,535 @@
 // SPDX-License-Identifier: Apache-2.0
+// Scripts and functions: their sources as rows, and the commands that hand them to the interpreter.
+//
+//   Shelf::kScripts     `s` hash -> age u64, source. The age is 0 after SCRIPT LOAD: that one stays
+//                       `a` age u64 -> hash
+//   Shelf::kFunctions   `l` library -> the words of its command `_library`
+//                       `f` function in lower case -> flags u8, name as bytes, library
+//   both                `b` -> the bytes that count against kShelfBytesMax, u64
+#include <algorithm>
+
+#include "base/crc.h"
 #include "redis/families.h"
+#include "redis/interpreter.h"
+#include "redis/members.h"
 
 namespace quorate::redis {
+namespace {
 
-std::span<const Command> script_commands() { return {}; }
+constexpr uint64_t kShelfBytesMax = 64 * 1024 * 1024;
+// Each script or function counts so much more, which bounds their number.
+constexpr uint64_t kShelfItemBytes = 256;
+constexpr size_t kHashDigits = 40;
+constexpr size_t kAgeBytes = sizeof(uint64_t);
+constexpr size_t kShebangBytesMax = 4096;
+constexpr char kNoSuchScript[] = "NOSCRIPT No matching script. Please use EVAL.";
+constexpr char kShelfIsFull[] = "OOM the sources of a keyspace have at most 64 MiB; remove some";
+
+using Texts = std::vector<std::string_view>;
+
+Interpreter& interpreter_of(const Call& call) {
+  if (call.session.interpreter == nullptr) {
+    Call::end_like(Outcome::kTooLong);
+  }
+  return *call.session.interpreter;
+}
+
+// Runs an internal command, and returns its error or nothing.
+std::string change(Call& call, const Texts& words) {
+  std::string text;
+  Reply reply(text, 2);
+  if (const Outcome outcome = call.run(words, reply); outcome != Outcome::kDone) {
+    Call::end_like(outcome);
+  }
+  return text.starts_with('-') ? text.substr(1, text.size() - 3) : "";
+}
+
+void must_change(Call& call, const Texts& words) {
+  const std::string error = change(call, words);
+  Call::require(error.empty(), error);
+}
+
+std::string eight_bytes(uint64_t number) {
+  std::string bytes;
+  append_big_endian(number, bytes);
+  return bytes;
+}
+
+// Returns the new sum.
+uint64_t account(Call& call, Shelf shelf, uint64_t added, uint64_t removed) {
+  const Rows rows(call, shelf);
+  const uint64_t sum = read_big_endian(rows.find("b").value_or("")) + added - removed;
+  rows.put("b", eight_bytes(sum));
+  return sum;
+}
+
+void clear_shelf(Call& call, Shelf shelf) {
+  const Rows rows(call, shelf);
+  for (Rows::Cursor at = rows.first(); at.valid(); at.next()) {
+    rows.erase(at.name());
+  }
+}
+
+template <Shelf kShelf>
+void flush_sources(Call& call) {
+  Call::require(call.size() == 2 || (call.size() == 3 && (call.is(2, "sync") || call.is(2, "async"))),
+                kShelf == Shelf::kScripts ? "ERR SCRIPT FLUSH only support SYNC|ASYNC option"
+                                          : "ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
+  clear_shelf(call, kShelf);
+  call.reply.ok();
+}
+
+Texts split_at(std::string_view text, std::string_view separators) {
+  Texts parts;
+  for (size_t at = 0; (at = text.find_first_not_of(separators, at)) != text.npos;) {
+    parts.push_back(text.substr(at, text.find_first_of(separators, at) - at));
+    at += parts.back().size();
+  }
+  return parts;
+}
+
+// Takes the line of "#!" but for its end, so that the numbers of lines stay. Returns its words.
+Texts take_shebang(std::string_view& source, std::string_view error) {
+  const size_t end = source.substr(0, kShebangBytesMax).find('\n');
+  Call::require(end != source.npos, error);
+  const Texts words = split_at(source.substr(0, end), " \t\r");
+  source.remove_prefix(end);
+  return words;
+}
+
+// A script without a shebang declares nothing.
+std::optional<uint8_t> take_flags(std::string_view& source) {
+  if (!source.starts_with("#!")) {
+    return std::nullopt;
+  }
+  const Texts words = take_shebang(source, "ERR Invalid script shebang");
+  if (words[0] != "#!lua") {
+    Call::fail("ERR Unexpected engine in script shebang: " + std::string(words[0]));
+  }
+  uint8_t flags = 0;
+  for (const std::string_view word : std::span(words).subspan(1)) {
+    if (!word.starts_with("flags=")) {
+      Call::fail("ERR Unknown lua shebang option: " + std::string(word));
+    }
+    for (const std::string_view name : split_at(word.substr(6), ",")) {
+      if (script_flag(name) == 0) {
+        Call::fail("ERR Unexpected flag in script shebang: " + std::string(name));
+      }
+      flags |= script_flag(name);
+    }
+  }
+  return flags;
+}
+
+// ---- running ------------------------------------------------------------------------------------
+
+Interpreter::Invocation invocation_of(const Call& call, std::string_view error = kNotAnInteger) {
+  const int64_t count = call.integer(2, error);
+  const Arguments rest = call.arguments.subspan(3);
+  Call::require(count <= std::ssize(rest),
+                "ERR Number of keys can't be greater than number of args");
+  Call::require(count >= 0, "ERR Number of keys can't be negative");
+  return {.source = {},
+          .keys = rest.first(static_cast<size_t>(count)),
+          .arguments = rest.subspan(static_cast<size_t>(count)),
+          .may_write = (call.command.flags & kReadOnly) == 0};
+}
+
+void run_invocation(Call& call, Interpreter::Invocation invocation, std::optional<uint8_t> flags) {
+  if (flags.has_value()) {
+    Call::require((*flags & kNoCluster) == 0 || call.session.access.has_all_slots(),
+                  "ERR Can not run script on cluster, 'no-cluster' flag is set.");
+    Call::require((*flags & kNoWrites) != 0 || invocation.may_write,
+                  "ERR Can not execute a script with write flag using *_ro command.");
+    invocation.may_write = (*flags & kNoWrites) == 0;
+  }
+  const Db db = call.session.db;
+  interpreter_of(call).run(call, invocation);
+  call.session.db = db;
+}
+
+void eval(Call& call) {
+  Interpreter::Invocation invocation = invocation_of(call);
+  const std::string hash = interpreter_of(call).hash_of(call[1]);
+  invocation.source = {hash, call[1]};
+  const std::optional<uint8_t> flags = take_flags(invocation.source.code);
+  if (!Rows(call, Shelf::kScripts, "s").find(hash).has_value()) {
+    interpreter_of(call).compile(call, invocation.source);
+    change(call, {"_script", hash, call[1], "eval"});  // it also runs if there is no room for it
+  }
+  run_invocation(call, invocation, flags);
+}
+
+void evalsha(Call& call) {
+  Call::require(call[1].size() == kHashDigits, kNoSuchScript);
+  Interpreter::Invocation invocation = invocation_of(call);
+  std::array<char, kHashDigits> digits;
+  std::transform(call[1].begin(), call[1].end(), digits.begin(), lower_case_of);
+  const std::string_view hash(digits.data(), digits.size());
+  const std::optional<std::string_view> row = Rows(call, Shelf::kScripts, "s").find(hash);
+  Call::require(row.has_value(), kNoSuchScript);
+  invocation.source = {hash, row->substr(kAgeBytes)};
+  const std::optional<uint8_t> flags = take_flags(invocation.source.code);
+  run_invocation(call, invocation, flags);
+}
+
+void find_script_keys(Arguments arguments, KeyUses& uses) {
+  add_counted_keys(arguments, 2, 0, uses);
+}
+
+// ---- scripts ------------------------------------------------------------------------------------
+
+void erase_script(Call& call, const std::string& hash) {
+  const Rows sources(call, Shelf::kScripts, "s");
+  if (const std::optional<std::string_view> row = sources.find(hash)) {
+    const std::string age(row->substr(0, kAgeBytes));
+    account(call, Shelf::kScripts, 0, row->size() + kShelfItemBytes);
+    Rows(call, Shelf::kScripts, "a").erase(age);
+    sources.erase(hash);
+  }
+}
+
+// _script hash source eval|load
+void put_script(Call& call) {
+  Call::require(call[1].size() == kHashDigits, kSyntaxError);
+  erase_script(call, std::string(call[1]));
+  const Rows ages(call, Shelf::kScripts, "a");
+  const uint64_t bytes = kAgeBytes + call[2].size() + kShelfItemBytes;
+  for (uint64_t added = bytes; account(call, Shelf::kScripts, added, 0) > kShelfBytesMax;) {
+    const Rows::Cursor oldest = ages.first();
+    Call::require(oldest.valid(), kShelfIsFull);
+    erase_script(call, std::string(oldest.value()));
+    added = 0;
+  }
+  std::string row = eight_bytes(0);
+  if (call.is(3, "eval")) {
+    const Rows::Cursor newest = ages.last();
+    row = eight_bytes(newest.valid() ? read_big_endian(newest.name()) + 1 : 1);
+    ages.put(row, call[1]);
+  }
+  Rows(call, Shelf::kScripts, "s").put(call[1], row.append(call[2]));
+  call.reply.ok();
+}
+
+void load_script(Call& call) {
+  const std::string hash = interpreter_of(call).hash_of(call[2]);
+  const std::optional<std::string_view> row = Rows(call, Shelf::kScripts, "s").find(hash);
+  if (!row.has_value() || read_big_endian(*row) != 0) {
+    std::string_view code = call[2];
+    take_flags(code);
+    interpreter_of(call).compile(call, {hash, code});
+    must_change(call, {"_script", hash, call[2], "load"});
+  }
+  call.reply.bulk(hash);
+}
+
+// The other partitions may lack a script that EVAL has brought to this one.
+void have_scripts(Call& call) {
+  const Rows sources(call, Shelf::kScripts, "s");
+  call.reply.array(call.size() - 2);
+  for (const std::string_view hash : call.arguments.subspan(2)) {
+    const auto row = sources.find(lower_case(hash.substr(0, kHashDigits + 1)));
+    call.reply.integer(row.has_value() &&
+                       (call.session.access.has_all_slots() || read_big_endian(*row) == 0));
+  }
+}
+
+void kill_nothing(Call&) { Call::fail("NOTBUSY No scripts in execution right now."); }
+
+// ---- functions ----------------------------------------------------------------------------------
+
+// _library name hash source [function flags description]...
+// The flags are one byte. A description is empty, or a plus sign and its text.
+enum LibraryWord : size_t { kLibraryName = 1, kLibraryHash, kLibrarySource, kFirstFunction };
+constexpr size_t kWordsPerFunction = 3;
+
+Texts words_of_library(std::string_view row) {
+  Reader reader(row);
+  Texts words;
+  const bool is_whole = read_command(reader, words);
+  ASSERT(is_whole, "put_library() has written it");
+  return words;
+}
+
+bool erase_library(Call& call, std::string_view name) {
+  const Rows libraries(call, Shelf::kFunctions, "l");
+  const std::string row(libraries.find(name).value_or(""));
+  if (row.empty()) {
+    return false;
+  }
+  const Texts words = words_of_library(row);
+  for (size_t at = kFirstFunction; at < words.size(); at += kWordsPerFunction) {
+    Rows(call, Shelf::kFunctions, "f").erase(lower_case(words[at]));
+  }
+  account(call, Shelf::kFunctions, 0, row.size() + words.size() * kShelfItemBytes);
+  return libraries.erase(name);
+}
+
+void put_library(Call& call) {
+  Call::require((call.size() - kFirstFunction) % kWordsPerFunction == 0, kSyntaxError);
+  erase_library(call, call[kLibraryName]);
+  std::string row;
+  append_command(call.arguments, row);
+  Rows(call, Shelf::kFunctions, "l").put(call[kLibraryName], row);
+  Call::require(account(call, Shelf::kFunctions, row.size() + call.size() * kShelfItemBytes, 0) <=
+                    kShelfBytesMax,
+                kShelfIsFull);
+  for (size_t at = kFirstFunction; at < call.size(); at += kWordsPerFunction) {
+    for (const std::string_view name : {call[at], call[kLibraryName]}) {
+      Call::require(fault_of_function_name(name).empty(), fault_of_function_name(name));
+    }
+    Call::require(call[at + 1].size() == 1, kSyntaxError);
+    row = call[at + 1];
+    Writer(row).bytes(call[at]);
+    if (!Rows(call, Shelf::kFunctions, "f").put(lower_case(call[at]), row.append(call[kLibraryName]))) {
+      Call::fail("ERR Function " + std::string(call[at]) + " already exists");
+    }
+  }
+  call.reply.ok();
+}
+
+std::string_view take_library_name(std::string_view& source) {
+  Call::require(source.starts_with("#!"), "ERR Missing library metadata");
+  const Texts words = take_shebang(source, "ERR Invalid library metadata");
+  std::optional<std::string_view> name;
+  for (const std::string_view word : std::span(words).subspan(1)) {
+    if (!is_word(word.substr(0, 5), "name=")) {
+      Call::fail("ERR Invalid metadata value given: " + std::string(word));
+    }
+    Call::require(!name, "ERR Invalid metadata value, name argument was given multiple times");
+    name = word.substr(5);
+    if (name->size() >= 2 && (name->front() == '"' || name->front() == '\'') &&
+        name->back() == name->front()) {
+      name = name->substr(1, name->size() - 2);
+    }
+  }
+  Call::require(name.has_value(), "ERR Library name was not given");
+  Call::require(fault_of_function_name(*name).empty(), fault_of_function_name(*name));
+  if (!is_word(words[0], "#!lua")) {
+    Call::fail("ERR Engine '" + std::string(words[0].substr(2)) + "' not found");
+  }
+  return *name;
+}
+
+// Returns its name. `quote` stands around that in the error if it exists and may not be replaced.
+std::string_view add_library(Call& call, std::string_view source, bool replaces,
+                             const std::string& quote) {
+  std::string_view code = source;
+  const std::string_view name = take_library_name(code);
+  if (!replaces && Rows(call, Shelf::kFunctions, "l").find(name).has_value()) {
+    Call::fail("ERR Library " + quote + std::string(name) + quote + " already exists");
+  }
+  const std::string hash = interpreter_of(call).hash_of(source);
+  std::vector<std::string> described;
+  for (const Interpreter::Function& function : interpreter_of(call).load(call, {hash, code})) {
+    described.push_back(function.name);
+    described.emplace_back(1, static_cast<char>(function.flags));
+    described.push_back(function.description.has_value() ? "+" + *function.description : "");
+  }
+  Call::require(!described.empty(), "ERR No functions registered");
+  Texts words = {"_library", name, hash, source};
+  words.insert(words.end(), described.begin(), described.end());
+  must_change(call, words);
+  return name;
+}
+
+void load_library(Call& call) {
+  for (size_t at = 2; at + 1 < call.size(); ++at) {
+    if (!call.is(at, "replace")) {
+      Call::fail("ERR Unknown option given: " + std::string(call[at].substr(0, kShebangBytesMax)));
+    }
+  }
+  call.reply.bulk(add_library(call, call.arguments.back(), call.size() > 3, "'"));
+}
+
+void delete_library(Call& call) {
+  Call::require(erase_library(call, call[2]), "ERR Library not found");
+  call.reply.ok();
+}
+
+void fcall(Call& call) {
+  const auto row = Rows(call, Shelf::kFunctions, "f").find(lower_case(call[1]));
+  Call::require(row.has_value(), "ERR Function not found");
+  Interpreter::Invocation invocation = invocation_of(call, "ERR Bad number of keys provided");
+  Reader reader(row->substr(1));
+  const std::string function(reader.bytes());
+  const Texts words = words_of_library(Rows(call, Shelf::kFunctions, "l").find(reader.rest()).value());
+  invocation.function = function;
+  invocation.source = {words[kLibraryHash], words[kLibrarySource]};
+  take_shebang(invocation.source.code, kSyntaxError);
+  run_invocation(call, invocation, static_cast<uint8_t>(row->front()));
+}
+
+void describe_library(const Texts& words, bool with_code, Reply& reply) {
+  reply.map(with_code ? 4 : 3);
+  reply.field("library_name", words[kLibraryName]);
+  reply.field("engine", "LUA");
+  reply.bulk("functions");
+  reply.array((words.size() - kFirstFunction) / kWordsPerFunction);
+  for (size_t at = kFirstFunction; at < words.size(); at += kWordsPerFunction) {
+    reply.map(3);
+    reply.field("name", words[at]);
+    reply.bulk("description");
+    words[at + 2].empty() ? reply.null() : reply.bulk(words[at + 2].substr(1));
+    reply.bulk("flags");
+    const auto has = [&](std::string_view flag) { return (words[at + 1][0] & script_flag(flag)) != 0; };
+    reply.set(static_cast<size_t>(std::count_if(kScriptFlags.begin(), kScriptFlags.end(), has)));
+    for (const std::string_view flag : kScriptFlags) {
+      if (has(flag)) {
+        reply.simple(flag);
+      }
+    }
+  }
+  if (with_code) {
+    reply.field("library_code", words[kLibrarySource]);
+  }
+}
+
+void list_libraries(Call& call) {
+  bool with_code = false;
+  std::optional<Pattern> pattern;
+  for (size_t at = 2; at < call.size(); ++at) {
+    if (!with_code && call.is(at, "withcode")) {
+      with_code = true;
+    } else if (!pattern.has_value() && call.is(at, "libraryname")) {
+      Call::require(++at < call.size(), "ERR library name argument was not given");
+      pattern.emplace(call, lower_case(call[at]));
+    } else {
+      Call::fail("ERR Unknown argument " + std::string(call[at].substr(0, kShebangBytesMax)));
+    }
+  }
+  const Reply::Mark mark = call.reply.mark();
+  size_t count = 0;
+  for (Rows::Cursor at = Rows(call, Shelf::kFunctions, "l").first(); at.valid(); at.next()) {
+    if (!pattern.has_value() || pattern->matches(lower_case(at.name()))) {
+      describe_library(words_of_library(at.value()), with_code, call.reply);
+      ++count;
+    }
+  }
+  call.reply.array_since(mark, count);
+}
+
+void count_functions(Call& call) {
+  call.reply.map(2);
+  call.reply.bulk("running_script");
+  call.reply.null();
+  call.reply.bulk("engines");
+  call.reply.map(1);
+  call.reply.bulk("LUA");
+  call.reply.map(2);
+  call.reply.field("libraries_count", Rows(call, Shelf::kFunctions, "l").size());
+  call.reply.field("functions_count", Rows(call, Shelf::kFunctions, "f").size());
+}
+
+// dump = CRC32C of the rest u64, each source as bytes
+void dump_libraries(Call& call) {
+  std::string sources;
+  for (Rows::Cursor at = Rows(call, Shelf::kFunctions, "l").first(); at.valid(); at.next()) {
+    Writer(sources).bytes(words_of_library(at.value())[kLibrarySource]);
+  }
+  call.reply.bulk(eight_bytes(crc32c(sources)) + sources);
+}
+
+void restore_libraries(Call& call) {
+  constexpr char kDamaged[] = "ERR DUMP payload version or checksum are wrong";
+  Call::require(call.size() <= 4, "ERR unknown subcommand or wrong number of arguments for '" +
+                                      std::string(call[1]) + "'. Try FUNCTION HELP.");
+  Call::require(
+      call.size() == 3 || call.is(3, "append") || call.is(3, "replace") || call.is(3, "flush"),
+      "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.");
+  const std::string_view sources = call[2].substr(std::min(call[2].size(), sizeof(uint64_t)));
+  Call::require(call[2].starts_with(eight_bytes(crc32c(sources))), kDamaged);
+  interpreter_of(call);
+  if (call.is(3, "flush")) {
+    must_change(call, {"function", "flush"});
+  }
+  for (Reader reader(sources); reader.left() > 0;) {
+    const std::string_view source = reader.bytes();
+    Call::require(reader.ok(), kDamaged);
+    add_library(call, source, call.is(3, "replace"), "");
+  }
+  call.reply.ok();
+}
+
+void help_script(Call& call) { help(call, "SCRIPT", find_command("script")->subcommands); }
+void help_function(Call& call) { help(call, "FUNCTION", find_command("function")->subcommands); }
+
+constexpr uint32_t kRuns = kNoScript | kTried | kMayReplicate | kStale;
+constexpr uint32_t kRunsReading = kNoScript | kTried | kReadOnly | kStale;
+constexpr uint32_t kManages = kNoScript | kMayReplicate | kEveryGroup;
+constexpr Keys kScriptKeys = {.find = find_script_keys};
+
+constexpr Command kScriptSubcommands[] = {
+    {"exists", -3, kNoScript, kNoKey, "scripting", "2.6.0", "Tells which hashes are known.",
+     have_scripts},
+    {"flush", -2, kManages | kAllKeys, kNoKey, "scripting", "2.6.0", "Removes all scripts.",
+     flush_sources<Shelf::kScripts>},
+    {"help", 2, kStale, kNoKey, "scripting", "5.0.0", "Shows this text.", help_script},
+    {"kill", 2, kNoScript | kAllowBusy, kNoKey, "scripting", "2.6.0",
+     "Stops the running script, and undoes it.", kill_nothing},
+    {"load", 3, kManages | kTried, kNoKey, "scripting", "2.6.0",
+     "Stores a script, and returns its hash.", load_script},
+};
+
+constexpr Command kFunctionSubcommands[] = {
+    {"delete", 3, kManages | kAllKeys, kNoKey, "scripting", "7.0.0", "Removes a library.",
+     delete_library},
+    {"dump", 2, kNoScript, kNoKey, "scripting", "7.0.0", "Returns all libraries, for RESTORE.",
+     dump_libraries},
+    {"flush", -2, kManages | kAllKeys, kNoKey, "scripting", "7.0.0", "Removes all libraries.",
+     flush_sources<Shelf::kFunctions>},
+    {"help", 2, kStale, kNoKey, "scripting", "7.0.0", "Shows this text.", help_function},
+    {"kill", 2, kNoScript | kAllowBusy, kNoKey, "scripting", "7.0.0",
+     "Stops the running function, and undoes it.", kill_nothing},
+    {"list", -2, kNoScript, kNoKey, "scripting", "7.0.0", "Describes the libraries.",
+     list_libraries},
+    {"load", -3, kManages | kAllKeys | kTried, kNoKey, "scripting", "7.0.0",
+     "Stores a library of functions.", load_library},
+    {"restore", -3, kManages | kAllKeys | kTried, kNoKey, "scripting", "7.0.0",
+     "Stores the libraries of a DUMP.", restore_libraries},
+    {"stats", 2, kNoScript | kAllowBusy, kNoKey, "scripting", "7.0.0",
+     "Counts libraries and functions.", count_functions},
+};
+
+constexpr Command kScriptCommands[] = {
+    {"eval", -3, kRuns, kScriptKeys, "scripting", "2.6.0", "Runs a Lua script.", eval},
+    {"eval_ro", -3, kRunsReading | kMayReplicate, kScriptKeys, "scripting", "7.0.0",
+     "Runs a Lua script that only reads.", eval},
+    {"evalsha", -3, kRuns, kScriptKeys, "scripting", "2.6.0", "Runs a stored script.", evalsha},
+    {"evalsha_ro", -3, kRunsReading, kScriptKeys, "scripting", "7.0.0",
+     "Runs a stored script that only reads.", evalsha},
+    {"fcall", -3, kRuns, kScriptKeys, "scripting", "7.0.0", "Runs a function.", fcall},
+    {"fcall_ro", -3, kRunsReading, kScriptKeys, "scripting", "7.0.0",
+     "Runs a function that only reads.", fcall},
+    {"script", -2, 0, kNoKey, "scripting", "2.6.0", "Manages scripts.", nullptr,
+     kScriptSubcommands},
+    {"function", -2, 0, kNoKey, "scripting", "7.0.0", "Manages libraries of functions.", nullptr,
+     kFunctionSubcommands},
+    {"_script", 4, kInternal | kMayReplicate, kNoKey, "scripting", "", "", put_script},
+    {"_library", -7, kInternal | kMayReplicate, kNoKey, "scripting", "", "", put_library},
+};
+
+}  // namespace
+
+uint8_t script_flag(std::string_view name) {
+  const auto found = std::find(kScriptFlags.begin(), kScriptFlags.end(), name);
+  return found == kScriptFlags.end() ? 0 : static_cast<uint8_t>(1 << (found - kScriptFlags.begin()));
+}
+
+std::string_view fault_of_function_name(std::string_view name) {
+  constexpr size_t kNameBytesMax = 256;
+  const auto is_allowed = [](char c) {
+    return (lower_case_of(c) >= 'a' && lower_case_of(c) <= 'z') || (c >= '0' && c <= '9') || c == '_';
+  };
+  if (name.size() > kNameBytesMax) {
+    return "ERR the name of a library or function has at most 256 bytes";
+  }
+  return !name.empty() && std::all_of(name.begin(), name.end(), is_allowed)
+             ? ""
+             : "ERR Library names can only contain letters, numbers, or underscores(_) and must be "
+               "at least one character long";
+}
+
+std::span<const Command> script_commands() { return kScriptCommands; }
 
 }  // namespace quorate::redis

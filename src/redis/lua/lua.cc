@@ -1,8 +1,187 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "redis/lua/lua.h"
 
+#include <list>
+
+#include "base/prng.h"
+#include "redis/lua/job.h"
+
+namespace quorate::redis::lua {
+namespace {
+
+// The sandboxes that are kept between scripts. This also bounds the compiled code.
+constexpr size_t kKeptSandboxesMax = 64;
+constexpr size_t kKeptBytesMax = 16 * 1024 * 1024;
+constexpr size_t kErrorBytesMax = 64 * 1024;
+
+void raise_with(lua_State* lua, const char* before) {
+  lua_pushfstring(lua, "%s%s", before, text_at(lua, -1).data());
+  lua_error(lua);
+}
+
+// The handler of errors: it notes where they were raised, and turns them into their texts.
+int describe_error(lua_State* lua) {
+  lua_Debug frame;
+  for (int level = 1; level <= 2 && lua_getstack(lua, level, &frame) != 0; ++level) {
+    lua_getinfo(lua, "Sl", &frame);
+    Sandbox::of(lua).job().place = std::string(std::string_view(frame.source).substr(0, LUA_IDSIZE)) +
+                                   ":" + std::to_string(frame.currentline);
+    if (std::string_view(frame.what) != "C") {
+      break;
+    }
+  }
+  if (!lua_istable(lua, 1)) {
+    const char* const other = !lua_isboolean(lua, 1)        ? luaL_typename(lua, 1)
+                              : lua_toboolean(lua, 1) != 0 ? "true"
+                                                           : "false";
+    lua_pushfstring(lua, "ERR %s", lua_isstring(lua, 1) != 0 ? lua_tostring(lua, 1) : other);
+  } else if (push_field(lua, 1, "err"); lua_isstring(lua, -1) == 0) {
+    push_text(lua, "ERR unknown error");
+  }
+  return 1;
+}
+
+// The registry has the function of a script under its hash.
+int push_script(lua_State* lua) {
+  Sandbox& sandbox = Sandbox::of(lua);
+  const Interpreter::Source& source = sandbox.job().invocation.source;
+  if (push_field(lua, LUA_REGISTRYINDEX, source.hash) != LUA_TFUNCTION) {
+    lua_pop(lua, 1);
+    if (!sandbox.compile(lua, source.code, "@user_script")) {
+      raise_with(lua, "ERR Error compiling script (new function): ");
+    }
+    push_text(lua, source.hash);
+    lua_pushvalue(lua, -2);
+    lua_rawset(lua, LUA_REGISTRYINDEX);
+  }
+  return 1;
+}
+
+// Pushes the table of its callbacks, which the registry then has under its hash.
+int load_library(lua_State* lua) {
+  Sandbox& sandbox = Sandbox::of(lua);
+  Job& job = sandbox.job();
+  lua_pushcfunction(lua, describe_error);
+  if (!sandbox.compile(lua, job.invocation.source.code, "@user_function")) {
+    raise_with(lua, "ERR Error compiling function: ");
+  }
+  lua_newtable(lua);
+  lua_setfield(lua, LUA_REGISTRYINDEX, kCallbacks);
+  choose_globals(lua, job.is_loading = true);
+  const int status = lua_pcall(lua, 0, 0, -2);
+  choose_globals(lua, job.is_loading = false);
+  if (status != 0) {
+    raise_with(lua, "ERR Error registering functions: ");
+  }
+  lua_getfield(lua, LUA_REGISTRYINDEX, kCallbacks);
+  push_text(lua, job.invocation.source.hash);
+  lua_pushvalue(lua, -2);
+  lua_rawset(lua, LUA_REGISTRYINDEX);
+  return 1;
+}
+
+void push_callback(lua_State* lua, const Interpreter::Invocation& invocation) {
+  if (push_field(lua, LUA_REGISTRYINDEX, invocation.source.hash) != LUA_TTABLE) {
+    load_library(lua);
+  }
+  if (push_field(lua, lua_gettop(lua), invocation.function) != LUA_TFUNCTION) {
+    luaL_error(lua, "ERR Function not found");
+  }
+}
+
+void push_words(lua_State* lua, Arguments words) {
+  lua_createtable(lua, static_cast<int>(words.size()), 0);
+  for (int at = 0; const std::string_view word : words) {
+    Sandbox::of(lua).work_for(word.size());
+    push_text(lua, word);
+    lua_rawseti(lua, -2, ++at);
+  }
+}
+
+int run_job(lua_State* lua) {
+  Job& job = Sandbox::of(lua).job();
+  const Interpreter::Invocation& invocation = job.invocation;
+  const bool is_script = invocation.function.empty();
+  lua_pushcfunction(lua, describe_error);
+  const int handler = lua_gettop(lua);
+  is_script ? (void)push_script(lua) : push_callback(lua, invocation);
+  for (const auto& [name, words] :
+       {std::pair{"KEYS", invocation.keys}, {"ARGV", invocation.arguments}}) {
+    push_words(lua, words);
+    if (!is_script) {
+      lua_pushnil(lua);
+    }
+    set_global(lua, name);
+  }
+  if (lua_pcall(lua, is_script ? 0 : 2, 1, handler) == 0) {
+    write_result(lua);
+    return 0;
+  }
+  const std::string_view error = text_at(lua, -1).data();
+  job.text.assign(job.place.empty() ? "ERR " : "").append(error.substr(0, kErrorBytesMax));
+  if (!job.place.empty()) {
+    job.text.append(" script: ").append(is_script ? invocation.source.hash : invocation.function);
+    job.text.append(", on ").append(job.place).append(".");
+  }
+  job.call.reply.error(job.text);
+  return 0;
+}
+
+class Lua final : public Interpreter {
+ public:
+  void compile(Call& call, Source script) override { perform(call, {script}, push_script); }
+  std::vector<Function> load(Call& call, Source library) override {
+    return perform(call, {library}, load_library);
+  }
+  void run(Call& call, const Invocation& invocation) override { perform(call, invocation, run_job); }
+
+  [[nodiscard]] std::string hash_of(std::string_view source) const override {
+    const auto digits = sha1_digits(source);
+    return {digits.begin(), digits.end()};
+  }
+
+ private:
+  struct Tenant {
+    std::string user;
+    uint32_t keyspace = 0;
+    Sandbox sandbox;
+  };
+
+  std::vector<Function> perform(Call& call, const Invocation& invocation, lua_CFunction body) {
+    Job job{.call = call,
+            .invocation = invocation,
+            .chance = mix64(call.chance() + static_cast<uint64_t>(call.now().micros()))};
+    sandbox_of(call.session).enter(job, body);
+    return std::move(job.functions);
+  }
+
+  Sandbox& sandbox_of(const Session& session) {
+    size_t bytes = 0;
+    size_t count = 0;
+    tenants_.remove_if([&](const Tenant& tenant) {
+      bytes += tenant.sandbox.bytes();
+      return bytes > kKeptBytesMax || ++count > kKeptSandboxesMax;
+    });
+    const auto found = std::find_if(tenants_.begin(), tenants_.end(), [&](const Tenant& tenant) {
+      return tenant.user == session.access.user && tenant.keyspace == session.view.keyspace();
+    });
+    if (found == tenants_.end()) {
+      tenants_.emplace_front().user = session.access.user;
+      tenants_.front().keyspace = session.view.keyspace();
+    } else {
+      tenants_.splice(tenants_.begin(), tenants_, found);
+    }
+    return tenants_.front().sandbox;
+  }
+
+  std::list<Tenant> tenants_;  // the most recent first
+};
+
+}  // namespace
+}  // namespace quorate::redis::lua
+
 namespace quorate::redis {
 
-std::unique_ptr<Interpreter> make_lua() { return std::make_unique<Interpreter>(); }
+std::unique_ptr<Interpreter> make_lua() { return std::make_unique<lua::Lua>(); }
 
 }  // namespace quorate::redis

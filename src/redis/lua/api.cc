@@ -1,0 +1,491 @@
+// SPDX-License-Identifier: Apache-2.0
+// The table `redis` of a script, and the conversions between replies and the values of Lua.
+#include <openssl/sha.h>
+
+#include <algorithm>
+#include <cstdlib>
+
+#include "base/limits.h"
+#include "redis/lua/job.h"
+#include "redis/wire/part.h"
+
+namespace quorate::redis::lua {
+namespace {
+
+// The words of one command, and the effects of a script: they have to fit into an entry.
+constexpr size_t kCommandBytesMax = limits::kRedisReplyBytesMax;
+constexpr size_t kFunctionsMax = 10'000;
+// Commands of the connection, which the table of commands does not have.
+constexpr std::string_view kConnectionCommands[] = {
+    "acl",      "asking",   "auth",         "bgrewriteaof", "bgsave",    "client",     "cluster",
+    "command",  "config",   "debug",        "discard",      "exec",      "failover",   "hello",
+    "latency",  "module",   "monitor",      "multi",        "psubscribe", "psync",     "quit",
+    "punsubscribe", "readonly", "readwrite", "replicaof",   "reset",     "role",       "save",
+    "shutdown", "slaveof",  "slowlog",      "ssubscribe",   "subscribe", "sunsubscribe", "sync",
+    "unsubscribe", "unwatch", "wait",       "watch"};
+
+// Replaces the value on top by a table that has it as its only field.
+int wrap(lua_State* lua, const char* name) {
+  lua_createtable(lua, 0, 1);
+  lua_insert(lua, -2);
+  lua_setfield(lua, -2, name);
+  return 1;
+}
+
+// A text of one word gets a code.
+int push_error(lua_State* lua, std::string_view text) {
+  text = text.substr(0, text.find_last_not_of("\r\n") + 1);
+  push_text(lua, text.find(' ') == text.npos ? "ERR " : "");
+  push_text(lua, text);
+  lua_concat(lua, 2);
+  return wrap(lua, "err");
+}
+
+void demand(lua_State* lua, bool holds, std::string_view error) {
+  if (!holds) {
+    push_error(lua, error);
+    lua_error(lua);
+  }
+}
+
+// ---- from replies to Lua ------------------------------------------------------------------------
+
+void push_reply(lua_State* lua, std::string_view& bytes, int protocol);
+
+void push_aggregate(lua_State* lua, const Part& part, std::string_view& bytes, int protocol) {
+  luaL_checkstack(lua, 6, "reply");
+  lua_createtable(lua, part.kind == '*' ? static_cast<int>(part.number) : 0, 0);
+  for (int at = 1; at <= part.number; ++at) {
+    push_reply(lua, bytes, protocol);
+    if (part.kind == '*') {
+      lua_rawseti(lua, -2, at);
+      continue;
+    }
+    part.kind == '%' ? push_reply(lua, bytes, protocol) : lua_pushboolean(lua, 1);
+    lua_rawset(lua, -3);
+  }
+  if (part.kind != '*') {
+    wrap(lua, part.kind == '%' ? "map" : "set");
+  }
+}
+
+void push_reply(lua_State* lua, std::string_view& bytes, int protocol) {
+  Part part;
+  demand(lua, take_part(bytes, part), "ERR the reply of a command is incomplete");
+  Sandbox::of(lua).work_for(part.text.size());
+  switch (part.kind) {
+    case '$': return push_text(lua, part.text);
+    case ':': return lua_pushnumber(lua, static_cast<double>(part.number));
+    case '#': return lua_pushboolean(lua, part.text == "t");
+    case '_': return protocol == 2 ? lua_pushboolean(lua, 0) : lua_pushnil(lua);
+    case '-': return (void)push_error(lua, part.text);
+    case '+':
+      push_text(lua, part.text);
+      return (void)wrap(lua, "ok");
+    case ',':
+      lua_pushnumber(lua, std::strtod(part.text.data(), nullptr));
+      return (void)wrap(lua, "double");
+    case '=':
+      push_text(lua, part.text.substr(4));
+      wrap(lua, "string");
+      push_text(lua, part.text.substr(0, 3));
+      lua_setfield(lua, -2, "format");
+      return (void)wrap(lua, "verbatim_string");
+    default: return push_aggregate(lua, part, bytes, protocol);
+  }
+}
+
+// ---- from Lua to a reply ------------------------------------------------------------------------
+
+class ResultWriter {
+ public:
+  explicit ResultWriter(lua_State* lua)
+      : lua_(lua), sandbox_(Sandbox::of(lua)), job_(sandbox_.job()), reply_(job_.call.reply) {}
+
+  // Pops the value.
+  void write(int depth) {
+    const int at = lua_gettop(lua_);
+    const size_t before = reply_.out().size();
+    const int type = lua_type(lua_, at);
+    if (depth > kNestingMax || lua_checkstack(lua_, 12) == 0) {
+      reply_.error("ERR reached lua stack limit");
+    } else if (type == LUA_TSTRING) {
+      reply_.bulk(text_at(lua_, at));
+    } else if (type == LUA_TNUMBER) {
+      reply_.integer(whole_of(lua_tonumber(lua_, at)));
+    } else if (type == LUA_TBOOLEAN && job_.protocol == 3) {
+      reply_.boolean(lua_toboolean(lua_, at) != 0);
+    } else if (type == LUA_TBOOLEAN && lua_toboolean(lua_, at) != 0) {
+      reply_.integer(1);
+    } else if (type != LUA_TTABLE) {
+      reply_.null();
+    } else if (!write_scalar(at)) {
+      write_aggregate(at, depth);
+    }
+    lua_settop(lua_, at - 1);
+    sandbox_.work_for(reply_.out().size() - before);
+    if (reply_.is_full() || reply_.out().size() - begin_ > limits::kRedisReplyBytesMax) {
+      sandbox_.abandon(Outcome::kDone, "TOOLARGE the response would have more than 15 MiB");
+    }
+  }
+
+ private:
+  // The text on top, without line ends.
+  std::string_view line() {
+    job_.text = text_at(lua_, -1);
+    std::replace_if(job_.text.begin(), job_.text.end(), [](char c) { return c == '\r' || c == '\n'; }, ' ');
+    return job_.text;
+  }
+
+  // Reply has no big numbers, and no other format than "txt"; both differ in a few bytes from what
+  // it has.
+  bool write_scalar(int table) {
+    const size_t begin = reply_.out().size();
+    const bool is_resp3 = reply_.protocol() == 3;
+    if (push_field(lua_, table, "err") == LUA_TSTRING) {
+      reply_.error(line().data());
+    } else if (push_field(lua_, table, "ok") == LUA_TSTRING) {
+      reply_.simple(line().data());
+    } else if (push_field(lua_, table, "double") == LUA_TNUMBER) {
+      reply_.number(Digits(lua_tonumber(lua_, -1), 17).view());
+    } else if (push_field(lua_, table, "big_number") == LUA_TSTRING) {
+      is_resp3 ? reply_.simple(line()) : reply_.bulk(line());
+      reply_.out().replace(begin, is_resp3, is_resp3, '(');
+    } else if (push_field(lua_, table, "verbatim_string") == LUA_TTABLE &&
+               push_field(lua_, lua_gettop(lua_), "format") == LUA_TSTRING &&
+               push_field(lua_, lua_gettop(lua_) - 1, "string") == LUA_TSTRING) {
+      reply_.verbatim(text_at(lua_, -1));
+      if (is_resp3) {
+        job_.text.assign(text_at(lua_, -2).substr(0, 3)).resize(3, ' ');
+        reply_.out().replace(reply_.out().find('\n', begin) + 1, 3, job_.text);
+      }
+    } else {
+      lua_settop(lua_, table);
+      return false;
+    }
+    return true;
+  }
+
+  void write_aggregate(int table, int depth) {
+    const bool is_map = push_field(lua_, table, "map") == LUA_TTABLE;
+    if (is_map || push_field(lua_, table, "set") == LUA_TTABLE) {
+      return write_pairs(lua_gettop(lua_), is_map, depth);
+    }
+    lua_settop(lua_, table);
+    int count = 0;
+    for (; lua_rawgeti(lua_, table, count + 1), !lua_isnil(lua_, -1); lua_pop(lua_, 1)) {
+      sandbox_.work();
+      ++count;
+    }
+    lua_pop(lua_, 1);
+    reply_.array(static_cast<size_t>(count));
+    // The collector may take elements of a weak table meanwhile; they become nulls.
+    for (int at = 1; at <= count; ++at) {
+      lua_rawgeti(lua_, table, at);
+      write(depth + 1);
+    }
+  }
+
+  void write_pairs(int table, bool is_map, int depth) {
+    lua_newtable(lua_);  // a copy, since a weak table may shrink after it was counted
+    int count = 0;
+    for (lua_pushnil(lua_); lua_next(lua_, table) != 0; count += 2) {
+      sandbox_.work();
+      lua_rawseti(lua_, table + 1, count + 2);
+      lua_pushvalue(lua_, -1);
+      lua_rawseti(lua_, table + 1, count + 1);
+    }
+    is_map ? reply_.map(static_cast<size_t>(count / 2)) : reply_.set(static_cast<size_t>(count / 2));
+    for (int at = 1; at <= count; at += is_map ? 1 : 2) {
+      lua_rawgeti(lua_, table + 1, at);
+      write(depth + 1);
+    }
+  }
+
+  lua_State* lua_;
+  Sandbox& sandbox_;
+  Job& job_;
+  Reply& reply_;
+  const size_t begin_ = reply_.out().size();
+};
+
+// ---- commands -----------------------------------------------------------------------------------
+
+// Makes the arguments the words of the job. Returns an error or nothing.
+std::string_view take_words(lua_State* lua, Job& job) {
+  demand(lua, !job.is_loading, "ERR redis.call/pcall can only be called inside a script invocation");
+  job.words.clear();
+  job.words.reserve(LUA_MINSTACK);
+  size_t bytes = 0;
+  for (int at = 1, count = lua_gettop(lua); at <= count; ++at) {
+    if (lua_type(lua, at) == LUA_TNUMBER) {
+      push_text(lua, Digits(lua_tonumber(lua, at), 17).view());
+      lua_replace(lua, at);
+    } else if (lua_type(lua, at) != LUA_TSTRING) {
+      return "ERR Lua redis lib command arguments must be strings or integers";
+    }
+    bytes += job.words.emplace_back(text_at(lua, at)).size();
+  }
+  Sandbox::of(lua).work_for(bytes);
+  return job.words.empty()        ? "ERR Please specify at least one argument for this redis lib call"
+         : bytes > kCommandBytesMax ? "TOOLARGE a command of a script has at most 15 MiB"
+                                    : "";
+}
+
+std::string_view fault_of_command(const Job& job) {
+  constexpr char kNotAllowed[] = "ERR This Redis command is not allowed from script";
+  std::string error;
+  const Command* const command = find_command(job.words, error);
+  if (command == nullptr && error.starts_with("ERR wrong")) {
+    return "ERR Wrong number of args calling Redis command from script";
+  }
+  if (command == nullptr || (command->flags & kInternal) != 0) {
+    const auto is_named = [&](std::string_view name) { return is_word(job.words[0], name); };
+    return std::ranges::any_of(kConnectionCommands, is_named)
+               ? kNotAllowed
+               : "ERR Unknown Redis command called from script";
+  }
+  if ((command->flags & kNoScript) != 0) {
+    return kNotAllowed;
+  }
+  return command->may_change() && !job.invocation.may_write
+             ? "ERR Write commands are not allowed from read-only scripts."
+             : "";
+}
+
+template <bool kRaises>
+int call_command(lua_State* lua) {
+  Sandbox& sandbox = Sandbox::of(lua);
+  Job& job = sandbox.job();
+  std::string_view fault = take_words(lua, job);
+  job.text.clear();
+  Reply reply(job.text, job.protocol, limits::kRedisReplyBytesMax);
+  if (fault.empty() && is_word(job.words[0], "info")) {
+    reply.verbatim("# Server\r\nredis_version:7.0.15\r\n");
+  } else if (!fault.empty() || !(fault = fault_of_command(job)).empty()) {
+    reply.error(fault);
+  } else if (const Outcome outcome = job.call.run(job.words, reply); outcome != Outcome::kDone) {
+    sandbox.abandon(outcome);
+  }
+  if (const std::string* effects = job.call.session.effects;
+      effects != nullptr && effects->size() > kCommandBytesMax) {
+    sandbox.abandon(Outcome::kDone, "TOOLARGE the script writes more than 15 MiB; it has changed nothing");
+  }
+  std::string_view bytes = job.text;
+  if (bytes.starts_with("-NOPERM")) {
+    bytes = "-ERR The user executing the script can't access at least one of the keys mentioned in "
+            "the command arguments\r\n";
+  }
+  push_reply(lua, bytes, job.protocol);
+  return kRaises && job.text.starts_with('-') ? lua_error(lua) : 1;
+}
+
+bool has_rights(const Job& job) {
+  std::string error;
+  const Command* const command = find_command(job.words, error);
+  KeyUses uses;
+  if (command != nullptr) {
+    command->add_keys(job.words, uses);
+    if ((command->flags & kAllKeys) != 0) {
+      uses.push_back({"", command->may_change() ? rights::kWrite : rights::kRead});
+    }
+  }
+  return std::ranges::all_of(
+      uses, [&](const KeyUse& use) { return job.call.session.access.may(use.rights, use.key); });
+}
+
+int check_rights(lua_State* lua) {
+  Job& job = Sandbox::of(lua).job();
+  const std::string_view fault = take_words(lua, job);
+  demand(lua, fault.empty(), fault);
+  demand(lua, find_command(job.words[0]) != nullptr,
+         "ERR Invalid command passed to redis.acl_check_cmd()");
+  lua_pushboolean(lua, has_rights(job));
+  return 1;
+}
+
+// ---- the other functions ------------------------------------------------------------------------
+
+template <bool kIsError>
+int make_reply(lua_State* lua) {
+  if (lua_gettop(lua) != 1 || lua_type(lua, 1) != LUA_TSTRING) {
+    return push_error(lua, "ERR wrong number or type of arguments");
+  }
+  const char* const text = lua_tostring(lua, 1);
+  return kIsError ? push_error(lua, text + (*text == '-' ? 1 : 0)) : wrap(lua, "ok");
+}
+
+int hash_text(lua_State* lua) {
+  demand(lua, lua_gettop(lua) == 1, "ERR wrong number of arguments");
+  Sandbox::of(lua).work_for(4 * text_at(lua, 1).size());
+  const auto digits = sha1_digits(text_at(lua, 1));
+  push_text(lua, {digits.data(), digits.size()});
+  return 1;
+}
+
+bool is_within(lua_State* lua, int64_t low, int64_t high) {
+  return whole_of(lua_tonumber(lua, 1)) >= low && whole_of(lua_tonumber(lua, 1)) <= high;
+}
+
+// A client must not be able to fill the log of a node, so the text goes nowhere.
+int drop_log(lua_State* lua) {
+  demand(lua, lua_gettop(lua) >= 2, "ERR redis.log() requires two arguments or more.");
+  demand(lua, lua_isnumber(lua, 1) != 0, "ERR First argument must be a number (log level).");
+  demand(lua, is_within(lua, 0, 3), "ERR Invalid debug level.");
+  return 0;
+}
+
+int set_protocol(lua_State* lua) {
+  demand(lua, lua_gettop(lua) == 1, "ERR redis.setresp() requires one argument.");
+  demand(lua, is_within(lua, 2, 3), "ERR RESP version must be 2 or 3.");
+  Sandbox::of(lua).job().protocol = static_cast<int>(lua_tonumber(lua, 1));
+  return 0;
+}
+
+// Every change is replicated, whatever a script asks for.
+int set_replication(lua_State* lua) {
+  demand(lua, lua_gettop(lua) == 1, "ERR redis.set_repl() requires two arguments.");
+  demand(lua, is_within(lua, 0, 3),
+         "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.");
+  return 0;
+}
+
+template <bool kValue>
+int push_constant(lua_State* lua) {
+  lua_pushboolean(lua, kValue);
+  return 1;
+}
+
+// ---- registering functions ----------------------------------------------------------------------
+
+// The slots of the stack that register_function() has them in.
+enum Argument : int { kName = 1, kCallback, kDescription, kFlags };
+
+void spread_named_arguments(lua_State* lua) {
+  struct Named {
+    std::string_view name;
+    int type;
+    std::string_view error;
+  };
+  static constexpr Named kNamed[] = {
+      {"function_name", LUA_TSTRING,
+       "ERR function_name argument given to redis.register_function must be a string"},
+      {"callback", LUA_TFUNCTION,
+       "ERR callback argument given to redis.register_function must be a function"},
+      {"description", LUA_TSTRING,
+       "ERR description argument given to redis.register_function must be a string"},
+      {"flags", LUA_TTABLE,
+       "ERR flags argument to redis.register_function must be a table representing function flags"}};
+  demand(lua, lua_istable(lua, 1),
+         "ERR calling redis.register_function with a single argument is only applicable to Lua "
+         "table (representing named arguments).");
+  lua_settop(lua, kFlags + 1);
+  lua_pushvalue(lua, 1);
+  lua_remove(lua, 1);
+  for (lua_pushnil(lua); lua_next(lua, kFlags + 1) != 0;) {
+    demand(lua, lua_isstring(lua, -2) != 0,
+           "ERR named argument key given to redis.register_function is not a string");
+    const std::string_view key = text_at(lua, -2);
+    const Named* const named =
+        std::ranges::find_if(kNamed, [&](const Named& each) { return is_word(key, each.name); });
+    demand(lua, named != std::end(kNamed), "ERR unknown argument given to redis.register_function");
+    demand(lua, named->type == (lua_isstring(lua, -1) != 0 ? LUA_TSTRING : lua_type(lua, -1)),
+           named->error);
+    lua_replace(lua, kName + static_cast<int>(named - kNamed));
+  }
+  demand(lua, !lua_isnil(lua, kName), "ERR redis.register_function must get a function name argument");
+  demand(lua, !lua_isnil(lua, kCallback), "ERR redis.register_function must get a callback argument");
+}
+
+uint8_t read_flags(lua_State* lua) {
+  uint8_t flags = 0;
+  for (int at = 1; lua_istable(lua, kFlags) && (lua_rawgeti(lua, kFlags, at), !lua_isnil(lua, -1));
+       ++at) {
+    const std::string_view name = text_at(lua, -1).substr(0, LUA_IDSIZE);
+    const uint8_t flag = script_flag(lower_case(name));
+    demand(lua, flag != 0, "ERR unknown flag given");
+    flags |= flag;
+    lua_pop(lua, 1);
+    Sandbox::of(lua).work(8);
+  }
+  return flags;
+}
+
+int register_function(lua_State* lua) {
+  Job& job = Sandbox::of(lua).job();
+  demand(lua, job.is_loading, "ERR redis.register_function can only be called on FUNCTION LOAD command");
+  demand(lua, lua_gettop(lua) == 1 || lua_gettop(lua) == 2,
+         "ERR wrong number of arguments to redis.register_function");
+  if (lua_gettop(lua) == 1) {
+    spread_named_arguments(lua);
+  }
+  lua_settop(lua, kFlags);
+  demand(lua, lua_isstring(lua, kName) != 0,
+         "ERR first argument to redis.register_function must be a string");
+  demand(lua, lua_isfunction(lua, kCallback),
+         "ERR second argument to redis.register_function must be a function");
+  const uint8_t flags = read_flags(lua);
+  const std::string_view name = text_at(lua, kName);
+  const std::string_view description = text_at(lua, kDescription);
+  demand(lua, fault_of_function_name(name).empty(), fault_of_function_name(name));
+  job.described_bytes += description.size();
+  demand(lua, job.functions.size() < kFunctionsMax && job.described_bytes <= limits::kValueBytesMax,
+         "ERR a library has at most 10000 functions, and 8 MiB of descriptions");
+  lua_getfield(lua, LUA_REGISTRYINDEX, kCallbacks);
+  demand(lua, push_field(lua, lua_gettop(lua), name) == LUA_TNIL,
+         "ERR Function already exists in the library");
+  lua_pushvalue(lua, kCallback);
+  lua_setfield(lua, -3, name.data());
+  job.functions.push_back({.name = std::string(name), .flags = flags});
+  if (!lua_isnil(lua, kDescription)) {
+    job.functions.back().description = description;
+  }
+  return 0;
+}
+
+void add_numbers(lua_State* lua, std::initializer_list<std::pair<const char*, int>> numbers) {
+  for (const auto& [name, number] : numbers) {
+    lua_pushinteger(lua, number);
+    lua_setfield(lua, -2, name);
+  }
+}
+
+}  // namespace
+
+void add_redis(lua_State* lua, bool is_loading) {
+  push_text(lua, "7.0.15");
+  lua_setfield(lua, -2, "REDIS_VERSION");
+  add_numbers(lua, {{"REDIS_VERSION_NUM", 0x07000f}, {"LOG_DEBUG", 0}, {"LOG_VERBOSE", 1},
+                    {"LOG_NOTICE", 2}, {"LOG_WARNING", 3}});
+  add_functions(lua, {{"log", drop_log}});
+  if (is_loading) {
+    return add_functions(lua, {{"register_function", register_function}});
+  }
+  add_numbers(lua, {{"REPL_NONE", 0}, {"REPL_AOF", 1}, {"REPL_SLAVE", 2}, {"REPL_REPLICA", 2},
+                    {"REPL_ALL", 3}});
+  add_functions(lua, {{"call", call_command<true>},
+                      {"pcall", call_command<false>},
+                      {"error_reply", make_reply<true>},
+                      {"status_reply", make_reply<false>},
+                      {"sha1hex", hash_text},
+                      {"setresp", set_protocol},
+                      {"set_repl", set_replication},
+                      {"acl_check_cmd", check_rights},
+                      {"replicate_commands", push_constant<true>},
+                      {"breakpoint", push_constant<false>},
+                      {"debug", [](lua_State*) { return 0; }}});
+}
+
+void write_result(lua_State* lua) { ResultWriter(lua).write(0); }
+
+std::array<char, 40> sha1_digits(std::string_view bytes) {
+  unsigned char hash[SHA_DIGEST_LENGTH];
+  SHA1(reinterpret_cast<const unsigned char*>(bytes.data()), bytes.size(), hash);
+  std::array<char, 40> digits;
+  for (size_t at = 0; at < digits.size(); ++at) {
+    digits[at] = "0123456789abcdef"[hash[at / 2] >> (at % 2 == 0 ? 4 : 0) & 0xf];
+  }
+  return digits;
+}
+
+}  // namespace quorate::redis::lua

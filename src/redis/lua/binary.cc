@@ -1,0 +1,366 @@
+// SPDX-License-Identifier: Apache-2.0
+// cmsgpack and struct, with the results and errors of those in Redis.
+#include <algorithm>
+#include <bit>
+#include <cmath>
+#include <cstring>
+
+#include "redis/lua/job.h"
+
+namespace quorate::redis::lua {
+namespace {
+
+// Bytes beyond the eighth are zeros, and are not read.
+void add_integer(Text& text, uint64_t number, size_t size, bool is_big_endian = true) {
+  for (size_t at = 0; at < size; ++at) {
+    const size_t place = is_big_endian ? size - 1 - at : at;
+    text.add(static_cast<char>(place < 8 ? number >> (8 * place) : 0));
+  }
+}
+
+uint64_t integer_in(std::string_view bytes, bool is_big_endian = true) {
+  uint64_t number = 0;
+  for (size_t at = 0; at < bytes.size(); ++at) {
+    number = number << 8 | static_cast<uint8_t>(bytes[is_big_endian ? at : bytes.size() - 1 - at]);
+  }
+  return number;
+}
+
+double signed_of(uint64_t bits, size_t size) {
+  const size_t unused = size == 0 || size >= 8 ? 0 : 64 - 8 * size;
+  return static_cast<double>(static_cast<int64_t>(bits << unused) >> unused);
+}
+
+// The bits of a number with a fraction, in 4 or 8 bytes, and the way back.
+uint64_t bits_of(double number, size_t size) {
+  return size == 4 ? std::bit_cast<uint32_t>(static_cast<float>(number)) : std::bit_cast<uint64_t>(number);
+}
+
+double fraction_of(uint64_t bits, size_t size) {
+  return size == 4 ? std::bit_cast<float>(static_cast<uint32_t>(bits)) : std::bit_cast<double>(bits);
+}
+
+// ---- MessagePack --------------------------------------------------------------------------------
+
+// A table that lies deeper is packed as nil.
+constexpr int kPackedDepthMax = 16;
+
+// The codes of a family follow each other, for numbers of `size` bytes, twice as many, and so on.
+void pack_head(Text& text, uint64_t number, int code, size_t size) {
+  for (; size < 8 && number >> (8 * size) != 0; size *= 2) {
+    ++code;
+  }
+  text.add(static_cast<char>(code));
+  add_integer(text, number, size);
+}
+
+void pack_number(Text& text, double number) {
+  const int64_t whole = whole_of(number);
+  if (static_cast<double>(whole) != number) {
+    const size_t size = fraction_of(bits_of(number, 4), 4) == number ? 4 : 8;
+    pack_head(text, bits_of(number, size), size == 4 ? 0xca : 0xcb, size);
+  } else if (whole >= -32 && whole < 128) {
+    text.add(static_cast<char>(whole));
+  } else if (whole > 0) {
+    pack_head(text, static_cast<uint64_t>(whole), 0xcc, 1);
+  } else {
+    const int power = whole >= INT8_MIN ? 0 : whole >= INT16_MIN ? 1 : whole >= INT32_MIN ? 2 : 3;
+    text.add(static_cast<char>(0xd0 + power));
+    add_integer(text, static_cast<uint64_t>(whole), size_t{1} << power);
+  }
+}
+
+void pack_value(lua_State* lua, Text& text, int depth);
+
+void pack_table(lua_State* lua, Text& text, int depth) {
+  luaL_checkstack(lua, 6, "in function pack");
+  int count = 0;
+  double length = 0;
+  for (lua_pushnil(lua); lua_next(lua, -2) != 0; ++count) {
+    Sandbox::of(lua).work(2);
+    lua_pop(lua, 1);
+    const double key = lua_type(lua, -1) == LUA_TNUMBER ? lua_tonumber(lua, -1) : 0;
+    length = std::max(length, key >= 1 && std::floor(key) == key ? key : HUGE_VAL);
+  }
+  const bool is_array = length == count;
+  count < 16 ? text.add(static_cast<char>((is_array ? 0x90 : 0x80) + count))
+             : pack_head(text, static_cast<uint64_t>(count), is_array ? 0xdc : 0xde, 2);
+  if (is_array) {
+    for (int at = 1; at <= count; ++at) {
+      lua_rawgeti(lua, -1, at);
+      pack_value(lua, text, depth + 1);
+    }
+    return;
+  }
+  for (lua_pushnil(lua); lua_next(lua, -2) != 0;) {
+    lua_pushvalue(lua, -2);
+    pack_value(lua, text, depth + 1);
+    pack_value(lua, text, depth + 1);
+  }
+}
+
+// Pops the value.
+void pack_value(lua_State* lua, Text& text, int depth) {
+  const int type = lua_type(lua, -1);
+  if (type == LUA_TSTRING) {
+    const std::string_view bytes = text_at(lua, -1);
+    bytes.size() < 32 ? text.add(static_cast<char>(0xa0 + bytes.size()))
+                      : pack_head(text, bytes.size(), 0xd9, 1);
+    text.add(bytes);
+  } else if (type == LUA_TNUMBER) {
+    pack_number(text, lua_tonumber(lua, -1));
+  } else if (type == LUA_TTABLE && depth < kPackedDepthMax) {
+    pack_table(lua, text, depth);
+  } else {
+    text.add(static_cast<char>(type == LUA_TBOOLEAN ? 0xc2 + lua_toboolean(lua, -1) : 0xc0));
+  }
+  lua_pop(lua, 1);
+}
+
+int pack_messages(lua_State* lua) {
+  const int count = lua_gettop(lua);
+  luaL_argcheck(lua, count > 0, 0, "MessagePack pack needs input.");
+  Text text(lua);
+  for (int at = 1; at <= count; ++at) {
+    lua_pushvalue(lua, at);
+    pack_value(lua, text, 0);
+  }
+  text.finish();
+  return 1;
+}
+
+struct Unpacker {
+  lua_State* lua;
+  std::string_view rest;
+
+  std::string_view take(uint64_t size) {
+    if (size > rest.size()) {
+      luaL_error(lua, "Missing bytes in input.");
+    }
+    Sandbox::of(lua).work_for(size);
+    return std::exchange(rest, rest.substr(size)).substr(0, size);
+  }
+  uint64_t number(int size) { return integer_in(take(static_cast<size_t>(size))); }
+
+  void push_table(uint64_t count, bool is_array, int depth) {
+    lua_newtable(lua);
+    for (uint64_t at = 1; at <= count; ++at) {
+      is_array ? lua_pushnumber(lua, static_cast<double>(at)) : push_value(depth + 1);
+      push_value(depth + 1);
+      lua_rawset(lua, -3);
+    }
+  }
+
+  void push_value(int depth) {
+    if (depth > kNestingMax || lua_checkstack(lua, 4) == 0) {
+      luaL_error(lua, "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)");
+    }
+    const auto code = static_cast<int>(number(1));
+    if (code < 0x80 || code >= 0xe0) {
+      lua_pushnumber(lua, static_cast<int8_t>(code));
+    } else if (code < 0xa0) {
+      push_table(code & 0xf, code >= 0x90, depth);
+    } else if (code < 0xc0) {
+      push_text(lua, take(code & 0x1f));
+    } else if (code == 0xc0 || code == 0xc2 || code == 0xc3) {
+      code == 0xc0 ? lua_pushnil(lua) : lua_pushboolean(lua, code - 0xc2);
+    } else if (code == 0xca || code == 0xcb) {
+      const int size = 4 << (code - 0xca);
+      lua_pushnumber(lua, fraction_of(number(size), size));
+    } else if (code >= 0xcc && code <= 0xd3) {
+      const int size = 1 << (code & 3);
+      lua_pushnumber(lua, signed_of(number(size), code >= 0xd0 ? size : 8));
+    } else if (code >= 0xd9 && code <= 0xdb) {
+      push_text(lua, take(number(1 << (code - 0xd9))));
+    } else if (code >= 0xdc) {
+      push_table(number(2 << (code & 1)), code < 0xde, depth);
+    } else {
+      luaL_error(lua, "Bad data format in input.");
+    }
+  }
+};
+
+// With a limit or an offset, the first result is the next offset, or -1 at the end.
+int unpack_messages(lua_State* lua, int64_t limit, int64_t offset) {
+  const std::string_view bytes = check_text(lua, 1);
+  const auto size = static_cast<int>(bytes.size());
+  if (offset < 0 || limit < 0 || offset > size) {
+    luaL_error(lua, offset < 0 || limit < 0 ? "Invalid request to unpack with offset of %d and limit of %d."
+                                  : "Start offset %d greater than input length %d.",
+               static_cast<int>(offset), size);
+  }
+  const bool takes_all = limit == 0 && offset == 0;
+  lua_settop(lua, 1);
+  Unpacker unpacker{lua, bytes.substr(static_cast<size_t>(offset))};
+  while (!unpacker.rest.empty() && (takes_all || limit-- > 0)) {
+    unpacker.push_value(0);
+  }
+  lua_pushinteger(lua, unpacker.rest.empty() ? -1 : size - std::ssize(unpacker.rest));
+  lua_replace(lua, 1);
+  return lua_gettop(lua) - (takes_all ? 1 : 0);
+}
+
+// ---- struct -------------------------------------------------------------------------------------
+
+// The format in the first argument, item by item.
+class Format {
+ public:
+  explicit Format(lua_State* lua) : lua_(lua), at_(luaL_checkstring(lua, 1)) {}
+
+  // Takes the next item that has bytes; `offset` is where the last one has ended.
+  bool next(size_t offset) {
+    while (Sandbox::of(lua_).work(2), *at_ != '\0') {
+      letter = *at_++;
+      if (letter == '<' || letter == '>') {
+        is_big_endian = letter == '>';
+      } else if (letter == '!') {
+        alignment_ = take_number(8);
+        if (!std::has_single_bit(alignment_)) {
+          luaL_error(lua_, "alignment %d is not a power of 2", static_cast<int>(alignment_));
+        }
+      } else if (letter != ' ') {
+        size = take_size();
+        const size_t mask = size == 0 || letter == 'c' ? 0 : std::min(size, alignment_) - 1;
+        padding = (mask + 1 - (offset & mask)) & mask;
+        return true;
+      }
+    }
+    return false;
+  }
+  [[nodiscard]] bool is_text() const { return letter == 'c' || letter == 's'; }
+  [[nodiscard]] bool is_fraction() const { return letter == 'f' || letter == 'd'; }
+
+  char letter = 0;
+  size_t padding = 0;
+  size_t size = 0;  // 0 for a text of any length
+  bool is_big_endian = std::endian::native == std::endian::big;
+
+ private:
+  size_t take_number(size_t otherwise) {
+    const char* const first = at_;
+    size_t number = 0;
+    for (; *at_ >= '0' && *at_ <= '9'; ++at_) {
+      number = number * 10 + static_cast<size_t>(*at_ - '0');
+      if (number > INT32_MAX) {
+        luaL_error(lua_, "integral size overflow");
+      }
+    }
+    return at_ == first ? otherwise : number;
+  }
+
+  size_t take_size() {
+    constexpr int kIntegerBytesMax = 32;
+    if (const size_t fixed = std::string_view("bBxhHflLTds").find(letter); fixed < 11) {
+      return static_cast<size_t>("11122488880"[fixed] - '0');
+    }
+    luaL_argcheck(lua_, letter == 'c' || letter == 'i' || letter == 'I', 1,
+                  lua_pushfstring(lua_, "invalid format option '%c'", letter));
+    const size_t given = take_number(letter == 'c' ? 1 : 4);
+    if (letter != 'c' && given > kIntegerBytesMax) {
+      luaL_error(lua_, "integral size %d is larger than limit of %d", static_cast<int>(given),
+                 kIntegerBytesMax);
+    }
+    return given;
+  }
+
+  lua_State* lua_;
+  const char* at_;
+  size_t alignment_ = 1;
+};
+
+int pack_struct(lua_State* lua) {
+  Format format(lua);
+  lua_pushnil(lua);  // the first argument that is missing
+  Text text(lua);
+  for (int at = 2; format.next(text.size());) {
+    add_integer(text, 0, format.padding);
+    if (format.letter == 'x') {
+      text.add('\0');
+    } else if (format.is_text()) {
+      const std::string_view bytes = check_text(lua, at++);
+      luaL_argcheck(lua, bytes.size() >= format.size, at, "string too short");
+      text.add(format.size == 0 ? bytes : bytes.substr(0, format.size));
+      add_integer(text, 0, format.letter == 's' ? 1 : 0);
+    } else {
+      const double number = luaL_checknumber(lua, at++);
+      const uint64_t bits = format.is_fraction() ? bits_of(number, format.size)
+                            : number >= 0x1p64   ? 0
+                            : number >= 0        ? static_cast<uint64_t>(number)
+                                                 : static_cast<uint64_t>(whole_of(number));
+      add_integer(text, bits, format.size, format.is_big_endian);
+    }
+  }
+  text.finish();
+  return 1;
+}
+
+int unpack_struct(lua_State* lua) {
+  Format format(lua);
+  const std::string_view bytes = check_text(lua, 2);
+  auto at = static_cast<size_t>(luaL_optinteger(lua, 3, 1));
+  luaL_argcheck(lua, at-- > 0, 3, "offset must be 1 or greater");
+  lua_settop(lua, 2);
+  const auto take = [&](size_t size) {
+    luaL_argcheck(lua, at <= bytes.size() && size <= bytes.size() - at, 2, "data string too short");
+    Sandbox::of(lua).work_for(size);
+    return bytes.substr(std::exchange(at, at + size), size);
+  };
+  while (format.next(at)) {
+    luaL_checkstack(lua, 2, "too many results");
+    take(format.padding);
+    const std::string_view item = take(format.size);
+    if (format.letter == 's') {
+      if (bytes.find('\0', at) == bytes.npos) {
+        luaL_error(lua, "unfinished string in data");
+      }
+      lua_pushstring(lua, take(std::strlen(bytes.data() + at) + 1).data());
+    } else if (format.letter == 'c' && format.size == 0) {
+      if (lua_gettop(lua) == 2 || lua_isnumber(lua, -1) == 0) {
+        luaL_error(lua, "format 'c0' needs a previous size");
+      }
+      push_text(lua, take(static_cast<size_t>(whole_of(lua_tonumber(lua, -1)))));
+      lua_replace(lua, -2);
+    } else if (format.letter == 'c') {
+      push_text(lua, item);
+    } else if (format.letter != 'x') {
+      const uint64_t bits = integer_in(item, format.is_big_endian);
+      lua_pushnumber(lua, format.is_fraction()   ? fraction_of(bits, format.size)
+                          : format.letter >= 'a' ? signed_of(bits, format.size)
+                                                 : static_cast<double>(bits));
+    }
+  }
+  lua_pushinteger(lua, static_cast<lua_Integer>(at + 1));
+  return lua_gettop(lua) - 2;
+}
+
+int size_of_struct(lua_State* lua) {
+  size_t size = 0;
+  for (Format format(lua); format.next(size); size += format.padding + format.size) {
+    luaL_argcheck(lua, !format.is_text() || format.size > 0, 1,
+                  format.letter == 's' ? "option 's' has no fixed size" : "option 'c0' has no fixed size");
+  }
+  lua_pushnumber(lua, static_cast<double>(size));
+  return 1;
+}
+
+int unpack_all(lua_State* lua) { return unpack_messages(lua, 0, 0); }
+int unpack_one(lua_State* lua) { return unpack_messages(lua, 1, luaL_optinteger(lua, 2, 0)); }
+int unpack_some(lua_State* lua) {
+  const int64_t limit = luaL_checkinteger(lua, 2);
+  return unpack_messages(lua, limit, luaL_optinteger(lua, 3, 0));
+}
+
+}  // namespace
+
+void add_message_pack(lua_State* lua) {
+  add_functions(lua, {{"pack", pack_messages},
+                      {"unpack", unpack_all},
+                      {"unpack_one", unpack_one},
+                      {"unpack_limit", unpack_some}});
+}
+
+void add_struct(lua_State* lua) {
+  add_functions(lua, {{"pack", pack_struct}, {"unpack", unpack_struct}, {"size", size_of_struct}});
+}
+
+}  // namespace quorate::redis::lua

@@ -1,0 +1,337 @@
+// SPDX-License-Identifier: Apache-2.0
+// The globals of a sandbox: what is left of Lua's own libraries, and the proxies that keep one
+// script from changing them for the next.
+#include <algorithm>
+#include <cmath>
+
+#include "redis/lua/job.h"
+
+extern "C" {
+#include <lua5.1/lua-bitop.h>
+}
+
+namespace quorate::redis::lua {
+namespace {
+
+// Fields of the registry: the tables behind the proxy of the globals, and its metatable.
+constexpr char kAllGlobals[] = "globals";
+constexpr char kLoadingGlobals[] = "loading";
+constexpr char kGlobalsMetatable[] = "metatable";
+// No table has more elements than the heap can hold, but its length can be far greater.
+constexpr int64_t kElementsMax = kHeapBytesMax / 16;
+
+// ---- proxies ------------------------------------------------------------------------------------
+
+int refuse_change(lua_State* lua) { return luaL_error(lua, "Attempt to modify a readonly table"); }
+
+int refuse_global(lua_State* lua) {
+  return luaL_error(lua, "Script attempted to access nonexistent global variable '%s'",
+                    luaL_checkstring(lua, 2));
+}
+
+// Makes a missing field of the table on top an error.
+void make_strict(lua_State* lua) {
+  lua_newtable(lua);
+  add_functions(lua, {{"__index", refuse_global}});
+  lua_setmetatable(lua, -2);
+}
+
+// Replaces the table on top by an empty one that reads from it. The registry maps that to the table.
+// getmetatable() shows another proxy, of an empty table, and for that one false.
+void protect(lua_State* lua, bool shows_metatable = true) {
+  const int table = lua_gettop(lua);
+  lua_newtable(lua);
+  lua_newtable(lua);
+  lua_pushvalue(lua, table);
+  lua_setfield(lua, -2, "__index");
+  add_functions(lua, {{"__newindex", refuse_change}});
+  if (shows_metatable) {
+    lua_newtable(lua);
+    protect(lua, false);
+  } else {
+    lua_pushboolean(lua, 0);
+  }
+  lua_setfield(lua, -2, "__metatable");
+  lua_setmetatable(lua, -2);
+  lua_pushvalue(lua, -1);
+  lua_pushvalue(lua, table);
+  lua_rawset(lua, LUA_REGISTRYINDEX);
+  lua_replace(lua, table);
+}
+
+// If the first argument is a proxy, this replaces it by its table.
+bool unwrap(lua_State* lua) {
+  if (!lua_istable(lua, 1)) {
+    return false;
+  }
+  lua_pushvalue(lua, 1);
+  lua_rawget(lua, LUA_REGISTRYINDEX);
+  const bool is_proxy = lua_istable(lua, -1);
+  is_proxy ? lua_replace(lua, 1) : lua_pop(lua, 1);
+  return is_proxy;
+}
+
+// ---- guards: each runs before a function of Lua, on its arguments -------------------------------
+
+template <auto kGuard>
+void guard(lua_State* lua, const char* name) {
+  lua_getfield(lua, -1, name);
+  const lua_CFunction guarded = [](lua_State* caller) {
+    kGuard(caller);
+    return lua_tocfunction(caller, lua_upvalueindex(1))(caller);
+  };
+  lua_pushcclosure(lua, guarded, 1);
+  lua_setfield(lua, -2, name);
+}
+
+void guard_change(lua_State* lua) {
+  if (unwrap(lua)) {
+    refuse_change(lua);
+  }
+}
+
+int64_t length_of_first(lua_State* lua) {
+  luaL_checktype(lua, 1, LUA_TTABLE);
+  return static_cast<int>(lua_objlen(lua, 1));
+}
+
+// The arguments have a position if there are so many.
+template <int kWithPosition>
+void guard_shift(lua_State* lua) {
+  guard_change(lua);
+  if (lua_gettop(lua) >= kWithPosition && !lua_isnil(lua, 2)) {
+    const int64_t moved = length_of_first(lua) - luaL_checkint(lua, 2);
+    luaL_argcheck(lua, moved <= kElementsMax, 2, "position out of bounds");
+    Sandbox::of(lua).work(static_cast<size_t>(std::max<int64_t>(moved, 0)));
+  }
+}
+
+void guard_unpack(lua_State* lua) {
+  const int64_t length = length_of_first(lua);
+  const int64_t count = (lua_isnoneornil(lua, 3) ? length : luaL_checkint(lua, 3)) -
+                        int64_t{luaL_optint(lua, 2, 1)};
+  if (count >= LUAI_MAXCSTACK) {
+    luaL_error(lua, "too many results to unpack");
+  }
+  Sandbox::of(lua).work(static_cast<size_t>(std::max<int64_t>(count, 0)));
+}
+
+// Each call of an order passes the hook.
+void guard_sort(lua_State* lua) {
+  luaL_argcheck(lua, length_of_first(lua) <= kElementsMax, 1, "array too big");
+  if (lua_isnoneornil(lua, 2)) {
+    lua_settop(lua, 1);
+    lua_pushcfunction(lua, [](lua_State* sorter) {
+      lua_pushboolean(sorter, lua_lessthan(sorter, 1, 2));
+      return 1;
+    });
+  }
+}
+
+// The library negates the number of digits, which overflows (CVE-2024-31449).
+void guard_tohex(lua_State* lua) {
+  if (lua_isnumber(lua, 2) != 0) {
+    const double digits = lua_tonumber(lua, 2);
+    lua_pushnumber(lua, digits >= -8 ? std::min(digits, 8.0) : -8);
+    lua_replace(lua, 2);
+  }
+}
+
+// ---- replacements -------------------------------------------------------------------------------
+
+// As in Redis, the error of a command arrives as its text.
+int call_protected(lua_State* lua) {
+  luaL_checkany(lua, 1);
+  const bool is_ok = lua_pcall(lua, lua_gettop(lua) - 1, LUA_MULTRET, 0) == 0;
+  luaL_checkstack(lua, 2, "too many results");
+  if (!is_ok && lua_istable(lua, 1)) {
+    push_field(lua, 1, "err") == LUA_TSTRING ? lua_replace(lua, 1) : lua_pop(lua, 1);
+  }
+  lua_pushboolean(lua, is_ok);
+  lua_insert(lua, 1);
+  return lua_gettop(lua);
+}
+
+int load_text(lua_State* lua) {
+  const std::string_view code = check_text(lua, 1);
+  if (Sandbox::of(lua).compile(lua, code, luaL_optstring(lua, 2, code.data()))) {
+    return 1;
+  }
+  lua_pushnil(lua);
+  lua_insert(lua, -2);
+  return 2;
+}
+
+int count_garbage(lua_State* lua) {
+  const bool counts = text_at(lua, 1) == "count";
+  lua_pushnumber(lua, counts ? static_cast<double>(Sandbox::of(lua).bytes()) / 1024 : 0);
+  return 1;
+}
+
+int repeat_text(lua_State* lua) {
+  const std::string_view piece = check_text(lua, 1);
+  int64_t count = whole_of(std::min(luaL_checknumber(lua, 2), 0x1p62));
+  Text text(lua);
+  for (; count > 0 && !piece.empty(); --count) {
+    text.add(piece);
+  }
+  text.finish();
+  return 1;
+}
+
+int join_elements(lua_State* lua) {
+  const std::string_view separator = lua_isnoneornil(lua, 2) ? "" : check_text(lua, 2);
+  const int64_t length = length_of_first(lua);
+  const int64_t first = luaL_optint(lua, 3, 1);
+  const int64_t last = lua_isnoneornil(lua, 4) ? length : luaL_checkint(lua, 4);
+  Text text(lua);
+  for (int64_t at = first; at <= last; ++at) {
+    lua_rawgeti(lua, 1, static_cast<int>(at));
+    if (lua_isstring(lua, -1) == 0) {
+      luaL_error(lua, "invalid value (%s) at index %d in table for 'concat'",
+                 luaL_typename(lua, -1), static_cast<int>(at));
+    }
+    text.add(text_at(lua, -1));
+    text.add(at < last ? separator : "");
+    lua_pop(lua, 1);
+  }
+  text.finish();
+  return 1;
+}
+
+// The generator is lrand48() of POSIX, as in Redis, so a seed gives the same numbers.
+int draw_number(lua_State* lua) {
+  uint64_t& state = Sandbox::of(lua).job().chance;
+  state = (state * 0x5deece66d + 0xb) & 0xffff'ffff'ffff;
+  const double share = static_cast<double>((state >> 17) % INT32_MAX) / INT32_MAX;
+  const int count = lua_gettop(lua);
+  if (count > 2) {
+    return luaL_error(lua, "wrong number of arguments");
+  }
+  const double low = count == 2 ? luaL_checkint(lua, 1) : 1;
+  const double high = count > 0 ? luaL_checkint(lua, count) : 1;
+  luaL_argcheck(lua, low <= high, count, "interval is empty");
+  lua_pushnumber(lua, count == 0 ? share : std::floor(share * (high - low + 1)) + low);
+  return 1;
+}
+
+int seed_numbers(lua_State* lua) {
+  Sandbox::of(lua).job().chance = uint64_t{static_cast<uint32_t>(luaL_checkint(lua, 1))} << 16 | 0x330e;
+  return 0;
+}
+
+// ---- the list of what a script sees -------------------------------------------------------------
+
+void push_library(lua_State* lua, lua_CFunction open) {
+  lua_pushcfunction(lua, open);
+  lua_call(lua, 0, 1);
+}
+
+void add_base(lua_State* lua) {
+  push_library(lua, luaopen_base);
+  for (const char* name : {"_VERSION", "assert", "error", "gcinfo", "getmetatable", "ipairs", "next",
+                           "pairs", "rawequal", "rawget", "rawset", "select", "setmetatable",
+                           "tonumber", "tostring", "type", "unpack", "xpcall"}) {
+    lua_getfield(lua, -1, name);
+    lua_setfield(lua, -3, name);
+  }
+  lua_pop(lua, 1);
+  add_functions(lua, {{"pcall", call_protected},
+                      {"loadstring", load_text},
+                      {"collectgarbage", count_garbage}});
+  guard<unwrap>(lua, "rawget");
+  guard<guard_change>(lua, "rawset");
+  guard<guard_change>(lua, "setmetatable");
+  guard<guard_unpack>(lua, "unpack");
+}
+
+void publish(lua_State* lua, const char* name) {
+  protect(lua);
+  lua_setfield(lua, -2, name);
+}
+
+void add_string(lua_State* lua) {
+  push_library(lua, luaopen_string);
+  lua_pushnil(lua);
+  lua_setfield(lua, -2, "dump");
+  add_functions(lua, {{"rep", repeat_text}});
+  add_patterns(lua);
+  publish(lua, "string");
+  push_text(lua, "");
+  lua_getmetatable(lua, -1);
+  lua_newtable(lua);
+  lua_getfield(lua, -4, "string");
+  lua_setfield(lua, -2, "__index");
+  publish(lua, "__metatable");
+  lua_pop(lua, 2);
+}
+
+void add_libraries(lua_State* lua) {
+  lua_getglobal(lua, "coroutine");
+  guard<Sandbox::prepare_coroutine>(lua, "create");
+  guard<Sandbox::prepare_coroutine>(lua, "wrap");
+  publish(lua, "coroutine");
+  push_library(lua, luaopen_table);
+  add_functions(lua, {{"concat", join_elements}});
+  guard<guard_shift<3>>(lua, "insert");
+  guard<guard_shift<2>>(lua, "remove");
+  guard<guard_sort>(lua, "sort");
+  publish(lua, "table");
+  push_library(lua, luaopen_math);
+  add_functions(lua, {{"random", draw_number}, {"randomseed", seed_numbers}});
+  publish(lua, "math");
+  push_library(lua, luaopen_bit);
+  guard<guard_tohex>(lua, "tohex");
+  publish(lua, "bit");
+  for (const auto& [name, add] : {std::pair{"cjson", add_json},
+                                  {"cmsgpack", add_message_pack},
+                                  {"struct", add_struct}}) {
+    lua_newtable(lua);
+    add(lua);
+    publish(lua, name);
+  }
+}
+
+}  // namespace
+
+// The libraries of Lua register themselves in the first globals, which are dropped at the end.
+int open_globals(lua_State* lua) {
+  for (const bool is_loading : {true, false}) {
+    lua_newtable(lua);
+    make_strict(lua);
+    lua_pushvalue(lua, -1);
+    lua_setfield(lua, LUA_REGISTRYINDEX, is_loading ? kLoadingGlobals : kAllGlobals);
+    lua_newtable(lua);
+    add_redis(lua, is_loading);
+    if (is_loading) {
+      make_strict(lua);
+    }
+    publish(lua, "redis");
+  }
+  add_base(lua);
+  add_string(lua);
+  add_libraries(lua);
+  protect(lua);
+  lua_getmetatable(lua, -1);
+  lua_setfield(lua, LUA_REGISTRYINDEX, kGlobalsMetatable);
+  lua_pushvalue(lua, -1);
+  set_global(lua, "_G");
+  lua_replace(lua, LUA_GLOBALSINDEX);
+  return 0;
+}
+
+void set_global(lua_State* lua, const char* name) {
+  lua_getfield(lua, LUA_REGISTRYINDEX, kAllGlobals);
+  lua_insert(lua, -2);
+  lua_setfield(lua, -2, name);
+  lua_pop(lua, 1);
+}
+
+void choose_globals(lua_State* lua, bool is_loading) {
+  lua_getfield(lua, LUA_REGISTRYINDEX, kGlobalsMetatable);
+  lua_getfield(lua, LUA_REGISTRYINDEX, is_loading ? kLoadingGlobals : kAllGlobals);
+  lua_setfield(lua, -2, "__index");
+  lua_pop(lua, 1);
+}
+
+}  // namespace quorate::redis::lua

@@ -1,0 +1,352 @@
+// SPDX-License-Identifier: Apache-2.0
+// cjson, with the results and errors of the one in Redis. The library of that name allocates outside
+// the heap of Lua, and cannot pause.
+#include <strings.h>
+
+#include <algorithm>
+#include <cmath>
+#include <cstdlib>
+#include <cstring>
+
+#include "redis/lua/job.h"
+
+namespace quorate::redis::lua {
+namespace {
+
+// The bytes that have a short escape, and its letters.
+constexpr std::string_view kEscaped = "\"\\/\b\f\n\r\t";
+constexpr std::string_view kEscapes = "\"\\/bfnrt";
+
+class JsonWriter {
+ public:
+  JsonWriter(lua_State* lua, Text& text)
+      : lua_(lua), text_(text), settings_(Sandbox::of(lua).job().json) {}
+
+  // Pops the value.
+  void write(int depth) {
+    const int type = lua_type(lua_, -1);
+    if (type == LUA_TSTRING) {
+      write_string(text_at(lua_, -1));
+    } else if (type == LUA_TNUMBER) {
+      write_number(lua_tonumber(lua_, -1));
+    } else if (type == LUA_TBOOLEAN) {
+      text_.add(lua_toboolean(lua_, -1) != 0 ? "true" : "false");
+    } else if (type == LUA_TTABLE) {
+      write_table(depth + 1);
+    } else if (type == LUA_TNIL || type == LUA_TLIGHTUSERDATA) {
+      text_.add("null");
+    } else {
+      refuse(type, "type not supported");
+    }
+    lua_pop(lua_, 1);
+  }
+
+ private:
+  void refuse(int type, const char* reason) {
+    luaL_error(lua_, "Cannot serialise %s: %s", lua_typename(lua_, type), reason);
+  }
+
+  void write_string(std::string_view bytes) {
+    const auto is_special = [](unsigned char c) {
+      return c < ' ' || c == '"' || c == '\\' || c == '/' || c == 0x7f;
+    };
+    text_.add('"');
+    for (auto at = bytes.begin();; ++at) {
+      const auto plain = std::exchange(at, std::find_if(at, bytes.end(), is_special));
+      text_.add({plain, at});
+      if (at == bytes.end()) {
+        return text_.add('"');
+      }
+      const size_t known = kEscaped.find(*at);
+      const char escape[] = {'\\', known == kEscaped.npos ? 'u' : kEscapes[known], '0', '0',
+                             static_cast<char>('0' + *at / 16), "0123456789abcdef"[*at % 16]};
+      text_.add({escape, known == kEscaped.npos ? sizeof(escape) : 2});
+    }
+  }
+
+  void write_number(double number) {
+    if (std::isfinite(number) || settings_[kEncodesInvalid] == 1) {
+      text_.add(std::isnan(number) ? "nan" : Digits(number, settings_[kPrecision]).view());
+    } else if (settings_[kEncodesInvalid] == 0) {
+      refuse(LUA_TNUMBER, "must not be NaN or Inf");
+    } else {
+      text_.add("null");
+    }
+  }
+
+  // 0 if the table is an object.
+  int array_length() {
+    double length = 0;
+    double count = 0;
+    for (lua_pushnil(lua_); lua_next(lua_, -2) != 0; ++count) {
+      Sandbox::of(lua_).work(2);
+      lua_pop(lua_, 1);
+      const double key = lua_type(lua_, -1) == LUA_TNUMBER ? lua_tonumber(lua_, -1) : 0;
+      if (key < 1 || key >= INT32_MAX || std::floor(key) != key) {
+        lua_pop(lua_, 1);
+        return 0;
+      }
+      length = std::max(length, key);
+    }
+    const bool is_sparse = settings_[kSparseRatio] > 0 && length > count * settings_[kSparseRatio] &&
+                           length > settings_[kSparseSafe];
+    if (is_sparse && settings_[kSparseConverts] == 0) {
+      refuse(LUA_TTABLE, "excessively sparse array");
+    }
+    return is_sparse ? 0 : static_cast<int>(length);
+  }
+
+  void write_table(int depth) {
+    if (depth > std::min(settings_[kEncodeDepth], kNestingMax) || lua_checkstack(lua_, 6) == 0) {
+      luaL_error(lua_, "Cannot serialise, excessive nesting (%d)", depth);
+    }
+    if (const int length = array_length(); length > 0) {
+      for (int at = 1; at <= length; ++at) {
+        text_.add(at == 1 ? '[' : ',');
+        lua_rawgeti(lua_, -1, at);
+        write(depth);
+      }
+      return text_.add(']');
+    }
+    text_.add('{');
+    lua_pushnil(lua_);
+    for (const char* separator = ""; lua_next(lua_, -2) != 0; separator = ",") {
+      text_.add(separator);
+      if (lua_type(lua_, -2) == LUA_TSTRING) {
+        write_string(text_at(lua_, -2));
+      } else if (lua_type(lua_, -2) == LUA_TNUMBER) {
+        text_.add('"');
+        write_number(lua_tonumber(lua_, -2));
+        text_.add('"');
+      } else {
+        refuse(lua_type(lua_, -2), "table key must be a number or string");
+      }
+      text_.add(':');
+      write(depth);
+    }
+    text_.add('}');
+  }
+
+  lua_State* lua_;
+  Text& text_;
+  const decltype(Job::json)& settings_;
+};
+
+// The text ends at its first zero byte.
+class JsonReader {
+ public:
+  JsonReader(lua_State* lua, const char* text)
+      : lua_(lua), sandbox_(Sandbox::of(lua)), begin_(text), at_(text) {}
+
+  void read_all() {
+    advance();
+    read_value(0);
+    advance();
+    expect('\0', "the end");
+  }
+
+ private:
+  // The other kinds of tokens are their own bytes.
+  enum Kind : char { kString = '"', kScalar = 's', kWrong = '!' };
+
+  void expect(char kind, const char* expected) {
+    if (kind_ != kind) {
+      luaL_error(lua_, "Expected %s but found %s at character %d", expected, name_,
+                 static_cast<int>(token_ - begin_) + 1);
+    }
+  }
+
+  void read_value(int depth) {
+    if (kind_ != '{' && kind_ != '[') {
+      return expect(kind_ == kString ? kString : kScalar, "value");
+    }
+    if (++depth > std::min(sandbox_.job().json[kDecodeDepth], kNestingMax) ||
+        lua_checkstack(lua_, 6) == 0) {
+      luaL_error(lua_, "Found too many nested data structures (%d) at character %d", depth,
+                 static_cast<int>(at_ - begin_));
+    }
+    const char closing = kind_ == '{' ? '}' : ']';
+    lua_newtable(lua_);
+    advance();
+    for (int count = 0; kind_ != closing; advance()) {
+      if (count++ > 0) {
+        expect(',', closing == '}' ? "comma or object end" : "comma or array end");
+        advance();
+      }
+      if (closing == '}') {
+        expect(kString, "object key string");
+        advance();
+        expect(':', "colon");
+        advance();
+      }
+      read_value(depth);
+      closing == '}' ? lua_rawset(lua_, -3) : lua_rawseti(lua_, -2, count);
+    }
+  }
+
+  void found(char kind, const char* name, size_t bytes = 0) {
+    kind_ = kind;
+    name_ = name;
+    token_ = kind == kWrong ? at_ : token_;
+    at_ += bytes;
+  }
+
+  // Takes a token, and pushes it if it is a value. Its buffer stays out of the frames that recurse.
+  [[gnu::noinline]] void advance() {
+    static constexpr const char* kNames[] = {"T_OBJ_BEGIN", "T_OBJ_END", "T_ARR_BEGIN", "T_ARR_END",
+                                             "T_COLON",     "T_COMMA",   "T_END"};
+    sandbox_.work_for(static_cast<size_t>(at_ - token_));
+    token_ = at_ += std::strspn(at_, " \t\n\r");
+    if (const size_t sign = std::string_view("{}[]:,", 7).find(*at_); sign < 7) {
+      found(*at_, kNames[sign], *at_ == '\0' ? 0 : 1);
+    } else if (*at_ == '"') {
+      read_string();
+    } else if (std::strncmp(at_, "true", 4) == 0 || std::strncmp(at_, "false", 5) == 0) {
+      lua_pushboolean(lua_, *at_ == 't');
+      found(kScalar, "T_BOOLEAN", *at_ == 't' ? 4 : 5);
+    } else if (std::strncmp(at_, "null", 4) == 0) {
+      lua_pushlightuserdata(lua_, nullptr);
+      found(kScalar, "T_NULL", 4);
+    } else {
+      read_number();
+    }
+  }
+
+  void read_number() {
+    const auto is_digit = [](char c) { return c >= '0' && c <= '9'; };
+    const char* const digits = at_ + (*at_ == '-' ? 1 : 0);
+    const bool begins_well = *at_ == '-' || is_digit(*at_);
+    const bool is_invalid =
+        *at_ == '+' || strncasecmp(digits, "inf", 3) == 0 || strncasecmp(digits, "nan", 3) == 0 ||
+        (*digits == '0' && (lower_case_of(digits[1]) == 'x' || is_digit(digits[1])));
+    if (is_invalid ? sandbox_.job().json[kDecodesInvalid] == 0 : !begins_well) {
+      return found(kWrong, begins_well ? "invalid number" : "invalid token");
+    }
+    char* end = nullptr;
+    lua_pushnumber(lua_, std::strtod(at_, &end));
+    end == at_ ? found(kWrong, "invalid number")
+               : found(kScalar, "T_NUMBER", static_cast<size_t>(end - at_));
+  }
+
+  void read_string() {
+    Text text(lua_);
+    for (++at_;;) {
+      const size_t plain = std::strcspn(at_, "\"\\");
+      text.add({std::exchange(at_, at_ + plain), plain});
+      if (*at_ != '\\') {
+        text.finish();
+        return *at_ == '"' ? found(kString, "T_STRING", 1) : found(kWrong, "unexpected end of string");
+      }
+      if (const size_t known = kEscapes.find(at_[1]); known != kEscapes.npos) {
+        text.add(kEscaped[known]);
+        at_ += 2;
+      } else if (!read_unicode(text)) {
+        return found(kWrong, at_[1] == 'u' ? "invalid unicode escape code" : "invalid escape code");
+      }
+    }
+  }
+
+  // The number in "\uXXXX", or -1.
+  static int code_unit(const char* at) {
+    uint16_t unit = 0;
+    return strnlen(at, 6) == 6 && at[0] == '\\' && at[1] == 'u' &&
+                   std::from_chars(at + 2, at + 6, unit, 16).ptr == at + 6
+               ? unit
+               : -1;
+  }
+
+  bool read_unicode(Text& text) {
+    int code = code_unit(at_);
+    if (code >= 0xd800 && code < 0xe000) {
+      const int low = code_unit(at_ + 6);
+      const bool is_pair = code < 0xdc00 && low >= 0xdc00 && low < 0xe000;
+      code = is_pair ? 0x10000 + ((code & 0x3ff) << 10 | (low & 0x3ff)) : -1;
+    }
+    if (code < 0) {
+      return false;
+    }
+    const int following = code < 0x80 ? 0 : code < 0x800 ? 1 : code < 0x10000 ? 2 : 3;
+    text.add(static_cast<char>("\x00\xc0\xe0\xf0"[following] | code >> (6 * following)));
+    for (int left = following - 1; left >= 0; --left) {
+      text.add(static_cast<char>(0x80 | (code >> (6 * left) & 0x3f)));
+    }
+    at_ += following == 3 ? 12 : 6;
+    return true;
+  }
+
+  lua_State* lua_;
+  Sandbox& sandbox_;
+  const char* const begin_;
+  const char* at_;
+  const char* token_ = at_;
+  char kind_ = kWrong;
+  const char* name_ = "";  // of the token, for errors
+};
+
+int encode_json(lua_State* lua) {
+  luaL_argcheck(lua, lua_gettop(lua) == 1, 1, "expected 1 argument");
+  Text text(lua);
+  lua_pushvalue(lua, 1);
+  JsonWriter(lua, text).write(0);
+  text.finish();
+  return 1;
+}
+
+int decode_json(lua_State* lua) {
+  luaL_argcheck(lua, lua_gettop(lua) == 1, 1, "expected 1 argument");
+  const std::string_view text = check_text(lua, 1);
+  if (text.size() >= 2 && (text[0] == '\0' || text[1] == '\0')) {
+    luaL_error(lua, "JSON parser does not support UTF-16 or UTF-32");
+  }
+  JsonReader(lua, text.data()).read_all();
+  return 1;
+}
+
+// Sets a setting if its argument is given, and pushes its value.
+void exchange_setting(lua_State* lua, int at, JsonSetting setting) {
+  int& value = Sandbox::of(lua).job().json[setting];
+  if (setting == kSparseConverts || setting >= kKeepsBuffer) {
+    const char* const names[] = {"off", "on", setting == kEncodesInvalid ? "null" : nullptr, nullptr};
+    if (!lua_isnil(lua, at)) {
+      value = lua_isboolean(lua, at) ? lua_toboolean(lua, at) : luaL_checkoption(lua, at, nullptr, names);
+    }
+    return value == 2 ? push_text(lua, "null") : lua_pushboolean(lua, value);
+  }
+  if (!lua_isnil(lua, at)) {
+    const int low = setting <= kSparseSafe ? 0 : 1;
+    const int high = setting == kPrecision ? 14 : INT32_MAX;
+    const int given = luaL_checkint(lua, at);
+    luaL_argcheck(lua, given >= low && given <= high, 1,
+                  lua_pushfstring(lua, "expected integer between %d and %d", low, high));
+    value = given;
+  }
+  lua_pushinteger(lua, value);
+}
+
+template <JsonSetting kFirst, int kCount = 1>
+int exchange_settings(lua_State* lua) {
+  luaL_argcheck(lua, lua_gettop(lua) <= kCount, kCount + 1, "found too many arguments");
+  lua_settop(lua, kCount);
+  for (int at = 0; at < kCount; ++at) {
+    exchange_setting(lua, at + 1, static_cast<JsonSetting>(kFirst + at));
+  }
+  return kCount;
+}
+
+}  // namespace
+
+void add_json(lua_State* lua) {
+  add_functions(lua, {{"encode", encode_json},
+                      {"decode", decode_json},
+                      {"encode_sparse_array", exchange_settings<kSparseConverts, 3>},
+                      {"encode_max_depth", exchange_settings<kEncodeDepth>},
+                      {"decode_max_depth", exchange_settings<kDecodeDepth>},
+                      {"encode_number_precision", exchange_settings<kPrecision>},
+                      {"encode_keep_buffer", exchange_settings<kKeepsBuffer>},
+                      {"encode_invalid_numbers", exchange_settings<kEncodesInvalid>},
+                      {"decode_invalid_numbers", exchange_settings<kDecodesInvalid>}});
+  lua_pushlightuserdata(lua, nullptr);
+  lua_setfield(lua, -2, "null");
+}
+
+}  // namespace quorate::redis::lua

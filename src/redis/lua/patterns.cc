@@ -1,0 +1,369 @@
+// SPDX-License-Identifier: Apache-2.0
+// string.find, match, gmatch and gsub. Those of Lua recurse without a limit, and no hook interrupts
+// them. As in Lua 5.1, a pattern ends at its first zero byte.
+#include <algorithm>
+#include <cctype>
+#include <cstring>
+
+#include "redis/lua/job.h"
+
+namespace quorate::redis::lua {
+namespace {
+
+constexpr int kPatternDepthMax = 200;
+constexpr size_t kNoMatch = std::string_view::npos;
+
+// The meaning of `letter` after a percent sign.
+bool is_in_class(unsigned char byte, unsigned char letter) {
+  const auto is = [&](int holds) { return (holds != 0) == (letter >= 'a'); };
+  switch (lower_case_of(static_cast<char>(letter))) {
+    case 'a': return is(std::isalpha(byte));
+    case 'c': return is(std::iscntrl(byte));
+    case 'd': return is(std::isdigit(byte));
+    case 'l': return is(std::islower(byte));
+    case 'p': return is(std::ispunct(byte));
+    case 's': return is(std::isspace(byte));
+    case 'u': return is(std::isupper(byte));
+    case 'w': return is(std::isalnum(byte));
+    case 'x': return is(std::isxdigit(byte));
+    case 'z': return is(byte == 0);
+    default: return byte == letter;
+  }
+}
+
+// An item stands for one byte: "a", ".", "%d" or "[^a-z]".
+bool is_in_item(unsigned char byte, std::string_view item) {
+  const auto at = [&](size_t index) { return static_cast<unsigned char>(item[index]); };
+  if (item[0] != '[') {
+    return item[0] == '%' ? is_in_class(byte, at(1)) : item[0] == '.' || at(0) == byte;
+  }
+  const bool is_negated = item[1] == '^';
+  bool is_found = false;
+  for (size_t index = is_negated ? 2 : 1; index + 1 < item.size() && !is_found; ++index) {
+    if (item[index] == '%') {
+      is_found = is_in_class(byte, at(++index));
+    } else if (item[index + 1] == '-' && index + 3 < item.size()) {
+      is_found = at(index) <= byte && byte <= at(index + 2);
+      index += 2;
+    } else {
+      is_found = at(index) == byte;
+    }
+  }
+  return is_found != is_negated;
+}
+
+class Matcher {
+ public:
+  // The subject has a zero byte behind it, as each string of Lua has.
+  Matcher(lua_State* lua, std::string_view subject)
+      : lua_(lua), sandbox_(Sandbox::of(lua)), subject_(subject) {}
+
+  // Finds the first match that begins at `from`, or unless it is anchored, later.
+  bool search(const char* pattern, size_t from, bool is_anchored) {
+    for (begin = from; begin <= subject_.size() && (begin == from || !is_anchored); ++begin) {
+      count_ = 0;
+      end = match(begin, pattern, 0);
+      if (end != kNoMatch) {
+        return true;
+      }
+    }
+    return false;
+  }
+
+  // The first capture of a pattern that has none is the whole match.
+  void push_capture(int index) const {
+    if (index >= count_) {
+      require(index == 0, "invalid capture index");
+      return push_text(lua_, subject_.substr(begin, end - begin));
+    }
+    const Capture& capture = captures_[index];
+    require(capture.size != kOpen, "unfinished capture");
+    if (capture.size == kPosition) {
+      return lua_pushnumber(lua_, static_cast<double>(capture.begin + 1));
+    }
+    sandbox_.work_for(capture.size);
+    push_text(lua_, subject_.substr(capture.begin, capture.size));
+  }
+
+  [[nodiscard]] int push_captures(int at_least) const {
+    const int count = std::max(count_, at_least);
+    luaL_checkstack(lua_, count, "too many captures");
+    for (int index = 0; index < count; ++index) {
+      push_capture(index);
+    }
+    return count;
+  }
+
+  size_t begin = 0;
+  size_t end = 0;
+
+ private:
+  static constexpr size_t kOpen = SIZE_MAX;
+  static constexpr size_t kPosition = SIZE_MAX - 1;
+  struct Capture {
+    size_t begin;
+    size_t size;
+  };
+
+  void require(bool holds, const char* error) const {
+    if (!holds) {
+      luaL_error(lua_, "%s", error);
+    }
+  }
+
+  // Returns the end of the match.
+  size_t match(size_t at, const char* pattern, int depth) {
+    require(depth <= kPatternDepthMax, "pattern too complex");
+    while (sandbox_.work(), at != kNoMatch && *pattern != '\0') {
+      if (*pattern == '(' || *pattern == ')') {
+        return *pattern == '(' ? open(at, pattern + 1, depth) : close(at, pattern + 1, depth);
+      }
+      if (*pattern == '$' && pattern[1] == '\0') {
+        return at == subject_.size() ? at : kNoMatch;
+      }
+      if (*pattern == '%' && (pattern[1] == 'b' || pattern[1] == 'f' ||
+                              (pattern[1] >= '0' && pattern[1] <= '9'))) {
+        at = match_special(at, pattern);
+        continue;
+      }
+      const std::string_view item = take_item(pattern);
+      if (*pattern != '?' && *pattern != '*' && *pattern != '+' && *pattern != '-') {
+        at = has(at, item) ? at + 1 : kNoMatch;
+      } else if (has(at, item)) {
+        return repeat(at, item, pattern, depth);
+      } else if (*pattern++ == '+') {
+        return kNoMatch;
+      }
+    }
+    return at;
+  }
+
+  // `pattern` is at the sign behind the item.
+  size_t repeat(size_t at, std::string_view item, const char* pattern, int depth) {
+    const char sign = *pattern++;
+    size_t found = kNoMatch;
+    if (sign == '-') {
+      while ((found = match(at, pattern, depth + 1)) == kNoMatch && has(at, item)) {
+        ++at;
+      }
+      return found;
+    }
+    size_t behind = at + 1;
+    while (sign != '?' && has(behind, item)) {
+      ++behind;
+    }
+    const size_t shortest = sign == '+' ? at + 1 : at;
+    while ((found = match(behind, pattern, depth + 1)) == kNoMatch && behind > shortest) {
+      --behind;
+    }
+    return found;
+  }
+
+  size_t open(size_t at, const char* pattern, int depth) {
+    require(count_ < LUA_MAXCAPTURES, "too many captures");
+    const bool is_position = *pattern == ')';
+    captures_[count_++] = {at, is_position ? kPosition : kOpen};
+    const size_t found = match(at, pattern + (is_position ? 1 : 0), depth + 1);
+    count_ -= found == kNoMatch ? 1 : 0;
+    return found;
+  }
+
+  size_t close(size_t at, const char* pattern, int depth) {
+    int index = count_ - 1;
+    while (index >= 0 && captures_[index].size != kOpen) {
+      --index;
+    }
+    require(index >= 0, "invalid pattern capture");
+    captures_[index].size = at - captures_[index].begin;
+    const size_t found = match(at, pattern, depth + 1);
+    if (found == kNoMatch) {
+      captures_[index].size = kOpen;
+    }
+    return found;
+  }
+
+  // Takes "%bxy", "%f[set]" or "%1" from the pattern.
+  size_t match_special(size_t at, const char*& pattern) {
+    const char kind = pattern[1];
+    pattern += 2;
+    if (kind == 'b') {
+      require(pattern[0] != '\0' && pattern[1] != '\0', "unbalanced pattern");
+      pattern += 2;
+      return match_balanced(at, pattern[-2], pattern[-1]);
+    }
+    if (kind == 'f') {
+      require(*pattern == '[', "missing '[' after '%f' in pattern");
+      const std::string_view item = take_item(pattern);
+      const char* const here = subject_.data() + at;
+      return !is_in_item(at == 0 ? '\0' : here[-1], item) && is_in_item(*here, item) ? at : kNoMatch;
+    }
+    const int index = kind - '1';
+    require(index >= 0 && index < count_ && captures_[index].size != kOpen, "invalid capture index");
+    if (captures_[index].size == kPosition) {
+      return kNoMatch;
+    }
+    const std::string_view earlier = subject_.substr(captures_[index].begin, captures_[index].size);
+    sandbox_.work_for(earlier.size());
+    return subject_.substr(at).starts_with(earlier) ? at + earlier.size() : kNoMatch;
+  }
+
+  size_t match_balanced(size_t at, char opening, char closing) {
+    if (!subject_.substr(at).starts_with(opening)) {
+      return kNoMatch;
+    }
+    for (size_t level = 1; ++at < subject_.size(); sandbox_.work()) {
+      if (subject_[at] != closing) {
+        level += subject_[at] == opening ? 1 : 0;
+      } else if (--level == 0) {
+        return at + 1;
+      }
+    }
+    return kNoMatch;
+  }
+
+  std::string_view take_item(const char*& pattern) {
+    const char* const first = pattern++;
+    if (*first == '%') {
+      require(*pattern++ != '\0', "malformed pattern (ends with '%')");
+    } else if (*first == '[') {
+      pattern += *pattern == '^' ? 1 : 0;
+      for (const char* const inner = pattern; pattern == inner || *pattern != ']'; sandbox_.work()) {
+        require(*pattern != '\0', "malformed pattern (missing ']')");
+        pattern += *pattern == '%' && pattern[1] != '\0' ? 2 : 1;
+      }
+      ++pattern;
+    }
+    return {first, pattern};
+  }
+
+  bool has(size_t at, std::string_view item) {
+    sandbox_.work(item.size());
+    return at < subject_.size() && is_in_item(subject_[at], item);
+  }
+
+  lua_State* lua_;
+  Sandbox& sandbox_;
+  std::string_view subject_;
+  int count_ = 0;
+  Capture captures_[LUA_MAXCAPTURES];
+};
+
+template <bool kGivesPlace>
+int find_pattern(lua_State* lua) {
+  const std::string_view subject = check_text(lua, 1);
+  const std::string_view pattern = check_text(lua, 2);
+  const int64_t given = luaL_optinteger(lua, 3, 1);
+  const int64_t size = std::ssize(subject);
+  const auto from = static_cast<size_t>(std::clamp<int64_t>(given < 0 ? given + size : given - 1, 0, size));
+  const bool is_anchored = pattern.starts_with('^');
+  Matcher matcher(lua, subject);
+  bool is_found = false;
+  if (kGivesPlace && (lua_toboolean(lua, 4) != 0 || std::strpbrk(pattern.data(), "^$*+?.([%-") == nullptr)) {
+    const void* const place = memmem(subject.data() + from, subject.size() - from, pattern.data(), pattern.size());
+    is_found = place != nullptr;
+    matcher.begin = is_found ? static_cast<size_t>(static_cast<const char*>(place) - subject.data()) : 0;
+    matcher.end = matcher.begin + pattern.size();
+  } else {
+    is_found = matcher.search(pattern.data() + (is_anchored ? 1 : 0), from, is_anchored);
+  }
+  if (!is_found) {
+    lua_pushnil(lua);
+    return 1;
+  }
+  lua_pushnumber(lua, static_cast<double>(matcher.begin + 1));
+  lua_pushnumber(lua, static_cast<double>(matcher.end));
+  return kGivesPlace ? 2 + matcher.push_captures(0) : matcher.push_captures(1);
+}
+
+// Its upvalues are the subject, the pattern, and the next position.
+int next_match(lua_State* lua) {
+  Matcher matcher(lua, text_at(lua, lua_upvalueindex(1)));
+  const auto from = static_cast<size_t>(lua_tointeger(lua, lua_upvalueindex(3)));
+  if (!matcher.search(lua_tostring(lua, lua_upvalueindex(2)), from, false)) {
+    return 0;
+  }
+  lua_pushnumber(lua, static_cast<double>(std::max(matcher.end, matcher.begin + 1)));
+  lua_replace(lua, lua_upvalueindex(3));
+  return matcher.push_captures(1);
+}
+
+int each_match(lua_State* lua) {
+  luaL_checkstring(lua, 1);
+  luaL_checkstring(lua, 2);
+  lua_settop(lua, 2);
+  lua_pushinteger(lua, 0);
+  lua_pushcclosure(lua, next_match, 3);
+  return 1;
+}
+
+void add_template(lua_State* lua, const Matcher& matcher, std::string_view whole, Text& text) {
+  const std::string_view given = text_at(lua, 3);
+  for (size_t at = 0; at < given.size(); ++at) {
+    const bool is_escaped = given[at] == '%';
+    const char byte = given.data()[is_escaped ? ++at : at];
+    if (!is_escaped || byte < '0' || byte > '9') {
+      text.add(byte);
+    } else if (byte == '0') {
+      text.add(whole);
+    } else {
+      matcher.push_capture(byte - '1');
+      text.add(text_at(lua, -1));
+      lua_pop(lua, 1);
+    }
+  }
+}
+
+void add_replacement(lua_State* lua, const Matcher& matcher, std::string_view whole, Text& text) {
+  if (lua_isstring(lua, 3) != 0) {
+    return add_template(lua, matcher, whole, text);
+  }
+  if (lua_istable(lua, 3)) {
+    matcher.push_capture(0);
+    lua_gettable(lua, 3);
+  } else {
+    lua_pushvalue(lua, 3);
+    lua_call(lua, matcher.push_captures(1), 1);
+  }
+  if (lua_toboolean(lua, -1) != 0 && lua_isstring(lua, -1) == 0) {
+    luaL_error(lua, "invalid replacement value (a %s)", luaL_typename(lua, -1));
+  }
+  text.add(lua_toboolean(lua, -1) != 0 ? text_at(lua, -1) : whole);
+  lua_pop(lua, 1);
+}
+
+int substitute(lua_State* lua) {
+  const std::string_view subject = check_text(lua, 1);
+  const char* const pattern = luaL_checkstring(lua, 2);
+  const int most = luaL_optint(lua, 4, INT32_MAX);
+  luaL_argcheck(lua, lua_isstring(lua, 3) != 0 || lua_istable(lua, 3) || lua_isfunction(lua, 3), 3,
+                "string/function/table expected");
+  const bool is_anchored = *pattern == '^';
+  Matcher matcher(lua, subject);
+  Text text(lua);
+  int count = 0;
+  size_t copied = 0;
+  for (size_t from = 0; count < (is_anchored ? std::min(most, 1) : most) &&
+                        matcher.search(pattern + (is_anchored ? 1 : 0), from, is_anchored);
+       ++count) {
+    text.add(subject.substr(copied, matcher.begin - copied));
+    add_replacement(lua, matcher, subject.substr(matcher.begin, matcher.end - matcher.begin), text);
+    copied = matcher.end;
+    from = std::max(matcher.end, matcher.begin + 1);
+  }
+  text.add(subject.substr(copied));
+  text.finish();
+  lua_pushinteger(lua, count);
+  return 2;
+}
+
+}  // namespace
+
+void add_patterns(lua_State* lua) {
+  add_functions(lua, {{"find", find_pattern<true>},
+                      {"match", find_pattern<false>},
+                      {"gmatch", each_match},
+                      {"gfind", each_match},
+                      {"gsub", substitute}});
+}
+
+}  // namespace quorate::redis::lua

@@ -1,0 +1,220 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/lua/sandbox.h"
+
+#include <algorithm>
+#include <charconv>
+#include <cstdlib>
+#include <utility>
+
+#include "redis/lua/job.h"
+#include "state/machine.h"
+
+namespace quorate::redis::lua {
+namespace {
+
+constexpr char kHeapIsFull[] =
+    "OOM the script needs more than 64 MiB of memory; it has changed nothing";
+constexpr int kHookMask = LUA_MASKCOUNT | LUA_MASKCALL;
+constexpr size_t kInstructionsPerHookMax = 1000;
+// The allocator cannot reach the hook of a coroutine, so that is always frequent.
+constexpr int kInstructionsPerCoroutineHook = 4;
+// One instruction may read a whole string or table. It counts a tick for so much of the largest.
+constexpr size_t kBytesPerInstructionTick = 8192;
+// A state that has had a larger block is not kept, because its hook would slow later scripts.
+constexpr size_t kKeptBlockBytesMax = 1024 * 1024;
+// About half a second.
+constexpr uint64_t kLoadingBreathsMax = 25'000;
+
+}  // namespace
+
+void Sandbox::enter(Job& job, lua_CFunction body) {
+  job_ = &job;
+  collect_at_ = bytes_ + kHeapBytesMax / 4;
+  int status = 0;
+  const bool has_returned = attempt(body, status);
+  std::string error;
+  if (has_returned && status != 0) {
+    error = lua_type(state_, -1) == LUA_TSTRING ? text_at(state_, -1) : "ERR unknown error";
+    lua_settop(state_, 0);
+  }
+  job_ = nullptr;
+  if (!has_returned || largest_ > kKeptBlockBytesMax) {
+    clear(job.call.session.breath);
+  }
+  if (!has_returned) {
+    outcome_ == Outcome::kDone ? Call::fail(error_) : Call::end_like(outcome_);
+  }
+  Call::require(status == 0, error);
+}
+
+bool Sandbox::attempt(lua_CFunction body, int& status) {
+  if (setjmp(exit_) != 0) {
+    return false;
+  }
+  if (state_ == nullptr) {
+    state_ = lua_newstate(allocate, this);
+    lua_sethook(state_, hook, kHookMask, 1);
+    status = lua_cpcall(state_, open_globals, nullptr);
+    ASSERT(status == 0, "the allocator never fails");
+  }
+  status = lua_cpcall(state_, body, nullptr);
+  return true;
+}
+
+void Sandbox::abandon(Outcome outcome, const char* error) {
+  outcome_ = outcome;
+  error_ = error;
+  std::longjmp(exit_, 1);
+}
+
+void Sandbox::breathe() {
+  ticks_ = 0;
+  service::Breath* const breath = job_->call.session.breath;
+  if (breath != nullptr && !breath->breathe()) {
+    abandon(Outcome::kStopped);
+  }
+  if (job_->is_loading && ++job_->breaths > kLoadingBreathsMax) {
+    abandon(Outcome::kDone, "ERR Error registering functions: ERR FUNCTION LOAD timeout");
+  }
+}
+
+// Lua is not asked to close a state, which a longjmp may have left anywhere.
+void Sandbox::clear(service::Breath* breath) {
+  for (size_t count = 1; blocks_.next != &blocks_; ++count) {
+    std::free(std::exchange(blocks_.next, blocks_.next->next));
+    if (breath != nullptr && count % kTicksPerBreath == 0) {
+      (void)breath->breathe();
+    }
+  }
+  blocks_.previous = &blocks_;
+  state_ = nullptr;
+  bytes_ = largest_ = 0;
+}
+
+void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) {
+  Sandbox& self = *static_cast<Sandbox*>(sandbox);
+  if (size > kHeapBytesMax || (size > old_size && self.bytes_ + size - old_size > kHeapBytesMax)) {
+    self.abandon(Outcome::kDone, kHeapIsFull);
+  }
+  self.work_for(size);
+  self.bytes_ += size - old_size;
+  if (self.state_ != nullptr && (size > self.largest_ || self.bytes_ > self.collect_at_)) {
+    self.largest_ = std::max(self.largest_, size);
+    lua_sethook(self.state_, hook, kHookMask, 1);
+  }
+  Block* block = old == nullptr ? nullptr : static_cast<Block*>(old) - 1;
+  if (block != nullptr) {
+    block->previous->next = block->next;
+    block->next->previous = block->previous;
+  }
+  if (size == 0) {
+    std::free(block);
+    return nullptr;
+  }
+  block = static_cast<Block*>(std::realloc(block, sizeof(Block) + size));
+  ASSERT(block != nullptr, "the process is out of memory");
+  *block = {&self.blocks_, self.blocks_.next};
+  block->previous->next = block->next->previous = block;
+  return block + 1;
+}
+
+// Calls count, too: a function of C may call another one many times, without any instruction.
+void Sandbox::hook(lua_State* lua, lua_Debug* event) {
+  Sandbox& self = of(lua);
+  const size_t ticks = 1 + self.largest_ / kBytesPerInstructionTick;
+  if (event->event != LUA_HOOKCOUNT) {
+    return self.work(4 + ticks);
+  }
+  self.work(ticks * static_cast<size_t>(lua_gethookcount(lua)));
+  // Lua does not collect when memory runs out, and its collector lags behind large strings.
+  if (self.bytes_ > self.collect_at_) {
+    lua_gc(lua, LUA_GCCOLLECT, 0);
+    self.collect_at_ = self.bytes_ + std::max((kHeapBytesMax - self.bytes_) / 4, kHeapBytesMax / 64);
+  }
+  if (lua == self.state_) {
+    const size_t count = std::clamp<size_t>(kTicksPerBreath / ticks, 1, kInstructionsPerHookMax);
+    lua_sethook(lua, hook, kHookMask, static_cast<int>(count));
+  }
+}
+
+void Sandbox::prepare_coroutine(lua_State* lua) {
+  lua_sethook(lua, hook, kHookMask, kInstructionsPerCoroutineHook);
+}
+
+// Lua takes a chunk for bytecode by its first byte, so a blank comes first. The pieces are small,
+// since the compiler needs quadratic time for some programs.
+bool Sandbox::compile(lua_State* lua, std::string_view code, const char* name) {
+  struct Pieces {
+    std::string_view next;
+    std::string_view rest;
+  } pieces = {" ", code};
+  const lua_Reader read = [](lua_State* reader, void* data, size_t* size) {
+    constexpr size_t kPieceBytes = 128;
+    of(reader).work(kTicksPerBreath / 4);
+    auto& [next, rest] = *static_cast<Pieces*>(data);
+    const std::string_view piece = std::exchange(next, rest.substr(0, kPieceBytes));
+    rest.remove_prefix(next.size());
+    *size = piece.size();
+    return piece.data();
+  };
+  lua_gc(lua, LUA_GCSTOP, 0);  // the parser does not anchor the chunk's name (CVE-2025-49844)
+  const int status = lua_load(lua, read, &pieces, name);
+  lua_gc(lua, LUA_GCRESTART, 0);
+  return status == 0;
+}
+
+void Text::add(std::string_view bytes) {
+  sandbox_.work(1 + bytes.size() / 16);
+  if (bytes.size() > room_.size() - size_) {
+    const size_t room = std::max(size_ + bytes.size(), room_.size() * 2);
+    char* const larger = static_cast<char*>(lua_newuserdata(lua_, room));
+    std::copy_n(room_.data(), size_, larger);
+    lua_replace(lua_, slot_);
+    room_ = {larger, room};
+  }
+  std::copy(bytes.begin(), bytes.end(), room_.data() + size_);
+  size_ += bytes.size();
+}
+
+void Text::finish() {
+  lua_settop(lua_, slot_);
+  lua_pushlstring(lua_, room_.data(), size_);
+  lua_replace(lua_, slot_);
+}
+
+std::string_view text_at(lua_State* lua, int at) {
+  size_t size = 0;
+  const char* const text = lua_tolstring(lua, at, &size);
+  return {text == nullptr ? "" : text, size};
+}
+
+std::string_view check_text(lua_State* lua, int at) {
+  size_t size = 0;
+  const char* const text = luaL_checklstring(lua, at, &size);
+  return {text, size};
+}
+
+int push_field(lua_State* lua, int at, std::string_view name) {
+  push_text(lua, name);
+  lua_rawget(lua, at);
+  return lua_type(lua, -1);
+}
+
+Digits::Digits(double number, int precision) {
+  const int64_t whole = whole_of(number);
+  const bool is_short = precision >= 14 && whole != 0 && number > -1e14 && number < 1e14 &&
+                        static_cast<double>(whole) == number;
+  const auto [end, error] =
+      is_short ? std::to_chars(text_, std::end(text_), whole)
+               : std::to_chars(text_, std::end(text_), number, std::chars_format::general, precision);
+  size_ = static_cast<size_t>(end - text_);
+}
+
+void add_functions(lua_State* lua, std::initializer_list<luaL_Reg> functions) {
+  for (const luaL_Reg& function : functions) {
+    lua_pushcfunction(lua, function.func);
+    lua_setfield(lua, -2, function.name);
+  }
+}
+
+}  // namespace quorate::redis::lua

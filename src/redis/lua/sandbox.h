@@ -1,0 +1,137 @@
+// SPDX-License-Identifier: Apache-2.0
+// Sandbox: one state of Lua, with its heap and the count of its work (docs/internals/scripts.md).
+//
+// Errors of Lua and abandon() leave by longjmp, and each call of Lua's API or of work() may raise
+// them. So no object with a destructor may be alive on the stack across such a call, and no
+// exception may be thrown inside enter(). What needs memory is a member of something outside.
+#pragma once
+
+#include <csetjmp>
+#include <cstdint>
+#include <lua5.1/lua.hpp>
+#include <span>
+#include <string_view>
+
+#include "redis/call.h"
+
+namespace quorate::redis::lua {
+
+// The nesting of replies, JSON and MessagePack, which recurse on the stack of a fiber.
+inline constexpr int kNestingMax = 1000;
+inline constexpr size_t kHeapBytesMax = 64 * 1024 * 1024;
+
+struct Job;
+
+class Sandbox {
+ public:
+  Sandbox() = default;
+  Sandbox(const Sandbox&) = delete;
+  Sandbox& operator=(const Sandbox&) = delete;
+  ~Sandbox() { clear(nullptr); }
+  [[nodiscard]] static Sandbox& of(lua_State* lua) {
+    void* self = nullptr;
+    lua_getallocf(lua, &self);
+    return *static_cast<Sandbox*>(self);
+  }
+
+  // Calls `body` with an empty stack, in a new state if there is none. If it raises an error, the
+  // command fails with that text.
+  void enter(Job& job, lua_CFunction body);
+  // Leaves enter() at once, so that no pcall can intervene, and frees the state. The command ends
+  // like `outcome`, or with kDone fails with `error`.
+  [[noreturn]] void abandon(Outcome outcome, const char* error = nullptr);
+  // Counts work in ticks of about 10 ns; may pause, or abandon.
+  void work(size_t ticks = 1) {
+    ticks_ += ticks;
+    if (ticks_ >= kTicksPerBreath) {
+      breathe();
+    }
+  }
+  void work_for(size_t bytes) { work(4 + bytes / 16); }
+  // Like luaL_loadbuffer(), but only for text. Returns false if it has pushed an error.
+  [[nodiscard]] bool compile(lua_State* lua, std::string_view code, const char* name);
+  // Must precede the creation of a coroutine, which inherits the hook.
+  static void prepare_coroutine(lua_State* lua);
+
+  [[nodiscard]] Job& job() const { return *job_; }
+  [[nodiscard]] size_t bytes() const { return bytes_; }
+
+ private:
+  static constexpr size_t kTicksPerBreath = 4096;
+  struct Block {
+    Block* previous;
+    Block* next;
+  };
+
+  static void* allocate(void* sandbox, void* old, size_t old_size, size_t size);
+  static void hook(lua_State* lua, lua_Debug* event);
+  // Returns false after abandon().
+  bool attempt(lua_CFunction body, int& status);
+  void breathe();
+  void clear(service::Breath* breath);
+
+  lua_State* state_ = nullptr;
+  Block blocks_ = {&blocks_, &blocks_};  // a ring of all memory of the state
+  size_t bytes_ = 0;
+  size_t largest_ = 0;  // block that the state has ever had
+  size_t collect_at_ = 0;
+
+  Job* job_ = nullptr;
+  size_t ticks_ = 0;
+  std::jmp_buf exit_ = {};
+  Outcome outcome_ = Outcome::kDone;
+  const char* error_ = nullptr;
+};
+
+// Text: builds a string in the heap of Lua. It owns the slot of the stack that it pushes, and needs
+// a free one; unlike luaL_Buffer it lets its user push others.
+class Text {
+ public:
+  explicit Text(lua_State* lua) : lua_(lua), sandbox_(Sandbox::of(lua)) {
+    lua_pushnil(lua);
+    slot_ = lua_gettop(lua);
+  }
+  Text(const Text&) = delete;
+  Text& operator=(const Text&) = delete;
+
+  void add(std::string_view bytes);
+  void add(char byte) { add({&byte, 1}); }
+  // Leaves the string in its slot, which becomes the top.
+  void finish();
+  [[nodiscard]] size_t size() const { return size_; }
+
+ private:
+  lua_State* lua_;
+  Sandbox& sandbox_;
+  int slot_;
+  char first_[256];
+  std::span<char> room_ = first_;
+  size_t size_ = 0;
+};
+
+// Converts a number in place; empty for other types than these two.
+[[nodiscard]] std::string_view text_at(lua_State* lua, int at);
+[[nodiscard]] std::string_view check_text(lua_State* lua, int at);
+inline void push_text(lua_State* lua, std::string_view text) {
+  lua_pushlstring(lua, text.empty() ? "" : text.data(), text.size());
+}
+// Pushes a field without asking a metatable, and returns its type. `at` is not relative to the top.
+int push_field(lua_State* lua, int at, std::string_view name);
+// Cuts off the fraction. What is out of range becomes INT64_MIN, as in Redis on x86.
+[[nodiscard]] inline int64_t whole_of(double number) {
+  return number >= -0x1p63 && number < 0x1p63 ? static_cast<int64_t>(number) : INT64_MIN;
+}
+// A number as "%.*g" prints it.
+class Digits {
+ public:
+  Digits(double number, int precision);
+  [[nodiscard]] std::string_view view() const { return {text_, size_}; }
+
+ private:
+  char text_[32];
+  size_t size_;
+};
+// Adds functions to the table on top.
+void add_functions(lua_State* lua, std::initializer_list<luaL_Reg> functions);
+
+}  // namespace quorate::redis::lua
