@@ -39,15 +39,8 @@ void run_reset(Client& client, Arguments, Reply& reply) {
   reply.simple("RESET");
 }
 
-void run_select(Client&, Arguments arguments, Reply& reply) {
-  int64_t number = 0;
-  if (!parse_integer(arguments[1], number)) {
-    reply.error(kNotAnInteger);
-  } else if (number != 0) {
-    reply.error("ERR SELECT is not allowed in cluster mode");
-  } else {
-    reply.ok();
-  }
+void run_select(Client& client, Arguments arguments, Reply& reply) {
+  client.select(arguments, reply);
 }
 
 constexpr char kWrongPass[] = "WRONGPASS invalid username-password pair or user is disabled.";
@@ -310,7 +303,7 @@ constexpr Row kConnectionCommands[] = {
      "Answers PONG, or what it is given.", run_ping},
     {"echo", 2, kFast | kAnyTime, 0, 0, 0, "connection", "1.0.0", "Gives back what it is given.",
      run_echo},
-    {"select", 2, kFast | kAnyTime, 0, 0, 0, "connection", "1.0.0", "There is database 0 only.",
+    {"select", 2, kFast | kAnyTime, 0, 0, 0, "connection", "1.0.0", "Chooses a database, from 0 to 15.",
      run_select},
     {"auth", -2, kFast | kAnyAlone | kNoAuth, 0, 0, 0, "connection", "1.0.0",
      "Shows who the client is.", start_auth},

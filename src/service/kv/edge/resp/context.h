@@ -19,12 +19,12 @@
 #include "service/kv/edge/resp/feed/subscribers.h"
 #include "service/kv/edge/resp/feed/tracking.h"
 #include "service/kv/edge/resp/figures.h"
-#include "service/kv/edge/resp/scripts.h"
 #include "service/kv/edge/resp/table.h"
 #include "service/kv/edge/resp/topology.h"
 #include "service/kv/edge/resp/watching.h"
 #include "service/kv/keyspaces.h"
 #include "verb/any_api.h"
+#include "service/kv/edge/resp/blocked.h"
 
 namespace quorate::edge::resp {
 
@@ -73,14 +73,14 @@ struct Context {
   Topology& topology;
   Server& server;
   Table& table;
-  Lifetime lifetime;
+  Alive lifetime;
   Feed feed{kv, clock, timer};
   Subscribers subscribers{*this};
   Tracking tracking{*this};
   Sentinel sentinel{*this};
   std::map<std::string_view, int64_t> ignored_settings;  // as CONFIG SET has changed them
   Cursors cursors;
-  Scripts scripts;
+  Blockers blockers{*this};
   Watching* watching = nullptr;
   Gate* gate = nullptr;            // null: access is not controlled
   std::string version = "0";       // of this program

@@ -56,7 +56,7 @@ GroupId group_of(const kv::Api& kv, const kv::Txn::Op& op) {
   return std::visit([&kv](const auto& it) { return kv.group_of(it.keyspace, it.key); }, op);
 }
 
-std::string fault_of(const Ops& ops) {
+std::string fault_of_keys(const Ops& ops) {
   if (ops.size() > limits::kBatchItemsMax) {
     return "TOOLARGE a command takes at most " + std::to_string(limits::kBatchItemsMax) + " keys";
   }
@@ -96,7 +96,7 @@ Session::Taken Client::run_typed(Table::Entry& entry, Arguments arguments) {
   Ops ops;
   Task task{ops};
   std::string error = entry.row->action.build(arguments, task);
-  error = !error.empty() ? error : is_dropped_ ? dropped_error() : fault_of(ops);
+  error = !error.empty() ? error : is_dropped_ ? dropped_error() : fault_of_keys(ops);
   if (!error.empty()) {
     return refuse(error);
   }

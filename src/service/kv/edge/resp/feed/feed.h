@@ -17,7 +17,7 @@
 #include "env/clock.h"
 #include "env/timer.h"
 #include "service/kv/api.h"
-#include "service/kv/edge/resp/feed/lifetime.h"
+#include "service/kv/edge/resp/feed/alive.h"
 
 namespace quorate::edge::resp {
 
@@ -78,7 +78,7 @@ class Feed final : private service::AppliedListener {
   env::Timer& timer_;
   std::map<GroupId, Source> sources_;  // never shrinks
   bool is_listening_ = false;
-  Lifetime lifetime_;
+  Alive lifetime_;
 };
 
 }  // namespace quorate::edge::resp

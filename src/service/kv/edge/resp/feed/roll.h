@@ -64,7 +64,7 @@ class Roll final : private Feed::Listener {
   std::deque<Batch> batches_;
   uint64_t sent_ = 0;  // batches
   bool is_lost_ = false;
-  Lifetime lifetime_;
+  Alive lifetime_;
 };
 
 }  // namespace quorate::edge::resp

@@ -87,7 +87,7 @@ std::string value_here(Client& client, const Setting& setting) {
 }
 
 bool admit_to_settings(const Place& place) {
-  const bool may = place.client().may_range(rights::kAdmin, "");
+  const bool may = place.client().may(rights::kAdmin, "");
   if (!may) {
     place.client().note_refusal();
     place.fail("NOPERM this command is for those who administer the keyspace");

@@ -44,7 +44,7 @@ bool is_local(std::string_view topic) {
 
 bool may_hear(Client& client, std::string_view topic) {
   return kind_of(topic) == Subscription::kPattern
-             ? client.may_range(rights::kRead, service::literal_prefix(name_in(topic)))
+             ? client.may(rights::kRead, service::literal_prefix(name_in(topic)))
              : is_local(topic) || client.may(rights::kRead, name_in(topic));
 }
 

@@ -105,7 +105,7 @@ class Subscribers {
   size_t bytes_ = 0;           // of all subscriptions
   size_t pattern_weight_ = 0;  // of all different patterns
   bool is_beating_ = false;
-  Lifetime lifetime_;
+  Alive lifetime_;
 };
 
 [[nodiscard]] std::span<const Row> subscriber_rows();

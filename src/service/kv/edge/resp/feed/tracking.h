@@ -101,7 +101,7 @@ class Tracking final : private Feed::Listener {
   std::set<GroupId> groups_;  // that it follows
   size_t starting_ = 0;       // clients
   bool is_beating_ = false;
-  Lifetime lifetime_;
+  Alive lifetime_;
 };
 
 // The subcommands of CLIENT.

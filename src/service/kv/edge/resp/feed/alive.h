@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Lifetime: a member that makes callbacks harmless once its owner is destroyed.
+// Alive: a member that makes callbacks harmless once its owner is destroyed.
 #pragma once
 
 #include <memory>
@@ -7,11 +7,11 @@
 
 namespace quorate::edge::resp {
 
-class Lifetime {
+class Alive {
  public:
-  Lifetime() = default;
-  Lifetime(const Lifetime&) = delete;
-  Lifetime& operator=(const Lifetime&) = delete;
+  Alive() = default;
+  Alive(const Alive&) = delete;
+  Alive& operator=(const Alive&) = delete;
 
   template <class F>
   [[nodiscard]] auto guard(F callback) const {
