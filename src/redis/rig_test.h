@@ -46,18 +46,23 @@ class Rig {
       EXPECT_EQ(leader.digest(), digest);
       body = tried.command;
     }
+    last = std::get<kv::Ran>(kv::decode_answer(apply(body)));
+    db = last.db;
+    const bool is_script = row != nullptr && (row->flags & kTried) != 0;
+    EXPECT_TRUE(!last.replies.starts_with('-') || is_script || leader.digest() == digest);
+    return std::string(last.replies);
+  }
+
+  // Applies an encoded command of the machine, and returns its encoded answer.
+  const std::string& apply(std::string_view body) {
     answer_.clear();
-    EXPECT_TRUE(leader.apply(body, {.at = now, .index = index_}, &answer_));
+    EXPECT_TRUE(leader.apply(body, {.at = now, .index = ++index_}, &answer_));
     EXPECT_TRUE(replica_.apply(body, {.at = now, .index = index_}, nullptr));
     EXPECT_EQ(leader.digest(), replica_.digest());
     if (checks_invariants) {
       leader.check_invariants();
     }
-    last = std::get<kv::Ran>(kv::decode_answer(answer_));
-    db = last.db;
-    const bool is_script = row != nullptr && (row->flags & kTried) != 0;
-    EXPECT_TRUE(!last.replies.starts_with('-') || is_script || leader.digest() == digest);
-    return std::string(last.replies);
+    return answer_;
   }
 
   // Takes words with blanks between them. The parts of the reply have blanks between them, too, and

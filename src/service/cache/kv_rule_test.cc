@@ -49,9 +49,11 @@ TEST(kv_rule, names_every_key_that_a_command_may_change) {
   EXPECT_EQ(touched_by(kv::Increment{.keyspace = kSpace, .key = "c"}), "c");
   EXPECT_EQ(touched_by(kv::Append{.keyspace = kSpace, .key = "c", .value = "1"}), "c");
   EXPECT_EQ(touched_by(kv::SetRange{.keyspace = kSpace, .key = "c", .value = "1"}), "c");
-  EXPECT_EQ(touched_by(kv::AddDecimal{.keyspace = kSpace, .key = "c", .delta = "1.5"}), "c");
-  EXPECT_EQ(touched_by(kv::Copy{.keyspace = kSpace, .key = "a", .target = "d"}), "ad");
-  EXPECT_EQ(touched_by(kv::HashWrite{.keyspace = kSpace, .key = "d", .words = {"f", "1"}}), "d");
+  std::string commands;
+  redis::append_command(std::vector<std::string_view>{"GET", "b"}, commands);
+  redis::append_command(std::vector<std::string_view>{"SUNIONSTORE", "a", "c"}, commands);
+  EXPECT_EQ(touched_by(kv::Run{.keyspace = kSpace, .commands = commands}), "a");
+  EXPECT_EQ(touched_by(kv::Evict{.keyspace = kSpace, .keys = {"d"}}), "d");
   EXPECT_EQ(touched_by(kv::PutMany{.keyspace = kSpace, .items = {{"a", "1"}, {"c", "2"}}}), "ac");
   EXPECT_EQ(touched_by(kv::DeleteMany{.keyspace = kSpace, .keys = {"a", "b"}}), "ab");
   EXPECT_EQ(touched_by(kv::TouchMany{.keyspace = kSpace, .keys = {"b", "c"}}), "bc");

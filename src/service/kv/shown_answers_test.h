@@ -9,6 +9,7 @@
 #include "base/time.h"
 #include "service/kv/answers.h"
 #include "service/kv/ordered.h"
+#include "redis/wire/part.h"
 
 namespace quorate::service::kv {
 
@@ -60,12 +61,11 @@ class ShownAnswers {
     return std::to_string(counted.value) + " (revision " + text(counted.revision.value()) +
            ", version " + text(counted.version) + ")";
   }
-  std::string show_one(const Hashed& hashed) const {
-    std::string shown = std::to_string(hashed.number);
-    shown += hashed.revision.none() ? "" : " (revision " + text(hashed.revision.value()) + ")";
-    for (const Hashed::Entry& entry : hashed.entries) {
-      shown += " " + (entry.name.empty() ? "" : std::string(entry.name) + "=") +
-               (entry.is_there ? std::string(entry.value) : "-");
+  std::string show_one(const Ran& ran) const {
+    std::string shown;
+    std::string_view replies = ran.replies;
+    for (redis::Part part; redis::take_part(replies, part);) {
+      shown.append(shown.empty() ? "" : " ").append(1, part.kind).append(part.text);
     }
     return shown;
   }

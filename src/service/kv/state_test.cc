@@ -112,17 +112,9 @@ class KvScript final : public testing::Script {
     if (line.has("value")) {
       return {Condition::Kind::kValue, 0, line.option("value")};
     }
-    if (line.has("together")) {
-      return {Condition::Kind::kTogether, line.option_number("together"), {}};
-    }
-    if (line.has("all_absent")) {
-      return {Condition::Kind::kAllAbsent, line.option_number("all_absent"), {}};
-    }
     const std::string state = line.option("if", "");
     return {state == "absent"            ? Condition::Kind::kAbsent
             : state == "present"         ? Condition::Kind::kPresent
-            : state == "no_hash"         ? Condition::Kind::kNoHash
-            : state == "present_no_hash" ? Condition::Kind::kPresentNoHash
                                          : Condition::Kind::kNone,
             0,
             {}};
@@ -160,20 +152,12 @@ class KvScript final : public testing::Script {
           {"ending", Touch::When::kIfEnding},
           {"later", Touch::When::kIfLater},
           {"sooner", Touch::When::kIfSooner},
-          {"no_hash", Touch::When::kIfNoHash},
           {"ending_sooner", Touch::When::kIfEndingSooner}};
       return Touch{space, line.arg(0), lifetime_of(line, {}), kWhens.at(line.option("if", ""))};
     }
     if (line.verb == "incr") {
       return Increment{space, line.arg(0), signed_option(line, "by", 1),
                        lifetime_of(line, Lifetime::keep())};
-    }
-    if (line.verb == "copy" || line.verb == "move") {
-      return Copy{space, line.arg(0), line.arg(1), line.verb == "move",
-                  has_word(line, "if_absent")};
-    }
-    if (line.verb == "add") {
-      return AddDecimal{space, line.arg(0), line.arg(1)};
     }
     if (line.verb == "append") {
       return Append{space, line.arg(0), line.arg(1)};
@@ -184,45 +168,19 @@ class KvScript final : public testing::Script {
     if (line.verb == "get") {
       return Get{space, line.arg(0), !has_word(line, "bare")};
     }
-    if (std::optional<HashRead> read = make_hash_read(line); read.has_value()) {
-      return *read;
-    }
-    return make_hash_write(line);
+    return std::nullopt;
   }
 
-  static std::vector<std::string_view> words_of(const Line& line) {
-    return {line.args.begin() + 1, line.args.end()};
-  }
-  static std::optional<Txn::Op> make_hash_write(const Line& line) {
-    static const std::map<std::string, HashWrite::Verb> kVerbs = {
-        {"hput", HashWrite::Verb::kPut},
-        {"hput_absent", HashWrite::Verb::kPutIfAbsent},
-        {"hdelete", HashWrite::Verb::kDelete},
-        {"hadd", HashWrite::Verb::kAdd},
-        {"hadd_decimal", HashWrite::Verb::kAddDecimal}};
-    const auto verb = kVerbs.find(line.verb);
-    if (verb == kVerbs.end()) {
-      return std::nullopt;
-    }
-    return HashWrite{keyspace_of(line), line.arg(0), verb->second, words_of(line)};
-  }
-  static std::optional<HashRead> make_hash_read(const Line& line) {
-    static const std::map<std::string, HashRead::Verb> kVerbs = {
-        {"hget", HashRead::Verb::kFields},
-        {"hall", HashRead::Verb::kAll},
-        {"hcount", HashRead::Verb::kCount},
-        {"hmatch", HashRead::Verb::kMatching}};
-    const auto verb = kVerbs.find(line.verb);
-    if (verb == kVerbs.end()) {
-      return std::nullopt;
-    }
-    return HashRead{keyspace_of(line), line.arg(0), verb->second, words_of(line)};
-  }
-
+  std::string commands_;
   Command make_command(const Line& line) {
     const KeyspaceId space = keyspace_of(line);
     if (const std::optional<Txn::Op> op = make_op(line); op.has_value()) {
       return widen(*op);
+    }
+    if (line.verb == "redis") {
+      commands_.clear();
+      redis::append_command(keys_of(line), commands_);
+      return kv::Run{.keyspace = space, .commands = commands_};
     }
     if (line.verb == "put_many") {
       PutMany command{space, line.option("if", "") == "absent", {}};
@@ -349,9 +307,6 @@ class KvScript final : public testing::Script {
     const KeyspaceId space = keyspace_of(line);
     if (line.verb == "get") {
       return Get{space, line.arg(0), !has_word(line, "bare")};
-    }
-    if (std::optional<HashRead> read = make_hash_read(line); read.has_value()) {
-      return *read;
     }
     if (line.verb == "get_many") {
       return GetMany{space, keys_of(line)};

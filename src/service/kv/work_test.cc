@@ -39,24 +39,18 @@ class KvWork : public ::testing::Test {
 
 TEST_F(KvWork, a_transaction_that_copies_too_much_is_refused_before_it_changes_anything) {
   put("big", 8 * kMebibyte);
-  std::vector<std::string> names;
-  for (int i = 0; i < 600; ++i) {
-    names.push_back("copy" + std::to_string(i));
-  }
   Txn txn;
   txn.then.emplace_back(Put{.key = "first", .value = "1"});
-  for (const std::string& name : names) {
-    txn.then.emplace_back(Copy{.key = "big", .target = name});
+  for (int i = 0; i < 600; ++i) {
+    txn.then.emplace_back(SetRange{.key = "big", .value = "x"});
+    txn.then.emplace_back(Get{.key = "first"});
   }
   const Revision before = state_.revision();
   EXPECT_EQ(code_of(apply(txn)), Code::kTooLarge);
   EXPECT_EQ(state_.revision(), before);
   EXPECT_EQ(bytes_of("first"), 0u);
   txn.then.resize(1 + 2);
-  EXPECT_EQ(code_of(apply(txn)), Code::kTooLarge) << "each copy takes a dozen milliseconds";
-  txn.then.resize(1 + 1);
   EXPECT_EQ(code_of(apply(txn)), Code::kOk);
-  EXPECT_EQ(bytes_of("copy0"), 8 * kMebibyte);
 }
 
 TEST_F(KvWork, small_pieces_of_one_large_value_are_one_change) {
@@ -181,58 +175,6 @@ TEST_F(KvWork, a_replica_that_restarts_during_a_drop_refuses_what_the_others_ref
   state_.check_invariants();
 }
 
-// ---- reads of hashes: a short command may ask for a large answer --------------------------------
-
-TEST_F(KvWork, a_field_that_is_named_thousands_of_times_makes_no_answer_over_the_limit_of_a_hash) {
-  const std::string value(1'000, 'v');
-  ASSERT_EQ(code_of(apply(HashWrite{.key = "h", .words = {"f", value, "g", "1"}})), Code::kOk);
-  HashRead named{.key = "h", .words = std::vector<std::string_view>(10'000, "f")};
-  HashRead random{.key = "h", .verb = HashRead::Verb::kRandom, .count = -10'000};
-  for (const HashRead& read : {named, random}) {
-    EXPECT_EQ(code_of(state_.query(read, kNow)), Code::kTooLarge);
-    const Answer done = apply(Txn{.then = {read, Get{.key = "h"}}});
-    const auto& answers = std::get<TxnDone>(done).answers;
-    EXPECT_EQ(std::get<Status>(answers[0]).code(), Code::kTooLarge);
-    EXPECT_TRUE(std::holds_alternative<Found>(answers[1])) << "others stand";
-  }
-  named.words.resize(1'000);
-  EXPECT_EQ(std::get<Hashed>(state_.query(named, kNow)).entries.size(), 1'000u);
-  random.with_values = false;
-  EXPECT_EQ(std::get<Hashed>(state_.query(random, kNow)).entries.size(), 10'000u);
-}
-
-TEST_F(KvWork, the_reads_of_a_transaction_share_the_room_for_its_answer) {
-  const std::string value(1'000, 'v');
-  ASSERT_EQ(code_of(apply(HashWrite{.key = "h", .words = {"f", value}})), Code::kOk);
-  const Txn txn{.then = std::vector<Txn::Op>(
-                    100, HashRead{.key = "h", .words = std::vector<std::string_view>(500, "f")})};
-  const Answer done = apply(txn);
-  size_t bytes = 0;
-  for (const OpAnswer& answer : std::get<TxnDone>(done).answers) {
-    const auto* const hashed = std::get_if<Hashed>(&answer);
-    bytes += hashed == nullptr ? 0 : hashed->bytes();
-  }
-  EXPECT_GT(bytes, limits::kRequestBytesMax / 4);
-  EXPECT_LE(bytes, limits::kRequestBytesMax / 2);
-}
-
-TEST_F(KvWork, a_transaction_reads_a_large_hash_a_few_times_and_a_small_one_often) {
-  const std::string value(limits::kKvHashBytesMax - 100, 'v');
-  ASSERT_EQ(code_of(apply(HashWrite{.key = "large", .words = {"f", value, "g", "1"}})), Code::kOk);
-  ASSERT_EQ(code_of(apply(HashWrite{.key = "small", .words = {"g", "1"}})), Code::kOk);
-  const auto read = [this](std::string_view key, size_t count) {
-    return apply(Txn{.then = std::vector<Txn::Op>(count, HashRead{.key = key, .words = {"g"}})});
-  };
-  EXPECT_EQ(code_of(read("large", 10'000)), Code::kTooLarge);
-  // An answer has views that are valid until the next command.
-  for (const auto& [key, count] : {std::pair("large", 50), std::pair("small", 10'000)}) {
-    const Answer done = read(key, static_cast<size_t>(count));
-    for (const OpAnswer& answer : std::get<TxnDone>(done).answers) {
-      ASSERT_EQ(std::get<Hashed>(answer).entries[0].value, "1");
-    }
-  }
-}
-
 TEST_F(KvWork, no_command_makes_a_value_that_is_over_the_limit) {
   const std::string key(limits::kKeyBytesMax, 'k');
   const std::string value(limits::kValueBytesMax, 'v');
@@ -247,10 +189,6 @@ TEST_F(KvWork, no_command_makes_a_value_that_is_over_the_limit) {
   const Answer done = apply(txn);
   EXPECT_EQ(std::get<Status>(std::get<TxnDone>(done).answers[1]).code(), Code::kTooLarge);
   EXPECT_EQ(bytes_of("short"), limits::kValueBytesMax);
-  EXPECT_EQ(code_of(apply(Copy{.key = key, .target = "copy"})), Code::kOk);
-  const std::string half(limits::kKvHashBytesMax / 2, 'h');
-  EXPECT_EQ(code_of(apply(HashWrite{.key = "hash", .words = {"a", half}})), Code::kOk);
-  EXPECT_EQ(code_of(apply(HashWrite{.key = "hash", .words = {"b", half}})), Code::kTooLarge);
   EXPECT_EQ(bytes_of(key), limits::kValueBytesMax);
   state_.check_invariants();
 }

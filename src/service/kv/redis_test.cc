@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests of the machine's part in the commands of Redis: undoing, trials, and the leader's chores.
+#include <gtest/gtest.h>
+
+#include <string>
+#include <vector>
+
+#include "base/prng.h"
+#include "redis/rig_test.h"
+#include "testing/seed.h"
+
+namespace quorate::service::kv {
+namespace {
+
+class KvRedis : public ::testing::Test {
+ protected:
+  const State& state() const { return rig_.leader.machine(); }
+  static std::string bytes_of(const Command& command) {
+    std::string bytes;
+    encode(command, bytes);
+    return bytes;
+  }
+  static std::string encoded(std::vector<std::string_view> words) {
+    std::string commands;
+    redis::append_command(words, commands);
+    return commands;
+  }
+  // Returns the number of the leader's commands.
+  size_t tidy() {
+    size_t count = 0;
+    for (; state().next_due() <= rig_.now && count < 1'000; ++count) {
+      rig_.apply(state().due_command(rig_.now));
+    }
+    return count;
+  }
+  void push(const std::string& key, size_t count) {
+    std::vector<std::string> words(2 + count, "element");
+    words[0] = "rpush";
+    words[1] = key;
+    rig_.run(words);
+  }
+  uint64_t restored_digest() {
+    std::string image;
+    for (const auto source = rig_.leader.freeze(); source->next(1 << 20, image);) {
+    }
+    State copy;
+    copy.restore_begin();
+    EXPECT_TRUE(copy.restore_piece(image).ok() && copy.restore_end().ok());
+    copy.check_invariants();
+    EXPECT_EQ(copy.next_due(), state().next_due());
+    return copy.digest();
+  }
+
+  redis::Rig rig_;
+};
+
+TEST_F(KvRedis, the_rows_of_a_removed_collection_go_in_steps_and_free_the_quota_at_once) {
+  push("l", 2'500);
+  EXPECT_EQ(rig_("del l"), ":1");
+  EXPECT_EQ(state().usage().bytes, 0u);
+  EXPECT_EQ(restored_digest(), state().digest());
+  EXPECT_EQ(tidy(), 3u);
+  EXPECT_EQ(state().digest(), mix64(state().revision().value())) << "the table is empty";
+}
+
+TEST_F(KvRedis, a_command_that_passes_a_quota_is_undone_with_its_history) {
+  rig_.apply(bytes_of(SetKeyspace{.revision = 1, .bytes_max = 1'000}));
+  push("l", 10);
+  const Revision before = state().revision();
+  push("l", 10'000);
+  EXPECT_TRUE(rig_.last.replies.starts_with("-OOM"));
+  EXPECT_EQ(state().history().end(), before);
+  rig_.db = 3;
+  push("other", 100);
+  EXPECT_TRUE(rig_.last.replies.starts_with("-OOM")) << "the databases share the quota";
+  rig_.db = 0;
+  EXPECT_EQ(rig_("lpop l"), "element");
+  const Answer changes = state().query(Changes{.after = before}, rig_.now);
+  ASSERT_EQ(std::get<ChangeList>(changes).changes.size(), 1u);
+  EXPECT_EQ(std::get<ChangeList>(changes).changes[0].count, 9u);
+}
+
+TEST_F(KvRedis, effects_that_meet_another_state_or_stamp_do_nothing) {
+  const std::string script = encoded({"eval", "return redis.call('incr', 'n')", "0"});
+  const Moment moment{.at = rig_.now, .index = Index(1'000)};
+  Tried tried;
+  rig_.leader.begin_trial();
+  rig_.leader.try_out(bytes_of(Put{.key = "n", .value = "6"}), moment, tried);
+  rig_.leader.try_out(bytes_of(kv::Run{.is_tried = true, .commands = script}), moment, tried);
+  rig_.leader.end_trial(nullptr);
+  EXPECT_TRUE(tried.changes);
+  EXPECT_EQ(state().digest(), 0u);
+  EXPECT_EQ(code_of(rig_.apply(tried.command)), Code::kUnavailable);
+  rig_.apply(bytes_of(Put{.key = "n", .value = "6"}));
+  rig_.now = moment.at + Duration::micros(1);
+  EXPECT_EQ(code_of(rig_.apply(tried.command)), Code::kUnavailable);
+  rig_.now = moment.at;
+  EXPECT_EQ(rig_.apply(tried.command), tried.answer);
+  EXPECT_EQ(rig_("get n"), "7");
+}
+
+TEST_F(KvRedis, a_popped_element_goes_back_unless_its_hold_is_released) {
+  rig_("rpush l a b c");
+  rig_.holder = "connection-one--1";
+  EXPECT_EQ(rig_("blpop l 0"), "*2 l a");
+  rig_.holder = "connection-one--2";
+  EXPECT_EQ(rig_("blpop l 0"), "*2 l b");
+  rig_.apply(bytes_of(Release{{"connection-one--1"}}));
+  rig_.holder = "connection-two--1";
+  EXPECT_EQ(rig_("blpop l 0"), "*2 l c");
+  rig_.apply(bytes_of(Release{{"connection-two--1"}}));
+  EXPECT_EQ(restored_digest(), state().digest());
+  EXPECT_EQ(tidy(), 0u);
+  rig_.now = rig_.now + Duration::seconds(10);
+  EXPECT_EQ(tidy(), 1u);
+  EXPECT_EQ(rig_("lrange l 0 -1"), "*1 b");
+  rig_("_set pops once");
+  EXPECT_EQ(rig_("blpop l 0"), "*2 l b");
+  EXPECT_FALSE(rig_.last.is_holding);
+}
+
+TEST_F(KvRedis, the_subscriptions_of_a_silent_listener_go) {
+  rig_("_subscribe 7 c news 2");
+  rig_("_subscribe 8 p n* 1");
+  EXPECT_EQ(rig_("publish news hello"), ":3");
+  EXPECT_EQ(restored_digest(), state().digest());
+  EXPECT_EQ(tidy(), 2u);
+  const uint64_t digest = state().digest();
+  EXPECT_EQ(rig_("publish news hello"), ":0");
+  EXPECT_EQ(state().digest(), digest);
+}
+
+TEST_F(KvRedis, a_keyspace_that_evicts_keeps_the_keys_that_are_read) {
+  rig_.checks_invariants = false;
+  rig_.apply(bytes_of(SetKeyspace{.revision = 1, .keys_max = 100}));
+  rig_("_set maxmemory-policy allkeys-lru");
+  for (int at = 0; at < 1'000; ++at) {
+    rig_.now = rig_.now + Duration::millis(10);
+    ASSERT_EQ(rig_("set k" + std::to_string(at) + " v"), "+OK");
+    rig_("mget k0 k1 k2 k3 k4");
+    tidy();
+    ASSERT_LE(state().usage().keys, 100u);
+  }
+  EXPECT_EQ(rig_("exists k0 k1 k2 k3 k4"), ":5");
+  rig_("_set maxmemory-policy volatile-ttl");
+  EXPECT_TRUE(rig_("set one more").starts_with("-OOM")) << "no key expires";
+}
+
+// The rig compares the digest after each trial, and the invariants cover all derived data.
+TEST_F(KvRedis, a_trial_undoes_whatever_a_script_does) {
+  rig_.apply(bytes_of(CreateIndex{.index = "i", .path = "n", .unique = true}));
+  rig_.apply(bytes_of(SetKeyspace{.revision = 1, .bytes_max = 4'000}));
+  rig_("_subscribe 7 p * 1");
+  rig_("_set notify-keyspace-events AKE");
+  const std::string steps[] = {
+      "'set', a, '{\"n\":' .. n % 3 .. '}'", "'pexpire', a, n", "'del', a", "'rename', a, b",
+      "'copy', a, b, 'replace'", "'move', a, n % 2", "'select', n % 2", "'sadd', a, n, b",
+      "'spop', a", "'zunionstore', a, 2, a, b", "'hset', a, n, string.rep('v', 100 * n)",
+      "'xadd', a, '*', 'f', n", "'rpush', a, string.byte(string.rep('x', n + 1), 1, -1)"};
+  Prng prng(testing::seed(5));
+  for (int round = 0; round < 300; ++round) {
+    std::string script = "local a, b, n ";
+    for (int step = 0; step < 6; ++step) {
+      script += "a, b, n = 'k" + std::to_string(prng.next() % 4) + "', 'k" + std::to_string(prng.next() % 4) + "', " +
+                std::to_string(prng.next() % 50) + " redis.pcall(" + steps[prng.next() % std::size(steps)] + ") ";
+    }
+    ASSERT_EQ(rig_.run({"eval", script + "return 1", "0"}), ":1\r\n");
+    rig_.now = rig_.now + Duration::millis(5);
+  }
+  EXPECT_EQ(restored_digest(), state().digest());
+}
+
+}  // namespace
+}  // namespace quorate::service::kv
