@@ -5,12 +5,15 @@ find_package(OpenSSL REQUIRED)
 find_package(Python3 3.9 REQUIRED COMPONENTS Interpreter)
 
 # Only the programs that use a library need it to be installed, so the linker looks for these.
-foreach(library IN ITEMS uring=uring zlib=z zstd=zstd rdkafka=rdkafka lua=lua5.1)
+foreach(library IN ITEMS uring=uring zlib=z zstd=zstd rdkafka=rdkafka)
   string(REPLACE "=" ";" library ${library})
   list(POP_FRONT library name)
   add_library(${name} INTERFACE)
   target_link_libraries(${name} INTERFACE -l${library})
 endforeach()
+# Lua is linked statically, so that packages and images need nothing more. Scripts have SHA-1 names.
+add_library(lua INTERFACE)
+target_link_libraries(lua INTERFACE -l:liblua5.1-bitop.a -l:liblua5.1.a OpenSSL::Crypto)
 
 set(QUORATE_DUCKDB "" CACHE PATH "where DuckDB is; without it, the stream engine is not built")
 if(QUORATE_DUCKDB)

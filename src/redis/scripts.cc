@@ -72,9 +72,10 @@ void clear_shelf(Call& call, Shelf shelf) {
 
 template <Shelf kShelf>
 void flush_sources(Call& call) {
-  Call::require(call.size() == 2 || (call.size() == 3 && (call.is(2, "sync") || call.is(2, "async"))),
-                kShelf == Shelf::kScripts ? "ERR SCRIPT FLUSH only support SYNC|ASYNC option"
-                                          : "ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
+  Call::require(
+      call.size() == 2 || (call.size() == 3 && (call.is(2, "sync") || call.is(2, "async"))),
+      kShelf == Shelf::kScripts ? "ERR SCRIPT FLUSH only support SYNC|ASYNC option"
+                                : "ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
   clear_shelf(call, kShelf);
   call.reply.ok();
 }
@@ -281,7 +282,8 @@ void put_library(Call& call) {
     Call::require(call[at + 1].size() == 1, kSyntaxError);
     row = call[at + 1];
     Writer(row).bytes(call[at]);
-    if (!Rows(call, Shelf::kFunctions, "f").put(lower_case(call[at]), row.append(call[kLibraryName]))) {
+    if (!Rows(call, Shelf::kFunctions, "f")
+             .put(lower_case(call[at]), row.append(call[kLibraryName]))) {
       Call::fail("ERR Function " + std::string(call[at]) + " already exists");
     }
   }
@@ -353,7 +355,8 @@ void fcall(Call& call) {
   Interpreter::Invocation invocation = invocation_of(call, "ERR Bad number of keys provided");
   Reader reader(row->substr(1));
   const std::string function(reader.bytes());
-  const Texts words = words_of_library(Rows(call, Shelf::kFunctions, "l").find(reader.rest()).value());
+  const Texts words =
+      words_of_library(Rows(call, Shelf::kFunctions, "l").find(reader.rest()).value());
   invocation.function = function;
   invocation.source = {words[kLibraryHash], words[kLibrarySource]};
   take_shebang(invocation.source.code, kSyntaxError);
@@ -372,7 +375,9 @@ void describe_library(const Texts& words, bool with_code, Reply& reply) {
     reply.bulk("description");
     words[at + 2].empty() ? reply.null() : reply.bulk(words[at + 2].substr(1));
     reply.bulk("flags");
-    const auto has = [&](std::string_view flag) { return (words[at + 1][0] & script_flag(flag)) != 0; };
+    const auto has = [&](std::string_view flag) {
+      return (words[at + 1][0] & script_flag(flag)) != 0;
+    };
     reply.set(static_cast<size_t>(std::count_if(kScriptFlags.begin(), kScriptFlags.end(), has)));
     for (const std::string_view flag : kScriptFlags) {
       if (has(flag)) {
@@ -513,13 +518,15 @@ constexpr Command kScriptCommands[] = {
 
 uint8_t script_flag(std::string_view name) {
   const auto found = std::find(kScriptFlags.begin(), kScriptFlags.end(), name);
-  return found == kScriptFlags.end() ? 0 : static_cast<uint8_t>(1 << (found - kScriptFlags.begin()));
+  return found == kScriptFlags.end() ? 0
+                                     : static_cast<uint8_t>(1 << (found - kScriptFlags.begin()));
 }
 
 std::string_view fault_of_function_name(std::string_view name) {
   constexpr size_t kNameBytesMax = 256;
   const auto is_allowed = [](char c) {
-    return (lower_case_of(c) >= 'a' && lower_case_of(c) <= 'z') || (c >= '0' && c <= '9') || c == '_';
+    return (lower_case_of(c) >= 'a' && lower_case_of(c) <= 'z') || (c >= '0' && c <= '9') ||
+           c == '_';
   };
   if (name.size() > kNameBytesMax) {
     return "ERR the name of a library or function has at most 256 bytes";

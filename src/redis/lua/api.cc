@@ -12,17 +12,18 @@
 namespace quorate::redis::lua {
 namespace {
 
-// The words of one command, and the effects of a script: they have to fit into an entry.
+// The words of one command have to fit into an entry.
 constexpr size_t kCommandBytesMax = limits::kRedisReplyBytesMax;
 constexpr size_t kFunctionsMax = 10'000;
 // Commands of the connection, which the table of commands does not have.
 constexpr std::string_view kConnectionCommands[] = {
-    "acl",      "asking",   "auth",         "bgrewriteaof", "bgsave",    "client",     "cluster",
-    "command",  "config",   "debug",        "discard",      "exec",      "failover",   "hello",
-    "latency",  "module",   "monitor",      "multi",        "psubscribe", "psync",     "quit",
-    "punsubscribe", "readonly", "readwrite", "replicaof",   "reset",     "role",       "save",
-    "shutdown", "slaveof",  "slowlog",      "ssubscribe",   "subscribe", "sunsubscribe", "sync",
-    "unsubscribe", "unwatch", "wait",       "watch"};
+    "acl",        "asking",     "auth",      "bgrewriteaof", "bgsave",   "client",
+    "cluster",    "command",    "config",    "debug",        "discard",  "exec",
+    "failover",   "hello",      "latency",   "module",       "monitor",  "multi",
+    "psubscribe", "psync",      "quit",      "punsubscribe", "readonly", "readwrite",
+    "replicaof",  "reset",      "role",      "save",         "shutdown", "slaveof",
+    "slowlog",    "ssubscribe", "subscribe", "sunsubscribe", "sync",     "unsubscribe",
+    "unwatch",    "wait",       "watch"};
 
 // Replaces the value on top by a table that has it as its only field.
 int wrap(lua_State* lua, const char* name) {
@@ -79,9 +80,7 @@ void push_reply(lua_State* lua, std::string_view& bytes, int protocol) {
     case '#': return lua_pushboolean(lua, part.text == "t");
     case '_': return protocol == 2 ? lua_pushboolean(lua, 0) : lua_pushnil(lua);
     case '-': return (void)push_error(lua, part.text);
-    case '+':
-      push_text(lua, part.text);
-      return (void)wrap(lua, "ok");
+    case '+': push_text(lua, part.text); return (void)wrap(lua, "ok");
     case ',':
       lua_pushnumber(lua, std::strtod(part.text.data(), nullptr));
       return (void)wrap(lua, "double");
@@ -133,7 +132,8 @@ class ResultWriter {
   // The text on top, without line ends.
   std::string_view line() {
     job_.text = text_at(lua_, -1);
-    std::replace_if(job_.text.begin(), job_.text.end(), [](char c) { return c == '\r' || c == '\n'; }, ' ');
+    std::replace_if(
+        job_.text.begin(), job_.text.end(), [](char c) { return c == '\r' || c == '\n'; }, ' ');
     return job_.text;
   }
 
@@ -195,7 +195,8 @@ class ResultWriter {
       lua_pushvalue(lua_, -1);
       lua_rawseti(lua_, table + 1, count + 1);
     }
-    is_map ? reply_.map(static_cast<size_t>(count / 2)) : reply_.set(static_cast<size_t>(count / 2));
+    is_map ? reply_.map(static_cast<size_t>(count / 2))
+           : reply_.set(static_cast<size_t>(count / 2));
     for (int at = 1; at <= count; at += is_map ? 1 : 2) {
       lua_rawgeti(lua_, table + 1, at);
       write(depth + 1);
@@ -213,7 +214,8 @@ class ResultWriter {
 
 // Makes the arguments the words of the job. Returns an error or nothing.
 std::string_view take_words(lua_State* lua, Job& job) {
-  demand(lua, !job.is_loading, "ERR redis.call/pcall can only be called inside a script invocation");
+  demand(lua, !job.is_loading,
+         "ERR redis.call/pcall can only be called inside a script invocation");
   job.words.clear();
   job.words.reserve(LUA_MINSTACK);
   size_t bytes = 0;
@@ -227,7 +229,7 @@ std::string_view take_words(lua_State* lua, Job& job) {
     bytes += job.words.emplace_back(text_at(lua, at)).size();
   }
   Sandbox::of(lua).work_for(bytes);
-  return job.words.empty()        ? "ERR Please specify at least one argument for this redis lib call"
+  return job.words.empty() ? "ERR Please specify at least one argument for this redis lib call"
          : bytes > kCommandBytesMax ? "TOOLARGE a command of a script has at most 15 MiB"
                                     : "";
 }
@@ -267,14 +269,11 @@ int call_command(lua_State* lua) {
   } else if (const Outcome outcome = job.call.run(job.words, reply); outcome != Outcome::kDone) {
     sandbox.abandon(outcome);
   }
-  if (const std::string* effects = job.call.session.effects;
-      effects != nullptr && effects->size() > kCommandBytesMax) {
-    sandbox.abandon(Outcome::kDone, "TOOLARGE the script writes more than 15 MiB; it has changed nothing");
-  }
   std::string_view bytes = job.text;
   if (bytes.starts_with("-NOPERM")) {
-    bytes = "-ERR The user executing the script can't access at least one of the keys mentioned in "
-            "the command arguments\r\n";
+    bytes =
+        "-ERR The user executing the script can't access at least one of the keys mentioned in "
+        "the command arguments\r\n";
   }
   push_reply(lua, bytes, job.protocol);
   return kRaises && job.text.starts_with('-') ? lua_error(lua) : 1;
@@ -375,7 +374,8 @@ void spread_named_arguments(lua_State* lua) {
       {"description", LUA_TSTRING,
        "ERR description argument given to redis.register_function must be a string"},
       {"flags", LUA_TTABLE,
-       "ERR flags argument to redis.register_function must be a table representing function flags"}};
+       "ERR flags argument to redis.register_function must be a table representing function "
+       "flags"}};
   demand(lua, lua_istable(lua, 1),
          "ERR calling redis.register_function with a single argument is only applicable to Lua "
          "table (representing named arguments).");
@@ -393,8 +393,10 @@ void spread_named_arguments(lua_State* lua) {
            named->error);
     lua_replace(lua, kName + static_cast<int>(named - kNamed));
   }
-  demand(lua, !lua_isnil(lua, kName), "ERR redis.register_function must get a function name argument");
-  demand(lua, !lua_isnil(lua, kCallback), "ERR redis.register_function must get a callback argument");
+  demand(lua, !lua_isnil(lua, kName),
+         "ERR redis.register_function must get a function name argument");
+  demand(lua, !lua_isnil(lua, kCallback),
+         "ERR redis.register_function must get a callback argument");
 }
 
 uint8_t read_flags(lua_State* lua) {
@@ -413,7 +415,8 @@ uint8_t read_flags(lua_State* lua) {
 
 int register_function(lua_State* lua) {
   Job& job = Sandbox::of(lua).job();
-  demand(lua, job.is_loading, "ERR redis.register_function can only be called on FUNCTION LOAD command");
+  demand(lua, job.is_loading,
+         "ERR redis.register_function can only be called on FUNCTION LOAD command");
   demand(lua, lua_gettop(lua) == 1 || lua_gettop(lua) == 2,
          "ERR wrong number of arguments to redis.register_function");
   if (lua_gettop(lua) == 1) {
@@ -455,14 +458,18 @@ void add_numbers(lua_State* lua, std::initializer_list<std::pair<const char*, in
 void add_redis(lua_State* lua, bool is_loading) {
   push_text(lua, "7.0.15");
   lua_setfield(lua, -2, "REDIS_VERSION");
-  add_numbers(lua, {{"REDIS_VERSION_NUM", 0x07000f}, {"LOG_DEBUG", 0}, {"LOG_VERBOSE", 1},
-                    {"LOG_NOTICE", 2}, {"LOG_WARNING", 3}});
+  add_numbers(lua, {{"REDIS_VERSION_NUM", 0x07000f},
+                    {"LOG_DEBUG", 0},
+                    {"LOG_VERBOSE", 1},
+                    {"LOG_NOTICE", 2},
+                    {"LOG_WARNING", 3}});
   add_functions(lua, {{"log", drop_log}});
   if (is_loading) {
     return add_functions(lua, {{"register_function", register_function}});
   }
-  add_numbers(lua, {{"REPL_NONE", 0}, {"REPL_AOF", 1}, {"REPL_SLAVE", 2}, {"REPL_REPLICA", 2},
-                    {"REPL_ALL", 3}});
+  add_numbers(
+      lua,
+      {{"REPL_NONE", 0}, {"REPL_AOF", 1}, {"REPL_SLAVE", 2}, {"REPL_REPLICA", 2}, {"REPL_ALL", 3}});
   add_functions(lua, {{"call", call_command<true>},
                       {"pcall", call_command<false>},
                       {"error_reply", make_reply<true>},

@@ -33,11 +33,13 @@ double signed_of(uint64_t bits, size_t size) {
 
 // The bits of a number with a fraction, in 4 or 8 bytes, and the way back.
 uint64_t bits_of(double number, size_t size) {
-  return size == 4 ? std::bit_cast<uint32_t>(static_cast<float>(number)) : std::bit_cast<uint64_t>(number);
+  return size == 4 ? std::bit_cast<uint32_t>(static_cast<float>(number))
+                   : std::bit_cast<uint64_t>(number);
 }
 
 double fraction_of(uint64_t bits, size_t size) {
-  return size == 4 ? std::bit_cast<float>(static_cast<uint32_t>(bits)) : std::bit_cast<double>(bits);
+  return size == 4 ? std::bit_cast<float>(static_cast<uint32_t>(bits))
+                   : std::bit_cast<double>(bits);
 }
 
 // ---- MessagePack --------------------------------------------------------------------------------
@@ -153,7 +155,9 @@ struct Unpacker {
 
   void push_value(int depth) {
     if (depth > kNestingMax || lua_checkstack(lua, 4) == 0) {
-      luaL_error(lua, "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)");
+      luaL_error(lua,
+                 "stack overflow (too many return values at once; use unpack_one or unpack_limit "
+                 "instead.)");
     }
     const auto code = static_cast<int>(number(1));
     if (code < 0x80 || code >= 0xe0) {
@@ -185,8 +189,10 @@ int unpack_messages(lua_State* lua, int64_t limit, int64_t offset) {
   const std::string_view bytes = check_text(lua, 1);
   const auto size = static_cast<int>(bytes.size());
   if (offset < 0 || limit < 0 || offset > size) {
-    luaL_error(lua, offset < 0 || limit < 0 ? "Invalid request to unpack with offset of %d and limit of %d."
-                                  : "Start offset %d greater than input length %d.",
+    luaL_error(lua,
+               offset < 0 || limit < 0
+                   ? "Invalid request to unpack with offset of %d and limit of %d."
+                   : "Start offset %d greater than input length %d.",
                static_cast<int>(offset), size);
   }
   const bool takes_all = limit == 0 && offset == 0;
@@ -336,8 +342,9 @@ int unpack_struct(lua_State* lua) {
 int size_of_struct(lua_State* lua) {
   size_t size = 0;
   for (Format format(lua); format.next(size); size += format.padding + format.size) {
-    luaL_argcheck(lua, !format.is_text() || format.size > 0, 1,
-                  format.letter == 's' ? "option 's' has no fixed size" : "option 'c0' has no fixed size");
+    luaL_argcheck(
+        lua, !format.is_text() || format.size > 0, 1,
+        format.letter == 's' ? "option 's' has no fixed size" : "option 'c0' has no fixed size");
   }
   lua_pushnumber(lua, static_cast<double>(size));
   return 1;

@@ -36,8 +36,8 @@ void make_strict(lua_State* lua) {
   lua_setmetatable(lua, -2);
 }
 
-// Replaces the table on top by an empty one that reads from it. The registry maps that to the table.
-// getmetatable() shows another proxy, of an empty table, and for that one false.
+// Replaces the table on top by an empty one that reads from it. The registry maps that to the
+// table. getmetatable() shows another proxy, of an empty table, and for that one false.
 void protect(lua_State* lua, bool shows_metatable = true) {
   const int table = lua_gettop(lua);
   lua_newtable(lua);
@@ -108,8 +108,8 @@ void guard_shift(lua_State* lua) {
 
 void guard_unpack(lua_State* lua) {
   const int64_t length = length_of_first(lua);
-  const int64_t count = (lua_isnoneornil(lua, 3) ? length : luaL_checkint(lua, 3)) -
-                        int64_t{luaL_optint(lua, 2, 1)};
+  const int64_t count =
+      (lua_isnoneornil(lua, 3) ? length : luaL_checkint(lua, 3)) - int64_t{luaL_optint(lua, 2, 1)};
   if (count >= LUAI_MAXCSTACK) {
     luaL_error(lua, "too many results to unpack");
   }
@@ -216,7 +216,8 @@ int draw_number(lua_State* lua) {
 }
 
 int seed_numbers(lua_State* lua) {
-  Sandbox::of(lua).job().chance = uint64_t{static_cast<uint32_t>(luaL_checkint(lua, 1))} << 16 | 0x330e;
+  Sandbox::of(lua).job().chance =
+      uint64_t{static_cast<uint32_t>(luaL_checkint(lua, 1))} << 16 | 0x330e;
   return 0;
 }
 
@@ -229,16 +230,16 @@ void push_library(lua_State* lua, lua_CFunction open) {
 
 void add_base(lua_State* lua) {
   push_library(lua, luaopen_base);
-  for (const char* name : {"_VERSION", "assert", "error", "gcinfo", "getmetatable", "ipairs", "next",
-                           "pairs", "rawequal", "rawget", "rawset", "select", "setmetatable",
-                           "tonumber", "tostring", "type", "unpack", "xpcall"}) {
+  for (const char* name : {"_VERSION", "assert", "error", "gcinfo", "getmetatable", "ipairs",
+                           "next", "pairs", "rawequal", "rawget", "rawset", "select",
+                           "setmetatable", "tonumber", "tostring", "type", "unpack", "xpcall"}) {
     lua_getfield(lua, -1, name);
     lua_setfield(lua, -3, name);
   }
   lua_pop(lua, 1);
-  add_functions(lua, {{"pcall", call_protected},
-                      {"loadstring", load_text},
-                      {"collectgarbage", count_garbage}});
+  add_functions(
+      lua,
+      {{"pcall", call_protected}, {"loadstring", load_text}, {"collectgarbage", count_garbage}});
   guard<unwrap>(lua, "rawget");
   guard<guard_change>(lua, "rawset");
   guard<guard_change>(lua, "setmetatable");
@@ -283,9 +284,8 @@ void add_libraries(lua_State* lua) {
   push_library(lua, luaopen_bit);
   guard<guard_tohex>(lua, "tohex");
   publish(lua, "bit");
-  for (const auto& [name, add] : {std::pair{"cjson", add_json},
-                                  {"cmsgpack", add_message_pack},
-                                  {"struct", add_struct}}) {
+  for (const auto& [name, add] :
+       {std::pair{"cjson", &add_json}, {"cmsgpack", add_message_pack}, {"struct", add_struct}}) {
     lua_newtable(lua);
     add(lua);
     publish(lua, name);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// cjson, with the results and errors of the one in Redis. The library of that name allocates outside
-// the heap of Lua, and cannot pause.
+// cjson, with the results and errors of the one in Redis. The library of that name allocates
+// outside the heap of Lua, and cannot pause.
 #include <strings.h>
 
 #include <algorithm>
@@ -58,8 +58,12 @@ class JsonWriter {
         return text_.add('"');
       }
       const size_t known = kEscaped.find(*at);
-      const char escape[] = {'\\', known == kEscaped.npos ? 'u' : kEscapes[known], '0', '0',
-                             static_cast<char>('0' + *at / 16), "0123456789abcdef"[*at % 16]};
+      const char escape[] = {'\\',
+                             known == kEscaped.npos ? 'u' : kEscapes[known],
+                             '0',
+                             '0',
+                             static_cast<char>('0' + *at / 16),
+                             "0123456789abcdef"[*at % 16]};
       text_.add({escape, known == kEscaped.npos ? sizeof(escape) : 2});
     }
   }
@@ -88,7 +92,8 @@ class JsonWriter {
       }
       length = std::max(length, key);
     }
-    const bool is_sparse = settings_[kSparseRatio] > 0 && length > count * settings_[kSparseRatio] &&
+    const bool is_sparse = settings_[kSparseRatio] > 0 &&
+                           length > count * settings_[kSparseRatio] &&
                            length > settings_[kSparseSafe];
     if (is_sparse && settings_[kSparseConverts] == 0) {
       refuse(LUA_TTABLE, "excessively sparse array");
@@ -235,7 +240,8 @@ class JsonReader {
       text.add({std::exchange(at_, at_ + plain), plain});
       if (*at_ != '\\') {
         text.finish();
-        return *at_ == '"' ? found(kString, "T_STRING", 1) : found(kWrong, "unexpected end of string");
+        return *at_ == '"' ? found(kString, "T_STRING", 1)
+                           : found(kWrong, "unexpected end of string");
       }
       if (const size_t known = kEscapes.find(at_[1]); known != kEscapes.npos) {
         text.add(kEscaped[known]);
@@ -306,9 +312,11 @@ int decode_json(lua_State* lua) {
 void exchange_setting(lua_State* lua, int at, JsonSetting setting) {
   int& value = Sandbox::of(lua).job().json[setting];
   if (setting == kSparseConverts || setting >= kKeepsBuffer) {
-    const char* const names[] = {"off", "on", setting == kEncodesInvalid ? "null" : nullptr, nullptr};
+    const char* const names[] = {"off", "on", setting == kEncodesInvalid ? "null" : nullptr,
+                                 nullptr};
     if (!lua_isnil(lua, at)) {
-      value = lua_isboolean(lua, at) ? lua_toboolean(lua, at) : luaL_checkoption(lua, at, nullptr, names);
+      value = lua_isboolean(lua, at) ? lua_toboolean(lua, at)
+                                     : luaL_checkoption(lua, at, nullptr, names);
     }
     return value == 2 ? push_text(lua, "null") : lua_pushboolean(lua, value);
   }

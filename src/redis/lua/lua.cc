@@ -24,14 +24,15 @@ int describe_error(lua_State* lua) {
   lua_Debug frame;
   for (int level = 1; level <= 2 && lua_getstack(lua, level, &frame) != 0; ++level) {
     lua_getinfo(lua, "Sl", &frame);
-    Sandbox::of(lua).job().place = std::string(std::string_view(frame.source).substr(0, LUA_IDSIZE)) +
-                                   ":" + std::to_string(frame.currentline);
+    Sandbox::of(lua).job().place =
+        std::string(std::string_view(frame.source).substr(0, LUA_IDSIZE)) + ":" +
+        std::to_string(frame.currentline);
     if (std::string_view(frame.what) != "C") {
       break;
     }
   }
   if (!lua_istable(lua, 1)) {
-    const char* const other = !lua_isboolean(lua, 1)        ? luaL_typename(lua, 1)
+    const char* const other = !lua_isboolean(lua, 1)       ? luaL_typename(lua, 1)
                               : lua_toboolean(lua, 1) != 0 ? "true"
                                                            : "false";
     lua_pushfstring(lua, "ERR %s", lua_isstring(lua, 1) != 0 ? lua_tostring(lua, 1) : other);
@@ -133,7 +134,9 @@ class Lua final : public Interpreter {
   std::vector<Function> load(Call& call, Source library) override {
     return perform(call, {library}, load_library);
   }
-  void run(Call& call, const Invocation& invocation) override { perform(call, invocation, run_job); }
+  void run(Call& call, const Invocation& invocation) override {
+    perform(call, invocation, run_job);
+  }
 
   [[nodiscard]] std::string hash_of(std::string_view source) const override {
     const auto digits = sha1_digits(source);

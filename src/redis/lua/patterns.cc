@@ -121,8 +121,8 @@ class Matcher {
       if (*pattern == '$' && pattern[1] == '\0') {
         return at == subject_.size() ? at : kNoMatch;
       }
-      if (*pattern == '%' && (pattern[1] == 'b' || pattern[1] == 'f' ||
-                              (pattern[1] >= '0' && pattern[1] <= '9'))) {
+      if (*pattern == '%' &&
+          (pattern[1] == 'b' || pattern[1] == 'f' || (pattern[1] >= '0' && pattern[1] <= '9'))) {
         at = match_special(at, pattern);
         continue;
       }
@@ -195,10 +195,12 @@ class Matcher {
       require(*pattern == '[', "missing '[' after '%f' in pattern");
       const std::string_view item = take_item(pattern);
       const char* const here = subject_.data() + at;
-      return !is_in_item(at == 0 ? '\0' : here[-1], item) && is_in_item(*here, item) ? at : kNoMatch;
+      return !is_in_item(at == 0 ? '\0' : here[-1], item) && is_in_item(*here, item) ? at
+                                                                                     : kNoMatch;
     }
     const int index = kind - '1';
-    require(index >= 0 && index < count_ && captures_[index].size != kOpen, "invalid capture index");
+    require(index >= 0 && index < count_ && captures_[index].size != kOpen,
+            "invalid capture index");
     if (captures_[index].size == kPosition) {
       return kNoMatch;
     }
@@ -227,7 +229,8 @@ class Matcher {
       require(*pattern++ != '\0', "malformed pattern (ends with '%')");
     } else if (*first == '[') {
       pattern += *pattern == '^' ? 1 : 0;
-      for (const char* const inner = pattern; pattern == inner || *pattern != ']'; sandbox_.work()) {
+      for (const char* const inner = pattern; pattern == inner || *pattern != ']';
+           sandbox_.work()) {
         require(*pattern != '\0', "malformed pattern (missing ']')");
         pattern += *pattern == '%' && pattern[1] != '\0' ? 2 : 1;
       }
@@ -254,14 +257,18 @@ int find_pattern(lua_State* lua) {
   const std::string_view pattern = check_text(lua, 2);
   const int64_t given = luaL_optinteger(lua, 3, 1);
   const int64_t size = std::ssize(subject);
-  const auto from = static_cast<size_t>(std::clamp<int64_t>(given < 0 ? given + size : given - 1, 0, size));
+  const auto from =
+      static_cast<size_t>(std::clamp<int64_t>(given < 0 ? given + size : given - 1, 0, size));
   const bool is_anchored = pattern.starts_with('^');
   Matcher matcher(lua, subject);
   bool is_found = false;
-  if (kGivesPlace && (lua_toboolean(lua, 4) != 0 || std::strpbrk(pattern.data(), "^$*+?.([%-") == nullptr)) {
-    const void* const place = memmem(subject.data() + from, subject.size() - from, pattern.data(), pattern.size());
+  if (kGivesPlace &&
+      (lua_toboolean(lua, 4) != 0 || std::strpbrk(pattern.data(), "^$*+?.([%-") == nullptr)) {
+    const void* const place =
+        memmem(subject.data() + from, subject.size() - from, pattern.data(), pattern.size());
     is_found = place != nullptr;
-    matcher.begin = is_found ? static_cast<size_t>(static_cast<const char*>(place) - subject.data()) : 0;
+    matcher.begin =
+        is_found ? static_cast<size_t>(static_cast<const char*>(place) - subject.data()) : 0;
     matcher.end = matcher.begin + pattern.size();
   } else {
     is_found = matcher.search(pattern.data() + (is_anchored ? 1 : 0), from, is_anchored);

@@ -129,7 +129,8 @@ void Sandbox::hook(lua_State* lua, lua_Debug* event) {
   // Lua does not collect when memory runs out, and its collector lags behind large strings.
   if (self.bytes_ > self.collect_at_) {
     lua_gc(lua, LUA_GCCOLLECT, 0);
-    self.collect_at_ = self.bytes_ + std::max((kHeapBytesMax - self.bytes_) / 4, kHeapBytesMax / 64);
+    self.collect_at_ =
+        self.bytes_ + std::max((kHeapBytesMax - self.bytes_) / 4, kHeapBytesMax / 64);
   }
   if (lua == self.state_) {
     const size_t count = std::clamp<size_t>(kTicksPerBreath / ticks, 1, kInstructionsPerHookMax);
@@ -204,9 +205,9 @@ Digits::Digits(double number, int precision) {
   const int64_t whole = whole_of(number);
   const bool is_short = precision >= 14 && whole != 0 && number > -1e14 && number < 1e14 &&
                         static_cast<double>(whole) == number;
-  const auto [end, error] =
-      is_short ? std::to_chars(text_, std::end(text_), whole)
-               : std::to_chars(text_, std::end(text_), number, std::chars_format::general, precision);
+  const auto [end, error] = is_short ? std::to_chars(text_, std::end(text_), whole)
+                                     : std::to_chars(text_, std::end(text_), number,
+                                                     std::chars_format::general, precision);
   size_ = static_cast<size_t>(end - text_);
 }
 

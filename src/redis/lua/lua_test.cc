@@ -1,0 +1,214 @@
+// SPDX-License-Identifier: Apache-2.0
+// The expected replies are those of Redis 7.0.15, unless a test says that we differ.
+#include "redis/rig_test.h"
+
+namespace quorate::redis {
+namespace {
+
+struct Example {
+  std::string script;
+  std::string_view reply;  // or a part of the error
+};
+
+void check(Rig& rig, const std::vector<Example>& examples) {
+  for (const auto& [script, expected] : examples) {
+    const std::string reply = Rig::shown(rig.run({"eval", script, "1", "key", "argument"}));
+    if (expected.starts_with('-')) {
+      EXPECT_TRUE(reply.starts_with('-') && reply.find(expected.substr(1)) != reply.npos)
+          << script << "\n"
+          << reply;
+    } else {
+      EXPECT_EQ(reply, expected) << script;
+    }
+  }
+}
+
+void check(const std::vector<Example>& examples) {
+  Rig rig;
+  check(rig, examples);
+}
+
+// Stops a script after some breaths.
+struct Patience : service::Breath {
+  bool breathe() override { return --left > 0; }
+  int left = 0;
+};
+
+constexpr char kHex[] =
+    "local function hex(s) return (s:gsub('.', function(c) return ('%02x'):format(c:byte()) end)) "
+    "end ";
+
+TEST(lua, values_become_replies) {
+  check({{"return {KEYS[1], ARGV[1], 3.9, true, false, {ok='a\\r\\nb'}, nil, 1}",
+          "*6 key argument :3 :1 _ +a  b"},
+         {"return {1e300, {double=0.1}, {map={a=1}}, {set={b=1}}}",
+          "*4 :-9223372036854775808 0.10000000000000001 *2 a :1 *1 b"},
+         {"return redis.error_reply('a\\r\\n+OK b')", "-a  +OK b"},
+         {"return redis.error_reply('word')", "-ERR word"}});
+}
+
+TEST(lua, resp3_has_more_types) {
+  Rig rig;
+  rig.is_resp3 = true;
+  check(rig, {{"return {{double=1.5}, {map={a=1}}, {set={b=1}}, {big_number='1\\n2'}, true, false}",
+               "*6 ,1.5 %1 a :1 ~1 b (1 2 :1 _"},
+              {"return {verbatim_string={format='md', string='x'}}", "=md :x"},
+              {"redis.setresp(3) return {true, false}", "*2 #t #f"},
+              {"redis.setresp(3) return redis.call('info').verbatim_string.format", "txt"}});
+}
+
+TEST(lua, commands_return_values_or_raise_errors) {
+  check({{"return {redis.call('ping').ok, redis.call('echo', 0.1), redis.call('echo', 2^53)}",
+          "*3 PONG 0.10000000000000001 9007199254740992"},
+         {"return redis.pcall('select', 99).err", "ERR DB index is out of range"},
+         {"return select(2, pcall(redis.call, 'select', 99))", "ERR DB index is out of range"},
+         {"\nredis.call('nothing')", "-ERR Unknown Redis command called from script script: "},
+         {"\nerror('oh')", "-, on @user_script:2."},
+         {"error({})", "-ERR unknown error"},
+         {"redis.call('echo')", "-Wrong number of args"},
+         {"redis.call('echo', {})", "-must be strings or integers"},
+         {"redis.call('eval', 'return 1', 0)", "-not allowed from script"},
+         {"redis.call('multi')", "-not allowed from script"},
+         {"redis.call('_set', 'pops', 'once')", "-Unknown Redis command"},
+         {"return redis.sha1hex('')", "da39a3ee5e6b4b0d3255bfef95601890afd80709"},
+         {"math.randomseed(7) return {math.random(1000), math.random(-5, 5)}", "*2 :267 :2"}});
+}
+
+TEST(lua, patterns_match_as_in_lua) {
+  check({{"return {('a.b'):find('.', 1, true)}", "*2 :2 :2"},
+         {"return {('key=10'):find('(%a+)=()(%d-)$')}", "*5 :1 :6 key :5 10"},
+         {"return {('f(a(b))c'):match('%b()'), ('aXa'):match('(.)X%1')}", "*2 (a(b)) a"},
+         {"return {('THE (quick) fox'):gsub('%f[%a]%a+', '<%0>')}", "*2 <THE> (<quick>) <fox> :3"},
+         {"return {('abc'):gsub('b*', '-')}", "*2 -a--c- :4"},
+         {"return {('abc'):gsub('.', {a=1, b=false})}", "*2 1bc :3"},
+         {"local t = {} for w in ('a]-b'):gmatch('[]%-]?[^]]') do t[#t+1] = w end return t",
+          "*3 a ]- b"},
+         {"('a'):find('[a')", "-malformed pattern (missing ']')"}});
+}
+
+TEST(lua, json_is_that_of_cjson) {
+  check(
+      {{R"(return cjson.encode({1, 0.1, 'a/\n\1', {}, {a=cjson.null}, nil, 1e15}))",
+        R"([1,0.1,"a\/\n\u0001",{},{"a":null},null,1e+15])"},
+       {R"(return cjson.decode('{"a": [1e2, "\\u00e9\\ud83d\\ude00", true]}').a)", "*3 :100 é😀 :1"},
+       {"cjson.decode('[1,]')", "-Expected value but found T_ARR_END at character 4"},
+       {"cjson.decode('\"\\\\ud800\"')", "-invalid unicode escape code at character 2"},
+       {"cjson.encode({[100]=1})", "-excessively sparse array"},
+       {"cjson.encode_invalid_numbers('null') return cjson.encode(0/0)", "null"},
+       {"cjson.encode(0/0)", "-must not be NaN or Inf"}});
+}
+
+TEST(lua, binary_formats_are_those_of_cmsgpack_and_struct) {
+  const std::string hex = kHex;
+  check({{hex + "return hex(cmsgpack.pack({1, -33, 300, 0.5, 0.1, 'a', {b=true}}))",
+          "9701d0dfcd012cca3f000000cb3fb999999999999aa16181a162c3"},
+         {"return {cmsgpack.unpack_limit(cmsgpack.pack(-70000, {2^40}, 3), 2)}",
+          "*3 :15 :-70000 *1 :1099511627776"},
+         {"cmsgpack.unpack('\\221\\255\\255\\255\\255')", "-Missing bytes in input."},
+         {hex + "return hex(struct.pack('>!4bi2sd', -1, 258, 'a', 1))",
+          "ff000102610000003ff0000000000000"},
+         {"return {struct.unpack('dLc0', struct.pack('dLc0', 5, 2, 'ab'))}", "*3 :5 ab :19"},
+         {"struct.unpack('bc0', '\\255')", "-data string too short"}});
+}
+
+TEST(sandbox, nothing_leads_outside) {
+  Rig rig;
+  for (const char* name : {"package", "require", "os", "io", "debug", "load", "loadfile", "dofile",
+                           "print", "module", "newproxy", "setfenv", "getfenv"}) {
+    check(rig, {{std::string("return ") + name, "-nonexistent global variable"}});
+  }
+  check(rig, {{"return {type(string.dump), type(('').dump)}", "*2 nil nil"},
+              {"return select(2, loadstring('\\27Lua', '=x'))",
+               "x:1: unexpected symbol near 'char(27)'"},
+              {"\x1bLua", "-unexpected symbol"},
+              {"return loadstring('return os')()", "-nonexistent global variable"},
+              {"return coroutine.wrap(function() return loadstring('return io')() end)()",
+               "-nonexistent global variable"}});
+}
+
+TEST(sandbox, a_script_cannot_change_what_the_next_one_sees) {
+  Rig rig;
+  for (const char* script :
+       {"a = 1", "redis = 1", "redis.call = 1", "rawset(_G, 'a', 1)", "rawset(string, 'rep', 1)",
+        "table.insert(cjson, 1)", "setmetatable(_G, nil)", "getmetatable(_G).__index = {}",
+        "getmetatable('').__index.rep = 1", "rawget(_G, 'math').pi = 3",
+        "getmetatable('').__call = 1"}) {
+    check(rig, {{script, "-Attempt to modify a readonly table"}});
+  }
+}
+
+TEST(sandbox, known_overflows_are_errors) {
+  EXPECT_TRUE(Rig()
+                  .run({"eval", "local t = {} t[1] = t return t", "0"})
+                  .ends_with("*1\r\n-ERR reached lua stack limit\r\n"));
+  check({{"return unpack({}, -2^31, 2^31 - 1)", "-too many results to unpack"},
+         {"return unpack({}, 0, 2^31 - 1)", "-too many results to unpack"},
+         {"return bit.tohex(65535, -2^31)", "0000FFFF"},
+         {"table.insert({}, -2^31, 1)", "-position out of bounds"},
+         {"return string.rep('', 2^31 - 1)", ""},
+         {"string.find(('a'):rep(1e5), ('a?'):rep(1e5))", "-pattern too complex"},
+         {"cjson.decode_max_depth(1e9) cjson.decode(('['):rep(1e5))", "-too many nested"},
+         {"cjson.encode_max_depth(1e9) local t = {} t.t = t cjson.encode(t)", "-excessive nesting"},
+         {"cmsgpack.unpack(('\\145'):rep(1e5))", "-stack overflow"},
+         {"cmsgpack.unpack(('\\1'):rep(1e5))", "-stack overflow"},
+         {"struct.unpack(('b'):rep(1e5), ('b'):rep(1e5))", "-stack overflow"},
+         {"struct.pack('>I2147483648', 1)", "-integral size overflow"},
+         {"local function f() f() end f()", "-stack overflow"},
+         {"local function f() ('a'):gsub('a', f) end f()", "-C stack overflow"},
+         {"local function f() coroutine.wrap(f)() end f()", "-C stack overflow"},
+         {"return " + std::string(1000, '('), "-too many syntax levels"},
+         {"for i = 1, 1e4 do loadstring('return {\"a' .. i .. '\"}', 'name' .. i) end return 1",
+          ":1"}});
+}
+
+TEST(sandbox, whatever_takes_long_can_be_stopped_and_is_undone) {
+  Rig rig;
+  Patience patience;
+  rig.breath = &patience;
+  const std::string tree = "local t = {} for i = 1, 15 do t = {t, t, t, t, t, t} end ";
+  for (const std::string& script : std::vector<std::string>{
+           "while true do end", "while true do pcall(function() while true do end end) end",
+           "local function f() while true do end end while true do xpcall(f, f) end",
+           "while true do coroutine.resume(coroutine.create(function() while true do end end)) end",
+           "local function f() return f() end f()", "('a'):rep(120):find(('a-'):rep(9) .. 'b')",
+           "('('):rep(1e5):find('%b()')", "('a'):rep(5e7)",
+           "local s = ('1'):rep(1e5) for i = 1, 1e4 do local n = s + 0 end",
+           "local t = {('a'):rep(7000):byte(1, -1)} for i = 1, 50 do table.sort(t) end",
+           "local t = {('a'):rep(7000):byte(1, -1)} for i = 1, 300 do table.concat(t) end",
+           "for i = 1, 9 do table.insert({}, -1e6, 1) end",
+           "loadstring('return ' .. ('a and '):rep(1e5) .. 'a')", tree + "cjson.encode(t)",
+           tree + "cmsgpack.pack(t)", tree + "return t"}) {
+    patience.left = 300;
+    check(rig, {{"redis.call('set', 'a', 1); " + script, "-was stopped"}});
+    EXPECT_EQ(rig("get a"), "_") << script;
+  }
+}
+
+TEST(sandbox, memory_is_limited_but_garbage_does_not_count) {
+  Rig rig;
+  const std::string large = "redis.call('set', 'a', 1) local s = ('a'):rep(1e3):rep(4e3) ";
+  check(rig, {{large + "while true do pcall(function() s = s .. s end) end", "-OOM"},
+              {large + "return {s, s, s, s}", "-TOOLARGE"},
+              {large + "local e = {err=s} return {e, e, e, e}", "-TOOLARGE"}});
+  EXPECT_EQ(rig("get a"), "_");
+  check(rig, {{large + "for i = 1, 40 do local copy = s .. i end return 1", ":1"},
+              {large + "redis.call('del', s, s, s, s)", "-TOOLARGE"}});
+}
+
+TEST(sandbox, users_share_no_values_and_keep_their_rights) {
+  Rig rig;
+  rig.run({"function", "load",
+           "#!lua name=a\nlocal n = 0 redis.register_function('f', function() n = n + 1 return n "
+           "end)"});
+  EXPECT_EQ(rig("fcall f 0"), ":1");
+  EXPECT_EQ(rig("fcall f 0"), ":2");
+  rig.access = {.user = "other", .is_limited = true, .grants = {{"k", kReadWrite}}};
+  EXPECT_EQ(rig("fcall f 0"), ":1");
+  check(rig,
+        {{"return redis.call('set', 'k', 1)", "+OK"},
+         {"redis.call('set', 'a', 1)", "-can't access at least one of the keys"},
+         {"return {redis.acl_check_cmd('get', 'k'), redis.acl_check_cmd('get', 'a')}", "*2 :1 _"}});
+}
+
+}  // namespace
+}  // namespace quorate::redis
