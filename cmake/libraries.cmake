@@ -5,7 +5,8 @@ find_package(OpenSSL REQUIRED)
 find_package(Python3 3.9 REQUIRED COMPONENTS Interpreter)
 
 # Only the programs that use a library need it to be installed, so the linker looks for these.
-foreach(library IN ITEMS uring=uring zlib=z zstd=zstd rdkafka=rdkafka lua=lua5.1)
+foreach(library IN ITEMS uring=uring zlib=z zstd=zstd rdkafka=rdkafka lua=lua5.1
+                         context=:libboost_context.a)
   string(REPLACE "=" ";" library ${library})
   list(POP_FRONT library name)
   add_library(${name} INTERFACE)

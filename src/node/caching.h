@@ -9,7 +9,7 @@
 //                                                              |
 //   done <-- Holder <------------- answer behind a Fill <------+
 //
-// Groups ask the Home before they propose: group_apply.cc. Values that are in no log live in the
+// Groups ask the Home before they propose: cache_gate.h. Values that are in no log live in the
 // memory of the home: home_calls.h.
 #pragma once
 

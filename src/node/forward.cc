@@ -38,7 +38,7 @@ bool changes(const Forwarded& request) {
 
 // The group answers a repeat of the request from its table.
 bool deduplicated(const Forwarded& request) {
-  return !request.session.none() || !request.key.none();
+  return !service::is_of_node(request.session) && (!request.session.none() || !request.key.none());
 }
 
 // The mark stays with `done` wherever the request goes: another leader may take it and return it.
@@ -184,6 +184,29 @@ std::optional<std::string_view> decode_question(std::string_view bytes) {
   return is_question ? std::optional(reader.rest()) : std::nullopt;
 }
 
+NodeId Targets::of(const Forwarded& request) {
+  const NodeId leader = routes_.leader_of(request.group);
+  if (!leader.none() && leader != self_) {
+    return leader;
+  }
+  if (const auto hint = hints_.find(request.group); hint != hints_.end()) {
+    return hint->second;
+  }
+  std::vector<NodeId> holders = routes_.holders_of(request.group);
+  std::erase(holders, self_);
+  return holders.empty() ? NodeId() : holders[request.attempts % holders.size()];
+}
+
+// A node that takes this one for the leader knows less than this one does. A hint that points to
+// this node would never be tried, and so it would never turn out to be wrong.
+void Targets::learn(GroupId group, NodeId asked, NodeId leader) {
+  if (leader.none() || leader == asked || leader == self_) {
+    hints_.erase(group);
+  } else if (hints_.size() < limits::kGroupsMax) {
+    hints_[group] = leader;
+  }
+}
+
 void Forwarder::start(std::unique_ptr<Forwarded> request) {
   if (parked() >= limits::kPendingRequestsMax) {
     end(*request, Status(Code::kResourceExhausted, "too many requests wait for a leader"));
@@ -193,16 +216,6 @@ void Forwarder::start(std::unique_ptr<Forwarded> request) {
   } else {
     attempt(std::move(request));
   }
-}
-
-void Forwarder::start_in_turn(std::unique_ptr<Forwarded> request, Entrance& entrance) {
-  const service::Command command = command_of(*request, routes_.now());
-  service::Done done = std::move(request->done);
-  entrance.add(command, std::move(done),
-               [this, request = std::move(request)](service::Done counted) mutable {
-                 request->done = std::move(counted);
-                 start(std::move(request));
-               });
 }
 
 void Forwarder::take_back(std::unique_ptr<Forwarded> request, bool first) {
@@ -219,7 +232,7 @@ Forwarder::Tried Forwarder::attempt_once(std::unique_ptr<Forwarded>& request) {
     return Tried::kTaken;
   }
   const Instant now = routes_.now();
-  const NodeId target = target_of(*request);
+  const NodeId target = targets_.of(*request);
   if (target.none() || target == self_) {
     return Tried::kNobody;
   }
@@ -257,24 +270,11 @@ void Forwarder::attempt(std::unique_ptr<Forwarded> request) {
   }
 }
 
-NodeId Forwarder::target_of(const Forwarded& request) {
-  const NodeId leader = routes_.leader_of(request.group);
-  if (!leader.none() && leader != self_) {
-    return leader;
-  }
-  if (const auto hint = hints_.find(request.group); hint != hints_.end()) {
-    return hint->second;
-  }
-  std::vector<NodeId> holders = routes_.holders_of(request.group);
-  std::erase(holders, self_);
-  return holders.empty() ? NodeId() : holders[request.attempts % holders.size()];
-}
-
 void Forwarder::answered(std::unique_ptr<Forwarded> request, NodeId target, const Status& status,
                          std::string_view bytes) {
   const bool was_passed = passed_.erase(request->trial) > 0;
   if (!status.ok()) {
-    hints_.erase(request->group);
+    targets_.forget(request->group);
     const bool in_doubt = changes(*request) && status.code() != Code::kUnavailable;
     if (was_passed && !in_doubt) {
       end(*request, kPassed);
@@ -293,13 +293,7 @@ void Forwarder::answered(std::unique_ptr<Forwarded> request, NodeId target, cons
     return;
   }
   if (may_try_again(answer->status.code())) {
-    // A node that takes this one for the leader knows less than this one does. A hint that points
-    // to this node would never be tried, and so it would never turn out to be wrong.
-    if (answer->leader.none() || answer->leader == target || answer->leader == self_) {
-      hints_.erase(request->group);
-    } else if (hints_.size() < limits::kGroupsMax) {
-      hints_[request->group] = answer->leader;
-    }
+    targets_.learn(request->group, target, answer->leader);
     if (was_passed) {
       end(*request, kPassed);
       return;

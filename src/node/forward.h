@@ -28,7 +28,7 @@
 // a repeat from its table. A key does the same, and says in the repeat how old the command may be.
 // From then on, a refusal only says that the repeat did nothing, so the caller gets
 // kUnknownOutcome. The caller gets the refusal itself if the command was never in
-// doubt.
+// doubt. Commands in the session of a node are repeated only by that node (repeater.h).
 #pragma once
 
 #include <cstdint>
@@ -45,7 +45,6 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
-#include "node/entrance.h"
 #include "state/batch.h"
 #include "state/proposer.h"
 
@@ -116,6 +115,7 @@ class ForwardRoutes {
   virtual void overtake(GroupId group) = 0;
   // The node that probably leads the group; zero if none is known.
   [[nodiscard]] virtual NodeId leader_of(GroupId group) = 0;
+  [[nodiscard]] virtual bool peer_alive(NodeId) const { return true; }
   // Nodes that hold the group, for the case that no leader is known.
   [[nodiscard]] virtual std::vector<NodeId> holders_of(GroupId group) = 0;
   // Sends the request and calls back once: with the answer's bytes, with kUnavailable if it was
@@ -125,17 +125,34 @@ class ForwardRoutes {
   [[nodiscard]] virtual Instant now() const = 0;
 };
 
+// Chooses the node to which a request goes.
+class Targets {
+ public:
+  Targets(ForwardRoutes& routes, NodeId self) : routes_(routes), self_(self) {}
+
+  // The leader, or a guess that changes with the request's attempts; zero if there is no other
+  // node.
+  [[nodiscard]] NodeId of(const Forwarded& request);
+  // The node `asked` does not lead the group, and has named `leader`, which may be zero.
+  void learn(GroupId group, NodeId asked, NodeId leader);
+  void forget(GroupId group) { hints_.erase(group); }
+
+ private:
+  ForwardRoutes& routes_;
+  const NodeId self_;
+  // The leaders that kNotLeader answers named, of groups that this node does not hold.
+  std::unordered_map<GroupId, NodeId> hints_;
+};
+
 class Forwarder {
  public:
-  Forwarder(ForwardRoutes& routes, NodeId self) : routes_(routes), self_(self) {}
+  Forwarder(ForwardRoutes& routes, NodeId self)
+      : routes_(routes), self_(self), targets_(routes, self) {}
   ~Forwarder() { *alive_ = false; }
   Forwarder(const Forwarder&) = delete;
   Forwarder& operator=(const Forwarder&) = delete;
 
   void start(std::unique_ptr<Forwarded> request);
-  // Starts a command when the entrance lets it pass. If this node does not lead any more by then,
-  // the command goes to the new leader.
-  void start_in_turn(std::unique_ptr<Forwarded> request, Entrance& entrance);
   // Returns a command that this node accepted as leader and did not bring into a log. It goes
   // before all later ones of its group. If `first` is true, it goes before all that wait, until
   // go_on().
@@ -182,17 +199,15 @@ class Forwarder {
   // True if the request was on trial. It is not any more, and the group's line exists.
   [[nodiscard]] bool end_trial(const Forwarded& request);
   void end(Forwarded& request, const Status& status);
-  [[nodiscard]] NodeId target_of(const Forwarded& request);
 
   ForwardRoutes& routes_;
   const NodeId self_;
+  Targets targets_;
   Requests parked_;                // queries
   std::map<GroupId, Line> lines_;  // commands; a line is never empty unless its first is out
   size_t in_lines_ = 0;
   uint64_t trials_ = 0;
   std::set<uint64_t> passed_;  // trials without an answer, which the rest of their line has passed
-  // The leaders that kNotLeader answers named, of groups that this node does not hold.
-  std::unordered_map<GroupId, NodeId> hints_;
   Instant retry_at_;
   uint64_t sent_ = 0;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);

@@ -174,8 +174,10 @@ bool Node::agree_on_size(bool has_groups, uint32_t groups, uint32_t partitions) 
     changed();
   }
   // The requests that wait here were addressed by the old numbers. None of them has left this node.
-  forwarder_.refuse_all(
-      Status(Code::kUnavailable, "this node has only now learned how many groups its cluster has"));
+  const Status resized(Code::kUnavailable,
+                       "this node has only now learned how many groups its cluster has");
+  forwarder_.refuse_all(resized);
+  repeater_.refuse_waiting(resized);
   return true;
 }
 

@@ -41,16 +41,18 @@ Group::Group(GroupId id, const raft::Options& options, ReplicaState state, Shell
       machine_(std::move(state.machine)),
       proposals_(id, options.id),
       reads_(),
+      slices_(shell),
       stamp_(state.stamp),
       state_check_(commit_),
       installer_(*this),
       taker_(*this),
-      sender_(*this) {
+      sender_(*this),
+      gate_({id, raft_, *machine_, applied_}, shell) {
   time_.learn(stamp_, shell.clock.now());
   note_due();
 }
 
-Group::~Group() = default;
+Group::~Group() { slices_.stop(); }
 
 // ---- inputs -------------------------------------------------------------------------------------
 
@@ -130,7 +132,7 @@ void Group::tick(Instant now) {
 }
 
 Instant Group::next_tick(Instant now) const {
-  if (reads_.pending() != 0 || kept_.is_waited_for || handover_.is_saving()) {
+  if (reads_.pending() != 0 || gate_.is_waited_for() || handover_.is_saving()) {
     return now;
   }
   Instant next = std::min(raft_.deadline(), now + kTickEvery);
@@ -165,7 +167,8 @@ void Group::propose(const service::Command& command, service::Done done, Instant
          {}, origin({}));
     return;
   }
-  proposals_.add(command, std::move(done), deadline);
+  const service::Effort effort = machine_->effort_of(command.service, command.body);
+  proposals_.add(command, std::move(done), deadline, effort == service::Effort::kTried);
   ++shell_.counters.proposals;
   shell_.mark_dirty(*this);
 }
@@ -241,7 +244,7 @@ bool Group::wants_settle(Instant now) const {
       !beats_.empty() || raft_.has_ready()) {
     return true;
   }
-  if (!leads() || !due_index_.none() || now < due_again_) {
+  if (!leads() || !due_index_.none() || now < due_again_ || trial_ != nullptr) {
     return false;
   }
   return !due_known_ || (next_due_ != Stamp::never() && next_due_ <= time_at(now));
@@ -254,7 +257,7 @@ bool Group::settle(Instant now) {
   take_beats();
   propose_due(now);
   handle_readys(now);
-  return has_entries || has_reads;
+  return has_entries || has_reads || may_begin_trial();
 }
 
 bool Group::may_settle_later() {
@@ -263,67 +266,6 @@ bool Group::may_settle_later() {
   }
   ++settle_waits_;
   return true;
-}
-
-void Group::propose_batch(Instant now) {
-  if (!proposals_.has_batch()) {
-    return;
-  }
-  if (!leads()) {
-    proposals_.give_back(
-        [this](const service::BatchCommand& command, service::Done done, Instant deadline) {
-          shell_.take_back(id_, command, std::move(done), {deadline, false});
-        });
-    return;
-  }
-  if (raft_.transferring()) {
-    return;  // it ends soon, in either way, and then the group is dirty
-  }
-  if (proposals_.batch_bytes() < limits::kBatchBytesTarget && shell_.hold(*this)) {
-    return;
-  }
-  while (proposals_.has_batch()) {
-    if (has_home() && !may_pass(kept_.batch, proposals_.next_batch(), now)) {
-      return;
-    }
-    const Result<Index> index = propose(proposals_.take_batch(), now);
-    passed(kept_.batch, index);
-    if (!index.ok()) {
-      proposals_.refused(index.status());
-      if (proposals_.has_batch()) {
-        shell_.mark_dirty(*this);
-      }
-      return;
-    }
-    proposals_.proposed(*index, raft_.term());
-    if (round_ == 0) {
-      round_ = shell_.join_round();
-      round_end_ = *index;
-    }
-  }
-}
-
-Result<Index> Group::propose(Buffer payload, Instant now) {
-  shell_.wal().fetch_ahead(id_);
-  raft::SingleAppend append;
-  append.at = leader_time(now);
-  append.payload = std::move(payload);
-  raft::Receivers followers;
-  raft::Duties duties;
-  if (!raft_.propose_single(append, followers, duties, now)) {
-    return raft_.propose(raft::EntryKind::kCommand, append.at, std::move(append.payload), now);
-  }
-  shell_.send(id_, append, followers);
-  log(append, duties);
-  shell_.when_persisted(*this, duties.persist_through, NodeId(), {});
-  commit_ = std::max(commit_, duties.commit);
-  return append.previous.next();
-}
-
-void Group::leave_round() {
-  if (round_ != 0) {
-    shell_.leave_round(std::exchange(round_, 0));
-  }
 }
 
 void Group::handle(raft::Ready& ready, Instant now) {
@@ -350,7 +292,8 @@ void Group::handle(raft::Ready& ready, Instant now) {
     due_index_ = Index();
     due_again_ = Instant();
     handover_.end();
-    begin_keeping(now);
+    due_payload_ = Buffer();
+    gate_.restart(now);
     leave_round();
     if (leads()) {
       leases_.begin(now);
@@ -397,38 +340,53 @@ void Group::send(std::span<const raft::Message> messages) {
 
 // ---- reads --------------------------------------------------------------------------------------
 
-service::LocalRead Group::read_here(service::ServiceId service, service::ReadMode mode) {
+std::optional<Duration> Group::staleness_for(service::ReadMode mode, Instant now) const {
   using service::Consistency;
   if (!is_whole() || (in_entry_ != 0 && mode.consistency != Consistency::kEventual)) {
+    return std::nullopt;
+  }
+  const std::optional<Index> point = leads() ? raft_.lease_read(now) : std::nullopt;
+  if (point.has_value() && *point <= applied_) {
+    return Duration();
+  }
+  if (mode.consistency == Consistency::kLinearizable ||
+      (mode.consistency == Consistency::kFollower && !MUTANT(follower_reads_without_asking))) {
+    return std::nullopt;
+  }
+  const std::optional<Freshness> fresh = reads_.freshness(applied_);
+  const Duration staleness = fresh.has_value() ? now - fresh->asked : Duration::nanos(INT64_MAX);
+  if (mode.consistency == Consistency::kBounded && staleness > mode.bound &&
+      !MUTANT(bounds_are_ignored)) {
+    return std::nullopt;
+  }
+  return staleness;
+}
+
+service::LocalRead Group::read_here(service::ServiceId service, service::ReadMode mode) {
+  const Instant now = shell_.clock.now();
+  const std::optional<Duration> staleness = staleness_for(mode, now);
+  if (!staleness.has_value() || (is_occupied() && !MUTANT(reads_see_trials))) {
     return {};
   }
-  Duration staleness;
-  const Instant now = shell_.clock.now();
-  const std::optional<Index> point = leads() ? raft_.lease_read(now) : std::nullopt;
-  if (!point.has_value() || *point > applied_) {
-    if (mode.consistency == Consistency::kLinearizable ||
-        (mode.consistency == Consistency::kFollower && !MUTANT(follower_reads_without_asking))) {
-      return {};
-    }
-    const std::optional<Freshness> fresh = reads_.freshness(applied_);
-    staleness = fresh.has_value() ? now - fresh->asked : Duration::nanos(INT64_MAX);
-    if (mode.consistency == Consistency::kBounded && staleness > mode.bound &&
-        !MUTANT(bounds_are_ignored)) {
-      return {};
-    }
-  }
   ++shell_.counters.reads_local;
-  return {machine_->service(service), time_at(now), origin(staleness)};
+  return {machine_->service(service), time_at(now), origin(*staleness)};
 }
 
 service::LocalRead Group::look(service::ServiceId service) {
-  if (!is_whole()) {
+  if (!is_whole() || is_occupied()) {
     return {};
   }
   return {machine_->service(service), time_at(shell_.clock.now()), origin({})};
 }
 
 void Group::query(WaitingRead read, service::ReadMode mode) {
+  if (read.body == service::kStopTrialQuery && read.keeper.none()) {
+    const bool was_running = trial_ != nullptr && trial_->stop_command();
+    std::string answer;
+    service::encode_status(
+        was_running ? Status() : Status(Code::kNotFound, "nothing is being tried"), answer);
+    return read.done(Status(), answer, origin({}));
+  }
   const bool is_here = read_here(read.service, mode).machine != nullptr;
   if (is_here && shell_.reads_took < kServeTime) {
     Shell& shell = shell_;  // the callback may end this group
@@ -442,7 +400,7 @@ void Group::query(WaitingRead read, service::ReadMode mode) {
               origin({}));
     return;
   }
-  if (is_here) {
+  if (is_here || (is_occupied() && staleness_for(mode, shell_.clock.now()).has_value())) {
     reads_.serve_later(std::move(read), applied_);
     shell_.mark_dirty(*this);
     return;
@@ -457,7 +415,7 @@ void Group::query(WaitingRead read, service::ReadMode mode) {
 // that the heartbeat names. Later expiry commands know of the heartbeat.
 void Group::heartbeat(WaitingRead beat) {
   ASSERT(leads());
-  if (is_expiring()) {
+  if (is_expiring() || is_occupied()) {
     if (beats_.size() >= limits::kPendingRequestsMax) {
       beat.done(Status(Code::kResourceExhausted, "too many heartbeats wait"), {}, origin({}));
     } else {
@@ -478,7 +436,7 @@ void Group::heartbeat(WaitingRead beat) {
 }
 
 void Group::take_beats() {
-  if (beats_.empty() || is_expiring() || !leads()) {
+  if (beats_.empty() || is_expiring() || is_occupied() || !leads()) {
     return;
   }
   std::vector<WaitingRead> beats;
@@ -520,7 +478,7 @@ void Group::finish_read(const raft::ReadReady& ready) {
 // True if some are left for the next turn: each may copy megabytes, and one client can send
 // thousands of them at once.
 bool Group::serve_reads() {
-  if (installer_.busy() || halted_ || in_entry_ != 0) {
+  if (installer_.busy() || halted_ || !is_between_entries()) {
     return false;
   }
   const Instant begun = shell_.clock.now();
@@ -539,11 +497,11 @@ bool Group::serve_reads() {
 
 void Group::serve(WaitingRead& read, Duration staleness) {
   std::string answer;
+  const Stamp time = time_at(shell_.clock.now());
   if (!read.keeper.none()) {
-    write_fill(read, answer);
+    gate_.write_fill(read, time, answer);
   }
-  const Status status =
-      machine_->query(read.service, read.body, time_at(shell_.clock.now()), answer);
+  const Status status = machine_->query(read.service, read.body, time, answer);
   read.done(status, answer, origin(staleness));
 }
 
@@ -561,7 +519,7 @@ GroupView Group::view() const {
   view.applied = applied_;
   view.last = raft_.last_index();
   view.first = raft_.first_index();
-  view.digest = machine_->digest();
+  view.digest = is_occupied() ? 0 : machine_->digest();
   view.quiet = raft_.quiet();
   view.holes = raft_.has_holes();
   view.halted = halted_;

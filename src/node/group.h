@@ -21,14 +21,17 @@
 
 #include "base/ids.h"
 #include "base/status.h"
+#include "node/cache_gate.h"
 #include "node/group_time.h"
 #include "node/handover.h"
 #include "node/options.h"
 #include "node/proposals.h"
 #include "node/reads.h"
 #include "node/shell.h"
+#include "node/slices.h"
 #include "node/snapshots.h"
 #include "node/state_check.h"
+#include "node/trial.h"
 #include "node/views.h"
 #include "raft/node.h"
 #include "state/group_machine.h"
@@ -72,15 +75,11 @@ class Group {
   void wake(Instant now);
   // Another node has dropped cached answers: an entry that waits for that may pass.
   void go_on() {
-    if (std::exchange(kept_.is_waited_for, false)) {
+    if (gate_.take_waiting()) {
       shell_.mark_dirty(*this);
     }
   }
-  // True if this node knows for how long others may serve answers that earlier leaders let them
-  // cache.
-  [[nodiscard]] bool know_earlier_leaders();
-  // True if other nodes may cache answers of the group. Before: this replica leads for certain.
-  [[nodiscard]] bool may_be_kept(Instant now);
+  [[nodiscard]] CacheGate& cache_gate() { return gate_; }
   void on_link(NodeId peer, bool up, Instant now);
   void on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after,
                     Instant now);
@@ -131,6 +130,10 @@ class Group {
   [[nodiscard]] Index applied() const { return applied_; }
   // A snapshot is replacing the machine, which is incomplete meanwhile.
   [[nodiscard]] bool is_rebuilding() const { return installer_.busy(); }
+  // A command has paused, or a trial is open: the machine is in a state that nobody may see.
+  [[nodiscard]] bool is_occupied() const { return slices_.is_paused(); }
+  // True if the machine is exactly at applied().
+  [[nodiscard]] bool is_between_entries() const { return in_entry_ == 0 && !is_occupied(); }
   // A committed entry or a snapshot is of a newer release, or does not decode. The replica applies
   // nothing more, serves nothing and does not lead, until its process restarts with a release that
   // knows the entry. It still votes and stores the log, so the group keeps its majority.
@@ -151,31 +154,18 @@ class Group {
   friend class SnapshotInstaller;
 
   void propose_batch(Instant now);
-  [[nodiscard]] Result<Index> propose(Buffer payload, Instant now);
-  // An entry on its way into the log. It passes when no node can serve the old value any more.
-  struct Passage {
-    bool is_open = false;  // the ticket was asked for
-    uint64_t ticket = 0;
-  };
-  // The leader's state for nodes that cache answers of the group.
-  struct Kept {
-    bool is_known = false;       // whether earlier leaders have let others keep answers
-    bool is_waited_for = false;  // an entry waits to pass
-    Instant leads_since;
-    Instant marked_at;  // when the group's log was to say that answers are kept
-    Index unwatched;    // writes up to here did not pass the home
-    Passage batch;
-    Passage due;
-    Buffer due_payload;  // an expiry command that waits to pass
-  };
-  // group_apply.cc
-  [[nodiscard]] bool has_home() const;
-  [[nodiscard]] bool may_pass(Passage& passage, std::string_view payload, Instant now);
-  void passed(Passage& passage, const Result<Index>& index);
-  // Called before the answer is written.
-  void write_fill(const WaitingRead& read, std::string& answer);
-  void begin_keeping(Instant now);
-  void tell_home();
+  // False if the next batch has to wait.
+  [[nodiscard]] bool propose_next(Instant now);
+  [[nodiscard]] Result<Index> propose(Buffer payload, Stamp at, Instant now);
+  [[nodiscard]] bool may_begin_trial() const;
+  // Lets the trial run for a slice, and drops it if nothing is left of it to propose.
+  void advance_trial();
+  void answer_tried();
+  void answer_after_round(const service::BatchCommand& command, std::string answer,
+                          service::Done done, Instant deadline);
+  void drop_trial();
+  // Ends a paused command or a trial at once, because the machine is about to be given up.
+  void stop_work();
   void sweep_proposals(Instant now);
   void step_from(NodeId from, raft::Message message, Instant now);
   void propose_due(Instant now);
@@ -185,9 +175,7 @@ class Group {
   void take_beats();
   void refuse_beats();
   // True if an expiry command is on its way, or waits to pass.
-  [[nodiscard]] bool is_expiring() const {
-    return !due_index_.none() || !kept_.due_payload.empty();
-  }
+  [[nodiscard]] bool is_expiring() const { return !due_index_.none() || !due_payload_.empty(); }
   // True if the machine has something that will become due, and no command for it is on its way
   // yet.
   [[nodiscard]] bool awaits_due() const;
@@ -204,15 +192,17 @@ class Group {
   void take_back_displaced();
   void compare_state();
   // False if the entry halted the replica, or was applied only in part.
-  [[nodiscard]] bool apply_entry(const raft::Entry& entry, Instant begun);
-  [[nodiscard]] bool apply_commands(const raft::Entry& entry, bool is_ours, Instant begun);
-  // True if the machine can be read, though perhaps in the middle of an entry.
+  [[nodiscard]] bool apply_entry(const raft::Entry& entry);
+  [[nodiscard]] bool apply_commands(const raft::Entry& entry, bool is_ours);
+  // True if the replica has a machine, though perhaps in the middle of an entry, or occupied.
   [[nodiscard]] bool is_whole() const { return !witness_ && !halted_ && !installer_.busy(); }
   void tell_news(Instant now);
   // Reads the next committed entries back from the WAL, where raft no longer holds them.
   [[nodiscard]] bool read_for_replay(Instant now);
   void on_unreadable(Index index, const Status& status, Instant now);
 
+  // The staleness of a read of this replica; nothing if the mode needs a read point first.
+  [[nodiscard]] std::optional<Duration> staleness_for(service::ReadMode mode, Instant now) const;
   void ask_read_round();
   bool serve_reads();
   void serve(WaitingRead& read, Duration staleness);
@@ -239,7 +229,10 @@ class Group {
   std::unique_ptr<service::GroupMachine> machine_;
   Proposals proposals_;
   Reads reads_;
-  Stamp stamp_;  // newest applied; entries' stamps are raised to it
+  Slices slices_;
+  std::unique_ptr<Trial> trial_;  // of the next batch, until its entry is proposed
+  bool due_went_first_ = false;   // an expiry command has been proposed since the last trial
+  Stamp stamp_;                   // newest applied; entries' stamps are raised to it
   GroupTime time_;
   Index due_index_;         // an expiry command is on its way; none: no
   Stamp next_due_;          // of the machine, as of applied_
@@ -247,7 +240,7 @@ class Group {
   Instant due_again_;       // all that is due was heard; not to be looked at before
   service::Leases leases_;
   Handover handover_;
-  std::vector<WaitingRead> beats_;  // that wait for an expiry command, which may not know of them
+  std::vector<WaitingRead> beats_;  // that wait for an expiry command or for the machine
   uint64_t news_ = 0;               // of the machine, as the followers were told
   uint64_t fetch_hint_ = 0;         // of one step of fetch_ahead() for the next
   int settle_waits_ = 0;            // turns for which settle() has been put off
@@ -266,7 +259,8 @@ class Group {
   SnapshotInstaller installer_;
   SnapshotTaker taker_;
   SnapshotSender sender_;
-  Kept kept_;
+  CacheGate gate_;
+  Buffer due_payload_;  // an expiry command that waits at the gate
 };
 
 // ---- what a turn fetches ahead ------------------------------------------------------------------

@@ -4,14 +4,10 @@
 //
 // Each read from a disk blocks all groups of the node. So a group reads only a little in each turn:
 // once for each follower that lags, and once for its machine.
-//
-// This file also has the part of a leader whose answers other nodes cache: an entry goes into the
-// log only when no node can serve the old value any more (docs/internals/cache.md).
 #include <algorithm>
 #include <utility>
 
 #include "base/mutant.h"
-#include "coherence/state.h"
 #include "node/caching.h"
 #include "node/group.h"
 
@@ -21,9 +17,8 @@ namespace {
 // Peers answer within some round trips if they can.
 constexpr Duration kRepairPatience = Duration::seconds(1);
 
-// The limit of one turn. The clock is read after each command: one of 40 bytes may copy megabytes.
-constexpr Duration kApplyTime = Duration::millis(3);
-constexpr size_t kEntryCost = 512;  // in bytes of payload
+// The limit of one turn counts each entry as so much more than its payload.
+constexpr size_t kEntryCost = 512;
 
 // The log that a restart has to replay: about a second's worth, or as much as takes the same time
 // as reading the snapshot.
@@ -32,9 +27,6 @@ constexpr uint64_t kRestoredPerMilli = 200'000;
 
 // The bytes of a payload that are prefetched. A longer one keeps the processor busy by itself.
 constexpr size_t kPayloadAheadBytes = 128;
-
-// The command that marks a group may be lost when the leadership changes.
-constexpr Duration kMarkPatience = Duration::seconds(1);
 
 // An expiry command that some member does not know yet waits until that member is upgraded.
 constexpr Duration kUpgradePause = Duration::seconds(1);
@@ -67,16 +59,6 @@ class ToProposers final : public service::AnswerSink {
   size_t count_ = 0;
 };
 
-class Until final : public service::Pace {
- public:
-  Until(const env::Clock& clock, Instant end) : clock_(clock), end_(end) {}
-  bool may_go_on() override { return clock_.now() < end_; }
-
- private:
-  const env::Clock& clock_;
-  const Instant end_;
-};
-
 }  // namespace
 
 void Group::fetch_ahead(int step) {
@@ -100,11 +82,11 @@ void Group::fetch_ahead(int step) {
   if (step == kFetchToApply + 1) {
     service::fetch_ahead(payload.data(), std::min(payload.size(), kPayloadAheadBytes));
   }
-  fetch_hint_ = machine_->prefetch(step - kFetchToApply, payload, fetch_hint_);
+  fetch_hint_ = is_occupied() ? 0 : machine_->prefetch(step - kFetchToApply, payload, fetch_hint_);
 }
 
 bool Group::apply(Instant now) {
-  if (installer_.busy() || halted_) {
+  if (installer_.busy() || halted_ || (trial_ != nullptr && !trial_->is_over())) {
     return false;
   }
   if (witness_) {
@@ -114,12 +96,14 @@ bool Group::apply(Instant now) {
   }
   const Index before = applied_;
   const Instant begun = shell_.clock.now();
+  slices_.begin(begun);
   size_t bytes = 0;
   bool has_read = false;
   bool has_more = false;
   while (applied_ < commit_ && !has_more) {
-    const raft::Entry* const entry = raft_.entry_at(applied_.next());
-    if (entry == nullptr && (replay_.empty() || replay_.back().index != applied_.next())) {
+    const bool is_held = !replay_.empty() && replay_.back().index == applied_.next();
+    const raft::Entry* const entry = is_held ? nullptr : raft_.entry_at(applied_.next());
+    if (entry == nullptr && !is_held) {
       has_more = has_read;
       if (has_read || !read_for_replay(now)) {
         break;
@@ -131,17 +115,19 @@ bool Group::apply(Instant now) {
     if (entry == nullptr) {
       replay_.pop_back();
     }
-    if (!apply_entry(held, begun)) {
-      has_more = in_entry_ != 0;
-      if (has_more && entry == nullptr) {
-        replay_.push_back(std::move(held));
+    // Reads wait for the end of an entry, and the next one may take many turns, too.
+    const bool was_begun = !is_between_entries();
+    if (!apply_entry(held)) {
+      has_more = !is_between_entries();
+      if (has_more) {
+        replay_.push_back(std::move(held));  // a paused command has views into it
       }
       break;
     }
     bytes += held.payload.size() + kEntryCost;
-    has_more = bytes >= shell_.options.apply_step_bytes || shell_.clock.now() - begun >= kApplyTime;
+    has_more = was_begun || bytes >= shell_.options.apply_step_bytes || !slices_.may_go_on();
   }
-  if (applied_ != before || in_entry_ != 0) {
+  if (applied_ != before || !is_between_entries()) {
     applying_ = applying_ + (shell_.clock.now() - begun);
   }
   if (applied_ != before) {
@@ -149,7 +135,8 @@ bool Group::apply(Instant now) {
     due_again_ = Instant();
     time_.learn(stamp_, now);
     raft_.on_applied(applied_);
-    tell_home();
+    gate_.on_applied();
+    go_on();
     tell_news(now);
   }
   if (applied_ >= round_end_) {
@@ -223,17 +210,17 @@ void Group::on_unreadable(Index index, const Status& status, Instant now) {
   }
 }
 
-bool Group::apply_entry(const raft::Entry& entry, Instant begun) {
+bool Group::apply_entry(const raft::Entry& entry) {
   ASSERT(entry.index == applied_.next(), "entries are applied in order, each once");
   stamp_ = std::max(stamp_, entry.at);
   applied_ = entry.index;
-  const bool ours =
-      in_entry_ == 0 ? proposals_.begin_apply(entry.index, entry.term) : proposals_.is_applying();
+  const bool ours = is_between_entries() ? proposals_.begin_apply(entry.index, entry.term)
+                                         : proposals_.is_applying();
   if (proposals_.has_displaced()) {
     take_back_displaced();
   }
   if (entry.kind == raft::EntryKind::kCommand) {
-    if (!apply_commands(entry, ours, begun)) {
+    if (!apply_commands(entry, ours)) {
       applied_ = entry.index.previous();
       return false;
     }
@@ -257,22 +244,22 @@ bool Group::apply_entry(const raft::Entry& entry, Instant begun) {
 }
 
 // Between two parts of an entry the machine is ahead of applied_: only eventual reads look at it.
-bool Group::apply_commands(const raft::Entry& entry, bool is_ours, Instant begun) {
+bool Group::apply_commands(const raft::Entry& entry, bool is_ours) {
   ToProposers sink(proposals_, origin({}));
-  Until pace(shell_.clock, begun + kApplyTime);
   const Status status = machine_->apply_some(entry.payload.view(), {stamp_, entry.index},
-                                             is_ours ? &sink : nullptr, &pace, in_entry_);
+                                             is_ours ? &sink : nullptr, &slices_, in_entry_);
   shell_.counters.commands_applied += sink.count();
   if (!status.ok()) {
     applied_ = entry.index.previous();
     halt("entry " + std::to_string(entry.index.value()) + ": " + status.message());
   }
-  return status.ok() && in_entry_ == 0;
+  return status.ok() && is_between_entries();
 }
 
 // Every copy of an entry or a snapshot has a checksum. So one that cannot be decoded here was
 // written by a newer release. A replica that skipped it would differ from the others for ever.
 void Group::halt(const std::string& why) {
+  stop_work();
   halted_ = true;
   ++shell_.counters.halts;
   proposals_.finish();
@@ -284,7 +271,7 @@ void Group::halt(const std::string& why) {
 }
 
 std::optional<StateMark> Group::state_mark() {
-  if (!leads() || !is_whole() || in_entry_ != 0 || !state_check_.is_due(applied_)) {
+  if (!leads() || !is_whole() || !is_between_entries() || !state_check_.is_due(applied_)) {
     return std::nullopt;
   }
   return StateMark{raft_.term(), raft_.last_index(), applied_, machine_->digest()};
@@ -301,7 +288,7 @@ void Group::on_state_mark(const StateMark& mark, NodeId from) {
 }
 
 void Group::compare_state() {
-  if (!state_check_.waits_for(applied_) || !is_whole() || in_entry_ != 0) {
+  if (!state_check_.waits_for(applied_) || !is_whole() || !is_between_entries()) {
     return;
   }
   switch (state_check_.judge(machine_->digest())) {
@@ -356,116 +343,6 @@ void Group::maybe_snapshot(Instant now) {
   }
 }
 
-// ---- answers that other nodes keep --------------------------------------------------------------
-
-void Group::begin_keeping(Instant now) {
-  shell_.caching().restart(id_, leads() ? raft_.term() : Term(), now);
-  kept_ = Kept();
-  // A lease that was granted while the group elected this replica did not begin later than now.
-  kept_.leads_since = leads() ? shell_.clock.now() : Instant();
-}
-
-// The log of a group says for how long earlier leaders may have granted leases. A new leader knows
-// that when it has applied its first entry.
-bool Group::know_earlier_leaders() {
-  if (kept_.is_known) {
-    return true;
-  }
-  if (raft_.term_at(applied_) != raft_.term()) {
-    return false;
-  }
-  kept_.is_known = true;
-  const auto* const state =
-      service::typed<coherence::State>(machine_->service(coherence::State::kService));
-  if (state != nullptr && state->lease() > Duration()) {
-    shell_.caching().home().begin(id_, kept_.leads_since + state->lease());
-    kept_.unwatched = applied_;
-  }
-  return true;
-}
-
-// True if entries must ask the home. In most groups nothing is cached. Earlier leaders may have
-// granted leases even if caching is off on this node.
-bool Group::has_home() const { return !kept_.is_known || shell_.caching().home().watches(id_); }
-
-bool Group::may_pass(Passage& passage, std::string_view payload, Instant now) {
-  Caching& caching = shell_.caching();
-  bool passes = know_earlier_leaders();
-  if (passes && caching.home().watches(id_)) {
-    if (!passage.is_open) {
-      passage = {true,
-                 caching.home().begin_write(id_, shell_.options.cached.touched(payload), now)};
-    }
-    passes = caching.home().may_propose(id_, passage.ticket, now);
-  }
-  kept_.is_waited_for = kept_.is_waited_for || !passes;
-  return passes;
-}
-
-void Group::passed(Passage& passage, const Result<Index>& index) {
-  if (passage.is_open) {
-    coherence::Home& home = shell_.caching().home();
-    index.ok() ? home.proposed(id_, passage.ticket, *index) : home.withdraw(id_, passage.ticket);
-    passage = Passage();
-  }
-}
-
-// Called after something was applied.
-void Group::tell_home() {
-  if (leads() && shell_.caching().home().watches(id_)) {
-    shell_.caching().home().applied(id_, applied_);
-  }
-  go_on();
-}
-
-bool Group::may_be_kept(Instant now) {
-  Caching& caching = shell_.caching();
-  if (!know_earlier_leaders()) {
-    return false;
-  }
-  const auto* const state =
-      service::typed<coherence::State>(machine_->service(coherence::State::kService));
-  if (state == nullptr) {
-    return false;
-  }
-  if (state->lease() < caching.lease()) {
-    if (now - kept_.marked_at >= kMarkPatience || kept_.marked_at == Instant()) {
-      kept_.marked_at = now;
-      const std::string mark = coherence::State::encode_command({caching.lease()});
-      service::Command command;
-      command.group = id_;
-      command.service = coherence::State::kService;
-      command.body = mark;
-      propose(
-          command, [](const Status&, std::string_view, const service::Origin&) {},
-          now + kMarkPatience);
-    }
-    return false;
-  }
-  if (!caching.home().watches(id_)) {
-    caching.home().begin(id_, Instant());
-    kept_.unwatched = raft_.last_index();
-  }
-  return applied_ >= kept_.unwatched;
-}
-
-void Group::write_fill(const WaitingRead& read, std::string& answer) {
-  const Instant now = shell_.clock.now();
-  coherence::Fill fill;
-  const service::Hosted* const machine = machine_->service(read.service);
-  std::string_view query = read.body;
-  if (machine_->is_current(service::take_routing(query)) &&
-      shell_.caching().may_keep(read.keeper) && machine != nullptr &&
-      raft_.lease_read(now).has_value()) {
-    const std::optional<coherence::Keepable> keepable =
-        shell_.options.cached.keepable(read.service, *machine, query, time_at(now));
-    if (keepable.has_value() && may_be_kept(now)) {
-      fill = shell_.caching().fill(id_, *keepable, read.keeper);
-    }
-  }
-  coherence::encode(fill, answer);
-}
-
 // ---- handing over -------------------------------------------------------------------------------
 
 Status Group::transfer(NodeId target) {
@@ -509,6 +386,12 @@ void Group::propose_due(Instant now) {
   if (!due_index_.none() || !leads() || applied_ < commit_ || now < due_again_) {
     return;
   }
+  // An entry of a trial must follow the state that it was tried on. While both have work, they take
+  // turns.
+  if (trial_ != nullptr ||
+      (proposals_.next_is_tried() && due_went_first_ && due_payload_.empty())) {
+    return;
+  }
   // A new leader may not have applied all entries of the previous one. It would expire lock owners
   // that it does not know yet, at once if its clock is far ahead.
   if (raft_.term_at(applied_) != raft_.term() && !MUTANT(ends_what_it_has_not_seen)) {
@@ -517,7 +400,7 @@ void Group::propose_due(Instant now) {
   note_due();
   leases_.listen(now);
   const Stamp time = leader_time(now);
-  if (!kept_.due_payload.empty()) {
+  if (!due_payload_.empty()) {
     return pass_due(time, now);
   }
   if (next_due_ > time) {
@@ -545,27 +428,17 @@ void Group::propose_due(Instant now) {
     due_again_ = now + pause;
     return;
   }
-  kept_.due_payload = Buffer::take(batch.take());
+  due_payload_ = Buffer::take(batch.take());
   pass_due(time, now);
 }
 
 void Group::pass_due(Stamp time, Instant now) {
-  if (!has_home() || may_pass(kept_.due, kept_.due_payload.view(), now)) {
-    const Result<Index> index = raft_.propose(raft::EntryKind::kCommand, time,
-                                              std::exchange(kept_.due_payload, Buffer()), now);
-    passed(kept_.due, index);
+  if (!gate_.is_guarded() || gate_.may_pass(CacheGate::Lane::kDue, due_payload_.view(), now)) {
+    const Result<Index> index =
+        raft_.propose(raft::EntryKind::kCommand, time, std::exchange(due_payload_, Buffer()), now);
+    gate_.passed(CacheGate::Lane::kDue, index);
     due_index_ = index.ok() ? *index : Index();
-  }
-}
-
-// A batch that times out takes its passage with it, and the next batch has to ask for itself. The
-// number of pending commands does not show this, because a client that is refused may send its next
-// one at once.
-void Group::sweep_proposals(Instant now) {
-  const uint64_t taken = proposals_.batches_taken();
-  proposals_.sweep(now);
-  if (proposals_.batches_taken() != taken) {
-    passed(kept_.batch, Status(Code::kTimeout, "the group took no proposal in time"));
+    due_went_first_ = true;
   }
 }
 

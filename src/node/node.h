@@ -48,6 +48,7 @@
 #include "node/identity.h"
 #include "node/options.h"
 #include "node/ports.h"
+#include "node/repeater.h"
 #include "node/rounds.h"
 #include "node/shell.h"
 #include "node/views.h"
@@ -123,7 +124,7 @@ class Node final : public service::Proposer,
   void remove_peer(NodeId peer);
   // True if another node has said that this one was removed from the cluster.
   [[nodiscard]] bool removed() const { return removed_; }
-  [[nodiscard]] bool peer_alive(NodeId peer) const;
+  [[nodiscard]] bool peer_alive(NodeId peer) const override;
 
   // ---- questions about a node ------------------------------------------------------------------
   // A question to another node itself, and not to a group. The caller defines the meaning of the
@@ -258,6 +259,8 @@ class Node final : public service::Proposer,
   void when_persisted(Group& group, const raft::PersistPoint& point, NodeId leader,
                       const raft::Acknowledgement& answer) override;
   [[nodiscard]] bool hold(Group& group) override;
+  [[nodiscard]] Term term_led(GroupId group) const override;
+  void propose_here(const service::Command& command, Instant deadline) override;
   void hand_on(GroupId group, WaitingRead read) override;
   void take_back(GroupId group, const service::BatchCommand& command, service::Done done,
                  TakenBack how) override;
@@ -302,6 +305,9 @@ class Node final : public service::Proposer,
   void on_heartbeat(NodeId from, std::string_view bytes);
   void tell_observer();
   void tell_listeners();
+  void forward(std::unique_ptr<Forwarded> command);
+  // Forwards it when the entrance lets it pass: to this node, if it still leads by then.
+  void forward_in_turn(std::unique_ptr<Forwarded> command);
   void forward_read(ForwardKind kind, const service::Query& query, service::Done done);
   void on_peer_changed(NodeId peer);
   void on_item(NodeId from, const rpc::Item& item);
@@ -344,6 +350,7 @@ class Node final : public service::Proposer,
   rpc::Calls calls_;
   rpc::Liveness liveness_;
   Forwarder forwarder_;
+  Repeater repeater_;
   Entrance entrance_;
   const std::unique_ptr<CachingPorts> ports_;
   const std::unique_ptr<Caching> caching_;

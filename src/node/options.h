@@ -52,6 +52,9 @@ struct Options {
   size_t snapshot_step_bytes = 128 * 1024;
   // Applied per group and turn, for the same reason.
   size_t apply_step_bytes = 4 * 1024 * 1024;
+  // A long command pauses after so many breaths, even if the turn has time left. In the simulator,
+  // time does not pass during a turn.
+  uint32_t breaths_per_turn = UINT32_MAX;
   // If at least so many groups have something to do at once, they are handled in blocks, so that
   // the data of a block fits into the second-level cache of a processor.
   size_t crowd = 128;

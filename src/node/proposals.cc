@@ -3,6 +3,9 @@
 
 #include <algorithm>
 #include <iterator>
+#include <utility>
+
+#include "state/slots.h"
 
 namespace quorate::node {
 namespace {
@@ -20,33 +23,64 @@ constexpr size_t kSpareCapacityMax = 65'536;
 
 }  // namespace
 
-void Proposals::add(const service::Command& command, service::Done done, Instant deadline) {
+void Proposals::add(const service::Command& command, service::Done done, Instant deadline,
+                    bool is_tried) {
   const size_t bytes = service::BatchWriter::kHeaderBytesMax + command.body.size();
   if (!open_.empty() && batch_.bytes() + bytes > limits::kRequestBytesMax) {
     full_.push_back(close_batch());
   }
-  batch_.add({command.service, command.session, command.sequence, command.key, command.body,
-              command.level});
+  const bool is_own = command.session == service::kOwnSession;
+  batch_.add({command.service, is_own ? SessionId() : command.session, command.sequence,
+              command.key, command.body, command.level});
   if (open_.capacity() == 0 && !spare_.empty()) {
     open_ = std::move(spare_.back());
     spare_.pop_back();
   }
-  open_.push_back({std::move(done), deadline});
+  open_.push_back({std::move(done), deadline, is_tried, is_own});
+  open_is_tried_ = open_is_tried_ || is_tried;
   ++pending_;
 }
 
 Proposals::Batch Proposals::close_batch() {
-  Batch batch{Buffer::take(batch_.take()), std::move(open_)};
+  Batch batch{Buffer::take(batch_.take()), std::move(open_), std::exchange(open_is_tried_, false)};
   open_.clear();
   return batch;
 }
 
-std::string_view Proposals::next_batch() {
+const Buffer& Proposals::next_batch() {
   ASSERT(has_batch());
   if (full_.empty()) {
     full_.push_back(close_batch());
   }
-  return full_.front().payload.view();
+  return full_.front().payload;
+}
+
+template <class Leaves>
+Proposals::Batch Proposals::split(Batch& batch, const Leaves& leaves) {
+  Batch parts[2];
+  service::BatchWriter writers[2];
+  service::BatchReader reader(batch.payload.view());
+  service::BatchCommand command;
+  for (size_t ordinal = 0; reader.next(command); ++ordinal) {
+    Pending& pending = batch.commands[ordinal];
+    const size_t part = leaves(ordinal, pending) ? 1 : 0;
+    writers[part].add(command);
+    parts[part].is_tried = parts[part].is_tried || pending.is_tried;
+    parts[part].commands.push_back(std::move(pending));
+  }
+  parts[0].payload = Buffer::take(writers[0].take());
+  parts[1].payload = Buffer::take(writers[1].take());
+  batch = std::move(parts[0]);
+  return std::move(parts[1]);
+}
+
+void Proposals::cut_next(size_t count) {
+  ASSERT(count > 0);
+  if (count < full_.front().commands.size()) {
+    Batch rest =
+        split(full_.front(), [count](size_t ordinal, const Pending&) { return ordinal >= count; });
+    full_.insert(full_.begin() + 1, std::move(rest));
+  }
 }
 
 Buffer Proposals::take_batch() {
@@ -101,23 +135,38 @@ void Proposals::give_back(TakeBack take_back) {
     batches.push_back(close_batch());
   }
   for (Batch& batch : batches) {
-    service::BatchReader reader(batch.payload.view());
-    service::BatchCommand command;
-    for (Pending& pending : batch.commands) {
-      const bool is_there = reader.next(command);
-      ASSERT(is_there && pending.done, "a batch holds what was added to it");
-      --pending_;
-      take_back(command, std::move(pending.done), pending.deadline);
-    }
+    give_back(std::move(batch), take_back);
   }
+}
+
+void Proposals::give_back_next(TakeBack take_back) {
+  Batch batch = std::move(full_.front());
+  full_.erase(full_.begin());
+  give_back(std::move(batch), take_back);
+}
+
+void Proposals::give_back(Batch batch, TakeBack& take_back) {
+  service::BatchReader reader(batch.payload.view());
+  service::BatchCommand command;
+  for (Pending& pending : batch.commands) {
+    const bool is_there = reader.next(command);
+    ASSERT(is_there && pending.done, "a batch holds what was added to it");
+    give_back(command, pending, take_back);
+  }
+}
+
+void Proposals::give_back(service::BatchCommand command, Pending& pending, TakeBack& take_back) {
+  --pending_;
+  command.session = pending.is_own ? service::kOwnSession : command.session;
+  take_back(command, std::move(pending.done), pending.deadline);
 }
 
 void Proposals::give_back_displaced(TakeBack take_back) {
   std::vector<Flight> flights = std::move(displaced_);
   displaced_.clear();
   for (; !flights.empty(); flights.pop_back()) {
-    Flight& last = flights.back();
-    last.overtaken ? fail(last.commands, kDisplaced) : give_back(last, take_back);
+    give_back(flights.back(), take_back);
+    fail(flights.back().commands, kDisplaced);
   }
 }
 
@@ -130,9 +179,8 @@ void Proposals::give_back(Flight& flight, TakeBack& take_back) {
   ASSERT(commands.size() == flight.commands.size(), "a batch holds what was added to it");
   for (size_t i = commands.size(); i-- > 0;) {
     Pending& pending = flight.commands[i];
-    if (pending.done) {
-      --pending_;
-      take_back(commands[i], std::move(pending.done), pending.deadline);
+    if (pending.done && (pending.is_own || !flight.overtaken)) {
+      give_back(commands[i], pending, take_back);
     }
   }
 }
@@ -205,24 +253,32 @@ void Proposals::jumped_over(Index index) {
   }
 }
 
-void Proposals::sweep(Instant now) {
+void Proposals::sweep(Instant now, bool is_trying) {
   for (size_t i = 0; i < flights_.size(); ++i) {
     if (flights_[i].earliest <= now) {
       sweep(flights_[i], now, kProposedLate);
     }
   }
-  // The open batch waits only while there is no leader here to propose it; nothing was started, but
-  // its payload is already encoded, so it goes as a whole.
+  sweep_batches(now, is_trying);
+}
+
+// Nothing was started for these commands. Those that still have time stay, because a batch may wait
+// for seconds behind a trial.
+void Proposals::sweep_batches(Instant now, bool is_trying) {
   const auto is_late = [now](const Pending& pending) { return pending.deadline <= now; };
-  while (!full_.empty() &&
-         std::any_of(full_.front().commands.begin(), full_.front().commands.end(), is_late)) {
-    (void)take_batch();
-    refused(kLateUnstarted);
+  if (std::any_of(open_.begin(), open_.end(), is_late)) {
+    full_.push_back(close_batch());
   }
-  if (full_.empty() && std::any_of(open_.begin(), open_.end(), is_late)) {
-    (void)take_batch();
-    refused(kLateUnstarted);
+  std::vector<Pending> late;
+  for (size_t i = is_trying ? 1 : 0; i < full_.size(); ++i) {
+    if (std::any_of(full_[i].commands.begin(), full_[i].commands.end(), is_late)) {
+      Batch gone = split(full_[i], [&](size_t, const Pending& one) { return is_late(one); });
+      std::move(gone.commands.begin(), gone.commands.end(), std::back_inserter(late));
+      batches_taken_ += i == 0 ? 1 : 0;
+    }
   }
+  std::erase_if(full_, [](const Batch& batch) { return batch.commands.empty(); });
+  fail(late, kLateUnstarted);
 }
 
 void Proposals::sweep(Flight& flight, Instant now, const Status& status) {

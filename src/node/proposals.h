@@ -13,6 +13,9 @@
 //      their order would change: they fail with kUnavailable, which is safe to retry;
 //   3. neither is known when a command times out, or a snapshot jumped over the index:
 //      kUnknownOutcome.
+// A command with kOwnSession is logged without a session: the three ways need none. It has that
+// session again when it is given back, and it is given back even if it was overtaken.
+//
 // Losing the leadership answers nothing by itself: the next leader may still commit the entry.
 #pragma once
 
@@ -34,7 +37,8 @@ class Proposals {
   explicit Proposals(GroupId group, NodeId node) : group_(group), node_(node) {}
 
   // ---- the open batch ---------------------------------------------------------------------------
-  void add(const service::Command& command, service::Done done, Instant deadline);
+  void add(const service::Command& command, service::Done done, Instant deadline,
+           bool is_tried = false);
   [[nodiscard]] bool has_batch() const { return !full_.empty() || !open_.empty(); }
   // The size of the commands that wait to be taken.
   [[nodiscard]] size_t batch_bytes() const {
@@ -43,10 +47,18 @@ class Proposals {
   [[nodiscard]] size_t pending() const { return pending_; }
 
   // The payload that take_batch() would take; nothing is added to it any more. Before: has_batch().
-  [[nodiscard]] std::string_view next_batch();
-  // Takes the oldest batch's payload; it must be followed by proposed() or refused().
+  [[nodiscard]] const Buffer& next_batch();
+  // True if that batch has a tried command.
+  [[nodiscard]] bool next_is_tried() const {
+    return full_.empty() ? open_is_tried_ : full_.front().is_tried;
+  }
+  // Makes the commands after the first `count` a batch of their own. Before: next_batch() was
+  // called.
+  void cut_next(size_t count);
+  // Takes the oldest batch's payload; it must be followed by proposed() or refused(). The entry may
+  // have replacements for its commands: the originals are given back if it is displaced.
   [[nodiscard]] Buffer take_batch();
-  // The number of batches that were taken, or dropped because they timed out. It tells whether the
+  // The number of batches that were taken, or lost a command that timed out. It tells whether the
   // next batch is still the same one.
   [[nodiscard]] uint64_t batches_taken() const { return batches_taken_; }
   void proposed(Index index, Term term);
@@ -56,6 +68,8 @@ class Proposals {
   using TakeBack =
       UniqueFunction<void(const service::BatchCommand&, service::Done, Instant deadline)>;
   void give_back(TakeBack take_back);
+  // The same for the oldest batch alone. Before: next_batch() was called.
+  void give_back_next(TakeBack take_back);
 
   // ---- outcomes ---------------------------------------------------------------------------------
   // Entry (index, term) is being applied. Returns true if it was proposed here: then answer()
@@ -76,8 +90,9 @@ class Proposals {
   [[nodiscard]] bool is_applying() const { return !applying_.empty(); }
   // A snapshot replaced everything through `index`.
   void jumped_over(Index index);
-  // Fails commands that have waited too long. Call it regularly.
-  void sweep(Instant now);
+  // Fails commands that have waited too long. Call it regularly. The oldest batch is left alone
+  // while it is being tried.
+  void sweep(Instant now, bool is_trying = false);
   // The replica is removed, so no more outcomes will be known.
   void abandon();
 
@@ -85,6 +100,8 @@ class Proposals {
   struct Pending {
     service::Done done;
     Instant deadline;
+    bool is_tried = false;
+    bool is_own = false;  // it came with kOwnSession
   };
   struct Flight {
     Index index;
@@ -98,17 +115,25 @@ class Proposals {
   struct Batch {
     Buffer payload;
     std::vector<Pending> commands;
+    bool is_tried = false;
   };
 
   [[nodiscard]] Batch close_batch();
   void fail(std::vector<Pending>& commands, const Status& status);
+  // Removes the commands for which `leaves(ordinal, pending)` is true, and returns them.
+  template <class Leaves>
+  [[nodiscard]] static Batch split(Batch& batch, const Leaves& leaves);
+  void give_back(Batch batch, TakeBack& take_back);
   void give_back(Flight& flight, TakeBack& take_back);
+  void give_back(service::BatchCommand command, Pending& pending, TakeBack& take_back);
+  void sweep_batches(Instant now, bool is_trying);
   void sweep(Flight& flight, Instant now, const Status& status);
 
   const GroupId group_;
   const NodeId node_;
   service::BatchWriter batch_;
   std::vector<Pending> open_;
+  bool open_is_tried_ = false;
   std::vector<Batch> full_;     // before the open one, the oldest first
   std::vector<Pending> taken_;  // between take_batch() and proposed()
   Buffer taken_payload_;        // likewise

@@ -11,6 +11,7 @@
 #include "env/timer.h"
 #include "node/cluster_clock.h"
 #include "node/counters.h"
+#include "node/fiber.h"
 #include "node/options.h"
 #include "node/reads.h"
 #include "raft/message.h"
@@ -40,6 +41,7 @@ class Shell {
   // own.
   raft::Ready ready;
   std::vector<wal::Record> records;
+  Fibers fibers;
   // The time that immediate reads took in this turn. Beyond a limit, further reads wait for the
   // next turns, so that a client that reads much does not block the node.
   Duration reads_took;
@@ -63,6 +65,10 @@ class Shell {
   // True if the group's proposals should wait, to make a larger batch. The group then gets its
   // work() as soon as they need not wait any more.
   [[nodiscard]] virtual bool hold(Group& group) = 0;
+  // The term in which this node leads the group; none if it does not.
+  [[nodiscard]] virtual Term term_led(GroupId group) const = 0;
+  // Proposes a command that nobody waits for. Before: this node leads its group.
+  virtual void propose_here(const service::Command& command, Instant deadline) = 0;
   // Forwards a command to the group's leader. This node accepted it while it led the group, and it
   // is in no log or will never be committed. `first`: it goes before those that came back already.
   struct TakenBack {

@@ -53,7 +53,7 @@ SnapshotTaker::~SnapshotTaker() {
 
 void SnapshotTaker::start() {
   // In the middle of an entry, the machine is ahead of the index that the snapshot would have.
-  if (busy() || group_.in_entry_ != 0 || group_.applied_.none() ||
+  if (busy() || !group_.is_between_entries() || group_.applied_.none() ||
       !group_.shell_.begin_snapshot()) {
     return;
   }
@@ -291,13 +291,13 @@ bool SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
   if (!reader.ok() || (*reader)->info().index != meta.index) {
     return false;
   }
+  group_.stop_work();
   group_.taker_.abandon();
   meta_ = meta;
   reader_ = std::move(*reader);
   offset_ = 0;
   stamp_bytes_.clear();
   group_.machine_->restore_begin();
-  group_.in_entry_ = 0;
   step();
   return true;
 }

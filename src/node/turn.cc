@@ -262,9 +262,13 @@ void Node::release_held() {
 void Node::tell_listeners() {
   std::vector<GroupId> applied;
   applied.swap(applied_);
-  for (const GroupId group : applied) {
+  for (const GroupId id : applied) {
+    if (group(id) != nullptr && group(id)->is_occupied()) {
+      applied_.push_back(id);  // they could not read it now
+      continue;
+    }
     for (size_t at = 0; at < listeners_.size(); ++at) {
-      listeners_[at]->on_applied(group);
+      listeners_[at]->on_applied(id);
     }
   }
 }
@@ -287,6 +291,7 @@ void Node::on_group_changed(Group& group) {
     Shell::counters.leader_changes += !before.none() && before != leader ? 1 : 0;
   }
   forwarder_.leader_changed();
+  repeater_.leader_changed();
   lived_ = lived_ || !group.raft().leader().none();
   changed_.push_back(group.id());
   if (group.raft().leader().none()) {
@@ -380,7 +385,8 @@ void Node::acknowledge(const Waiting& waiting) {
 // If all groups are quiet, only the heartbeats between nodes are left to do.
 void Node::arm_tick() {
   tick_at_ = Shell::clock.now() + options_.tick;
-  if (active_.empty() && forwarder_.parked() == 0 && !caching_->has_calls()) {
+  if (active_.empty() && forwarder_.parked() == 0 && repeater_.is_idle() &&
+      !caching_->has_calls()) {
     tick_at_ = std::max(tick_at_, beat_at_);
     ticked_at_ = tick_at_ - options_.tick;  // as if it had done nothing meanwhile
   }
@@ -433,6 +439,7 @@ void Node::tick() {
     beat();
   }
   forwarder_.tick(now_);
+  repeater_.tick(now_);
   caching_->advance();
   arm_tick();
 }
@@ -540,11 +547,11 @@ class Node::Ports final : public CachingPorts {
   }
   bool knows_earlier_leaders(GroupId id) override {
     Group* const here = node_.group(id);
-    return here != nullptr && here->know_earlier_leaders();
+    return here != nullptr && here->cache_gate().know_earlier_leaders();
   }
   bool may_be_kept(GroupId id) override {
     Group* const here = node_.group(id);
-    return here != nullptr && here->may_be_kept(now());
+    return here != nullptr && here->cache_gate().may_be_kept(now());
   }
   coherence::Place place_of(GroupId id, uint32_t region) const override {
     const service::Hosted* const machine =

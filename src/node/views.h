@@ -20,7 +20,7 @@ struct GroupView {
   Index applied;
   Index last;
   Index first;
-  uint64_t digest = 0;
+  uint64_t digest = 0;  // zero during a long command or a trial
   bool quiet = false;
   bool holes = false;
   bool halted = false;  // see Group::is_halted()

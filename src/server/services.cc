@@ -37,6 +37,21 @@ class Sums final : public service::QuietSink {
   std::map<std::string_view, std::pair<const service::Rule*, uint64_t>> sums_;
 };
 
+void collect_long_work(const node::Counters& node, Metrics& metrics) {
+  count_figure(metrics, "quorate_node_trials_total", "Batches with scripts that were tried here.",
+               node.trials);
+  count_figure(metrics, "quorate_node_trial_micros_total",
+               "Time in which trials kept their groups from other work.", node.trial_micros);
+  count_figure(metrics, "quorate_node_trials_stopped_total",
+               "Scripts stopped by their time limit, a client or a change of leader.",
+               node.trials_stopped);
+  count_figure(metrics, "quorate_node_pauses_total",
+               "Times that a long command or a trial let the other groups work.", node.pauses);
+  count_figure(metrics, "quorate_node_repeated_total",
+               "Forwarded commands that were repeated, exactly once, after a failure.",
+               node.repeated);
+}
+
 // The machines of a service in the groups that the node leads.
 std::vector<service::LocalRead> led_machines(node::Node& node, service::ServiceId service) {
   std::vector<service::LocalRead> machines;
@@ -68,6 +83,7 @@ Services::Services(node::Node& node, service::Proposer& proposer, const env::Clo
 }
 
 void Services::collect(Metrics& metrics) {
+  collect_long_work(node_.counters(), metrics);
   for (const service::AnyApi& api : apis_) {
     const service::ServiceInfo& service = service::info_of(api.service());
     Sums sums;

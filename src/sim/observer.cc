@@ -258,6 +258,9 @@ void Observer::look_at_digest(NodeId id, const node::Group& group, Seen& seen) {
   if (cluster_.is_witness(id) || group.is_halted()) {
     return;  // it has no state, or none of a snapshot that a newer release wrote
   }
+  if (!group.is_between_entries()) {
+    return;
+  }
   std::map<Index, uint64_t>& digests = histories_[group.id()].digests;
   const uint64_t digest = group.machine().digest();
   const auto [it, fresh] = digests.emplace(group.applied(), digest);

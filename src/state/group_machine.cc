@@ -11,6 +11,7 @@
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "base/prng.h"
+#include "state/stand_in.h"
 
 namespace quorate::service {
 namespace {
@@ -191,9 +192,11 @@ Status GroupMachine::apply_some(std::string_view payload, const Moment& stamped,
     if (ordinal > 0 || !reader.at_end()) {
       ahead.pass(ordinal);
     }
-    answer_.clear();
-    const Status status = apply_one(command, moment, sink != nullptr);
-    if (!is_known_) {
+    const Status status = apply_one(command, moment, sink != nullptr, pace);
+    if (is_paused_) {
+      done = static_cast<uint32_t>(ordinal);
+    }
+    if (!is_known_ || is_paused_) {
       return status;
     }
     if (sink != nullptr) {
@@ -213,50 +216,116 @@ Status GroupMachine::apply_some(std::string_view payload, const Moment& stamped,
   return Status::success();
 }
 
-// True if nothing was done, and the same request may succeed later.
-static bool is_for_now(std::string_view answer) {
-  const Code code = code_of(answer);
-  return row_of(code).retry == Retry::kSafe || code == Code::kQuotaExceeded;
-}
-
-Status GroupMachine::apply_one(BatchCommand& command, const Moment& moment, bool is_heard) {
+Status GroupMachine::apply_one(BatchCommand& command, const Moment& moment, bool is_heard,
+                               Pace* pace) {
   // A retry may carry another epoch than the first attempt, and is still the same command.
   const Routing routing = take_routing(command.body);
+  if (command.session == kOwnSession) {
+    command.session = SessionId();  // its proposer is no node, and so repeats nothing
+  }
   const bool gated = !command.session.none() || !command.key.none();
-  if (gated) {
+  if (!is_paused_) {
+    answer_.clear();
+  }
+  if (gated && !is_paused_) {
     Sessions::Verdict verdict = sessions_.admit(command, moment, answer_);
     if (verdict.gate != Sessions::Gate::kRun) {
       return std::move(verdict.refusal);
     }
   }
-  if (!routing.none() && !is_current(routing)) {
+  if (!is_paused_ && !routing.none() && !is_current(routing)) {
     encode_status(misrouted(), answer_);
   } else if (command.service == ServiceId::kNode) {
     sessions_.apply(command.body, moment, answer_);
   } else {
+    // The gate stores the answer, even if no client waits for it here.
+    RETURN_IF_ERROR(apply_in_service(command, moment, is_heard || gated, pace));
+  }
+  if (gated && !is_paused_ && !MUTANT(answers_are_not_kept)) {
+    sessions_.keep(command, moment, answer_);
+  }
+  return Status::success();
+}
+
+Status GroupMachine::apply_in_service(const BatchCommand& command, const Moment& moment,
+                                      bool is_heard, Pace* pace) {
+  if (!is_paused_) {
     Hosted* const machine = own(command.service);
     if (machine == nullptr) {
       is_known_ = registry_.has(command.service);
       return Status(Code::kInvalidArgument, "this group has no such service");
     }
     last_ = command.service;
-    // The gate stores the answer as state, even if no client waits for it here.
-    const uint64_t work = machine->work();
-    is_known_ = machine->apply(command.body, moment, is_heard || gated ? &answer_ : nullptr);
-    work_max_ = std::max(work_max_, machine->work() - work);
-    if (!is_known_ && MUTANT(unknown_commands_are_refused)) {
-      is_known_ = true;
-      return Status(Code::kInvalidArgument, "not a command");
-    }
-    if (!is_known_) {
-      return Status(Code::kCorrupted, "this release does not know one of its commands");
+    running_.machine = machine;
+    running_.body = without_stand_in(command.body);
+    running_.moment = moment;
+    running_.answer = is_heard ? &answer_ : nullptr;
+    running_.work_before = machine->work();
+    if (running_.body.empty() && !command.body.empty()) {
+      encode_status(Status(Code::kUnavailable, "it was not tried; send it again"), answer_);
+      return Status::success();
     }
   }
-  if (gated && !is_for_now(answer_) && !MUTANT(answers_are_not_kept)) {
-    std::string room;
-    sessions_.keep(command, moment, without_words(answer_, room));
+  if (pace == nullptr || running_.machine->effort_of(running_.body) == Effort::kShort) {
+    running_.run(nullptr);
+  } else if (is_paused_ = !pace->carry_out(running_); is_paused_) {
+    return Status::success();
   }
-  return Status::success();
+  work_max_ = std::max(work_max_, running_.machine->work() - running_.work_before);
+  is_known_ = running_.is_known || MUTANT(unknown_commands_are_refused);
+  if (running_.is_known) {
+    return Status::success();
+  }
+  return is_known_ ? Status(Code::kInvalidArgument, "not a command")
+                   : Status(Code::kCorrupted, "this release does not know one of its commands");
+}
+
+void GroupMachine::Running::run(Breath* breath) {
+  moment.breath = breath;
+  is_known = machine->apply(body, moment, answer);
+}
+
+Effort GroupMachine::effort_of(ServiceId service, std::string_view command) const {
+  const Hosted* const machine = this->service(service);
+  return machine == nullptr ? Effort::kShort : machine->effort_of(without_routing(command));
+}
+
+void GroupMachine::try_out(BatchCommand command, const Moment& stamped, Tried& tried) {
+  const std::string_view whole = command.body;
+  const Routing routing = take_routing(command.body);
+  Moment moment = sessions_.foreseen(stamped);
+  moment.breath = stamped.breath;
+  Hosted* const machine = own(command.service);
+  ASSERT(machine != nullptr, "only services with a tried command take part");
+  const bool gated = !command.session.none() || !command.key.none();
+  const bool runs = (!gated || sessions_.would_run(command, moment)) && is_current(routing);
+  if (runs) {
+    const uint32_t bit = 1u << static_cast<uint32_t>(command.service);
+    if ((std::exchange(in_trial_, in_trial_ | bit) & bit) == 0) {
+      machine->begin_trial();
+    }
+    machine->try_out(command.body, moment, tried);
+  }
+  if (machine->effort_of(command.body) != Effort::kTried) {
+    return;
+  }
+  std::string front(whole.substr(0, whole.size() - command.body.size()));
+  if (!command.key.none() || tried.command.empty()) {
+    front += begin_stand_in(command);
+  }
+  tried.command.insert(0, front);
+  const bool is_repeat = is_of_node(command.session) && SlotUse::of(command.sequence).is_repeat;
+  tried.changes = tried.changes || !runs || !command.key.none() || is_of_client(command.session) ||
+                  (is_repeat && !MUTANT(repeats_are_answered_as_reads));
+}
+
+void GroupMachine::end_trial(Breath* breath) {
+  for (size_t number = 1; number < machines_end_; ++number) {
+    if ((in_trial_ & 1u << number) != 0) {
+      machines_[number]->end_trial(breath);
+    }
+  }
+  in_trial_ = 0;
 }
 
 Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
@@ -373,6 +442,7 @@ std::unique_ptr<SnapshotSource> GroupMachine::freeze() {
 
 void GroupMachine::restore_begin() {
   restore_ = {};
+  is_paused_ = false;
   level_ = 0;
   sessions_.restore_begin();
   for (const auto& machine : machines_) {
@@ -504,6 +574,9 @@ uint64_t GroupMachine::digest() const {
 
 void GroupMachine::check_invariants() const {
   ASSERT(work_max_ <= kCommandWorkMax, "every command keeps to the budget");
+  if (is_paused_ || in_trial_ != 0) {
+    return;
+  }
   sessions_.check_invariants();
   for (const auto& machine : machines_) {
     if (machine != nullptr) {

@@ -39,12 +39,24 @@ class AnswerSink {
   virtual void on_answer(size_t ordinal, const Status& status, std::string_view answer) = 0;
 };
 
+// Work that may pause whenever it calls `breath`, which may be null.
+class LongWork {
+ public:
+  virtual ~LongWork() = default;
+  virtual void run(Breath* breath) = 0;
+};
+
 // Decides whether the next command of an entry may be applied now. An entry may have thousands of
 // commands, and each may copy megabytes, while other groups wait for the thread.
 class Pace {
  public:
   virtual ~Pace() = default;
   virtual bool may_go_on() = 0;
+  // Begins the work, or continues it if it has paused. Returns false if it has paused.
+  virtual bool carry_out(LongWork& work) {
+    work.run(nullptr);
+    return true;
+  }
 };
 
 class GroupMachine {
@@ -58,10 +70,19 @@ class GroupMachine {
   // have been applied, so the machine is unusable then, and the replica must stop.
   [[nodiscard]] Status apply(std::string_view payload, const Moment& moment, AnswerSink* sink);
   // The same, but skips the first `done` commands, which were applied before. Afterwards `done` is
-  // the number of applied commands, or zero if the entry is complete. Until then the same entry
-  // must be passed again, before any other one.
+  // the number of applied commands, or zero if the entry is complete. Until then, and while
+  // is_paused(), the same entry must be passed again, before any other one.
   [[nodiscard]] Status apply_some(std::string_view payload, const Moment& moment, AnswerSink* sink,
                                   Pace* pace, uint32_t& done);
+  // True in the middle of a long command. It has views into the payload, and nothing may read the
+  // machine. If the pace ends it early, the machine is unusable until restore_begin().
+  [[nodiscard]] bool is_paused() const { return is_paused_; }
+  [[nodiscard]] Effort effort_of(ServiceId service, std::string_view command) const;
+  // Runs a command in a trial (Hosted), which it begins if necessary. `moment` is that of the next
+  // entry. For a tried command, `tried.command` is the whole body for the log, and `tried.changes`
+  // is also true if the dedup gate has to see it.
+  void try_out(BatchCommand command, const Moment& moment, Tried& tried);
+  void end_trial(Breath* breath);
   // Called for the first entry of a new leader. Stamps may leap from here to the next apply().
   void on_new_leader(const Moment& moment) { sessions_.on_new_leader(moment); }
   // Prefetches the memory that apply() will use, in steps 0 to 4 with other work between them. Each
@@ -119,6 +140,18 @@ class GroupMachine {
     uint64_t digest = 0;  // as the end of the image states it
   };
 
+  // The command at hand.
+  struct Running final : LongWork {
+    void run(Breath* breath) override;
+
+    Hosted* machine = nullptr;
+    std::string_view body;
+    Moment moment;
+    std::string* answer = nullptr;
+    uint64_t work_before = 0;
+    bool is_known = true;
+  };
+
   class Ahead;
   [[nodiscard]] bool serves(ServiceId service) const;
   // Creates the machine if it does not exist; returns null if the group has no such service.
@@ -128,7 +161,11 @@ class GroupMachine {
     return {machines_.data(), machines_end_};
   }
   // Sets is_known_ to false if this release does not know the command.
-  [[nodiscard]] Status apply_one(BatchCommand& command, const Moment& moment, bool is_heard);
+  [[nodiscard]] Status apply_one(BatchCommand& command, const Moment& moment, bool is_heard,
+                                 Pace* pace);
+  // Begins the command of a service, or continues it.
+  [[nodiscard]] Status apply_in_service(const BatchCommand& command, const Moment& moment,
+                                        bool is_heard, Pace* pace);
   [[nodiscard]] Status restore_header(std::string_view& piece);
   [[nodiscard]] Status restore_part(uint8_t part, std::string_view bytes);
   [[nodiscard]] Status restore_fail(std::string message);
@@ -140,6 +177,9 @@ class GroupMachine {
   size_t machines_end_ = 0;            // behind the last that is there
   ServiceId last_ = ServiceId::kNode;  // of the newest command: likely that of the next; no state
   uint64_t work_max_ = 0;
+  Running running_;
+  uint32_t in_trial_ = 0;  // a bit for each service
+  bool is_paused_ = false;
   bool is_known_ = true;
   uint8_t level_ = 0;   // the highest of all payloads so far (machine.h)
   std::string answer_;  // of the command at hand; reused, so that no command allocates

@@ -6,10 +6,10 @@
 #include <optional>
 
 #include "base/assert.h"
-#include "base/hash.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "state/registry.h"
+#include "state/stand_in.h"
 
 namespace quorate::service {
 namespace {
@@ -75,13 +75,14 @@ Duration age_of(const CommandKey& key) {
   return Duration::millis(age * kAgeUnitMillis);
 }
 
-// The same key with another request is an error of the client, not a retry.
-uint64_t fingerprint_of(const BatchCommand& command) {
-  return hash64(command.body, static_cast<uint64_t>(command.service));
-}
-
 uint64_t floor_of(uint64_t highest) {
   return highest > limits::kSessionAnswersMax ? highest - limits::kSessionAnswersMax : 0;
+}
+
+// True if nothing was done, and the same request may succeed later.
+bool is_for_now(std::string_view answer) {
+  const Code code = code_of(answer);
+  return row_of(code).retry == Retry::kSafe || code == Code::kQuotaExceeded;
 }
 
 Sessions::Verdict refuse(Code code, std::string message) {
@@ -96,12 +97,6 @@ Sessions::Verdict repeat(Reader kept, std::string& answer) {
   }
   answer.append(kept.rest());
   return {Sessions::Gate::kRepeat, Status::success()};
-}
-
-void encode_lease(const SessionLease& lease, std::string& answer) {
-  Writer writer(answer);
-  writer.id(lease.id);
-  writer.stamp(lease.end);
 }
 
 }  // namespace
@@ -124,61 +119,6 @@ CommandKey repeated(const CommandKey& key, Duration since) {
   return CommandKey::from_bytes(bytes);
 }
 
-std::string encode(const NodeCommand& command) {
-  std::string bytes;
-  Writer writer(bytes);
-  writer.u8(static_cast<uint8_t>(command.index()));
-  if (const auto* open = std::get_if<OpenSession>(&command)) {
-    writer.varint(static_cast<uint64_t>(std::max<int64_t>(open->ttl.millis(), 0)));
-  } else if (const auto* touch = std::get_if<TouchSession>(&command)) {
-    writer.id(touch->id);
-  } else if (const auto* close = std::get_if<CloseSession>(&command)) {
-    writer.id(close->id);
-  } else if (const auto* expire = std::get_if<ExpireSessions>(&command)) {
-    writer.stamp(expire->through);
-    writer.varint(expire->records_max);
-  }
-  return bytes;
-}
-
-Result<NodeCommand> decode_node_command(std::string_view bytes) {
-  Reader reader(bytes);
-  NodeCommand command;
-  switch (reader.u8()) {
-    case 0: break;
-    case 1: {
-      const uint64_t millis = reader.varint();
-      const auto most = static_cast<uint64_t>(limits::kSessionTtlMillisMax);
-      command = OpenSession{Duration::millis(static_cast<int64_t>(std::min(millis, most)))};
-      break;
-    }
-    case 2: command = TouchSession{reader.id<SessionId>()}; break;
-    case 3: command = CloseSession{reader.id<SessionId>()}; break;
-    case 4: {
-      const Stamp through = reader.stamp();
-      command = ExpireSessions{through, reader.varint()};
-      break;
-    }
-    default: reader.fail(); break;
-  }
-  if (!reader.done()) {
-    return Status(Code::kInvalidArgument, "not a command of the node");
-  }
-  return command;
-}
-
-Result<SessionLease> decode_session_lease(std::string_view answer) {
-  Reader reader(answer);
-  RETURN_IF_ERROR(decode_status(reader));
-  SessionLease lease;
-  lease.id = reader.id<SessionId>();
-  lease.end = reader.stamp();
-  if (!reader.done()) {
-    return Status(Code::kCorrupted, "not an answer about a session");
-  }
-  return lease;
-}
-
 void Sessions::on_new_leader(const Moment& moment) {
   if (leader_since_ == Stamp()) {
     leader_since_ = moment.at;
@@ -186,10 +126,13 @@ void Sessions::on_new_leader(const Moment& moment) {
   }
 }
 
+Moment Sessions::foreseen(const Moment& moment) const {
+  const bool leaps = leader_since_ != Stamp() && !MUTANT(leaps_count_as_time);
+  return {moment.at, moment.index, leaps ? leapt_ + (moment.at - leader_since_) : leapt_};
+}
+
 void Sessions::count_leap(Stamp at) {
-  if (!MUTANT(leaps_count_as_time)) {
-    leapt_ = leapt_ + (at - leader_since_);
-  }
+  leapt_ = foreseen({at, {}}).leapt;
   leader_since_ = Stamp();
   store_leap();
 }
@@ -203,9 +146,27 @@ void Sessions::store_leap() {
 
 Sessions::Verdict Sessions::admit(const BatchCommand& command, const Moment& moment,
                                   std::string& answer) {
+  Session session;
+  const bool is_open = is_of_client(command.session) && load(command.session, session);
+  if (is_open && command.sequence != 0) {
+    renew(command.session, session, moment.measured());
+  }
+  return judge(command, is_open ? &session : nullptr, moment, answer);
+}
+
+bool Sessions::would_run(const BatchCommand& command, const Moment& moment) const {
+  Session session;
+  const bool is_open = is_of_client(command.session) && load(command.session, session);
+  std::string answer;
+  return judge(command, is_open ? &session : nullptr, moment, answer).gate == Gate::kRun;
+}
+
+Sessions::Verdict Sessions::judge(const BatchCommand& command, const Session* session,
+                                  const Moment& moment, std::string& answer) const {
   ASSERT(!command.session.none() || !command.key.none());
   if (!command.session.none()) {
-    Verdict verdict = admit_session(command, moment, answer);
+    Verdict verdict = is_of_node(command.session) ? admit_slot(command, answer)
+                                                  : admit_session(command, session, answer);
     if (verdict.gate != Gate::kRun || command.key.none()) {
       return verdict;
     }
@@ -213,20 +174,31 @@ Sessions::Verdict Sessions::admit(const BatchCommand& command, const Moment& mom
   return admit_key(command, moment, answer);
 }
 
-Sessions::Verdict Sessions::admit_session(const BatchCommand& command, const Moment& moment,
-                                          std::string& answer) {
-  Session session;
-  if (!load(command.session, session)) {
+Sessions::Verdict Sessions::admit_slot(const BatchCommand& command, std::string& answer) const {
+  const SlotUse use = SlotUse::of(command.sequence);
+  const auto record = table_.find(answer_key(command.session, 1 + use.slot));
+  if (!record.has_value() || Reader(*record).varint() < use.generation ||
+      MUTANT(repeats_are_run_again)) {
+    return {};
+  }
+  if (!slot_answers_.find(command.session, use, answer)) {
+    return refuse(Code::kUnknownOutcome, "this was done before, but its response is not kept");
+  }
+  return {Gate::kRepeat, Status::success()};
+}
+
+Sessions::Verdict Sessions::admit_session(const BatchCommand& command, const Session* session,
+                                          std::string& answer) const {
+  if (session == nullptr) {
     return refuse(Code::kLeaseLost, "the session has expired or was never opened here");
   }
   if (command.sequence == 0) {
     return refuse(Code::kInvalidArgument, "sequences of a session begin at 1");
   }
-  renew(command.session, session, moment.measured());
-  if (command.sequence > session.highest) {
+  if (command.sequence > session->highest) {
     return {};  // none has come so far, so there is no answer to look for
   }
-  if (command.sequence <= floor_of(session.highest)) {
+  if (command.sequence <= floor_of(session->highest)) {
     return refuse(Code::kUnknownOutcome, "so old a sequence that its answer is no longer kept");
   }
   const auto kept = table_.find(answer_key(command.session, command.sequence));
@@ -244,6 +216,7 @@ Sessions::Verdict Sessions::admit_key(const BatchCommand& command, const Moment&
   }
   Reader reader(*kept);
   reader.stamp();
+  // The same key with another request is an error of the client, not a retry.
   if (reader.u64() != fingerprint_of(command)) {
     return refuse(Code::kInvalidArgument, "this idempotency key was used for another request");
   }
@@ -258,13 +231,41 @@ bool Sessions::may_have_forgotten(Stamp sent, Stamp now) const {
 }
 
 void Sessions::keep(const BatchCommand& command, const Moment& moment, std::string_view answer) {
-  if (!command.session.none()) {
-    keep_in_session(command, answer);
+  // A node has only one outcome for each use of a slot, so a late copy must not get another one.
+  if (is_of_node(command.session)) {
+    keep_in_slot(command, moment, answer);
   }
-  if (!command.key.none()) {
-    keep_by_key(command, moment, answer);
+  if (!is_for_now(answer)) {
+    std::string room;
+    if (is_of_client(command.session)) {
+      keep_in_session(command, without_words(answer, room));
+    }
+    if (!command.key.none()) {
+      keep_by_key(command, moment, without_words(answer, room));
+    }
   }
   make_room(moment.measured());
+}
+
+// The highest sequence of such a session is its highest slot plus one, so close() finds them all.
+void Sessions::keep_in_slot(const BatchCommand& command, const Moment& moment,
+                            std::string_view answer) {
+  const SlotUse use = SlotUse::of(command.sequence);
+  Session session;
+  if (load(command.session, session)) {
+    renew(command.session, session, moment.measured());
+  } else {
+    session = add_session(command.session, Duration::millis(limits::kSessionTtlMillisMax), moment);
+  }
+  if (session.highest <= use.slot) {
+    session.highest = 1 + use.slot;
+    const RecordKey own = session_key(command.session);
+    store(table_.locate(own), session);
+  }
+  ShortWriter<16> record;
+  record.varint(use.generation);
+  table_.put(answer_key(command.session, 1 + use.slot), record.view());
+  slot_answers_.keep(command.session, use, answer);
 }
 
 void Sessions::keep_in_session(const BatchCommand& command, std::string_view answer) {
@@ -358,18 +359,20 @@ Status Sessions::open(const OpenSession& command, const Moment& moment, SessionL
   if (command.ttl.millis() < limits::kSessionTtlMillisMin) {
     return Status(Code::kInvalidArgument, "a session must live for at least a second");
   }
+  const SessionId id = next_id();
+  lease = {id, add_session(id, command.ttl, moment).end + moment.leapt};
+  return Status::success();
+}
+
+Sessions::Session Sessions::add_session(SessionId id, Duration ttl, const Moment& moment) {
   while (open_count() >= limits::kSessionsMax) {
     close_first_due();
   }
-  Session session;
-  session.ttl_millis = command.ttl.millis();
-  session.end = moment.measured() + command.ttl + command.ttl / 8;
-  const SessionId id = next_id();
+  const Session session{.ttl_millis = ttl.millis(), .end = moment.measured() + ttl + ttl / 8};
   const RecordKey key = session_key(id);
   store(table_.locate(key), session);
   leases_.add(session.end, key);
-  lease = {id, session.end + moment.leapt};
-  return Status::success();
+  return session;
 }
 
 Status Sessions::touch(SessionId id, const Moment& moment, SessionLease& lease) {
@@ -403,6 +406,7 @@ void Sessions::close(SessionId id) {
   }
   const RecordKey key = session_key(id);
   forget_answers(id, floor_of(session.highest), session.highest);
+  slot_answers_.forget(id);
   leases_.remove(session.end, key);
   table_.erase(key);
 }
@@ -503,6 +507,7 @@ void Sessions::restore_begin() {
   table_.restore_begin();
   leases_.clear();
   keyed_.clear();
+  slot_answers_ = {};
   leapt_ = {};
   leader_since_ = {};
 }
@@ -563,9 +568,11 @@ void Sessions::check_invariants() const {
       ++keyed;
     } else if (at.key().front() == kAnswerTag) {
       Session session;
-      ASSERT(load(SessionId(big_endian_at(at.key(), 1)), session));
+      const SessionId id(big_endian_at(at.key(), 1));
+      ASSERT(load(id, session));
       const uint64_t sequence = big_endian_at(at.key(), 1 + sizeof(uint64_t));
-      ASSERT(sequence > floor_of(session.highest) && sequence <= session.highest);
+      ASSERT(sequence > floor_of(session.highest) || is_of_node(id));
+      ASSERT(sequence <= session.highest);
     }
   }
   ASSERT(sessions == leases_.size() && keyed == keyed_.size());

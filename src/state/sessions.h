@@ -26,10 +26,14 @@
 // The texts of refusals are not kept: they are for people, and would differ between replicas of
 // different releases. A retry gets the same code, with the text of base/status.h.
 //
+// The session of a node (slots.h) is opened by its first command, and keeps no answers in the
+// state.
+//
 // All records are in one Table, so that snapshot and digest cover them:
 //   "c"                      -> the greatest session id ever given, u64
 //   "s" id                   -> ttl millis varint, lease end stamp, highest sequence varint
 //   "a" id sequence          -> kept u8, answer without words
+//   "a" id 1 + slot          -> generation varint, in the session of a node
 //   "k" key                  -> due stamp, fingerprint of the command u64, kept u8, answer likewise
 //   "f"                      -> stamp of the newest keyed command that was forgotten early
 //   "t"                      -> micros that the stamps have leapt u64, stamp of a new leader's
@@ -45,38 +49,17 @@
 #include <initializer_list>
 #include <string>
 #include <string_view>
-#include <variant>
 
 #include "base/status.h"
 #include "base/time.h"
 #include "state/batch.h"
 #include "state/due.h"
 #include "state/machine.h"
+#include "state/node_commands.h"
+#include "state/slots.h"
 #include "state/table.h"
 
 namespace quorate::service {
-
-// The commands of ServiceId::kNode. The numbers are in the log.
-struct Noop {};  // 0
-struct OpenSession {
-  Duration ttl;
-};  // 1, answers SessionLease
-struct TouchSession {
-  SessionId id;
-};  // 2, answers SessionLease
-struct CloseSession {
-  SessionId id;
-};  // 3, answers ok, also if it is gone already
-struct ExpireSessions {
-  Stamp through;
-  uint64_t records_max = 0;
-};  // 4, answers ok
-using NodeCommand = std::variant<Noop, OpenSession, TouchSession, CloseSession, ExpireSessions>;
-
-struct SessionLease {
-  SessionId id;
-  Stamp end;
-};
 
 // The key of a request that its client has named. Users choose names independently of each other,
 // often from what they work on, such as an order number. So a name only counts within its scope:
@@ -91,11 +74,6 @@ struct SessionLease {
 // The message of kUnknownOutcome for a repeated request whose key may have been forgotten. Another
 // repetition has the same result.
 inline constexpr std::string_view kForgotten = "sent first so long ago that it may be done already";
-
-[[nodiscard]] std::string encode(const NodeCommand& command);
-[[nodiscard]] Result<NodeCommand> decode_node_command(std::string_view bytes);
-// Decodes the answer to OpenSession or TouchSession.
-[[nodiscard]] Result<SessionLease> decode_session_lease(std::string_view answer);
 
 class Sessions : private Table::RestoreObserver {
  public:
@@ -125,6 +103,10 @@ class Sessions : private Table::RestoreObserver {
   // Before: the command has a session or a key. Renews the session's lease.
   [[nodiscard]] Verdict admit(const BatchCommand& command, const Moment& moment,
                               std::string& answer);
+  // Returns what attended() will return for the next entry.
+  [[nodiscard]] Moment foreseen(const Moment& moment) const;
+  // True if admit() would return kRun now. Before: as for admit().
+  [[nodiscard]] bool would_run(const BatchCommand& command, const Moment& moment) const;
   // Before: admit() returned kRun for this command, and it was run.
   void keep(const BatchCommand& command, const Moment& moment, std::string_view answer);
   // Applies a command of the node itself, and appends the encoded answer.
@@ -147,7 +129,8 @@ class Sessions : private Table::RestoreObserver {
   [[nodiscard]] uint64_t digest() const { return table_.digest(); }
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const {
-    return table_.memory_bytes() + leases_.memory_bytes() + keyed_.memory_bytes();
+    return table_.memory_bytes() + leases_.memory_bytes() + keyed_.memory_bytes() +
+           slot_answers_.bytes();
   }
 
  private:
@@ -160,17 +143,23 @@ class Sessions : private Table::RestoreObserver {
   void count_leap(Stamp at);
   void store_leap();
   [[nodiscard]] Stamp first_due() const { return std::min(leases_.next(), keyed_.next()); }
-  [[nodiscard]] Verdict admit_session(const BatchCommand& command, const Moment& moment,
-                                      std::string& answer);
+  // `session` is that of a client's command, or null if it is not open.
+  [[nodiscard]] Verdict judge(const BatchCommand& command, const Session* session,
+                              const Moment& moment, std::string& answer) const;
+  [[nodiscard]] Verdict admit_session(const BatchCommand& command, const Session* session,
+                                      std::string& answer) const;
+  [[nodiscard]] Verdict admit_slot(const BatchCommand& command, std::string& answer) const;
   [[nodiscard]] Verdict admit_key(const BatchCommand& command, const Moment& moment,
                                   std::string& answer) const;
   [[nodiscard]] bool may_have_forgotten(Stamp sent, Stamp now) const;
   void keep_in_session(const BatchCommand& command, std::string_view answer);
+  void keep_in_slot(const BatchCommand& command, const Moment& moment, std::string_view answer);
   void keep_by_key(const BatchCommand& command, const Moment& moment, std::string_view answer);
   void make_room(Stamp now);
   void forget_oldest_keys();
 
   Status open(const OpenSession& command, const Moment& moment, SessionLease& lease);
+  [[nodiscard]] Session add_session(SessionId id, Duration ttl, const Moment& moment);
   Status touch(SessionId id, const Moment& moment, SessionLease& lease);
   void close(SessionId id);
   void expire(const ExpireSessions& command, const Moment& moment);
@@ -187,8 +176,9 @@ class Sessions : private Table::RestoreObserver {
 
   Table table_;
   // Derived from table_; the items are its keys.
-  Due leases_;  // every session
-  Due keyed_;   // every keyed answer, by its age
+  Due leases_;                // every session
+  Due keyed_;                 // every keyed answer, by its age
+  SlotAnswers slot_answers_;  // no state
   // Copies of record "t", which each command needs.
   Duration leapt_;
   Stamp leader_since_;  // Stamp(): it has had commands since

@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/slices.h"
+
+#include <utility>
+
+#include "base/assert.h"
+
+namespace quorate::node {
+
+bool Slices::carry_out(service::LongWork& work) {
+  if (is_paused()) {
+    ASSERT(&work == work_, "nothing else changes the machine meanwhile");
+    if (!fiber_->resume()) {
+      return false;
+    }
+    end_ = Instant();
+  } else {
+    work_ = &work;
+    fiber_ = shell_.fibers.take();
+    if (fiber_ == nullptr) {
+      run();  // the other groups have to wait
+      return true;
+    }
+    if (!fiber_->start(*this)) {
+      return false;
+    }
+  }
+  shell_.fibers.give_back(std::move(fiber_));
+  return true;
+}
+
+void Slices::stop() {
+  if (is_paused()) {
+    is_stopping_ = true;
+    const bool has_ended = carry_out(*work_);
+    ASSERT(has_ended);
+    is_stopping_ = false;
+  }
+}
+
+bool Slices::breathe() {
+  if (!is_stopping_ && fiber_ != nullptr &&
+      (++breaths_ >= shell_.options.breaths_per_turn || !may_go_on())) {
+    ++shell_.counters.pauses;
+    fiber_->pause();
+  }
+  return !is_stopping_;
+}
+
+}  // namespace quorate::node

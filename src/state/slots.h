@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+// Slots: how a node repeats the commands of its clients exactly once, without opening a session.
+//
+// Each run of a node has a session id of its own, with the highest bit set. A command takes a free
+// slot of the node until it has an outcome, and each use of a slot has a higher generation. So a
+// group only needs the last generation of each slot to recognise a repeat or a late copy, however
+// many commands are in flight and in whatever order they arrive. NFS 4.1 does the same.
+//
+//   sequence = generation, slot (18 bits), is_repeat (1 bit)
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/ids.h"
+
+namespace quorate::service {
+
+// As Command::session, it asks the node to repeat the command until it is applied exactly once.
+// Such commands keep no order among each other. It is in no log.
+inline constexpr SessionId kOwnSession{UINT64_MAX};
+
+inline constexpr uint64_t kNodeSessionBit = uint64_t{1} << 63;
+// Returns the id for a random number; it is never kOwnSession.
+[[nodiscard]] constexpr SessionId session_of_node(uint64_t random) {
+  return SessionId(kNodeSessionBit | random >> 2);
+}
+[[nodiscard]] constexpr bool is_of_node(SessionId id) { return id.value() >= kNodeSessionBit; }
+[[nodiscard]] constexpr bool is_of_client(SessionId id) { return !id.none() && !is_of_node(id); }
+
+struct SlotUse {
+  static constexpr int kSlotBits = 18;
+  static constexpr uint32_t kSlotsMax = 1u << kSlotBits;
+
+  uint32_t slot = 0;
+  uint64_t generation = 0;
+  // An earlier copy may still arrive. So the log must get this one, even if it changes nothing.
+  bool is_repeat = false;
+
+  [[nodiscard]] static constexpr SlotUse of(uint64_t sequence) {
+    return {static_cast<uint32_t>(sequence >> 1) % kSlotsMax, sequence >> (kSlotBits + 1),
+            (sequence & 1) != 0};
+  }
+  [[nodiscard]] constexpr uint64_t sequence() const {
+    return (generation << kSlotBits | slot) << 1 | (is_repeat ? 1 : 0);
+  }
+};
+
+// The last answer in each slot. Every replica that applies a command has its answer, but they are
+// not part of the state: they are in no digest and no snapshot. Beyond limits::kSessionBytesMax the
+// older half is dropped.
+class SlotAnswers {
+ public:
+  void keep(SessionId session, const SlotUse& use, std::string_view answer);
+  void forget(SessionId session);
+  // Appends the answer, or returns false if it is not here.
+  [[nodiscard]] bool find(SessionId session, const SlotUse& use, std::string& answer) const;
+  [[nodiscard]] size_t bytes() const { return bytes_; }
+
+ private:
+  struct Kept {
+    uint64_t generation = 0;
+    uint64_t position = 0;  // written_, when it was kept
+    std::string answer;     // empty: there is none
+  };
+
+  void drop_older_half();
+
+  std::map<SessionId, std::vector<Kept>> sessions_;  // by slot
+  size_t bytes_ = 0;                                 // of the answers that are here
+  uint64_t written_ = 0;                             // of all answers so far
+};
+
+}  // namespace quorate::service
