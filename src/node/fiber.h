@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Fiber: a second stack of the loop's thread, on which a job can pause and be continued later.
 //
-// A switch is a function call of Boost.Context that exchanges the registers; it makes no system call
-// and allocates nothing. A job may throw and catch exceptions and use longjmp, also across a pause,
-// but nothing may leave the job in these ways. Below the stack lies memory that faults when touched.
+// A switch is a function call of Boost.Context that exchanges the registers; it makes no system
+// call and allocates nothing. A job may throw and catch exceptions and use longjmp, also across a
+// pause, but nothing may leave the job in these ways. Below the stack lies memory that faults when
+// touched.
 #pragma once
 
 #include <cstddef>

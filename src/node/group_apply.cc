@@ -214,8 +214,8 @@ bool Group::apply_entry(const raft::Entry& entry) {
   ASSERT(entry.index == applied_.next(), "entries are applied in order, each once");
   stamp_ = std::max(stamp_, entry.at);
   applied_ = entry.index;
-  const bool ours =
-      is_between_entries() ? proposals_.begin_apply(entry.index, entry.term) : proposals_.is_applying();
+  const bool ours = is_between_entries() ? proposals_.begin_apply(entry.index, entry.term)
+                                         : proposals_.is_applying();
   if (proposals_.has_displaced()) {
     take_back_displaced();
   }
@@ -388,7 +388,8 @@ void Group::propose_due(Instant now) {
   }
   // An entry of a trial must follow the state that it was tried on. While both have work, they take
   // turns.
-  if (trial_ != nullptr || (proposals_.next_is_tried() && due_went_first_ && due_payload_.empty())) {
+  if (trial_ != nullptr ||
+      (proposals_.next_is_tried() && due_went_first_ && due_payload_.empty())) {
     return;
   }
   // A new leader may not have applied all entries of the previous one. It would expire lock owners
@@ -433,8 +434,8 @@ void Group::propose_due(Instant now) {
 
 void Group::pass_due(Stamp time, Instant now) {
   if (!gate_.is_guarded() || gate_.may_pass(CacheGate::Lane::kDue, due_payload_.view(), now)) {
-    const Result<Index> index = raft_.propose(raft::EntryKind::kCommand, time,
-                                              std::exchange(due_payload_, Buffer()), now);
+    const Result<Index> index =
+        raft_.propose(raft::EntryKind::kCommand, time, std::exchange(due_payload_, Buffer()), now);
     gate_.passed(CacheGate::Lane::kDue, index);
     due_index_ = index.ok() ? *index : Index();
     due_went_first_ = true;

@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "base/limits.h"
-#include "base/mutant.h"
 
 namespace quorate::node {
 namespace {
@@ -27,7 +26,7 @@ void Trial::run(service::Breath* breath) {
     }
     if (machine_.effort_of(command.service, command.body) == service::Effort::kTried) {
       goes_on = take_tried(command);
-    } else if (goes_on = add(command); goes_on && !MUTANT(trials_skip_plain_commands)) {
+    } else if (goes_on = add(command); goes_on) {
       (void)try_out(command);
     }
     // Short commands never breathe, and a batch may have thousands of them.

@@ -26,7 +26,8 @@
 // The texts of refusals are not kept: they are for people, and would differ between replicas of
 // different releases. A retry gets the same code, with the text of base/status.h.
 //
-// The session of a node (slots.h) is opened by its first command, and keeps no answers in the state.
+// The session of a node (slots.h) is opened by its first command, and keeps no answers in the
+// state.
 //
 // All records are in one Table, so that snapshot and digest cover them:
 //   "c"                      -> the greatest session id ever given, u64
@@ -73,16 +74,6 @@ namespace quorate::service {
 // The message of kUnknownOutcome for a repeated request whose key may have been forgotten. Another
 // repetition has the same result.
 inline constexpr std::string_view kForgotten = "sent first so long ago that it may be done already";
-
-// The log has a stand-in for a tried command (machine.h) if the gate needs to know the original:
-//
-//   stand-in = 0xfd, fingerprint of the original u64, the replacement
-//
-// It follows the routing. Without a replacement it stands for a command that was not tried, because
-// the gate would not have run it; if the gate lets it pass after all, it answers kUnavailable.
-[[nodiscard]] std::string begin_stand_in(const BatchCommand& original);
-// Before: `body` has no routing.
-[[nodiscard]] std::string_view without_stand_in(std::string_view body);
 
 class Sessions : private Table::RestoreObserver {
  public:
@@ -185,8 +176,8 @@ class Sessions : private Table::RestoreObserver {
 
   Table table_;
   // Derived from table_; the items are its keys.
-  Due leases_;  // every session
-  Due keyed_;   // every keyed answer, by its age
+  Due leases_;                // every session
+  Due keyed_;                 // every keyed answer, by its age
   SlotAnswers slot_answers_;  // no state
   // Copies of record "t", which each command needs.
   Duration leapt_;
