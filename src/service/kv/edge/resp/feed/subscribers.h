@@ -76,7 +76,7 @@ class Subscribers {
     std::string confirmations = {};
     std::vector<Held> held = {};
     size_t held_bytes = 0;
-    Lifetime lifetime = {};
+    Alive lifetime = {};
   };
   struct Member {
     service::kv::KeyspaceId keyspace = {};
