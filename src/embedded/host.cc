@@ -2,15 +2,13 @@
 #include "embedded/host.h"
 
 #include "os/signals.h"
-#include "server/all_edges.h"
 
 namespace quorate {
 
 Host::Host(server::Config config, Sink sink)
     : config_(std::move(config)),
       log_(
-          clock_, config_.log_level, sink ? std::move(sink) : [](std::string_view) {}),
-      commands_(edge::all_commands(), nullptr) {}
+          clock_, config_.log_level, sink ? std::move(sink) : [](std::string_view) {}) {}
 
 Result<std::shared_ptr<Host>> Host::start(server::Config config, Sink sink, bool http) {
   std::shared_ptr<Host> host(new Host(std::move(config), std::move(sink)));

@@ -20,7 +20,6 @@
 #include "quorate/database.h"
 #include "server/assembly.h"
 #include "server/log.h"
-#include "service/kv/edge/resp/table.h"
 
 namespace quorate {
 
@@ -43,8 +42,6 @@ class Host {
   // Ports and loop may be used on any thread, everything else on the node's thread only.
   [[nodiscard]] server::Assembly& assembly() { return *assembly_; }
   [[nodiscard]] LocalWatches& watches() { return *watches_; }
-  // The commands that a transaction may contain.
-  [[nodiscard]] edge::resp::Table& commands() { return commands_; }
 
  private:
   Host(server::Config config, Sink sink);
@@ -63,7 +60,6 @@ class Host {
   const server::Config config_;
   const os::Clock clock_;
   const server::Log log_;
-  edge::resp::Table commands_;
   LineLock line_lock_;
   server::Assembly* assembly_ = nullptr;  // of the thread, as the next; good until it is joined
   LocalWatches* watches_ = nullptr;

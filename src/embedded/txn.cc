@@ -14,10 +14,10 @@ using edge::resp::TxnWords;
 
 namespace {
 
-Result<TxnDone> done_of(const TxnWords& words, const kv::TxnDone& done, Stamp now) {
+Result<TxnDone> done_of(const kv::Ran& ran) {
   std::string bytes;
   edge::resp::Reply reply(bytes, 2);
-  words.tell(done, now, reply);
+  TxnWords::tell(ran, reply);
   wire::ReplyParser parser;
   wire::Parsed parsed = Reply{};
   std::string_view rest = bytes;
@@ -26,28 +26,43 @@ Result<TxnDone> done_of(const TxnWords& words, const kv::TxnDone& done, Stamp no
   return parsed.ok() ? wire::as_txn_done(std::move(*parsed)) : Result<TxnDone>(parsed.status());
 }
 
+// Returns the slot of a key, if all keys are in one group.
+Result<uint16_t> slot_of_keys(const kv::Api& api, kv::KeyspaceId keyspace, const TxnWords& words) {
+  redis::KeyUses uses;
+  for (const TxnWords::Step& step : words.steps()) {
+    step.command->add_keys(step.arguments, uses);
+  }
+  const uint16_t slot = uses.empty() ? 0 : slot_of(uses.front().key);
+  for (const redis::KeyUse& use : uses) {
+    if (api.group_of(keyspace, use.key) != api.group_of_slot(keyspace, slot)) {
+      return Status(Code::kInvalidArgument, "the keys live in several groups: give them one {tag}");
+    }
+  }
+  return slot;
+}
+
 }  // namespace
 
 void Database::txn_async(Txn txn, WriteOptions options, Done<TxnDone> done) {
   state_->run<TxnDone>(
       std::move(done),
-      [host = state_->host.get(), txn = std::move(txn), options = std::move(options)](
-          kv::Api& api, kv::KeyspaceId keyspace, Done<TxnDone> tell) {
-        const env::Clock& clock = host->assembly().node().clock();
+      [txn = std::move(txn), options = std::move(options)](kv::Api& api, kv::KeyspaceId keyspace, Done<TxnDone> tell) {
         wire::Command command = {"KV.TXN"};
         command.add(txn);
-        const auto words = std::make_shared<TxnWords>();
-        const std::string error =
-            words->read(edge::resp::Arguments(command.words()).subspan(1),
-                        {host->commands(), keyspace, static_cast<uint64_t>(clock.wall().micros())});
-        if (!error.empty()) {
-          tell(wire::status_of_error(error));
+        TxnWords words;
+        const std::string error = words.read(edge::resp::Arguments(command.words()).subspan(1));
+        const Result<uint16_t> slot = slot_of_keys(api, keyspace, words);
+        if (!error.empty() || !slot.ok()) {
+          tell(error.empty() ? slot.status() : wire::status_of_error(error));
           return;
         }
-        api.txn(words->command(), write_options(options),
-                [words, &clock, tell = std::move(tell)](const Status& status, const kv::TxnDone& it,
-                                                        const service::Origin&) mutable {
-                  tell(status.ok() ? done_of(*words, it, clock.wall()) : Result<TxnDone>(status));
+        kv::Run run = words.run();
+        run.keyspace = kv::home_of(keyspace);
+        run.db = kv::db_of(keyspace);
+        run.access = api.access_of(nullptr, keyspace, *slot, false);
+        api.run(api.group_of_slot(keyspace, *slot), run, write_options(options),
+                [tell = std::move(tell)](const Status& status, const kv::Ran& ran, const service::Origin&) mutable {
+                  tell(status.ok() ? done_of(ran) : Result<TxnDone>(status));
                 });
       });
 }

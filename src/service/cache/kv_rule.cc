@@ -26,7 +26,7 @@ class TouchedKeys {
     std::string error;
     redis::KeyUses uses;
     for (const std::string_view commands : {run.commands, run.otherwise}) {
-      for (Reader reader(commands); redis::read_command(reader, words);) {
+      for (quorate::Reader reader(commands); redis::read_command(reader, words);) {
         const redis::Command* const command = redis::find_command(words, error);
         if (command != nullptr && (command->flags & redis::kWrite) != 0) {
           out_.everything = out_.everything || (command->flags & redis::kAllKeys) != 0;
