@@ -1,43 +1,45 @@
 // SPDX-License-Identifier: Apache-2.0
-// TxnWords: the words of a KV.TXN as a transaction of the store, and its answer as a reply. For
-// that it needs the table of commands, and no connection.
+// TxnWords: the words of a KV.TXN as a Run, and its answer as a reply. It needs no connection, so an
+// embedded node takes the same transactions.
 #pragma once
 
 #include <string>
 #include <vector>
 
 #include "service/kv/edge/resp/command.h"
-#include "service/kv/edge/resp/table.h"
 
 namespace quorate::edge::resp {
 
 class TxnWords {
  public:
-  struct Scope {
-    Table& table;
-    service::kv::KeyspaceId keyspace = {};
-    uint64_t chance = 0;  // differs from transaction to transaction
+  struct Step {
+    const redis::Command* command;
+    std::vector<std::string_view> arguments;
   };
 
-  // [IF ...] ... THEN n command ... [ELSE n command ...]. The text of an error, or nothing. Once.
-  [[nodiscard]] std::string read(Arguments words, const Scope& scope);
+  TxnWords() = default;
+  TxnWords(const TxnWords&) = delete;
+  TxnWords& operator=(const TxnWords&) = delete;
 
-  // Both are good as long as the words are.
-  [[nodiscard]] service::kv::Txn command() const;
-  [[nodiscard]] Ops touched() const;  // an operation for each key, those of compares too
-  // This may also be called later.
-  void tell(const service::kv::TxnDone& done, Stamp now, Reply& reply) const;
+  // [IF ...] ... THEN n command ... [ELSE n command ...]. Returns the text of an error, or nothing.
+  // It keeps a copy of the words.
+  [[nodiscard]] std::string read(Arguments words);
+
+  // The commands of both branches, and a GET for each compare, for their rights and their group.
+  [[nodiscard]] const std::vector<Step>& steps() const { return steps_; }
+  // Its views are valid as long as this object.
+  [[nodiscard]] service::kv::Run run() const;
+  static void tell(const service::kv::Ran& ran, Reply& reply);
 
  private:
-  [[nodiscard]] std::string read_compare(Arguments words, size_t& at);
-  [[nodiscard]] std::string read_command(Arguments words, size_t& at, const Scope& scope);
+  [[nodiscard]] std::string read_command(Arguments words, size_t& at);
 
-  service::kv::KeyspaceId keyspace_;
+  std::vector<std::string> words_;
+  std::vector<Step> steps_;
   std::vector<service::kv::Compare> compares_;
-  Ops then_;
-  Ops otherwise_;
-  std::vector<Part> then_parts_;
-  std::vector<Part> otherwise_parts_;
+  std::string then_;
+  std::string otherwise_;
+  bool is_tried_ = false;
 };
 
 }  // namespace quorate::edge::resp
