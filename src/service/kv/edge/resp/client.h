@@ -55,6 +55,7 @@ class Client final : public Session {
   // A command waits, perhaps for long. `give_up` answers it if the peer disconnects before.
   void begin_wait(UniqueFunction<void()> give_up) { give_up_ = std::move(give_up); }
   void end_wait() { give_up_ = nullptr; }
+  [[nodiscard]] bool is_waiting() const { return give_up_ || is_blocked(); }
   // Logs the client in; if the credentials are invalid, nothing changes.
   void admit(const Credentials& credentials, UniqueFunction<void(const Status&)> done);
   [[nodiscard]] const Caller* caller() const { return caller_.get(); }

@@ -137,7 +137,7 @@ Session::Taken Client::run_on_keys(Table::Entry& entry, Arguments arguments) {
   if (!is_one_group && ((entry.row->flags & kSpread) == 0 || !fence_.none())) {
     return refuse(kCrossSlot);
   }
-  if (is_tracking && (command.flags & kReadOnly) != 0) {
+  if (is_tracking && (command.flags & (kReadOnly | redis::kTried)) != 0) {
     context_.tracking.before_read(*this, uses_);
   }
   Lane& lane = lane_of(route.group);

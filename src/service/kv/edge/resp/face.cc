@@ -30,6 +30,13 @@ Face::Face(const Parts& parts, Options options)
       [this](Connection& connection) { return std::make_unique<Client>(context_, connection); });
 }
 
+// A client uses the context when its connection is closed.
+Face::~Face() {
+  for (const std::shared_ptr<Connection>& connection : server_.all()) {
+    connection->close();
+  }
+}
+
 void Face::drain(UniqueFunction<void()> done) {
   server_.drain(context_.lifetime.guard(
       [this, done = std::move(done)]() mutable { context_.subscribers.stop(std::move(done)); }));

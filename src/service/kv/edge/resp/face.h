@@ -35,6 +35,7 @@ class Face {
     std::function<ProcessFigures()> process_figures = {};  // empty: INFO does not show them
   };
   Face(const Parts& parts, Options options);
+  ~Face();
   Face(const Face&) = delete;
   Face& operator=(const Face&) = delete;
 

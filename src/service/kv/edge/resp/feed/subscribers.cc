@@ -61,13 +61,6 @@ void push_bytes(Connection& connection, std::string_view bytes) {
 
 }  // namespace
 
-// Connections may outlive the node's edge.
-Subscribers::~Subscribers() {
-  for (const auto& [client, member] : members_) {
-    client->subscriptions = 0;
-  }
-}
-
 // ---- commands -----------------------------------------------------------------------------------
 
 void Subscribers::subscribe(Client& client, Kind kind, Arguments names, Ticket ticket) {

@@ -34,13 +34,12 @@ class Subscribers {
   using Kind = redis::Subscription;
 
   explicit Subscribers(Context& context) : context_(context) {}
-  ~Subscribers();
 
   // These answer the ticket. Before: nothing else is in flight.
   void subscribe(Client& client, Kind kind, Arguments names, Ticket ticket);
   // Without names: from all of this kind.
   void unsubscribe(Client& client, Kind kind, Arguments names, Ticket ticket);
-  // Ends the subscriptions of a client that is reset or destroyed.
+  // Ends the subscriptions of a client that is reset or closed.
   void on_closed(Client& client);
   // Sends a message of this node. Returns false if the channel has no subscriber.
   bool announce(std::string_view channel, std::span<const std::string> messages);

@@ -49,13 +49,6 @@ void push_invalidation(Connection& target, const std::set<std::string>* keys) {
 
 }  // namespace
 
-// Connections may outlive the node's edge.
-Tracking::~Tracking() {
-  for (const auto& [id, tracker] : trackers_) {
-    tracker.client->is_tracking = false;
-  }
-}
-
 void Tracking::start(Client& client, Options options, Ticket ticket) {
   struct Starting {
     Place place;
@@ -74,7 +67,9 @@ void Tracking::start(Client& client, Options options, Ticket ticket) {
     if (!start->status.ok()) {
       return start->place.fail(start->status);
     }
-    enter(start->place.client(), std::move(start->options));
+    if (start->place.connection->is_open()) {
+      enter(start->place.client(), std::move(start->options));
+    }
     start->place.finish([](Reply& reply) { reply.ok(); });
   };
   ++starting_;
@@ -239,7 +234,7 @@ void Tracking::send_soon(const Tracker& tracker) {
   due_.insert(tracker.client->connection().id());
 }
 
-// A blocked command has no replies before it, and reads its keys again before it is answered.
+// A command that waits for long has no replies before it, and has not read its keys yet.
 void Tracking::send_due() {
   for (const uint64_t id : std::exchange(due_, {})) {
     const auto found = trackers_.find(id);
@@ -254,7 +249,7 @@ void Tracking::send_due() {
         tracker.waiting = std::exchange(tracker.fresh, {});
         tracker.ticket = end;
       }
-      if (first < tracker.ticket && !tracker.client->is_blocked()) {
+      if (first < tracker.ticket && !tracker.client->is_waiting()) {
         due_.insert(id);
         break;
       }
@@ -285,7 +280,7 @@ void Tracking::send(Tracker& tracker) {
     return;  // it would take a message for a reply
   }
   if (target->output_bytes() > kUntakenBytesMax) {
-    return target->close();
+    return context_.timer.defer([target] { target->close(); });  // it may be the tracker's own
   }
   if (invalid.is_all) {
     push_invalidation(*target, nullptr);

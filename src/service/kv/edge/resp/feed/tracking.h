@@ -59,7 +59,6 @@ class Tracking final : private Feed::Listener {
   };
 
   explicit Tracking(Context& context) : context_(context) {}
-  ~Tracking() override;
 
   // Turns tracking on, or replaces its options; answers the ticket.
   void start(Client& client, Options options, Ticket ticket);
