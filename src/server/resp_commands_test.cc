@@ -93,6 +93,7 @@ class RespScript final : public testing::Script {
       groups.holds = false;
     } else if (line.verb == "poll") {
       rig_.locks.poll({});
+      rig_.timer.fire();
       rig_.queues.waiters().poll(rig_.clock.now());
       return heard();
     } else if (line.verb == "keyspace" || line.verb == "drop") {

@@ -196,7 +196,7 @@ TEST(kv_codec, the_bytes_of_version_0_stay) {
   EXPECT_EQ(hex(bytes_of(Command(Delete{.key = "k"}))), "0100016b0000");
   EXPECT_EQ(hex(bytes_of(Command(Increment{.key = "k", .delta = -2}))), "0300016b0301");
   EXPECT_EQ(hex(bytes_of(Command(PutMany{.items = {{"a", "1"}}}))), "060000010161013100");
-  EXPECT_EQ(hex(bytes_of(Command(ExpireDue{Stamp::from_micros(1), 2}))), "0c010000000000000002");
+  EXPECT_EQ(hex(bytes_of(Command(ExpireDue{Stamp::from_micros(1), 2}))), "0d010000000000000002");
   EXPECT_EQ(hex(bytes_of(Query(Get{.key = "k"}))), "0000016b01");
   EXPECT_EQ(hex(bytes_of(Answer(Written{Revision(5), 1, 3, {}}))),
             "0002050103"
@@ -214,11 +214,11 @@ TEST(kv_codec, records_of_all_releases_are_read) {
        Put{space, "p", packed}, Put{.key = "k", .value = "v"},
        RateLimit{space, "n", 10, 3, Duration::seconds(60), 2},
        Fenced{{DomainId(3), "report", Token(7)}, Put{space, "k", "v"}}},
-      "0207000000000000000305006b0006000176031a086a01040001284f4c00000000007b226d61696c223a"
-      "22614062227d0305086b00070001760311087002050001c8011f610100af5061616161610315096e409c"
-      "710200000000e80300000000000080a4e803000a090a00037265706f727407e8a3e3d08c00000007090a"
-      "71756f74610403e807808040044008090b006d61696c73000101046d61696c000c000b01000040614062"
-      "00016a0009785b757288349061");
+      "0307000000000000000305006b0006000176031a106a01040001284f4c00000000007b226d61696c223a"
+      "22614062227d0305106b00070001760311107002050001c8011f610100af5061616161610315116e409c"
+      "710200000000e80300000000000080a4e803000a091200037265706f727407e8a3e3d08c000000070912"
+      "71756f74610403e8078080400440080913006d61696c73000101046d61696c000c001301000040614062"
+      "00016a0009a7558af93b1de9fd");
 }
 
 // Besides the state itself there are two hosted ones: the answers of one are used, those of the

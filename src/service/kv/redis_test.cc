@@ -124,6 +124,7 @@ TEST_F(KvRedis, the_subscriptions_of_a_silent_listener_go) {
   rig_("_subscribe 8 p n* 1");
   EXPECT_EQ(rig_("publish news hello"), ":3");
   EXPECT_EQ(restored_digest(), state().digest());
+  rig_.now = rig_.now + kListenerSilenceMax;
   EXPECT_EQ(tidy(), 2u);
   const uint64_t digest = state().digest();
   EXPECT_EQ(rig_("publish news hello"), ":0");

@@ -205,10 +205,7 @@ class Client final : public Session {
   [[nodiscard]] Taken run_on_keys(Table::Entry& entry, Arguments arguments);
   [[nodiscard]] bool read_here(Table::Entry& entry, Arguments arguments, GroupId group);
   [[nodiscard]] Taken run_alone(Table::Entry& entry, Arguments arguments, Route route);
-  void run_spread(const redis::Command& command, Arguments arguments, Ticket ticket);
   void run_in(const std::vector<GroupId>& groups, Arguments words, Answered done);
-  void start_all(std::vector<std::pair<GroupId, Batch>> batches,
-                 UniqueFunction<void(const Status&, std::span<const std::string>)> done);
   void stop_trials(Ticket ticket);
 
   // typed.cc

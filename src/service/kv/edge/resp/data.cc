@@ -1,12 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Redis's commands on keys: read from this node's replica, or sent through the lane of their group.
 #include <algorithm>
-#include <map>
 #include <utility>
 
 #include "base/limits.h"
 #include "redis/messages.h"
-#include "redis/wire/part.h"
 #include "service/kv/edge/resp/client.h"
 
 namespace quorate::edge::resp {
@@ -25,36 +23,6 @@ size_t bytes_of(Arguments arguments) {
     bytes += argument.size() + 1;
   }
   return bytes;
-}
-
-// The replies of one command that has run in several groups.
-struct Parts {
-  size_t left = 0;
-  Status failure;
-  std::vector<std::string> replies;
-  UniqueFunction<void(const Status&, std::span<const std::string>)> done;
-};
-
-// MGET has an element for each key, whose part `places` names. The others have a count, or OK.
-void tell_joined(std::span<const std::string> parts, std::span<const size_t> places, Reply& reply) {
-  const auto refused = std::ranges::find_if(parts, [](const std::string& it) { return it.starts_with('-'); });
-  if (refused != parts.end() || parts.front().starts_with('+')) {
-    reply.out().append(refused != parts.end() ? *refused : parts.front());
-    return;
-  }
-  std::vector<std::string_view> rests(parts.begin(), parts.end());
-  redis::Part part;
-  int64_t sum = 0;
-  for (std::string_view& rest : rests) {
-    sum += redis::take_part(rest, part) ? part.number : 0;
-  }
-  if (part.kind == ':') {
-    return reply.integer(sum);
-  }
-  reply.array(places.size());
-  for (const size_t place : places) {
-    redis::take_part(rests[place], part) && part.kind == '$' ? reply.bulk(part.text) : reply.null();
-  }
 }
 
 }  // namespace
@@ -133,15 +101,14 @@ Session::Taken Client::run_on_keys(Table::Entry& entry, Arguments arguments) {
     return refuse(error);
   }
   Route route;
-  const bool is_one_group = add_route(command, arguments, route);
-  if (!is_one_group && ((entry.row->flags & kSpread) == 0 || !fence_.none())) {
+  if (!add_route(command, arguments, route)) {
     return refuse(kCrossSlot);
   }
   if (is_tracking && (command.flags & (kReadOnly | redis::kTried)) != 0) {
     context_.tracking.before_read(*this, uses_);
   }
   Lane& lane = lane_of(route.group);
-  const bool is_plain = is_one_group && once_.none() && fence_.none() &&
+  const bool is_plain = once_.none() && fence_.none() &&
                         (command.flags & (kBlocking | kEveryGroup)) == 0 &&
                         !(entry.parent != nullptr && command.name == "kill");
   if (is_plain && (command.flags & kWrite) == 0 && lane.is_idle() && read_here(entry, arguments, route.group)) {
@@ -150,7 +117,7 @@ Session::Taken Client::run_on_keys(Table::Entry& entry, Arguments arguments) {
   // A SET alone may make room while memory is short, and so must not fail with its neighbours.
   const bool is_short = context_.kv.proposer().is_short_of_memory(service::ServiceId::kKv);
   if (!is_plain || mode_.consistency != service::Consistency::kLinearizable) {
-    return run_alone(entry, arguments, is_one_group ? route : Route());
+    return run_alone(entry, arguments, route);
   }
   if (!lane.has_room(route.slot, command, bytes_of(arguments)) || (is_short && !lane.is_idle())) {
     return Taken::kLater;
@@ -199,7 +166,6 @@ bool Client::read_here(Table::Entry& entry, Arguments arguments, GroupId group) 
   return true;
 }
 
-// The group of `route` is none if the keys are in several.
 Session::Taken Client::run_alone(Table::Entry& entry, Arguments arguments, Route route) {
   if (connection_.in_flight() > 0) {
     return Taken::kLater;
@@ -211,9 +177,7 @@ Session::Taken Client::run_alone(Table::Entry& entry, Arguments arguments, Route
   auto tell = [this, ticket, is_plain](const Status& status, std::string_view bytes) {
     finish(ticket, status, is_plain, [&](Reply& reply) { reply.out().append(bytes); });
   };
-  if (route.group.none()) {
-    run_spread(command, arguments, ticket);
-  } else if (entry.parent != nullptr && command.name == "kill") {
+  if (entry.parent != nullptr && command.name == "kill") {
     stop_trials(ticket);
   } else if ((command.flags & kEveryGroup) != 0) {
     run_everywhere(arguments, tell);
@@ -222,7 +186,10 @@ Session::Taken Client::run_alone(Table::Entry& entry, Arguments arguments, Route
     blocked_->begin();
   } else {
     Batch batch{.slot = route.slot};
-    batch.add(command, arguments);
+    // A repetition of ONCE must have the same bytes, however it spells the name.
+    std::vector<std::string_view> words(arguments.begin(), arguments.end());
+    words.front() = entry.parent == nullptr ? command.name : entry.parent->name;
+    batch.add(command, words);
     start(route.group, std::move(batch), [tell](const Status& status, const kv::Ran& ran) { tell(status, ran.replies); });
   }
   return Taken::kYes;
@@ -249,46 +216,6 @@ void Client::finish(Ticket ticket, const Status& status, bool is_plain, UniqueFu
 
 // ---- several groups -----------------------------------------------------------------------------
 
-void Client::start_all(std::vector<std::pair<GroupId, Batch>> batches,
-                       UniqueFunction<void(const Status&, std::span<const std::string>)> done) {
-  const auto parts = std::make_shared<Parts>(Parts{batches.size(), {}, std::vector<std::string>(batches.size()), std::move(done)});
-  for (size_t at = 0; at < batches.size(); ++at) {
-    start(batches[at].first, std::move(batches[at].second), [parts, at](const Status& status, const kv::Ran& ran) {
-      parts->replies[at] = ran.replies;
-      parts->failure = status.ok() || is_unanswered(parts->failure) ? parts->failure : status;
-      if (--parts->left == 0) {
-        parts->done(parts->failure, parts->replies);
-      }
-    });
-  }
-}
-
-void Client::run_spread(const redis::Command& command, Arguments arguments, Ticket ticket) {
-  const auto step = static_cast<size_t>(command.keys.step);
-  if ((arguments.size() - 1) % step != 0) {
-    return connection_.finish(ticket, [&](Reply& reply) { reply.error(redis::wrong_arity(command.name)); });
-  }
-  std::vector<std::pair<GroupId, Batch>> batches;
-  std::vector<std::vector<std::string_view>> words;
-  std::vector<size_t> places;
-  std::map<GroupId, size_t> place_of_group;
-  for (size_t at = 1; at < arguments.size(); at += step) {
-    const GroupId group = context_.kv.group_of(keyspace_, arguments[at]);
-    places.push_back(place_of_group.try_emplace(group, batches.size()).first->second);
-    if (places.back() == batches.size()) {
-      batches.emplace_back(group, Batch());
-      words.push_back({arguments.front()});
-    }
-    std::ranges::copy(arguments.subspan(at, step), std::back_inserter(words[places.back()]));
-  }
-  for (size_t at = 0; at < batches.size(); ++at) {
-    batches[at].second.add(command, words[at]);
-  }
-  start_all(std::move(batches), [this, ticket, is_plain = once_.none(), places = std::move(places)](const Status& status, std::span<const std::string> parts) {
-    finish(ticket, status, is_plain, [&](Reply& reply) { tell_joined(parts, places, reply); });
-  });
-}
-
 void Client::run_everywhere(Arguments words, Answered done) {
   run_in(context_.kv.groups_of(keyspace_, {}), words, std::move(done));
 }
@@ -297,19 +224,29 @@ void Client::ask(Arguments words, Answered done) {
   run_in({context_.kv.group_of_slot(keyspace_, 0)}, words, std::move(done));
 }
 
-// The reply is an error if one group has given one, and otherwise that of the first.
+// The reply is an error if one group has given one, and otherwise that of any.
 void Client::run_in(const std::vector<GroupId>& groups, Arguments words, Answered done) {
   std::string error;
   const redis::Command* const command = redis::find_command(words, error);
   ASSERT(command != nullptr);
-  std::vector<std::pair<GroupId, Batch>> batches;
+  struct Parts {
+    size_t left;
+    Answered done;
+    Status failure = {};
+    std::string reply = {};
+  };
+  const auto parts = std::make_shared<Parts>(Parts{groups.size(), std::move(done)});
   for (const GroupId group : groups) {
-    batches.emplace_back(group, Batch()).second.add(*command, words);
+    Batch batch;
+    batch.add(*command, words);
+    start(group, std::move(batch), [parts](const Status& status, const kv::Ran& ran) {
+      parts->failure = status.ok() || is_unanswered(parts->failure) ? parts->failure : status;
+      parts->reply = parts->reply.starts_with('-') ? parts->reply : std::string(ran.replies);
+      if (--parts->left == 0) {
+        parts->done(parts->failure, parts->reply);
+      }
+    });
   }
-  start_all(std::move(batches), [done = std::move(done)](const Status& status, std::span<const std::string> parts) mutable {
-    const auto refused = std::ranges::find_if(parts, [](const std::string& it) { return it.starts_with('-'); });
-    done(status, refused != parts.end() ? *refused : parts.front());
-  });
 }
 
 // SCRIPT KILL and FUNCTION KILL may stop the script of any user.

@@ -10,9 +10,6 @@ namespace {
 
 constexpr size_t kNameBytesMax = 32;
 
-// With several partitions, these commands on many keys run in each group that has some of them.
-constexpr std::string_view kSpreadNames[] = {"mget", "mset", "del", "unlink", "exists", "touch"};
-
 }  // namespace
 
 void tell_failure(const Status& status, Reply& reply) {
@@ -75,8 +72,7 @@ Table::Entry& Table::add(const Row& row, const Row* parent) {
 }
 
 Table::Entry& Table::add(const redis::Command& command, const Row* parent) {
-  const bool is_spread = std::ranges::count(kSpreadNames, command.name) > 0;
-  Entry& entry = add(rows_.emplace_back(Row{command.name, command.arity, command.flags | (is_spread ? kSpread : 0),
+  Entry& entry = add(rows_.emplace_back(Row{command.name, command.arity, command.flags,
                          command.keys.first, command.keys.last, command.keys.step, command.group,
                          command.since, command.summary}), parent);
   entry.command = command.function == nullptr ? nullptr : &command;

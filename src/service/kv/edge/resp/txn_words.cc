@@ -65,8 +65,14 @@ std::string TxnWords::read(Arguments given) {
       error = kSyntaxError;
     } else if (error = read_compare(words, at, compares_.emplace_back()); error.empty()) {
       steps_.push_back({redis::find_command("get"), {"get", compares_.back().key}});
-      error = redis::fault_of_key(compares_.back().key);
     }
+  }
+  redis::KeyUses uses;
+  for (const Step& step : steps_) {
+    step.command->add_keys(step.arguments, uses);
+  }
+  for (const redis::KeyUse& use : uses) {
+    error = error.empty() ? std::string(redis::fault_of_key(use.key)) : error;
   }
   return error;
 }
