@@ -31,6 +31,8 @@ void run_echo(Client&, Arguments arguments, Reply& reply) { reply.bulk(arguments
 
 void run_quit(Client& client, Arguments, Reply& reply) {
   reply.ok();
+  client.context().subscribers.on_closed(client);  // the connection lingers for a while
+  client.context().tracking.on_closed(client);
   client.connection().end();
 }
 
@@ -303,8 +305,8 @@ constexpr Row kConnectionCommands[] = {
      "Answers PONG, or what it is given.", run_ping},
     {"echo", 2, kFast | kAnyTime, 0, 0, 0, "connection", "1.0.0", "Gives back what it is given.",
      run_echo},
-    {"select", 2, kFast | kAnyTime, 0, 0, 0, "connection", "1.0.0", "Chooses a database, from 0 to 15.",
-     run_select},
+    {"select", 2, kFast | kAnyTime, 0, 0, 0, "connection", "1.0.0",
+     "Chooses a database, from 0 to 15.", run_select},
     {"auth", -2, kFast | kAnyAlone | kNoAuth, 0, 0, 0, "connection", "1.0.0",
      "Shows who the client is.", start_auth},
     {"hello", -1, kFast | kAnyAlone | kNoAuth, 0, 0, 0, "connection", "6.0.0",

@@ -104,7 +104,9 @@ void Tracking::enter(Client& client, Options options) {
 void Tracking::on_closed(Client& client) {
   trackers_.erase(client.connection().id());
   broadcast_.erase(client.connection().id());
-  client.is_tracking = false;
+  if (std::exchange(client.is_tracking, false) && trackers_.empty()) {
+    on_gap({});  // empties the table
+  }
 }
 
 // Keeps the rights of clients up to date, and ends all work after the last one has gone.
@@ -123,7 +125,6 @@ void Tracking::beat() {
   for (const GroupId group : std::exchange(groups_, {})) {
     context_.feed.leave(group, *this);
   }
-  on_gap({});
 }
 
 Tracking::Tracker* Tracking::find(Client& client) {
@@ -173,11 +174,12 @@ void Tracking::set_keys_max(size_t count) {
   }
 }
 
-void Tracking::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& change) {
+void Tracking::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) {
   if (change.kind > kv::Change::Kind::kTouch) {
     return;
   }
   const kv::KeyspaceId home = kv::home_of(keyspace);
+  const bool was_idle = due_.empty();
   if (const auto entry = readers_.find({home, std::string(change.key)}); entry != readers_.end()) {
     invalidate(entry);
   }
@@ -189,6 +191,9 @@ void Tracking::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& cha
         tracker.client->may(rights::kRead, change.key)) {
       note(tracker, *prefix, change.key);
     }
+  }
+  if (was_idle && !due_.empty()) {  // in this turn, before the commands that follow the write
+    context_.feed.reach(group, change.revision, *this, [this] { send_due(); });
   }
 }
 
