@@ -80,6 +80,8 @@ def main():
         cluster.start().wait_settled()
         for number, unit in enumerate(arguments.units or UNITS):
             node = cluster.nodes[1 + number % 3]  # leader and followers take turns
+            if unit == "tracking":  # it allows no invalidation late, or without need
+                node = cluster.leader(1)
             ok, known, failures = run_unit(source, unit, node.resp, skipped)
             print(f"{unit:22}{ok:5} passed {known:4} known differences {len(failures):4} failed")
             print("".join(f"FAILED {unit}: {text[:700]}\n" for text in failures), end="", flush=True)
