@@ -111,6 +111,7 @@ struct Target {
 };
 [[nodiscard]] std::span<const Target> machine_targets();
 [[nodiscard]] std::span<const Target> protocol_targets();
+[[nodiscard]] std::span<const Target> script_targets();
 [[nodiscard]] std::span<const Target> storage_targets();
 
 }  // namespace quorate::fuzz

@@ -266,8 +266,15 @@ bool erase_library(Call& call, std::string_view name) {
   return libraries.erase(name);
 }
 
+// RESTORE needs this, because Call::run() refuses FUNCTION FLUSH in one of several partitions.
+void erase_libraries(Call& call) {
+  clear_shelf(call, Shelf::kFunctions);
+  call.reply.ok();
+}
+
 void put_library(Call& call) {
   Call::require((call.size() - kFirstFunction) % kWordsPerFunction == 0, kSyntaxError);
+  Call::require(call[kLibraryHash].size() == kHashDigits, kSyntaxError);
   erase_library(call, call[kLibraryName]);
   std::string row;
   append_command(call.arguments, row);
@@ -446,7 +453,7 @@ void restore_libraries(Call& call) {
   Call::require(call[2].starts_with(eight_bytes(crc32c(sources))), kDamaged);
   interpreter_of(call);
   if (call.is(3, "flush")) {
-    must_change(call, {"function", "flush"});
+    must_change(call, {"_no_libraries"});
   }
   for (Reader reader(sources); reader.left() > 0;) {
     const std::string_view source = reader.bytes();
@@ -511,6 +518,7 @@ constexpr Command kScriptCommands[] = {
     {"function", -2, 0, kNoKey, "scripting", "7.0.0", "Manages libraries of functions.", nullptr,
      kFunctionSubcommands},
     {"_script", 4, kInternal | kMayReplicate, kNoKey, "scripting", "", "", put_script},
+    {"_no_libraries", 1, kInternal | kMayReplicate, kNoKey, "scripting", "", "", erase_libraries},
     {"_library", -7, kInternal | kMayReplicate, kNoKey, "scripting", "", "", put_library},
 };
 

@@ -33,11 +33,14 @@ int wrap(lua_State* lua, const char* name) {
   return 1;
 }
 
+std::string_view trimmed(std::string_view error) {
+  return error.substr(0, error.find_last_not_of("\r\n") + 1);
+}
+
 // A text of one word gets a code.
 int push_error(lua_State* lua, std::string_view text) {
-  text = text.substr(0, text.find_last_not_of("\r\n") + 1);
   push_text(lua, text.find(' ') == text.npos ? "ERR " : "");
-  push_text(lua, text);
+  push_text(lua, trimmed(text));
   lua_concat(lua, 2);
   return wrap(lua, "err");
 }
@@ -143,7 +146,7 @@ class ResultWriter {
     const size_t begin = reply_.out().size();
     const bool is_resp3 = reply_.protocol() == 3;
     if (push_field(lua_, table, "err") == LUA_TSTRING) {
-      reply_.error(line().data());
+      reply_.error(trimmed(lua_tostring(lua_, -1)));
     } else if (push_field(lua_, table, "ok") == LUA_TSTRING) {
       reply_.simple(line().data());
     } else if (push_field(lua_, table, "double") == LUA_TNUMBER) {
@@ -235,7 +238,7 @@ std::string_view take_words(lua_State* lua, Job& job) {
 }
 
 std::string_view fault_of_command(const Job& job) {
-  constexpr char kNotAllowed[] = "ERR This Redis command is not allowed from script";
+  static constexpr char kNotAllowed[] = "ERR This Redis command is not allowed from script";
   std::string error;
   const Command* const command = find_command(job.words, error);
   if (command == nullptr && error.starts_with("ERR wrong")) {

@@ -139,7 +139,7 @@ void guard_tohex(lua_State* lua) {
 
 // ---- replacements -------------------------------------------------------------------------------
 
-// As in Redis, the error of a command arrives as its text.
+// The error of a command arrives as its text, as in Redis.
 int call_protected(lua_State* lua) {
   luaL_checkany(lua, 1);
   const bool is_ok = lua_pcall(lua, lua_gettop(lua) - 1, LUA_MULTRET, 0) == 0;

@@ -172,13 +172,13 @@ TEST(sandbox, whatever_takes_long_can_be_stopped_and_is_undone) {
            "while true do coroutine.resume(coroutine.create(function() while true do end end)) end",
            "local function f() return f() end f()", "('a'):rep(120):find(('a-'):rep(9) .. 'b')",
            "('('):rep(1e5):find('%b()')", "('a'):rep(5e7)",
-           "local s = ('1'):rep(1e5) for i = 1, 1e4 do local n = s + 0 end",
+           "local s = ('1'):rep(1e5) for i = 1, 1e5 do local n = s + 0 end",
            "local t = {('a'):rep(7000):byte(1, -1)} for i = 1, 50 do table.sort(t) end",
            "local t = {('a'):rep(7000):byte(1, -1)} for i = 1, 300 do table.concat(t) end",
-           "for i = 1, 9 do table.insert({}, -1e6, 1) end",
-           "loadstring('return ' .. ('a and '):rep(1e5) .. 'a')", tree + "cjson.encode(t)",
+           "for i = 1, 200 do table.insert({}, -5e3, 1) end",
+           "loadstring('return ' .. ('a and '):rep(1e4) .. 'a')", tree + "cjson.encode(t)",
            tree + "cmsgpack.pack(t)", tree + "return t"}) {
-    patience.left = 300;
+    patience.left = 100;
     check(rig, {{"redis.call('set', 'a', 1); " + script, "-was stopped"}});
     EXPECT_EQ(rig("get a"), "_") << script;
   }

@@ -22,8 +22,8 @@ constexpr int kInstructionsPerCoroutineHook = 4;
 constexpr size_t kBytesPerInstructionTick = 8192;
 // A state that has had a larger block is not kept, because its hook would slow later scripts.
 constexpr size_t kKeptBlockBytesMax = 1024 * 1024;
-// About half a second.
-constexpr uint64_t kLoadingBreathsMax = 25'000;
+// Several tenths of a second.
+constexpr uint64_t kLoadingBreathsMax = 10'000;
 
 }  // namespace
 

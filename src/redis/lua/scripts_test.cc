@@ -91,6 +91,7 @@ TEST(functions, a_library_is_replaced_as_a_whole_or_not_at_all) {
   EXPECT_EQ(rig("fcall f 0"), "-ERR Function not found");
   EXPECT_EQ(rig("function list libraryname A*"),
             "*1 *6 library_name a engine LUA functions *1 *6 name h description _ flags *0");
+  rig.access.end_slot = kSlots / 2;
   const std::string dump = rig("function dump");
   EXPECT_EQ(rig("function delete b"), "+OK");
   EXPECT_EQ(rig("fcall g 0"), "-ERR Function not found");
