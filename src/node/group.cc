@@ -210,7 +210,6 @@ void Group::on_persisted(const raft::PersistPoint& point, std::span<const raft::
 }
 
 void Group::abandon() {
-  stop_work();
   proposals_.abandon();
   refuse_beats();
   for (WaitingRead& read : reads_.take_all()) {
@@ -384,8 +383,8 @@ void Group::query(WaitingRead read, service::ReadMode mode) {
   if (read.body == service::kStopTrialQuery && read.keeper.none()) {
     const bool was_running = trial_ != nullptr && trial_->stop_command();
     std::string answer;
-    service::encode_status(was_running ? Status() : Status(Code::kNotFound, "nothing is being tried"),
-                           answer);
+    service::encode_status(
+        was_running ? Status() : Status(Code::kNotFound, "nothing is being tried"), answer);
     return read.done(Status(), answer, origin({}));
   }
   const bool is_here = read_here(read.service, mode).machine != nullptr;

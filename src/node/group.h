@@ -175,9 +175,7 @@ class Group {
   void take_beats();
   void refuse_beats();
   // True if an expiry command is on its way, or waits to pass.
-  [[nodiscard]] bool is_expiring() const {
-    return !due_index_.none() || !due_payload_.empty();
-  }
+  [[nodiscard]] bool is_expiring() const { return !due_index_.none() || !due_payload_.empty(); }
   // True if the machine has something that will become due, and no command for it is on its way
   // yet.
   [[nodiscard]] bool awaits_due() const;
@@ -234,7 +232,7 @@ class Group {
   Slices slices_;
   std::unique_ptr<Trial> trial_;  // of the next batch, until its entry is proposed
   bool due_went_first_ = false;   // an expiry command has been proposed since the last trial
-  Stamp stamp_;  // newest applied; entries' stamps are raised to it
+  Stamp stamp_;                   // newest applied; entries' stamps are raised to it
   GroupTime time_;
   Index due_index_;         // an expiry command is on its way; none: no
   Stamp next_due_;          // of the machine, as of applied_

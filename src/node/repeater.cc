@@ -17,8 +17,8 @@ constexpr uint32_t kAttemptsAtOnce = 3;
 
 void Repeater::start(std::unique_ptr<Forwarded> request) {
   if (free_.empty() && slots_.size() == service::SlotUse::kSlotsMax) {
-    return request->done(Status(Code::kResourceExhausted, "too many commands wait for a leader"), {},
-                         {request->group, {}, {}, self_.node});
+    return request->done(Status(Code::kResourceExhausted, "too many commands wait for a leader"),
+                         {}, {request->group, {}, {}, self_.node});
   }
   if (free_.empty()) {
     free_.push_back(static_cast<uint32_t>(slots_.size()));
@@ -64,12 +64,13 @@ void Repeater::send(uint32_t number) {
     return;
   }
   const Duration left = request.deadline - routes_.now();
-  routes_.call(slot.target, encode_request(request, left), left,
-               [this, number, counts = std::move(counts)](const Status& status, std::string_view bytes) {
-                 if (counts()) {
-                   on_reply(number, status, bytes);
-                 }
-               });
+  routes_.call(
+      slot.target, encode_request(request, left), left,
+      [this, number, counts = std::move(counts)](const Status& status, std::string_view bytes) {
+        if (counts()) {
+          on_reply(number, status, bytes);
+        }
+      });
 }
 
 void Repeater::on_reply(uint32_t number, const Status& status, std::string_view bytes) {

@@ -37,7 +37,11 @@ class Repeater {
 
   // The references must outlive it.
   Repeater(ForwardRoutes& routes, const service::Registry& registry, Counters& counters, Self self)
-      : routes_(routes), registry_(registry), counters_(counters), self_(self), targets_(routes, self.node) {}
+      : routes_(routes),
+        registry_(registry),
+        counters_(counters),
+        self_(self),
+        targets_(routes, self.node) {}
   ~Repeater() { *alive_ = false; }
   Repeater(const Repeater&) = delete;
   Repeater& operator=(const Repeater&) = delete;

@@ -80,9 +80,17 @@ void Node::take_back(GroupId id, const service::BatchCommand& command, service::
     return;
   }
   ++Shell::counters.forwarded;
-  auto request = to_forward({id, command.service, command.session, command.sequence, command.body, {}, command.key, command.level},
+  auto request = to_forward({id,
+                             command.service,
+                             command.session,
+                             command.sequence,
+                             command.body,
+                             {},
+                             command.key,
+                             command.level},
                             how.deadline, std::move(done));
-  is_own ? repeater_.start(std::move(request)) : forwarder_.take_back(std::move(request), how.first);
+  is_own ? repeater_.start(std::move(request))
+         : forwarder_.take_back(std::move(request), how.first);
 }
 
 void Node::hand_on(GroupId id, WaitingRead read) {

@@ -39,15 +39,8 @@ void run_reset(Client& client, Arguments, Reply& reply) {
   reply.simple("RESET");
 }
 
-void run_select(Client&, Arguments arguments, Reply& reply) {
-  int64_t number = 0;
-  if (!parse_integer(arguments[1], number)) {
-    reply.error(kNotAnInteger);
-  } else if (number != 0) {
-    reply.error("ERR SELECT is not allowed in cluster mode");
-  } else {
-    reply.ok();
-  }
+void run_select(Client& client, Arguments arguments, Reply& reply) {
+  client.select(arguments, reply);
 }
 
 constexpr char kWrongPass[] = "WRONGPASS invalid username-password pair or user is disabled.";
@@ -277,8 +270,8 @@ constexpr Row kClientRows[] = {
      run_client_setname},
     {"setinfo", 4, kAnyTime, 0, 0, 0, "connection", "7.2.0", "Tells the client's library.",
      run_client_setinfo},
-    {"list", -2, kAnyTime | kAdmin, 0, 0, 0, "connection", "2.4.0", "Lists the connections.",
-     run_client_list},
+    {"list", -2, kAnyTime | kAdmin | kBehindMulti, 0, 0, 0, "connection", "2.4.0",
+     "Lists the connections of all nodes.", start_client_list},
     {"info", 2, kAnyTime, 0, 0, 0, "connection", "6.2.0", "Describes this connection.",
      run_client_info},
     {"kill", -3, kAnyTime | kAdmin, 0, 0, 0, "connection", "2.4.0", "Closes connections.",
@@ -310,7 +303,7 @@ constexpr Row kConnectionCommands[] = {
      "Answers PONG, or what it is given.", run_ping},
     {"echo", 2, kFast | kAnyTime, 0, 0, 0, "connection", "1.0.0", "Gives back what it is given.",
      run_echo},
-    {"select", 2, kFast | kAnyTime, 0, 0, 0, "connection", "1.0.0", "There is database 0 only.",
+    {"select", 2, kFast | kAnyTime, 0, 0, 0, "connection", "1.0.0", "Chooses a database, from 0 to 15.",
      run_select},
     {"auth", -2, kFast | kAnyAlone | kNoAuth, 0, 0, 0, "connection", "1.0.0",
      "Shows who the client is.", start_auth},
