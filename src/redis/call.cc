@@ -92,7 +92,7 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
 // The error if the client may not run the command here, or nothing.
 std::string_view fault_of_access(const Access& access, const Command& command,
                                  Arguments arguments) {
-  constexpr char kNoRight[] =
+  static constexpr char kNoRight[] =
       "NOPERM this user has no permissions to access one of the keys used as arguments";
   if ((command.flags & kAllKeys) != 0) {
     if (!access.may(command.may_change() ? rights::kWrite : rights::kRead, {})) {
