@@ -70,8 +70,16 @@ void clear_shelf(Call& call, Shelf shelf) {
   }
 }
 
+void require_at_most(const Call& call, size_t words) {
+  Call::require(call.size() <= words, "ERR unknown subcommand or wrong number of arguments for '" +
+                                          std::string(call[1]) + "'. Try FUNCTION HELP.");
+}
+
 template <Shelf kShelf>
 void flush_sources(Call& call) {
+  if (kShelf == Shelf::kFunctions) {
+    require_at_most(call, 3);
+  }
   Call::require(
       call.size() == 2 || (call.size() == 3 && (call.is(2, "sync") || call.is(2, "async"))),
       kShelf == Shelf::kScripts ? "ERR SCRIPT FLUSH only support SYNC|ASYNC option"
@@ -444,8 +452,7 @@ void dump_libraries(Call& call) {
 
 void restore_libraries(Call& call) {
   constexpr char kDamaged[] = "ERR DUMP payload version or checksum are wrong";
-  Call::require(call.size() <= 4, "ERR unknown subcommand or wrong number of arguments for '" +
-                                      std::string(call[1]) + "'. Try FUNCTION HELP.");
+  require_at_most(call, 4);
   Call::require(
       call.size() == 3 || call.is(3, "append") || call.is(3, "replace") || call.is(3, "flush"),
       "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.");

@@ -237,6 +237,15 @@ std::string_view take_words(lua_State* lua, Job& job) {
                                     : "";
 }
 
+// The words are those of XREAD or XREADGROUP.
+bool asks_to_block(Arguments words) {
+  size_t at = 1;
+  while (at < words.size() && !is_word(words[at], "streams") && !is_word(words[at], "block")) {
+    at += is_word(words[at], "group") ? 3 : 1;
+  }
+  return at < words.size() && is_word(words[at], "block");
+}
+
 std::string_view fault_of_command(const Job& job) {
   static constexpr char kNotAllowed[] = "ERR This Redis command is not allowed from script";
   std::string error;
@@ -252,6 +261,11 @@ std::string_view fault_of_command(const Job& job) {
   }
   if ((command->flags & kNoScript) != 0) {
     return kNotAllowed;
+  }
+  if (command->name.starts_with("xread") && asks_to_block(job.words)) {
+    return command->name == "xread"
+               ? "ERR xread command is not allowed with BLOCK option from scripts"
+               : "ERR xreadgroup command is not allowed with BLOCK option from scripts";
   }
   return command->may_change() && !job.invocation.may_write
              ? "ERR Write commands are not allowed from read-only scripts."

@@ -68,6 +68,8 @@ TEST(lua, commands_return_values_or_raise_errors) {
          {"redis.call('echo')", "-Wrong number of args"},
          {"redis.call('echo', {})", "-must be strings or integers"},
          {"redis.call('eval', 'return 1', 0)", "-not allowed from script"},
+         {"redis.call('xread', 'block', 0, 'streams', 'a', '$')", "-not allowed with BLOCK"},
+         {"return redis.call('xread', 'streams', 'block', '$')", "_"},
          {"redis.call('multi')", "-not allowed from script"},
          {"redis.call('_set', 'pops', 'once')", "-Unknown Redis command"},
          {"return redis.sha1hex('')", "da39a3ee5e6b4b0d3255bfef95601890afd80709"},
