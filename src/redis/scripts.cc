@@ -70,8 +70,16 @@ void clear_shelf(Call& call, Shelf shelf) {
   }
 }
 
+void require_at_most(const Call& call, size_t words) {
+  Call::require(call.size() <= words, "ERR unknown subcommand or wrong number of arguments for '" +
+                                          std::string(call[1]) + "'. Try FUNCTION HELP.");
+}
+
 template <Shelf kShelf>
 void flush_sources(Call& call) {
+  if (kShelf == Shelf::kFunctions) {
+    require_at_most(call, 3);
+  }
   Call::require(
       call.size() == 2 || (call.size() == 3 && (call.is(2, "sync") || call.is(2, "async"))),
       kShelf == Shelf::kScripts ? "ERR SCRIPT FLUSH only support SYNC|ASYNC option"
@@ -266,8 +274,15 @@ bool erase_library(Call& call, std::string_view name) {
   return libraries.erase(name);
 }
 
+// RESTORE needs this, because Call::run() refuses FUNCTION FLUSH in one of several partitions.
+void erase_libraries(Call& call) {
+  clear_shelf(call, Shelf::kFunctions);
+  call.reply.ok();
+}
+
 void put_library(Call& call) {
   Call::require((call.size() - kFirstFunction) % kWordsPerFunction == 0, kSyntaxError);
+  Call::require(call[kLibraryHash].size() == kHashDigits, kSyntaxError);
   erase_library(call, call[kLibraryName]);
   std::string row;
   append_command(call.arguments, row);
@@ -437,8 +452,7 @@ void dump_libraries(Call& call) {
 
 void restore_libraries(Call& call) {
   constexpr char kDamaged[] = "ERR DUMP payload version or checksum are wrong";
-  Call::require(call.size() <= 4, "ERR unknown subcommand or wrong number of arguments for '" +
-                                      std::string(call[1]) + "'. Try FUNCTION HELP.");
+  require_at_most(call, 4);
   Call::require(
       call.size() == 3 || call.is(3, "append") || call.is(3, "replace") || call.is(3, "flush"),
       "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.");
@@ -446,7 +460,7 @@ void restore_libraries(Call& call) {
   Call::require(call[2].starts_with(eight_bytes(crc32c(sources))), kDamaged);
   interpreter_of(call);
   if (call.is(3, "flush")) {
-    must_change(call, {"function", "flush"});
+    must_change(call, {"_no_libraries"});
   }
   for (Reader reader(sources); reader.left() > 0;) {
     const std::string_view source = reader.bytes();
@@ -511,6 +525,7 @@ constexpr Command kScriptCommands[] = {
     {"function", -2, 0, kNoKey, "scripting", "7.0.0", "Manages libraries of functions.", nullptr,
      kFunctionSubcommands},
     {"_script", 4, kInternal | kMayReplicate, kNoKey, "scripting", "", "", put_script},
+    {"_no_libraries", 1, kInternal | kMayReplicate, kNoKey, "scripting", "", "", erase_libraries},
     {"_library", -7, kInternal | kMayReplicate, kNoKey, "scripting", "", "", put_library},
 };
 

@@ -33,11 +33,14 @@ int wrap(lua_State* lua, const char* name) {
   return 1;
 }
 
+std::string_view trimmed(std::string_view error) {
+  return error.substr(0, error.find_last_not_of("\r\n") + 1);
+}
+
 // A text of one word gets a code.
 int push_error(lua_State* lua, std::string_view text) {
-  text = text.substr(0, text.find_last_not_of("\r\n") + 1);
   push_text(lua, text.find(' ') == text.npos ? "ERR " : "");
-  push_text(lua, text);
+  push_text(lua, trimmed(text));
   lua_concat(lua, 2);
   return wrap(lua, "err");
 }
@@ -143,7 +146,7 @@ class ResultWriter {
     const size_t begin = reply_.out().size();
     const bool is_resp3 = reply_.protocol() == 3;
     if (push_field(lua_, table, "err") == LUA_TSTRING) {
-      reply_.error(line().data());
+      reply_.error(trimmed(lua_tostring(lua_, -1)));
     } else if (push_field(lua_, table, "ok") == LUA_TSTRING) {
       reply_.simple(line().data());
     } else if (push_field(lua_, table, "double") == LUA_TNUMBER) {
@@ -234,8 +237,17 @@ std::string_view take_words(lua_State* lua, Job& job) {
                                     : "";
 }
 
+// The words are those of XREAD or XREADGROUP.
+bool asks_to_block(Arguments words) {
+  size_t at = 1;
+  while (at < words.size() && !is_word(words[at], "streams") && !is_word(words[at], "block")) {
+    at += is_word(words[at], "group") ? 3 : 1;
+  }
+  return at < words.size() && is_word(words[at], "block");
+}
+
 std::string_view fault_of_command(const Job& job) {
-  constexpr char kNotAllowed[] = "ERR This Redis command is not allowed from script";
+  static constexpr char kNotAllowed[] = "ERR This Redis command is not allowed from script";
   std::string error;
   const Command* const command = find_command(job.words, error);
   if (command == nullptr && error.starts_with("ERR wrong")) {
@@ -249,6 +261,11 @@ std::string_view fault_of_command(const Job& job) {
   }
   if ((command->flags & kNoScript) != 0) {
     return kNotAllowed;
+  }
+  if (command->name.starts_with("xread") && asks_to_block(job.words)) {
+    return command->name == "xread"
+               ? "ERR xread command is not allowed with BLOCK option from scripts"
+               : "ERR xreadgroup command is not allowed with BLOCK option from scripts";
   }
   return command->may_change() && !job.invocation.may_write
              ? "ERR Write commands are not allowed from read-only scripts."
