@@ -2,7 +2,8 @@
 """The commands of src/redis/plain for redis_random.py, which explains the templates.
 
 The steps avoid the known differences: keys with an empty name, strings over 8 MiB, times behind the
-year 9999, sums that binary numbers round, and the count that Redis caches in a HyperLogLog.
+year 9999, sums that binary numbers round, the count that Redis caches in a HyperLogLog, and zero
+bytes in SORT ALPHA, where Redis ends a text.
 """
 import itertools
 
@@ -115,6 +116,7 @@ WORDS = {
     "operand": [0, 1, -1, 15, 16, -17, 127, 128, 255, 256, 2**62, -2**61, MOST],
     "sketch": ["p1", "p2", "p3"],
     "elements": lambda chance: [chance.random() for _ in range(chance.choice([1, 5, 50, 600]))],
+    "crowd": lambda _: [*range(2500)],
     "number": [1, 2, 3, 10, -4, "2.5", "1e1", "inf"],
     "whole": [1, 2, 3, 10, -4, 100, MOST, -MOST - 1],
     "source": ["s1", "s2", "s3"],
@@ -199,15 +201,16 @@ STEPS = {
     "hyperloglogs": [
         "! PFADD sketch [ elements ]", "! PFADD sketch member ...", "! PFCOUNT sketch ...",
         "! PFMERGE sketch [ sketch | sketch | key ] ...", "! PFCOUNT key sketch", "! DEL sketch",
-        "PFADD 'few member ; GETRANGE 'few 0 -1",
+        "PFADD 'few member ; GET 'few",
+        "PFADD 'dense crowd ; PFADD 'dense elements ; GET 'dense ; PFCOUNT 'dense sketch",
         "COPY sketch 'bad ; ( APPEND 'bad bits | SETRANGE 'bad ( 0 | 4 ) 'x ) ; "
         "PFCOUNT 'bad 'bad ; DEL 'bad", *MIXED,
     ],
     "sort": [
         "RPUSH ( 's1 | key ) ( number | number | member ) ...", "! SADD 's2 number ...",
-        "! ZADD 's3 ( whole number ) ...", "DEL source", "SET 'w1 number", "SET 'w2 value",
+        "! ZADD 's3 ( whole number ) ...", "DEL source", "SET 'w1 number", "SET 'w2 member",
         "HSET ( 'h1 | 'h2 | 'h3 ) 'f number", *[f"! SORT source [ ALPHA ] {SORT}"] * 2,
-        f"! SORT_RO ( source | key ) [ ALPHA ] {SORT}", "SORT key [ ALPHA ] [ LIMIT 0 5 ]",
+        f"! SORT_RO ( source [ ALPHA ] | key ) {SORT}", "SORT key [ LIMIT 0 5 ] [ ALPHA STORE key ]",
         f"! SORT source BY ( 'w* | 'h*->f ) {SORT}", f"! SORT ( 's1 | 's3 ) BY 'none {SORT}",
         f"! SORT 's2 BY 'none {SORT} STORE key",
         "! SORT 's1 BY ( 'w* | 'h*->f ) ALPHA [ DESC ] [ GET fetched ]",

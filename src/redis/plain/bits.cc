@@ -2,6 +2,7 @@
 // The commands on the bits of strings. Bit 0 is the highest bit of the first byte.
 #include <algorithm>
 #include <bit>
+#include <cstring>
 #include <vector>
 
 #include "redis/families.h"

@@ -9,6 +9,8 @@
 #include <algorithm>
 #include <array>
 #include <bit>
+#include <cstring>
+#include <utility>
 
 #include "base/codec.h"
 #include "redis/families.h"
@@ -44,31 +46,75 @@ uint64_t murmur(std::string_view bytes) {
   return fold(fold(hash) * kFactor);
 }
 
+struct Register {
+  size_t index;
+  uint8_t rank;
+};
+
+Register register_of(Call& call, std::string_view element) {
+  call.breathe_for(element.size());
+  const uint64_t hash = murmur(element);
+  const int zeros = std::countr_zero(hash >> kIndexBits);
+  return {hash % kRegisters, static_cast<uint8_t>(std::min<int>(zeros + 1, kRankMax))};
+}
+
+// Three bytes of the dense form hold four registers.
+constexpr size_t offset_of(size_t index) { return kHeaderBytes + index / 4 * 3; }
+
+uint8_t dense_rank(std::string_view value, size_t index) {
+  uint32_t four = 0;
+  std::memcpy(&four, &value[offset_of(index)], 3);
+  return four >> index % 4 * 6 & 63;
+}
+
+// Returns true if the register was lower.
+bool raise_dense(std::string& value, Register wanted) {
+  const uint8_t old = dense_rank(value, wanted.index);
+  if (wanted.rank > old) {
+    uint32_t four = 0;
+    std::memcpy(&four, &value[offset_of(wanted.index)], 3);
+    four += (wanted.rank - old) << wanted.index % 4 * 6;
+    std::memcpy(&value[offset_of(wanted.index)], &four, 3);
+  }
+  return wanted.rank > old;
+}
+
+Key find_sketch(Call& call, std::string_view name) {
+  const Key key = call.find_string(name);
+  const std::string_view value = key.value;
+  Call::require(!key.found || (value.size() >= kHeaderBytes && value.starts_with("HYLL") &&
+                               (value[4] == 1 || (value[4] == 0 && value.size() == kDenseBytes))),
+                "WRONGTYPE Key is not a valid HyperLogLog string value.");
+  return key;
+}
+
+bool is_dense(const Key& key) { return key.found && key.value[4] == 0; }
+
+void put_sketch(Call& call, std::string value, Stamp expires) {
+  value[kHeaderBytes - 1] |= '\x80';
+  call.put_string(call[1], value, expires);
+  call.notify(Event::kString, "pfadd", call[1]);
+}
+
+// All registers, each in a byte.
 class Sketch {
  public:
-  // Raises the registers to those of a key, which is returned.
-  Key merge(Call& call, std::string_view name) {
-    const Key key = call.find_string(name);
-    if (key.found) {
-      const std::string_view value = key.value;
-      Call::require(value.size() >= kHeaderBytes && value.starts_with("HYLL") &&
-                        (value[4] == 1 || (value[4] == 0 && value.size() == kDenseBytes)),
-                    "WRONGTYPE Key is not a valid HyperLogLog string value.");
-      const Reader registers(value.substr(kHeaderBytes));
-      value[4] == 0 ? merge_dense(registers) : merge_sparse(registers);
-      call.breathe(kStepsPerSketch);
+  void merge(Call& call, const Key& key) {
+    call.breathe(kStepsPerSketch);
+    if (is_dense(key)) {
+      is_dense_ = true;
+      for (size_t index = 0; index < kRegisters; ++index) {
+        raise({index, dense_rank(key.value, index)});
+      }
+    } else if (key.found) {
+      merge_sparse(Reader(key.value.substr(kHeaderBytes)));
     }
-    return key;
   }
 
-  // Returns true if a register has changed.
-  bool add(std::string_view element) {
-    const uint64_t hash = murmur(element);
-    const int zeros = std::countr_zero(hash >> kIndexBits);
-    const auto rank = static_cast<uint8_t>(std::min<int>(zeros + 1, kRankMax));
-    const bool is_higher = rank > ranks_[hash % kRegisters];
-    raise(hash % kRegisters, rank);
-    return is_higher;
+  // Returns true if the register was lower.
+  bool raise(Register wanted) {
+    uint8_t& rank = ranks_[wanted.index];
+    return std::exchange(rank, std::max(rank, wanted.rank)) < wanted.rank;
   }
 
   [[nodiscard]] int64_t count() const {
@@ -79,35 +125,19 @@ class Sketch {
     return estimate_count(std::span(histogram).first(kRankMax + 1), kRegisters);
   }
 
-  void save(Call& call, Stamp expires) const {
-    std::string value("HYLL\1\0\0\0\0\0\0\0\0\0\0\x80", kHeaderBytes);
-    if (is_dense_ || !append_sparse(value)) {
-      value[4] = 0;
-      value.resize(kDenseBytes);
-      for (size_t at = 0; at < kRegisters; at += 4) {
-        const int four =
-            ranks_[at] | ranks_[at + 1] << 6 | ranks_[at + 2] << 12 | ranks_[at + 3] << 18;
-        std::memcpy(&value[kHeaderBytes + at / 4 * 3], &four, 3);
+  [[nodiscard]] std::string value() const {
+    std::string bytes = "HYLL\1";
+    bytes.resize(kHeaderBytes);
+    if (is_dense_ || !append_sparse(bytes)) {
+      bytes.assign("HYLL").resize(kDenseBytes);
+      for (size_t index = 0; index < kRegisters; ++index) {
+        raise_dense(bytes, {index, ranks_[index]});
       }
     }
-    call.put_string(call[1], value, expires);
-    call.notify(Event::kString, "pfadd", call[1]);
+    return bytes;
   }
 
  private:
-  void raise(size_t at, uint8_t rank) { ranks_[at] = std::max(ranks_[at], rank); }
-
-  void merge_dense(Reader reader) {
-    is_dense_ = true;
-    for (size_t at = 0; at < kRegisters; at += 4) {
-      uint32_t four = reader.u16();
-      four |= uint32_t{reader.u8()} << 16;
-      for (size_t each = 0; each < 4; ++each) {
-        raise(at + each, four >> 6 * each & 63);
-      }
-    }
-  }
-
   void merge_sparse(Reader reader) {
     constexpr char kCorrupted[] = "INVALIDOBJ Corrupted HLL object detected";
     size_t at = 0;
@@ -118,7 +148,7 @@ class Sketch {
                                                 : code);
       Call::require(reader.ok() && at + length <= kRegisters, kCorrupted);
       for (size_t each = 0; code >= 0x80 && each < length; ++each) {
-        raise(at + each, (code >> 2 & 31) + 1);
+        raise({at + each, static_cast<uint8_t>((code >> 2 & 31) + 1)});
       }
       at += length;
     }
@@ -149,35 +179,38 @@ class Sketch {
   bool is_dense_ = false;
 };
 
+// The dense form is changed in place, which is much faster.
 void pfadd(Call& call) {
+  const Key key = find_sketch(call, call[1]);
+  std::string dense(is_dense(key) ? key.value : "");
   Sketch sketch;
-  const Key key = sketch.merge(call, call[1]);
+  if (dense.empty()) {
+    sketch.merge(call, key);
+  }
   bool has_changed = !key.found;
   for (const std::string_view element : call.arguments.subspan(2)) {
-    call.breathe_for(element.size());
-    has_changed = sketch.add(element) || has_changed;
+    const Register wanted = register_of(call, element);
+    has_changed |= dense.empty() ? sketch.raise(wanted) : raise_dense(dense, wanted);
   }
   if (has_changed) {
-    sketch.save(call, key.expires);
+    put_sketch(call, dense.empty() ? sketch.value() : std::move(dense), key.expires);
   }
   call.reply.integer(has_changed);
 }
 
-void pfcount(Call& call) {
+Sketch merge_all(Call& call) {
   Sketch sketch;
   for (const std::string_view name : call.arguments.subspan(1)) {
-    sketch.merge(call, name);
+    sketch.merge(call, find_sketch(call, name));
   }
-  call.reply.integer(sketch.count());
+  return sketch;
 }
 
+void pfcount(Call& call) { call.reply.integer(merge_all(call).count()); }
+
 void pfmerge(Call& call) {
-  Sketch sketch;
-  const Stamp expires = sketch.merge(call, call[1]).expires;
-  for (const std::string_view name : call.arguments.subspan(2)) {
-    sketch.merge(call, name);
-  }
-  sketch.save(call, expires);
+  std::string value = merge_all(call).value();
+  put_sketch(call, std::move(value), call.find(call[1]).expires);
   call.reply.ok();
 }
 

@@ -64,7 +64,7 @@ TEST(plain, an_expired_key_is_missing_before_it_is_removed) {
   EXPECT_EQ(rig("ttl a"), ":-1");
   EXPECT_EQ(rig("sadd b m"), ":1");
   EXPECT_EQ(rig("flushall"), "+OK");
-  EXPECT_EQ(rig("randomkey"), "$-1");
+  EXPECT_EQ(rig("randomkey"), "_");
 }
 
 TEST(plain, what_exceeds_a_limit_is_refused) {
