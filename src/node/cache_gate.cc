@@ -3,6 +3,7 @@
 
 #include "coherence/state.h"
 #include "node/caching.h"
+#include "state/stand_in.h"
 
 namespace quorate::node {
 namespace {

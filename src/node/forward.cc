@@ -197,8 +197,8 @@ NodeId Targets::of(const Forwarded& request) {
   return holders.empty() ? NodeId() : holders[request.attempts % holders.size()];
 }
 
-// A node that takes this one for the leader knows less than this one does. A hint that points to this
-// node would never be tried, and so it would never turn out to be wrong.
+// A node that takes this one for the leader knows less than this one does. A hint that points to
+// this node would never be tried, and so it would never turn out to be wrong.
 void Targets::learn(GroupId group, NodeId asked, NodeId leader) {
   if (leader.none() || leader == asked || leader == self_) {
     hints_.erase(group);

@@ -130,7 +130,8 @@ class Targets {
  public:
   Targets(ForwardRoutes& routes, NodeId self) : routes_(routes), self_(self) {}
 
-  // The leader, or a guess that changes with the request's attempts; zero if there is no other node.
+  // The leader, or a guess that changes with the request's attempts; zero if there is no other
+  // node.
   [[nodiscard]] NodeId of(const Forwarded& request);
   // The node `asked` does not lead the group, and has named `leader`, which may be zero.
   void learn(GroupId group, NodeId asked, NodeId leader);
@@ -145,7 +146,8 @@ class Targets {
 
 class Forwarder {
  public:
-  Forwarder(ForwardRoutes& routes, NodeId self) : routes_(routes), self_(self), targets_(routes, self) {}
+  Forwarder(ForwardRoutes& routes, NodeId self)
+      : routes_(routes), self_(self), targets_(routes, self) {}
   ~Forwarder() { *alive_ = false; }
   Forwarder(const Forwarder&) = delete;
   Forwarder& operator=(const Forwarder&) = delete;

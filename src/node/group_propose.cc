@@ -113,8 +113,7 @@ void Group::sweep_proposals(Instant now) {
 // Later batches wait behind this one, so the log is applied after one round.
 bool Group::may_begin_trial() const {
   return proposals_.next_is_tried() && trial_ == nullptr && leads() && !raft_.transferring() &&
-         is_whole() && due_payload_.empty() &&
-         (MUTANT(trials_do_not_wait) ? is_between_entries() : applied_ == raft_.last_index());
+         is_whole() && due_payload_.empty() && applied_ == raft_.last_index();
 }
 
 void Group::advance_trial() {
@@ -161,10 +160,12 @@ void Group::answer_tried() {
 // for that. It may be handed on to another leader, and so may outlive this replica.
 void Group::answer_after_round(const service::BatchCommand& command, std::string answer,
                                service::Done done, Instant deadline) {
-  WaitingRead read{command.service, service::encode_ready_query({}), {}, shell_.clock.now(), deadline};
+  WaitingRead read{
+      command.service, service::encode_ready_query({}), {}, shell_.clock.now(), deadline};
   read.done = [&shell = shell_, term = raft_.term(), from = origin({}), deadline, again = command,
-               body = std::string(command.body), answer = std::move(answer), done = std::move(done)](
-                  const Status& status, std::string_view, const service::Origin&) mutable {
+               body = std::string(command.body), answer = std::move(answer),
+               done = std::move(done)](const Status& status, std::string_view,
+                                       const service::Origin&) mutable {
     if (!status.ok()) {
       done(status, {}, from);
     } else if (shell.term_led(from.group) == term) {

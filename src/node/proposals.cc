@@ -30,8 +30,8 @@ void Proposals::add(const service::Command& command, service::Done done, Instant
     full_.push_back(close_batch());
   }
   const bool is_own = command.session == service::kOwnSession;
-  batch_.add({command.service, is_own ? SessionId() : command.session, command.sequence, command.key, command.body,
-              command.level});
+  batch_.add({command.service, is_own ? SessionId() : command.session, command.sequence,
+              command.key, command.body, command.level});
   if (open_.capacity() == 0 && !spare_.empty()) {
     open_ = std::move(spare_.back());
     spare_.pop_back();

@@ -52,7 +52,8 @@ class Proposals {
   [[nodiscard]] bool next_is_tried() const {
     return full_.empty() ? open_is_tried_ : full_.front().is_tried;
   }
-  // Makes the commands after the first `count` a batch of their own. Before: next_batch() was called.
+  // Makes the commands after the first `count` a batch of their own. Before: next_batch() was
+  // called.
   void cut_next(size_t count);
   // Takes the oldest batch's payload; it must be followed by proposed() or refused(). The entry may
   // have replacements for its commands: the originals are given back if it is displaced.

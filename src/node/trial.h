@@ -5,8 +5,8 @@
 //               answers()   | entry()           | the next batch
 //
 // The first commands are answered as reads for as long as they are tried and change nothing. The
-// entry has the next ones, each tried one replaced. It ends early if it is full, or if the trial has
-// taken so long that others should have a turn.
+// entry has the next ones, each tried one replaced. It ends early if it is full, or if the trial
+// has taken so long that others should have a turn.
 //
 //   1. The machine is at the end of the leader's log, and is the same after the trial.
 //   2. The entry is only valid at the index and with the stamp of moment(), in term().

@@ -385,7 +385,8 @@ void Node::acknowledge(const Waiting& waiting) {
 // If all groups are quiet, only the heartbeats between nodes are left to do.
 void Node::arm_tick() {
   tick_at_ = Shell::clock.now() + options_.tick;
-  if (active_.empty() && forwarder_.parked() == 0 && repeater_.is_idle() && !caching_->has_calls()) {
+  if (active_.empty() && forwarder_.parked() == 0 && repeater_.is_idle() &&
+      !caching_->has_calls()) {
     tick_at_ = std::max(tick_at_, beat_at_);
     ticked_at_ = tick_at_ - options_.tick;  // as if it had done nothing meanwhile
   }

@@ -6,10 +6,10 @@
 #include <optional>
 
 #include "base/assert.h"
-#include "base/hash.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "state/registry.h"
+#include "state/stand_in.h"
 
 namespace quorate::service {
 namespace {
@@ -22,10 +22,6 @@ constexpr std::string_view kForgottenKey = "f";
 constexpr std::string_view kLeapKey = "t";
 constexpr uint8_t kTooLong = 0;
 constexpr uint8_t kKept = 1;
-
-// No verb has this tag, as with the mark of a routing.
-constexpr char kStandInMark = '\xfd';
-constexpr size_t kStandInBytes = 1 + sizeof(uint64_t);
 
 constexpr int64_t kAgeUnitMillis = 100;
 constexpr int64_t kAgeMax = (1 << 24) - 1;
@@ -79,18 +75,6 @@ Duration age_of(const CommandKey& key) {
   return Duration::millis(age * kAgeUnitMillis);
 }
 
-bool is_stand_in(std::string_view body) {
-  return body.size() >= kStandInBytes && body.front() == kStandInMark;
-}
-
-// The same key with another request is an error of the client, not a retry.
-uint64_t fingerprint_of(const BatchCommand& command) {
-  if (is_stand_in(command.body) && !MUTANT(stand_ins_are_other_requests)) {
-    return Reader(command.body.substr(1)).u64();
-  }
-  return hash64(command.body, static_cast<uint64_t>(command.service));
-}
-
 uint64_t floor_of(uint64_t highest) {
   return highest > limits::kSessionAnswersMax ? highest - limits::kSessionAnswersMax : 0;
 }
@@ -133,16 +117,6 @@ CommandKey repeated(const CommandKey& key, Duration since) {
   std::string bytes(key.name());
   bytes.append(reinterpret_cast<const char*>(&age), CommandKey::kAgeBytes);
   return CommandKey::from_bytes(bytes);
-}
-
-std::string begin_stand_in(const BatchCommand& original) {
-  std::string bytes(1, kStandInMark);
-  Writer(bytes).u64(fingerprint_of(original));
-  return bytes;
-}
-
-std::string_view without_stand_in(std::string_view body) {
-  return is_stand_in(body) ? body.substr(kStandInBytes) : body;
 }
 
 void Sessions::on_new_leader(const Moment& moment) {
@@ -242,6 +216,7 @@ Sessions::Verdict Sessions::admit_key(const BatchCommand& command, const Moment&
   }
   Reader reader(*kept);
   reader.stamp();
+  // The same key with another request is an error of the client, not a retry.
   if (reader.u64() != fingerprint_of(command)) {
     return refuse(Code::kInvalidArgument, "this idempotency key was used for another request");
   }

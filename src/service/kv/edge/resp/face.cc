@@ -4,6 +4,7 @@
 #include "base/prng.h"
 
 #include "service/kv/edge/resp/client.h"
+#include "service/kv/edge/resp/client_list.h"
 
 namespace quorate::edge::resp {
 
@@ -29,10 +30,19 @@ Face::Face(const Parts& parts, Options options)
       [this](Connection& connection) { return std::make_unique<Client>(context_, connection); });
 }
 
+// A client uses the context when its connection is closed.
+Face::~Face() {
+  for (const std::shared_ptr<Connection>& connection : server_.all()) {
+    connection->close();
+  }
+}
+
 void Face::drain(UniqueFunction<void()> done) {
   server_.drain(context_.lifetime.guard(
       [this, done = std::move(done)]() mutable { context_.subscribers.stop(std::move(done)); }));
 }
+
+std::string Face::list_clients() { return clients_for_peer(context_); }
 
 Result<uint16_t> Face::listen(const ListenOptions& options) {
   context_.host = options.address;

@@ -35,11 +35,14 @@ class Face {
     std::function<ProcessFigures()> process_figures = {};  // empty: INFO does not show them
   };
   Face(const Parts& parts, Options options);
+  ~Face();
   Face(const Face&) = delete;
   Face& operator=(const Face&) = delete;
 
   [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
   void drain(UniqueFunction<void()> done);
+  // The lines of CLIENT LIST for another node.
+  [[nodiscard]] std::string list_clients();
   [[nodiscard]] Server& server() { return server_; }
   [[nodiscard]] Context& context() { return context_; }
 

@@ -7,7 +7,7 @@
 //      client never stores a value after the invalidation that was meant for it.
 //   3. If keys cannot be named, after a gap or for a client that does not read, all are invalid.
 //
-// As in Redis, the databases of a keyspace share the names of their keys here.
+// The databases of a keyspace share the names of their keys here, as in Redis.
 #pragma once
 
 #include <map>
@@ -59,7 +59,6 @@ class Tracking final : private Feed::Listener {
   };
 
   explicit Tracking(Context& context) : context_(context) {}
-  ~Tracking() override;
 
   // Turns tracking on, or replaces its options; answers the ticket.
   void start(Client& client, Options options, Ticket ticket);
