@@ -66,6 +66,7 @@ anything = alike(lambda *replies: None)
 # ---- words --------------------------------------------------------------------------------------
 
 SERIAL = itertools.count()
+CROWD = [b"%d" % number for number in range(2500)]  # too many for a sparse HyperLogLog
 
 
 def seconds(chance):
@@ -86,8 +87,8 @@ def text(letters, most):
 
 def many(chance):
     first = chance.randrange(300)
-    form = chance.choice(["%d", "m%d"])
-    return [form % number for number in range(first, first + 2 * chance.choice([10, 70, 280]))]
+    form = chance.choice([b"%d", b"m%d"])
+    return [form % (first + number) for number in range(chance.choice([10, 10, 20, 140, 560]))]
 
 
 WORDS = {
@@ -115,8 +116,8 @@ WORDS = {
     "place": [0, 1, 7, 60, "#0", "#1", "#3", "#-1", "#"],
     "operand": [0, 1, -1, 15, 16, -17, 127, 128, 255, 256, 2**62, -2**61, MOST],
     "sketch": ["p1", "p2", "p3"],
-    "elements": lambda chance: [chance.random() for _ in range(chance.choice([1, 5, 50, 600]))],
-    "crowd": lambda _: [*range(2500)],
+    "elements": lambda chance: [chance.random() for _ in range(chance.choice([1, 1, 5, 50, 600]))],
+    "crowd": lambda _: CROWD,
     "number": [1, 2, 3, 10, -4, "2.5", "1e1", "inf"],
     "whole": [1, 2, 3, 10, -4, 100, MOST, -MOST - 1],
     "source": ["s1", "s2", "s3"],
@@ -138,8 +139,8 @@ STEPS = {
         "SET key fraction KEEPTTL ; INCRBYFLOAT =key fraction ; INCRBYFLOAT =key fraction",
         "! INCRBYFLOAT key 'x", "( GETRANGE | SUBSTR ) key index index",
         "SETRANGE key ( 0 | 3 | 60 | -1 | 536870912 ) value",
-        "MSET 'a letters 'b letters ; "
-        "LCS 'a ( 'b | 'b | 'a | 'none ) [ IDX | IDX | LEN | WITHMATCHLEN | MINMATCHLEN count ] ...",
+        "MSET 'a letters 'b letters ; LCS 'a ( 'b | 'b | 'a | 'none ) "
+        "[ IDX | IDX | LEN | WITHMATCHLEN | MINMATCHLEN count ] ...",
         "LCS key 'a [ IDX ]", *MIXED,
     ],
     "keys": [
@@ -210,7 +211,8 @@ STEPS = {
         "RPUSH ( 's1 | key ) ( number | number | member ) ...", "! SADD 's2 number ...",
         "! ZADD 's3 ( whole number ) ...", "DEL source", "SET 'w1 number", "SET 'w2 member",
         "HSET ( 'h1 | 'h2 | 'h3 ) 'f number", *[f"! SORT source [ ALPHA ] {SORT}"] * 2,
-        f"! SORT_RO ( source [ ALPHA ] | key ) {SORT}", "SORT key [ LIMIT 0 5 ] [ ALPHA STORE key ]",
+        f"! SORT_RO ( source [ ALPHA ] | key ) {SORT}",
+        "SORT key [ LIMIT 0 5 ] [ ALPHA STORE key ]",
         f"! SORT source BY ( 'w* | 'h*->f ) {SORT}", f"! SORT ( 's1 | 's3 ) BY 'none {SORT}",
         f"! SORT 's2 BY 'none {SORT} STORE key",
         "! SORT 's1 BY ( 'w* | 'h*->f ) ALPHA [ DESC ] [ GET fetched ]",

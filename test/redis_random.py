@@ -36,6 +36,8 @@ import time
 
 from cluster import STEADY, Cluster, free_port
 
+# Commands on several keys need one partition.
+ONE_GROUP = {**STEADY, "cluster.partitions": 1}
 DATABASES = (0, 1, 15)
 STEPS_PER_PIPELINE = (1, 20, 200, 200)
 PIPELINES_PER_CHECK = 10
@@ -354,7 +356,7 @@ def main():
         directory = stack.enter_context(tempfile.TemporaryDirectory())
         port = options.port
         if not port:
-            cluster = stack.enter_context(Cluster(directory, count=1, settings=STEADY))
+            cluster = stack.enter_context(Cluster(directory, count=1, settings=ONE_GROUP))
             port = cluster.start().nodes[1].resp
         ports = (port, stack.enter_context(real_redis(directory)))
         begun = time.monotonic()

@@ -4,16 +4,16 @@ import random
 
 import pytest
 
-from cluster import STEADY, Cluster
-from redis_random import Comparison, load_families, real_redis
+from cluster import Cluster
+from redis_random import ONE_GROUP, Comparison, load_families, real_redis
 
 
 @pytest.fixture(scope="module")
 def ports(tmp_path_factory):
     directory = tmp_path_factory.mktemp("random")
-    with Cluster(directory / "cluster", settings=STEADY) as cluster, real_redis(directory) as port:
-        yield cluster.start().wait_settled().followers()[0].resp, port
-        cluster.wait_caught_up()
+    with Cluster(directory / "nodes", settings=ONE_GROUP) as cluster, real_redis(directory) as port:
+        yield cluster.start().nodes[2].resp, port
+        cluster.wait_healthy()  # which compares the replicas
 
 
 @pytest.mark.parametrize("family", [*load_families()[0], "all"])

@@ -14,7 +14,7 @@ namespace {
 // The bytes that one command may copy. Patterns can fetch the same large value many times.
 constexpr uint64_t kSortBytesMax = 512 * 1024 * 1024;
 constexpr uint64_t kSortOverheadBytes = 96;
-// The positions of a new list (README.md).
+// The positions of a new list (redis/README.md).
 constexpr uint64_t kFirstPosition = uint64_t{1} << 63;
 constexpr uint64_t kPositionStep = 256;
 
