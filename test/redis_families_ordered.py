@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Random commands on lists, sorted sets, places and streams, for redis_random.py."""
+import functools
+
 from redis_random import COMMON
 
 GREATEST = 2**64 - 1
@@ -61,10 +63,11 @@ def weighted_keys(chance):
     return [*keys, "WEIGHTS", *(score(chance) for _ in keys[1:])]
 
 
-def same_scan(ours, theirs):
+def same_scan(ours, theirs, is_ordered=True):
     """Redis writes whole scores of small sets with all their digits."""
     def page(reply):
-        return reply[0], reply[1][::2], [float(text) for text in reply[1][1::2]]
+        pairs = list(zip(reply[1][::2], map(float, reply[1][1::2])))
+        return reply[0], pairs if is_ordered else sorted(pairs)
     return page(ours[0]) == page(theirs[0])
 
 
@@ -111,6 +114,21 @@ SORTED_SETS = ({
     ("! ZSCAN key 0 [ MATCH ( * | 'a* | ? ) ] COUNT ( 0 | 10000 )", same_scan),
     ("ZRANGE key 0 -1 WITHSCORES ; ZRANDMEMBER =key [ ( count | -9 ) [ WITHSCORES ] ]",
      same_sample),
+])
+
+# These are too large for one page of a scan, and for one node of the table.
+LARGE_SORTED_SETS = ({
+    **NUMBERS, "key": ["large1", "large2"], "member": lambda chance: chance.randrange(2000),
+    "pairs": lambda chance: [chance.randrange(2000) for _ in range(300)],
+    "rank": lambda chance: chance.randint(-900, 900),
+}, [
+    "! ZADD key pairs",
+    "( ZRANK | ZREVRANK | ZREM ) key member",
+    "ZRANGE key ( rank rank | member member BYSCORE LIMIT count count ) [ REV ]",
+    "ZCOUNT key member member",
+    "! ( ZREMRANGEBYRANK key rank rank | ZREMRANGEBYSCORE key member member )",
+    "! ( ZUNIONSTORE | ZINTERSTORE ) key 2 key key AGGREGATE ( MIN | MAX )",
+    ("! ZSCAN key 0 MATCH 1* COUNT 10000", functools.partial(same_scan, is_ordered=False)),
 ])
 
 # A range of names is only defined where all scores are equal, so these have their own keys.
@@ -202,7 +220,8 @@ STREAMS = ({
 }, [
     *["! XADD key ( new_id | id ) 'f word ; XADD =key 12-* ( word word ) ..."] * 3,
     *["! XADD key new_id word word"] * 3,
-    "! XADD key [ NOMKSTREAM ] [ MAXLEN [ equals ] length | MINID id | LIMIT count ] new_id word ...",
+    "! XADD key [ NOMKSTREAM ] [ MAXLEN [ equals ] length | MINID id | LIMIT count ] "
+    "new_id word ...",
     "XADD key [ NOMKSTREAM | MAXLEN 50 | MINID 0 ] ( id | 0-0 ) word word",
     f"DEL 'late ; XADD 'late {GREATEST}-{GREATEST - 2} 'f 'v ; XADD 'late * 'f 'v ; "
     "XADD 'late * 'f 'v ; XADD 'late * 'f 'v",
@@ -230,8 +249,8 @@ STREAMS = ({
     ("XINFO ( GROUPS key | CONSUMERS key group )", same_info),
 ])
 
-FAMILIES = {"lists": LISTS, "sorted_sets": SORTED_SETS, "names": RANGES_OF_NAMES,
-            "places": PLACES, "streams": STREAMS}
+FAMILIES = {"lists": LISTS, "sorted_sets": SORTED_SETS, "large_sorted_sets": LARGE_SORTED_SETS,
+            "names": RANGES_OF_NAMES, "places": PLACES, "streams": STREAMS}
 CONTENTS = {
     "list": ["! LRANGE =key 0 -1"],
     "zset": ["! ZRANGE =key 0 -1 WITHSCORES"],

@@ -171,7 +171,7 @@ void Combination::run() {
     result.put(scored);
     return true;
   });
-  store_result(call_, result);
+  store_result(call_, result, call_.command.name);
 }
 
 }  // namespace

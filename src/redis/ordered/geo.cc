@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Places in sorted sets. A distance may differ between machines, so a search that stores its result
-// is tried, and the log gets the DEL and the ZADD that it has run.
+// is tried, and the log gets the _GEOSTORE that it has run.
 #include <map>
 #include <string>
 #include <vector>
@@ -107,7 +107,6 @@ class Search {
   [[nodiscard]] Hits hits() const;
   void write(const Hits& hits) const;
   void store(const Hits& hits) const;
-  void run_inside(Arguments words) const;
 
   Call& call_;
   const Form form_;
@@ -266,29 +265,26 @@ void Search::write(const Hits& hits) const {
 void Search::store(const Hits& hits) const {
   std::vector<std::string> scores;
   scores.reserve(hits.size());
-  std::vector<std::string_view> words = {"zadd", *target_};
+  std::vector<std::string_view> words = {"_geostore", *target_,
+                                         form_ == kByOptions ? "geosearchstore" : "georadiusstore"};
   for (const auto& [order, hit] : hits) {
     const auto [member, score] = Scored::of_row(hit.row);
     words.push_back(scores.emplace_back((stores_distance_ ? hit.distance : score).text()));
     words.push_back(member);
     call_.breathe();
   }
-  run_inside(std::array<std::string_view, 2>{"del", *target_});
-  if (!hits.empty()) {
-    run_inside(words);
-  }
-  write_count(call_, hits.size());
-}
-
-void Search::run_inside(Arguments words) const {
-  std::string text;
-  Reply reply(text, 2);
-  if (const Outcome outcome = call_.run(words, reply); outcome != Outcome::kDone) {
+  if (const Outcome outcome = call_.run(words, call_.reply); outcome != Outcome::kDone) {
     Call::end_like(outcome);
   }
-  if (text.starts_with('-')) {
-    Call::fail(text.substr(1, text.find('\r') - 1));
+}
+
+// _GEOSTORE key event [score member ...]
+void geostore(Call& call) {
+  SortedSet result(call, call[1], Collection::kAnew);
+  for (size_t at = 3; at < call.size(); at += 2) {
+    result.put({call[at + 1], score_at(call, at)}, result.score_of(call[at + 1]));
   }
+  store_result(call, result, call[2]);
 }
 
 template <Search::Form kForm>
@@ -342,6 +338,8 @@ constexpr Command kGeoCommands[] = {
      geosearch<Search::kAroundMember>},
     {"georadiusbymember_ro", -5, kMeasures, kOneKey, "geo", "3.2.10",
      "Finds the places around a member.", geosearch<Search::kAroundMember>},
+    {"_geostore", -3, kStore | kBlind | kInternal, kOneKey, "geo", "7.0.0",
+     "Replaces a key by the result of a search.", geostore},
 };
 
 }  // namespace

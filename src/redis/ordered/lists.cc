@@ -37,7 +37,7 @@ class List : public Collection {
     --count;
   }
 
-  // Where there is no gap, the elements before the new one move towards the head until there is.
+  // The elements before the new one move towards the head, up to the first gap between positions.
   // So this visits no more rows than the search for `next` did.
   void insert_before(Rows::Cursor next, std::string_view element) {
     std::string carried(element);
@@ -90,7 +90,7 @@ void lpush(Call& call) {
   write_count(call, list.count);
 }
 
-void write_popped(Call& call, List& list, const Pop& pop) {
+void pop_elements(Call& call, List& list, const Pop& pop) {
   if (pop.count.has_value()) {
     call.reply.array(std::min(*pop.count, list.count));
   }
@@ -124,7 +124,7 @@ void lpop(Call& call) {
   } else if (pop.count == 0) {
     call.reply.array(0);
   } else {
-    write_popped(call, list, pop);
+    pop_elements(call, list, pop);
   }
 }
 
@@ -133,7 +133,7 @@ void pop_any_list(Call& call, const Pop& pop) {
     List list(call, *key);
     call.reply.array(2);
     call.reply.bulk(*key);
-    write_popped(call, list, pop);
+    pop_elements(call, list, pop);
   }
 }
 

@@ -86,9 +86,9 @@ void MemberList::write(Scored scored) const {
   }
 }
 
-void store_result(Call& call, SortedSet& result) {
+void store_result(Call& call, SortedSet& result, std::string_view event) {
   if (result.count > 0) {
-    finish(call, result, Event::kSortedSet, call.command.name);
+    finish(call, result, Event::kSortedSet, event);
   } else if (call.remove(result.key())) {
     call.notify(Event::kGeneric, "del", result.key());
   }

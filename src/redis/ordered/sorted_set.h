@@ -71,7 +71,7 @@ class MemberList {
 };
 
 // Replaces a key by a set that was opened anew, and writes its size as the reply.
-void store_result(Call& call, SortedSet& result);
+void store_result(Call& call, SortedSet& result, std::string_view event);
 
 // These are ZUNION, ZINTER and ZDIFF, each also with STORE, and ZINTERCARD.
 void zunion(Call& call);

@@ -227,7 +227,7 @@ void select_range(Call& call, RangeOptions options) {
   if (stores) {
     SortedSet result(call, call[1], Collection::kAnew);
     walk_members(set, *options.from, span, [&](Scored scored) { result.put(scored); });
-    return store_result(call, result);
+    return store_result(call, result, call.command.name);
   }
   const MemberList list(call.reply, span.count, options.with_scores);
   walk_members(set, *options.from, span, [&](Scored scored) { list.write(scored); });
@@ -265,7 +265,7 @@ void zremrange(Call& call) {
 // ---- pops ---------------------------------------------------------------------------------------
 
 // Writes each member and its score, without the head of their list.
-void write_popped(Call& call, SortedSet& set, const Pop& pop, bool as_pairs) {
+void pop_members(Call& call, SortedSet& set, const Pop& pop, bool as_pairs) {
   std::vector<std::string> held;
   walk_members(set, pop.end, {0, pop.count.value_or(1)}, [&](Scored scored) {
     if (as_pairs) {
@@ -296,7 +296,7 @@ void zpop(Call& call) {
   const bool as_pairs = call.size() == 3 && call.reply.protocol() != 2;
   call.reply.array(as_pairs ? count : 2 * count);
   if (count > 0) {
-    write_popped(call, set, {.keys = {}, .end = kEnd, .count = count}, as_pairs);
+    pop_members(call, set, {.keys = {}, .end = kEnd, .count = count}, as_pairs);
   }
 }
 
@@ -308,7 +308,7 @@ void pop_any_set(Call& call, const Pop& pop) {
     if (pop.count.has_value()) {
       call.reply.array(std::min(*pop.count, set.count));
     }
-    write_popped(call, set, pop, pop.count.has_value());
+    pop_members(call, set, pop, pop.count.has_value());
   }
 }
 
