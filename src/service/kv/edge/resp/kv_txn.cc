@@ -15,27 +15,26 @@ using Taken = Session::Taken;
 
 // KV.TXN [IF ...] ... THEN n command ... [ELSE n command ...]
 Taken txn(Client& client, Arguments arguments) {
-  Context& context = client.context();
+  if (client.connection().in_flight() > 0) {
+    return Taken::kLater;
+  }
   const auto words = std::make_shared<TxnWords>();
-  const std::string error =
-      words->read(arguments.subspan(1), {context.table, client.keyspace(), context.chance()});
+  std::string error = words->read(arguments.subspan(1));
+  Route route;
+  for (const TxnWords::Step& step : words->steps()) {
+    if (error.empty()) {
+      error = client.add_route(*step.command, step.arguments, route) ? client.fault_of(*step.command, step.arguments) : kCrossSlot;
+    }
+  }
   if (!error.empty()) {
     return client.refuse(error);
   }
-  const Ops touched = words->touched();
-  const std::optional<GroupId> group = common_group(context.kv, touched);
-  if (!group.has_value()) {
-    return client.refuse(kCrossSlot);
-  }
-  const std::optional<Ticket> ticket =
-      client.begin_write(touched, *group, client.expected_bytes(touched));
-  if (!ticket.has_value()) {
-    return Taken::kLater;
-  }
-  context.kv.txn(words->command(), client.write_options(),
-                 told_at(client, *ticket, [words, &context](const kv::TxnDone& done, Reply& reply) {
-                   words->tell(done, context.clock.wall(), reply);
-                 }));
+  const kv::Run run = words->run();
+  client.start(route.group,
+               {.commands = std::string(run.commands), .slot = route.slot, .writes = true, .has_tried = run.is_tried, .run = run},
+               [&client, ticket = *client.begin_alone(), words](const Status& status, const kv::Ran& ran) {
+                 client.finish(ticket, status, false, [&](Reply& reply) { TxnWords::tell(ran, reply); });
+               });
   return Taken::kYes;
 }
 
@@ -51,7 +50,7 @@ void tell_rated(const kv::Rated& rated, Reply& reply) {
 
 // KV.LIMIT name burst tokens milliseconds [COST n]
 Taken limit(Client& client, Arguments arguments) {
-  kv::RateLimit command{.keyspace = client.keyspace(), .name = arguments[1]};
+  kv::RateLimit command{.keyspace = client.database(), .name = arguments[1]};
   KvWords words;
   std::string error = words.read(arguments, 5, KvWords::kCost);
   uint64_t millis = 0;

@@ -1,15 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "service/kv/edge/resp/txn_words.h"
 
-#include "base/prng.h"
 #include "base/text.h"
-#include "service/kv/edge/resp/kv_words.h"
 
 namespace quorate::edge::resp {
+namespace {
 
 namespace kv = service::kv;
-
-namespace {
 
 bool parse_what(std::string_view word, kv::Compare::What& what) {
   using What = kv::Compare::What;
@@ -29,33 +26,11 @@ bool parse_relation(std::string_view word, kv::Compare::Relation& relation) {
   return relation != Relation::kEqual || word == "=";
 }
 
-}  // namespace
-
-std::string TxnWords::read(Arguments words, const Scope& scope) {
-  keyspace_ = scope.keyspace;
-  std::string error;
-  for (size_t at = 0; at < words.size() && error.empty();) {
-    if (is_word(words[at], "if")) {
-      error = read_compare(words, at);
-    } else if (is_word(words[at], "then") || is_word(words[at], "else")) {
-      error = read_command(words, at, scope);
-    } else {
-      error = kSyntaxError;
-    }
-  }
-  place_in(keyspace_, then_);
-  place_in(keyspace_, otherwise_);
-  const Ops all = touched();
-  error = error.empty() && all.empty() ? kSyntaxError : error;
-  return error.empty() ? check(all) : error;
-}
-
 // IF key EXISTS | ABSENT | VERSION|CREATED|REVISION|VALUE =|!=|<|> operand
-std::string TxnWords::read_compare(Arguments words, size_t& at) {
+std::string read_compare(Arguments words, size_t& at, kv::Compare& compare) {
   if (at + 2 >= words.size()) {
     return kSyntaxError;
   }
-  kv::Compare& compare = compares_.emplace_back();
   compare.key = words[at + 1];
   const std::string_view what = words[at + 2];
   if (is_word(what, "exists") || is_word(what, "absent")) {
@@ -77,9 +52,27 @@ std::string TxnWords::read_compare(Arguments words, size_t& at) {
   return read_whole(operand, compare.number) ? std::string() : kNotAnInteger;
 }
 
+}  // namespace
+
+std::string TxnWords::read(Arguments given) {
+  words_.assign(given.begin(), given.end());
+  const std::vector<std::string_view> words(words_.begin(), words_.end());
+  std::string error = words.empty() ? kSyntaxError : "";
+  for (size_t at = 0; at < words.size() && error.empty();) {
+    if (is_word(words[at], "then") || is_word(words[at], "else")) {
+      error = read_command(words, at);
+    } else if (!is_word(words[at], "if")) {
+      error = kSyntaxError;
+    } else if (error = read_compare(words, at, compares_.emplace_back()); error.empty()) {
+      steps_.push_back({redis::find_command("get"), {"get", compares_.back().key}});
+      error = redis::fault_of_key(compares_.back().key);
+    }
+  }
+  return error;
+}
+
 // THEN n command, ELSE n command: n is the number of its words.
-std::string TxnWords::read_command(Arguments words, size_t& at, const Scope& scope) {
-  const bool is_then = is_word(words[at], "then");
+std::string TxnWords::read_command(Arguments words, size_t& at) {
   uint64_t count = 0;
   if (at + 1 >= words.size() || !read_whole(words[at + 1], count)) {
     return kNotAnInteger;
@@ -87,42 +80,32 @@ std::string TxnWords::read_command(Arguments words, size_t& at, const Scope& sco
   if (count == 0 || count > words.size() - at - 2) {
     return kSyntaxError;
   }
-  const Arguments command = words.subspan(at + 2, static_cast<size_t>(count));
-  at += 2 + static_cast<size_t>(count);
+  const Arguments arguments = words.subspan(at + 2, static_cast<size_t>(count));
   std::string error;
-  const Table::Entry* const entry = scope.table.find(command, error);
-  if (entry == nullptr) {
+  const redis::Command* const command = redis::find_command(arguments, error);
+  if (command == nullptr) {
     return error;
   }
-  if (entry->row->action.build == nullptr || (entry->row->flags & kSpread) != 0) {
-    return "ERR '" + entry->name + "' is no command for a transaction";
+  if ((command->flags & (kInternal | kAllKeys | kEveryGroup)) != 0 || command->name == "select") {
+    return "ERR '" + lower_case(arguments[0]) + "' is no command for a transaction";
   }
-  std::vector<Part>& parts = is_then ? then_parts_ : otherwise_parts_;
-  parts.push_back(
-      build_part(*entry->row, command, mix64(scope.chance + at), is_then ? then_ : otherwise_));
-  return parts.back().error;
+  redis::append_command(arguments, is_word(words[at], "then") ? then_ : otherwise_);
+  steps_.push_back({command, {arguments.begin(), arguments.end()}});
+  is_tried_ = is_tried_ || (command->flags & kTried) != 0;
+  at += 2 + arguments.size();
+  return {};
 }
 
-kv::Txn TxnWords::command() const { return {keyspace_, compares_, then_, otherwise_}; }
-
-Ops TxnWords::touched() const {
-  Ops all = then_;
-  all.insert(all.end(), otherwise_.begin(), otherwise_.end());
-  for (const kv::Compare& compare : compares_) {
-    all.emplace_back(kv::Get{.keyspace = keyspace_, .key = compare.key, .with_value = false});
-  }
-  return all;
+kv::Run TxnWords::run() const {
+  return {.is_tried = is_tried_, .kind = kv::Run::Kind::kAtomic, .commands = then_, .compares = compares_, .otherwise = otherwise_};
 }
 
-void TxnWords::tell(const kv::TxnDone& done, Stamp now, Reply& reply) const {
-  const std::vector<Part>& parts = done.held ? then_parts_ : otherwise_parts_;
+void TxnWords::tell(const kv::Ran& ran, Reply& reply) {
   reply.array(3);
-  reply.integer(done.held ? 1 : 0);
-  reply.integer(static_cast<int64_t>(done.revision.value()));
-  reply.array(parts.size());
-  for (const Part& part : parts) {
-    tell_part(part, done.answers, now, reply);
-  }
+  reply.integer(ran.held ? 1 : 0);
+  reply.integer(static_cast<int64_t>(ran.revision.value()));
+  reply.array(ran.sizes.size());
+  reply.out().append(ran.replies);
 }
 
 }  // namespace quorate::edge::resp
