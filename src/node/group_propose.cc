@@ -14,6 +14,9 @@ namespace quorate::node {
 void Group::propose_batch(Instant now) {
   if (trial_ != nullptr) {
     advance_trial();
+    if (trial_ == nullptr) {
+      return;  // reads have a turn before the next trial
+    }
   }
   if (!proposals_.has_batch()) {
     return;
