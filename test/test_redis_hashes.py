@@ -221,5 +221,5 @@ def test_a_counter_in_a_hash_loses_nothing_to_races(cluster):
     answers = sorted(value for pipe in pipes for value in pipe.execute())
     assert answers == list(range(1, 1 + 200 * len(clients)))
     told = cluster.nodes[1].client().get("/v1/kv/race").json()
-    assert told["type"] == "hash" and told["fields"] == [
+    assert told["type"] == "hash" and told["elements"] == [
         {"field": "n", "value": str(200 * len(clients))}]

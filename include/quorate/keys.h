@@ -25,8 +25,8 @@ struct Entry {
   uint64_t revision = 0;  // of its last change
   Stamp expires = Stamp::never();
   Duration staleness;  // zero if the read was linearizable; beyond all bounds: unknown
-  // As Redis's TYPE names it. A list, set, zset, hash or stream has a count of elements instead of
-  // a value. get() refuses such a key; the calls on many keys show it.
+  // The result of Redis's TYPE. A list, set, zset, hash or stream has a count of elements instead
+  // of a value. get() refuses such a key; the calls on many keys show it.
   std::string type = "string";
   uint64_t count = 0;
   [[nodiscard]] bool is_collection() const { return type != "string"; }
@@ -133,7 +133,7 @@ struct Change {
   std::optional<std::string> previous;  // the string that was there before
   uint64_t version = 0;
   uint64_t revision = 0;
-  std::string cursor;  // a watch that begins after it gives all that follows
+  std::string cursor;           // a watch that begins after it gives all that follows
   std::string type = "string";  // of a put, as in Entry
   uint64_t count = 0;
 };

@@ -58,7 +58,9 @@ void take_block(const Block& block, size_t number, const json::object& body, Con
       break;
     case BlockKind::kPage:
       for (const json::value& each : get_list(body, "entries")) {
-        contents.places[get_number(each.get_object(), "keyspace")].insert(group);
+        if (each.get_object().contains("keyspace")) {  // a row has none
+          contents.places[get_number(each.get_object(), "keyspace")].insert(group);
+        }
         ++contents.entries;
       }
       break;

@@ -6,6 +6,8 @@
 
 #include "backup/moment.h"
 #include "cli/requests.h"
+#include "service/kv/edge/cli_upload.h"
+#include "service/kv/keyspaces.h"
 
 namespace quorate::cli {
 
@@ -48,7 +50,7 @@ Result<std::vector<json::object>> keyspaces_of(Session& session) {
         ask(session, {.target = Target("/v1/keyspaces").add("after", after).text()});
     RETURN_IF_ERROR(page);
     for (const json::value& each : get_list(*page, "keyspaces")) {
-      if (each.is_object()) {
+      if (each.is_object() && !each.get_object().contains("database")) {
         found.push_back(each.get_object());
       }
     }
@@ -160,8 +162,13 @@ Status ClusterCopy::take_time() {
 // Keyspaces and indexes come last. A change of theirs before this moment is in the file, and one
 // after the copy of its group is in the archive's changes too: to do it twice makes no difference.
 Status ClusterCopy::finish() {
-  const Result<std::vector<json::object>> keyspaces = keyspaces_of(session_);
+  Result<std::vector<json::object>> keyspaces = keyspaces_of(session_);
   RETURN_IF_ERROR(keyspaces);
+  for (redis::Db db = 1; db < redis::kDatabases; ++db) {  // for their indexes
+    keyspaces->push_back({{"name", service::kv::name_of_database(db)},
+                          {"id", service::kv::keyspace_of({}, db).value()},
+                          {"database", db}});
+  }
   std::vector<Block> blocks;
   for (const json::object& keyspace : *keyspaces) {
     if (get_bytes(keyspace, "state") == "dropping") {
@@ -173,7 +180,9 @@ Status ClusterCopy::finish() {
       continue;  // it was dropped meanwhile
     }
     RETURN_IF_ERROR(indexes);
-    blocks.push_back({BlockKind::kKeyspace, json::serialize(keyspace)});
+    if (!keyspace.contains("database")) {
+      blocks.push_back({BlockKind::kKeyspace, json::serialize(keyspace)});
+    }
     for (json::object index : *indexes) {
       index["keyspace"] = get_number(keyspace, "id");
       blocks.push_back({BlockKind::kIndex, json::serialize(index)});

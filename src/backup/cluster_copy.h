@@ -23,7 +23,8 @@ struct ClusterShape {
 
 [[nodiscard]] Result<boost::json::object> ask(Session& session, client::Call call);
 [[nodiscard]] Result<ClusterShape> shape_of(Session& session);
-// Returns the keyspaces in the form of GET /v1/keyspaces, including those that are being dropped.
+// Returns the keyspaces in the form of GET /v1/keyspaces, including those that are being dropped,
+// but not the databases 1 to 15.
 [[nodiscard]] Result<std::vector<boost::json::object>> keyspaces_of(Session& session);
 // Returns the indexes in the form of GET /v1/kv:indexes, without those that have failed.
 [[nodiscard]] Result<std::vector<boost::json::object>> indexes_of(Session& session,

@@ -11,6 +11,7 @@
 #include "backup/moment.h"
 #include "base/assert.h"
 #include "cli/requests.h"
+#include "service/kv/edge/cli_upload.h"
 
 namespace quorate::cli {
 

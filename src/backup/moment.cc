@@ -156,9 +156,4 @@ std::string time_text(uint64_t at_ms) {
   return text.data();
 }
 
-uint64_t now_millis() {
-  const auto since = std::chrono::system_clock::now().time_since_epoch();
-  return static_cast<uint64_t>(std::chrono::duration_cast<milliseconds>(since).count());
-}
-
 }  // namespace quorate::cli

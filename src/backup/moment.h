@@ -23,6 +23,5 @@ struct Moment {
 // 1970, "3:120,4:7" as a watch says it, or one revision. kInvalidArgument for anything else.
 [[nodiscard]] Result<Moment> parse_moment(std::string_view text);
 [[nodiscard]] std::string time_text(uint64_t at_ms);
-[[nodiscard]] uint64_t now_millis();
 
 }  // namespace quorate::cli

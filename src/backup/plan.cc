@@ -7,6 +7,7 @@
 
 #include "backup/cluster_copy.h"
 #include "cli/requests.h"
+#include "service/kv/keyspaces.h"
 
 namespace quorate::cli {
 
@@ -54,6 +55,10 @@ std::string key_of(const json::object& entry) { return get_bytes(entry, "key"); 
 
 }  // namespace
 
+bool is_row(const json::object& entry) {
+  return entry.contains("row") || entry.contains("row_base64");
+}
+
 // ---- making it ---------------------------------------------------------------------------------
 
 Result<Plan> Plan::make(const std::string& path, const Wishes& wishes) {
@@ -75,6 +80,7 @@ Result<Plan> Plan::make(const std::string& path, const Wishes& wishes) {
     plan.shortfall_ = plan.read_trail(*archive, *moment);
     RETURN_IF_ERROR(wishes.takes_less ? Status::success() : plan.shortfall_);
   }
+  plan.name_databases();
   if (wishes.keyspace.has_value()) {
     RETURN_IF_ERROR(plan.choose_keyspace(*wishes.keyspace, *moment));
     return plan;
@@ -135,6 +141,18 @@ void Plan::name_keyspace(const json::object& keyspace, bool exists) {
   if (exists) {
     named.exists = true;
     named.revision = revision;
+  }
+}
+
+// They always exist, but only those that were used are worth a step of the restore.
+void Plan::name_databases() {
+  for (redis::Db db = 1; db < redis::kDatabases; ++db) {
+    const uint64_t id = service::kv::keyspace_of({}, db).value();
+    const auto index = indexes_.lower_bound({id, ""});
+    if (base_.places.contains(id) || (index != indexes_.end() && index->first.first == id)) {
+      name_keyspace({{"name", service::kv::name_of_database(db)}, {"id", id}, {"database", db}},
+                    true);
+    }
   }
 }
 
@@ -209,6 +227,9 @@ void Plan::take_command(uint64_t group, const std::vector<json::object>& changes
 void Plan::take_change(uint64_t group, const json::object& change) {
   const std::string type = get_bytes(change, "type");
   const uint64_t keyspace = get_number(change, "keyspace");
+  if (type == "message") {
+    return;
+  }
   base_.places[keyspace].insert(group);
   if (type == "touch") {
     touched_[{keyspace, key_of(change)}] = {get_number(change, "revision"),
@@ -368,8 +389,8 @@ Status Plan::replay_base(const SeeEntry& see) const {
     }
     for (const json::value& each : get_list(body.get_object(), "entries")) {
       const uint64_t keyspace = get_number(each.get_object(), "keyspace");
-      if (is_wanted(keyspace)) {
-        RETURN_IF_ERROR(see(keyspace, with_end(keyspace, each.get_object(), 0)));
+      if (is_wanted(keyspace) || is_row(each.get_object())) {
+        RETURN_IF_ERROR(see(begin->first, keyspace, with_end(keyspace, each.get_object(), 0)));
       }
     }
   }
@@ -392,13 +413,15 @@ Status Plan::replay_changes(const std::string& path, Revisions& done, const SeeE
         continue;
       }
       at->second = revision;
-      if (!is_wanted(keyspace) || (type != "put" && type != "delete" && type != "expire")) {
+      if (!is_wanted(keyspace) ||
+          (type != "put" && type != "delete" && type != "expire" && !is_row(change))) {
         continue;
       }
-      if (type != "put") {
+      if (type != "put" && type != "row") {
         change["gone"] = true;
       }
-      RETURN_IF_ERROR(see(keyspace, with_end(keyspace, std::move(change), revision)));
+      RETURN_IF_ERROR(
+          see(stretch.group, keyspace, with_end(keyspace, std::move(change), revision)));
     }
     return Status::success();
   });

@@ -21,6 +21,8 @@ namespace quorate::cli {
 // A key by the number of its keyspace.
 using PlacedKey = std::pair<uint64_t, std::string>;
 
+[[nodiscard]] bool is_row(const boost::json::object& entry);
+
 class Plan {
  public:
   struct Wishes {
@@ -53,8 +55,10 @@ class Plan {
   [[nodiscard]] const Status& damage() const { return damage_; }
 
   // Visits every entry, so that a later one of a key replaces an earlier one: with "key", "value"
-  // and "expires_at_ms", or with "key" and "gone".
-  using SeeEntry = std::function<Status(uint64_t keyspace, const boost::json::object& entry)>;
+  // and "expires_at_ms", or with "key" and "gone". A collection has "head" instead of "value", and
+  // its rows, which belong to no keyspace, have "row" instead of "key".
+  using SeeEntry =
+      std::function<Status(uint64_t group, uint64_t keyspace, const boost::json::object& entry)>;
   [[nodiscard]] Status replay(const SeeEntry& see) const;
 
  private:
@@ -80,6 +84,7 @@ class Plan {
   [[nodiscard]] uint64_t time_of(uint64_t group) const;
   [[nodiscard]] Status choose_keyspace(const std::string& name, const Moment& moment);
   void name_keyspace(const boost::json::object& keyspace, bool exists);
+  void name_databases();
   [[nodiscard]] bool is_wanted(uint64_t keyspace) const;
   [[nodiscard]] Status replay_base(const SeeEntry& see) const;
   [[nodiscard]] Status replay_changes(const std::string& path, Revisions& done,

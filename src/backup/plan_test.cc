@@ -100,7 +100,7 @@ class PlanOfArchive : public ::testing::Test {
   // Returns "KEYSPACE:KEY=VALUE@END", in the order of the keys, then keyspaces and indexes.
   static std::string text(const Plan& plan) {
     std::map<std::string, std::string> found;
-    const Status read = plan.replay([&](uint64_t keyspace, const json::object& entry) {
+    const Status read = plan.replay([&](uint64_t, uint64_t keyspace, const json::object& entry) {
       const std::string key = std::to_string(keyspace) + ":" + get_bytes(entry, "key");
       if (entry.contains("gone")) {
         found.erase(key);

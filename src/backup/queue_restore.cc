@@ -10,6 +10,7 @@
 #include "base/text.h"
 #include "cli/requests.h"
 #include "cli/table.h"
+#include "service/kv/edge/cli_upload.h"
 
 namespace quorate::cli {
 namespace {

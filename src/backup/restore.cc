@@ -5,6 +5,7 @@
 #include <boost/json/serialize.hpp>
 
 #include "backup/cluster_copy.h"
+#include "backup/collections.h"
 #include "backup/plan.h"
 #include "backup/queue_copy.h"
 #include "backup/settings_copy.h"
@@ -12,6 +13,7 @@
 #include "base/text.h"
 #include "cli/requests.h"
 #include "service/kv/edge/cli_upload.h"
+#include "service/kv/keyspaces.h"
 
 namespace quorate::cli {
 namespace {
@@ -84,14 +86,18 @@ Status check_fresh(Session& session, const std::optional<std::string>& keyspace)
     RETURN_IF_ERROR(there);
     return get_number(*there, "keys") == 0 ? Status::success() : not_empty("the keyspace");
   }
-  const Result<json::object> stats = ask(session, {.target = "/v1/kv:stats"});
+  uint64_t keys = 0;
+  for (uint32_t db = 0; db < redis::kDatabases; ++db) {
+    const Result<json::object> stats =
+        ask(session, {.target = "/v1/kv:stats?keyspace=" + service::kv::name_of_database(db)});
+    RETURN_IF_ERROR(stats);
+    keys += get_number(*stats, "keys");
+  }
   const Result<std::vector<json::object>> keyspaces = keyspaces_of(session);
   const Result<json::object> queues = ask(session, {.target = "/v1/queues?limit=1"});
-  RETURN_IF_ERROR(stats);
   RETURN_IF_ERROR(keyspaces);
   RETURN_IF_ERROR(queues);
-  const bool is_fresh = get_number(*stats, "keys") == 0 && keyspaces->size() == 1 &&
-                        get_list(*queues, "queues").empty();
+  const bool is_fresh = keys == 0 && keyspaces->size() == 1 && get_list(*queues, "queues").empty();
   return is_fresh ? Status::success() : not_empty("the cluster");
 }
 
@@ -121,6 +127,9 @@ Status make_keyspace(Session& session, const json::object& keyspace, uint64_t gr
                      Keyspaces& made) {
   const std::string name = get_bytes(keyspace, "name");
   made.names[get_number(keyspace, "id")] = name;
+  if (keyspace.contains("database")) {
+    return Status::success();
+  }
   json::object settings;
   if (const json::value* const above = keyspace.if_contains("compress_above")) {
     settings["compress_above"] = *above;  // a backup of before says nothing of it
@@ -199,10 +208,7 @@ std::string cursor_of(const Revisions& revisions) {
   return text;
 }
 
-struct Restored {
-  uint64_t keys = 0;
-  uint64_t kept = 0;   // that exist
-  uint64_t ended = 0;  // that have expired since
+struct Restored : Collections::Count {
   RestoredQueues queues = {};
   RestoredSettings settings = {};
 };
@@ -214,18 +220,17 @@ Status restore_prefix(Session& session, const Plan& plan, std::optional<uint64_t
   const Arguments& arguments = session.arguments();
   const std::string prefix = arguments.value("--prefix").value_or("");
   std::map<std::string, json::object> found;
-  RETURN_IF_ERROR(plan.replay([&](uint64_t, const json::object& entry) {
+  Collections collections(then);
+  RETURN_IF_ERROR(plan.replay([&](uint64_t group, uint64_t keyspace, const json::object& entry) {
+    collections.take(group, keyspace, entry);
     const std::string key = get_bytes(entry, "key");
-    if (entry.contains("gone")) {
+    if (entry.contains("gone") || entry.contains("key_type") || is_row(entry)) {
       found.erase(key);
     } else if (key.starts_with(prefix)) {
       found[key] = entry;
     }
     return Status::success();
   }));
-  if (found.empty()) {
-    return Status(Code::kNotFound, "no key began with '" + prefix + "' at that moment");
-  }
   Upload upload(session, arguments.value("--keyspace").value_or(""), then);
   upload.leave_ended();
   if (!arguments.has("--force")) {
@@ -239,7 +244,41 @@ Status restore_prefix(Session& session, const Plan& plan, std::optional<uint64_t
   restored.keys = upload.stored();
   restored.kept = upload.kept();
   restored.ended = upload.ended();
-  return status;
+  RETURN_IF_ERROR(status);
+  const json::object keyspace = plan.keyspaces().at(0);
+  RETURN_IF_ERROR(collections.restore_keys(session, get_number(keyspace, "id"),
+                                           get_bytes(keyspace, "name"),
+                                           {prefix, !arguments.has("--force")}, restored));
+  return restored.keys + restored.kept + restored.ended > 0
+             ? Status::success()
+             : Status(Code::kNotFound, "no key began with '" + prefix + "' at that moment");
+}
+
+// Strings are sent while the files are read. Until the end, a collection counts as a deleted key.
+Status restore_keys(Session& session, const Plan& plan,
+                    const std::map<uint64_t, std::string>& names, std::optional<uint64_t> then,
+                    Restored& restored) {
+  Batch batch(session, names, then);
+  Collections collections(then);
+  Status status = plan.replay([&](uint64_t group, uint64_t keyspace, const json::object& entry) {
+    collections.take(group, keyspace, entry);
+    if (!entry.contains("key_type")) {
+      return is_row(entry) ? Status::success() : batch.add(keyspace, entry);
+    }
+    json::object gone = {{"gone", true}};
+    put_bytes(gone, "key", get_bytes(entry, "key"));
+    return batch.add(keyspace, gone);
+  });
+  status = status.ok() ? batch.send() : status;
+  restored.keys = batch.stored();
+  RETURN_IF_ERROR(status);
+  Collections::Count count;
+  for (const auto& [id, name] : names) {
+    RETURN_IF_ERROR(collections.restore_keys(session, id, name, {}, count));
+    restored.keys += std::exchange(count.keys, 0);
+    RETURN_IF_ERROR(collections.restore_shelves(session, id, name));
+  }
+  return Status::success();
 }
 
 Status carry_out(Session& session, const Plan& plan, const Moment& moment, Restored& restored) {
@@ -255,13 +294,7 @@ Status carry_out(Session& session, const Plan& plan, const Moment& moment, Resto
   }
   const Result<Keyspaces> keyspaces = make_keyspaces(session, plan);
   RETURN_IF_ERROR(keyspaces);
-  Batch batch(session, keyspaces->names, then);
-  Status status = plan.replay([&batch](uint64_t keyspace, const json::object& entry) {
-    return batch.add(keyspace, entry);
-  });
-  status = status.ok() ? batch.send() : status;
-  restored.keys = batch.stored();
-  RETURN_IF_ERROR(status);
+  RETURN_IF_ERROR(restore_keys(session, plan, keyspaces->names, then, restored));
   for (const auto& [name, quota] : keyspaces->quotas) {
     RETURN_IF_ERROR(change_keyspace(session, name, quota));
   }

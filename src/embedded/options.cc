@@ -72,8 +72,13 @@ Result<kv::Condition> condition_of(const PutOptions& options) {
 }
 
 Entry entry_of(const kv::Item& item, const service::Origin& origin) {
-  return {std::string(item.value), item.version, item.modified.value(), item.expires,
-          origin.staleness, std::string(redis::name_of(item.type)), item.count};
+  return {std::string(item.value),
+          item.version,
+          item.modified.value(),
+          item.expires,
+          origin.staleness,
+          std::string(redis::name_of(item.type)),
+          item.count};
 }
 
 }  // namespace quorate

@@ -5,6 +5,8 @@ import { ask } from './api'
 import { bytesOf, endOf, nameOf, toBase64, type Coded } from './keynames'
 
 export interface Item extends Coded {
+  type?: string // of a collection
+  count?: number
   version: number
   bytes: number
   ttl_ms: number | null

@@ -202,6 +202,27 @@ test('keys: a tree by prefix, and an edit that nobody else gets in the way of', 
   await page.getByText('No key starts with greet.').waitFor()
 })
 
+test('keys: each type of Redis, page by page, in another database', async () => {
+  const numbers = Array.from({ length: 150 }, (_, i) => `n${i}`)
+  const commands = [['RPUSH', 'list', ...numbers], ['SADD', 'set', 'red'], ['HSET', 'hash', 'name', 'Ada'], ['ZADD', 'zset', '1.5', 'ada'], ['XADD', 'stream', '7-1', 'to', 'Bob']]
+  const body = commands.map((words) => `*${words.length}\r\n${words.map((word) => `$${word.length}\r\n${word}\r\n`).join('')}`).join('')
+  assert.ok((await fetch(`${node.url}/v1/kv:commands?keyspace=db2`, { method: 'POST', body })).ok)
+  await eventually(async () => (await node.ask('/v1/keyspaces')).keyspaces.some(({ name }) => name === 'db2'))
+  await open('/ui/keys')
+  await page.getByLabel('Keyspace').selectOption('db2')
+  await row('zset').getByText('sorted set').waitFor()
+  for (const [name, first] of Object.entries({ set: 'red', hash: 'name Ada', zset: '1.5 ada', stream: '7-1 to: Bob', list: '0 n0' })) {
+    await page.getByRole('link', { name, exact: true }).click()
+    assert.equal((await words(page.getByRole('region', { name, exact: true }).locator('tbody tr').first())).trim(), first)
+  }
+  await button('Next').click()
+  await page.getByText('101 to 150 of 150').waitFor()
+  await row('n149').waitFor()
+  assert.ok(await button('Next').isDisabled())
+  await button('Previous').click()
+  await page.getByText('1 to 100 of 150').waitFor()
+})
+
 test('keys: put one, and delete all with a prefix', async () => {
   await open('/ui/keys')
   await button('Put a key…').click()

@@ -13,6 +13,8 @@
 namespace quorate::service::cache {
 namespace {
 
+constexpr char kNoRegion[] = "db1 to db15 are databases of Redis, which cannot be cache regions";
+
 constexpr char kSettingsVersion = 2;
 
 Region region_of(const std::string& name, kv::KeyspaceId keyspace, const meta::Object& object) {
@@ -150,6 +152,9 @@ void Regions::find(std::string_view name, Found found) {
     found({}, region);
     return;
   }
+  if (kv::database_named(name) != 0) {
+    return found(Status(Code::kInvalidArgument, kNoRegion), {});
+  }
   std::string text(name);
   keyspaces_.resolve(text, [this, text, found = std::move(found)](const Status& status,
                                                                   kv::KeyspaceId keyspace) mutable {
@@ -213,6 +218,9 @@ void Regions::find_since(const std::string& name, uint64_t epoch, Found found) {
 // ---- settings -----------------------------------------------------------------------------------
 
 void Regions::configure(const Configure& verb, Configured done) {
+  if (kv::database_named(verb.region) != 0) {
+    return done(Status(Code::kInvalidArgument, kNoRegion), false);
+  }
   const auto wishes = std::make_shared<const OwnedVerb<Configure>>(verb);
   const std::string name(verb.region);
   keyspaces_.resolve(name, [this, name, wishes, done = std::move(done)](

@@ -6,6 +6,7 @@
 
 #include "base/codec.h"
 #include "base/limits.h"
+#include "base/text.h"
 #include "meta/state.h"
 
 namespace quorate::service::kv {
@@ -22,6 +23,12 @@ Status has_region(const std::string& name) {
                 "the keyspace has cache settings; remove them first: quorate cache rm " + name);
 }
 
+Status is_database(const std::string& name) {
+  return Status(Code::kInvalidArgument,
+                "'" + name + "' is a database of the default keyspace: it is always there, and " +
+                    "has the settings of that");
+}
+
 bool is_default(std::string_view name) { return name == kDefaultKeyspace; }
 
 Keyspace default_keyspace() {
@@ -32,7 +39,7 @@ Keyspace default_keyspace() {
   return keyspace;
 }
 
-Result<Keyspace> keyspace_of(const meta::Object& object) {
+Result<Keyspace> catalogued(const meta::Object& object) {
   Result<KeyspaceSettings> settings = decode_settings(object.options);
   RETURN_IF_ERROR(settings);
   Keyspace keyspace;
@@ -40,6 +47,9 @@ Result<Keyspace> keyspace_of(const meta::Object& object) {
   keyspace.object = object.id;
   keyspace.settings = *settings;
   keyspace.created_at = object.created_at;
+  if (!is_default(object.name) && object.id > kBeforeDatabases) {
+    return Status(Code::kQuotaExceeded, "no numbers are left for keyspaces");
+  }
   if (!is_default(object.name)) {
     keyspace.id = KeyspaceId(static_cast<uint32_t>(object.id));
     keyspace.partitions = object.partitions;
@@ -77,14 +87,25 @@ meta::ChangeObject change_of(const Keyspace& keyspace) {
 }
 
 // The object of an answer, as a keyspace.
-Result<Keyspace> keyspace_of(const meta::Answer& answer) {
+Result<Keyspace> catalogued(const meta::Answer& answer) {
   RETURN_IF_ERROR(answer);
   const auto* found = std::get_if<meta::ObjectFound>(&*answer);
   return found == nullptr ? Result<Keyspace>(Status(Code::kCorrupted, "another command's answer"))
-                          : keyspace_of(found->object);
+                          : catalogued(found->object);
 }
 
 }  // namespace
+
+std::string name_of_database(uint32_t number) {
+  return number == 0 ? std::string(kDefaultKeyspace) : "db" + std::to_string(number);
+}
+
+redis::Db database_named(std::string_view name) {
+  redis::Db db = 0;
+  const bool is_one = name.starts_with("db") && !name.starts_with("db0") &&
+                      read_whole(name.substr(2), db) && db < redis::kDatabases;
+  return is_one ? db : 0;
+}
 
 std::string encode(const KeyspaceSettings& settings) {
   std::string bytes;
@@ -128,13 +149,13 @@ std::optional<Keyspace> Keyspaces::find_here(const std::string& name) const {
   if (!object.has_value()) {
     return std::nullopt;
   }
-  Result<Keyspace> keyspace = keyspace_of(*object);
+  Result<Keyspace> keyspace = catalogued(*object);
   return keyspace.ok() ? std::optional<Keyspace>(std::move(*keyspace)) : std::nullopt;
 }
 
 void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done) {
-  if (is_default(name)) {
-    done({}, KeyspaceId());
+  if (const redis::Db db = database_named(name); db != 0 || is_default(name)) {
+    done({}, keyspace_of(KeyspaceId(), db));
     return;
   }
   const auto finish = std::make_shared<Done<Keyspace>>(
@@ -168,9 +189,15 @@ void Keyspaces::enter(const Keyspace& found, const Shared& done) {
 }
 
 void Keyspaces::find(const std::string& name, Done<Keyspace> done) {
+  if (const redis::Db db = database_named(name); db != 0) {
+    return find(name_of_database(0), [name, db, done = std::move(done)](
+                                         const Status& status, const Keyspace& home) mutable {
+      done(status, {.name = name, .id = keyspace_of(KeyspaceId(), db), .settings = home.settings});
+    });
+  }
   meta_.query(meta::GetObject{ServiceId::kKv, name}, {},
               [name, done = std::move(done)](const meta::Answer& answer, const Origin&) mutable {
-                Result<Keyspace> found = keyspace_of(answer);
+                Result<Keyspace> found = catalogued(answer);
                 if (found.ok()) {
                   done({}, *found);
                 } else if (found.status().code() != Code::kNotFound) {
@@ -202,7 +229,7 @@ void Keyspaces::list(const std::string& after, uint32_t limit, Done<List> done, 
               list.keyspaces.push_back(default_keyspace());
             }
           }
-          if (Result<Keyspace> keyspace = keyspace_of(object); keyspace.ok()) {
+          if (Result<Keyspace> keyspace = catalogued(object); keyspace.ok()) {
             list.keyspaces.push_back(std::move(*keyspace));
           }
         }
@@ -217,7 +244,8 @@ void Keyspaces::list(const std::string& after, uint32_t limit, Done<List> done, 
 
 void Keyspaces::create(const Creation& creation, Done<Keyspace> done) {
   const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
-  Status problem = check_name(creation.name);
+  Status problem =
+      database_named(creation.name) != 0 ? is_database(creation.name) : check_name(creation.name);
   if (problem.ok() && is_default(creation.name)) {
     problem = Status(Code::kAlreadyExists, "the default keyspace is always there");
   }
@@ -251,11 +279,9 @@ void Keyspaces::create_object(const Creation& creation, const Shared& done) {
   meta_.apply(
       meta::CreateObject{ServiceId::kKv, creation.name, creation.partitions, encode(settings)},
       [this, done](const meta::Answer& answer, const Origin&) {
-        Result<Keyspace> created = keyspace_of(answer);
+        Result<Keyspace> created = catalogued(answer);
         if (!created.ok()) {
           (*done)(created.status(), {});
-        } else if (created->object > limits::kKeyspacesMax) {
-          (*done)(Status(Code::kQuotaExceeded, "no numbers are left for keyspaces"), {});
         } else {
           settle(*created, done);
         }
@@ -264,6 +290,9 @@ void Keyspaces::create_object(const Creation& creation, const Shared& done) {
 }
 
 void Keyspaces::change(const std::string& name, const Wishes& wishes, Done<Keyspace> done) {
+  if (database_named(name) != 0) {
+    return done(is_database(name), {});
+  }
   const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
   find(name, [this, wishes, shared](const Status& status, const Keyspace& found) {
     if (!status.ok() || found.settings.stage == KeyspaceSettings::Stage::kDropping) {
@@ -287,7 +316,7 @@ void Keyspaces::change(const std::string& name, const Wishes& wishes, Done<Keysp
 void Keyspaces::write_down(const Keyspace& keyspace, const KeyspaceSettings& settings,
                            Done<Keyspace> done) {
   auto finish = [done = std::move(done)](const meta::Answer& answer, const Origin&) mutable {
-    Result<Keyspace> written = keyspace_of(answer);
+    Result<Keyspace> written = catalogued(answer);
     if (written.ok()) {
       done({}, *written);
     } else {
@@ -347,6 +376,9 @@ void Keyspaces::finish_settling(const Keyspace& keyspace, const Shared& done) {
 // ---- drop --------------------------------------------------------------------------------------
 
 void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
+  if (database_named(name) != 0) {
+    return done(is_database(name), {});
+  }
   const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
   if (is_default(name)) {
     (*shared)(Status(Code::kInvalidArgument,

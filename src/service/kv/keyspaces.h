@@ -32,6 +32,12 @@ namespace quorate::service::kv {
 // It always exists: its keys live in the group of their slot, whatever the number of groups.
 inline constexpr std::string_view kDefaultKeyspace = Caller::kDefaultScopeName;
 
+// Redis's databases 1 to 15 are the keyspaces "db1" to "db15". They always exist, stand in no
+// catalogue, and have the settings of the default keyspace, which is database 0.
+[[nodiscard]] std::string name_of_database(uint32_t number);
+// Returns 0 for any other name.
+[[nodiscard]] redis::Db database_named(std::string_view name);
+
 struct KeyspaceSettings {
   // A client that changes settings first stores them as settling, then sends them to the groups,
   // then marks them as ready. Any other client that finds the keyspace settling or dropping may
@@ -89,7 +95,8 @@ class Keyspaces {
   void resolve(const std::string& name, Done<KeyspaceId> done);
   // Returns the present state in the catalogue.
   void find(const std::string& name, Done<Keyspace> done);
-  // Returns the keyspaces in the order of their names, including the default one.
+  // Returns the keyspaces in the order of their names, including the default one, but no
+  // other database.
   void list(const std::string& after, uint32_t limit, Done<List> done, ReadMode mode = {});
 
   void create(const Creation& creation, Done<Keyspace> done);

@@ -7,13 +7,13 @@ import { keyspaceFlag, valueWord } from '../commands'
 import { bytes, clock, count, duration, plural, quoted, text } from '../format'
 import { nameOf, pathOf, shownName, toBytes, type Coded } from '../keynames'
 import { Act, Command, type Action } from './action'
+import { Elements, typeName, type Collection, type Place } from './elements'
 import { Refused } from './empty'
 import { seen, useFetched } from './fetched'
 
-interface Value extends Coded {
+interface Value extends Coded, Partial<Collection> {
   value?: string
   value_base64?: string
-  fields?: unknown // of a hash
   version: number
   modified: number
   bytes: number
@@ -74,6 +74,8 @@ interface Change extends Coded {
   type: string
   value?: string
   value_base64?: string
+  key_type?: string
+  count?: number
   version?: number
   at: number
 }
@@ -151,6 +153,8 @@ function pretty(value: string | undefined): string | null {
   }
 }
 
+const firstPage: Place[] = [{ before: 0 }]
+
 export function KeyPanel({ keyspace, name, onGone, onChange, close }: {
   keyspace: string
   name: string
@@ -159,14 +163,17 @@ export function KeyPanel({ keyspace, name, onGone, onChange, close }: {
   close: string
 }) {
   const path = `/v1/kv/${pathOf(name)}`
-  const { data, refusal, again } = useFetched<Value>((signal) => ask(path, { query: { keyspace }, signal }), 5000, [keyspace, name])
+  const [asked, turnTo] = useState(firstPage)
+  const { data, refusal, again } = useFetched<Value & { places: Place[] }>(
+    async (signal) => ({ ...(await ask<Value>(path, { query: { keyspace, cursor: asked.at(-1)!.cursor }, signal })), places: asked }), 5000, [keyspace, name, asked])
+  // A cursor is of no use when the key has got another type.
+  useEffect(() => turnTo(firstPage), [data?.type, refusal?.status === 400])
   const changes = useChanges(keyspace, name, again)
   const [chosen, choose] = useState<Form | null>(null)
   const [draft, setDraft] = useState<{ text: string; modified: number } | null>(null)
-  useEffect(() => setDraft(null), [name])
   const json = pretty(data?.value)
   const form: Form = chosen ?? (data?.value === undefined ? 'hex' : json ? 'json' : 'text')
-  const shown = !data ? '' : data.fields ? JSON.stringify(data.fields, null, 2) : form === 'hex' ? hex(decoded(data)) : form === 'json' ? (json ?? data.value!) : (data.value ?? '')
+  const shown = !data ? '' : form === 'hex' ? hex(decoded(data)) : form === 'json' ? (json ?? data.value!) : (data.value ?? '')
   const flag = keyspaceFlag(keyspace)
   return (
     <section class="card panel key" aria-label={shownName(name)}>
@@ -175,6 +182,7 @@ export function KeyPanel({ keyspace, name, onGone, onChange, close }: {
       {data && (
         <>
           <dl>
+            {data.type && <><dt>Type</dt><dd>{typeName(data.type)}, {plural(data.count!, 'element')}</dd></>}
             <dt>Size</dt><dd>{text(bytes(data.bytes))}</dd>
             <dt>Version</dt><dd>{count(data.version)}, revision {count(data.modified)}</dd>
             <dt>Expires</dt><dd>{data.ttl_ms == null ? 'never' : `in ${duration(data.ttl_ms)}`}</dd>
@@ -183,7 +191,7 @@ export function KeyPanel({ keyspace, name, onGone, onChange, close }: {
             <Editor path={path} keyspace={keyspace} name={name} draft={draft} newest={data.modified} onText={(value) => setDraft({ ...draft, text: value })} onEnd={() => (setDraft(null), again(), onChange())} />
           ) : (
             <>
-              {data.fields === undefined && (
+              {!data.type && (
                 <div class="choice small" role="group" aria-label="Show as">
                   {(['text', 'json', 'hex'] as const).map((option) => (
                     <button key={option} aria-pressed={form === option} disabled={(option === 'json' && !json) || (option === 'text' && data.value === undefined)} onClick={() => choose(option)}>
@@ -192,9 +200,9 @@ export function KeyPanel({ keyspace, name, onGone, onChange, close }: {
                   ))}
                 </div>
               )}
-              <pre class="value" tabIndex={0} aria-label="Value">{shown}</pre>
+              {data.type ? <Elements key={data.places.length} of={data as Collection} places={data.places} onPlaces={turnTo} /> : <pre class="value" tabIndex={0} aria-label="Value">{shown}</pre>}
               <div class="buttons">
-                <button class="button" disabled={data.value === undefined} onClick={() => setDraft({ text: form === 'json' ? shown : data.value!, modified: data.modified })}>Edit</button>
+                {!data.type && <button class="button" disabled={data.value === undefined} onClick={() => setDraft({ text: form === 'json' ? shown : data.value!, modified: data.modified })}>Edit</button>}
                 <Act of={expiry(path, keyspace, name, again)} />
                 <Act
                   of={{
@@ -221,7 +229,7 @@ export function KeyPanel({ keyspace, name, onGone, onChange, close }: {
             <li key={i}>
               <time>{clock(change.at, true)}</time>
               <span>{change.type === 'put' ? `version ${count(change.version)}` : <span class="warn">{change.type}</span>}</span>
-              <span class="mono cut">{change.value ?? (change.value_base64 ? '(binary)' : '')}</span>
+              <span class="mono cut">{change.key_type ? `${typeName(change.key_type)}, ${plural(change.count!, 'element')}` : change.value ?? (change.value_base64 ? '(binary)' : '')}</span>
             </li>
           ))}
         </ol>

@@ -6,6 +6,7 @@ import { shownName } from '../keynames'
 import { more, start, type Level, type Row } from '../listing'
 import { KeyPanel, newKey, removeAll } from '../parts/key'
 import { Act } from '../parts/action'
+import { typeName } from '../parts/elements'
 import { Nothing, Refused } from '../parts/empty'
 import { useFetched } from '../parts/fetched'
 import { Page, Warn } from '../parts/page'
@@ -129,15 +130,21 @@ export default function Keys() {
                 ),
               },
               ...(rows.some((row) => row.folder) ? [{ title: 'Keys', number: true, cell: (row: Row) => (row.folder ? (row.keys === null ? <span class="second">more than 200</span> : count(row.keys)) : '') }] : []),
+              ...(rows.some((row) => !row.folder && row.item.type) ? ofCollections : []),
               ...(rows.some((row) => !row.folder) ? ofKeys : []),
             ]}
           />
         )}
-        {selected && <KeyPanel keyspace={keyspace} name={selected} onGone={() => (again(), go(to({ key: undefined }), true))} onChange={again} close={to({ key: undefined })} />}
+        {selected && <KeyPanel key={`${keyspace}/${selected}`} keyspace={keyspace} name={selected} onGone={() => (again(), go(to({ key: undefined }), true))} onChange={again} close={to({ key: undefined })} />}
       </div>
     </Page>
   )
 }
+
+const ofCollections: Column<Row>[] = [
+  { title: 'Type', cell: (row) => (row.folder ? '' : typeName(row.item.type)) },
+  { title: 'Elements', number: true, wide: true, cell: (row) => (row.folder || !row.item.type ? '' : count(row.item.count)) },
+]
 
 const ofKeys: Column<Row>[] = [
   { title: 'Size', number: true, cell: (row) => (row.folder ? '' : text(bytes(row.item.bytes))) },

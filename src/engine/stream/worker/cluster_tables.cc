@@ -385,8 +385,8 @@ Result<kernel::Outside::Values> ClusterTables::look_up(const std::string& keyspa
     for (const std::optional<Entry>& entry : *entries) {
       if (entry && entry->is_collection()) {
         return Status(Code::kInvalidArgument,
-                      "get_key(): the key " + as_text(keys[values.size()]) +
-                          " holds a " + entry->type + ", and only strings can be read. Store it as JSON");
+                      "get_key(): the key " + as_text(keys[values.size()]) + " holds a " +
+                          entry->type + ", and only strings can be read. Store it as JSON");
       }
       values.push_back(entry ? std::optional(as_text(entry->value)) : std::nullopt);
     }

@@ -212,7 +212,9 @@ std::vector<std::string> summary_of(const std::string& name, const json::object&
 Exit list(Session& session) {
   std::vector<std::string> names;
   const Status status = each_keyspace(session, [&names](const json::object& keyspace) {
-    names.push_back(get_bytes(keyspace, "name"));
+    if (!keyspace.contains("database")) {
+      names.push_back(get_bytes(keyspace, "name"));
+    }
   });
   if (!status.ok()) {
     return session.fail(status);

@@ -85,7 +85,16 @@ constexpr Flag kWatchFlags[] = {
     {"--count", "N", "end after this many changes"},
     kKeyspace};
 
-constexpr Flag kExportFlags[] = {kPrefix, kConsistency, kBound, kKeyspace};
+constexpr Flag kExportFlags[] = {
+    {"--format", "json|resp", "JSON lines for strings, or commands of Redis for all types (json)"},
+    kPrefix,
+    kConsistency,
+    kBound,
+    kKeyspace};
+constexpr Flag kImportFlags[] = {
+    {"--force", "", "from Redis: write over keys and functions that exist"},
+    {"--redis-authority", "FILE", "PEM file of the authority that signed Redis's certificate"},
+    kKeyspace};
 
 constexpr Flag kIndexFlags[] = {{"--unique", "", "refuse a second key with the same value"},
                                 kKeyspace};
@@ -112,6 +121,7 @@ const Command kKvCommands[] = {
      "  tar c dir | quorate kv put backup -",
      kPutFlags, 1, 2, kv_put},
     {"get", "KEY", "Print a value, byte for byte.",
+     "A list, set, sorted set, hash or stream is printed with one element on each line.\n"
      "Examples:\n  quorate kv get greeting\n  quorate kv get greeting --meta\n"
      "  quorate kv get greeting --consistency bounded --bound 200ms",
      kGetFlags, 1, 1, kv_get},
@@ -203,19 +213,25 @@ const Command kKvCommands[] = {
      "All clients share the bucket NAME. Example: 10 logins at once, then 5 a minute:\n"
      "  quorate kv rate-limit login:7 --burst 10 --tokens 5 --period 1m && login",
      kRateLimitFlags, 1, 1, kv_rate_limit},
-    {"export", "[FILE|-]", "Write keys and values as JSON lines.",
+    {"export", "[FILE|-]", "Write keys and values as JSON lines, or as commands of Redis.",
      "A line: {\"key\":\"a\",\"value\":\"1\",\"version\":1,\"expires_at_ms\":...}; bytes that are\n"
      "not text go into \"key_base64\" and \"value_base64\". Keys that change during the export\n"
      "may have their old or their new value. For a consistent copy, use quorate backup.\n"
-     "Example:\n"
-     "  quorate kv export --prefix user: users.jsonl",
+     "Only --format resp can hold lists, sets, hashes and streams. Without --keyspace, it has\n"
+     "all 16 databases. Examples:\n"
+     "  quorate kv export --prefix user: users.jsonl\n"
+     "  quorate kv export --format resp | redis-cli --pipe",
      kExportFlags, 0, 1, kv_export},
-    {"import", "[FILE|-]", "Store JSON lines, as export writes them.",
+    {"import", "[FILE|-|redis://HOST]", "Store JSON lines of export, or copy a running Redis.",
      "A line can also be {\"key\":\"a\",\"gone\":true}, which deletes the key, or have a\n"
-     "\"ttl\":\"1h\". If a line is refused, the lines before it may be stored. Examples:\n"
+     "\"ttl\":\"1h\". If a line is refused, the lines before it may be stored.\n"
+     "From redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], or rediss:// for TLS, it copies all\n"
+     "databases, types, TTLs and functions, and then compares both sides. Stop the writers\n"
+     "first. The exit code is 1 if a key cannot be copied or differs. Examples:\n"
+     "  quorate kv import redis://10.0.0.9\n"
      "  quorate kv import users.jsonl\n"
      "  quorate kv export --node a:8001 | quorate kv import --node b:8001",
-     kKeyspaceOnly, 0, 1, kv_import},
+     kImportFlags, 0, 1, kv_import},
     {"stats", "", "Show how many keys and bytes there are.", "Example:\n  quorate kv stats --json",
      kReadFlags, 0, 0, kv_stats},
 };

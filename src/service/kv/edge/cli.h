@@ -52,6 +52,14 @@ namespace quorate::cli {
 // Whole keyspaces; cli_transfer.cc.
 [[nodiscard]] Exit kv_export(Session& session);
 [[nodiscard]] Exit kv_import(Session& session);
+// Visits the items that --prefix names, page by page. An empty name is the default keyspace.
+[[nodiscard]] Status each_page_of(Session& session, const std::string& keyspace, bool keys_only,
+                                  const std::function<Status(const boost::json::array&)>& take);
+
+// From and to Redis; cli_redis.cc.
+using ExportOutput = std::function<Status(std::string_view bytes)>;
+[[nodiscard]] Status export_resp(Session& session, const ExportOutput& output, uint64_t& exported);
+[[nodiscard]] Exit kv_import_redis(Session& session);
 
 // cli_watch.cc.
 [[nodiscard]] Exit kv_txn(Session& session);

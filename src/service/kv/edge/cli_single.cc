@@ -5,6 +5,7 @@
 
 #include "base/text.h"
 #include "cli/requests.h"
+#include "cli/table.h"
 #include "service/kv/edge/cli.h"
 
 namespace quorate::cli {
@@ -75,6 +76,43 @@ std::string describe_item(const json::object& body, const Answer& answer) {
          std::string(answer.header("Quorate-Staleness-Ms").value_or("?")) + " ms\n";
 }
 
+// The parts of an element, each with a tab after it.
+std::string parts_of(Session& session, const json::object& element) {
+  std::string line;
+  for (const std::string name : {"id", "field", "value", "score"}) {
+    if (element.contains(name) || element.contains(name + "_base64")) {
+      const std::string bytes = get_bytes(element, name);
+      line += (session.io().out_is_terminal ? shown(bytes) : bytes) + "\t";
+    }
+  }
+  for (const json::value& field : get_list(element, "fields")) {
+    line += parts_of(session, field.as_object());
+  }
+  return line;
+}
+
+// Prints this page of a collection and those that follow; with --json, each as a line.
+Exit print_elements(Session& session, const Target& target, Result<Answer> answer) {
+  const std::string type(answer->header("Quorate-Type").value_or(""));
+  while (answer.ok() && answer->header("Quorate-Type") == type) {
+    const json::object page = object_of(answer);
+    std::string lines;
+    for (const json::value& element : get_list(page, "elements")) {
+      lines += parts_of(session, element.as_object());
+      lines.back() = '\n';
+    }
+    session.print(session.json() ? answer->body : lines);
+    if (!page.contains("next")) {
+      return Exit::kDone;
+    }
+    Target next = target;
+    next.add("cursor", get_bytes(page, "next")).add("limit", "1000");
+    answer = session.call({.target = next.text()});
+  }
+  return session.fail(answer.ok() ? Status(Code::kPreconditionFailed, "the key was replaced")
+                                  : answer.status());
+}
+
 Exit increment(Session& session, bool down) {
   const Arguments& arguments = session.arguments();
   const std::string text = arguments.words.size() > 1 ? arguments.words[1] : "1";
@@ -114,6 +152,9 @@ Exit kv_get(Session& session) {
     call.headers.emplace_back("Accept", "application/json");
   }
   const Result<Answer> answer = session.call(call);
+  if (answer.ok() && answer->header("Quorate-Type") && !arguments.has("--meta")) {
+    return print_elements(session, target, answer);
+  }
   if (answer.ok() && !details) {
     session.print(answer->body);
     session.print(session.io().out_is_terminal && !answer->body.ends_with('\n') ? "\n" : "");

@@ -32,37 +32,23 @@ std::string exported_line(const json::object& item) {
   return json::serialize(line) + "\n";
 }
 
-// One page; false at the end.
-Result<bool> export_page(Session& session, const Target& target, json::object& query,
-                         std::FILE* file, uint64_t& exported) {
-  const Result<Answer> answer = session.call(
-      {.method = "POST", .target = target.text(), .body = json::serialize(query), .reads = true});
-  RETURN_IF_ERROR(answer);
-  const json::object page = object_of(answer);
-  if (!page.contains("items")) {
-    return Status(Code::kInternal, "the answer is no page of keys");
-  }
-  std::string lines;
-  for (const json::value& item : get_list(page, "items")) {
-    if (item.get_object().contains("type")) {
-      return Status(Code::kPreconditionFailed,
-                    "the key " + shown(get_bytes(item.get_object(), "key")) + " holds a " +
-                        get_bytes(item.get_object(), "type") +
-                        ", and JSON lines hold only strings: use --format resp");
+Status export_json(Session& session, const ExportOutput& output, uint64_t& exported) {
+  const std::string keyspace = session.arguments().value("--keyspace").value_or("");
+  return each_page_of(session, keyspace, false, [&](const json::array& items) {
+    std::string lines;
+    for (const json::value& each : items) {
+      const json::object& item = each.as_object();
+      if (item.contains("type")) {
+        return Status(Code::kPreconditionFailed,
+                      "the key " + shown(get_bytes(item, "key")) + " holds a " +
+                          get_bytes(item, "type") +
+                          ", and JSON lines hold only strings: use --format resp");
+      }
+      lines += exported_line(item);
     }
-    lines += exported_line(item.get_object());
-    ++exported;
-  }
-  if (file == nullptr) {
-    session.print(lines);
-  } else {
-    RETURN_IF_ERROR(write_file(file, lines, session.arguments().words[0]));
-  }
-  const std::string after = get_bytes(page, "resume");
-  query.erase("resume");
-  query.erase("resume_base64");
-  put_bytes(query, "resume", after);
-  return !after.empty();
+    exported += items.size();
+    return output(lines);
+  });
 }
 
 // A field that is not read would be lost in silence: an end, for one.
@@ -111,24 +97,47 @@ Status import_lines(Lines& lines, Upload& upload) {
 
 }  // namespace
 
+Status each_page_of(Session& session, const std::string& keyspace, bool keys_only,
+                    const std::function<Status(const json::array&)>& take) {
+  Target target("/v1/kv:scan");
+  pass_read_flags(session, keyspace.empty() ? target : target.add("keyspace", keyspace));
+  std::string after;
+  do {
+    json::object query = {{"limit", kPageItems}, {"keys_only", keys_only}};
+    put_bytes(query, "prefix", session.arguments().value("--prefix").value_or(""));
+    put_bytes(query, "resume", after);
+    const Result<Answer> answer = session.call(
+        {.method = "POST", .target = target.text(), .body = json::serialize(query), .reads = true});
+    RETURN_IF_ERROR(answer);
+    const json::object page = object_of(answer);
+    if (!page.contains("items")) {
+      return Status(Code::kInternal, "the answer is no page of keys");
+    }
+    RETURN_IF_ERROR(take(get_list(page, "items")));
+    after = get_bytes(page, "resume");
+  } while (!after.empty());
+  return Status::success();
+}
+
 Exit kv_export(Session& session) {
   const Arguments& arguments = session.arguments();
-  json::object query = {{"limit", kPageItems}};
-  put_bytes(query, "prefix", arguments.value("--prefix").value_or(""));
-  Target target = target_of(session, "/v1/kv:scan");
-  pass_read_flags(session, target);
+  const std::string format = arguments.value("--format").value_or("json");
+  if (format != "json" && format != "resp") {
+    return session.usage_error("--format must be json or resp");
+  }
   const bool to_file = !arguments.words.empty() && arguments.words[0] != "-";
   Result<NewFile> file = to_file ? NewFile::open(arguments.words[0]) : Result<NewFile>(NewFile());
   if (!file.ok()) {
     return session.fail(file.status());
   }
   uint64_t exported = 0;
-  for (bool more = true; more;) {
-    const Result<bool> page = export_page(session, target, query, file->get(), exported);
-    if (!page.ok()) {
-      return session.fail(page.status());
-    }
-    more = *page;
+  const ExportOutput output = [&](std::string_view bytes) {
+    session.print(to_file ? "" : bytes);
+    return to_file ? write_file(file->get(), bytes, arguments.words[0]) : Status::success();
+  };
+  const auto write = format == "json" ? export_json : export_resp;
+  if (const Status status = write(session, output, exported); !status.ok()) {
+    return session.fail(status);
   }
   if (to_file) {
     if (const Status status = file->finish(); !status.ok()) {
@@ -142,7 +151,14 @@ Exit kv_export(Session& session) {
 
 Exit kv_import(Session& session) {
   const Arguments& arguments = session.arguments();
-  Result<Lines> lines = Lines::open(arguments.words.empty() ? "-" : arguments.words[0]);
+  const std::string source = arguments.words.empty() ? "-" : arguments.words[0];
+  if (source.starts_with("redis://") || source.starts_with("rediss://")) {
+    return kv_import_redis(session);
+  }
+  if (arguments.has("--force") || arguments.has("--redis-authority")) {
+    return session.usage_error("--force and --redis-authority are for an import from redis://");
+  }
+  Result<Lines> lines = Lines::open(source);
   if (!lines.ok()) {
     return session.fail(lines.status());
   }

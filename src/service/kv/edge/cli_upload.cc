@@ -16,12 +16,6 @@ namespace {
 
 constexpr size_t kBatchBytes = limits::kRequestBytesMax / 4;
 
-uint64_t now_millis() {
-  const auto since = std::chrono::system_clock::now().time_since_epoch();
-  return static_cast<uint64_t>(
-      std::chrono::duration_cast<std::chrono::milliseconds>(since).count());
-}
-
 void copy_bytes(const json::object& source, const char* name, json::object& target) {
   for (const std::string& field : {std::string(name), std::string(name) + "_base64"}) {
     if (const json::value* value = source.if_contains(field)) {
@@ -31,6 +25,12 @@ void copy_bytes(const json::object& source, const char* name, json::object& targ
 }
 
 }  // namespace
+
+uint64_t now_millis() {
+  const auto since = std::chrono::system_clock::now().time_since_epoch();
+  return static_cast<uint64_t>(
+      std::chrono::duration_cast<std::chrono::milliseconds>(since).count());
+}
 
 Upload::Upload(Session& session, std::string keyspace, std::optional<uint64_t> then)
     : session_(session), keyspace_(std::move(keyspace)), then_(then) {}

@@ -12,6 +12,9 @@
 
 namespace quorate::cli {
 
+// The time of this machine, since 1970.
+[[nodiscard]] uint64_t now_millis();
+
 class Upload {
  public:
   // Ends are as far away as they were `then` (milliseconds since 1970); if that is not given, where

@@ -69,6 +69,8 @@ constexpr Parameter kGet[] = {
     kConsistency,
     kBound,
     {"meta", In::kQuery, "boolean", "JSON without the value."},
+    {"cursor", In::kQuery, "string", "For a collection: next of the page before."},
+    {"limit", In::kQuery, "integer", "For a collection: about so many elements (100; up to 1000)."},
     {"Accept", In::kHeader, "string", "application/json: value and all that is known, as JSON."},
     kKeyspace,
     kTimeout};
@@ -112,6 +114,7 @@ constexpr Parameter kWatch[] = {
     {"Last-Event-ID", In::kHeader, "string", "As after; browsers send it by themselves."}};
 constexpr Parameter kWriteMany[] = {kFence, kFenceDomain, kKeyspace, kIdempotency, kTimeout};
 constexpr Parameter kSettle[] = {kKeyspace, kIdempotency, kTimeout};
+constexpr Parameter kCommands[] = {kConsistency, kBound, kKeyspace, kIdempotency, kTimeout};
 constexpr Parameter kDump[] = {kConsistency, kBound, kTimeout};
 constexpr Parameter kReadMany[] = {kConsistency, kBound, kKeyspace, kTimeout};
 
@@ -131,8 +134,10 @@ constexpr KvRoute kKvRoutes[] = {
       "hello", R"({"version":1,"revision":7})"},
      &KvRows::put},
     {{Method::kGet, "/v1/kv/{key...}", "Keys and values",
-      "The value, byte for byte; with Accept: application/json all that is known.", kGet,
-      Body::kNone, "", kItem, Access::kKnown, "", true},
+      "The value, byte for byte; with Accept: application/json all that is known. A list, set, "
+      "zset, hash or stream is always JSON: type, count, a page of elements, and next if more may "
+      "follow.",
+      kGet, Body::kNone, "", kItem, Access::kKnown, "", true},
      &KvRows::get},
     {{Method::kDelete, "/v1/kv/{key...}", "Keys and values",
       "Delete. What is not there is not an error; count tells.", kDelete, Body::kNone, "",
@@ -235,6 +240,12 @@ constexpr KvRoute kKvRoutes[] = {
           R"("value":"2","version":2}]})",
           Access::kAdmin, R"({"limit":1000})"}),
      &KvRows::trail},
+    {{Method::kPost, "/v1/kv:commands", "Keys and values",
+      "For import, export and restore: run the commands of Redis that read and rebuild keys. The "
+      "body has commands in RESP, and the response a reply for each. Those on one key run in "
+      "order. Send again those whose reply is the error NOTRUN.",
+      kCommands, Body::kRaw, "*2\r\n$4\r\nTYPE\r\n$1\r\na\r\n", "", Access::kKnown, "", true},
+     &KvRows::commands},
     {{Method::kPost, "/v1/kv:find", "Keys and values",
       "Keys by a field of their JSON values, in the order of the field and then of the key: "
       "equals, or from or above, and to or below, or all of the index. Of values only those of the "

@@ -38,6 +38,9 @@ void write_quota(std::string_view name, uint64_t quota, JsonWriter& json) {
 // Without braces.
 void write_keyspace(const kv::Keyspace& keyspace, JsonWriter& json) {
   json.field("name", std::string_view(keyspace.name)).field("id", keyspace.id.value());
+  if (kv::db_of(keyspace.id) != 0) {
+    json.field("database", uint64_t{kv::db_of(keyspace.id)});
+  }
   json.field("state", stage_name(keyspace.settings.stage));
   json.field("revision", keyspace.settings.revision);
   if (keyspace.partitions.empty()) {
@@ -144,32 +147,75 @@ Status describe(const Rows& rows, const Request& request, const Responder& respo
   return Status::success();
 }
 
+// A page of keyspaces, which is sent when each database in its range has been counted.
+struct Listing {
+  Responder responder;
+  kv::Keyspaces::List page;
+  std::string last;  // of the catalogue's part
+  size_t counting = 1;
+
+  void end_count() {
+    if (--counting != 0) {
+      return;
+    }
+    std::sort(page.keyspaces.begin(), page.keyspaces.end(),
+              [](const auto& left, const auto& right) { return left.name < right.name; });
+    send_object(responder, [&](JsonWriter& json) {
+      json.key("keyspaces").begin_array();
+      for (const kv::Keyspace& keyspace : page.keyspaces) {
+        json.begin_object();
+        write_keyspace(keyspace, json);
+        json.end_object();
+      }
+      json.end_array();
+      if (page.more) {
+        json.field("after", std::string_view(last));
+      }
+    });
+  }
+};
+
+// Adds those that have keys. The counts need no leader, so that the list needs only the
+// catalogue's.
+void add_databases(kv::Api& api, const std::string& after,
+                   const std::shared_ptr<Listing>& listing) {
+  const kv::ReadOptions options{.mode = {service::Consistency::kEventual, {}},
+                                .timeout = Duration::seconds(1)};
+  for (redis::Db db = 1; db < redis::kDatabases; ++db) {
+    const kv::Keyspace keyspace{.name = kv::name_of_database(db),
+                                .id = kv::keyspace_of({}, db),
+                                .settings = {.stage = kv::KeyspaceSettings::Stage::kReady}};
+    if (keyspace.name <= after || (listing->page.more && keyspace.name > listing->last)) {
+      continue;
+    }
+    ++listing->counting;
+    api.stats({.keyspace = keyspace.id}, options,
+              [listing, keyspace](const Status&, const kv::Usage& usage, const service::Origin&) {
+                if (usage.keys > 0) {
+                  listing->page.keyspaces.push_back(keyspace);
+                }
+                listing->end_count();
+              });
+  }
+  listing->end_count();
+}
+
 Status list(const Rows& rows, const Request& request, const Responder& responder) {
   const Result<uint64_t> limit =
       parse_number(request.query_value("limit").value_or("100"), "limit");
   RETURN_IF_ERROR(limit);
   const Result<service::ReadMode> mode = read_mode(request);
   RETURN_IF_ERROR(mode);
+  const std::string after(request.query_value("after").value_or(""));
   rows.keyspaces.list(
-      std::string(request.query_value("after").value_or("")),
-      static_cast<uint32_t>(std::min<uint64_t>(*limit, UINT32_MAX)),
-      [responder](const Status& status, const kv::Keyspaces::List& found) {
+      after, static_cast<uint32_t>(std::min<uint64_t>(*limit, UINT32_MAX)),
+      [&api = rows.api, after, responder](const Status& status, const kv::Keyspaces::List& found) {
         if (!status.ok()) {
           responder.fail(status);
           return;
         }
-        send_object(responder, [&](JsonWriter& json) {
-          json.key("keyspaces").begin_array();
-          for (const kv::Keyspace& keyspace : found.keyspaces) {
-            json.begin_object();
-            write_keyspace(keyspace, json);
-            json.end_object();
-          }
-          json.end_array();
-          if (found.more) {
-            json.field("after", std::string_view(found.keyspaces.back().name));
-          }
-        });
+        const std::string last = found.keyspaces.empty() ? after : found.keyspaces.back().name;
+        add_databases(api, after, std::make_shared<Listing>(Listing{responder, found, last}));
       },
       *mode);
   return Status::success();
@@ -193,8 +239,9 @@ constexpr std::string_view kExample =
 
 constexpr RouteRow<const Rows> kKeyspaceRoutes[] = {
     {{Method::kGet, "/v1/keyspaces", "Keys and values",
-      "All keyspaces in order of name, the default one among them. To go on, pass after.", kList,
-      Body::kNone, "", R"({"keyspaces":[]})"},
+      "All keyspaces in order of name, the default one among them, and db1 to db15, the databases "
+      "of Redis, if they have keys. To go on, pass after.",
+      kList, Body::kNone, "", R"({"keyspaces":[]})"},
      list},
     {{Method::kPost, "/v1/keyspaces", "Keys and values",
       "Create one. With one partition all its keys are in one group: one order of revisions, one "

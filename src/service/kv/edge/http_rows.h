@@ -17,6 +17,9 @@ struct Asked {
   service::kv::KeyspaceId keyspace;
 };
 
+// Adds ETag, and the headers with the type, version and expiry.
+void add_item_headers(const service::kv::Item& item, Response& response);
+
 class KvRows {
  public:
   KvRows(service::kv::Api& api, const env::Clock& clock, env::Timer& timer)
@@ -51,12 +54,22 @@ class KvRows {
   [[nodiscard]] Status dump(const Asked& asked, const Responder& responder);
   [[nodiscard]] Status trail(const Asked& asked, const Responder& responder);
 
+  [[nodiscard]] Status commands(const Asked& asked,
+                                const Responder& responder);                 // http_commands.cc
   [[nodiscard]] Status txn(const Asked& asked, const Responder& responder);  // http_txn.cc
   [[nodiscard]] Status watch(const Asked& asked, const Responder& responder) {
     return watches_->watch(asked.keyspace, asked.request, responder);
   }
 
  private:
+  // The key of `get` is a view of the responder's request.
+  void get_any(const service::kv::Get& get, const service::kv::ReadOptions& options,
+               const Responder& responder);
+  void send_item(const service::kv::Get& get, const Responder& responder, Status status,
+                 const service::kv::Item& item, const service::Origin& origin);
+  // Answers with a page of a collection, which the caller may read; http_commands.cc.
+  [[nodiscard]] Status browse(const Asked& asked, const service::kv::Item& item,
+                              const Responder& responder);
   // Answers with what `write` puts into the JSON object, or with the failure.
   template <class T, class Write>
   auto answer(const Responder& responder, Write write) const;

@@ -54,11 +54,10 @@ bool is_large_here(kv::Api& api, const kv::Get& get) {
 // The value itself, or JSON if that is what the client accepts.
 Response value_response(const Request& request, const kv::Item& item, bool meta, Stamp now) {
   Response response;
-  const std::string tag = tag_of(item);
   const bool is_json =
-      meta || item.is_collection() || request.header("Accept").value_or("").starts_with("application/json");
+      meta || request.header("Accept").value_or("").starts_with("application/json");
   const bool counts_down = is_json && item.expires != Stamp::never();  // ttl_ms
-  if (!counts_down && names_tag(request.header("If-None-Match").value_or(""), tag)) {
+  if (!counts_down && names_tag(request.header("If-None-Match").value_or(""), tag_of(item))) {
     response.status = 304;
   } else if (is_json) {
     JsonWriter json(response.body);
@@ -71,11 +70,18 @@ Response value_response(const Request& request, const kv::Item& item, bool meta,
     response.content_type = "application/octet-stream";
     response.body = std::string(item.value);
   }
+  add_item_headers(item, response);
+  return response;
+}
+
+}  // namespace
+
+void add_item_headers(const kv::Item& item, Response& response) {
   response.headers.reserve(10);
   if (item.is_collection()) {
     response.headers.emplace_back("Quorate-Type", redis::name_of(item.type));
   }
-  response.headers.emplace_back("ETag", tag);
+  response.headers.emplace_back("ETag", tag_of(item));
   response.headers.emplace_back("Vary", "Accept");
   response.headers.emplace_back("Quorate-Version", std::to_string(item.version));
   response.headers.emplace_back("Quorate-Created", std::to_string(item.created.value()));
@@ -83,10 +89,7 @@ Response value_response(const Request& request, const kv::Item& item, bool meta,
   if (item.expires != Stamp::never()) {
     response.headers.emplace_back("Quorate-Expires-At-Ms", std::to_string(item.expires.millis()));
   }
-  return response;
 }
-
-}  // namespace
 
 Status KvRows::put(const Asked& asked, const Responder& responder) {
   const Request& request = asked.request;
@@ -123,30 +126,46 @@ Status KvRows::get(const Asked& asked, const Responder& responder) {
   get.key = request.parameter("key");
   get.with_value = !meta;
   RETURN_IF_ERROR(service::check(get));
-  const auto on_found = [responder, meta, this](const Status& status, const kv::Item& item,
-                                                const service::Origin& origin) {
-    if (!status.ok() || !item.found()) {
-      fail_from(responder, status.ok() ? Status(Code::kNotFound, "no such key") : status, origin);
-      return;
-    }
-    Response response = value_response(responder.request(), item, meta, clock_.wall());
-    add_origin(origin, response);
-    responder.send(std::move(response));
-  };
   if (get.with_value && is_large_here(api_, get)) {
-    // The node spaces these out, also if it could answer at once.
-    api_.get_many(
-        {.keyspace = get.keyspace, .keys = {get.key}}, options,
-        [on_found](const Status& status, const kv::Items& items, const service::Origin& origin) {
-          on_found(status, status.ok() ? items.items.front() : kv::Item(), origin);
-        });
+    get_any(get, options, responder);  // the node spaces these out, also if it could answer at once
     return Status::success();
   }
   api_.get(get, options,
-           [on_found](const Status& status, const kv::Found& found, const service::Origin& origin) {
-             on_found(status, found.item, origin);
+           [this, responder, get, options](const Status& status, const kv::Found& found,
+                                           const service::Origin& origin) {
+             status.code() == Code::kPreconditionFailed
+                 ? get_any(get, options, responder)
+                 : send_item(get, responder, status, found.item, origin);
            });
   return Status::success();
+}
+
+// Unlike a Get, this also finds a collection.
+void KvRows::get_any(const kv::Get& get, const kv::ReadOptions& options,
+                     const Responder& responder) {
+  api_.get_many({.keyspace = get.keyspace, .keys = {get.key}}, options,
+                [this, responder, get](const Status& status, const kv::Items& items,
+                                       const service::Origin& origin) {
+                  send_item(get, responder, status, status.ok() ? items.items.front() : kv::Item(),
+                            origin);
+                });
+}
+
+void KvRows::send_item(const kv::Get& get, const Responder& responder, Status status,
+                       const kv::Item& item, const service::Origin& origin) {
+  const Request& request = responder.request();
+  if (status.ok() && !item.found()) {
+    status = Status(Code::kNotFound, "no such key");
+  } else if (status.ok() && item.is_collection() && get.with_value) {
+    status = browse({request, get.keyspace}, item, responder);
+  } else if (status.ok()) {
+    Response response = value_response(request, item, !get.with_value, clock_.wall());
+    add_origin(origin, response);
+    responder.send(std::move(response));
+  }
+  if (!status.ok()) {
+    fail_from(responder, status, origin);
+  }
 }
 
 // Deleting a missing key is not an error: the answer has the number of deleted keys.

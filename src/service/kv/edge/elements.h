@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+// The elements of a collection, page by page, by plain commands of Redis: for HTTP, and for copies
+// between servers.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "redis/store.h"
+#include "redis/wire/part.h"
+
+namespace quorate::edge {
+
+using Strings = std::vector<std::string>;
+
+// A whole reply in RESP2.
+struct ReplyTree {
+  char kind = '_';  // as of redis::Part
+  std::string text = {};
+  int64_t number = 0;
+  std::vector<ReplyTree> items = {};
+
+  [[nodiscard]] bool is_error() const { return kind == '-'; }
+  [[nodiscard]] bool is_null() const { return kind == '_'; }
+  [[nodiscard]] bool is_too_large() const { return is_error() && text.starts_with("TOOLARGE"); }
+  // These return a null for what is missing. A map is an array of names and values.
+  [[nodiscard]] const ReplyTree& at(size_t index) const;
+  [[nodiscard]] const ReplyTree& field(std::string_view name) const;
+};
+// These return false if the reply is incomplete or damaged.
+[[nodiscard]] bool read_reply(const std::function<bool(redis::Part&)>& next, ReplyTree& reply);
+[[nodiscard]] bool take_reply(std::string_view& bytes, ReplyTree& reply);
+
+[[nodiscard]] std::optional<redis::Type> type_named(std::string_view name);
+
+using EntryId = std::pair<uint64_t, uint64_t>;
+[[nodiscard]] std::optional<EntryId> parse_entry_id(std::string_view text);
+// The least id behind this one; empty if there is none.
+[[nodiscard]] std::string entry_id_behind(std::string_view text);
+
+struct Paging {
+  redis::Type type;
+  std::string key;
+  std::string cursor = {};  // empty: at the beginning
+  uint64_t limit = 0;       // sets and hashes take it as a hint
+
+  [[nodiscard]] bool has_valid_cursor() const;
+  [[nodiscard]] Strings command() const;
+  // Reads the command's reply, and moves the cursor, which is empty behind the last page. An
+  // element is a value; a field and its value; a member and its score; or an id, fields and their
+  // values.
+  [[nodiscard]] std::vector<Strings> take(const ReplyTree& reply);
+};
+
+}  // namespace quorate::edge

@@ -1,0 +1,411 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Keys of every type are the same keys everywhere: moved from and to a real Redis, in backups and
+archives, over HTTP and on the command line. A Redis client judges by reading all of them."""
+import contextlib
+import json
+import random
+import shutil
+import subprocess
+import sys
+import threading
+
+import pytest
+import redis
+
+from cluster import BINARY, STEADY, Cluster, free_port
+from test_archive import catch_up, follow, moment, wait_for, wait_until_archived
+from test_backup import http_to, run
+from test_guide import ROOT, run_commands
+
+sys.path.insert(0, str(ROOT / "clients/python"))
+
+import quorate  # noqa: E402  (it is found by the line above)
+
+LIBRARY = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)"
+FAR = 4_000_000_000_123   # a time of expiry
+
+
+def connect(port, **options):
+    """A client that returns replies as they come."""
+    client = redis.Redis(port=port, protocol=2, socket_timeout=60, single_connection_client=True,
+                         **options)
+    client.response_callbacks.clear()
+    return client
+
+
+@contextlib.contextmanager
+def real_redis(directory, *flags):
+    """Debian's redis-tools has the server, which goes by the name that it is called by."""
+    port = free_port()
+    words = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "",
+             "--dir", str(directory), *flags]
+
+    def answers():
+        with contextlib.suppress(redis.ConnectionError), connect(port) as client:
+            return client.ping()
+
+    with subprocess.Popen(words, executable=shutil.which("redis-check-rdb"),
+                          stdout=subprocess.DEVNULL) as server:
+        try:
+            wait_for(answers)
+            yield port
+        finally:
+            server.terminate()
+
+
+def send(port, *commands):
+    with connect(port) as client:
+        pipe = client.pipeline(transaction=False)
+        for command in commands:
+            pipe.execute_command(*(command.split() if isinstance(command, str) else command))
+        return pipe.execute()
+
+
+def pairs(flat):
+    return dict(zip(flat[::2], flat[1::2]))
+
+
+def stream_of(ask, key, with_times):
+    stream = pairs(ask("XINFO", "STREAM", key, "FULL", "COUNT", 0))
+    groups = {}
+    for group in map(pairs, stream[b"groups"]):
+        pending = [(id_, owner, with_times and at, count)
+                   for id_, owner, at, count in group[b"pending"]]
+        consumers = {pairs(consumer)[b"name"] for consumer in group[b"consumers"]}
+        groups[group[b"name"]] = (group[b"last-delivered-id"], group[b"entries-read"], pending,
+                                  consumers)
+    names = (b"entries", b"last-generated-id", b"max-deleted-entry-id", b"entries-added")
+    return [stream[name] for name in names], groups
+
+
+def everything(port, with_times=False, first=()):
+    """Each key with its type, contents and time of expiry; and the libraries."""
+    with connect(port) as client:
+        ask = client.execute_command
+        read = {b"string": lambda key: ask("GET", key),
+                b"list": lambda key: ask("LRANGE", key, 0, -1),
+                b"set": lambda key: set(ask("SMEMBERS", key)),
+                b"zset": lambda key: [(member, float(score)) for member, score in
+                                      pairs(ask("ZRANGE", key, 0, -1, "WITHSCORES")).items()],
+                b"hash": lambda key: pairs(ask("HGETALL", key)),
+                b"stream": lambda key: stream_of(ask, key, with_times)}
+        found = {}
+        for db in [0] if first else range(16):
+            ask(*(first or ("SELECT", db)))
+            for key in ask("KEYS", "*"):
+                kind = ask("TYPE", key)
+                found[db, key] = (kind, read[kind](key), ask("PEXPIRETIME", key))
+        for library in map(pairs, ask("FUNCTION", "LIST", "WITHCODE")):
+            found[library[b"library_name"]] = library[b"library_code"]
+        return found
+
+
+def assert_same(ours, theirs):
+    """Names the keys that differ, since their contents are long."""
+    assert [key for key in {*ours, *theirs} if ours.get(key) != theirs.get(key)] == []
+
+
+def every_kind(seed):
+    chance = random.Random(seed)
+
+    def blob():
+        return chance.randbytes(chance.choice([0, 1, 3, 20, 300]))
+
+    commands = [("FUNCTION", "LOAD", LIBRARY)]
+    for db, size in ((0, 1_234), (3, 500), (15, 2)):
+        commands += [
+            ("SELECT", db), ("SET", b"\xff\r\n\0", b""), ("SET", "text", blob(), "PXAT", FAR),
+            ("RPUSH", "list", *(blob() for _ in range(size))), ("PEXPIREAT", "list", FAR + db),
+            ("SADD", "set", *(blob() for _ in range(size))), "SADD numbers 1 2 3",
+            ("HSET", "hash", *(blob() for _ in range(2 * size))), "HSET small b 1 a 2",
+            ("ZADD", "zset", "-inf", "first", "inf", "last", "1e-320", "tiny", "0.1", "tenth",
+             *(word for _ in range(size) for word in (repr(chance.gauss(0, 1e9)), blob()))),
+            "PFADD visitors a b c", "GEOADD places 13.4 52.5 berlin", "SETBIT bits 999 1",
+            *(("XADD", "stream", f"{n // 3 + 1}-{n % 3}", "f", blob(), "f", blob())
+              for n in range(size + 9)),
+            "XGROUP CREATE stream busy 0", "XGROUP CREATE stream idle $",
+            "XGROUP CREATECONSUMER stream idle nobody",
+            f"XREADGROUP GROUP busy ada COUNT {size + 5} STREAMS stream >",
+            "XCLAIM stream busy bob 0 2-1 RETRYCOUNT 7", "XACK stream busy 1-1",
+            "XTRIM stream MINID 2", "XDEL stream 3-0",   # both stay pending
+            "XADD trimmed 1-1 a b", "XGROUP CREATE trimmed new 0",
+            "XREADGROUP GROUP new ada STREAMS trimmed >", "XTRIM trimmed MAXLEN 0",
+            "XGROUP CREATE never group 0 MKSTREAM",
+            f"XADD full {2**64 - 1}-{2**64 - 1} a b"]
+    return commands + [("SET", f"many:{n}", n) for n in range(1_100)]
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("moving") / "cluster", settings=STEADY) as made:
+        yield made.start().wait_settled()
+
+
+@pytest.fixture
+def ours(shared):
+    send(shared.nodes[1].resp, "FLUSHALL", "FUNCTION FLUSH")
+    return shared
+
+
+# ---- from and to Redis ---------------------------------------------------------------------------
+
+def test_the_guide_moves_everything_in_and_out_again(ours, tmp_path, seed):
+    with real_redis(tmp_path) as old, real_redis(tmp_path) as new:
+        send(old, *every_kind(seed))
+        ports = f"OLD=127.0.0.1:{old} NEW_PORT={new}\n"
+        said = run_commands(ours, tmp_path, "redis-moving", ports)
+        assert "both sides are the same" in said and "errors: 0" in said, said
+        assert_same(everything(ours.nodes[2].resp), everything(old))
+        assert_same(everything(new), everything(old))
+        assert send(ours.nodes[3].resp, "FCALL answer 0") == [42]
+        for port in (ours.nodes[1].resp, new):
+            (_, _, idle, _), = send(port, "XPENDING stream busy - + 1")[0]
+            assert abs(idle - send(old, "XPENDING stream busy - + 1")[0][0][2]) < 60_000
+
+
+def test_an_import_overwrites_only_if_told_and_names_what_it_cannot_copy(ours, tmp_path):
+    port = ours.nodes[1].resp
+    with real_redis(tmp_path) as old:
+        url = f"redis://127.0.0.1:{old}"
+        send(old, "RPUSH a 1 2", "SELECT 2", "SET b theirs")
+        send(port, "SELECT 2", "SADD b ours")
+        done = run(ours, "kv", "import", url)
+        assert done.returncode == 1 and b"the key b of db2 exists" in done.stderr, done
+        assert send(port, "EXISTS a") == [0]
+        large = b"x" * (3 << 20)
+        send(old, ("SET", "long", large * 3), ("SET", "k" * 5_000, 1), ("SET", "", 1),
+             ("RPUSH", "part", "fine", large, large * 4), ("RPUSH", "heavy", *[large] * 6))
+        done = run(ours, "kv", "import", url, "--force", "--json")
+        assert done.returncode == 1 and json.loads(done.stdout)["failed"] == 4, done
+        assert all(name in done.stderr for name in (b"'long'", b"'part'", b"'kkk", b"''"))
+        assert send(port, "LRANGE a 0 -1", "EXISTS part", "LLEN heavy", "SELECT 2", "GET b") == [
+            [b"1", b"2"], 0, 6, b"OK", b"theirs"]
+        assert run(ours, "kv", "get", "heavy").stdout == (large + b"\n") * 6
+
+
+def test_an_import_finds_a_writer_that_was_not_stopped(ours, tmp_path):
+    with real_redis(tmp_path) as old, writing(old, lambda n: [("HINCRBY", "busy", "n", 1)]):
+        wait_for(lambda: send(old, "EXISTS busy") == [1])
+
+        def differs():
+            done = run(ours, "kv", "import", f"redis://127.0.0.1:{old}", "--force")
+            return done.returncode == 1 and b"'busy': its contents differ" in done.stderr
+        wait_for(differs)
+
+
+def test_one_database_moves_into_a_keyspace_by_tls_and_with_a_password(ours, tmp_path):
+    subprocess.run([BINARY, "certs", "node", "1", "--dir", tmp_path], check=True)
+    certificate, = tmp_path.glob("node*.pem")
+    authority, = set(tmp_path.glob("*.pem")) - {certificate}
+    secure = free_port()
+    assert run(ours, "keyspace", "create", "moved").returncode == 0
+    with real_redis(tmp_path, "--tls-port", str(secure), "--tls-auth-clients", "no",
+                    "--tls-cert-file", certificate, "--databases", "32",
+                    "--tls-key-file", certificate.with_suffix(".key")) as old:
+        send(old, "ACL SETUSER ada on >p@ss/ ~* +@all", "SET a 1", "SELECT 20", "SADD s x")
+        url = f"rediss://ada:p%40ss%2F@127.0.0.1:{secure}"
+        trusting = ["--redis-authority", str(authority)]
+        for words, error in (([url + "/20"], b"certificate verify failed"),
+                             ([url.replace("p%40", "q"), *trusting], b"WRONGPASS"),
+                             ([url, *trusting], b"database 20 needs a keyspace"),
+                             ([url + "/x"], b"give redis://")):
+            done = run(ours, "kv", "import", *words)
+            assert done.returncode != 0 and error in done.stderr and b"%2F" not in done.stderr, done
+        done = run(ours, "kv", "import", url + "/20", "--keyspace", "moved", *trusting)
+        assert done.returncode == 0, done
+    assert everything(ours.nodes[1].resp, first=("KV.USE", "moved")) == {
+        (0, b"s"): (b"set", {b"x"}, -1)}
+
+
+# ---- HTTP, the command line, Python --------------------------------------------------------------
+
+def test_every_type_is_read_page_by_page(ours):
+    numbers = [str(n) for n in range(2_100)]
+    send(ours.nodes[1].resp, "SELECT 7", ("RPUSH", "list", *numbers), ("SADD", "set", *numbers),
+         ("HSET", "hash", *(word for n in numbers for word in (n, "v"))),
+         ("ZADD", "zset", *(word for n in numbers for word in (n, n))),
+         *(f"XADD stream 1-{n} f v" for n in numbers), "ZADD odd inf x", ("SADD", "raw", b"\xff"))
+    lines = {"list": "{}", "set": "{}", "hash": "{}\tv", "zset": "{0}\t{0}", "stream": "1-{}\tf\tv"}
+    with http_to(ours) as http:
+        for kind, line in lines.items():
+            printed = run(ours, "kv", "get", kind, "--keyspace", "db7").stdout.decode().splitlines()
+            order = sorted if kind in ("set", "hash") else list
+            assert order(printed) == order(line.format(n) for n in numbers), kind
+            page = http.get(f"/v1/kv/{kind}?keyspace=db7&limit=3").json()
+            assert (page["type"], page["count"]) == (kind, 2_100) and "value" not in page
+            assert len(page["elements"]) == 3 and page["next"]
+            for query in ("cursor=x", "limit=0", "cursor=-1"):
+                assert http.get(f"/v1/kv/{kind}?keyspace=db7&{query}").status_code == 400
+        page = http.get("/v1/kv/odd?keyspace=db7").json()
+        assert page["elements"] == [{"value": "x", "score": "inf"}] and "next" not in page
+        assert http.get("/v1/kv/raw?keyspace=db7").json()["elements"] == [{"value_base64": "/w=="}]
+
+
+def test_a_collection_never_looks_like_a_string(ours):
+    with quorate.Client(f"127.0.0.1:{ours.nodes[1].http}") as client:
+        changes = client.watch("jobs")
+        assert next(changes).kind == "ready"
+        send(ours.nodes[2].resp, "RPUSH jobs a b")
+        change = next(changes)
+        assert (change.value, change.type, change.count) == (None, "list", 2)
+        for item in (*client.scan("jobs"), *client.get_many(["jobs"])):
+            assert (item.value, item.type, item.count) == (None, "list", 2)
+        with pytest.raises(quorate.PreconditionFailed):
+            client.get("jobs")
+    assert run(ours, "kv", "scan").stdout == b"jobs\t(list of 2)\n"
+    assert b"use --format resp" in run(ours, "kv", "export").stderr
+    assert run(ours, "cache", "get", "default", "jobs").returncode == 1
+
+
+def test_databases_are_keyspaces_that_are_listed_if_they_have_keys(ours):
+    def listed():
+        with http_to(ours) as http:
+            return [each["name"] for each in http.get("/v1/keyspaces").json()["keyspaces"]
+                    if "database" in each]
+    assert run(ours, "kv", "put", "a", "1", "--keyspace", "db12").returncode == 0
+    assert send(ours.nodes[1].resp, "EXISTS a", "SELECT 12", "GET a") == [0, b"OK", b"1"]
+    wait_for(lambda: listed() == ["db12"])
+    for words in (["create", "db1"], ["drop", "db12"], ["change", "db15", "--keys-max", "1"]):
+        assert b"is a database" in run(ours, "keyspace", *words).stderr
+    for name in ("db0", "db16", "db01"):
+        assert b"no keyspace" in run(ours, "kv", "get", "a", "--keyspace", name).stderr
+    assert run(ours, "cache", "ls").returncode == 0
+
+
+def test_the_route_of_commands_takes_only_those_that_copy_what_the_caller_may(directory, tmp_path):
+    token = tmp_path / "root.token"
+    token.write_text("r" * 48)
+    token.chmod(0o600)
+    settings = {"access.control": True, "access.root_token_file": str(token)}
+    grant = {"service": "kv", "scope": "default", "prefix": "app/", "rights": ["read", "write"]}
+    with Cluster(directory, count=1, settings=settings) as cluster:
+        cluster.nodes[1].start()
+        wait_for(cluster.nodes[1].ready)
+        with http_to(cluster) as http:
+            made = http.post("/access/tokens", headers={"Authorization": "Bearer " + "r" * 48},
+                             json={"name": "app", "ttl": "1h", "grants": [grant]})
+            http.headers["Authorization"] = "Bearer " + made.json()["token"]
+
+            def status(line):
+                body = b"".join(redis.Connection().pack_command(*line.split()))
+                return http.post("/v1/kv:commands?keyspace=db1", content=body).status_code
+            assert status("RPUSH app/a 1") == 200
+            assert http.get("/v1/kv/app/a?keyspace=db1").json()["count"] == 1
+            assert http.get("/v1/kv/other?keyspace=db1").status_code == 403
+            for line in ("RPUSH other 1", "LRANGE other 0 1", "SCRIPT LOAD return",
+                         "CONFIG SET pops once", "XGROUP CREATE other g 0 MKSTREAM"):
+                assert status(line) == 403, line
+            for line in ("EVAL return 0", "_set pops once", "FLUSHALL", "DEL app/a other", "RPUSH",
+                         "CONFIG SET", "SELECT 2"):
+                assert status(line) == 400, line
+            for body in (b"x", b"*1\r\n", b"*0\r\n", b"*-1\r\n", b"*1\r\n:1\r\n"):
+                assert http.post("/v1/kv:commands", content=body).status_code == 400
+
+
+# ---- backups -------------------------------------------------------------------------------------
+
+@contextlib.contextmanager
+def writing(port, step):
+    """Runs step(1), step(2) and so on, each as a transaction."""
+    stop = threading.Event()
+
+    def write():
+        with connect(port) as client:
+            for number in range(1, 100_000):
+                pipe = client.pipeline()
+                for command in step(number):
+                    pipe.execute_command(*command)
+                pipe.execute()
+                if stop.wait(0.002):
+                    return
+
+    writer = threading.Thread(target=write)
+    writer.start()
+    try:
+        yield
+        assert writer.is_alive()
+    finally:
+        stop.set()
+        writer.join()
+
+
+# It fills several pages of a backup, and has another name after each step.
+MOVING = [("RPUSH", "{w}moving0", *[b"%05d" % (n + more) * 1_000 for n in range(100)])
+          for more in range(0, 1_800, 100)]
+
+
+def busy_step(n):
+    moving = f"{{w}}moving{n % 2}"
+    chameleon = [("SET", "{w}any", n), ("SADD", "{w}any", n), ("HSET", "{w}any", n, n)][n % 3]
+    return [("SET", "{w}step", n), ("RENAME", f"{{w}}moving{1 - n % 2}", moving),
+            ("LSET", moving, n * 997 % 1_800, n), ("LMOVE", moving, moving, "LEFT", "RIGHT"),
+            ("SADD", "{w}set", n), ("SREM", "{w}set", n // 2), ("HSET", "{w}hash", n % 200, n),
+            ("ZINCRBY", "{w}zset", 0.1, n % 50), ("PEXPIREAT", "{w}zset", FAR + n),
+            ("XADD", "{w}stream", "MAXLEN", 20, f"{n}-1", "n", n),
+            *([("XGROUP", "CREATE", "{w}stream", "g", 0)] if n == 1 else []),
+            ("XREADGROUP", "GROUP", "g", n % 3, "STREAMS", "{w}stream", ">"),
+            ("XACK", "{w}stream", "g", f"{n // 2}-1"), ("DEL", "{w}any"), chameleon,
+            ("PUBLISH", "{w}news", n)]
+
+
+def test_backups_and_moments_of_an_archive_have_what_redis_has_then(directory, tmp_path, seed):
+    archive, file = tmp_path / "archive", tmp_path / "one.qb"
+    with Cluster(f"{directory}/source", count=1, settings=STEADY) as source:
+        port = source.start().nodes[1].resp
+
+        def advance():
+            begin = int(send(port, "GET {w}step")[0] or 0)
+            wait_for(lambda: int(send(port, "GET {w}step")[0] or 0) > begin + 30)
+            return begin
+
+        send(port, *MOVING, *every_kind(seed))
+        with writing(port, busy_step):
+            advance()
+            assert run(source, "backup", str(file)).returncode == 0
+            with follow(source, archive) as archiver:
+                try:
+                    wait_for(lambda: list(archive.glob("base-*.qb")))
+                    advance()
+                    least, (at, _), most = advance(), moment(source), advance()
+                    wait_until_archived(source, archive, at)
+                finally:
+                    archiver.kill()
+    with real_redis(tmp_path) as judge:
+        send(judge, *MOVING, *every_kind(seed))
+        done = 0
+        for groups, words in ((2, [str(file)]), (3, [str(archive), "--at", at])):
+            with Cluster(f"{directory}/{groups}", count=1,
+                         settings={"cluster.partitions": groups}) as target:
+                said = run(target.start(), "restore", *words)
+                assert said.returncode == 0, said
+                step = int(send(target.nodes[1].resp, "GET {w}step")[0])
+                send(judge, *(each for n in range(done + 1, step + 1) for each in busy_step(n)))
+                assert_same(everything(target.nodes[1].resp), everything(judge))
+                done = step
+        assert least + 30 < done <= most
+
+
+def test_a_restore_keeps_scripts_settings_and_times_of_delivery(directory, tmp_path):
+    archive = tmp_path / "archive"
+    settings = ["CONFIG GET notify-keyspace-events", "CONFIG GET maxmemory-policy"]
+    with Cluster(f"{directory}/source", count=1) as source, \
+            Cluster(f"{directory}/target", count=1) as target:
+        port, other = source.start().nodes[1].resp, target.start().nodes[1].resp
+        sha, *_ = send(port, ("SCRIPT", "LOAD", "return 7"), "CONFIG SET notify-keyspace-events Ex",
+                       "XADD s 1-1 a b", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >")
+        catch_up(source, archive)
+        assert run(source, "keyspace", "create", "jobs", "--partitions", "2").returncode == 0
+        send(port, "CONFIG SET maxmemory-policy allkeys-lru", "SELECT 9", "SADD a:1 x",
+             "SADD a:2 x", "SADD b x", "SELECT 0", "KV.USE jobs", "RPUSH q 1", "ZADD z 1 m",
+             ("FUNCTION", "LOAD", LIBRARY))
+        catch_up(source, archive)
+        said = run(target, "restore", str(archive))
+        assert said.returncode == 0 and b"ok, 6 stored" in said.stdout, said
+        for first in ((), ("KV.USE", "jobs")):
+            assert_same(everything(other, True, first), everything(port, True, first))
+        assert send(other, ("EVALSHA", sha, 0), *settings) == [7, *send(port, *settings)]
+
+        send(other, "SELECT 9", "DEL a:1", "DEL b", "SADD a:2 new")
+        said = run(target, "restore", str(archive), "--keyspace", "db9", "--prefix", "a:")
+        assert b"1 stored, 1 exist and were kept" in said.stdout, said
+        assert send(other, "SELECT 9", "SCARD a:1", "SCARD a:2", "SCARD b")[1:] == [1, 2, 0]
