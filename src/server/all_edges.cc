@@ -8,6 +8,8 @@
 #include "service/cache/edge/http.h"
 #include "service/cache/edge/resp.h"
 #include "service/kv/edge/resp/families.h"
+#include "service/kv/edge/resp/feed/sentinel.h"
+#include "service/kv/edge/resp/feed/subscribers.h"
 #include "service/kv/edge/resp/kv_families.h"
 #include "service/kv/edge/resp/verb_rows.h"
 #include "service/lock/edge/http.h"
@@ -49,11 +51,12 @@ resp::Table::Families all_commands() {
   static const std::vector<std::span<const resp::Row>> kFamilies = [] {
     // The dialect of Redis, whose names are keys.
     std::vector<std::span<const resp::Row>> families = {
-        resp::string_rows(),  resp::hash_rows(),        resp::key_rows(),
-        resp::walk_rows(),    resp::transaction_rows(), resp::connection_rows(),
-        resp::server_rows(),  resp::cluster_rows(),     resp::script_rows(),
+                resp::walk_rows(),    resp::transaction_rows(), resp::connection_rows(),
+        resp::server_rows(),  resp::cluster_rows(),     
         resp::kv_rows(),      resp::kv_page_rows(),     resp::kv_txn_rows(),
         resp::kv_watch_rows()};
+    families.push_back(resp::subscriber_rows());
+    families.push_back(resp::sentinel_rows());
     std::vector<std::span<const resp::Row>> special;
     for (const SpecialService& service : kSpecial) {
       if (service.commands != nullptr) {

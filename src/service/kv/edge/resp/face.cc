@@ -4,19 +4,21 @@
 #include "base/prng.h"
 
 #include "service/kv/edge/resp/client.h"
+#include "service/kv/edge/resp/client_list.h"
 
 namespace quorate::edge::resp {
 
 Face::Face(const Parts& parts, Options options)
     : table_(parts.commands, parts.metrics),
       server_(parts.loop, parts.clock, std::move(options.server), parts.metrics),
-      context_({parts.kv, parts.keyspaces, parts.services, parts.clock, parts.topology, server_,
-                table_}),
+      context_({parts.kv, parts.keyspaces, parts.services, parts.clock, parts.timer, parts.topology,
+                server_, table_}),
       watches_(std::make_shared<KvWatches>(parts.kv, parts.clock, parts.timer)) {
   context_.watching = watches_.get();
   context_.version = std::move(options.version);
   context_.process = options.process;
   context_.process_figures = std::move(options.process_figures);
+  context_.idle_timeout = options.server.idle_timeout;
   context_.gate = options.gate;
   context_.begun = parts.clock.now();
   const auto wall = static_cast<uint64_t>(parts.clock.wall().micros());
@@ -27,6 +29,13 @@ Face::Face(const Parts& parts, Options options)
   server_.set_sessions(
       [this](Connection& connection) { return std::make_unique<Client>(context_, connection); });
 }
+
+void Face::drain(UniqueFunction<void()> done) {
+  server_.drain(context_.lifetime.guard(
+      [this, done = std::move(done)]() mutable { context_.subscribers.stop(std::move(done)); }));
+}
+
+std::string Face::list_clients() { return clients_for_peer(context_); }
 
 Result<uint16_t> Face::listen(const ListenOptions& options) {
   context_.host = options.address;

@@ -39,7 +39,9 @@ class Face {
   Face& operator=(const Face&) = delete;
 
   [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
-  void drain(UniqueFunction<void()> done) { server_.drain(std::move(done)); }
+  void drain(UniqueFunction<void()> done);
+  // The lines of CLIENT LIST for another node.
+  [[nodiscard]] std::string list_clients();
   [[nodiscard]] Server& server() { return server_; }
   [[nodiscard]] Context& context() { return context_; }
 

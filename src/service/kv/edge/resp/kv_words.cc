@@ -3,7 +3,6 @@
 
 #include "base/text.h"
 #include "service/kv/edge/resp/expiry.h"
-#include "service/kv/hash_value.h"
 
 namespace quorate::edge::resp {
 
@@ -119,13 +118,14 @@ void tell_staleness(Duration staleness, Reply& reply) {
 }
 
 void tell_item(const kv::Item& item, bool with_value, Reply& reply, size_t more) {
-  reply.map((item.key.empty() ? 0 : 1) + (with_value ? 2 : 0) + 4 + more);
+  const bool with_type = with_value || item.is_collection();
+  reply.map((item.key.empty() ? 0 : 1) + (with_type ? 2 : 0) + 4 + more);
   if (!item.key.empty()) {
     reply.field("key", item.key);
   }
-  if (with_value) {
-    reply.field("value", item.value);
-    reply.field("type", service::is_hash(item.value) ? "hash" : "string");
+  if (with_type) {
+    item.is_collection() ? reply.field("count", item.count) : reply.field("value", item.value);
+    reply.field("type", redis::name_of(item.type));
   }
   reply.field("version", item.version);
   reply.field("revision", item.modified.value());
