@@ -192,6 +192,20 @@ TEST_F(WireKeysTest, a_client_means_the_keys_of_its_keyspace) {
   EXPECT_EQ(connect("none")->get("k").wait().status().code(), Code::kNotFound);
 }
 
+TEST_F(WireKeysTest, a_collection_has_a_type_and_a_count_instead_of_a_value) {
+  auto watch = client_->watch("jobs").wait();
+  ASSERT_TRUE(watch.ok()) << watch.status().to_string();
+  ASSERT_TRUE(client_->command({"RPUSH", "jobs", "a", "b"}).wait().ok());
+  const Change change = (*watch)->next().wait().value();
+  EXPECT_EQ(change.type + std::to_string(change.count), "list2");
+  const Entry remote = client_->get_many({"jobs"}).wait().value().at(0).value();
+  const Entry local = databases_[0]->get_many({"jobs"}).value().at(0).value();
+  for (const Entry& entry : {remote, local}) {
+    EXPECT_EQ(entry.type + std::to_string(entry.count), "list2");
+  }
+  EXPECT_EQ(databases_[0]->get("jobs").status().code(), Code::kPreconditionFailed);
+}
+
 TEST_F(WireKeysTest, a_watch_hears_of_each_change_once_while_nodes_come_and_go) {
   auto watch = client_->watch("{w}").wait();
   ASSERT_TRUE(watch.ok()) << watch.status().to_string();
