@@ -53,7 +53,7 @@ def test_redis_cli(node, shared):
     assert cli(node, "set", "k", "v", "EX", "100") == "OK\n"
     assert cli(shared.nodes[2], "get", "k") == "v\n"
     assert cli(node, "-3", "--json", "mget", "k", "k") == '["v","v"]\n'
-    assert "unknown command 'lpush'" in cli(node, "lpush", "l", "1")
+    assert "unknown command 'lshove'" in cli(node, "lshove", "l", "1")
     assert cli(node, stdin="multi\nincr n\nincr n\nexec\n").split() == [
         "OK", "QUEUED", "QUEUED", "1", "2"]
     for number in range(30):

@@ -10,6 +10,7 @@
 #include <utility>
 #include <variant>
 #include <vector>
+#include <set>
 
 #include "base/prng.h"
 #include "state/machine.h"
@@ -41,16 +42,24 @@ constexpr size_t members_of() {
 
 class CountFields {
  public:
-  void operator()(std::string_view, const auto&, const Rule& = kAnyValue) { ++count; }
-  size_t count = 0;
+  void operator()(std::string_view, const auto& field, const Rule& = kAnyValue) {
+    seen.insert(&field);
+  }
+  std::set<const void*> seen;
 };
 
 template <class T>
 size_t fields_of() {
   CountFields counter;
-  const T value = {};
+  T value = {};
   T::fields(value, counter);
-  return counter.count;
+  if constexpr (requires { value.kind; }) {  // which may decide about the other fields
+    for (size_t kind = 0; kind < kNamesOf<decltype(value.kind)>.size(); ++kind) {
+      value.kind = static_cast<decltype(value.kind)>(kind);
+      T::fields(value, counter);
+    }
+  }
+  return counter.seen.size();
 }
 
 template <class Variant, size_t... kAt>

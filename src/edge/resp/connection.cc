@@ -156,6 +156,11 @@ Ticket Connection::begin(CallFigures* figures, size_t expected) {
   return next_++;
 }
 
+// Replies that wait for this one cannot be read before it.
+bool Connection::is_congested(Ticket ticket) const {
+  return output_bytes() - (ticket == head_ ? early_bytes_ : 0) >= shared_->options.unread_bytes_max;
+}
+
 Ticket Connection::begin_part() {
   const Ticket ticket = begin(nullptr);
   slot(ticket).is_part = true;

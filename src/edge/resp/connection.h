@@ -21,7 +21,6 @@
 #include "edge/resp/parser.h"
 #include "redis/wire/reply.h"
 #include "edge/resp/server.h"
-#include "base/limits.h"
 
 namespace quorate::edge::resp {
 
@@ -99,9 +98,7 @@ class Connection final : public edge::Connection {
 
   [[nodiscard]] size_t in_flight() const { return static_cast<size_t>(next_ - head_); }
   // True if the peer must read before this reply, or a later one, may be produced.
-  [[nodiscard]] bool is_congested(Ticket ticket) const {
-    return output_bytes() - (ticket == head_ ? early_bytes_ : 0) > limits::kRespOutputBytesMax;
-  }
+  [[nodiscard]] bool is_congested(Ticket ticket) const;
   using edge::Connection::is_closed;
   [[nodiscard]] int protocol() const { return protocol_; }
   [[nodiscard]] Session* session() { return session_.get(); }
