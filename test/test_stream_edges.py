@@ -155,7 +155,8 @@ def test_a_job_does_not_continue_in_another_file(tmp_path):
             return job.stderr.read(), job.wait()
     first = list(range(10000, 20000))
     assert attempt(first)[1] == 0
-    for other in ([99999] + first[1:], first[:-1] + [99999, 1], first[:-1]):
+    for other in ([99999] + first[1:], first[:-1] + [99999, 1], first[:-1],
+                  first[:5000] + [99999] + first[5001:]):
         said, code = attempt(other)
         assert code == 1 and "in is not the file of which the job has read" in said, said
     assert attempt(first + [1])[1] == 0
@@ -314,6 +315,16 @@ def test_parquet_keeps_all_digits_of_a_sum(tmp_path):
         INSERT INTO o SELECT sum(n), [sum(n)] FROM t;""")) == []
     assert rows(run(tmp_path, "CREATE TABLE p AS FROM 'o/*.parquet'; "
                     "SELECT n::VARCHAR, l[1]::VARCHAR FROM p")) == [(str(2 ** 53 + 1),) * 2]
+
+
+def test_parquet_refuses_a_number_of_39_digits(tmp_path):
+    done = run(tmp_path, f"""
+        CREATE TABLE t (n HUGEINT) WITH (connector = 'generator', values = '{10 ** 38}', rows = 1);
+        CREATE TABLE o (n HUGEINT)
+          WITH (connector = 'file', path = 'o', format = 'parquet', rotate = '1 hour');
+        INSERT INTO o FROM t;""")
+    assert done.returncode == 1 and f"{10 ** 38} to DECIMAL(38,0)" in done.stderr, done.stderr
+    assert not visible(tmp_path / "o")
 
 
 def test_a_changed_script_completes_the_file_of_the_old_one(tmp_path):

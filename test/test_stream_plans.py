@@ -10,7 +10,7 @@ import pytest
 import redis
 
 from cluster import BINARY, Cluster
-from test_stream_random import current_rows
+from test_stream_random import current_rows, run as run_and_kill
 
 ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
 pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
@@ -250,3 +250,69 @@ def test_a_backlog_in_a_queue_with_partitions_is_not_late(tmp_path, directory, k
             finally:
                 job.terminate()
         keep(cluster)
+
+
+@pytest.mark.parametrize("rate", [0, 200])
+@pytest.mark.parametrize("query, count", [
+    ("FROM session(a, t, INTERVAL 1 DAY, n % 2)", 2),
+    ("SELECT count(*) FROM tumble(c, t, INTERVAL 1 DAY)", 15),
+    ("FROM a x JOIN (FROM a WHERE t IS NOT NULL) y ON x.n = y.n WHERE x.t IS NULL", 2)])
+def test_the_rows_without_a_time_are_counted(tmp_path, query, count, rate):
+    script = table("n, CASE WHEN n < 18 THEN epoch_ms(n) END",
+                   options=f"rows_per_second = {rate}, keep = '1 day'")
+    done = engine(tmp_path, script + "WITH c AS (SELECT y.t FROM a x LEFT JOIN "
+                  "(SELECT n - 5 AS n, t FROM a WHERE n < 10) y USING (n)) " + query, "run")
+    assert done.returncode == 0 and f"{count} rows are in no window" in done.stderr, done.stderr
+
+
+KEYED = ("CREATE TABLE b (k BIGINT PRIMARY KEY, v BIGINT) WITH (connector = 'stdout');"
+         "CREATE TABLE slow (n BIGINT, t TIMESTAMP) WITH (connector = 'generator', rows = 20, "
+         "watermark = 't - INTERVAL 12 SECOND', values = 'n, epoch_ms(n * 1000)');"
+         "INSERT INTO b ")
+LAST = "SELECT {} AS k, max(n) AS v FROM tumble({}, t, INTERVAL 5 SECOND) GROUP BY window_end"
+OF_SESSIONS = ("SELECT 0, max(n) FROM session(a, t, INTERVAL 100 MILLISECOND, {}) "
+               "GROUP BY window_end, {}")
+
+
+@pytest.mark.parametrize("rate", [0, 200])
+@pytest.mark.parametrize("query, values", [
+    (OF_SESSIONS.format("n % 7", "n % 7"), list(range(20))),
+    (OF_SESSIONS.format("n", "n") + " HAVING median(n) < 9", list(range(9))),
+    (f"SELECT k, v FROM ({LAST.format(0, 'a')}) LEFT JOIN range(10) ON v = range", [4, 9, 14, 19]),
+    (f"{LAST.format(0, 'a')} HAVING v % 2 = 1 UNION ALL {LAST.format(0, 'slow')} HAVING v % 2 = 0",
+     [4, 9, 14, 19])])
+def test_the_last_window_of_a_key_is_written_last(tmp_path, query, values, rate):
+    done = engine(tmp_path, table(options=f"rows_per_second = {rate}") + KEYED + query, "run")
+    assert [json.loads(line)["v"] for line in done.stdout.splitlines()] == values, done.stderr
+
+
+@pytest.mark.parametrize("query, error", [
+    ("WITH c AS (SELECT n, t, unnest([1, 2]) AS j FROM a) SELECT 0, j FROM "
+     "session(c, t, INTERVAL 1 DAY, j) GROUP BY window_end, j", "two rows of the result"),
+    (f"SELECT k, v FROM ({LAST.format(0, 'a')}) JOIN range(2) ON true", "two rows of the result"),
+    (f"{LAST.format(0, 'a')} UNION ALL {LAST.format(0, 'slow')}", "two rows of the result"),
+    (f"{LAST.format(0, 'a')} UNION ALL SELECT 1, n FROM a", "have no common order")])
+def test_rows_that_end_together_do_not_replace_each_other(tmp_path, query, error):
+    done = engine(tmp_path, table() + KEYED + query, "run")
+    assert done.returncode == 1 and error in done.stderr, done.stderr
+
+
+def test_windows_that_wait_for_another_part_of_a_union_are_in_the_checkpoint(tmp_path):
+    script = (table(options="rows_per_second = 1000") + KEYED +
+              f"{LAST.format(0, 'a')} UNION ALL {LAST.format(1, 'slow')}")
+    script = script.replace("'stdout'", "'file', path = 'b'").replace(
+        "'t - INTERVAL 12 SECOND'", "'t', rows_per_second = 10")
+    (tmp_path / "job.sql").write_text(script)
+    assert run_and_kill(tmp_path, 1, 4).returncode == 0
+    assert sorted(current_rows((tmp_path / "b").read_text().splitlines()).elements()) == [
+        (k, v) for k in (0, 1) for v in (4, 9, 14, 19)]
+
+
+@pytest.mark.parametrize("rest", [
+    "JOIN fixed ON n = x", "WHERE n IN (FROM fixed)", "LEFT JOIN fixed ON n = x AND x % 2 = 0",
+    "WHERE EXISTS (FROM fixed WHERE x > n)", "ASOF JOIN fixed ON -n >= -x"])
+def test_the_last_event_of_a_key_is_written_last_after_a_join_with_a_fixed_table(tmp_path, rest):
+    done = engine(tmp_path, table(options="rows_per_second = 0") +
+                  "CREATE TABLE fixed AS SELECT 9999 - range AS x FROM range(10000);" +
+                  KEYED + "SELECT 0, n FROM a " + rest, "run")
+    assert [json.loads(line)["v"] for line in done.stdout.splitlines()] == list(range(20))

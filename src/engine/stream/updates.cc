@@ -44,6 +44,36 @@ Result<kernel::Chain> compile_key(kernel::Engine& engine, const kernel::Table& t
                         "SELECT (" + key_expression(target) + ")::VARCHAR FROM edge");
 }
 
+// The moments at which a node gives its rows.
+enum class Pace : uint8_t { kEvents, kWindows, kSessions, kEnd, kMixed };
+
+// Also asks sessions and lookups to keep rows in order, and notes whether rows pass a union.
+Pace find_pace(kernel::Plan& plan, size_t number, bool& has_union) {
+  using enum kernel::Node::Kind;
+  kernel::Node& node = plan.nodes[number];
+  switch (node.kind) {
+    case kLookup: node.is_ordered = node.in_order != nullptr; [[fallthrough]];
+    case kMap:
+    case kTimed:
+    case kExpand: return find_pace(plan, node.inputs[0], has_union);
+    case kSession: node.is_ordered = true; return Pace::kSessions;
+    case kAggregate:
+    case kQuery:
+      return node.windows[0].is_whole     ? find_pace(plan, node.inputs[0], has_union)
+             : node.windows[0].is_timed() ? Pace::kWindows
+                                          : Pace::kEnd;
+    case kUnion: {
+      has_union = true;
+      std::set<Pace> paces;
+      for (const size_t input : node.inputs) {
+        paces.insert(find_pace(plan, input, has_union));
+      }
+      return paces.size() > 1 || paces.contains(Pace::kSessions) ? Pace::kMixed : *paces.begin();
+    }
+    default: return Pace::kEvents;
+  }
+}
+
 }  // namespace
 
 Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kernel::Plan& plan) {
@@ -84,21 +114,27 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
 }
 
 Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target, kernel::Plan& plan) {
-  using Kind = kernel::Node::Kind;
-  const kernel::Node* last = &plan.nodes.back();
-  while (last->kind == Kind::kMap) {
-    last = &plan.nodes[last->inputs[0]];
-  }
-  const bool has_windows = (last->kind == Kind::kAggregate || last->kind == Kind::kQuery) &&
-                           !last->windows[0].is_whole;  // a key may have several such sessions
   // The option key of a topic only chooses the partition.
-  if (!has_windows || (target.key.empty() && option(target, "connector") != "keys")) {
+  if (target.key.empty() && option(target, "connector") != "keys") {
     return Status::success();
+  }
+  bool has_union = false;
+  const Pace pace = find_pace(plan, plan.nodes.size() - 1, has_union);
+  if (pace == Pace::kEvents) {
+    return Status::success();
+  }
+  if (pace == Pace::kMixed) {
+    return Status(Code::kInvalidArgument,
+                  "table " + target.name +
+                      ": a row replaces the one with its key, but the parts of this UNION ALL have "
+                      "no common order. They must all be events, or all be results of tumble or "
+                      "hop. Give each part an INSERT and keys of its own");
   }
   auto chain = compile_key(engine, target);
   RETURN_IF_ERROR(chain);
   kernel::Node& node = plan.nodes.emplace_back();
-  node.kind = Kind::kUnique;
+  node.kind = kernel::Node::Kind::kUnique;
+  node.is_ordered = has_union;
   node.text = "check of the key";
   node.inputs = {plan.nodes.size() - 2};
   node.sink_key = std::move(*chain);

@@ -17,17 +17,20 @@ namespace {
 constexpr size_t kReadBytes = 64 << 10;
 constexpr size_t kBufferBytes = 512 << 10;
 constexpr size_t kLineBytesMax = 16 << 20;
-constexpr uint64_t kChecksumBytes = 16 << 10;
 constexpr std::string_view kByteOrderMark = "\xef\xbb\xbf";  // Excel begins its CSV files with it
 
 }  // namespace
 
 LineReader::LineReader(int descriptor, std::string name)
-    : descriptor_(descriptor), name_(std::move(name)), end_(::lseek(descriptor, 0, SEEK_CUR)) {}
+    : descriptor_(descriptor),
+      name_(std::move(name)),
+      first_(::lseek(descriptor, 0, SEEK_CUR)),
+      end_(first_) {}
 
 LineReader::~LineReader() { ::close(descriptor_); }
 
 Result<std::vector<std::string_view>> LineReader::read(size_t most) {
+  sum_ = end_ < 0 ? 0 : checksum();
   buffer_.erase(0, begin_);
   begin_ = scanned_ = 0;
   // All that is there is read before lines are handed out: the buffer may move. It only waits while
@@ -77,11 +80,12 @@ Result<uint64_t> LineReader::position() const {
   return static_cast<uint64_t>(end_) - (buffer_.size() - begin_);
 }
 
-Status LineReader::seek(uint64_t position) {
+Status LineReader::seek(uint64_t position, uint32_t checksum) {
   end_ = ::lseek(descriptor_, static_cast<off_t>(position), SEEK_SET);
   if (end_ < 0) {
     return Status(Code::kUnavailable, name_ + ": " + std::strerror(errno));
   }
+  sum_ = checksum;
   is_at_begin_ = position == 0;
   buffer_.clear();
   begin_ = scanned_ = 0;
@@ -89,20 +93,24 @@ Status LineReader::seek(uint64_t position) {
   return Status::success();
 }
 
-Result<uint32_t> LineReader::checksum(uint64_t position) const {
-  std::string bytes(std::min(position, kChecksumBytes), '\0');
+uint32_t LineReader::checksum() const {
+  return crc32c(std::string_view(buffer_).substr(0, begin_), sum_);
+}
+
+Result<uint32_t> LineReader::checksum_at(uint64_t position) const {
+  std::string bytes(kBufferBytes, '\0');
   uint32_t sum = 0;
-  for (const uint64_t begin : {uint64_t{0}, position - bytes.size()}) {
-    const ssize_t got =
-        bytes.empty() ? 0
-                      : ::pread(descriptor_, bytes.data(), bytes.size(), static_cast<off_t>(begin));
+  for (auto at = static_cast<uint64_t>(std::max<int64_t>(first_, 0)); at < position;) {
+    const size_t most = std::min<uint64_t>(bytes.size(), position - at);
+    const ssize_t got = ::pread(descriptor_, bytes.data(), most, static_cast<off_t>(at));
     if (got < 0) {
       return Status(Code::kUnavailable, name_ + ": " + std::strerror(errno));
     }
-    if (static_cast<size_t>(got) < bytes.size()) {
+    if (got == 0) {
       return Status(Code::kPreconditionFailed, name_ + " is shorter than what the job has read");
     }
-    sum = crc32c(bytes, sum);
+    sum = crc32c({bytes.data(), static_cast<size_t>(got)}, sum);
+    at += static_cast<uint64_t>(got);
   }
   return sum;
 }

@@ -32,10 +32,11 @@ class LineReader {
 
   // Returns where in the file the next line begins; fails for a pipe, which cannot be read again.
   [[nodiscard]] Result<uint64_t> position() const;
-  [[nodiscard]] Status seek(uint64_t position);
-  // Covers the first and the last bytes before the position, so that a file is known again. Fails
-  // if the file is shorter.
-  [[nodiscard]] Result<uint32_t> checksum(uint64_t position) const;
+  // Covers all bytes before that position, so that a file is known again.
+  [[nodiscard]] uint32_t checksum() const;
+  // The same for another position. It reads the file up to there, and fails if that is shorter.
+  [[nodiscard]] Result<uint32_t> checksum_at(uint64_t position) const;
+  [[nodiscard]] Status seek(uint64_t position, uint32_t checksum);
 
  private:
   [[nodiscard]] bool has_line();
@@ -45,7 +46,9 @@ class LineReader {
 
   const int descriptor_;
   const std::string name_;
+  const int64_t first_;  // the position at the start
   std::string buffer_;
+  uint32_t sum_ = 0;    // of the bytes before the buffer
   int64_t end_ = -1;    // of the buffer, in the file; below zero: this is no file
   size_t begin_ = 0;    // of what was not handed out
   size_t scanned_ = 0;  // no line ends between begin_ and here

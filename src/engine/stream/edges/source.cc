@@ -67,14 +67,12 @@ class LineSource final : public Source {
   Result<std::string> position() const override {
     const auto position = reader_->position();
     RETURN_IF_ERROR(position);
-    const auto checksum = reader_->checksum(*position);
-    RETURN_IF_ERROR(checksum);
     std::string bytes;
     Writer writer(bytes);
     writer.varint(*position);
     writer.varint(next_line_);
     writer.varint(skipped());
-    writer.varint(*checksum);
+    writer.varint(reader_->checksum());
     return bytes;
   }
 
@@ -87,7 +85,7 @@ class LineSource final : public Source {
     if (!reader.ok()) {
       return Status(Code::kCorrupted, "the position in " + reader_->name() + " is damaged");
     }
-    const auto checksum = reader_->checksum(offset);
+    const auto checksum = reader_->checksum_at(offset);
     if (checksum.ok() ? *checksum != known
                       : checksum.status().code() == Code::kPreconditionFailed) {
       return Status(
@@ -100,7 +98,7 @@ class LineSource final : public Source {
       RETURN_IF_ERROR(open());
       next_line_ = next_line;
     }
-    return reader_->seek(offset);
+    return reader_->seek(offset, *checksum);
   }
 
  private:

@@ -77,8 +77,12 @@ struct Node {
   std::optional<size_t> greatest;
   bool left_waits = false;   // a join whose left rows wait until time has passed them by `delay`
   bool is_interval = false;  // a join of rows that are close in time; it drops late ones
-  bool counts_late = true;   // false: another node counts the same rows, or they update
+  bool counts_late = true;   // false: another node counts the same rows
   Time delay = 0;            // by which the event time of its rows may be behind that of its inputs
+  // The sink needs rows in order. So sessions come one end after the other, a lookup runs
+  // `in_order`, and the check of the key lets rows wait for the other inputs of a union.
+  bool is_ordered = false;
+  std::shared_ptr<Query> in_order;  // as `query`, for rows with a number at their end; by that
   // For an ASOF join that forgets: finds the newest right row of each key. Its input is the result
   // of `map`, which appends the keys to right rows.
   std::shared_ptr<Query> newest;

@@ -56,6 +56,20 @@ bool is_known_clause(LogicalOperatorType type) {
   return std::find(std::begin(kKnown), std::end(kKnown), type) != std::end(kKnown);
 }
 
+// True for the filter of a window, which reports what it leaves out. Within a correlated subquery
+// or a CTE, it may need rows of the clauses `above`, and must stay in one query with them.
+bool counts_timeless_rows(const LogicalOperator& clause,
+                          const std::vector<LogicalOperator*>& above) {
+  using enum LogicalOperatorType;
+  return clause.type == LOGICAL_FILTER &&
+         std::any_of(clause.expressions.begin(), clause.expressions.end(),
+                     [](const auto& one) { return time_checked_by(*one) != nullptr; }) &&
+         std::none_of(above.begin(), above.end(), [](const LogicalOperator* one) {
+           return one->type == LOGICAL_DELIM_JOIN || one->type == LOGICAL_RECURSIVE_CTE ||
+                  one->type == LOGICAL_MATERIALIZED_CTE;
+         });
+}
+
 }  // namespace
 
 std::vector<Node> Planner::run(duckdb::unique_ptr<LogicalOperator> plan) {
@@ -151,14 +165,15 @@ std::optional<Planner::Flow> Planner::choose(LogicalOperator& clause) {
   if (auto flow = open.empty() ? make(clause) : std::nullopt) {
     return flow;
   }
-  if (apart(clause)) {
+  const bool needs_operator = counts_timeless_rows(clause, path_);
+  if (!needs_operator && apart(clause)) {
     return std::nullopt;
   }
   // An aggregate such as list() goes by an ORDER BY below it, so both stay in one query.
   const bool is_aggregate = clause.type == LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
-  if (!is_live(clause) && std::any_of(open.begin(), open.end(), [&](LogicalOperator* one) {
-        return is_aggregate || !apart(*one);
-      })) {
+  if (!needs_operator && !is_live(clause) &&
+      std::any_of(open.begin(), open.end(),
+                  [&](LogicalOperator* one) { return is_aggregate || !apart(*one); })) {
     return std::nullopt;
   }
   for (LogicalOperator* const input : open) {
@@ -309,7 +324,7 @@ Planner::Flow Planner::timed(Flow input, const duckdb::ColumnBinding& time) {
   node.text = "rows with a time";
   node.inputs = {input.node};
   node.times = {input.add(time, duckdb::LogicalType::TIMESTAMP)};
-  node.counts_late = !input.is_updating();
+  node.is_updating = input.is_updating();
   const std::string signature =
       "timed " + std::to_string(input.node) + " " + std::to_string(node.times[0]);
   input.node = add(std::move(node), signature);

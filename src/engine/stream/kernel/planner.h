@@ -199,6 +199,7 @@ class Planner {
   std::optional<Flow> join(duckdb::LogicalOperator& clause);
   // A clause that treats each row of its one stream alone.
   Flow lookup(duckdb::LogicalOperator& clause, const std::string& text);
+  std::shared_ptr<Query> lookup_in_order(duckdb::LogicalOperator& clause);
   Node join_node(Draft draft, Expressions columns, const std::string& text);
   std::optional<Flow> as_of_join(duckdb::LogicalComparisonJoin& join);
   Flow interval_join(duckdb::LogicalComparisonJoin& join, const Interval& interval);

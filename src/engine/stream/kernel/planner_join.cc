@@ -59,7 +59,27 @@ Planner::Flow Planner::lookup(duckdb::LogicalOperator& clause, const std::string
   flow = draft.inputs[0].is_updating() ? as_updating(flow) : flow;
   nodes_.push_back(join_node(std::move(draft), names_of(flow), text));
   nodes_.back().kind = Node::Kind::kLookup;
+  if (!flow.is_updating() && clause.type != duckdb::LogicalOperatorType::LOGICAL_UNNEST) {
+    auto in_order = lookup_in_order(clause);
+    nodes_.back().in_order = std::move(in_order);
+  }
   return flow;
+}
+
+// DuckDB may give the rows of a join in the order of the fixed table.
+std::shared_ptr<Query> Planner::lookup_in_order(duckdb::LogicalOperator& clause) {
+  Flow& input = *flows_below(clause)[0];
+  const Flow before = input;
+  input.add(own_column(1), duckdb::LogicalType::BIGINT);
+  Draft draft = draft_of(clause);
+  duckdb::vector<duckdb::BoundOrderByNode> orders;
+  orders.emplace_back(duckdb::OrderType::ASCENDING, duckdb::OrderByNullType::NULLS_LAST,
+                      std::move(names_of(input).back()));
+  input = before;
+  auto order = duckdb::make_uniq<duckdb::LogicalOrder>(std::move(orders));
+  order->children.push_back(std::move(draft.plan));
+  draft.plan = std::move(order);
+  return query_of(std::move(draft), names_of(clause));
 }
 
 Node Planner::join_node(Draft draft, Expressions columns, const std::string& text) {

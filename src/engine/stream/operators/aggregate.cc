@@ -169,12 +169,11 @@ Status AggregateOperator::close_part() {
 
 Status AggregateOperator::give(Closing window) {
   panes_.erase(panes_.begin(), panes_.upper_bound(window.begin));  // no later window has them
-  const Status status = window.results.each([&](Batch& rows) {
+  RETURN_IF_ERROR(window.results.each([&](Batch& rows) {
     return kernel::with_window(rows, window.begin, window.begin + window_.size,
                                [this](Batch& result) { return emit(result); });
-  });
-  tell_window_end();
-  return status;
+  }));
+  return tell_window_end(window.begin + window_.size);
 }
 
 Status AggregateOperator::close_now() {
@@ -195,12 +194,11 @@ Status AggregateOperator::close_before_change(Time pane) {
 }
 
 Status AggregateOperator::finish(kernel::Groups& groups, Time begin) {
-  const Status status = groups.finish([&](Batch& rows) {
+  RETURN_IF_ERROR(groups.finish([&](Batch& rows) {
     return kernel::with_window(rows, begin, begin + window_.size,
                                [this](Batch& result) { return emit(result); });
-  });
-  tell_window_end();
-  return status;
+  }));
+  return tell_window_end(window_.is_timed() ? begin + window_.size : kernel::kEndOfTime);
 }
 
 Status AggregateOperator::show(size_t, const ShowRows& visit) {

@@ -34,6 +34,9 @@ class AggregateOperator final : public Operator {
       : Operator(1), aggregation_(std::move(aggregation)), window_(window), greatest_(greatest) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
+  [[nodiscard]] Status end_window(Time) override {
+    return window_.is_whole ? on_time(now()) : Status::success();
+  }
   [[nodiscard]] bool is_behind() const override { return closing_ || gathering_; }
   [[nodiscard]] bool delays_barrier() const override { return gathering_ || is_dividing(); }
   [[nodiscard]] Result<SavedState> save(Scope scope) override;

@@ -11,6 +11,7 @@
 #include "engine/stream/operators/query.h"
 #include "engine/stream/operators/session.h"
 #include "engine/stream/operators/simple.h"
+#include "engine/stream/operators/unique.h"
 #include "engine/stream/operators/updating.h"
 
 namespace quorate::stream {
@@ -29,9 +30,9 @@ std::unique_ptr<Operator> make_operator(const kernel::Node& node, Time grain) {
       return std::make_unique<AggregateOperator>(node.aggregation, node.windows.front(),
                                                  node.greatest);
     case kernel::Node::Kind::kSession:
-      return std::make_unique<SessionOperator>(node.query, node.windows.front());
+      return std::make_unique<SessionOperator>(node.query, node.windows.front(), node.is_ordered);
     case kernel::Node::Kind::kJoin: return std::make_unique<JoinOperator>(node);
-    case kernel::Node::Kind::kLookup: return std::make_unique<LookupOperator>(node.query, grain);
+    case kernel::Node::Kind::kLookup: return std::make_unique<LookupOperator>(node, grain);
     case kernel::Node::Kind::kQuery:
       return std::make_unique<QueryOperator>(node.query, node.windows);
     case kernel::Node::Kind::kLimit: return std::make_unique<LimitOperator>(node);

@@ -25,6 +25,10 @@ Status append(const kernel::Rows& rows, kernel::Rows& target) {
 Status JoinOperator::push(size_t input, Batch& batch) {
   arrived_ += batch.rows();
   if (!node_.is_interval) {
+    if (!node_.left_waits && windows_[input].size > 0) {  // forget() takes them for old ones
+      timeless_rows_ += static_cast<uint64_t>(
+          std::ranges::count(batch.times(windows_[input].column), kernel::kBeginOfTime));
+    }
     return fresh_[input].push(batch);
   }
   std::vector<uint32_t> rows;
@@ -170,7 +174,9 @@ Status JoinOperator::restore(const FoundState& state) {
 }
 
 Status LookupOperator::push(size_t, Batch& batch) {
-  RETURN_IF_ERROR(rows_.front().push(batch));
+  const auto keep = [this](Batch& rows) { return rows_.front().push(rows); };
+  const auto first = static_cast<int64_t>(rows_.front().count());
+  RETURN_IF_ERROR(is_ordered_ ? kernel::with_numbers(batch, first, keep) : keep(batch));
   const bool is_due =
       rows_.front().count() >= kLookupRowsMax || std::chrono::steady_clock::now() >= next_;
   return is_due ? run() : Status::success();
@@ -190,6 +196,11 @@ Status LookupOperator::settle() {
   RETURN_IF_ERROR(run());
   done_to_ = now();
   return tell_time(done_to_);
+}
+
+Status LookupOperator::end_window(Time end) {
+  RETURN_IF_ERROR(run());
+  return tell_window_end(end);
 }
 
 Result<SavedState> LookupOperator::save(Scope) {

@@ -85,11 +85,16 @@ class JoinOperator final : public Operator {
 class LookupOperator final : public Operator {
  public:
   // Windows end at multiples of `grain`. Rows do not wait beyond one, so the same rows are late.
-  LookupOperator(std::shared_ptr<kernel::Query> query, Time grain)
-      : Operator(1), query_(std::move(query)), grain_(grain), rows_(query_->make_inputs()) {}
+  LookupOperator(const kernel::Node& node, Time grain)
+      : Operator(1),
+        is_ordered_(node.is_ordered),
+        query_(is_ordered_ ? node.in_order : node.query),
+        grain_(grain),
+        rows_(query_->make_inputs()) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status settle() override;
   [[nodiscard]] Status update() override { return settle(); }
+  [[nodiscard]] Status end_window(Time end) override;
   [[nodiscard]] Result<SavedState> save(Scope scope) override;
 
  private:
@@ -97,6 +102,7 @@ class LookupOperator final : public Operator {
   [[nodiscard]] Time done_to() const override { return done_to_; }
   [[nodiscard]] Status run();
 
+  const bool is_ordered_;
   const std::shared_ptr<kernel::Query> query_;
   const Time grain_;
   std::vector<kernel::Rows> rows_;

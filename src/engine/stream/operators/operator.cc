@@ -34,10 +34,13 @@ Status Operator::tell_time(Time time) {
   return Status::success();
 }
 
-void Operator::tell_window_end() {
+Status Operator::tell_window_end(Time end) {
+  const auto begin = std::chrono::steady_clock::now();
   for (const auto& [next, input] : next_) {
-    next->end_window();
+    RETURN_IF_ERROR(next->measured([&, one = next] { return one->end_window(end); }));
   }
+  work_.time -= std::chrono::steady_clock::now() - begin;
+  return Status::success();
 }
 
 void Operator::save_time(Writer& writer) const {

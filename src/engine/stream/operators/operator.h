@@ -69,8 +69,9 @@ class Operator {
   // rows come.
   [[nodiscard]] Status advance(size_t input, Time time);
 
-  // The rows since the last such call were all that one window gives, or the end of the input.
-  virtual void end_window() {}
+  // The rows since the last such call were all that one window gives. It ends at this time, which
+  // is kEndOfTime for a result of the whole input, and means nothing for sessions.
+  [[nodiscard]] virtual Status end_window(Time) { return Status::success(); }
 
   // True while rows are still to be given for a time that has come. Operators behind this one learn
   // of that time afterwards.
@@ -138,7 +139,7 @@ class Operator {
   [[nodiscard]] virtual Time done_to() const { return now_; }
   // Notifies the operators behind of the time, unless this one is behind.
   [[nodiscard]] Status tell_time(Time time);
-  void tell_window_end();
+  [[nodiscard]] Status tell_window_end(Time end);
   [[nodiscard]] Status emit(Batch& batch);
   [[nodiscard]] Time now() const { return now_; }
 

@@ -43,7 +43,8 @@ Status QueryOperator::on_time(Time time) {
       inputs.push_back(&rows);
     }
     RETURN_IF_ERROR(query_->run(inputs, [this](Batch& rows) { return emit(rows); }));
-    tell_window_end();
+    RETURN_IF_ERROR(tell_window_end(window.is_timed() ? open_.begin()->first + window.size
+                                                      : kernel::kEndOfTime));
     open_.erase(open_.begin());
   }
   return Status::success();

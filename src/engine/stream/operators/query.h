@@ -18,6 +18,9 @@ class QueryOperator final : public Operator {
       : Operator(windows.size()), query_(std::move(query)), windows_(std::move(windows)) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
+  [[nodiscard]] Status end_window(Time) override {
+    return windows_.front().is_whole ? on_time(now()) : Status::success();
+  }
   [[nodiscard]] Result<SavedState> save(Scope scope) override;
   [[nodiscard]] Status restore(const FoundState& state) override;
   [[nodiscard]] Result<std::string> join_pieces(const SavedState::Key& section,

@@ -5,6 +5,7 @@
 
 #include "base/codec.h"
 #include "engine/stream/kernel/input.h"
+#include "engine/stream/kernel/row_files.h"
 
 namespace quorate::stream {
 namespace {
@@ -29,6 +30,7 @@ Status SessionOperator::push(size_t, Batch& batch) {
       rows.push_back(row);
     }
   }
+  timeless_rows_ += times.size() - rows.size();
   if (rows.size() == times.size()) {
     return rows_.front().push(batch);
   }
@@ -62,8 +64,13 @@ Status SessionOperator::on_time(Time time) {
   if (over.front().count() == 0) {
     return Status::success();  // time stays: another copy may hold sessions that end before it
   }
-  RETURN_IF_ERROR(
-      query_->run({&over.front()}, [&](Batch& sessions) { return sort_out(sessions, time); }));
+  std::map<Time, std::string> by_end;
+  RETURN_IF_ERROR(query_->run({&over.front()},
+                              [&](Batch& sessions) { return sort_out(sessions, time, by_end); }));
+  for (const auto& [end, batches] : by_end) {
+    RETURN_IF_ERROR(kernel::each_batch(batches, [this](Batch& rows) { return emit(rows); }));
+    RETURN_IF_ERROR(tell_window_end(end));
+  }
   closed_to_ = time;
   return Status::success();
 }
@@ -89,7 +96,7 @@ Status SessionOperator::take_over(Time time, kernel::Rows& over) {
   return Status::success();
 }
 
-Status SessionOperator::sort_out(Batch& sessions, Time time) {
+Status SessionOperator::sort_out(Batch& sessions, Time time, std::map<Time, std::string>& by_end) {
   Status result;
   sessions.split(window_.column + 3, [&](Time end, Batch& rows) {
     if (!result.ok()) {
@@ -100,7 +107,7 @@ Status SessionOperator::sort_out(Batch& sessions, Time time) {
     } else if (is_over(end, closed_to_)) {  // the rest of its session was given before
       late_rows_ += rows.rows();
     } else if (is_over(end, time)) {
-      result = emit(rows);
+      result = is_ordered_ ? kernel::append_batch(rows, by_end[end]) : emit(rows);
     } else {
       result = kernel::without_window(rows, [this](Batch& kept) { return push(0, kept); });
     }

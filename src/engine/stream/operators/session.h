@@ -8,7 +8,9 @@
 // change it.
 #pragma once
 
+#include <map>
 #include <memory>
+#include <string>
 #include <unordered_map>
 #include <vector>
 
@@ -21,8 +23,12 @@ class SessionOperator final : public Operator {
  public:
   // The window says which column has the time, and how long a gap may be. The key is in the next
   // column.
-  SessionOperator(std::shared_ptr<kernel::Query> query, kernel::Window window)
-      : Operator(1), query_(std::move(query)), window_(window), rows_(query_->make_inputs()) {}
+  SessionOperator(std::shared_ptr<kernel::Query> query, kernel::Window window, bool is_ordered)
+      : Operator(1),
+        query_(std::move(query)),
+        window_(window),
+        is_ordered_(is_ordered),
+        rows_(query_->make_inputs()) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Result<SavedState> save(Scope scope) override;
@@ -51,10 +57,11 @@ class SessionOperator final : public Operator {
   void note(uint64_t key, Time time);
   // Puts the rows of the keys whose first session is over into another place.
   [[nodiscard]] Status take_over(Time time, kernel::Rows& over);
-  [[nodiscard]] Status sort_out(Batch& sessions, Time time);
+  [[nodiscard]] Status sort_out(Batch& sessions, Time time, std::map<Time, std::string>& by_end);
 
   const std::shared_ptr<kernel::Query> query_;
   const kernel::Window window_;
+  const bool is_ordered_;                     // each end is a window of its own, the earliest first
   std::vector<kernel::Rows> rows_;            // one: those of open sessions
   std::unordered_map<uint64_t, Span> spans_;  // by hash of the key
   Time closed_to_ = kernel::kBeginOfTime;     // sessions that end before are closed

@@ -4,8 +4,6 @@
 
 #include <algorithm>
 #include <memory>
-#include <string>
-#include <unordered_set>
 #include <utility>
 
 #include "engine/stream/kernel/input.h"
@@ -19,6 +17,7 @@ class PassOperator final : public Operator {
  public:
   using Operator::Operator;
   [[nodiscard]] Status push(size_t, Batch& batch) override { return emit(batch); }
+  [[nodiscard]] Status end_window(Time end) override { return tell_window_end(end); }
 };
 
 class MapOperator final : public Operator {
@@ -27,7 +26,7 @@ class MapOperator final : public Operator {
   [[nodiscard]] Status push(size_t, Batch& batch) override {
     return map_->push(batch, [this](Batch& result) { return emit(result); });
   }
-  void end_window() override { tell_window_end(); }
+  [[nodiscard]] Status end_window(Time end) override { return tell_window_end(end); }
 
  private:
   const std::shared_ptr<kernel::Map> map_;
@@ -42,42 +41,25 @@ class TimedOperator final : public Operator {
     if (std::ranges::count(times, kernel::kBeginOfTime) == 0) {
       return emit(batch);
     }
+    const std::vector<bool> are_taken_back = node_.is_updating
+                                                 ? kernel::flags_in(batch, batch.columns() - 1)
+                                                 : std::vector<bool>(times.size());
     std::vector<uint32_t> rows;
     for (uint32_t row = 0; row < times.size(); ++row) {
       if (times[row] != kernel::kBeginOfTime) {
         rows.push_back(row);
+      } else {
+        timeless_rows_ = are_taken_back[row] ? timeless_rows_ - 1 : timeless_rows_ + 1;
       }
     }
-    timeless_rows_ += node_.counts_late ? times.size() - rows.size() : 0;
     Status status;
     kernel::pick(batch, std::move(rows), [&](Batch& some) { status = emit(some); });
     return status;
   }
+  [[nodiscard]] Status end_window(Time end) override { return tell_window_end(end); }
 
  private:
   const kernel::Node& node_;
-};
-
-// The rows of one window have no order, so none of them may replace another one in the sink. A
-// window gives all its rows between two barriers.
-class UniqueOperator final : public Operator {
- public:
-  explicit UniqueOperator(const kernel::Node& node) : Operator(1), node_(node) {}
-  [[nodiscard]] Status push(size_t, Batch& batch) override {
-    RETURN_IF_ERROR(node_.sink_key->push(batch, [this](Batch& keys) {
-      Status status;
-      keys.each_text(0, [&](std::string_view key) {
-        status = status.ok() && !keys_.emplace(key).second ? duplicate_key(key) : status;
-      });
-      return status;
-    }));
-    return emit(batch);
-  }
-  void end_window() override { keys_ = std::unordered_set<std::string>(); }
-
- private:
-  const kernel::Node& node_;
-  std::unordered_set<std::string> keys_;
 };
 
 // Gives a row once for each sliding window that its pane is part of.
@@ -92,6 +74,7 @@ class ExpandOperator final : public Operator {
     }
     return Status::success();
   }
+  [[nodiscard]] Status end_window(Time end) override { return tell_window_end(end); }
 
  private:
   const kernel::Window window_;
