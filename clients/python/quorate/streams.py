@@ -44,8 +44,14 @@ _STEPS = {"map": ["row = {}(row)", _NO_ROW], "filter": ["if not {}(row): {skip}"
           "text_key": ["row = dict(row, key=_step_key({}(row)))"]}
 # Steps call these. A step may change its row, so that must not be one that another step still has.
 _HELPERS = """\
-def _step_copy(value, _nested=(dict, list, tuple, set, bytearray)):
+def _step_copy(value, _nested=(dict, list, tuple, set, bytearray),
+               _plain=frozenset((str, int, float, bool, bytes, None.__class__))):
     if value.__class__ is dict:
+        for one in value.values():
+            if one.__class__ not in _plain:
+                break
+        else:
+            return value.copy()
         return {name: _step_copy(one) if isinstance(one, _nested) else one
                 for name, one in value.items()}
     if value.__class__ is list:

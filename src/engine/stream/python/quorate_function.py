@@ -131,6 +131,8 @@ class Texts(Column):
 
     def write_values(self, values):
         require(values, *((bytes, bytearray) if self.is_binary else (str,)))
+        if not self.is_binary and (whole := "".join(values)).isascii():
+            return array.array("I", map(len, values)).tobytes() + whole.encode()
         encoded = values if self.is_binary else list(map(str.encode, values))
         return array.array("I", map(len, encoded)).tobytes() + b"".join(encoded)
 
@@ -166,7 +168,7 @@ class Structs(Column):
         unknown = set().union(*values).difference(self.fields)
         if unknown:
             raise TypeError(f"the type has no field {unknown.pop()!r}, only {list(self.fields)}")
-        return b"".join([field.write([value.get(name) for value in values])
+        return b"".join([field.write(list(map(dict.get, values, itertools.repeat(name))))
                          for name, field in self.fields.items()])
 
 
