@@ -281,8 +281,8 @@ def test_a_rerun_has_the_files_that_were_not_imported_when_the_run_was_stopped(p
     running.send_signal(signal.SIGINT)
     assert "1 of 3 ran" in running.communicate(timeout=60)[0] and running.returncode == 130
     project.write("go", "")
-    assert outcomes(project.run("rerun", code=1)) == {"test_b.py::test_b": "failed",
-                                                      "test_c.py::test_c": "passed"}
+    assert outcomes(project.run("rerun", code=1)) == {
+        "test_a.py::test_a": "passed", "test_b.py::test_b": "failed", "test_c.py::test_c": "passed"}
 
 
 @pytest.mark.parametrize("command", [["test", "list", "tests"], ["test", "pytest"],

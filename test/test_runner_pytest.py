@@ -238,8 +238,34 @@ def test_a_run_that_was_cut_short_goes_on(project):
     assert outcomes(first) == {
         "test_a.py::test_1": "passed", "test_a.py::test_2": "passed", "test_b.py::test_1": "failed",
         "test_b.py::test_2": "not run", "test_c.py": "not run", "test_d.py": "not run"}
-    rest = project.call("rerun")
+    rest = project.call("rerun", "--junit", "all.xml")
+    assert 'tests="8" failures="1"' in (project.folder / "all.xml").read_text()
     assert "5 passed" in rest.stdout
     for done in (rest, project.call("rerun")):
         assert done.returncode == 1 and "test_b.py::test_1" in done.stderr, done.stdout
+    assert len(project.run("rerun", code=1)) == 8
     assert outcomes(project.run("--last-failed", code=1)) == {"test_b.py::test_1": "failed"}
+
+
+@pytest.mark.parametrize("place", ["test", "session"])
+def test_a_rerun_repeats_the_checks_of_the_session(project, place):
+    project.write("conftest.py", """
+import os, pathlib, signal, time
+def stop(place):
+    if os.path.exists(place):
+        os.remove(place)
+        os.kill(os.getppid(), signal.SIGINT)
+        time.sleep(600)
+passed = set()
+def pytest_runtest_logreport(report): passed.add(report.nodeid)
+def pytest_runtest_setup(item):
+    if item.name == "test_b": stop("test")
+def pytest_sessionfinish(session):
+    if not hasattr(session.config, "workerinput") and "test_a.py::test_a" in passed:
+        stop("session")
+        session.exitstatus = 1
+""")
+    project.write("test_a.py", "def test_a(): pass\ndef test_b(): pass\n")
+    project.write(place, "")
+    project.run("pytest", "-j1", code=130)
+    assert outcomes(project.run("rerun", code=1))["pytest session"] == "failed"

@@ -193,11 +193,20 @@ def test_junit_reports_count_if_they_are_new_and_whole(anywhere):
     assert results["new::a.B.bad"]["output"] == "<stack>\n"
 
 
+@pytest.mark.parametrize("command, code", [
+    ("touch a.xml", 1), ("touch -m a.xml", 1), ("chmod 600 a.xml", 1),
+    ("cp a.xml b; rm a.xml; cp b a.xml", 0), ("echo >> a.xml", 0)])
+def test_an_old_report_does_not_become_new_by_its_times(project, command, code):
+    os.utime(project.write("a.xml", '<testsuite><testcase name="it"/></testsuite>'), (1, 1))
+    write_list(project, old={"command": command, "junit": "*.xml"})
+    project.run("list", "tests", code=code)
+
+
 def test_no_element_of_junit_hides_a_failure(project):
     project.write("in", """<testsuite xmlns:j="u"><testcase name="a"><testcase name="b"><failure/>
         </testcase></testcase><j:testcase name="c"><j:failure/></j:testcase>
         <group><testcase name="d"><result><Error/></result></testcase></group></testsuite>""")
-    write_list(project, x={"command": "cp -p in out.xml", "junit": "out.xml"})
+    write_list(project, x={"command": "rm -f out.xml; cp -p in out.xml", "junit": "out.xml"})
     for _ in range(2):  # the second report has the time of the first
         assert outcomes(project.run("list", "tests", code=1)) == {
             f"x::{name}": "failed" for name in "abcd"}
@@ -270,7 +279,7 @@ def test_results_that_do_not_fit_into_a_task_come_from_the_worker(remote):
 def test_the_setup_runs_once_for_each_lock_file(remote, tmp_path):
     remote.write("quorate-test.json", json.dumps({
         "setup": f"echo $(cat lock) >> {tmp_path}/setups; mkdir -p a/env; cp lock a/env",
-        "lock": ["lock"], "keep": ["env"]}))
+        "lock": ["lock"], "keep": ["env"], "omit": ["a/env"]}))
     remote.write("a/env/of_the_client", "")
     remote.write("tests", "cmp lock a/env/lock && test ! -e a/env/of_the_client && rm a/env/lock\n")
     remote.fleet.workers[1].stop()
@@ -278,6 +287,20 @@ def test_the_setup_runs_once_for_each_lock_file(remote, tmp_path):
         remote.write("lock", lock)
         remote.run("list", "tests", code=0)
     assert (tmp_path / "setups").read_text() == "one\ntwo\n"
+
+
+def test_the_setup_runs_again_if_a_source_that_it_has_read_changes(remote, tmp_path):
+    remote.write("quorate-test.json", json.dumps({
+        "setup": f"echo >> {tmp_path}/setups; mkdir env; cat src/* | tee env/built > beside",
+        "lock": ["tests"], "keep": ["env"]}))
+    remote.write("tests", "cat src/* | cmp - env/built && cmp env/built beside\n")
+    remote.fleet.workers[1].stop()
+    for file, text, setups in (("src/a", "1", 1), ("other", "", 1), ("src/a", "2", 2),
+                               ("src/b", "3", 3), ("beside", "of the client", 4)):
+        remote.write(file, text)
+        remote.run("list", "tests", code=0)
+        if not os.statvfs(tmp_path).f_flag & (os.ST_NOATIME | os.ST_NODIRATIME):
+            assert len((tmp_path / "setups").read_text()) == setups, file
 
 
 def git(project, *words):
@@ -309,8 +332,32 @@ def test_workers_get_test_files_that_git_ignores(remote, tool, file):
     remote.write(".gitignore", "gen\n")
     remote.write(file, "")
     remote.write("gen/secret", "")
+    remote.write("quorate-test.json", json.dumps({"omit": ["gen"]}))
     git(remote, "init", "-q")
     remote.run(tool, code=0)
+
+
+@pytest.mark.parametrize("file", ["cases/bad", ".env", "src/env/bad"])
+def test_the_user_decides_about_other_files_that_would_stay_behind(remote, file):
+    remote.write(".gitignore", "cases\n.env\n__pycache__\n")
+    for name in (file, "__pycache__/a.pyc", "env/of_the_client"):
+        remote.write(name, "")
+    remote.write("tests", f"test ! -e {file}\n")
+    git(remote, "init", "-q")
+    for choice, code in (({}, 3), ({"omit": ["**"], "send": [file]}, 1), ({"omit": [file]}, 0)):
+        remote.write("quorate-test.json", json.dumps(
+            {"setup": "mkdir env", "lock": ["tests"], "keep": ["env"], **choice}))
+        done = remote.call("list", "tests")
+        assert done.returncode == code, done.stdout
+        assert (f"they do not get {file}. " in done.stdout) == (code == 3)
+
+
+def test_workers_get_a_conftest_that_git_ignores(remote):
+    remote.write(".gitignore", "conftest.py\n")
+    remote.write("conftest.py", "def pytest_runtest_setup(): assert 0\n")
+    remote.write("test_a.py", "def test_a(): pass\n")
+    git(remote, "init", "-q")
+    assert outcomes(remote.run("pytest", code=1)) == {"test_a.py::test_a": "failed"}
 
 
 @pytest.mark.parametrize("target", ["../shared", "ignored"])

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "engine/runner/suite_task.h"
 
+#include <fcntl.h>
 #include <sys/stat.h>
 
 #include <algorithm>
@@ -66,10 +67,13 @@ SuiteTask::Files SuiteTask::find_reports(const Work& work, const std::string& re
   for (const std::string& each : paths) {
     const fs::path path =
         pattern == kReportFile ? fs::path(each) : fs::path(work.own_folder) / each;
-    struct stat facts = {};
-    if (stat(path.c_str(), &facts) == 0) {
-      files[path.string()] = {static_cast<int64_t>(facts.st_ino), facts.st_size,
-                              facts.st_ctim.tv_sec, facts.st_ctim.tv_nsec};
+    struct statx facts = {};
+    if (statx(AT_FDCWD, path.c_str(), 0, STATX_INO | STATX_BTIME | STATX_CTIME, &facts) == 0) {
+      const Result<std::string> text = read_text(path);
+      files[path.string()] = {
+          {static_cast<int64_t>(facts.stx_ino), facts.stx_btime.tv_sec, facts.stx_btime.tv_nsec},
+          {facts.stx_ctime.tv_sec, facts.stx_ctime.tv_nsec},
+          text.ok() ? std::hash<std::string>()(*text) : 0};
     }
   }
   return files;
@@ -108,17 +112,23 @@ void SuiteTask::take_result(std::string name, Report report) {
 // The reports of an earlier run may still be there, and must not count.
 Status SuiteTask::read_reports() {
   bool has_any = work_.command.reports.empty();
-  for (const auto& [path, changed] : find_reports(work_, report_path_)) {
-    if (const auto old = old_reports_.find(path);
-        old != old_reports_.end() && old->second == changed) {
-      continue;
+  for (const auto& [path, stamp] : find_reports(work_, report_path_)) {
+    const std::string report = "the report " + std::filesystem::path(path).filename().string();
+    const auto old = old_reports_.find(path);
+    if (old != old_reports_.end() && old->second.identity == stamp.identity &&
+        old->second.contents == stamp.contents) {
+      if (old->second.changed == stamp.changed) {
+        continue;
+      }
+      return Status(Code::kNotFound, report +
+                                         " has a new time but its old contents; if the command "
+                                         "writes the same each time, let it delete the file first");
     }
     has_any = true;
     const Result<std::string> text = read_text(path);
     const Status status = text.ok() ? reader_->take_report(*text) : text.status();
     if (!status.ok()) {
-      return Status(status.code(), "the report " + std::filesystem::path(path).filename().string() +
-                                       " is not valid: " + status.message());
+      return Status(status.code(), report + " is not valid: " + status.message());
     }
   }
   return has_any ? Status() : Status(Code::kNotFound, "the command has written no new report");

@@ -25,8 +25,14 @@ class SuiteTask : public Task {
   void end(Ending ending, Instant now) override;
 
  private:
-  // By path: the inode, the size and the time of the last change, which no program can set back.
-  using Files = std::map<std::string, std::array<int64_t, 4>>;
+  // A file at one moment. Its contents alone cannot tell whether it was written again, and its
+  // times alone cannot either, since `touch` changes them.
+  struct Stamp {
+    std::array<int64_t, 3> identity = {};  // the inode, and the time at which it was made
+    std::array<int64_t, 2> changed = {};   // no program can set this time back
+    size_t contents = 0;                   // a hash
+  };
+  using Files = std::map<std::string, Stamp>;  // by path
 
   SuiteTask(Child child, OnEvent on_event, Work work, Instant now);
 

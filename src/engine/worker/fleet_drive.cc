@@ -169,6 +169,11 @@ class FleetDrive {
     parts.needed = std::move(more);
     parts.root = is_higher ? controller_->root() : project.root;
     parts.left_out = project.setup.keeps;
+    parts.setup_folder = project.setup.folder;
+    parts.ignored = project.ignored;
+    if (options_.pytest) {
+      parts.test_paths = {"/conftest.py/", "_test.py/", "/tests/", "/_version.py/", ".egg-info/"};
+    }
     if (const runner::Adapter* const adapter = runner::find_adapter(test.tool)) {
       parts.test_files = options_.found->files;
       parts.test_paths = adapter->test_paths;

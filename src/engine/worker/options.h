@@ -13,6 +13,7 @@
 #include "base/status.h"
 #include "base/time.h"
 #include "cli/arguments.h"
+#include "engine/runner/store.h"
 
 namespace quorate::cli {
 
@@ -31,7 +32,7 @@ struct TestOptions {
   bool last_failed = false;
   // Run these tests; the command line has no such flag.
   std::optional<std::vector<std::string>> only;
-  std::string continues;  // the number of a run whose failures still count
+  std::vector<runner::PastResult> earlier;  // of the run that this one continues
   bool alone = false;
   bool lazy = false;
   bool divides = false;

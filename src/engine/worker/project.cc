@@ -16,6 +16,7 @@ namespace {
 namespace fs = std::filesystem;
 
 constexpr std::string_view kProjectFile = "quorate-test.json";
+constexpr std::string_view kProjectLists[] = {"test", "lock", "keep", "send", "omit"};
 
 // A lock file, and the command that installs what it lists.
 struct Installer {
@@ -65,7 +66,7 @@ Result<boost::json::object> read_project_file(const fs::path& folder) {
   RETURN_IF_ERROR(text);
   const boost::json::object fields = runner::object_from(*text);
   if (fields.empty()) {
-    return wrong_project(folder, "it must be a JSON object with test, or setup, lock and keep");
+    return wrong_project(folder, "it must be a JSON object with test, setup, send or omit");
   }
   for (const auto& [name, value] : fields) {
     const std::vector<std::string> texts = runner::texts_of(value);
@@ -74,15 +75,14 @@ Result<boost::json::object> read_project_file(const fs::path& folder) {
       return !runner::is_inner_glob(each) ||
              each.find_first_of(is_name ? "\n/*?[" : "\n") != std::string::npos;
     };
-    if (name == "setup" ? !value.is_string()
-                        : !is_list || (name != "test" && name != "lock" && name != "keep")) {
+    if (name == "setup" ? !value.is_string() : !is_list || !runner::is_among(name, kProjectLists)) {
       return wrong_project(folder, std::string(name) +
                                        " is no field, or has a wrong value; setup is a text, and "
-                                       "test, lock and keep are lists of texts");
+                                       "test, lock, keep, send and omit are lists of texts");
     }
-    if ((name == "lock" || name == "keep") &&
-        std::any_of(texts.begin(), texts.end(), is_wrong_file)) {
-      return wrong_project(folder, "lock must have paths below this folder, and keep plain names");
+    if (name != "test" && std::any_of(texts.begin(), texts.end(), is_wrong_file)) {
+      return wrong_project(
+          folder, "lock, send and omit must have paths below this folder, and keep plain names");
     }
   }
   return fields;
@@ -160,6 +160,12 @@ Result<Project> find_project(const std::string& tool) {
          std::any_of(adapter->roots.begin(), adapter->roots.end(), is_here))) {
       project.root = folder;
     }
+    if (project.ignored.folder.empty() && is_here(kProjectFile)) {
+      const Result<boost::json::object> fields = read_project_file(folder);
+      RETURN_IF_ERROR(fields);
+      project.ignored = {folder, runner::texts_of(runner::array_of(*fields, "send")),
+                         runner::texts_of(runner::array_of(*fields, "omit"))};
+    }
     if (has_setup) {
       continue;
     }
@@ -167,7 +173,8 @@ Result<Project> find_project(const std::string& tool) {
     RETURN_IF_ERROR(setup);
     if (*setup) {
       has_setup = true;
-      project = {folder, **setup};
+      project.root = folder;
+      project.setup = **setup;
     }
   }
   return project;

@@ -7,12 +7,14 @@
 
 #include "base/status.h"
 #include "engine/worker/payload.h"
+#include "engine/worker/project_files.h"
 
 namespace quorate::cli {
 
 struct Project {
   std::string root;    // workers need the files from this folder on
   tasks::Setup setup;  // from quorate-test.json, or from a lock file
+  tasks::IgnoredFiles ignored = {};
 };
 
 // Looks at the current folder and those above it, up to the top of its git repository.

@@ -6,10 +6,12 @@
 #include <algorithm>
 #include <filesystem>
 #include <fstream>
+#include <map>
 #include <set>
 
 #include "clients/cpp/http_client.h"
 #include "engine/runner/found.h"
+#include "engine/runner/glob.h"
 
 namespace quorate::tasks {
 namespace {
@@ -85,31 +87,100 @@ std::string place_named(const std::vector<std::string>& names, const std::string
   return end == std::string::npos ? "" : path.substr(0, end);
 }
 
-// The tools do not look into hidden folders, installed packages and caches.
-Status add_test_files(const fs::path& top, const ProjectParts& parts,
-                      std::set<std::string>& paths) {
+// Installed packages, caches, and what editors and the tools themselves leave behind.
+bool is_made_by_tools(const fs::directory_entry& entry) {
+  constexpr std::string_view kNames[] = {
+      ".DS_Store", ".coverage", ".git",    ".gradle",     ".hypothesis", ".idea",       ".nox",
+      ".tox",      ".venv",     ".vscode", "__pycache__", "htmlcov",     "node_modules"};
+  constexpr std::string_view kSigns[] = {"CACHEDIR.TAG", "conda-meta", "lcov.info", "pyvenv.cfg"};
+  const std::string name = entry.path().filename().string();
+  std::error_code gone;
+  return std::ranges::count(kNames, name) > 0 || name.starts_with(kMarker) ||
+         name.starts_with(".coverage.") || name.ends_with(".swp") || name.ends_with("~") ||
+         (entry.is_directory(gone) && std::ranges::any_of(kSigns, [&](std::string_view sign) {
+            return fs::exists(entry.path() / sign, gone);
+          }));
+}
+
+bool is_chosen(const std::vector<std::string>& globs, const std::string& folder,
+               const fs::path& path) {
+  return std::ranges::any_of(globs, [&](const std::string& glob) {
+    return runner::matches_glob(glob, path.lexically_relative(folder).string());
+  });
+}
+
+// Returns the files that tests may read on this machine, whatever git thinks of them.
+Result<std::vector<std::string>> own_files(const fs::path& top, const ProjectParts& parts) {
+  std::vector<std::string> files;
   std::error_code error;
   fs::recursive_directory_iterator at(top, fs::directory_options::skip_permission_denied, error);
-  for (; !parts.test_paths.empty() && !error && at != fs::end(at); at.increment(error)) {
-    const std::string name = at->path().filename().string();
-    const std::string path = at->path().string().substr(top.string().size()) + "/";
-    const auto is_in_path = [&path](std::string_view text) {
-      return path.find(text) != std::string::npos;
-    };
+  for (; !error && at != fs::end(at); at.increment(error)) {
+    const fs::path& path = at->path();
     std::error_code gone;
-    const bool is_folder = at->is_directory(gone) && !at->is_symlink(gone);
-    if (name.starts_with(".") || name == "node_modules" ||
-        (is_folder && fs::exists(at->path() / "CACHEDIR.TAG", gone))) {
+    if (is_made_by_tools(*at) || path == parts.build_tree || !at->exists(gone)) {
       at.disable_recursion_pending();
-    } else if (!is_folder &&
-               std::any_of(parts.test_paths.begin(), parts.test_paths.end(), is_in_path)) {
-      paths.insert(at->path().string());
+    } else if (at->is_symlink(gone) || at->is_regular_file(gone)) {
+      files.push_back(path.string());
     }
   }
   if (error) {
     return Status(Code::kUnavailable,
                   "cannot list the files of " + top.string() + ": " + error.message());
   }
+  return files;
+}
+
+Status ask_about(const std::vector<std::string>& files) {
+  constexpr size_t kNamesMost = 8;
+  std::map<std::string, std::vector<std::string>> by_folder;
+  for (const std::string& file : files) {
+    by_folder[file.substr(0, file.find('/'))].push_back(file);
+  }
+  std::string names;
+  size_t count = 0;
+  for (const auto& [folder, inner] : by_folder) {
+    if (++count <= kNamesMost) {
+      names += (names.empty() ? "" : ", ") + inner.front() +
+               (inner.size() > 1 ? " and " + std::to_string(inner.size() - 1) + " more in " + folder
+                                 : "");
+    }
+  }
+  return Status(Code::kInvalidArgument,
+                "they do not get " + names + (count > kNamesMost ? " and others" : "") +
+                    ". Git ignores these files, or the set-up keeps their name. Say in "
+                    R"(quorate-test.json which ones tests need: {"send": [GLOB], "omit": [GLOB]})");
+}
+
+// Any file that stays here may be a test, a case of one, or a setting that makes one fail. But it
+// may also be a secret, or very large. So only the user can decide, unless its name does.
+Status add_ignored_files(const std::vector<std::string>& files, const std::string& top,
+                         const ProjectParts& parts, std::set<std::string>& paths) {
+  const IgnoredFiles& ignored = parts.ignored;
+  std::vector<std::string> open;
+  for (const std::string& file : files) {
+    if (paths.contains(file)) {
+      continue;
+    }
+    const std::string inner = file.substr(top.size()) + "/";
+    const auto has = [&inner](std::string_view text) { return inner.find(text) != inner.npos; };
+    const bool is_set_up =
+        fs::path(place_named(parts.left_out, top, file)).parent_path() == parts.setup_folder &&
+        !parts.left_out.empty();
+    std::error_code gone;
+    if (is_chosen(ignored.to_send, ignored.folder, file) ||
+        (!has("/.") && !is_set_up && std::ranges::any_of(parts.test_paths, has))) {
+      paths.insert(file);
+    } else if (!is_set_up && !is_chosen(ignored.to_omit, ignored.folder, file) &&
+               fs::exists(file, gone)) {
+      open.push_back(file.substr(top.size() + 1));
+    }
+  }
+  return open.empty() ? Status() : ask_about(open);
+}
+
+Status add_test_files(const fs::path& top, const ProjectParts& parts,
+                      std::set<std::string>& paths) {
+  std::error_code error;
   for (const std::string& file : parts.test_files) {
     const std::string path = fs::weakly_canonical(file, error).string();
     if (!path.starts_with(top.string() + "/")) {
@@ -186,14 +257,13 @@ Result<Bundle> list_project(const ProjectParts& parts) {
   const std::string& root = parts.root;
   std::error_code error;
   const fs::path here = fs::current_path(error);
-  std::set<std::string> paths;
-  if (!root.empty() && here.string().starts_with(root + "/")) {
-    paths = files_of_git(root);
-  }
-  const fs::path top = paths.empty() ? here : fs::path(root);
-  if (paths.empty()) {
-    paths = files_of_git(here);
-  }
+  const bool is_higher =
+      !root.empty() && here.string().starts_with(root + "/") && !files_of_git(root).empty();
+  const fs::path top = is_higher ? fs::path(root) : here;
+  // These come first, so that a file which is made meanwhile does not look like an ignored one.
+  const Result<std::vector<std::string>> own = own_files(top, parts);
+  RETURN_IF_ERROR(own);
+  std::set<std::string> paths = files_of_git(top);
   if (paths.empty()) {
     RETURN_IF_ERROR(add_tree(here, false, paths));
   }
@@ -217,7 +287,9 @@ Result<Bundle> list_project(const ProjectParts& parts) {
       bundle.roots.push_back(build.string());
     }
   }
+  const Status decided = add_ignored_files(*own, top.string(), parts, paths);
   RETURN_IF_ERROR(check_links(paths, top.string(), parts));
+  RETURN_IF_ERROR(decided);
   uint64_t bytes = 0;
   for (const std::string& path : paths) {
     const bool is_outside =

@@ -24,6 +24,13 @@ class Marker {
   std::string path_;
 };
 
+// The user's decision about files that git ignores.
+struct IgnoredFiles {
+  std::string folder;  // the globs are relative to it
+  std::vector<std::string> to_send;
+  std::vector<std::string> to_omit;
+};
+
 struct ProjectParts {
   std::string build_tree;  // if not empty: what a build has left there, without its object files
   std::vector<std::string> needed;  // files, which git may ignore
@@ -31,6 +38,8 @@ struct ProjectParts {
   std::string root;
   // Names of what the workers make. It is not sent, unless git tracks a file in it.
   std::vector<std::string> left_out;
+  std::string setup_folder;  // deeper down, such a name may also be that of the user's own files
+  IgnoredFiles ignored;
   std::vector<std::string> test_files;       // sent in any case
   std::vector<std::string_view> test_paths;  // the same; see runner::Adapter
 };

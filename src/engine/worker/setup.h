@@ -11,7 +11,7 @@
 namespace quorate::worker {
 
 // Returns the command that runs the set-up in the files of a run, or copies what an earlier one
-// with the same lock files has made. `cache` is a folder of the worker; it need not exist.
+// has made from the same files. `cache` is a folder of the worker; it need not exist.
 [[nodiscard]] runner::Command setup_command(const tasks::Shared& shared, const Inputs::Found& files,
                                             const std::string& cache);
 

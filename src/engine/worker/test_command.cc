@@ -9,11 +9,11 @@
 #include <filesystem>
 #include <fstream>
 #include <iostream>
-#include <set>
+#include <map>
 
 #include "base/text.h"
 #include "engine/runner/adapter/adapter.h"
-#include "engine/runner/fields.h"
+#include "engine/runner/plan/conclusion.h"
 #include "engine/runner/plan/result.h"
 #include "engine/runner/plan/screen.h"
 #include "engine/runner/plan/words.h"
@@ -137,9 +137,6 @@ std::string host_name() {
 
 // Writes a report that a flag requested; "-" is the standard output.
 bool write_report(const std::string& path, const std::string& text) {
-  if (path.empty()) {
-    return true;
-  }
   if (path == "-") {
     std::cout << text << std::flush;
     return static_cast<bool>(std::cout);
@@ -153,57 +150,88 @@ bool write_report(const std::string& path, const std::string& text) {
   return static_cast<bool>(file);
 }
 
-// Prints the failures of the continued run that have no newer result, and returns their JSON lines.
-Result<std::string> recall_failures(const TestOptions& options, const Store& store,
-                                    const std::vector<runner::Record>& records) {
-  std::string lines;
-  if (options.continues.empty()) {
-    return lines;
+runner::Record record_of(const runner::PastResult& result) {
+  runner::Report report;
+  report.outcome = runner::Outcome::kFailed;
+  for (size_t number = 0; number < runner::kOutcomes; ++number) {
+    const auto outcome = static_cast<runner::Outcome>(number);
+    report.outcome = runner::name_of(outcome) == result.outcome ? outcome : report.outcome;
   }
-  const Result<std::string> text = runner::read_text(store.path_of_results(options.continues));
-  RETURN_IF_ERROR(text);
-  std::set<std::string> newer;
-  for (const runner::Record& record : records) {
-    if (record.is_done) {
-      newer.insert(record.name);
-    }
+  report.duration = result.duration;
+  report.place = result.place;
+  report.message = result.message;
+  report.detail = result.detail;
+  report.output = result.output;
+  runner::Record record = {result.test, {{std::move(report), 0, {}}}, true};
+  if (result.is_flaky) {
+    record.attempts.insert(record.attempts.begin(), record.attempts.front());
+    record.attempts.front().report.outcome = runner::Outcome::kFailed;
   }
-  for (const std::string& line : runner::lines_of(*text)) {
-    const boost::json::object fields = runner::object_from(line);
-    runner::PastResult result;
-    result.test = runner::text_of(fields, "test");
-    result.outcome = runner::text_of(fields, "outcome");
-    if (result.has_failed() && !newer.contains(result.test)) {
-      std::cerr << "quorate: failed before, in run " << options.continues << ": " << result.test
-                << "\n";
-      lines += line + "\n";
-    }
-  }
-  return lines;
+  return record;
 }
 
-bool has_failures(const Result<std::string>& recalled) {
-  return !recalled.ok() || !recalled->empty();
+// Adds the results of the continued run that no newer one replaces, and prints its failures.
+// Returns whether there is none.
+bool recall(const TestOptions& options, std::vector<runner::Record>& records) {
+  std::map<std::string, size_t> newer;
+  for (size_t at = 0; at < records.size(); ++at) {
+    newer[records[at].name] = at;
+  }
+  bool has_passed = true;
+  for (const runner::PastResult& result : options.earlier) {
+    const auto same = newer.find(result.test);
+    if (!result.has_run() || (same != newer.end() && records[same->second].is_done)) {
+      continue;
+    }
+    (same == newer.end() ? records.emplace_back() : records[same->second]) = record_of(result);
+    if (result.has_failed()) {
+      std::cerr << "quorate: failed before the run was stopped: " << result.test << "\n";
+      has_passed = false;
+    }
+  }
+  return has_passed;
 }
 
-int finish(const runner::Progress& run, const Driven& driven, const TestOptions& options,
-           Store& store, const FleetRun& fleet = {}) {
-  const std::vector<runner::Record>& records = run.ledger().records();
+runner::RunFacts facts_of(const TestOptions& options, const Store& store) {
   runner::RunFacts facts;
   facts.id = store.next_run();
   facts.command = "quorate test";
   for (const std::string& word : options.given) {
     facts.command += " " + word;
   }
-  facts.machine = fleet.name.empty() ? host_name() : "the pool " + options.pool;
+  facts.machine = host_name();
   facts.date = now_as_text();
+  return facts;
+}
+
+// Writes the reports that flags have requested, and returns the exit code.
+int publish(const TestOptions& options, const runner::RunFacts& facts,
+            const std::vector<runner::Record>& records, TestExit exit) {
+  const auto write = [&](const std::string& path, const auto& format) {
+    return path.empty() || write_report(path, format(facts, records));
+  };
+  const bool written = write(options.json, runner::json_lines) &
+                       write(options.junit, runner::junit_xml) &
+                       write(options.html, runner::html_page);
+  return static_cast<int>(exit == TestExit::kPassed && !written ? TestExit::kInfrastructure : exit);
+}
+
+int finish(const runner::Progress& run, const Driven& driven, const TestOptions& options,
+           Store& store, const FleetRun& fleet = {}) {
+  runner::RunFacts facts = facts_of(options, store);
+  facts.machine = fleet.name.empty() ? facts.machine : "the pool " + options.pool;
   facts.slots = run.slots();
   facts.began = driven.began;
   facts.duration = driven.duration;
-  const std::string lines = runner::json_lines(facts, records);
-  const Result<std::string> recalled = recall_failures(options, store, records);
+  std::vector<runner::Record> records = run.ledger().records();
   // Errors of the cache folder are not fatal: without it, everything works but is slower.
   const Status learned = store.learn(suite_of(options), records);
+  const bool has_passed_before = recall(options, records);
+  const bool looks_passed = std::ranges::all_of(
+      records, [](const runner::Record& each) { return each.is_done && !each.has_failed(); });
+  if (options.tool == "pytest" && driven.exit != TestExit::kPassed && looks_passed) {
+    records.push_back({std::string(runner::kPytestSession), {}, false});  // stopped in its checks
+  }
   const Status kept = store.add_run({facts.id,
                                      options.given,
                                      facts.date,
@@ -213,20 +241,14 @@ int finish(const runner::Progress& run, const Driven& driven, const TestOptions&
                                      options.pool,
                                      fleet.key,
                                      fleet.name.empty() ? "" : nodes_of(options)},
-                                    lines + (recalled.ok() ? *recalled : ""));
-  for (const Status& each : {recalled.status(), learned, kept}) {
+                                    runner::json_lines(facts, records));
+  for (const Status& each : {learned, kept}) {
     if (!each.ok()) {
       std::cerr << "quorate: " << each.message() << "\n";
     }
   }
-  const bool written = write_report(options.json, lines) &
-                       write_report(options.junit, runner::junit_xml(facts, records)) &
-                       write_report(options.html, runner::html_page(facts, records));
-  if (driven.exit == TestExit::kPassed && has_failures(recalled)) {
-    return static_cast<int>(TestExit::kFailed);
-  }
-  return static_cast<int>(driven.exit == TestExit::kPassed && !written ? TestExit::kInfrastructure
-                                                                       : driven.exit);
+  const bool is_spoiled = driven.exit == TestExit::kPassed && !has_passed_before;
+  return publish(options, facts, records, is_spoiled ? TestExit::kFailed : driven.exit);
 }
 
 // Runs the tests on the workers of a cluster.
@@ -378,10 +400,13 @@ int run_chosen(TestOptions options, Store& store) {
     }
   }
   if (options.only && options.only->empty()) {
-    std::cout << (options.last_failed ? "No test failed in that run.\n"
-                                      : "Every test of that run has a result.\n");
-    return static_cast<int>(has_failures(recall_failures(options, store, {})) ? TestExit::kFailed
-                                                                              : TestExit::kPassed);
+    (options.json == "-" ? std::cerr : std::cout)
+        << (options.last_failed ? "No test failed in that run.\n"
+                                : "Every test of that run has a result.\n");
+    std::vector<runner::Record> records;
+    const TestExit exit = recall(options, records) ? TestExit::kPassed : TestExit::kFailed;
+    return options.last_failed ? static_cast<int>(exit)
+                               : publish(options, facts_of(options, store), records, exit);
   }
   const int code = run_tool(options, store);
   const runner::Adapter* const adapter = runner::find_adapter(options.tool);
@@ -411,7 +436,14 @@ int run_again(Store& store, const Words& words, bool only_failed) {
     return fail(options.status());
   }
   options->last_failed = only_failed;
-  options->continues = only_failed ? "" : run->id;
+  if (!only_failed && options->tool == "pytest" &&
+      std::ranges::none_of(run->results, &runner::PastResult::has_failed) &&
+      !std::ranges::all_of(run->results, &runner::PastResult::has_run)) {
+    std::cerr << "quorate: all tests run again, since pytest was stopped before it had checked "
+                 "the session.\n";
+    return run_chosen(*options, store);
+  }
+  options->earlier = only_failed ? options->earlier : run->results;
   const Status chosen =
       only_failed
           ? choose_failed(store, id, *options)
