@@ -320,7 +320,9 @@ ALL = {
     "brotli": CtestSuite("brotli"),
     "googletest": GtestSuite("/usr/src/googletest", "sample*_unittest", "-Dgtest_build_samples=ON"),
     "yaml-cpp": GtestSuite("yaml-cpp", "yaml-cpp-tests", "-DYAML_CPP_BUILD_TESTS=ON"),
-    "snappy": GtestSuite("snappy", "snappy_unittest", "-DSNAPPY_BUILD_BENCHMARKS=OFF"),
+    # Without shared libraries, two targets would write the same archive at the same time.
+    "snappy": GtestSuite("snappy", "snappy_unittest", "-DSNAPPY_BUILD_BENCHMARKS=OFF",
+                         "-DBUILD_SHARED_LIBS=ON"),
     "attrs": PytestSuite("attrs==26.1.0", "tests", needs=(HYPOTHESIS, "cloudpickle==3.1.3")),
     "pluggy": PytestSuite("pluggy==1.7.0", "testing"),
     "networkx": PytestSuite("networkx==3.6.1", "networkx/classes", "networkx/algorithms/tests",

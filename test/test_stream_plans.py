@@ -270,7 +270,7 @@ KEYED = ("CREATE TABLE b (k BIGINT PRIMARY KEY, v BIGINT) WITH (connector = 'std
          "watermark = 't - INTERVAL 12 SECOND', values = 'n, epoch_ms(n * 1000)');"
          "INSERT INTO b ")
 LAST = "SELECT {} AS k, max(n) AS v FROM tumble({}, t, INTERVAL 5 SECOND) GROUP BY window_end"
-OF_SESSIONS = ("SELECT 0, max(n) FROM session(a, t, INTERVAL 100 MILLISECOND, {}) "
+OF_SESSIONS = ("SELECT 0, max(n) FROM session(slow, t, INTERVAL 100 MILLISECOND, {}) "
                "GROUP BY window_end, {}")
 
 
