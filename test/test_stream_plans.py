@@ -270,20 +270,25 @@ KEYED = ("CREATE TABLE b (k BIGINT PRIMARY KEY, v BIGINT) WITH (connector = 'std
          "watermark = 't - INTERVAL 12 SECOND', values = 'n, epoch_ms(n * 1000)');"
          "INSERT INTO b ")
 LAST = "SELECT {} AS k, max(n) AS v FROM tumble({}, t, INTERVAL 5 SECOND) GROUP BY window_end"
-OF_SESSIONS = ("SELECT 0, max(n) FROM session(slow, t, INTERVAL 100 MILLISECOND, {}) "
-               "GROUP BY window_end, {}")
 
 
 @pytest.mark.parametrize("rate", [0, 200])
 @pytest.mark.parametrize("query, values", [
-    (OF_SESSIONS.format("n % 7", "n % 7"), list(range(20))),
-    (OF_SESSIONS.format("n", "n") + " HAVING median(n) < 9", list(range(9))),
     (f"SELECT k, v FROM ({LAST.format(0, 'a')}) LEFT JOIN range(10) ON v = range", [4, 9, 14, 19]),
     (f"{LAST.format(0, 'a')} HAVING v % 2 = 1 UNION ALL {LAST.format(0, 'slow')} HAVING v % 2 = 0",
      [4, 9, 14, 19])])
 def test_the_last_window_of_a_key_is_written_last(tmp_path, query, values, rate):
     done = engine(tmp_path, table(options=f"rows_per_second = {rate}") + KEYED + query, "run")
     assert [json.loads(line)["v"] for line in done.stdout.splitlines()] == values, done.stderr
+
+
+@pytest.mark.parametrize("value, rows", [("max(n)", 2100), ("median(n)", 50)])
+def test_sessions_that_close_together_are_written_by_their_end(tmp_path, value, rows):
+    script = table("n, epoch_ms(n)", rows, "rows_per_second = 0").replace(
+        "'t'", "'t - INTERVAL 1 DAY'")
+    done = engine(tmp_path, script + KEYED + f"SELECT 0, {value} FROM "
+                  "session(a, t, INTERVAL 1 MILLISECOND, n % 7) GROUP BY window_end", "run")
+    assert [json.loads(line)["v"] for line in done.stdout.splitlines()] == list(range(rows))
 
 
 @pytest.mark.parametrize("query, error", [
