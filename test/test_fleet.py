@@ -203,6 +203,7 @@ def test_the_files_are_sent_to_workers_that_do_not_see_them(distant):
     subprocess.run(["git", "init", "-q"], cwd=distant.folder, check=True)
     distant.write(".gitignore", "ignored\ncache\nreport.jsonl\n")
     distant.write("ignored", "")
+    distant.write("quorate-test.json", '{"omit": ["ignored", "cache"]}')
     distant.write("data", "one\n")
     distant.write("tool/check.sh", "#!/bin/sh\ntest $1 = $2\n").chmod(0o755)
     distant.write("large", "x" * 9_000_000)
@@ -235,6 +236,7 @@ add_test(lean "test" "!" "-e" "{distant.folder}/build/part.o")
     subprocess.run(["git", "init", "-q"], cwd=distant.folder, check=True)
     assert outcomes(distant.run("ctest", "build", code=0)) == {"program": "passed",
                                                                "lean": "passed"}
+    distant.write("quorate-test.json", '{"omit": ["build"]}')
     distant.write("helper.py", "answer = 42\n")
     distant.write("test_it.py", "import helper\ndef test_it(): assert helper.answer == 42\n")
     assert outcomes(distant.run("pytest", code=0)) == {"test_it.py::test_it": "passed"}
