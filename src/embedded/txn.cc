@@ -45,8 +45,8 @@ Result<uint16_t> slot_of_keys(const kv::Api& api, kv::KeyspaceId keyspace, const
 
 void Database::txn_async(Txn txn, WriteOptions options, Done<TxnDone> done) {
   state_->run<TxnDone>(
-      std::move(done),
-      [txn = std::move(txn), options = std::move(options)](kv::Api& api, kv::KeyspaceId keyspace, Done<TxnDone> tell) {
+      std::move(done), [txn = std::move(txn), options = std::move(options)](
+                           kv::Api& api, kv::KeyspaceId keyspace, Done<TxnDone> tell) {
         wire::Command command = {"KV.TXN"};
         command.add(txn);
         TxnWords words;
@@ -61,7 +61,8 @@ void Database::txn_async(Txn txn, WriteOptions options, Done<TxnDone> done) {
         run.db = kv::db_of(keyspace);
         run.access = api.access_of(nullptr, keyspace, *slot, false);
         api.run(api.group_of_slot(keyspace, *slot), run, write_options(options),
-                [tell = std::move(tell)](const Status& status, const kv::Ran& ran, const service::Origin&) mutable {
+                [tell = std::move(tell)](const Status& status, const kv::Ran& ran,
+                                         const service::Origin&) mutable {
                   tell(status.ok() ? done_of(ran) : Result<TxnDone>(status));
                 });
       });

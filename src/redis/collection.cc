@@ -145,7 +145,8 @@ bool Rows::put(std::string_view name, std::string_view value) const {
   const std::optional<std::string_view> old = table().find(key);
   if (owner_ != nullptr) {
     owner_->bytes_ += value.size();
-    owner_->bytes_ += old.has_value() ? -old->size() : tag_.size() + name.size() + kRowOverheadBytes;
+    owner_->bytes_ +=
+        old.has_value() ? -old->size() : tag_.size() + name.size() + kRowOverheadBytes;
   }
   store.put_row(key, value);
   call_->breathe(4 + value.size() / 64);
@@ -173,9 +174,7 @@ uint64_t Rows::rank(std::string_view name) const {
 
 uint64_t Rows::size() const { return table().rank(behind(key_of({}))) - table().rank(key_of({})); }
 
-Rows::Cursor Rows::last() const {
-  return {*call_, key_of({}), table().before(behind(key_of({})))};
-}
+Rows::Cursor Rows::last() const { return {*call_, key_of({}), table().before(behind(key_of({})))}; }
 
 Rows::Cursor Rows::at_or_after(std::string_view name) const {
   return {*call_, key_of({}), table().at_or_after(key_of(name))};

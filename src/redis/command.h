@@ -89,8 +89,7 @@ struct Command {
 // True if the command is refused while a node is short of memory.
 [[nodiscard]] constexpr bool may_grow(const Command& command) {
   constexpr uint32_t kScript = kTried | kMayReplicate;
-  return (command.flags & kDenyOom) != 0 ||
-         (command.flags & (kScript | kReadOnly)) == kScript;
+  return (command.flags & kDenyOom) != 0 || (command.flags & (kScript | kReadOnly)) == kScript;
 }
 
 [[nodiscard]] std::span<const Command* const> commands();

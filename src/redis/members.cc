@@ -95,8 +95,8 @@ void scan_members(Call& call, Collection& collection, size_t each, const WriteMe
 }
 
 std::vector<uint64_t> random_ranks(Call& call, uint64_t size, int64_t count) {
-  const uint64_t wanted = count < 0 ? -static_cast<uint64_t>(count)
-                                    : std::min(static_cast<uint64_t>(count), size);
+  const uint64_t wanted =
+      count < 0 ? -static_cast<uint64_t>(count) : std::min(static_cast<uint64_t>(count), size);
   Call::require(size == 0 || wanted <= kRandomCountMax,
                 "TOOLARGE the response would be too large; ask for less");
   std::vector<uint64_t> ranks(size == 0 ? 0 : wanted);

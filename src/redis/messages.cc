@@ -110,9 +110,7 @@ void count_patterns(Call& call) {
   call.reply.integer(count);
 }
 
-void pubsub_help(Call& call) {
-  help(call, "PUBSUB", find_command("pubsub")->subcommands);
-}
+void pubsub_help(Call& call) { help(call, "PUBSUB", find_command("pubsub")->subcommands); }
 
 // _subscribe listener kind name count: the number of this listener's clients, which may be 0.
 void set_subscribers(Call& call) {
@@ -165,10 +163,22 @@ constexpr Command kPubsub[] = {
 constexpr uint32_t kPublishes = kAnyState | kFast | kMayReplicate;
 
 constexpr Command kMessageCommands[] = {
-    {"publish", 3, kPublishes, {.find = channel_key}, kMessageGroup, "2.0.0",
-     "Sends a message to the subscribers of a channel on all nodes.", publish<false>},
-    {"spublish", 3, kPublishes, {1, 1, 1, channel_key}, kMessageGroup, "7.0.0",
-     "Sends a message to the subscribers of a shard channel.", publish<true>},
+    {"publish",
+     3,
+     kPublishes,
+     {.find = channel_key},
+     kMessageGroup,
+     "2.0.0",
+     "Sends a message to the subscribers of a channel on all nodes.",
+     publish<false>},
+    {"spublish",
+     3,
+     kPublishes,
+     {1, 1, 1, channel_key},
+     kMessageGroup,
+     "7.0.0",
+     "Sends a message to the subscribers of a shard channel.",
+     publish<true>},
     {"pubsub", -2, 0, kNoKey, kMessageGroup, "2.8.0", "Shows the subscriptions of all nodes.",
      nullptr, kPubsub},
     {"_subscribe", 5, kInternal | kMayReplicate, kNoKey, kMessageGroup, "", "", set_subscribers},

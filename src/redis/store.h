@@ -8,8 +8,8 @@
 //   row's key = kRowMark, length of the id u8, id big-endian, name
 //   shelf row = kRowMark, 0, keyspace u32 big-endian, shelf u8, name
 //
-// The id is a revision, so it is unique in the group, and a key is renamed by moving its head. It is
-// 0 while a collection has never had a row. Shelves hold what a keyspace has besides its keys.
+// The id is a revision, so it is unique in the group, and a key is renamed by moving its head. It
+// is 0 while a collection has never had a row. Shelves hold what a keyspace has besides its keys.
 #pragma once
 
 #include <array>

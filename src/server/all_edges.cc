@@ -51,10 +51,9 @@ resp::Table::Families all_commands() {
   static const std::vector<std::span<const resp::Row>> kFamilies = [] {
     // The dialect of Redis, whose names are keys.
     std::vector<std::span<const resp::Row>> families = {
-                resp::walk_rows(),    resp::transaction_rows(), resp::connection_rows(),
-        resp::server_rows(),  resp::cluster_rows(),     
-        resp::kv_rows(),      resp::kv_page_rows(),     resp::kv_txn_rows(),
-        resp::kv_watch_rows()};
+        resp::walk_rows(),    resp::transaction_rows(), resp::connection_rows(),
+        resp::server_rows(),  resp::cluster_rows(),     resp::kv_rows(),
+        resp::kv_page_rows(), resp::kv_txn_rows(),      resp::kv_watch_rows()};
     families.push_back(resp::subscriber_rows());
     families.push_back(resp::sentinel_rows());
     std::vector<std::span<const resp::Row>> special;

@@ -92,7 +92,7 @@ struct Tried {
 struct Moment {
   Stamp at;
   Index index;
-  Duration leapt = {};  // the sum of what the stamps moved between two leaders, so far
+  Duration leapt = {};       // the sum of what the stamps moved between two leaders, so far
   Breath* breath = nullptr;  // null: a long command does not pause
 
   [[nodiscard]] Stamp measured() const { return at - leapt; }

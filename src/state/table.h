@@ -30,9 +30,9 @@
 #include "base/status.h"
 #include "state/entries.h"
 #include "state/hash_index.h"
+#include "state/journal.h"
 #include "state/machine.h"
 #include "state/ordered_index.h"
-#include "state/journal.h"
 
 namespace quorate::service {
 

@@ -5,12 +5,12 @@
 
 #include <gtest/gtest.h>
 
+#include <set>
 #include <string>
 #include <string_view>
 #include <utility>
 #include <variant>
 #include <vector>
-#include <set>
 
 #include "base/prng.h"
 #include "state/machine.h"

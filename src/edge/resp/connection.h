@@ -19,8 +19,8 @@
 #include "base/histogram.h"
 #include "edge/connection.h"
 #include "edge/resp/parser.h"
-#include "redis/wire/reply.h"
 #include "edge/resp/server.h"
+#include "redis/wire/reply.h"
 
 namespace quorate::edge::resp {
 

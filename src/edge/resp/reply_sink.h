@@ -8,9 +8,9 @@
 #include <string_view>
 #include <vector>
 
+#include "edge/resp/parser.h"
 #include "redis/wire/reply.h"
 #include "verb/any_api.h"
-#include "edge/resp/parser.h"
 
 namespace quorate::edge::resp {
 

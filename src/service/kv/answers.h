@@ -112,14 +112,14 @@ struct Ran {  // run
     kTooLong = 3,  // ... or as one that is tried
   };
   End end = End::kDone;
-  bool held = true;                // the conditions held
-  redis::Db db = 0;                // that is selected afterwards
-  Revision revision = {};          // of the group, afterwards
-  std::string_view replies = {};   // in RESP
+  bool held = true;                  // the conditions held
+  redis::Db db = 0;                  // that is selected afterwards
+  Revision revision = {};            // of the group, afterwards
+  std::string_view replies = {};     // in RESP
   std::vector<uint64_t> sizes = {};  // of the reply of each command that has run
-  bool is_holding = false;         // see Run::holder
-  uint64_t timeout_millis = 0;     // of kBlocked; 0: for ever
-  std::string_view again = {};     // of kBlocked: the encoded command to repeat; empty: the same
+  bool is_holding = false;           // see Run::holder
+  uint64_t timeout_millis = 0;       // of kBlocked; 0: for ever
+  std::string_view again = {};       // of kBlocked: the encoded command to repeat; empty: the same
   static void fields(auto& self, auto& io) {
     io("end", self.end);
     io("held", self.held);
@@ -165,9 +165,9 @@ struct Rated {  // rate_limit
 };
 
 // A refusal, or one kind per verb.
-using Answer = std::variant<Status, Found, Written, Removed, Touched, Counted, Stored, Items, Page,
-                            TxnDone, Rated, ChangeList, Usage, Expired, Settled, Dumped, Hits,
-                            IndexList, Ran, Trailed>;
+using Answer =
+    std::variant<Status, Found, Written, Removed, Touched, Counted, Stored, Items, Page, TxnDone,
+                 Rated, ChangeList, Usage, Expired, Settled, Dumped, Hits, IndexList, Ran, Trailed>;
 
 // The refusal for a collection where a string is needed.
 inline constexpr char kWrongKind[] = "the key holds a value of another kind";

@@ -572,9 +572,11 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
 redis::Access Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
                              bool with_grants) const {
   const auto found = partitions_.find(home_of(keyspace));
-  const auto shares = found == partitions_.end() ? proposer_.groups() : static_cast<uint32_t>(found->second.size());
+  const auto shares =
+      found == partitions_.end() ? proposer_.groups() : static_cast<uint32_t>(found->second.size());
   const uint32_t share = share_of_slot(slot, shares);
-  redis::Access access{.first_slot = first_slot_of(share, shares), .end_slot = first_slot_of(share + 1, shares)};
+  redis::Access access{.first_slot = first_slot_of(share, shares),
+                       .end_slot = first_slot_of(share + 1, shares)};
   if (caller == nullptr) {
     return access;
   }

@@ -19,10 +19,10 @@
 #include "service/kv/batch_verbs.h"
 #include "service/kv/key_verbs.h"
 #include "service/kv/queries.h"
+#include "service/kv/redis_verbs.h"
 #include "verb/check.h"
 #include "verb/fence.h"
 #include "verb/permit.h"
-#include "service/kv/redis_verbs.h"
 
 namespace quorate::service::kv {
 
@@ -45,7 +45,8 @@ struct Fenced {
 
 using Command =
     std::variant<Put, Delete, Touch, Increment, Append, SetRange, PutMany, DeleteMany, TouchMany,
-                 DeleteRange, Txn, Run, RateLimit, ExpireDue, SetKeyspace, DropKeyspace, Tend, SetCompression, CreateIndex, DropIndex, Fenced, Release, Sweep, Forget, Evict>;
+                 DeleteRange, Txn, Run, RateLimit, ExpireDue, SetKeyspace, DropKeyspace, Tend,
+                 SetCompression, CreateIndex, DropIndex, Fenced, Release, Sweep, Forget, Evict>;
 
 template <class Verb>
 inline constexpr bool kMayBeFenced = std::is_constructible_v<Fenced::Op, const Verb&>;

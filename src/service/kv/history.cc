@@ -126,7 +126,8 @@ History::Entry History::read_one(Reader& reader, Stamp before) {
   if ((tag & kEnds) != 0) {
     entry.expires = reader.stamp();
   }
-  if (redis::Head head; entry.change.type != redis::Type::kString && redis::parse_head(entry.change.value, head)) {
+  if (redis::Head head;
+      entry.change.type != redis::Type::kString && redis::parse_head(entry.change.value, head)) {
     entry.change.count = head.count;
   }
   ASSERT(reader.ok());

@@ -10,9 +10,9 @@
 
 #include "base/ids.h"
 #include "base/time.h"
+#include "redis/store.h"
 #include "service/kv/ordered.h"
 #include "verb/rules.h"
-#include "redis/store.h"
 
 namespace quorate::service::kv {
 
@@ -272,7 +272,8 @@ struct Trailed {  // trail
 namespace quorate::service {
 template <>
 inline constexpr std::array<std::string_view, 13> kNamesOf<kv::Change::Kind> = {
-    "put", "delete", "expire", "touch", "settle", "drop", "index", "unindex", "row", "unrow", "message", "shard_message", "forgotten"};
+    "put",     "delete", "expire", "touch",   "settle",        "drop",     "index",
+    "unindex", "row",    "unrow",  "message", "shard_message", "forgotten"};
 template <>
 inline constexpr std::array<std::string_view, 6> kNamesOf<redis::Type> = redis::kTypeNames;
 // Clients see no difference between the stages of a failure.

@@ -35,7 +35,14 @@
 
 namespace quorate::service::kv {
 
-enum class RecordKind : uint8_t { kKey = 0, kBucket = 1, kSpace = 2, kIndex = 3, kRow = 4, kChore = 5 };
+enum class RecordKind : uint8_t {
+  kKey = 0,
+  kBucket = 1,
+  kSpace = 2,
+  kIndex = 3,
+  kRow = 4,
+  kChore = 5
+};
 inline constexpr unsigned kKindBits = 3;
 static_assert(static_cast<char>(RecordKind::kRow) == redis::kRowMark);
 
@@ -87,11 +94,13 @@ struct TableKeyParts {
   parts.kind = static_cast<RecordKind>(kind);
   parts.name = reader.rest();
   const size_t name_bytes_max =
-      parts.kind == RecordKind::kRow ? kTablePlace.max - 1 :
-      limits::kKeyBytesMax + (parts.kind == RecordKind::kIndex ? kEntryOverheadBytesMax : 0);
-  const bool is_known = parts.kind < RecordKind::kRow || prefix <= static_cast<uint64_t>(RecordKind::kChore);
-  return reader.ok() && is_known && prefix >> kKindBits <= limits::kKeyspacesMax && !parts.name.empty() &&
-         parts.name.size() <= name_bytes_max;
+      parts.kind == RecordKind::kRow
+          ? kTablePlace.max - 1
+          : limits::kKeyBytesMax + (parts.kind == RecordKind::kIndex ? kEntryOverheadBytesMax : 0);
+  const bool is_known =
+      parts.kind < RecordKind::kRow || prefix <= static_cast<uint64_t>(RecordKind::kChore);
+  return reader.ok() && is_known && prefix >> kKindBits <= limits::kKeyspacesMax &&
+         !parts.name.empty() && parts.name.size() <= name_bytes_max;
 }
 
 // Before: `key` was made by TableKey.
@@ -184,7 +193,8 @@ struct KeyRecord {
     return is_valid && (!record.is_packed || record.stored.size() < value_bytes);
   }
   redis::Head head;
-  const bool is_head = redis::parse_head(record.stored, head) && head.bytes <= limits::kKvBytesMax * 2;
+  const bool is_head =
+      redis::parse_head(record.stored, head) && head.bytes <= limits::kKvBytesMax * 2;
   item.value = {};
   item.count = head.count;
   item.value_bytes += head.bytes;

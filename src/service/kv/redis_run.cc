@@ -63,7 +63,8 @@ Effort State::effort_of(std::string_view command) {
   }
   if (position == position_of<Fenced, Command>()) {
     const Result<Command> decoded = decode_command(command);
-    const Run* const run = decoded.ok() ? std::get_if<Run>(&std::get<Fenced>(*decoded).op) : nullptr;
+    const Run* const run =
+        decoded.ok() ? std::get_if<Run>(&std::get<Fenced>(*decoded).op) : nullptr;
     return run == nullptr ? Effort::kShort : run->is_tried ? Effort::kTried : Effort::kLong;
   }
   return position == position_of<Release, Command>() ? Effort::kLong : Effort::kShort;
@@ -89,8 +90,12 @@ Answer State::answer(const Run& query, Stamp now) const { return redis_->look(qu
 redis::Outcome State::read(const Run& run, redis::Arguments words, Stamp now,
                            redis::Reply& reply) const {
   const RedisStore view(const_cast<State&>(*this), run.keyspace, now);
-  redis::Session session{.view = view, .access = run.access, .now = now, .db = run.db,
-                         .seed = run.seed, .steps_max = limits::kRedisReadStepsMax};
+  redis::Session session{.view = view,
+                         .access = run.access,
+                         .now = now,
+                         .db = run.db,
+                         .seed = run.seed,
+                         .steps_max = limits::kRedisReadStepsMax};
   return redis::execute(session, words, reply);
 }
 
@@ -101,8 +106,8 @@ Answer State::RedisPart::look(const Run& query, Stamp now) {
     return Status(Code::kInvalidArgument, "effects are no query");
   }
   const RedisStore view(state_, query.keyspace, now);
-  redis::Session session{.view = view, .access = query.access, .now = now,
-                         .steps_max = limits::kRedisReadStepsMax};
+  redis::Session session{
+      .view = view, .access = query.access, .now = now, .steps_max = limits::kRedisReadStepsMax};
   return perform(query, session);
 }
 
@@ -118,8 +123,11 @@ Answer State::RedisPart::run(const Run& command, const Moment& moment) {
     return Status(Code::kNotFound, kDropped);
   }
   RedisStore store(state_, command.keyspace, moment.at, &command);
-  redis::Session session{.view = store, .store = &store, .access = command.access,
-                         .now = moment.at, .breath = moment.breath};
+  redis::Session session{.view = store,
+                         .store = &store,
+                         .access = command.access,
+                         .now = moment.at,
+                         .breath = moment.breath};
   if (!is_tried) {
     return perform(command, session);
   }
@@ -138,14 +146,19 @@ Answer State::RedisPart::run(const Run& command, const Moment& moment) {
   }
   undo();
   effects_.clear();
-  return Status(Code::kInvalidArgument,
-                interpreter_ == nullptr ? "this node runs no scripts"
-                : "the transaction was stopped, ran for too long or changed too much; it was undone");
+  return Status(
+      Code::kInvalidArgument,
+      interpreter_ == nullptr
+          ? "this node runs no scripts"
+          : "the transaction was stopped, ran for too long or changed too much; it was undone");
 }
 
 bool State::RedisPart::conditions_hold(const Run& run, Stamp now) const {
   const auto is_unchanged = [&](const Run::Watched& watched) {
-    const Item item = state_.find_key(keyspace_of(run.keyspace, run.keyspace.none() ? watched.db : 0), watched.key, now).item;
+    const Item item = state_
+                          .find_key(keyspace_of(run.keyspace, run.keyspace.none() ? watched.db : 0),
+                                    watched.key, now)
+                          .item;
     return item.modified == watched.modified && item.ends() == watched.ends;
   };
   const auto holds = [&](const Compare& compare) {
@@ -164,7 +177,8 @@ Ran State::RedisPart::perform(const Run& run, redis::Session& session) {
   is_holding_ = false;
   Ran ran{.held = conditions_hold(run, session.now)};
   const bool is_atomic = run.kind == Run::Kind::kAtomic;
-  for (Reader reader(ran.held ? run.commands : run.otherwise); redis::read_command(reader, words_);) {
+  for (Reader reader(ran.held ? run.commands : run.otherwise);
+       redis::read_command(reader, words_);) {
     const size_t begin = replies_.size();
     const redis::Outcome outcome = step(session, reply);
     const bool is_stopped = outcome == redis::Outcome::kStopped;
@@ -176,7 +190,9 @@ Ran State::RedisPart::perform(const Run& run, redis::Session& session) {
       break;
     }
     ran.sizes.push_back(replies_.size() - begin);
-    if (!is_atomic && (is_stopped || reply.weight() + (session.effects == nullptr ? 0 : effects_.size()) > kPipelineReplyBytes)) {
+    if (!is_atomic &&
+        (is_stopped || reply.weight() + (session.effects == nullptr ? 0 : effects_.size()) >
+                           kPipelineReplyBytes)) {
       break;
     }
   }
@@ -224,15 +240,19 @@ Answer State::RedisPart::replay(const Run& effects, const Moment& moment) {
     return Status(Code::kUnavailable, "another command came between the trial and the log");
   }
   RedisStore store(state_, effects.keyspace, moment.at, &effects);
-  redis::Session session{.view = store, .store = &store, .access = effects.access,
-                         .now = moment.at, .breath = moment.breath};
+  redis::Session session{.view = store,
+                         .store = &store,
+                         .access = effects.access,
+                         .now = moment.at,
+                         .breath = moment.breath};
   run_quietly(session, effects.commands);
   return kv::decode_answer(effects.answer);
 }
 
 void State::RedisPart::run_quietly(redis::Session& session, std::string_view commands) {
   redis::Outcome outcome = redis::Outcome::kDone;
-  for (Reader reader(commands); outcome == redis::Outcome::kDone && redis::read_command(reader, words_);) {
+  for (Reader reader(commands);
+       outcome == redis::Outcome::kDone && redis::read_command(reader, words_);) {
     replies_.clear();
     redis::Reply reply(replies_, 2);
     outcome = redis::execute(session, words_, reply);
@@ -260,11 +280,15 @@ void State::RedisPart::try_out(std::string_view bytes, const Moment& moment, Tri
   const Answer answer = command.ok() ? state_.apply(*command, moment) : Answer(command.status());
   tried = {.changes = state_.digest() != before};
   kv::encode(answer, tried.answer);
-  Run effects{.kind = Run::Kind::kEffects, .commands = effects_, .digest = digest_,
-              .at = moment.at, .answer = tried.answer};
+  Run effects{.kind = Run::Kind::kEffects,
+              .commands = effects_,
+              .digest = digest_,
+              .at = moment.at,
+              .answer = tried.answer};
   if (command.ok()) {
     const auto* const fenced = std::get_if<Fenced>(&*command);
-    effects.keyspace = (fenced == nullptr ? std::get<Run>(*command) : std::get<Run>(fenced->op)).keyspace;
+    effects.keyspace =
+        (fenced == nullptr ? std::get<Run>(*command) : std::get<Run>(fenced->op)).keyspace;
     if (fenced != nullptr && tried.changes) {
       begin_fenced(fenced->fence, tried.command);
     }
@@ -307,7 +331,8 @@ void State::RedisPart::undo() {
                             (!old.record.has_value() || state_.derive(old.key, *old.record, 1));
     ASSERT(is_derived, "the machine has written both records");
     old.record.has_value() ? table.put(place, {*old.record, {}}) : table.erase(place);
-    if (breath_ != nullptr && journal_.size() % kUndoneBetweenBreaths == kUndoneBetweenBreaths - 1) {
+    if (breath_ != nullptr &&
+        journal_.size() % kUndoneBetweenBreaths == kUndoneBetweenBreaths - 1) {
       (void)breath_->breathe();
     }
   }
@@ -329,7 +354,9 @@ redis::Key State::RedisStore::find(redis::Address at, bool with_value) const {
   const KeyRecord record = state_.find_key(keyspace_of(home_, at.db), at.key, now_);
   const bool opens = record.is_packed && with_value;
   return {record.item.found(), record.item.type,
-          opens ? opened(record, part_.unpacked_).value : record.is_packed ? "" : record.stored,
+          opens              ? opened(record, part_.unpacked_).value
+          : record.is_packed ? ""
+                             : record.stored,
           record.item.expires};
 }
 
@@ -370,7 +397,8 @@ void State::RedisStore::erase_row(std::string_view table_key) {
 void State::RedisStore::emit(std::string_view channel, std::string_view message, bool is_sharded) {
   ++state_.news_;
   state_.note(home_, {.kind = is_sharded ? Change::Kind::kShardMessage : Change::Kind::kMessage,
-                      .key = channel, .value = message});
+                      .key = channel,
+                      .value = message});
 }
 
 void State::RedisStore::hold(redis::Db db, std::string_view command) {
@@ -384,11 +412,13 @@ Status State::RedisStore::commit() {
   if (run_ != nullptr && state_.has_quota_) {
     const Amount used = state_.against_quota(home_);
     if (used.keys > mark.used.keys || used.bytes > mark.used.bytes) {
-      RETURN_IF_ERROR(state_.check_room(home_, used.keys > mark.used.keys ? 1 : 0, used.bytes - mark.used.bytes, true));
+      RETURN_IF_ERROR(state_.check_room(home_, used.keys > mark.used.keys ? 1 : 0,
+                                        used.bytes - mark.used.bytes, true));
     }
   }
   // A pop makes the table larger by its hold, and must be possible in a full group.
-  if (run_ != nullptr && !part_.is_holding_ && state_.table_.bytes() > std::max(mark.table_bytes, limits::kKvBytesMax)) {
+  if (run_ != nullptr && !part_.is_holding_ &&
+      state_.table_.bytes() > std::max(mark.table_bytes, limits::kKvBytesMax)) {
     return Status(Code::kQuotaExceeded, "the group has reached its limit of bytes");
   }
   part_.end();

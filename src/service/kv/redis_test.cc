@@ -153,17 +153,26 @@ TEST_F(KvRedis, a_trial_undoes_whatever_a_script_does) {
   rig_.apply(bytes_of(SetKeyspace{.revision = 1, .bytes_max = 4'000}));
   rig_("_subscribe 7 p * 1");
   rig_("_set notify-keyspace-events AKE");
-  const std::string steps[] = {
-      "'set', a, '{\"n\":' .. n % 3 .. '}'", "'pexpire', a, n", "'del', a", "'rename', a, b",
-      "'copy', a, b, 'replace'", "'move', a, n % 2", "'select', n % 2", "'sadd', a, n, b",
-      "'spop', a", "'zunionstore', a, 2, a, b", "'hset', a, n, string.rep('v', 100 * n)",
-      "'xadd', a, '*', 'f', n", "'rpush', a, string.byte(string.rep('x', n + 1), 1, -1)"};
+  const std::string steps[] = {"'set', a, '{\"n\":' .. n % 3 .. '}'",
+                               "'pexpire', a, n",
+                               "'del', a",
+                               "'rename', a, b",
+                               "'copy', a, b, 'replace'",
+                               "'move', a, n % 2",
+                               "'select', n % 2",
+                               "'sadd', a, n, b",
+                               "'spop', a",
+                               "'zunionstore', a, 2, a, b",
+                               "'hset', a, n, string.rep('v', 100 * n)",
+                               "'xadd', a, '*', 'f', n",
+                               "'rpush', a, string.byte(string.rep('x', n + 1), 1, -1)"};
   Prng prng(testing::seed(5));
   for (int round = 0; round < 300; ++round) {
     std::string script = "local a, b, n ";
     for (int step = 0; step < 6; ++step) {
-      script += "a, b, n = 'k" + std::to_string(prng.next() % 4) + "', 'k" + std::to_string(prng.next() % 4) + "', " +
-                std::to_string(prng.next() % 50) + " redis.pcall(" + steps[prng.next() % std::size(steps)] + ") ";
+      script += "a, b, n = 'k" + std::to_string(prng.next() % 4) + "', 'k" +
+                std::to_string(prng.next() % 4) + "', " + std::to_string(prng.next() % 50) +
+                " redis.pcall(" + steps[prng.next() % std::size(steps)] + ") ";
     }
     ASSERT_EQ(rig_.run({"eval", script + "return 1", "0"}), ":1\r\n");
     rig_.now = rig_.now + Duration::millis(5);

@@ -68,7 +68,8 @@ struct Run {
   std::string_view otherwise = {};
   // Of kBlocking: names the connection. What it pops is held until Release, or its next pop.
   std::string_view holder = {};
-  // Of kEffects: it runs only if it meets the state and the stamp of its trial, and has this answer.
+  // Of kEffects: it runs only if it meets the state and the stamp of its trial, and has this
+  // answer.
   uint64_t digest = 0;
   Stamp at = {};
   std::string_view answer = {};
@@ -152,8 +153,8 @@ struct Evict {
 };
 
 // As a query, a Run changes nothing: see Ran::End.
-using Query = std::variant<Get, GetMany, Scan, Changes, Stats, Dump, Find, Indexes, Run, Trail,
-                           Listen>;
+using Query =
+    std::variant<Get, GetMany, Scan, Changes, Stats, Dump, Find, Indexes, Run, Trail, Listen>;
 
 }  // namespace quorate::service::kv
 

@@ -7,9 +7,9 @@
 #include <vector>
 
 #include "base/time.h"
+#include "redis/wire/part.h"
 #include "service/kv/answers.h"
 #include "service/kv/ordered.h"
-#include "redis/wire/part.h"
 
 namespace quorate::service::kv {
 

@@ -10,8 +10,8 @@
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
-#include "service/kv/redis_part.h"
 #include "service/kv/packed.h"
+#include "service/kv/redis_part.h"
 #include "state/decimal.h"
 
 namespace quorate::service::kv {
@@ -182,18 +182,18 @@ Written State::write(Spot& spot, std::string_view value, Stamp expires, redis::T
   const uint64_t version = before.version + 1;
   const bool is_packed = is_string && packs(spot.keyspace, value);
   const std::string_view stored = is_packed ? packed_ : value;
-  record(
-      {.keyspace = spot.keyspace,
-       .change = {.kind = Change::Kind::kPut,
-                  .revision = revision_,
-                  .key = spot.name,
-                  .value = stored,
-                  .version = version,
-                  .previous = before.is_collection() ? std::string_view() : spot.stored,
-                  .had_previous = before.found() && !before.is_collection(), .type = type},
-       .packed = {is_packed ? value.size() : 0, spot.is_packed ? before.value_bytes : 0},
-       .at = at_,
-       .expires = expires});
+  record({.keyspace = spot.keyspace,
+          .change = {.kind = Change::Kind::kPut,
+                     .revision = revision_,
+                     .key = spot.name,
+                     .value = stored,
+                     .version = version,
+                     .previous = before.is_collection() ? std::string_view() : spot.stored,
+                     .had_previous = before.found() && !before.is_collection(),
+                     .type = type},
+          .packed = {is_packed ? value.size() : 0, spot.is_packed ? before.value_bytes : 0},
+          .at = at_,
+          .expires = expires});
   set_due(spot.key.view(), before.expires, expires);
   const auto grown = static_cast<int64_t>(value.size() + head.bytes - before.value_bytes);
   const auto saved = static_cast<int64_t>(value.size() - stored.size()) - spot.saved();
@@ -227,13 +227,13 @@ void State::remove(Spot& spot, Change::Kind kind, bool keeps_rows) {
   ++revision_;
   work_ += spot.stored.size() / kRemovedPerWork;
   record({.keyspace = spot.keyspace,
-                   .change = {.kind = kind,
-                              .revision = revision_,
-                              .key = spot.name,
-                              .previous = was_string ? spot.stored : std::string_view(),
-                              .had_previous = was_string},
-                   .packed = {0, spot.is_packed ? spot.item.value_bytes : 0},
-                   .at = at_});
+          .change = {.kind = kind,
+                     .revision = revision_,
+                     .key = spot.name,
+                     .previous = was_string ? spot.stored : std::string_view(),
+                     .had_previous = was_string},
+          .packed = {0, spot.is_packed ? spot.item.value_bytes : 0},
+          .at = at_});
   set_due(spot.key.view(), spot.item.expires, Stamp::never());
   count(spot.keyspace, {-1, -static_cast<int64_t>(spot.name.size() + spot.item.value_bytes),
                         -spot.saved(), -has_end(spot.item.expires)});

@@ -235,7 +235,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Item dumped_item(const KeyRecord& record) const;
   // Checks that a keyspace may be written to, and may grow by so many keys and bytes, or may
   // have grown by them.
-  [[nodiscard]] Status check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, bool has_grown = false) const;
+  [[nodiscard]] Status check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes,
+                                  bool has_grown = false) const;
   [[nodiscard]] Status check_room(const Spot& spot, size_t value_bytes) const;
   // The keys and bytes that count against the quota of a keyspace.
   [[nodiscard]] Amount against_quota(KeyspaceId keyspace) const;
@@ -274,7 +275,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] bool clear(KeyspaceId keyspace, Index& index, uint64_t& left);
   [[nodiscard]] static bool has_work(const Space& space);
   [[nodiscard]] static Status check_ready(const Index* index);
-  [[nodiscard]] bool derive_index(const TableKeyParts& parts, std::string_view record, int64_t sign);
+  [[nodiscard]] bool derive_index(const TableKeyParts& parts, std::string_view record,
+                                  int64_t sign);
   void check_indexes(KeyspaceId keyspace, const Space& space) const;
   void find_indexes();
   void forget_if_empty(KeyspaceId keyspace);
@@ -304,7 +306,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   History history_;
   std::unique_ptr<RedisPart> redis_;
   uint64_t news_ = 0;
-  uint64_t paused_work_ = 0;  // of the table, in commands that may pause
+  uint64_t paused_work_ = 0;                // of the table, in commands that may pause
   uint64_t tend_items_;                     // not state: what the command says counts
   std::map<KeyspaceId, Space> spaces_;      // those with keys or a record; derived
   bool has_quota_ = false;                  // some space has; derived

@@ -7,8 +7,8 @@
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "base/prng.h"
-#include "service/kv/state.h"
 #include "service/kv/redis_part.h"
+#include "service/kv/state.h"
 
 namespace quorate::service::kv {
 namespace {
@@ -108,8 +108,9 @@ bool State::derive(std::string_view key, std::string_view record, int64_t sign) 
   if (!(MUTANT(undo_forgets_expiry) && sign < 0)) {
     derive_end(found.item.expires);
   }
-  count(parts.keyspace, {sign, sign * static_cast<int64_t>(parts.name.size() + found.item.value_bytes),
-                         sign * found.saved(), sign * has_end(found.item.expires)});
+  count(parts.keyspace,
+        {sign, sign * static_cast<int64_t>(parts.name.size() + found.item.value_bytes),
+         sign * found.saved(), sign * has_end(found.item.expires)});
   return true;
 }
 

@@ -122,8 +122,7 @@ bool State::is_taken(const Taken& wanted, Stamp at) const {
   for (Table::Cursor entry = table_.at_or_after(wanted.prefix);
        entry.valid() && entry.key().starts_with(wanted.prefix); entry.next()) {
     const std::string_view key = entry.key().substr(wanted.prefix.size());
-    if (key != wanted.key &&
-        find_key(wanted.keyspace, key, at).item.found()) {
+    if (key != wanted.key && find_key(wanted.keyspace, key, at).item.found()) {
       return true;
     }
   }
@@ -140,9 +139,9 @@ Status State::check_unique(const Spot& spot, std::string_view value, Stamp at) c
                                     ? ordered_of(index.record, value)
                                     : std::string();
     if (!ordered.empty() &&
-        is_taken({spot.keyspace, entry_prefix(spot.keyspace, index.record.number) + ordered,
-                  spot.name},
-                 at)) {
+        is_taken(
+            {spot.keyspace, entry_prefix(spot.keyspace, index.record.number) + ordered, spot.name},
+            at)) {
       return not_unique(index.name);
     }
   }
@@ -167,8 +166,7 @@ Status State::check_unique(const PutMany& command, Stamp at) const {
       }
       const auto [owner, is_new] = owners.try_emplace(ordered, item.key);
       if ((!is_new && owner->second != item.key) ||
-          is_taken({command.keyspace,
-                    entry_prefix(command.keyspace, index.record.number) + ordered,
+          is_taken({command.keyspace, entry_prefix(command.keyspace, index.record.number) + ordered,
                     item.key},
                    at)) {
         return not_unique(index.name);

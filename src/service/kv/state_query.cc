@@ -2,14 +2,14 @@
 // Queries. A scan reads no more records than a page may hold, including expired ones.
 #include <algorithm>
 #include <set>
-#include <utility>
 #include <tuple>
+#include <utility>
 
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
-#include "service/kv/state.h"
 #include "service/kv/redis_part.h"
+#include "service/kv/state.h"
 
 namespace quorate::service::kv {
 namespace {
@@ -104,7 +104,8 @@ Answer State::answer(const GetMany& query, Stamp now) const {
   size_t bytes = 0;
   for (const std::string_view key : query.keys) {
     const KeyRecord record = find_key(query.keyspace, key, now);
-    bytes += (query.with_values && !record.item.is_collection() ? record.item.value_bytes : 0) + kItemOverheadBytes;
+    bytes += (query.with_values && !record.item.is_collection() ? record.item.value_bytes : 0) +
+             kItemOverheadBytes;
     if (bytes > limits::kRequestBytesMax) {
       return Status(Code::kTooLarge, "the response would be too large; ask for fewer keys");
     }
@@ -216,7 +217,8 @@ bool State::dump_changes(Stamp now, uint64_t bytes_max, Dumped& dumped) const {
   history_.visit(dumped.since, [&](const History::Entry& entry) {
     const Change& change = entry.change;
     const bool is_row = change.kind == Change::Kind::kRow || change.kind == Change::Kind::kUnrow;
-    const bool is_wanted = is_row ? !is_subscription(change.key) : change.kind <= Change::Kind::kTouch;
+    const bool is_wanted =
+        is_row ? !is_subscription(change.key) : change.kind <= Change::Kind::kTouch;
     if (is_wanted && seen.emplace(is_row, entry.keyspace, change.key).second) {
       const Dumped::Entry present =
           is_row ? dumped_row(change.key, table_.find(change.key))
@@ -260,8 +262,9 @@ Answer State::answer(const Dump& query, Stamp now) const {
         parts.kind == RecordKind::kKey ? key_record_of(at.record()) : KeyRecord();
     const bool is_row = parts.kind == RecordKind::kRow && !is_subscription(at.key());
     if (is_row || (record.item.found() && !has_ended(record.item, now))) {
-      const Dumped::Entry entry = is_row ? dumped_row(at.key(), at.record())
-                                         : Dumped::Entry{parts.keyspace, parts.name, dumped_item(record)};
+      const Dumped::Entry entry =
+          is_row ? dumped_row(at.key(), at.record())
+                 : Dumped::Entry{parts.keyspace, parts.name, dumped_item(record)};
       if (!room.take(entry.key.size() + entry.item.value.size() + kItemOverheadBytes)) {
         break;
       }

@@ -12,8 +12,8 @@
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
-#include "service/kv/state.h"
 #include "service/kv/redis_part.h"
+#include "service/kv/state.h"
 
 namespace quorate::service::kv {
 namespace {
@@ -108,7 +108,8 @@ Status State::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, bool
     used.keys = std::max<int64_t>(used.keys - kEvictionLagKeys, 0) / 2;
     used.bytes = std::max<int64_t>(used.bytes - kEvictionLagBytes, 0) / 2;
   }
-  const bool is_full = static_cast<uint64_t>(used.keys) > quota.keys_max && !MUTANT(quota_of_keys_unasked);
+  const bool is_full =
+      static_cast<uint64_t>(used.keys) > quota.keys_max && !MUTANT(quota_of_keys_unasked);
   if (keys > 0 && quota.keys_max > 0 && is_full) {
     return Status(Code::kQuotaExceeded, "the keyspace has reached its quota of keys");
   }
@@ -128,7 +129,8 @@ State::Amount State::against_quota(KeyspaceId keyspace) const {
   if (const auto found = spaces_.find(keyspace); found != spaces_.end()) {
     add(found->second);
   }
-  for (auto db = spaces_.lower_bound(keyspace_of({}, 1)); keyspace.none() && db != spaces_.end(); ++db) {
+  for (auto db = spaces_.lower_bound(keyspace_of({}, 1)); keyspace.none() && db != spaces_.end();
+       ++db) {
     add(db->second);
   }
   return sum;

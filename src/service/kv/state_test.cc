@@ -113,9 +113,9 @@ class KvScript final : public testing::Script {
       return {Condition::Kind::kValue, 0, line.option("value")};
     }
     const std::string state = line.option("if", "");
-    return {state == "absent"            ? Condition::Kind::kAbsent
-            : state == "present"         ? Condition::Kind::kPresent
-                                         : Condition::Kind::kNone,
+    return {state == "absent"    ? Condition::Kind::kAbsent
+            : state == "present" ? Condition::Kind::kPresent
+                                 : Condition::Kind::kNone,
             0,
             {}};
   }
@@ -147,12 +147,9 @@ class KvScript final : public testing::Script {
     }
     if (line.verb == "touch" || line.verb == "persist") {
       static const std::map<std::string, Touch::When> kWhens = {
-          {"", Touch::When::kAlways},
-          {"forever", Touch::When::kIfForever},
-          {"ending", Touch::When::kIfEnding},
-          {"later", Touch::When::kIfLater},
-          {"sooner", Touch::When::kIfSooner},
-          {"ending_sooner", Touch::When::kIfEndingSooner}};
+          {"", Touch::When::kAlways},         {"forever", Touch::When::kIfForever},
+          {"ending", Touch::When::kIfEnding}, {"later", Touch::When::kIfLater},
+          {"sooner", Touch::When::kIfSooner}, {"ending_sooner", Touch::When::kIfEndingSooner}};
       return Touch{space, line.arg(0), lifetime_of(line, {}), kWhens.at(line.option("if", ""))};
     }
     if (line.verb == "incr") {

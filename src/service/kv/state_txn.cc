@@ -304,8 +304,9 @@ bool State::holds(const Compare& compare, KeyspaceId keyspace, Stamp at) const {
     case Compare::What::kValue: break;
   }
   std::string unpacked;
-  return item.found() && !item.is_collection() ? relates(compare.relation, opened(record, unpacked).value, compare.value)
-                      : compare.relation == Compare::Relation::kNotEqual;
+  return item.found() && !item.is_collection()
+             ? relates(compare.relation, opened(record, unpacked).value, compare.value)
+             : compare.relation == Compare::Relation::kNotEqual;
 }
 
 template <class Op>
@@ -362,8 +363,7 @@ Answer State::run(const Txn& command, const Moment& moment) {
   const std::vector<Txn::Op>& ops = done.held ? command.then : command.otherwise;
   done.answers.reserve(ops.size());
   for (size_t at = 0; at < ops.size();) {
-    if (const size_t growing = count_growing({ops.data() + at, ops.size() - at});
-               growing > 1) {
+    if (const size_t growing = count_growing({ops.data() + at, ops.size() - at}); growing > 1) {
       run_as_one_change({ops.data() + at, growing}, moment, done.answers);
       at += growing;
     } else {

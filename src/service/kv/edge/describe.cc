@@ -5,10 +5,10 @@
 #include <string>
 
 #include "meta/state.h"
+#include "redis/lua/lua.h"
 #include "service/kv/keyspaces.h"
 #include "service/kv/state.h"
 #include "verb/describe.h"
-#include "redis/lua/lua.h"
 
 namespace quorate::service {
 namespace {
@@ -62,7 +62,10 @@ ServiceInfo describe_kv() {
                    .text = "Keys and values",
                    .about = "read and write keys",
                    .view = "keys"},
-          .make = [](SpillDisk*) { return host<kv::State>(kv::State::Options{.make_interpreter = redis::make_lua}); },
+          .make =
+              [](SpillDisk*) {
+                return host<kv::State>(kv::State::Options{.make_interpreter = redis::make_lua});
+              },
           .report_objects = report_keyspaces,
           .live = [](const Hosted& machine, Stamp) -> LiveView {
             const kv::Usage usage = typed<kv::State>(&machine)->usage();

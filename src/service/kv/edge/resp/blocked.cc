@@ -20,24 +20,32 @@ constexpr uint64_t kTimeoutMillisMax = limits::kTtlMillisMax;
 constexpr Revision kNotFollowed(UINT64_MAX);
 
 redis::Type type_of(const redis::Command& command) {
-  return command.group == "list" ? redis::Type::kList
-         : command.group == "stream" ? redis::Type::kStream : redis::Type::kSortedSet;
+  return command.group == "list"     ? redis::Type::kList
+         : command.group == "stream" ? redis::Type::kStream
+                                     : redis::Type::kSortedSet;
 }
 
 }  // namespace
 
 // ---- one client ---------------------------------------------------------------------------------
 
-Blocked::Blocked(Client& client, const redis::Command& command, Arguments arguments, Route route, Ticket ticket)
-    : client_(client), blockers_(client.context().blockers), command_(command), route_(route),
-      ticket_(ticket), type_(type_of(command)), connection_(client.connection().shared_from_this()) {
+Blocked::Blocked(Client& client, const redis::Command& command, Arguments arguments, Route route,
+                 Ticket ticket)
+    : client_(client),
+      blockers_(client.context().blockers),
+      command_(command),
+      route_(route),
+      ticket_(ticket),
+      type_(type_of(command)),
+      connection_(client.connection().shared_from_this()) {
   redis::append_command(arguments, words_);
 }
 
 void Blocked::begin() {
   for (const redis::KeyUse& use : client_.uses()) {
     if ((use.rights & rights::kRead) != 0) {
-      const auto line = blockers_.lines_.try_emplace({client_.database(), std::string(use.key)}).first;
+      const auto line =
+          blockers_.lines_.try_emplace({client_.database(), std::string(use.key)}).first;
       if (line->second.empty() || line->second.back() != this) {
         places_.emplace_back(line, line->second.insert(line->second.end(), this));
       }
@@ -50,10 +58,14 @@ void Blocked::begin() {
 void Blocked::attempt(bool as_write) {
   is_asking_ = true;
   holder_ = client_.next_holder();
-  client_.lane_of(route_.group).start(
-      {.commands = words_, .slot = route_.slot, .writes = as_write && (command_.flags & kWrite) != 0,
-       .done = [self = shared_from_this()](const Status& status, const kv::Ran& ran) { self->on_answer(status, ran); },
-       .run = {.kind = kv::Run::Kind::kBlocking, .holder = holder_}});
+  client_.lane_of(route_.group)
+      .start(
+          {.commands = words_,
+           .slot = route_.slot,
+           .writes = as_write && (command_.flags & kWrite) != 0,
+           .done = [self = shared_from_this()](
+                       const Status& status, const kv::Ran& ran) { self->on_answer(status, ran); },
+           .run = {.kind = kv::Run::Kind::kBlocking, .holder = holder_}});
 }
 
 void Blocked::on_answer(const Status& status, const kv::Ran& ran) {
@@ -79,13 +91,14 @@ void Blocked::wait(const kv::Ran& ran) {
     at_timeout_ = ran.replies;
     ++blockers_.size_;
     if (ran.timeout_millis > 0 && ran.timeout_millis <= kTimeoutMillisMax) {
-      timer_ = context.wake_at(connection_->used_at() + Duration::millis(static_cast<int64_t>(ran.timeout_millis)),
-                               [weak = weak_from_this()] {
-                                 if (const auto self = weak.lock()) {
-                                   self->timer_ = {};
-                                   self->end_wait();
-                                 }
-                               });
+      timer_ = context.wake_at(
+          connection_->used_at() + Duration::millis(static_cast<int64_t>(ran.timeout_millis)),
+          [weak = weak_from_this()] {
+            if (const auto self = weak.lock()) {
+              self->timer_ = {};
+              self->end_wait();
+            }
+          });
     }
   }
   if (!ran.again.empty()) {
@@ -127,7 +140,8 @@ void Blocked::end(const Status& status, std::string_view reply) {
   std::vector<std::shared_ptr<Blocked>> heirs;
   for (const auto& [line, place] : places_) {
     line->second.erase(place);
-    const auto idle = std::ranges::find_if(line->second, [](Blocked* it) { return !it->is_asking_; });
+    const auto idle =
+        std::ranges::find_if(line->second, [](Blocked* it) { return !it->is_asking_; });
     if (idle != line->second.end() && (!is_over_ || !seen_.none())) {
       heirs.push_back((*idle)->shared_from_this());
     }
@@ -161,8 +175,10 @@ Blockers::~Blockers() {
 // As many clients ask as there are elements. Every reader of a stream may want a new entry.
 void Blockers::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& change) {
   const bool is_put = change.kind == kv::Change::Kind::kPut;
-  const auto line = (is_put ? change.type == redis::Type::kString : change.kind > kv::Change::Kind::kExpire)
-                        ? lines_.end() : lines_.find(std::tuple(keyspace, change.key));
+  const auto line =
+      (is_put ? change.type == redis::Type::kString : change.kind > kv::Change::Kind::kExpire)
+          ? lines_.end()
+          : lines_.find(std::tuple(keyspace, change.key));
   if (line == lines_.end()) {
     return;
   }
@@ -214,7 +230,8 @@ void Blockers::hold(uint64_t connection, GroupId group, std::string holder) {
 }
 
 void Blockers::release(uint64_t connection) {
-  for (auto at = holds_.lower_bound({connection, GroupId()}); at != holds_.end() && at->first.first == connection;) {
+  for (auto at = holds_.lower_bound({connection, GroupId()});
+       at != holds_.end() && at->first.first == connection;) {
     const auto held = holds_.extract(at++);
     send_release(held.key().second, {held.mapped().holder}, false);
   }
@@ -239,7 +256,8 @@ void Blockers::release_due() {
 }
 
 // If the release gets lost, the elements go back when their hold ends: twice, but never lost.
-void Blockers::send_release(GroupId group, const std::vector<std::string>& holders, bool gives_back) {
+void Blockers::send_release(GroupId group, const std::vector<std::string>& holders,
+                            bool gives_back) {
   if (!holders.empty()) {
     context_.kv.settle(group, kv::Release{{holders.begin(), holders.end()}, gives_back},
                        {.session = kv::kNodeSession},

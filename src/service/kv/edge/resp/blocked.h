@@ -2,8 +2,8 @@
 // Blocked: a client's blocking command. Blockers: all of them at this node, by the keys that they
 // wait for, and the holds of those that have popped.
 //
-// An attempt is the command itself, as a read if it will probably find nothing; so waiting writes no
-// log. A client stands in the lines of its keys before its first attempt, and the feed tells the
+// An attempt is the command itself, as a read if it will probably find nothing; so waiting writes
+// no log. A client stands in the lines of its keys before its first attempt, and the feed tells the
 // lines of every change after it. So no change gets lost between an attempt and the wait.
 //
 //   1. The clients of one node are served in the order in which they came.
@@ -56,7 +56,8 @@ class Blockers final : private Feed::Listener {
     Instant due;
   };
 
-  void on_change(GroupId group, service::kv::KeyspaceId keyspace, const service::kv::Change& change) override;
+  void on_change(GroupId group, service::kv::KeyspaceId keyspace,
+                 const service::kv::Change& change) override;
   void on_gap(GroupId group) override;
   void hold(uint64_t connection, GroupId group, std::string holder);
   void release_due();
@@ -73,11 +74,12 @@ class Blockers final : private Feed::Listener {
 class Blocked : public std::enable_shared_from_this<Blocked> {
  public:
   // Before: the client's `uses` are those of this command.
-  Blocked(Client& client, const redis::Command& command, Arguments arguments, Route route, Ticket ticket);
+  Blocked(Client& client, const redis::Command& command, Arguments arguments, Route route,
+          Ticket ticket);
 
   void begin();
-  // Ends the wait with the reply of a timeout, or with an error, unless an attempt that is under way
-  // succeeds.
+  // Ends the wait with the reply of a timeout, or with an error, unless an attempt that is under
+  // way succeeds.
   void end_wait(std::string_view error = {});
   // The client will get no reply.
   void abandon();
@@ -100,7 +102,7 @@ class Blocked : public std::enable_shared_from_this<Blocked> {
   std::string holder_;      // of the last attempt
   std::vector<std::pair<Blockers::Lines::iterator, Blockers::Line::iterator>> places_;
   std::shared_ptr<Connection> connection_;  // is kept alive until the end
-  std::string at_timeout_;  // the reply
+  std::string at_timeout_;                  // the reply
   std::string error_;
   env::TimerId timer_ = {};
   Revision seen_;  // the last change of its keys

@@ -42,15 +42,16 @@ bool is_on_keys(const Table::Entry& entry) {
 bool may_be_once(const Table::Entry& entry, bool is_fenced) {
   const Row& row = *entry.row;
   return is_on_keys(entry) ? (row.flags & (kWrite | kMayReplicate)) != 0 || is_fenced
-                    : (row.flags & kOnceToo) != 0 && !is_fenced;
+                           : (row.flags & kOnceToo) != 0 && !is_fenced;
 }
 
 bool may_be_fenced(const Table::Entry& entry, bool in_multi) {
   const Row& row = *entry.row;
   const bool writes =
       (row.action.flow != nullptr && (row.flags & kWrite) != 0) || (row.flags & kFencedToo) != 0;
-  return in_multi ? row.name == "exec"
-                  : is_in_machine(entry) || row.action.build != nullptr || writes || row.name == "once";
+  return in_multi
+             ? row.name == "exec"
+             : is_in_machine(entry) || row.action.build != nullptr || writes || row.name == "once";
 }
 
 bool may_have_level(const Table::Entry& entry) {
@@ -117,9 +118,11 @@ Session::Taken Client::take(Arguments arguments) {
     return refuse("ERR Can't execute '" + entry->name +
                   "': only KV.UNWATCH / PING / QUIT / RESET are allowed in this context");
   }
-  if (subscriptions > 0 && connection_.protocol() == 2 && (entry->row->flags & kWhileWatching) == 0) {
+  if (subscriptions > 0 && connection_.protocol() == 2 &&
+      (entry->row->flags & kWhileWatching) == 0) {
     return refuse("ERR Can't execute '" + entry->name +
-                  "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context");
+                  "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in "
+                  "this context");
   }
   if (!keyspace_name_.empty()) {
     find_keyspace_again();
@@ -136,7 +139,7 @@ Session::Taken Client::take(Arguments arguments) {
   context_.table.measure(*entry);
   taken_ = entry;
   const Action& action = entry->row->action;
-  const Taken taken = action.is_none()         ? run_on_keys(*entry, arguments)
+  const Taken taken = action.is_none()          ? run_on_keys(*entry, arguments)
                       : action.flow != nullptr  ? action.flow(*this, arguments)
                       : action.build != nullptr ? run_typed(*entry, arguments)
                                                 : alone(*entry, arguments);
@@ -436,7 +439,8 @@ void Client::queue(Table::Entry& entry, Arguments arguments) {
   const uint32_t whole = context_.kv.only_group_of(keyspace_).none() ? kAllKeys | kEveryGroup : 0;
   const bool in_machine = entry.command != nullptr && (entry.command->flags & whole) == 0;
   const bool looks = !in_machine && (flags & kBehindMulti) != 0;
-  if (const std::string error = in_machine ? fault_of(*entry.command, arguments) : ""; !error.empty()) {
+  if (const std::string error = in_machine ? fault_of(*entry.command, arguments) : "";
+      !error.empty()) {
     refuse(error);
     return;
   }

@@ -20,9 +20,9 @@
 #include <deque>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
-#include <set>
 
 #include "base/hash.h"
 #include "edge/resp/connection.h"
@@ -72,13 +72,15 @@ class Client final : public Session {
   void select(Arguments arguments, Reply& reply);
   [[nodiscard]] redis::Db db() const { return db_; }
   // The keyspace of the selected database.
-  [[nodiscard]] service::kv::KeyspaceId database() const { return service::kv::keyspace_of(keyspace_, db_); }
+  [[nodiscard]] service::kv::KeyspaceId database() const {
+    return service::kv::keyspace_of(keyspace_, db_);
+  }
   // True if the user has these rights for the key, and so for all keys that begin with it.
   [[nodiscard]] bool may(uint8_t rights, std::string_view key) const;
 
   // ---- Redis's commands on keys: data.cc ------------------------------------------------------
-  // These run a command of the machine, in each group of the keyspace or in the first. They check no
-  // rights. Before: nothing else is in flight.
+  // These run a command of the machine, in each group of the keyspace or in the first. They check
+  // no rights. Before: nothing else is in flight.
   void run_everywhere(Arguments words, Answered done);
   void ask(Arguments words, Answered done);
   // The error if the client may not run the command now, or nothing.
@@ -89,8 +91,10 @@ class Client final : public Session {
   [[nodiscard]] Lane& lane_of(GroupId group);
   // Sends a Run with the options of the present command. Before: nothing else is in flight.
   void start(GroupId group, Batch batch, Batch::Done done);
-  // Ends a command with its failure or its reply. Without an answer, a plain one closes the connection.
-  void finish(Ticket ticket, const Status& status, bool is_plain, UniqueFunction<void(Reply&)> write);
+  // Ends a command with its failure or its reply. Without an answer, a plain one closes the
+  // connection.
+  void finish(Ticket ticket, const Status& status, bool is_plain,
+              UniqueFunction<void(Reply&)> write);
 
   [[nodiscard]] bool is_blocked() const { return blocked_ != nullptr && blocked_->is_waiting(); }
   // Before: is_blocked().
@@ -231,9 +235,9 @@ class Client final : public Session {
   std::vector<std::unique_ptr<Lane>> lanes_;
   std::shared_ptr<Blocked> blocked_;
   std::set<uint16_t> forwarded_;  // slots with a write on its way to another node
-  service::CommandKey once_;  // of the command at hand; none unless ONCE stands before it
-  service::Fence fence_;      // likewise, of FENCE
-  service::ReadMode mode_;    // likewise, of READ
+  service::CommandKey once_;      // of the command at hand; none unless ONCE stands before it
+  service::Fence fence_;          // likewise, of FENCE
+  service::ReadMode mode_;        // likewise, of READ
   CallerRef caller_;
   Credentials credentials_;  // that were admitted
   Instant admitted_at_;

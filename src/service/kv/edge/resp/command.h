@@ -2,9 +2,9 @@
 // Command: a row of the table of commands. Parsing, COMMAND, COMMAND DOCS and the guide are all
 // generated from it.
 //
-// Redis's commands on keys run in the machine (redis/command.h), and the table makes their rows. The
-// rows here run at once (run), use the cluster themselves (start, flow), or build typed operations
-// on keys and name the function that writes their answer (build), as KV.PUT does.
+// Redis's commands on keys run in the machine (redis/command.h), and the table makes their rows.
+// The rows here run at once (run), use the cluster themselves (start, flow), or build typed
+// operations on keys and name the function that writes their answer (build), as KV.PUT does.
 #pragma once
 
 #include <cstdint>
@@ -17,11 +17,11 @@
 #include "base/time.h"
 #include "edge/resp/connection.h"
 #include "edge/resp/parser.h"
-#include "redis/wire/reply.h"
 #include "edge/resp/session.h"
+#include "redis/call.h"
+#include "redis/wire/reply.h"
 #include "service/kv/answers.h"
 #include "service/kv/commands.h"
-#include "redis/call.h"
 
 namespace quorate::edge::resp {
 
@@ -35,7 +35,7 @@ struct Form;
 struct Told {
   const Form& form;
   std::span<const service::kv::OpAnswer> answers;  // one per operation that was built
-  Duration staleness = {};  // of what was read
+  Duration staleness = {};                         // of what was read
 };
 struct Form {
   using Tell = void (*)(const Told& told, Reply& reply);
@@ -44,7 +44,7 @@ struct Form {
 };
 
 struct Task {
-  Ops& ops;             // empty at first; views of the arguments
+  Ops& ops;  // empty at first; views of the arguments
   Form form = {};
 };
 
@@ -65,8 +65,8 @@ constexpr uint32_t kOwnInMulti = kFirstEdgeFlag;   // done at once in a MULTI: E
 constexpr uint32_t kPrefix = kFirstEdgeFlag << 1;  // stands before a command: ONCE, FENCE, READ
 constexpr uint32_t kSpread = kFirstEdgeFlag << 2;  // its keys may live in several groups
 constexpr uint32_t kWhileWatching = kFirstEdgeFlag << 3;  // over RESP2, beside a watch
-constexpr uint32_t kOnceToo = kFirstEdgeFlag << 4;    // ONCE may stand before it, without keys
-constexpr uint32_t kFencedToo = kFirstEdgeFlag << 5;  // likewise FENCE
+constexpr uint32_t kOnceToo = kFirstEdgeFlag << 4;        // ONCE may stand before it, without keys
+constexpr uint32_t kFencedToo = kFirstEdgeFlag << 5;      // likewise FENCE
 // It looks at the whole cluster, behind the writes of a MULTI.
 constexpr uint32_t kBehindMulti = kFirstEdgeFlag << 6;
 constexpr uint32_t kAnyTime = kLoading | kStale | kNoScript;

@@ -92,7 +92,9 @@ std::vector<std::string> categories_of(const Row& row) {
     names.emplace_back("@admin");
     names.emplace_back("@dangerous");
   }
-  for (const std::string_view group : {"string", "hash", "list", "set", "sorted-set", "stream", "geo", "bitmap", "hyperloglog", "pubsub", "scripting", "connection"}) {
+  for (const std::string_view group :
+       {"string", "hash", "list", "set", "sorted-set", "stream", "geo", "bitmap", "hyperloglog",
+        "pubsub", "scripting", "connection"}) {
     if (row.group == group) {
       names.push_back(group == "sorted-set" ? "@sortedset" : "@" + std::string(group));
     }
@@ -281,7 +283,13 @@ std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Row
   }
   const Row& row = *entry->row;
   found = &row;
-  redis::Command plain{.name = {}, .arity = 0, .flags = 0, .keys = {row.first_key, row.last_key, row.key_step}, .group = {}, .since = {}, .summary = {}};
+  redis::Command plain{.name = {},
+                       .arity = 0,
+                       .flags = 0,
+                       .keys = {row.first_key, row.last_key, row.key_step},
+                       .group = {},
+                       .since = {},
+                       .summary = {}};
   redis::KeyUses uses;
   if (row.group != "pubsub" || row.first_key != 0) {
     (entry->command != nullptr ? *entry->command : plain).add_keys(whole, uses);

@@ -13,6 +13,7 @@
 #include "env/clock.h"
 #include "env/timer.h"
 #include "service/kv/api.h"
+#include "service/kv/edge/resp/blocked.h"
 #include "service/kv/edge/resp/cursors.h"
 #include "service/kv/edge/resp/feed/feed.h"
 #include "service/kv/edge/resp/feed/sentinel.h"
@@ -24,7 +25,6 @@
 #include "service/kv/edge/resp/watching.h"
 #include "service/kv/keyspaces.h"
 #include "verb/any_api.h"
-#include "service/kv/edge/resp/blocked.h"
 
 namespace quorate::edge::resp {
 

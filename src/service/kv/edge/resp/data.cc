@@ -30,7 +30,9 @@ size_t bytes_of(Arguments arguments) {
 // ---- rights and groups --------------------------------------------------------------------------
 
 bool Client::may(uint8_t rights, std::string_view key) const {
-  return caller_ == nullptr || caller_->may(rights, {static_cast<uint8_t>(service::ServiceId::kKv), keyspace_.value()}, key);
+  return caller_ == nullptr ||
+         caller_->may(rights, {static_cast<uint8_t>(service::ServiceId::kKv), keyspace_.value()},
+                      key);
 }
 
 std::string Client::dropped_error() {
@@ -42,12 +44,15 @@ std::string Client::fault_of(const redis::Command& command, Arguments arguments)
     return dropped_error();
   }
   if (caller_ != nullptr) {
-    if (const Status status = kv::Api::permit(caller(), keyspace_, command, arguments); !status.ok()) {
+    if (const Status status = kv::Api::permit(caller(), keyspace_, command, arguments);
+        !status.ok()) {
       note_refusal();
       return "NOPERM " + status.message();
     }
   }
-  if (redis::may_grow(command) && context_.kv.proposer().is_short_of_memory(service::ServiceId::kKv) && !is_word(arguments[0], "set")) {
+  if (redis::may_grow(command) &&
+      context_.kv.proposer().is_short_of_memory(service::ServiceId::kKv) &&
+      !is_word(arguments[0], "set")) {
     return "OOM " + service::short_of_memory().message();
   }
   return {};
@@ -78,8 +83,10 @@ bool Client::add_route(const redis::Command& command, Arguments arguments, Route
 }
 
 Lane& Client::lane_of(GroupId group) {
-  const auto found = std::ranges::find_if(lanes_, [group](const auto& lane) { return lane->group() == group; });
-  return found != lanes_.end() ? **found : *lanes_.emplace_back(std::make_unique<Lane>(*this, group));
+  const auto found =
+      std::ranges::find_if(lanes_, [group](const auto& lane) { return lane->group() == group; });
+  return found != lanes_.end() ? **found
+                               : *lanes_.emplace_back(std::make_unique<Lane>(*this, group));
 }
 
 bool Client::send_gathered() {
@@ -111,7 +118,8 @@ Session::Taken Client::run_on_keys(Table::Entry& entry, Arguments arguments) {
   const bool is_plain = once_.none() && fence_.none() &&
                         (command.flags & (kBlocking | kEveryGroup)) == 0 &&
                         !(entry.parent != nullptr && command.name == "kill");
-  if (is_plain && (command.flags & kWrite) == 0 && lane.is_idle() && read_here(entry, arguments, route.group)) {
+  if (is_plain && (command.flags & kWrite) == 0 && lane.is_idle() &&
+      read_here(entry, arguments, route.group)) {
     return Taken::kYes;
   }
   // A SET alone may make room while memory is short, and so must not fail with its neighbours.
@@ -132,7 +140,8 @@ bool Client::read_here(Table::Entry& entry, Arguments arguments, GroupId group) 
   if (entry.command->group == "scripting") {
     return false;
   }
-  const service::LocalRead here = context_.kv.proposer().read_here(group, service::ServiceId::kKv, mode_);
+  const service::LocalRead here =
+      context_.kv.proposer().read_here(group, service::ServiceId::kKv, mode_);
   const kv::State* const state = service::typed<kv::State>(here.machine);
   if (state == nullptr) {
     return false;
@@ -148,7 +157,8 @@ bool Client::read_here(Table::Entry& entry, Arguments arguments, GroupId group) 
   if (state->read(run, arguments, here.now, reply) != redis::Outcome::kDone) {
     return false;
   }
-  if (const size_t bytes = out.size() - begin; bytes > kSmallReplyBytes && !connection_.has_room_for(&out == &early ? bytes : 0)) {
+  if (const size_t bytes = out.size() - begin;
+      bytes > kSmallReplyBytes && !connection_.has_room_for(&out == &early ? bytes : 0)) {
     out.resize(begin);
     reply.error(kNoRoom);
   }
@@ -159,7 +169,8 @@ bool Client::read_here(Table::Entry& entry, Arguments arguments, GroupId group) 
   }
   ++context_.reads_here;
   if (&out == &early) {
-    connection_.finish(connection_.begin(&entry.figures), [&](Reply& place) { place.out().append(early); });
+    connection_.finish(connection_.begin(&entry.figures),
+                       [&](Reply& place) { place.out().append(early); });
   } else if (entry.figures.seconds != nullptr) {
     entry.figures.seconds->record(context_.clock.now() - connection_.used_at());
   }
@@ -181,7 +192,8 @@ Session::Taken Client::run_alone(Table::Entry& entry, Arguments arguments, Route
     stop_trials(ticket);
   } else if ((command.flags & kEveryGroup) != 0) {
     run_everywhere(arguments, tell);
-  } else if ((command.flags & kBlocking) != 0 && is_plain && mode_.consistency == service::Consistency::kLinearizable) {
+  } else if ((command.flags & kBlocking) != 0 && is_plain &&
+             mode_.consistency == service::Consistency::kLinearizable) {
     blocked_ = std::make_shared<Blocked>(*this, command, arguments, route, ticket);
     blocked_->begin();
   } else {
@@ -190,7 +202,8 @@ Session::Taken Client::run_alone(Table::Entry& entry, Arguments arguments, Route
     std::vector<std::string_view> words(arguments.begin(), arguments.end());
     words.front() = entry.parent == nullptr ? command.name : entry.parent->name;
     batch.add(command, words);
-    start(route.group, std::move(batch), [tell](const Status& status, const kv::Ran& ran) { tell(status, ran.replies); });
+    start(route.group, std::move(batch),
+          [tell](const Status& status, const kv::Ran& ran) { tell(status, ran.replies); });
   }
   return Taken::kYes;
 }
@@ -200,18 +213,21 @@ void Client::start(GroupId group, Batch batch, Batch::Done done) {
   batch.options = {.key = once_, .fence = fence_};
   batch.options.fence.lock = *lock;
   batch.mode = mode_;
-  batch.done = [done = std::move(done), lock = std::move(lock)](const Status& status, const kv::Ran& ran) mutable { done(status, ran); };
+  batch.done = [done = std::move(done), lock = std::move(lock)](
+                   const Status& status, const kv::Ran& ran) mutable { done(status, ran); };
   lane_of(group).start(std::move(batch));
 }
 
-void Client::finish(Ticket ticket, const Status& status, bool is_plain, UniqueFunction<void(Reply&)> write) {
+void Client::finish(Ticket ticket, const Status& status, bool is_plain,
+                    UniqueFunction<void(Reply&)> write) {
   if (is_plain && is_unanswered(status)) {
     return connection_.close();
   }
   if (status.code() == Code::kPermissionDenied) {
     note_refusal();
   }
-  connection_.finish(ticket, [&](Reply& reply) { status.ok() ? write(reply) : tell_refusal(status, reply); });
+  connection_.finish(
+      ticket, [&](Reply& reply) { status.ok() ? write(reply) : tell_refusal(status, reply); });
 }
 
 // ---- several groups -----------------------------------------------------------------------------
@@ -252,14 +268,20 @@ void Client::run_in(const std::vector<GroupId>& groups, Arguments words, Answere
 // SCRIPT KILL and FUNCTION KILL may stop the script of any user.
 void Client::stop_trials(Ticket ticket) {
   if (!may(rights::kWrite, "")) {
-    return connection_.finish(ticket, [](Reply& reply) { reply.error("NOPERM to stop a script needs the right to write all keys"); });
+    return connection_.finish(ticket, [](Reply& reply) {
+      reply.error("NOPERM to stop a script needs the right to write all keys");
+    });
   }
   const std::vector<GroupId> groups = context_.kv.groups_of(keyspace_, {});
   const auto left = std::make_shared<size_t>(groups.size());
   for (const GroupId group : groups) {
     context_.kv.proposer().query(
-        {.group = group, .service = service::ServiceId::kKv, .mode = {}, .body = service::kStopTrialQuery},
-        [left, ticket, connection = connection_.shared_from_this()](const Status& status, std::string_view answer, const service::Origin&) {
+        {.group = group,
+         .service = service::ServiceId::kKv,
+         .mode = {},
+         .body = service::kStopTrialQuery},
+        [left, ticket, connection = connection_.shared_from_this()](
+            const Status& status, std::string_view answer, const service::Origin&) {
           const bool has_stopped = status.ok() && service::code_of(answer) == Code::kOk;
           if (--*left == 0 || has_stopped) {
             connection->finish(ticket, [&](Reply& reply) {

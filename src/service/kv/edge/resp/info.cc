@@ -313,8 +313,7 @@ void start_info(Client& client, Arguments arguments, Ticket ticket) {
                 });
   }
   const size_t databases = client.keyspace().none() ? redis::kDatabases : 1;
-  for (redis::Db db = 0; counts_keys && db < databases && client.may(rights::kRead, "");
-       ++db) {
+  for (redis::Db db = 0; counts_keys && db < databases && client.may(rights::kRead, ""); ++db) {
     ++info->awaited;
     client.context().kv.stats({.keyspace = kv::keyspace_of(client.keyspace(), db)}, {},
                               [info, db](const Status&, const kv::Usage& usage, const auto&) {

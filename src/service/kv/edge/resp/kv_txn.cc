@@ -23,18 +23,25 @@ Taken txn(Client& client, Arguments arguments) {
   Route route;
   for (const TxnWords::Step& step : words->steps()) {
     if (error.empty()) {
-      error = client.add_route(*step.command, step.arguments, route) ? client.fault_of(*step.command, step.arguments) : kCrossSlot;
+      error = client.add_route(*step.command, step.arguments, route)
+                  ? client.fault_of(*step.command, step.arguments)
+                  : kCrossSlot;
     }
   }
   if (!error.empty()) {
     return client.refuse(error);
   }
   const kv::Run run = words->run();
-  client.start(route.group,
-               {.commands = std::string(run.commands), .slot = route.slot, .writes = true, .has_tried = run.is_tried, .run = run},
-               [&client, ticket = *client.begin_alone(), words](const Status& status, const kv::Ran& ran) {
-                 client.finish(ticket, status, false, [&](Reply& reply) { TxnWords::tell(ran, reply); });
-               });
+  client.start(
+      route.group,
+      {.commands = std::string(run.commands),
+       .slot = route.slot,
+       .writes = true,
+       .has_tried = run.is_tried,
+       .run = run},
+      [&client, ticket = *client.begin_alone(), words](const Status& status, const kv::Ran& ran) {
+        client.finish(ticket, status, false, [&](Reply& reply) { TxnWords::tell(ran, reply); });
+      });
   return Taken::kYes;
 }
 

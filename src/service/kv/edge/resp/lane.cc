@@ -80,7 +80,8 @@ void Lane::start(Batch batch) {
 void Lane::send() {
   Context& context = client_.context();
   Connection& connection = client_.connection();
-  if (!sent_.tickets.empty() && !connection.is_closed() && connection.is_congested(sent_.tickets.front())) {
+  if (!sent_.tickets.empty() && !connection.is_closed() &&
+      connection.is_congested(sent_.tickets.front())) {
     return send_later(kCongestionPause);
   }
   if (deadline_ == Instant::never()) {
@@ -124,7 +125,8 @@ bool Lane::send_as_put(const kv::WriteOptions& options) {
   }
   client_.context().kv.write_to(
       group_, put, {.session = options.session},
-      [this, held = client_.connection().shared_from_this()](const Status& status, const kv::Written&, const service::Origin&) {
+      [this, held = client_.connection().shared_from_this()](
+          const Status& status, const kv::Written&, const service::Origin&) {
         if (!status.ok()) {
           return on_failure(status);
         }
@@ -136,7 +138,8 @@ bool Lane::send_as_put(const kv::WriteOptions& options) {
 
 void Lane::send_later(Duration pause) {
   Context& context = client_.context();
-  context.wake_at(context.clock.now() + pause, [this, held = client_.connection().shared_from_this()] { send(); });
+  context.wake_at(context.clock.now() + pause,
+                  [this, held = client_.connection().shared_from_this()] { send(); });
 }
 
 void Lane::on_answer(const Status& status, const kv::Ran& ran) {
@@ -167,7 +170,8 @@ void Lane::deliver(const kv::Ran& ran) {
   for (size_t at = 0; at < count; ++at) {
     const std::string_view bytes = replies.substr(0, ran.sizes[at]);
     replies.remove_prefix(bytes.size());
-    client_.connection().finish(sent_.tickets[at], [&](Reply& reply) { append_part(bytes, reply.out()); });
+    client_.connection().finish(sent_.tickets[at],
+                                [&](Reply& reply) { append_part(bytes, reply.out()); });
     if (!sent_.writes) {
       client_.context().lookups.add(bytes);
     }
@@ -183,8 +187,10 @@ void Lane::deliver(const kv::Ran& ran) {
 }
 
 void Lane::on_failure(const Status& status) {
-  const bool may_repeat = row_of(status.code()).retry == Retry::kSafe && !is_short_of_memory(status);
-  if (may_repeat && client_.context().clock.now() < deadline_ && !client_.connection().is_closed()) {
+  const bool may_repeat =
+      row_of(status.code()).retry == Retry::kSafe && !is_short_of_memory(status);
+  if (may_repeat && client_.context().clock.now() < deadline_ &&
+      !client_.connection().is_closed()) {
     return send_later(std::min(kRetryPauseStep * retries_++, kRetryPauseMax));
   }
   if (is_unanswered(status) && !sent_.done) {

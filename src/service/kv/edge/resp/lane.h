@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // Lane: the way of one connection's Redis commands to one group.
 //
-// It has one Run in flight. The commands that a pipeline adds meanwhile become the next one, so they
-// keep their order wherever the leader is. A Run that only reads goes as a query; if the machine
-// answers that it must write, or that it takes long, it goes again as a command. A Run that was
-// certainly not carried out is repeated until its time is over.
+// It has one Run in flight. The commands that a pipeline adds meanwhile become the next one, so
+// they keep their order wherever the leader is. A Run that only reads goes as a query; if the
+// machine answers that it must write, or that it takes long, it goes again as a command. A Run that
+// was certainly not carried out is repeated until its time is over.
 //
 // A plain client gets no error for a lost leader, because the workers of many job frameworks end at
-// one. If the outcome stays unknown, its connection is closed, as it would be by a Redis that fails.
+// one. If the outcome stays unknown, its connection is closed, as it would be by a Redis that
+// fails.
 #pragma once
 
 #include <string>

@@ -72,9 +72,11 @@ Table::Entry& Table::add(const Row& row, const Row* parent) {
 }
 
 Table::Entry& Table::add(const redis::Command& command, const Row* parent) {
-  Entry& entry = add(rows_.emplace_back(Row{command.name, command.arity, command.flags,
-                         command.keys.first, command.keys.last, command.keys.step, command.group,
-                         command.since, command.summary}), parent);
+  Entry& entry =
+      add(rows_.emplace_back(Row{command.name, command.arity, command.flags, command.keys.first,
+                                 command.keys.last, command.keys.step, command.group, command.since,
+                                 command.summary}),
+          parent);
   entry.command = command.function == nullptr ? nullptr : &command;
   return entry;
 }
@@ -119,7 +121,8 @@ Table::Entry* Table::find(Arguments arguments, std::string& error) {
     }
     entry = *named;
   }
-  const bool is_container = entry->row->action.is_none() && entry->command == nullptr && (entry->row->flags & kPrefix) == 0;
+  const bool is_container = entry->row->action.is_none() && entry->command == nullptr &&
+                            (entry->row->flags & kPrefix) == 0;
   if (is_container || !redis::has_arity(entry->row->arity, arguments)) {
     ++entry->rejected;
     error = redis::wrong_arity(entry->name);

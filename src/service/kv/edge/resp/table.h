@@ -20,7 +20,7 @@ class Table {
     const Row* parent = nullptr;  // of a subcommand
     // If the machine has it. A row with an action of its own takes its place outside a MULTI.
     const redis::Command* command = nullptr;
-    std::string name;             // "client|id" of a subcommand
+    std::string name;  // "client|id" of a subcommand
     uint64_t calls = 0;
     uint64_t rejected = 0;  // by their arity, or because they were not allowed
     Counter* calls_total = nullptr;

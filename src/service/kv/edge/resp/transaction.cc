@@ -75,7 +75,8 @@ std::string Client::plan_exec(Exec& exec, Batch& batch, Route& route) {
     }
     batch.add(command, queued.arguments);
   }
-  for (const Watched& watched : exec.watches == nullptr ? std::span<const Watched>() : exec.watches->keys) {
+  for (const Watched& watched :
+       exec.watches == nullptr ? std::span<const Watched>() : exec.watches->keys) {
     const std::string_view words[] = {"get", watched.key};
     if (!add_route(*redis::find_command("get"), words, route)) {
       return kCrossSlot;
@@ -117,17 +118,18 @@ void Client::exec(Ticket ticket) {
   if (route.group.none()) {
     return tell_exec(*exec, {.db = db_});
   }
-  start(route.group, std::move(batch), [this, exec, is_plain = fence_.none()](const Status& status, const kv::Ran& ran) {
-    if (status.ok() && ran.held) {
-      return tell_exec(*exec, ran);
-    }
-    if (is_plain && is_unanswered(status)) {
-      return connection_.close();
-    }
-    tell_instead(connection_, exec->places, [&](Reply& reply) {
-      status.ok() ? reply.null_array() : tell_refusal(status, reply);
-    });
-  });
+  start(route.group, std::move(batch),
+        [this, exec, is_plain = fence_.none()](const Status& status, const kv::Ran& ran) {
+          if (status.ok() && ran.held) {
+            return tell_exec(*exec, ran);
+          }
+          if (is_plain && is_unanswered(status)) {
+            return connection_.close();
+          }
+          tell_instead(connection_, exec->places, [&](Reply& reply) {
+            status.ok() ? reply.null_array() : tell_refusal(status, reply);
+          });
+        });
 }
 
 // The commands that read from the whole cluster begin now, when all writes have been applied.
@@ -142,7 +144,8 @@ void Client::tell_exec(const Exec& exec, const kv::Ran& ran) {
     if (!queued.is_in_machine) {
       return queued.entry->row->action.run(*this, queued.arguments, reply);
     }
-    const std::string_view bytes = replies.substr(0, told < ran.sizes.size() ? ran.sizes[told++] : 0);
+    const std::string_view bytes =
+        replies.substr(0, told < ran.sizes.size() ? ran.sizes[told++] : 0);
     replies.remove_prefix(bytes.size());
     reply.out().append(bytes);
   };
@@ -173,7 +176,9 @@ void Client::watch(Arguments keys, Ticket ticket) {
   Route route;
   for (const std::string_view key : keys) {
     const std::string_view words[] = {"get", key};
-    const std::string_view fault = add_route(*redis::find_command("get"), words, route) ? redis::fault_of_key(key) : kCrossSlot;
+    const std::string_view fault = add_route(*redis::find_command("get"), words, route)
+                                       ? redis::fault_of_key(key)
+                                       : kCrossSlot;
     error = fault.empty() ? error : std::string(fault);
   }
   if (error.empty() && watched() + keys.size() > limits::kRespWatchedMax) {

@@ -103,7 +103,11 @@ std::string TxnWords::read_command(Arguments words, size_t& at) {
 }
 
 kv::Run TxnWords::run() const {
-  return {.is_tried = is_tried_, .kind = kv::Run::Kind::kAtomic, .commands = then_, .compares = compares_, .otherwise = otherwise_};
+  return {.is_tried = is_tried_,
+          .kind = kv::Run::Kind::kAtomic,
+          .commands = then_,
+          .compares = compares_,
+          .otherwise = otherwise_};
 }
 
 void TxnWords::tell(const kv::Ran& ran, Reply& reply) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// TxnWords: the words of a KV.TXN as a Run, and its answer as a reply. It needs no connection, so an
-// embedded node takes the same transactions.
+// TxnWords: the words of a KV.TXN as a Run, and its answer as a reply. It needs no connection, so
+// an embedded node takes the same transactions.
 #pragma once
 
 #include <string>

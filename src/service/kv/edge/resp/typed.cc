@@ -25,7 +25,8 @@ struct Finish {
     if (status.code() == Code::kPermissionDenied) {
       static_cast<Client*>(connection->session())->note_refusal();
     }
-    connection->finish(ticket, [&](Reply& reply) { tell(status, answer, origin.staleness, reply); });
+    connection->finish(ticket,
+                       [&](Reply& reply) { tell(status, answer, origin.staleness, reply); });
   }
 
  private:
@@ -41,7 +42,8 @@ struct Finish {
       answers = answer.answers;
     } else if constexpr (std::is_same_v<T, kv::Items>) {
       for (const kv::Item& item : answer.items) {
-        answers.push_back(item.found() ? kv::OpAnswer(kv::Found{item}) : Status(Code::kNotFound, "no such key"));
+        answers.push_back(item.found() ? kv::OpAnswer(kv::Found{item})
+                                       : Status(Code::kNotFound, "no such key"));
       }
     }
     form.tell({form, answers, staleness}, reply);
@@ -86,7 +88,8 @@ void write_spread(kv::Api& kv, const Ops& ops, const kv::WriteOptions& options, 
   } else if (const auto* const touch = std::get_if<kv::Touch>(&ops.front())) {
     kv.touch_many({touch->keyspace, touch->lifetime, keys_of(ops)}, options, std::move(finish));
   } else {
-    kv.delete_many({std::get<kv::Delete>(ops.front()).keyspace, keys_of(ops)}, options, std::move(finish));
+    kv.delete_many({std::get<kv::Delete>(ops.front()).keyspace, keys_of(ops)}, options,
+                   std::move(finish));
   }
 }
 

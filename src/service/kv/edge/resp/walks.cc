@@ -265,7 +265,8 @@ void start_flush(Client& client, Arguments arguments, Ticket ticket) {
     return place.fail(kSyntaxError);
   }
   const bool is_all = is_word(arguments[0], "flushall") && client.keyspace().none();
-  flush(place, is_all ? 0 : client.db(), is_all ? redis::kDatabases : client.db() + 1, client.caller());
+  flush(place, is_all ? 0 : client.db(), is_all ? redis::kDatabases : client.db() + 1,
+        client.caller());
 }
 
 constexpr Row kWalkCommands[] = {
@@ -277,8 +278,10 @@ constexpr Row kWalkCommands[] = {
      start_dbsize},
     {"randomkey", 1, kReadOnly | kBehindMulti, 0, 0, 0, "generic", "1.0.0", "Gives some key.",
      start_randomkey},
-    {"flushall", -1, kWrite, 0, 0, 0, "server", "1.0.0", "Deletes the keys of all databases.", start_flush},
-    {"flushdb", -1, kWrite, 0, 0, 0, "server", "1.0.0", "Deletes the keys of the database.", start_flush},
+    {"flushall", -1, kWrite, 0, 0, 0, "server", "1.0.0", "Deletes the keys of all databases.",
+     start_flush},
+    {"flushdb", -1, kWrite, 0, 0, 0, "server", "1.0.0", "Deletes the keys of the database.",
+     start_flush},
 };
 
 }  // namespace
