@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs Redis's own Tcl tests of types, keys, transactions, scripts and messages against three nodes.
+"""Runs Redis's own tests of types, keys, transactions, scripts and messages on three nodes.
 
 The tests come with Debian's source package of Redis. Each must pass, or stand with its reason in
 redis_tcl_differences.txt. A test that is listed there is not run, because some would wait for ever.
@@ -84,7 +84,8 @@ def main():
                 node = cluster.leader(1)
             ok, known, failures = run_unit(source, unit, node.resp, skipped)
             print(f"{unit:22}{ok:5} passed {known:4} known differences {len(failures):4} failed")
-            print("".join(f"FAILED {unit}: {text[:700]}\n" for text in failures), end="", flush=True)
+            for text in failures:
+                print(f"FAILED {unit}: {text[:700]}", flush=True)
             passed, listed, failed = passed + ok, listed + known, failed + len(failures)
         if len(cluster.running()) < 3:
             cluster.print_logs()

@@ -8,7 +8,7 @@
 
 #include "base/limits.h"
 #include "base/prng.h"
-#include "state/journal_test.h"
+#include "state/diary_test.h"
 #include "testing/seed.h"
 
 namespace quorate::service {

@@ -19,7 +19,7 @@
 
 namespace quorate::service {
 
-// As Command::session, it asks the node to repeat the command until it is applied exactly once.
+// This session asks the node to repeat the command until it is applied exactly once.
 // Such commands keep no order among each other. It is in no log.
 inline constexpr SessionId kOwnSession{UINT64_MAX};
 

@@ -32,9 +32,6 @@
 
 namespace quorate::service::kv {
 
-// With this session, the node itself repeats a command that it has forwarded, exactly once.
-inline constexpr SessionId kNodeSession{UINT64_MAX};
-
 struct WriteOptions {
   SessionId session = {};  // of the key's group; with `sequence`
   uint64_t sequence = 0;

@@ -62,13 +62,13 @@ struct Run {
   uint64_t seed = 0;               // of the chance of reads
   std::string_view commands = {};  // see redis::append_command()
   redis::Access access = {};
-  // Of kAtomic: unless all of these hold, it runs `otherwise`.
+  // An atomic Run does `otherwise` unless all of these hold.
   std::vector<Watched> watched = {};
   std::vector<Compare> compares = {};
   std::string_view otherwise = {};
-  // Of kBlocking: names the connection. What it pops is held until Release, or its next pop.
+  // A blocking Run names its connection. What it pops is held until Release, or the next pop.
   std::string_view holder = {};
-  // Of kEffects: it runs only if it meets the state and the stamp of its trial, and has this
+  // Effects run only if they meet the state and the stamp of their trial, and have this
   // answer.
   uint64_t digest = 0;
   Stamp at = {};
@@ -152,7 +152,7 @@ struct Evict {
   bool operator==(const Evict&) const = default;
 };
 
-// As a query, a Run changes nothing: see Ran::End.
+// A Run that is a query changes nothing: see Ran::End.
 using Query =
     std::variant<Get, GetMany, Scan, Changes, Stats, Dump, Find, Indexes, Run, Trail, Listen>;
 

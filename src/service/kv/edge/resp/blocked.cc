@@ -6,6 +6,7 @@
 
 #include "redis/collection.h"
 #include "service/kv/edge/resp/client.h"
+#include "state/slots.h"
 
 namespace quorate::edge::resp {
 namespace {
@@ -172,7 +173,7 @@ Blockers::~Blockers() {
   }
 }
 
-// As many clients ask as there are elements. Every reader of a stream may want a new entry.
+// One client asks for each element. Every reader of a stream may want a new entry.
 void Blockers::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& change) {
   const bool is_put = change.kind == kv::Change::Kind::kPut;
   const auto line =
@@ -260,7 +261,7 @@ void Blockers::send_release(GroupId group, const std::vector<std::string>& holde
                             bool gives_back) {
   if (!holders.empty()) {
     context_.kv.settle(group, kv::Release{{holders.begin(), holders.end()}, gives_back},
-                       {.session = kv::kNodeSession},
+                       {.session = service::kOwnSession},
                        [](const Status&, const kv::Settled&, const service::Origin&) {});
   }
 }

@@ -273,6 +273,7 @@ std::string Client::next_holder() {
 }
 
 void Client::on_gone() {
+  is_gone_ = true;
   if (blocked_ != nullptr) {
     std::shared_ptr(blocked_)->abandon();
   }

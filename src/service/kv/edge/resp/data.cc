@@ -17,7 +17,7 @@ constexpr size_t kSmallReplyBytes = 16 * 1024;
 constexpr char kNoRoom[] =
     "BUSY too many replies of this node wait for clients that do not read them; try again";
 
-size_t bytes_of(Arguments arguments) {
+size_t size_of_words(Arguments arguments) {
   size_t bytes = 0;
   for (const std::string_view argument : arguments) {
     bytes += argument.size() + 1;
@@ -127,7 +127,7 @@ Session::Taken Client::run_on_keys(Table::Entry& entry, Arguments arguments) {
   if (!is_plain || mode_.consistency != service::Consistency::kLinearizable) {
     return run_alone(entry, arguments, route);
   }
-  if (!lane.has_room(route.slot, command, bytes_of(arguments)) || (is_short && !lane.is_idle())) {
+  if (!lane.has_room(route.slot, command, size_of_words(arguments)) || (is_short && !lane.is_idle())) {
     return Taken::kLater;
   }
   running_ = Running::kLanes;
@@ -195,7 +195,11 @@ Session::Taken Client::run_alone(Table::Entry& entry, Arguments arguments, Route
   } else if ((command.flags & kBlocking) != 0 && is_plain &&
              mode_.consistency == service::Consistency::kLinearizable) {
     blocked_ = std::make_shared<Blocked>(*this, command, arguments, route, ticket);
-    blocked_->begin();
+    const std::shared_ptr<Blocked> blocked = blocked_;
+    blocked->begin();
+    if (is_gone_ && blocked_ != nullptr) {
+      blocked->abandon();
+    }
   } else {
     Batch batch{.slot = route.slot};
     // A repetition of ONCE must have the same bytes, however it spells the name.

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "service/kv/edge/resp/client.h"
+#include "state/slots.h"
 
 namespace quorate::edge::resp {
 namespace {
@@ -89,7 +90,7 @@ void Lane::send() {
     retries_ = 0;
   }
   kv::WriteOptions options = sent_.options;
-  options.session = options.key.none() ? kv::kNodeSession : SessionId();
+  options.session = options.key.none() ? service::kOwnSession : SessionId();
   options.caller = client_.caller();
   if (send_as_put(options)) {
     return;

@@ -70,7 +70,7 @@ std::string fault_of_keys(const Ops& ops) {
   return {};
 }
 
-std::vector<std::string_view> keys_of(const Ops& ops) {
+std::vector<std::string_view> keys_in(const Ops& ops) {
   std::vector<std::string_view> keys;
   std::transform(ops.begin(), ops.end(), std::back_inserter(keys), key_of);
   return keys;
@@ -86,9 +86,9 @@ void write_spread(kv::Api& kv, const Ops& ops, const kv::WriteOptions& options, 
     }
     kv.put_many(many, options, std::move(finish));
   } else if (const auto* const touch = std::get_if<kv::Touch>(&ops.front())) {
-    kv.touch_many({touch->keyspace, touch->lifetime, keys_of(ops)}, options, std::move(finish));
+    kv.touch_many({touch->keyspace, touch->lifetime, keys_in(ops)}, options, std::move(finish));
   } else {
-    kv.delete_many({std::get<kv::Delete>(ops.front()).keyspace, keys_of(ops)}, options,
+    kv.delete_many({std::get<kv::Delete>(ops.front()).keyspace, keys_in(ops)}, options,
                    std::move(finish));
   }
 }
@@ -116,7 +116,7 @@ Session::Taken Client::run_typed(Table::Entry& entry, Arguments arguments) {
   }
   Finish finish{connection_.shared_from_this(), *ticket, task.form};
   if (reads) {
-    is_spread ? kv.get_many({database(), keys_of(ops)}, read_options(), std::move(finish))
+    is_spread ? kv.get_many({database(), keys_in(ops)}, read_options(), std::move(finish))
               : kv.get(*get, read_options(), std::move(finish));
   } else if (is_spread && get == nullptr) {
     write_spread(kv, ops, write_options(), std::move(finish));
