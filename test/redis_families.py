@@ -3,7 +3,7 @@
 
 The steps avoid the known differences: keys with an empty name, strings over 8 MiB, times behind the
 year 9999, sums that binary numbers round, the count that Redis caches in a HyperLogLog, and zero
-bytes in SORT ALPHA, where Redis ends a text.
+bytes in SORT ALPHA, where Redis ends a text. A SET whose time has passed sends no event "new".
 """
 import itertools
 
@@ -104,8 +104,8 @@ WORDS = {
     "pattern": ["*", "k*", "?", "[a-b]*", "[^k]*", "*1", "\\a", "m?", ""],
     "seconds": seconds,
     "millis": millis,
-    "second": [7_000_000_000, 7_000_000_001, 8_000_000_000, 1, 0, -1, "x", MOST],
-    "milli": [7_000_000_000_000, 7_000_000_000_499, 7_000_000_000_500, 1, 0, -1, "x"],
+    "second": [7_000_000_000, 7_000_000_001, 8_000_000_000, 0, -1, "x", MOST],
+    "milli": [7_000_000_000_000, 7_000_000_000_499, 7_000_000_000_500, 0, -1, "x"],
     "many": many,
     "letters": text(b"abc", 14),
     "bits": text(b"\x00\x00\x00\xff\xff\xff\x10\xfe", 4),
@@ -131,8 +131,9 @@ MIXED = ["SET key value", "HSET key member value", "SADD key member ...", "DEL k
 STEPS = {
     "strings": [
         "SET key value [ NX | XX | GET | KEEPTTL ] ...",
-        f"SET key value [ NX | XX | GET | KEEPTTL | {TIME} ] ... ; EXISTS =key",
+        f"SET key value [ NX | XX | GET | KEEPTTL | {TIME} ] ... ; GET =key",
         f"SET key value ( {TIME} ) ; EXISTS =key", f"! GETEX key [ PERSIST | NX | {TIME} ] ...",
+        "SET key value ; ( SET =key value | GETEX =key ) ( EXAT | PXAT ) 1 ; EXISTS =key",
         "! SETEX key seconds value", "! PSETEX key millis value", "SETNX key value", "GET key",
         "GETSET key value", "GETDEL key", "MGET key ...", "( MSET | MSETNX ) ( key value ) ...",
         "( INCR | DECR ) key", "( INCRBY | DECRBY ) key integer", "APPEND key value", "STRLEN key",
