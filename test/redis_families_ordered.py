@@ -118,9 +118,9 @@ SORTED_SETS = ({
 
 # These are too large for one page of a scan, and for one node of the table.
 LARGE_SORTED_SETS = ({
-    **NUMBERS, "key": ["large1", "large2"], "member": lambda chance: chance.randrange(2000),
-    "pairs": lambda chance: [chance.randrange(2000) for _ in range(300)],
-    "rank": lambda chance: chance.randint(-900, 900),
+    **NUMBERS, "key": ["large1", "large2"], "member": lambda chance: chance.randrange(400),
+    "pairs": lambda chance: [chance.randrange(400) for _ in range(200)],
+    "rank": lambda chance: chance.randint(-200, 200),
 }, [
     "! ZADD key pairs",
     "( ZRANK | ZREVRANK | ZREM ) key member",
@@ -128,7 +128,7 @@ LARGE_SORTED_SETS = ({
     "ZCOUNT key member member",
     "! ( ZREMRANGEBYRANK key rank rank | ZREMRANGEBYSCORE key member member )",
     "! ( ZUNIONSTORE | ZINTERSTORE ) key 2 key key AGGREGATE ( MIN | MAX )",
-    ("! ZSCAN key 0 MATCH 1* COUNT 10000", functools.partial(same_scan, is_ordered=False)),
+    ("! ZSCAN key 0 MATCH *7 COUNT 10000", functools.partial(same_scan, is_ordered=False)),
 ])
 
 # A range of names is only defined where all scores are equal, so these have their own keys.
