@@ -133,14 +133,20 @@ class WatchSink final : public kv::Watches::Sink {
     constexpr size_t kBesides = 256;
     reply.out().reserve(reply.out().size() + change.key.size() + change.value.size() +
                         change.previous.size() + kBesides);
-    reply.push(7);
+    const bool is_collection = change.type != redis::Type::kString;
+    reply.push(is_collection ? 9 : 7);
     reply.bulk(name_of(change.kind));
     reply.bulk(kv::Watches::cursor_of(keyspace_, positions_));
     reply.bulk(change.key);
-    change.kind == kv::Change::Kind::kPut ? reply.bulk(change.value) : reply.null();
+    change.kind == kv::Change::Kind::kPut && !is_collection ? reply.bulk(change.value)
+                                                            : reply.null();
     reply.integer(static_cast<int64_t>(change.version));
     reply.integer(static_cast<int64_t>(change.revision.value()));
     change.had_previous ? reply.bulk(change.previous) : reply.null();
+    if (is_collection) {
+      reply.bulk(redis::name_of(change.type));
+      reply.integer(static_cast<int64_t>(change.count));
+    }
   }
   static void tell_end(const Status& status, Reply& reply) {
     if (reply.protocol() == 3) {  // among the pushes, not taken for somebody's answer
