@@ -83,7 +83,8 @@ struct Change {
   uint64_t version = 0;  // of a put or a touch
   std::string_view previous = {};
   bool had_previous = false;  // and it was a string
-  // The type that a put has written. A collection has no value, except in a Trail, where that is its head.
+  // The type that a put has written. A collection has no value, except in a Trail, where that is
+  // its head.
   redis::Type type = redis::Type::kString;
   uint64_t count = 0;  // of its elements
   static void fields(auto& self, auto& io) {

@@ -225,7 +225,7 @@ class Client final : public Session {
   Connection& connection_;
   const uint64_t id_;  // random
   uint64_t pops_ = 0;
-  bool is_gone_ = false;  // so its commands must not wait
+  bool is_gone_ = false;                  // so its commands must not wait
   Table::Entry* taken_ = nullptr;         // the command that is being begun; else null
   const Table::Entry* latest_ = nullptr;  // of CLIENT LIST: begun, queued or refused
   Table::Entry* last_ = nullptr;          // found last by its name, which often comes again

@@ -127,7 +127,8 @@ Session::Taken Client::run_on_keys(Table::Entry& entry, Arguments arguments) {
   if (!is_plain || mode_.consistency != service::Consistency::kLinearizable) {
     return run_alone(entry, arguments, route);
   }
-  if (!lane.has_room(route.slot, command, size_of_words(arguments)) || (is_short && !lane.is_idle())) {
+  if (!lane.has_room(route.slot, command, size_of_words(arguments)) ||
+      (is_short && !lane.is_idle())) {
     return Taken::kLater;
   }
   running_ = Running::kLanes;
