@@ -4,6 +4,16 @@
 namespace quorate::cli {
 namespace {
 
+constexpr TourStep kRedisSteps[] = {
+    {.text = "Every node is a Redis, with all types and scripts. A job framework pushes a\n"
+             "job like this. After the response, no failure of a machine can lose it.",
+     .command = "redis-cli -p FIRST_PORT lpush tour/jobs 'resize photo 17'",
+     .output = "1"},
+    {.text = "Its worker waits at another node, and gets the job.",
+     .command = "redis-cli -p LAST_PORT brpop tour/jobs 5",
+     .output = "resize photo 17"},
+};
+
 constexpr TourStep kKeys[] = {
     {.text = "Write a key. The response comes when the value is on the disks of a\n"
              "majority of the nodes.",
@@ -83,6 +93,9 @@ constexpr TourStep kStreams[] = {
 };
 
 constexpr TourChapter kChapters[] = {
+    {.title = "Redis",
+     .needs = "test FIRST_PORT != 0 && command -v redis-cli",
+     .steps = kRedisSteps},
     {.title = "Keys and values", .needs = "", .steps = kKeys},
     {.title = "Locks", .needs = "", .steps = kLocks},
     {.title = "Queues", .needs = "", .steps = kQueues},

@@ -9,7 +9,7 @@ namespace quorate::cli {
 
 struct TourStep {
   std::string_view text;     // lines of at most 76 characters
-  std::string_view command;  // for /bin/sh; LAST_NODE stands for an address
+  std::string_view command;  // for /bin/sh; kLastNode and the ports are filled in
   std::string_view output;   // must contain this
   int code = 0;              // must be the exit code
 };
@@ -24,6 +24,8 @@ struct TourChapter {
 [[nodiscard]] std::span<const TourChapter> tour_chapters();
 
 inline constexpr std::string_view kLastNode = "LAST_NODE";
+inline constexpr std::string_view kFirstPort = "FIRST_PORT";
+inline constexpr std::string_view kLastPort = "LAST_PORT";
 inline constexpr std::string_view kTourCounter = "tour/counter";
 // Removes the data of the chapters from a cluster that continues to run.
 inline constexpr std::string_view kTourCleanUp =

@@ -79,6 +79,8 @@ std::vector<std::string> LocalCluster::addresses() const {
   return all;
 }
 
+int LocalCluster::redis_port(int node) const { return kRedis + offset_ + node; }
+
 std::string LocalCluster::log_of(int node) const {
   return folder_ + "/node" + std::to_string(node) + ".log";
 }
@@ -127,8 +129,8 @@ Status LocalCluster::start_node(int node) {
   processes_[index_of(node)] = start_program(
       {.words = {"/proc/self/exe", "server", "--node", digit, "--data", folder_ + "/node" + digit,
                  "--http-listen", address(kHttp + offset_ + node), "--resp-listen",
-                 address(kRedis + offset_ + node), "--raft-listen",
-                 address(kPeers + offset_ + node), "--cluster-nodes", nodes},
+                 address(redis_port(node)), "--raft-listen", address(kPeers + offset_ + node),
+                 "--cluster-nodes", nodes},
        .environment = environment_,
        .folder = folder_,
        .output = log});

@@ -29,6 +29,7 @@ class LocalCluster {
   [[nodiscard]] Status start();
   // The HTTP addresses of the nodes, "127.0.0.1:8001" and so on.
   [[nodiscard]] std::vector<std::string> addresses() const;
+  [[nodiscard]] int redis_port(int node) const;
   [[nodiscard]] pid_t process(int node) const { return processes_[index_of(node)]; }
   // Kills a node like `kill -9`: it has no chance to save anything.
   void kill_node(int node);

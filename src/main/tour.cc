@@ -132,7 +132,7 @@ class Tour {
       if (is_over()) {
         return true;
       }
-      if (run_line(std::string(chapter.needs), folder_, environment_, kCommandMax).code != 0) {
+      if (run_line(filled(chapter.needs), folder_, environment_, kCommandMax).code != 0) {
         continue;
       }
       title(chapter.title);
@@ -197,14 +197,25 @@ class Tour {
 
   // ---- one step ---------------------------------------------------------------------------------
 
+  // The ports for Redis clients are only known of the tour's own cluster.
+  [[nodiscard]] std::string filled(std::string_view text) const {
+    std::string line(text);
+    const auto fill = [&line](std::string_view name, const std::string& value) {
+      for (size_t at = 0; (at = line.find(name, at)) != std::string::npos; at += value.size()) {
+        line.replace(at, name.size(), value);
+      }
+    };
+    fill(kLastNode, nodes_.back());
+    fill(kFirstPort, std::to_string(is_own_ ? cluster_->redis_port(1) : 0));
+    fill(kLastPort, std::to_string(is_own_ ? cluster_->redis_port(LocalCluster::kNodes) : 0));
+    return line;
+  }
+
   bool step(const TourStep& step) {
     if (is_over()) {
       return true;
     }
-    std::string command(step.command);
-    if (const size_t at = command.find(kLastNode); at != std::string::npos) {
-      command.replace(at, kLastNode.size(), nodes_.back());
-    }
+    const std::string command = filled(step.command);
     say(step.text);
     session_.print("\n  " + bold("$ " + with_margin(command)) + "\n");
     if (!wait_for_enter()) {
