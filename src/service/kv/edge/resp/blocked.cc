@@ -76,6 +76,17 @@ void Blocked::on_answer(const Status& status, const kv::Ran& ran) {
   if (is_blocked) {
     return wait(ran);
   }
+  // A key was replaced during the wait. A consumer has then lost its group. Others go on waiting,
+  // unless the error may be that of a target, or would hide their other keys.
+  if (status.ok() && is_waiting() &&
+      (ran.replies.starts_with("-WRONGTYPE") || ran.replies.starts_with("-NOGROUP"))) {
+    if (type_ == redis::Type::kStream && command_.may_change()) {
+      return end_wait("NOGROUP the consumer group this client was blocked on no longer exists");
+    }
+    if (places_.size() == 1 && (command_.flags & kDenyOom) == 0) {
+      return wait(ran);
+    }
+  }
   if (ran.is_holding && (has_left_ || connection_->is_closed())) {
     blockers_.send_release(route_.group, {holder_}, true);
     return end(Status(Code::kUnavailable, "the client has left"), {});
@@ -176,10 +187,9 @@ Blockers::~Blockers() {
 // One client asks for each element. Every reader of a stream may want a new entry.
 void Blockers::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& change) {
   const bool is_put = change.kind == kv::Change::Kind::kPut;
-  const auto line =
-      (is_put ? change.type == redis::Type::kString : change.kind > kv::Change::Kind::kExpire)
-          ? lines_.end()
-          : lines_.find(std::tuple(keyspace, change.key));
+  const auto line = change.kind > kv::Change::Kind::kExpire
+                        ? lines_.end()
+                        : lines_.find(std::tuple(keyspace, change.key));
   if (line == lines_.end()) {
     return;
   }
@@ -187,7 +197,7 @@ void Blockers::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& cha
   uint64_t left = change.count;
   for (Blocked* const client : line->second) {
     const bool is_reader = client->type_ == redis::Type::kStream;
-    if (is_put ? client->type_ != change.type : !is_reader) {
+    if (!is_reader && (!is_put || client->type_ != change.type)) {
       continue;
     }
     if (client->is_asking_ || is_reader || left > 0) {
