@@ -219,6 +219,7 @@ def test_a_worker_without_a_plugin_of_the_client_leaves_the_run(remote):
     remote.write("site/ours-1.dist-info/METADATA", "Name: ours\nVersion: 1\n")
     remote.write("site/ours-1.dist-info/entry_points.txt", "[pytest11]\nours = ours\n")
     remote.write(".gitignore", "site\n")
+    remote.write("quorate-test.json", '{"omit": ["site"]}')
     remote.write("test_a.py", "def test_it(): pass\n")
     subprocess.run(["git", "init", "-q"], cwd=remote.folder, check=True)
     remote.environment["PYTHONPATH"] = str(remote.folder / "site")
