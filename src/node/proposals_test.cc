@@ -230,6 +230,19 @@ TEST_F(ProposalsTest, what_was_never_proposed_times_out_without_effect) {
   EXPECT_FALSE(proposals.has_batch());
 }
 
+TEST_F(ProposalsTest, a_late_command_leaves_its_batch_and_the_others_stay) {
+  add("a", 900);
+  add("b", 100);
+  add("c", 900);
+  (void)proposals.next_batch();
+  proposals.sweep(at(100), true);
+  EXPECT_EQ(heard, "") << "it is being tried";
+  proposals.sweep(at(100));
+  propose(5, 2);
+  EXPECT_TRUE(apply(5, 2, 2));
+  EXPECT_EQ(heard, "b=timeout a=1 c=2 ");
+}
+
 TEST_F(ProposalsTest, a_snapshot_over_the_index_leaves_the_outcome_unknown) {
   add("a");
   propose(5, 2);

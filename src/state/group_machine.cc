@@ -315,8 +315,8 @@ void GroupMachine::try_out(BatchCommand command, const Moment& stamped, Tried& t
   }
   tried.command.insert(0, front);
   const bool is_repeat = is_of_node(command.session) && SlotUse::of(command.sequence).is_repeat;
-  tried.changes = tried.changes || !runs || !command.key.none() || is_of_client(command.session) ||
-                  (is_repeat && !MUTANT(repeats_are_answered_as_reads));
+  tried.changes =
+      tried.changes || !runs || !command.key.none() || is_of_client(command.session) || is_repeat;
 }
 
 void GroupMachine::end_trial(Breath* breath) {

@@ -38,7 +38,7 @@ TEST(batch, a_payload_cut_short_says_so) {
 TEST(group_machine, what_the_next_command_looks_at_is_fetched_in_steps) {
   Group group;
   (void)group.word("first");
-  const auto* const journal = typed<Journal>(group.machine.service(ServiceId::kKv));
+  const auto* const journal = typed<Words>(group.machine.service(ServiceId::kKv));
   ASSERT_NE(journal, nullptr);
   BatchWriter batch;
   batch.add({.service = ServiceId::kKv, .body = "next"});
@@ -111,11 +111,11 @@ TEST(group_machine, an_entry_may_be_applied_in_parts) {
 
 TEST(group_machine, a_release_with_other_words_comes_to_the_same_state) {
   const auto digest_with = [](std::string_view words) {
-    const std::string_view before = std::exchange(Journal::words, words);
+    const std::string_view before = std::exchange(Words::words, words);
     Group group;
     group.word("bad", group.open(), 1);
     group.keyed("bad", "order-1");
-    Journal::words = before;
+    Words::words = before;
     return group.machine.digest();
   };
   EXPECT_EQ(digest_with("that is no word"), digest_with("use another word"));
@@ -155,8 +155,8 @@ TEST(group_machine, a_service_that_is_not_here_is_refused) {
 
 TEST(group_machine, the_typed_machine_is_found_behind_its_host) {
   Group group;
-  EXPECT_NE(typed<Journal>(group.machine.service(ServiceId::kKv)), nullptr);
-  EXPECT_EQ(typed<Journal>(nullptr), nullptr);
+  EXPECT_NE(typed<Words>(group.machine.service(ServiceId::kKv)), nullptr);
+  EXPECT_EQ(typed<Words>(nullptr), nullptr);
 }
 
 TEST(group_machine, meta_lives_in_group_zero_alone_and_alone) {

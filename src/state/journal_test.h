@@ -20,7 +20,7 @@
 namespace quorate::service {
 
 // Appends each command to a log and answers "<how many>:<command>". "long" has a long answer.
-class Journal {
+class Words {
  public:
   using Command = std::string_view;
   using Query = std::string_view;
@@ -83,12 +83,12 @@ class Journal {
   Table table_;
   uint64_t count_ = 0;
 };
-static_assert(Machine<Journal>);
+static_assert(Machine<Words>);
 
 inline Registry journal_registry() {
   Registry registry;
-  registry.add(ServiceId::kKv, [] { return host<Journal>(); });
-  registry.add(ServiceId::kMeta, [] { return host<Journal>(); });  // of group 0 alone
+  registry.add(ServiceId::kKv, [] { return host<Words>(); });
+  registry.add(ServiceId::kMeta, [] { return host<Words>(); });  // of group 0 alone
   return registry;
 }
 

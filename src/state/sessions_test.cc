@@ -32,6 +32,35 @@ TEST(sessions, commands_that_overtake_each_other_are_each_run_once) {
   EXPECT_EQ(group.word("early", session, 2), "2:early");
 }
 
+TEST(sessions, a_node_repeats_in_slots_without_opening_its_session) {
+  Group group;
+  const SessionId session = session_of_node(7);
+  for (uint32_t slot = 0; slot < 2 * limits::kSessionAnswersMax; ++slot) {
+    group.word("w", session, SlotUse{slot, 1}.sequence());
+  }
+  EXPECT_EQ(group.word("w", session, SlotUse{0, 1, true}.sequence()), "1:w");
+  EXPECT_EQ(group.word("next", session, SlotUse{0, 3}.sequence()), "129:next");
+  group.word("late", session, SlotUse{0, 2}.sequence());
+  EXPECT_EQ(group.word("other", session_of_node(8), SlotUse{0, 1}.sequence()), "130:other");
+  group.machine.check_invariants();
+}
+
+TEST(sessions, the_answers_in_slots_lose_their_older_half_when_they_are_too_large) {
+  const SessionId session = session_of_node(7);
+  const std::string large(limits::kSessionBytesMax / 4, 'x');
+  SlotAnswers answers;
+  for (uint32_t slot = 0; slot < 5; ++slot) {
+    answers.keep(session, {slot, 1}, large);
+  }
+  std::string found;
+  EXPECT_FALSE(answers.find(session, {2, 1}, found));
+  EXPECT_TRUE(answers.find(session, {3, 1}, found));
+  EXPECT_FALSE(answers.find(session, {4, 2}, found));
+  EXPECT_EQ(answers.bytes(), 2 * large.size());
+  answers.forget(session);
+  EXPECT_EQ(answers.bytes(), 0u);
+}
+
 TEST(sessions, what_may_have_been_forgotten_is_refused_not_run) {
   Group group;
   const SessionId session = group.open();

@@ -1,0 +1,412 @@
+// SPDX-License-Identifier: Apache-2.0
+// Pauses, trials and repeats, on three whole nodes with a machine that is one number.
+#include "node/trial.h"
+
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <deque>
+#include <functional>
+
+#include "base/limits.h"
+#include "sim/world/cluster.h"
+
+namespace quorate::node {
+namespace {
+
+constexpr service::ServiceId kTally = service::ServiceId::kKv;
+constexpr GroupId kTallyGroup(1);
+
+// Shared by all replicas, and set by the tests.
+struct TallyControl {
+  bool is_held = false;  // long commands breathe until this is false
+  int stops = 0;         // commands for which breathe() returned false
+  int tries = 0;
+} tally_control;
+
+//   add       adds one
+//   long      adds 1000, breathes, and takes 999 away
+//   double    is tried, and does as long does, but doubles; "huge" has a replacement of 9 MiB
+//   peek      is tried, breathes, and changes nothing
+//   =A,B,T    a replacement: makes B of A, at the stamp T
+// Each answers the number afterwards.
+class Tally final : public service::Hosted {
+ public:
+  bool apply(std::string_view command, const service::Moment& moment,
+             std::string* answer) override {
+    EXPECT_NE(effort_of(command), service::Effort::kTried) << "it is in the log";
+    const std::string said = answer_of(run(command, moment));
+    if (answer != nullptr) {
+      *answer += said;
+    }
+    return true;
+  }
+  service::Effort effort_of(std::string_view command) const override {
+    return command == "double" || command == "huge" || command == "peek" ? service::Effort::kTried
+           : command == "long"                                           ? service::Effort::kLong
+                                                                         : service::Effort::kShort;
+  }
+  void begin_trial() override { before_trial_ = value_; }
+  void try_out(std::string_view command, const service::Moment& moment,
+               service::Tried& tried) override {
+    const uint64_t before = value_;
+    const Status status = run(command, moment);
+    if (effort_of(command) == service::Effort::kTried) {
+      ++tally_control.tries;
+      tried = {replacement(before, moment) + (command == "huge" ? std::string(9 << 20, ' ') : ""),
+               answer_of(status), value_ != before};
+    }
+  }
+  void end_trial(service::Breath*) override { value_ = before_trial_; }
+  void query(std::string_view, Stamp, std::string& answer) const override {
+    answer += answer_of({});
+  }
+  Stamp next_due() const override { return Stamp::never(); }
+  std::string due_command(Stamp) const override { return {}; }
+  std::unique_ptr<service::SnapshotSource> freeze() override {
+    return std::make_unique<Image>(value_);
+  }
+  void restore_begin() override { value_ = 0; }
+  Status restore_piece(std::string_view piece) override {
+    value_ += piece.size();
+    return {};
+  }
+  Status restore_end() override { return {}; }
+  uint64_t digest() const override { return value_; }
+  void check_invariants() const override {}
+  size_t memory_bytes() const override { return 0; }
+
+ private:
+  struct Image final : service::SnapshotSource {
+    explicit Image(uint64_t value_in) : value(value_in) {}
+    bool next(size_t, std::string& out) override {
+      out.append(value, '1');
+      return false;
+    }
+    uint64_t value;
+  };
+
+  Status run(std::string_view command, const service::Moment& moment) {
+    const uint64_t before = value_;
+    if (command.starts_with('=')) {
+      value_ = std::stoull(std::string(command.substr(command.find(',') + 1, 20)));
+      EXPECT_TRUE(command.starts_with(replacement(before, moment))) << "another state or stamp";
+      return {};
+    }
+    value_ += 1000;
+    for (bool is_first = true;
+         command != "add" && moment.breath != nullptr && (is_first || tally_control.is_held);
+         is_first = false) {
+      if (!moment.breath->breathe()) {
+        ++tally_control.stops;
+        value_ = before;
+        return Status(Code::kInvalidArgument, "stopped");
+      }
+    }
+    value_ = command == "peek"                       ? before
+             : command == "add" || command == "long" ? before + 1
+                                                     : 2 * before;
+    return {};
+  }
+  std::string replacement(uint64_t before, const service::Moment& moment) const {
+    return "=" + std::to_string(before) + "," + std::to_string(value_) + "," +
+           std::to_string(moment.at.micros());
+  }
+  std::string answer_of(const Status& status) const {
+    std::string answer;
+    service::encode_status(status, answer);
+    return answer + std::to_string(value_);
+  }
+
+  uint64_t value_ = 0;
+  uint64_t before_trial_ = 0;
+};
+
+constexpr sim::SimulatedService kTallyService[] = {
+    {.is_used = [](const sim::Plan&) { return true; },
+     .add =
+         [](const sim::Plan&, service::SpillDisk&, service::Registry& registry) {
+           registry.add(kTally, [] { return std::make_unique<Tally>(); });
+         }}};
+
+class Tallies : public ::testing::Test {
+ protected:
+  // The answer, the name of a refusal, or empty while there is none.
+  using Heard = const std::string&;
+
+  explicit Tallies(const std::string& settings = "")
+      : plan_(sim::parse_plan("test", "nodes 3\ngroups 1\n" + settings).value()) {
+    tally_control = {};
+    for (const NodeId id : all_.ids()) {
+      all_.start(id);
+    }
+    run_until([&] { return !leader().none(); });
+    EXPECT_EQ(await(propose(leader(), "add")), "1");
+    run_for(Duration::millis(300));
+    tally_control = {};
+  }
+  ~Tallies() override { all_.end_all(); }
+
+  NodeId leader() { return all_.leader_of(kTallyGroup); }
+  NodeId follower() { return NodeId(leader().value() % 3 + 1); }
+  Node& node(NodeId id) { return *all_.node(id); }
+  Group& group(NodeId id) { return *node(id).group(kTallyGroup); }
+  Index last_index() { return group(leader()).raft().last_index(); }
+
+  service::Done hear() {
+    return [&heard = heard_.emplace_back()](const Status& status, std::string_view answer,
+                                            const service::Origin&) {
+      Reader reader(answer);
+      const Status said = status.ok() ? service::decode_status(reader) : status;
+      heard = said.ok() && reader.left() != 0 ? reader.rest() : row_of(said.code()).name;
+    };
+  }
+  Heard propose(NodeId at, std::string_view body, service::CommandKey key = {},
+                Duration timeout = Duration::seconds(20)) {
+    node(at).propose({kTallyGroup, kTally, service::kOwnSession, 0, body, timeout, key}, hear());
+    return heard_.back();
+  }
+  Heard query(NodeId at, std::string_view body = "?", service::Consistency consistency = {}) {
+    node(at).query({kTallyGroup, kTally, {consistency, {}}, body}, hear());
+    return heard_.back();
+  }
+  void isolate(NodeId id) {
+    for (const NodeId other : all_.ids()) {
+      all_.network().cut(id, other);
+      all_.network().cut(other, id);
+    }
+  }
+  void run_for(Duration span) { world_.run_until(world_.now() + span); }
+  void run_until(const std::function<bool()>& reached) {
+    const Instant end = world_.now() + Duration::seconds(30);
+    while (!reached() && world_.now() < end) {
+      run_for(Duration::micros(100));
+    }
+    ASSERT_TRUE(reached());
+  }
+  Heard await(Heard heard) {
+    run_until([&] { return !heard.empty(); });
+    return heard;
+  }
+  // Returns when the command has paused at the leader.
+  Heard hold(NodeId at, std::string_view body) {
+    tally_control.is_held = true;
+    Heard heard = propose(at, body);
+    run_until([&] { return group(leader()).is_occupied(); });
+    return heard;
+  }
+
+  const sim::Plan plan_;
+  sim::World world_{5};
+  sim::Cluster all_{world_, plan_, kTallyService};
+  std::deque<std::string> heard_;
+};
+
+class TalliesWithoutLeases : public Tallies {
+ protected:
+  TalliesWithoutLeases() : Tallies("lease_reads 0\n") {}
+};
+
+class TalliesWithShortLogs : public Tallies {
+ protected:
+  TalliesWithShortLogs() : Tallies("snapshot_log_bytes 1024\n") {}
+};
+
+// ---- pauses -------------------------------------------------------------------------------------
+
+TEST_F(Tallies, nobody_reads_during_a_long_command_and_its_leader_stays) {
+  const NodeId first = leader();
+  Heard slow = hold(first, "long");
+  Heard eventual = query(first, "?", service::Consistency::kEventual);
+  Heard linearizable = query(first);
+  run_for(Duration::millis(700));
+  EXPECT_EQ(
+      node(first).read_here(kTallyGroup, kTally, {service::Consistency::kEventual, {}}).machine,
+      nullptr);
+  EXPECT_EQ(node(first).look(kTallyGroup, kTally).machine, nullptr);
+  EXPECT_FALSE(group(first).state_mark().has_value());
+  EXPECT_EQ(slow + eventual + linearizable, "");
+  tally_control.is_held = false;
+  EXPECT_EQ(await(slow), "2");
+  EXPECT_EQ(await(eventual), "2");
+  EXPECT_EQ(await(linearizable), "2");
+  EXPECT_EQ(leader(), first);
+}
+
+TEST_F(Tallies, a_replica_that_is_removed_ends_its_long_command) {
+  Heard slow = hold(leader(), "long");
+  node(leader()).destroy_group(kTallyGroup);
+  EXPECT_EQ(tally_control.stops, 1);
+  EXPECT_EQ(slow, "unknown_outcome");
+}
+
+TEST_F(TalliesWithShortLogs, a_snapshot_ends_the_long_command_of_the_replica_that_it_replaces) {
+  const NodeId late = follower();
+  (void)hold(leader(), "long");
+  run_until([&] { return group(late).is_occupied(); });
+  isolate(late);
+  all_.pause(late);
+  tally_control.is_held = false;
+  for (int count = 0; count < 300; ++count) {
+    (void)await(propose(leader(), "add"));
+  }
+  run_for(Duration::seconds(1));
+  tally_control.is_held = true;
+  all_.network().heal_all();
+  all_.resume(late);
+  run_until([&] { return group(late).applied() == last_index(); });
+  EXPECT_EQ(tally_control.stops, 1);
+  EXPECT_EQ(await(query(late, "?", service::Consistency::kEventual)), "302");
+}
+
+// ---- trials -------------------------------------------------------------------------------------
+
+TEST_F(Tallies, a_tried_command_sees_those_before_it_and_runs_only_at_the_leader) {
+  const Index before = last_index();
+  for (const char* body : {"add", "double", "peek", "add", "double", "add"}) {
+    (void)propose(leader(), body);
+  }
+  EXPECT_EQ(await(heard_.back()), "11");
+  EXPECT_EQ(heard_, (std::deque<std::string>{"1", "2", "4", "4", "5", "10", "11"}));
+  EXPECT_EQ(last_index(), before.next());
+  EXPECT_EQ(await(query(follower(), "?", service::Consistency::kFollower)), "11");
+  EXPECT_EQ(tally_control.tries, 3);
+}
+
+TEST_F(Tallies, steady_plain_commands_do_not_starve_a_tried_one) {
+  Heard peek = propose(follower(), "peek");
+  for (int count = 0; count < 1'000 && peek.empty(); ++count) {
+    (void)propose(leader(), "add");
+    run_for(Duration::micros(100));
+  }
+  EXPECT_NE(peek, "");
+}
+
+TEST_F(Tallies, a_tried_command_that_changes_nothing_writes_no_log) {
+  const Index before = last_index();
+  EXPECT_EQ(await(propose(leader(), "peek")), "1");
+  EXPECT_EQ(await(propose(follower(), "peek")), "1");
+  EXPECT_EQ(last_index(), before);
+}
+
+TEST_F(TalliesWithoutLeases, a_leader_that_is_cut_off_does_not_answer_from_its_trial) {
+  const NodeId old = leader();
+  const Index before = last_index();
+  EXPECT_EQ(await(propose(old, "peek")), "1");
+  EXPECT_EQ(last_index(), before);
+  isolate(old);
+  Heard peek = propose(old, "peek");
+  run_until([&] { return !leader().none() && leader() != old; });
+  EXPECT_EQ(await(propose(leader(), "add")), "2");
+  all_.network().heal_all();
+  EXPECT_EQ(await(peek), "2");
+}
+
+TEST_F(Tallies, a_client_stops_the_command_that_is_tried_and_not_the_next_one) {
+  EXPECT_EQ(await(query(follower(), service::kStopTrialQuery)), "not_found");
+  Heard endless = hold(leader(), "double");
+  Heard next = propose(leader(), "double");
+  EXPECT_EQ(query(leader(), service::kStopTrialQuery), "ok");
+  tally_control.is_held = false;
+  EXPECT_EQ(await(endless), "invalid_argument");
+  EXPECT_EQ(await(next), "2");
+  EXPECT_EQ(node(leader()).counters().trials_stopped, 1u);
+}
+
+TEST_F(Tallies, slow_commands_hold_the_group_for_one_limit_at_a_time) {
+  tally_control.is_held = true;
+  Heard first = propose(leader(), "double");
+  Heard second = propose(leader(), "double");
+  Heard hasty = propose(leader(), "add", {}, Duration::seconds(1));
+  run_for(Duration::millis(limits::kTrialMillisMax - 100));
+  Heard read = query(leader());
+  EXPECT_EQ(first + read, "");
+  run_for(Duration::millis(200));
+  EXPECT_EQ(first + " " + read + " " + hasty + " " + second, "invalid_argument 1 timeout ");
+  tally_control.is_held = false;
+  EXPECT_EQ(await(second), "2");
+}
+
+TEST_F(Tallies, large_replacements_get_entries_of_their_own) {
+  const Index before = last_index();
+  (void)propose(leader(), "huge");
+  EXPECT_EQ(await(propose(leader(), "huge")), "4");
+  EXPECT_EQ(last_index(), before.next().next());
+}
+
+TEST_F(Tallies, a_repeat_by_key_is_recognised_and_not_tried_again) {
+  const auto key = service::CommandKey::of("once");
+  EXPECT_EQ(await(propose(leader(), "double", key)), "2");
+  EXPECT_EQ(await(propose(follower(), "double", key)), "2");
+  EXPECT_EQ(await(propose(leader(), "peek", key)), "invalid_argument");
+  EXPECT_EQ(tally_control.tries, 1);
+}
+
+TEST_F(Tallies, the_next_leader_tries_a_command_whose_trial_lost_the_leadership) {
+  const NodeId old = leader();
+  Heard doubled = hold(old, "double");
+  isolate(old);
+  run_until([&] { return tally_control.stops == 1; });
+  tally_control.is_held = false;
+  all_.network().heal_all();
+  EXPECT_EQ(await(doubled), "2");
+}
+
+TEST_F(Tallies, a_displaced_replacement_is_tried_again_as_the_original) {
+  const NodeId old = leader();
+  isolate(old);
+  Heard doubled = propose(old, "double");
+  run_until([&] { return !leader().none() && leader() != old; });
+  EXPECT_EQ(await(propose(leader(), "add")), "2");
+  all_.network().heal_all();
+  EXPECT_EQ(await(doubled), "4");
+  EXPECT_EQ(node(old).counters().displaced, 1u);
+}
+
+// ---- repeats ------------------------------------------------------------------------------------
+
+TEST_F(Tallies, a_command_that_a_dead_leader_has_committed_counts_once) {
+  Heard slow = hold(follower(), "long");
+  all_.end(leader(), sim::Cluster::End::kKill);
+  tally_control.is_held = false;
+  EXPECT_EQ(await(slow), "2");
+  EXPECT_EQ(await(query(leader())), "2");
+}
+
+TEST_F(Tallies, commands_at_a_suspended_leader_go_to_the_next_one_and_count_once) {
+  const NodeId old = leader();
+  const NodeId door = follower();
+  all_.pause(old);
+  const Instant begun = world_.now();
+  for (int count = 0; count < 200; ++count) {
+    (void)propose(door, "add");
+  }
+  run_until([&] { return std::find(heard_.begin(), heard_.end(), "") == heard_.end(); });
+  EXPECT_LT(world_.now() - begun, Duration::seconds(1));
+  all_.resume(old);
+  run_for(Duration::seconds(1));
+  EXPECT_EQ(await(query(door)), "201");
+}
+
+TEST_F(Tallies, a_command_without_a_quorum_is_unknown_only_if_it_was_sent) {
+  const NodeId door = follower();
+  Heard sent = propose(door, "add", {}, Duration::seconds(2));
+  all_.pause(leader());
+  all_.end(NodeId(door.value() % 3 + 1), sim::Cluster::End::kKill);
+  EXPECT_EQ(await(sent), "unknown_outcome");
+  EXPECT_EQ(await(propose(door, "add", {}, Duration::seconds(2))), "unavailable");
+}
+
+TEST_F(Tallies, a_tried_command_is_given_up_with_the_second_leader_that_it_loses) {
+  const NodeId door = follower();
+  Heard fatal = hold(door, "double");
+  all_.network().flap(door, leader());
+  run_until([&] { return node(door).counters().repeated == 1; });
+  run_for(Duration::seconds(1));
+  EXPECT_EQ(fatal, "");
+  all_.end(leader(), sim::Cluster::End::kKill);
+  EXPECT_EQ(await(fatal), "unknown_outcome");
+}
+
+}  // namespace
+}  // namespace quorate::node
