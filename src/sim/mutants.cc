@@ -141,6 +141,18 @@ constexpr MutantRow kTable[] = {
      "19: a home that is gone writes over what came later"},
     {"cache_takes_grants_of_others", "cached_heirs", 60,
      "17: a lease of the process before counts"},
+    // Commands of Redis: pauses, trials and repeats.
+    {"reads_see_trials", "redis", 20, "the machine is read during a pause"},
+    {"trials_answer_without_a_lease", "redis", 200, "a deposed leader answers a reading script"},
+    {"stand_ins_are_other_requests", "redis", 20, "the key of a script counts for its effects"},
+    {"repeats_are_run_again", "redis", 20, "a group does not recognise the repeat of a node"},
+    {"repeats_are_new_commands", "redis", 20, "a node repeats a command under a new number"},
+    {"effects_ignore_the_digest", "redis", 200, "effects are applied to another state"},
+    {"undo_forgets_expiry", "redis", 20, "a trial leaves the expiry of a key behind"},
+    {"holds_are_not_given_back", "redis", 20, "a popped element is lost with its client"},
+    {"rows_are_swept_early", "redis", 20, "a renamed collection loses its rows"},
+    {"writes_draw_by_the_seed", "redis", 20, "the effects of a script draw other members"},
+    {"scripts_have_all_rights", "redis", 20, "the calls of a script are not checked"},
     // These rules decide which worker runs a task, and which result counts.
     {"task_counts_late_results", "tasks", 40, "the result of any attempt counts"},
     {"task_loses_tasks_of_lost_workers", "tasks", 20, "what a lost worker had waits for a day"},

@@ -6,6 +6,7 @@
 #include <sstream>
 
 #include "sim/observer.h"
+#include "sim/workloads/commands.h"
 #include "sim/workloads/documents.h"
 #include "sim/workloads/fleet.h"
 #include "sim/workloads/jobs.h"
@@ -42,7 +43,8 @@ class Simulation {
         documents_(cluster_),
         store_(cluster_),
         unlogged_(cluster_),
-        written_back_(cluster_) {
+        written_back_(cluster_),
+        commands_(cluster_) {
     world_.set_after_event([this](LifeId life) { after_event(life); });
   }
   ~Simulation() {
@@ -75,7 +77,7 @@ class Simulation {
     if (!broken().empty()) {
       return broken();
     }
-    const std::string story = store_.check();
+    const std::string story = store_.check() + commands_.check();
     return story.empty() ? registers_.check() : story;
   }
 
@@ -196,15 +198,17 @@ class Simulation {
   Store store_;
   Unlogged unlogged_;
   WrittenBack written_back_;
-  const Load loads_[9] = {{registers_, "does not answer"},
-                          {locks_, "keeps locks"},
-                          {queues_, "does not empty its queues"},
-                          {jobs_, "does not finish its jobs"},
-                          {fleet_, "does not end its runs"},
-                          {documents_, "does not show its documents"},
-                          {store_, "leaves the store's clients waiting"},
-                          {unlogged_, "leaves cached values unwritten"},
-                          {written_back_, "leaves cached values unsaved"}};
+  Commands commands_;
+  const Load loads_[10] = {{registers_, "does not answer"},
+                           {locks_, "keeps locks"},
+                           {queues_, "does not empty its queues"},
+                           {jobs_, "does not finish its jobs"},
+                           {fleet_, "does not end its runs"},
+                           {documents_, "does not show its documents"},
+                           {store_, "leaves the store's clients waiting"},
+                           {unlogged_, "leaves cached values unwritten"},
+                           {written_back_, "leaves cached values unsaved"},
+                           {commands_, "leaves the clients of Redis waiting"}};
   std::string failure_;
 };
 

@@ -3,6 +3,7 @@
 
 #include "coherence/state.h"
 #include "meta/state.h"
+#include "redis/lua/lua.h"
 #include "service/cache/caches.h"
 #include "service/cache/kv_rule.h"
 #include "service/kv/state.h"
@@ -32,6 +33,7 @@ void add_queues(const Plan&, service::SpillDisk& disk, service::Registry& regist
 void add_keys(const Plan& plan, service::SpillDisk&, service::Registry& registry) {
   service::kv::State::Options options;
   options.tend_items = plan.tend_items;
+  options.make_interpreter = redis::make_lua;
   registry.add(service::ServiceId::kKv,
                [options] { return service::host<service::kv::State>(options); });
 }
@@ -63,7 +65,7 @@ constexpr SimulatedService kSimulated[] = {
     {.is_used =
          [](const Plan& plan) {
            return plan.lock_clients + plan.document_clients + plan.store_clients +
-                      plan.write_back_clients !=
+                      plan.redis_clients + plan.write_back_clients !=
                   0;
          },
      .add = add_keys},

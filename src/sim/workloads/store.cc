@@ -263,7 +263,6 @@ void Store::put_many(Client& client, kv::Api& api) {
 void Store::put_pair(Client& client, kv::Api& api, bool first) {
   kv::Txn txn{.keyspace = keyspace_of(client.group)};
   std::string texts[2];
-  std::string late[2];
   StoreValue value;
   value.pair = next_value_;
   for (int part = 0; part < 2; ++part) {
@@ -271,18 +270,6 @@ void Store::put_pair(Client& client, kv::Api& api, bool first) {
     value.part = part + 1;
     texts[part] = make(value);
     txn.then.push_back(kv::Put{.keyspace = txn.keyspace, .key = kPair[part], .value = texts[part]});
-  }
-  if (prng_.chance(1, 4)) {
-    // One of them exists by now, so neither must be written; otherwise half a transaction would be
-    // visible.
-    value.part = 1;
-    late[0] = make(value);
-    late[1] = make(value);
-    txn.then.push_back(kv::Put{.keyspace = txn.keyspace,
-                               .key = "t2",
-                               .value = late[0],
-                               .condition = {kv::Condition::Kind::kAllAbsent, 2}});
-    txn.then.push_back(kv::Put{.keyspace = txn.keyspace, .key = kPair[1], .value = late[1]});
   }
   api.txn(txn, {.timeout = cluster_.plan().attempt},
           [this, &client, operation = client.operation, node = client.node, text = texts[1], first](

@@ -108,6 +108,7 @@ node::Options Cluster::options_of(NodeId id, uint64_t start) const {
     options.crowd = 1;
     options.block = 2;
   }
+  options.breaths_per_turn = static_cast<uint32_t>(1 + (start + id.value()) % 3);
   if (plan_.cached_percent != 0) {
     options.cached.add(kRegisters, register_rule());
   }
@@ -371,6 +372,10 @@ void Cluster::harvest(const node::Node& node) {
   world_.count("log_read", counters.log_reads);
   world_.count("forwarded", counters.forwarded);
   world_.count("displaced", counters.displaced);
+  world_.count("repeated", counters.repeated);
+  world_.count("command_paused", counters.pauses);
+  world_.count("trial", counters.trials);
+  world_.count("trial_stopped", counters.trials_stopped);
   world_.count("read_by_round", counters.reads_by_round);
   world_.count("read_local", counters.reads_local);
   world_.count("flush_failed", counters.flush_failures);

@@ -56,6 +56,7 @@ std::vector<Setting> settings_of(Plan& plan) {
       {"stream_workers", &plan.stream_workers},
       {"task_workers", &plan.task_workers},
       {"store_clients", &plan.store_clients},
+      {"redis_clients", &plan.redis_clients},
       {"tend_items", &plan.tend_items},
       {"attempt", &plan.attempt},
       {"heal", &plan.heal},

@@ -65,6 +65,7 @@ struct Plan {
   uint64_t stream_workers = 0;    // that run jobs; none: the service is not there
   uint64_t task_workers = 0;      // that run tasks; none: the service is not there
   uint64_t store_clients = 0;     // of the store, see workloads/store.h
+  uint64_t redis_clients = 0;     // of the store, see workloads/commands.h
   uint64_t tend_items = 1'000;    // keys of a step that builds an index, or takes one away
   Duration attempt = Duration::millis(1500);  // how long a client waits for one node's answer
   Duration duration = Duration::seconds(20);
