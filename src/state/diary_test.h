@@ -85,7 +85,7 @@ class Diary {
 };
 static_assert(Machine<Diary>);
 
-inline Registry journal_registry() {
+inline Registry diary_registry() {
   Registry registry;
   registry.add(ServiceId::kKv, [] { return host<Diary>(); });
   registry.add(ServiceId::kMeta, [] { return host<Diary>(); });  // of group 0 alone
@@ -95,7 +95,7 @@ inline Registry journal_registry() {
 // Applies one command per entry and shows the answers.
 class Group final : public AnswerSink {
  public:
-  Group() : machine(journal_registry(), GroupId(1)) {}
+  Group() : machine(diary_registry(), GroupId(1)) {}
 
   std::string apply(const BatchCommand& command) {
     BatchWriter batch;

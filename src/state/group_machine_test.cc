@@ -160,7 +160,7 @@ TEST(group_machine, the_typed_machine_is_found_behind_its_host) {
 }
 
 TEST(group_machine, meta_lives_in_group_zero_alone_and_alone) {
-  Registry registry = journal_registry();
+  Registry registry = diary_registry();
   const GroupMachine meta(registry, GroupId(0));
   const GroupMachine data(registry, GroupId(1));
   EXPECT_NE(meta.service(ServiceId::kMeta), nullptr);
