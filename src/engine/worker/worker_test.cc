@@ -184,7 +184,7 @@ TEST(journal, a_killed_worker_reports_what_it_had_finished_and_what_it_lost) {
   const Folder folder;
   const std::string path = folder / "journal";
   {
-    Result<Diary> journal = Diary::open(path);
+    Result<Journal> journal = Journal::open(path);
     ASSERT_TRUE(journal.ok());
     EXPECT_TRUE(journal->unreported().empty());
     journal->begin({"3-1-50", "3-2-50", "3-3-50"});
@@ -193,7 +193,7 @@ TEST(journal, a_killed_worker_reports_what_it_had_finished_and_what_it_lost) {
   }
   std::ofstream(path, std::ios::app) << "done 3-2-5";  // it died while it wrote this line
   for (int restarts = 0; restarts < 2; ++restarts) {
-    const Result<Diary> journal = Diary::open(path);
+    const Result<Journal> journal = Journal::open(path);
     ASSERT_TRUE(journal.ok());
     EXPECT_EQ(outcomes(journal->unreported()), "3-2-50 failed; 3-3-50 lost; ");
   }
