@@ -15,7 +15,8 @@ void Group::propose_batch(Instant now) {
   if (trial_ != nullptr) {
     advance_trial();
     if (trial_ == nullptr) {
-      return;  // reads have a turn before the next trial
+      // Reads have a turn before the next trial, and commands that became late in this one end.
+      return sweep_proposals(now);
     }
   }
   if (!proposals_.has_batch()) {

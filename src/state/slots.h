@@ -19,8 +19,8 @@
 
 namespace quorate::service {
 
-// As Command::session, it asks the node to repeat the command until it is applied exactly once.
-// Such commands keep no order among each other. It is in no log.
+// This session asks the node to repeat a command until it is applied exactly once. Such commands
+// keep no order among each other. It is in no log.
 inline constexpr SessionId kOwnSession{UINT64_MAX};
 
 inline constexpr uint64_t kNodeSessionBit = uint64_t{1} << 63;
