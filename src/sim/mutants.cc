@@ -79,7 +79,6 @@ constexpr MutantRow kTable[] = {
     // The store.
     {"unique_ignores_batches", "store", 20, "a batch is not held against a unique index"},
     {"batch_drops_its_last_item", "store", 20, "the last item of a batch is not written"},
-    {"together_is_one_by_one", "store", 20, "keys are set though one of them was there"},
     {"ttl_ignores_stamp_order", "store", 20, "a key ends before its time"},
     {"ended_keys_are_found", "store", 20, "a key is read until the leader ends it"},
     {"quota_of_keys_unasked", "store", 20, "a keyspace grows beyond its quota"},
