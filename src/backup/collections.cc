@@ -13,6 +13,20 @@
 #include "service/kv/edge/cli_upload.h"
 
 namespace quorate::cli {
+namespace {
+
+// Each element has at least one row, unless it is in the head.
+bool has_all_rows(const service::Table& rows, std::string_view stored) {
+  redis::Head head;
+  if (!redis::parse_head(stored, head)) {
+    return false;
+  }
+  const uint64_t found =
+      rows.rank(redis::rows_prefix(head.id + 1)) - rows.rank(redis::rows_prefix(head.id));
+  return head.id == 0 || found >= head.count;
+}
+
+}  // namespace
 
 // The collections that one keyspace had in one group.
 class Collections::Image final : public redis::View, public Peer {
@@ -91,6 +105,9 @@ Status Collections::restore_keys(Session& session, uint64_t keyspace, const std:
     for (const auto& [key, stored] : group.heads[keyspace]) {
       if (key.starts_with(wishes.prefix)) {
         stored.expires <= image.now ? (void)++count.ended : keys.push_back(key);
+        if (stored.expires > image.now && !has_all_rows(group.rows, stored.head)) {
+          return Status(Code::kCorrupted, "the backup lacks elements of the key " + shown(key));
+        }
       }
     }
     const Result<Strings> kept = existing_keys(target, wishes.keeps_existing ? keys : Strings());

@@ -413,8 +413,9 @@ Status Plan::replay_changes(const std::string& path, Revisions& done, const SeeE
         continue;
       }
       at->second = revision;
-      if (!is_wanted(keyspace) ||
-          (type != "put" && type != "delete" && type != "expire" && !is_row(change))) {
+      // A row does not say in which database its key is.
+      const bool is_of_key = type == "put" || type == "delete" || type == "expire";
+      if (!is_row(change) && (!is_of_key || !is_wanted(keyspace))) {
         continue;
       }
       if (type != "put" && type != "row") {
