@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The programs in redis_programs/: how each is fetched and started, and how its flow is judged."""
+import collections
+import contextlib
+import fcntl
+import hashlib
+import os
+import pathlib
+import shutil
+import signal
+import subprocess
+import sys
+
+SOURCES = pathlib.Path(__file__).resolve().parent / "redis_programs"
+CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache",
+                     "quorate/redis-programs")
+FLOW_WITHIN = 300
+RUNS_OF_A_FLOW = {"plain": 1, "delayed": 1, "flaky": 2, "broken": 2}
+SUPERVISOR = 'while :; do "$@"; echo >>restarts; sleep 0.5; done'
+
+
+def cached(name, files, *commands):
+    """A folder in which these commands have run once, on copies of these files."""
+    recipe = repr([[(SOURCES / file).read_bytes() for file in files], commands])
+    folder = CACHE / f"{name}-{hashlib.sha256(recipe.encode()).hexdigest()[:12]}"
+    folder.mkdir(parents=True, exist_ok=True)
+    with open(folder / "made", "a") as made:
+        fcntl.flock(made, fcntl.LOCK_EX)
+        if os.path.getsize(made.name) == 0:
+            for file in files:
+                shutil.copy(SOURCES / file, folder)
+            for command in commands:
+                subprocess.run(command, shell=True, cwd=folder, check=True, stdout=sys.stderr,
+                               env={**os.environ, "PYTHON": sys.executable})
+            made.write("yes\n")
+    return folder
+
+
+def interpreter(requirements="requirements.txt"):
+    return cached("python", [requirements], '"$PYTHON" -m venv --without-pip .',
+                  '"$PYTHON" -m pip --python bin/python install --quiet --no-deps --no-compile '
+                  f"-r {requirements}") / "bin/python"
+
+
+def python(script, *requirements):
+    return lambda: [interpreter(*requirements), SOURCES / script]
+
+
+def node(script):
+    def command():
+        folder = cached("node", ["package.json"], "npm install --silent --no-audit --no-fund")
+        return ["env", f"NODE_PATH={folder}/node_modules", "node", SOURCES / script]
+    return command
+
+
+def asynq():
+    return [cached("asynq", ["go.mod", "go.sum", "with_asynq.go"], "go build -o asynq .") / "asynq"]
+
+
+def redisson():
+    jars = cached("redisson", ["pom.xml"],
+                  "mvn -q -B dependency:copy-dependencies -DoutputDirectory=.")
+    return ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{jars}/*", SOURCES / "WithRedisson.java"]
+
+
+# Each value fetches what is missing, and returns the command.
+FRAMEWORKS = {
+    "celery": python("with_celery.py"),
+    "bullmq": node("with_bullmq.js"),
+    "sidekiq": lambda: ["ruby", SOURCES / "with_sidekiq.rb"],
+    "rq": python("with_rq.py"),
+    "arq": python("with_arq.py", "requirements-arq.txt"),
+    "dramatiq": python("with_dramatiq.py"),
+    "huey": python("with_huey.py"),
+    "asynq": asynq,
+}
+LIBRARIES = {
+    "redisson": redisson,
+    "channels": python("with_channels.py"),
+    "socket.io": node("with_socketio.js"),
+    "limits": python("with_limits.py"),
+    "rate-limiter-flexible": node("with_rate_limiter.js"),
+}
+
+
+class Program(contextlib.ExitStack):
+    """The processes of one program, and the files that they write. None outlives this context."""
+
+    def __init__(self, command, directory, **environment):
+        super().__init__()
+        self.command, self.directory = command, pathlib.Path(directory)
+        self.environment = {**os.environ, "RAN": str(self.directory / "ran"), **environment}
+        for name in ("ran", "restarts"):
+            (self.directory / name).touch()
+
+    def start(self, mode, ports, wrapper=(), **streams):
+        with open(self.directory / f"{mode}.log", "a") as log:
+            # If this process dies, `timeout` passes the signal on to its process group.
+            process = subprocess.Popen(
+                ["setpriv", "--pdeathsig", "TERM", "timeout", "-k", "5", "0", *wrapper,
+                 *self.command, mode], cwd=self.directory, process_group=0,
+                env={**self.environment, "PORTS": " ".join(map(str, ports))},
+                **{"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, **streams})
+        self.callback(end_group, process)
+        return process
+
+    def supervise_worker(self, ports):
+        self.start("work", ports, ["sh", "-c", SUPERVISOR, "sh"])
+
+    def runs(self):
+        return collections.Counter((self.directory / "ran").read_text().split())
+
+    def restarts(self):
+        return (self.directory / "restarts").stat().st_size
+
+    def logs(self):
+        return "".join(f"\n---- {log.name}\n{log.read_text(errors='replace')[-2_000:]}"
+                       for log in sorted(self.directory.glob("*.log")))
+
+
+def end_group(process):
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)
+    process.wait()
+
+
+def flow_complaint(command, ports, directory, has_jobs=True):
+    """What went wrong, or "". A worker uses another node than the program that gives it jobs."""
+    with Program(command, directory) as program:
+        if has_jobs:
+            program.supervise_worker(ports[1:])
+        try:
+            code = program.start("flow", ports).wait(FLOW_WITHIN)
+        except subprocess.TimeoutExpired:
+            return f"it has not ended in {FLOW_WITHIN} s{program.logs()}"
+        if code != 0 or program.restarts():
+            return f"exit code {code}, {program.restarts()} restarts of the worker{program.logs()}"
+        if has_jobs and program.runs() != RUNS_OF_A_FLOW:
+            return f"these jobs ran: {dict(program.runs())}{program.logs()}"
+    return ""

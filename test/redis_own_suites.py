@@ -1,0 +1,109 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The test suites of programs for Redis, each on one Redis and on three nodes.
+
+They expect port 6379, and flush what they find there. So each run has a network of its own:
+
+    unshare --map-root-user --net python redis_own_suites.py NAME Redis|Quorate FOLDER [OPTION...]
+
+writes the verdicts and the output of the suite into FOLDER. The options go to the suite's tool.
+"""
+import json
+import pathlib
+import re
+import subprocess
+import sys
+from xml.etree import ElementTree
+
+from redis_flows import SOURCES, cached, interpreter
+from redis_servers import Nodes, OneRedis
+
+SUITE_WITHIN = 3_600
+ASYNQ = "github.com/hibiken/asynq"
+
+
+def run_logged(words, cwd, log):
+    with open(log, "w") as output:
+        subprocess.run(words, cwd=cwd, stdout=output, stderr=output, stdin=subprocess.DEVNULL,
+                       timeout=SUITE_WITHIN, check=False)
+
+
+class PytestSuite:
+    """`sources`: the package whose source archive has the tests, unless they are installed."""
+
+    def __init__(self, *arguments, sources=None):
+        self.arguments, self.sources = arguments, sources
+
+    def prepare(self):
+        self.python, self.folder = interpreter(), None
+        if self.sources:
+            pinned = next(line for line in (SOURCES / "requirements.txt").read_text().split()
+                          if line.startswith(f"{self.sources}=="))
+            self.folder = cached(
+                self.sources, [],
+                f'"$PYTHON" -m pip download --quiet --no-deps --no-binary {self.sources} {pinned}',
+                "tar --extract --strip-components=1 --file *.tar.gz")
+
+    def verdicts(self, scratch, options):
+        report = scratch / "report.xml"
+        run_logged(["sh", "-c", 'PATH="${0%/*}:$PATH" exec "$0" "$@"', self.python, "-m", "pytest",
+                    "-v", f"--junitxml={report}", *self.arguments, *options],
+                   self.folder or scratch, scratch / "suite.log")
+        names = {"failure": "failed", "error": "failed", "skipped": "skipped"}
+        return {f"{case.get('classname')}.{case.get('name')}":
+                next((names[part.tag] for part in case if part.tag in names), "passed")
+                for case in ElementTree.parse(report).iter("testcase")}
+
+
+class AsynqSuite:
+    def prepare(self):
+        version = re.search(rf"{ASYNQ} (\S+)", (SOURCES / "go.mod").read_text())[1]
+        self.folder = cached(
+            "asynq-tests", [], f"go mod download {ASYNQ}@{version}",
+            f'cp -r --no-preserve=mode "$(go env GOMODCACHE)/{ASYNQ}@{version}/." .',
+            "go test -vet=off -c . ./internal/rdb")
+
+    def verdicts(self, scratch, options):
+        names, verdicts = {"PASS": "passed", "FAIL": "failed", "SKIP": "skipped"}, {}
+        for package in ("rdb", "asynq"):
+            log = scratch / f"{package}.log"
+            run_logged([self.folder / f"{package}.test", "-test.v", *options], scratch, log)
+            for word, name in re.findall(r"--- (PASS|FAIL|SKIP): (\S+) \(", log.read_text()):
+                verdicts[f"{package}.{name}"] = names[word]
+        return verdicts
+
+
+SUITES = {
+    "huey": PytestSuite("--pyargs", "huey.tests.test_storage", "huey.tests.test_helpers",
+                        "huey.tests.test_wrappers", "-k", "not Sqlite and not File"),
+    "asynq": AsynqSuite(),
+    "rq": PytestSuite("tests", sources="rq"),
+}
+
+
+def explained(name):
+    """The tests of a suite that differences.txt lists."""
+    lines = (SOURCES / "differences.txt").read_text().splitlines()
+    return {line.split(" ", 1)[1] for line in lines if line.startswith(f"{name} ")}
+
+
+def verdicts_on(server, name, scratch):
+    SUITES[name].prepare()  # while there is a network
+    folder = scratch / server
+    folder.mkdir()
+    subprocess.run(["setpriv", "--pdeathsig", "KILL", "unshare", "--map-root-user", "--net",
+                    sys.executable, __file__, name, server, folder], check=True)
+    return json.loads((folder / "verdicts.json").read_text())
+
+
+def main(name, server, folder, *options):
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    folder = pathlib.Path(folder).resolve()
+    SUITES[name].prepare()
+    with {"Redis": OneRedis, "Quorate": Nodes}[server](folder, first_port=6379) as servers:
+        verdicts = SUITES[name].verdicts(folder, options)
+        (folder / "verdicts.json").write_text(json.dumps(verdicts, indent=0))
+        assert all(each.running for each in servers.servers), "a server has died"
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,50 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What the Python programs share. README.md describes the modes of a program."""
+import os
+import pathlib
+import sys
+import time
+
+from redis import Redis, Sentinel
+
+HOST = "127.0.0.1"
+PORTS = [int(port) for port in os.environ["PORTS"].split()]
+SENTINELS = [(HOST, port) for port in PORTS] if os.environ.get("BY_SENTINEL") else []
+TIMEOUT = 3 if SENTINELS else 60
+
+
+def connect():
+    if not SENTINELS:
+        return Redis(HOST, PORTS[0], socket_timeout=TIMEOUT)
+    sentinel = Sentinel(SENTINELS, sentinel_kwargs={"socket_timeout": 1, "retry": None})
+    return sentinel.master_for("mymaster", socket_timeout=TIMEOUT)
+
+
+def run(name):
+    ran = pathlib.Path(os.environ["RAN"])
+    with ran.open("a") as file:
+        file.write(name + "\n")
+    if name == "broken" or (name == "flaky" and ran.read_text().count(name) == 1):
+        raise ValueError(name)
+    return name.upper()
+
+
+def until(look):
+    while not (found := look()):
+        time.sleep(0.05)
+    return found
+
+
+def produce(enqueue):
+    for line in sys.stdin:
+        try:
+            enqueue(line.strip())
+            print("+" + line, end="", flush=True)
+        except Exception as error:
+            print("-" + line, end="", flush=True)
+            print(repr(error), file=sys.stderr)
+            time.sleep(0.2)
+
+
+def main(work, flow, enqueue):
+    {"work": work, "flow": flow, "produce": lambda: produce(enqueue)}[sys.argv[1]]()

@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+const assert = require("assert");
+const fs = require("fs");
+const readline = require("readline");
+const { FlowProducer, Queue, QueueEvents, Worker } = require("bullmq");
+
+const { PORTS, BY_SENTINEL, RAN } = process.env;
+const addresses = PORTS.split(" ").map((port) => ({ host: "127.0.0.1", port: Number(port) }));
+const connection = BY_SENTINEL
+  ? { sentinels: addresses, name: "mymaster", sentinelCommandTimeout: 1000 }
+  : addresses[0];
+const log = (error) => console.error(error.message);
+const queue = new Queue("jobs", { connection }).on("error", log);
+
+async function run(job) {
+  if (job.name === "parent") return Object.values(await job.getChildrenValues());
+  fs.appendFileSync(RAN, `${job.name}\n`);
+  if (job.name === "broken" || (job.name === "flaky" && job.attemptsMade === 0)) {
+    throw new Error(job.name);
+  }
+  return job.name.toUpperCase();
+}
+
+function work() {
+  new Worker("jobs", run, { connection, concurrency: 4 }).on("error", log);
+}
+
+async function flow() {
+  const events = new QueueEvents("jobs", { connection, lastEventId: "0" });
+  const result = async (adding) => (await adding).waitUntilFinished(events);
+  const again = { attempts: 2, backoff: 200 };
+  const began = Date.now();
+  assert.equal(await result(queue.add("delayed", {}, { delay: 1000 })), "DELAYED");
+  assert(Date.now() - began >= 1000);
+  assert.equal(await result(queue.add("flaky", {}, again)), "FLAKY");
+  await assert.rejects(result(queue.add("broken", {}, again)), /broken/);
+  const children = [{ name: "plain", queueName: "jobs", opts: { priority: 3 } }];
+  const tree = await new FlowProducer({ connection })
+    .add({ name: "parent", queueName: "jobs", children });
+  assert.deepEqual(await result(tree.job), ["PLAIN"]);
+  assert.deepEqual(await queue.getJobCounts("completed", "failed"), { completed: 4, failed: 1 });
+  assert.equal((await queue.getWorkers()).length, 1);
+  process.exit(0);
+}
+
+async function produce() {
+  for await (const name of readline.createInterface({ input: process.stdin })) {
+    try {
+      await queue.add(name, {}, { removeOnComplete: true });
+      console.log(`+${name}`);
+    } catch (error) {
+      console.log(`-${name}`);
+      log(error);
+      await new Promise((resolve) => setTimeout(resolve, 200));
+    }
+  }
+}
+
+({ work, flow, produce })[process.argv[2]]();

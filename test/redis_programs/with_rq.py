@@ -1,0 +1,34 @@
+# SPDX-License-Identifier: Apache-2.0
+import datetime
+
+from rq import Queue, Retry, SimpleWorker, Worker
+
+import jobs
+
+queue = Queue(connection=jobs.connect())
+
+
+def work():
+    if jobs.SENTINELS:  # a process for each of 10,000 jobs would take most of the time
+        SimpleWorker([queue], connection=queue.connection).work(logging_level="WARNING")
+    else:
+        Worker([queue], connection=queue.connection).work(with_scheduler=True)
+
+
+def flow():
+    delayed = queue.enqueue_in(datetime.timedelta(seconds=2), jobs.run, "delayed")
+    flaky, broken = (queue.enqueue(jobs.run, name, retry=Retry(1)) for name in ("flaky", "broken"))
+    plain = queue.enqueue(jobs.run, "plain", depends_on=flaky)
+    for job in (delayed, flaky, plain):
+        jobs.until(lambda: job.is_finished)
+        assert job.return_value(refresh=True) == job.args[0].upper()
+    delayed.refresh()
+    assert delayed.started_at - delayed.created_at >= datetime.timedelta(seconds=1)
+    jobs.until(lambda: broken.is_failed)
+    assert "ValueError: broken" in broken.latest_result().exc_string
+    assert queue.failed_job_registry.get_job_ids() == [broken.id]
+    assert Worker.count(queue=queue) == 1
+
+
+if __name__ == "__main__":
+    jobs.main(work, flow, lambda name: queue.enqueue(jobs.run, name, result_ttl=0))

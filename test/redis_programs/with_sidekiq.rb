@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: Apache-2.0
+require "sidekiq"
+require "sidekiq/api"
+
+Redis.silence_deprecations = true
+addresses = ENV["PORTS"].split.map { |port| { host: "127.0.0.1", port: port.to_i, timeout: 1 } }
+Sidekiq.redis =
+  if ENV["BY_SENTINEL"]
+    { url: "redis://mymaster", sentinels: addresses, role: :master, network_timeout: 3 }
+  else
+    { url: "redis://127.0.0.1:#{addresses[0][:port]}", network_timeout: 60 }
+  end
+Sidekiq.options[:poll_interval_average] = 1
+Sidekiq.logger.level = :warn
+
+class Run
+  include Sidekiq::Worker
+  sidekiq_options retry: 1
+  sidekiq_retry_in { 1 }
+
+  def perform(name)
+    File.write(ENV["RAN"], "#{name}\n", mode: "a")
+    raise name if name == "broken" || (name == "flaky" && Run.count(name) == 1)
+  end
+
+  def self.count(name) = File.read(ENV["RAN"]).split.count(name)
+end
+
+def flow
+  began = Time.now
+  Run.perform_in(1, "delayed")
+  sleep 0.05 until Run.count("delayed") == 1
+  raise "too early" if Time.now - began < 1
+  Run.perform_bulk([["plain"], ["flaky"], ["broken"]])
+  sleep 0.2 until Sidekiq::Stats.new.then { |stats| [stats.processed, stats.failed] == [6, 3] }
+  raise "the dead jobs are wrong" if Sidekiq::DeadSet.new.map(&:args) != [["broken"]]
+  raise "the worker is not listed" if Sidekiq::ProcessSet.new.size != 1
+end
+
+def produce
+  $stdout.sync = true
+  $stdin.each_line do |line|
+    Run.perform_async(line.strip)
+    print "+#{line}"
+  rescue StandardError => error
+    print "-#{line}"
+    warn error.inspect
+    sleep 0.2
+  end
+end
+
+def work = exec("sidekiq", "--require", File.expand_path(__FILE__), "--concurrency", "4")
+
+send(ARGV[0]) if $PROGRAM_NAME == __FILE__
