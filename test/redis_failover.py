@@ -12,7 +12,7 @@ from redis_servers import connect, wait
 WORKERS = 2
 FAULT_SECONDS = 5
 FEEDING_SECONDS = 8  # for each fault, which begins after a quarter of this time
-# A job that has not run is lost if no key names it, and no job has run for longer than a hold lasts.
+# A missing job is lost if no key names it, and no job has run for longer than a hold lasts.
 # If a key names it, its framework gets more time: asynq needs two minutes to take a job back.
 LOST_AFTER, STUCK_AFTER = 20, 130
 READERS = {b"string": ["GET"], b"hash": ["HGETALL"], b"set": ["SMEMBERS"],

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What programs for Redis run against: three nodes, one Redis, or Redis with a replica and Sentinel.
+"""Servers for programs: three nodes, one Redis, or Redis with a replica and Sentinel.
 
 Each is a context. `ports` are for plain clients, `sentinels` for those that ask, and `servers` can
 be killed, started, paused and resumed.
@@ -14,8 +14,8 @@ import redis
 
 from cluster import STEADY, Cluster, free_port
 
-# The machine is shared with workers, and nothing here measures latency.
-FRUGAL = {"storage.segment_bytes": "4MiB", "loop.spin": "0s"}
+# One partition, as by default, so that a script can use any keys. The rest saves processor time.
+SETTINGS = {"cluster.partitions": 1, "storage.segment_bytes": "4MiB", "loop.spin": "0s"}
 
 
 def connect(port):
@@ -37,7 +37,7 @@ class Nodes(Cluster):
 
     def __init__(self, directory, settings=STEADY, first_port=None):
         self.first_port = first_port
-        super().__init__(pathlib.Path(directory) / "cluster", 3, {**FRUGAL, **settings})
+        super().__init__(pathlib.Path(directory) / "cluster", 3, {**SETTINGS, **settings})
         self.servers = list(self.nodes.values())
         self.ports = self.sentinels = [node.resp for node in self.servers]
 

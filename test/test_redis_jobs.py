@@ -3,9 +3,10 @@
 import sys
 
 from redis_flows import SOURCES, flow_complaint
+from redis_servers import Nodes
 
 
-def test_rq_runs_plain_delayed_and_failing_jobs(steady, tmp_path):
-    ports = [node.resp for node in steady.nodes.values()]
-    complaint = flow_complaint([sys.executable, SOURCES / "with_rq.py"], ports, tmp_path)
-    assert not complaint, complaint
+def test_rq_runs_plain_delayed_and_failing_jobs(directory, tmp_path):
+    with Nodes(directory) as nodes:
+        complaint = flow_complaint([sys.executable, SOURCES / "with_rq.py"], nodes.ports, tmp_path)
+        assert not complaint, complaint

@@ -2,7 +2,6 @@
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.time.Duration;
-import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import org.redisson.Redisson;
@@ -68,8 +67,8 @@ public class WithRedisson {
 
   public static void main(String[] arguments) {
     try {
-      var all = Arrays.stream(System.getenv("PORTS").split(" ")).map(WithRedisson::connect).toList();
-      flow(all.get(0), all.get(1), all.get(2));
+      String[] ports = System.getenv("PORTS").split(" ");
+      flow(connect(ports[0]), connect(ports[1]), connect(ports[2]));
       System.exit(0);
     } catch (Throwable failure) {
       failure.printStackTrace();

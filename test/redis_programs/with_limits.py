@@ -6,7 +6,7 @@ from limits.strategies import STRATEGIES
 
 import jobs
 
-storages = [limits.storage.storage_from_string(f"redis://{jobs.HOST}:{port}") for port in jobs.PORTS]
+storages = [limits.storage.RedisStorage(f"redis://{jobs.HOST}:{port}") for port in jobs.PORTS]
 daily, brief = limits.parse("25/day"), limits.parse("1/second")
 for name, strategy in STRATEGIES.items():
     limiters = [strategy(storage) for storage in storages]
