@@ -16,7 +16,8 @@ CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / "
                      "quorate/redis-programs")
 FLOW_WITHIN = 300
 RUNS_OF_A_FLOW = {"plain": 1, "delayed": 1, "flaky": 2, "broken": 2}
-SUPERVISOR = 'while :; do "$@"; echo >>restarts; sleep 0.5; done'
+SUPERVISOR = ('trap "kill -KILL 0" TERM; '
+              'while :; do "$@" & wait $!; echo >>restarts; sleep 0.5; done')
 
 
 def cached(name, files, *commands):
@@ -97,7 +98,7 @@ class Program(contextlib.ExitStack):
         with open(self.directory / f"{mode}.log", "a") as log:
             # If this process dies, `timeout` passes the signal on to its process group.
             process = subprocess.Popen(
-                ["setpriv", "--pdeathsig", "TERM", "timeout", "-k", "5", "0", *wrapper,
+                ["setpriv", "--pdeathsig", "TERM", "timeout", "0", *wrapper,
                  *self.command, mode], cwd=self.directory, process_group=0,
                 env={**self.environment, "PORTS": " ".join(map(str, ports))},
                 **{"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, **streams})

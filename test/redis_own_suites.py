@@ -23,8 +23,8 @@ ASYNQ = "github.com/hibiken/asynq"
 
 def run_logged(words, cwd, log):
     with open(log, "w") as output:
-        subprocess.run(words, cwd=cwd, stdout=output, stderr=output, stdin=subprocess.DEVNULL,
-                       timeout=SUITE_WITHIN, check=False)
+        subprocess.run(["setpriv", "--pdeathsig", "KILL", *words], cwd=cwd, stdout=output,
+                       stderr=output, stdin=subprocess.DEVNULL, timeout=SUITE_WITHIN, check=False)
 
 
 class PytestSuite:
