@@ -64,6 +64,7 @@ PARTS = {
     "redis": Part("programs for Redis: flows, their own tests, and jobs during a few failovers",
                   "./dev suites redis --jobs 2000 --faults 4 --server Quorate",
                   r"^FAILED (redis-\S+) --part (\w+)", "./dev suites {} --part {}"),
+    "tcl": Part("Redis's own tests, against three nodes", "./dev suites tcl"),
     "long": Part("the black-box tests of the gate, with longer loops",
                  "QUORATE_LONG=1 ./dev pytest",
                  r"^(?:FAILED|ERROR) (test/.*?)(?: - .*)?$", "QUORATE_LONG=1 ./dev pytest {}"),

@@ -108,7 +108,7 @@ TEST_F(EmbeddedKeys, batches_go_to_all_groups) {
 TEST_F(EmbeddedKeys, a_transaction_takes_the_commands_of_a_client) {
   const Txn book = {.compares = {{.key = "{u7}seat"}},
                     .then = {{"SET", "{u7}seat", "12A", "EX", "100"}, {"INCR", "{u7}sold"}},
-                    .otherwise = {{"GET", "{u7}seat"}, {"KV.GET", "{u7}none"}}};
+                    .otherwise = {{"GET", "{u7}seat"}, {"LPOP", "{u7}none"}}};
   const Result<TxnDone> booked = database_->txn(book);
   ASSERT_TRUE(booked.ok()) << booked.status().to_string();
   EXPECT_TRUE(booked->held);

@@ -170,10 +170,10 @@ class Alarm : public service::kv::State {
   [[nodiscard]] Stamp next_due() const {
     return usage().keys == 1 ? Stamp::from_micros(1) : Stamp::never();
   }
-  [[nodiscard]] std::string due_command(Stamp) const {
-    std::string command;
-    service::kv::encode(service::kv::Put{.key = "alarm", .value = "rang"}, command);
-    return command;
+  [[nodiscard]] service::DueStep due_step(Stamp, const service::Heard&) const {
+    service::DueStep step;
+    service::kv::encode(service::kv::Put{.key = "alarm", .value = "rang"}, step.command);
+    return step;
   }
   static uint8_t level_of(std::string_view) { return service::kFormatLevel + 1; }
 };

@@ -112,20 +112,26 @@ bool is_chosen(const std::vector<std::string>& globs, const std::string& folder,
 // Returns the files that tests may read on this machine, whatever git thinks of them.
 Result<std::vector<std::string>> own_files(const fs::path& top, const ProjectParts& parts) {
   std::vector<std::string> files;
-  std::error_code error;
-  fs::recursive_directory_iterator at(top, fs::directory_options::skip_permission_denied, error);
-  for (; !error && at != fs::end(at); at.increment(error)) {
-    const fs::path& path = at->path();
-    std::error_code gone;
-    if (is_made_by_tools(*at) || path == parts.build_tree || !at->exists(gone)) {
-      at.disable_recursion_pending();
-    } else if (at->is_symlink(gone) || at->is_regular_file(gone)) {
-      files.push_back(path.string());
+  // A recursive iterator would end at a folder that vanishes.
+  for (std::vector<fs::path> folders = {top}; !folders.empty();) {
+    std::error_code error;
+    fs::directory_iterator at(folders.back(), fs::directory_options::skip_permission_denied, error);
+    folders.pop_back();
+    for (; !error && at != fs::end(at); at.increment(error)) {
+      std::error_code gone;
+      if (is_made_by_tools(*at) || at->path() == parts.build_tree || !at->exists(gone)) {
+        continue;
+      }
+      if (at->is_symlink(gone) || at->is_regular_file(gone)) {
+        files.push_back(at->path().string());
+      } else if (at->is_directory(gone)) {
+        folders.push_back(at->path());
+      }
     }
-  }
-  if (error) {
-    return Status(Code::kUnavailable,
-                  "cannot list the files of " + top.string() + ": " + error.message());
+    if (error && error != std::errc::no_such_file_or_directory) {
+      return Status(Code::kUnavailable,
+                    "cannot list the files of " + top.string() + ": " + error.message());
+    }
   }
   return files;
 }
