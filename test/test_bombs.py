@@ -509,7 +509,7 @@ def test_short_of_memory_a_node_refuses_growth_and_serves_the_rest(directory, ke
             time.sleep(0.02)
         assert answer.status == 429 and answer.retry == "safe", answer
         assert client.get("/v1/kv/big0").body.decode() == value + "0"
-        assert resp(node, ("SET", "small", "x")).startswith(b"-BUSY")
+        assert resp(node, ("SET", "small", "x")).startswith(b"-OOM")
         assert client.post("/v1/locks/a/acquire", {"owner": "me", "lease": "10s"}).ok
         for gone in range(at):
             assert client.call("DELETE", f"/v1/kv/big{gone}").ok

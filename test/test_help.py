@@ -163,6 +163,7 @@ def test_the_lines_of_the_help_fit_on_a_terminal(topic):
 
 def wrong_examples(shell, path, lines):
     """Runs the examples of one page, one after the other."""
+    lines = [line for line in lines if "redis" not in line]  # see test_redis_moving.py
     script = f"{{ {BEFORE.get(path, ':')}\n}} >&2\n"
     for line in lines:
         limit = "timeout 1 " if line.startswith(ENDLESS) else ""

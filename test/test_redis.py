@@ -196,7 +196,7 @@ def test_redis_py_server_and_connection(client, node):
     with plain(node) as other:
         assert client.client_kill_filter(_id=other.client_id()) == 1
         assert other.ping(), "a killed client connects again"
-    for command in (("LPUSH", "l", "1"), ("EVAL", "return 1", "0"), ("DEBUG", "SEGFAULT")):
+    for command in (("DUMP", "l"), ("EVAL", "return +", "0"), ("DEBUG", "SEGFAULT")):
         with pytest.raises(redis.ResponseError):
             client.execute_command(*command)
     assert client.ping()

@@ -96,7 +96,7 @@ def test_on_a_terminal_enter_goes_on_and_q_ends_it(place):
     assert "have a leader" not in terminal.until("$ quorate cluster status")
     terminal.type(b"\n")
     terminal.until("have a leader")
-    terminal.until("$ quorate kv put")
+    terminal.until("$ redis-cli")
     terminal.type(b"q\n")
     assert terminal.end() == 0
     assert not servers_of(place)

@@ -17,6 +17,10 @@ constexpr size_t kTriedBytesMax = limits::kRequestBytesMax - 256 * 1024;
 // A buffer that has grown beyond this is not kept for the next command.
 constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
 constexpr size_t kUndoneBetweenBreaths = 256;
+// A few bytes may copy a large key, and a transaction or a script may do that again and again.
+constexpr uint64_t kGrowthBytesMax = limits::kRedisUndoBytesMax;
+// A pipeline goes on in another Run after so much work, so that its node can refuse it.
+constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
 
 void reuse(std::string& buffer) {
   buffer.clear();
@@ -38,17 +42,23 @@ bool can_be_undone(const Command& command) {
 // Stops a script that has changed too much to be undone, besides what the node's Breath stops.
 class TrialBreath final : public Breath {
  public:
-  TrialBreath(Breath* outer, const Journal& journal, const std::string& effects)
-      : outer_(outer), journal_(journal), effects_(effects) {}
+  TrialBreath(Breath* outer, const Table& table, const Journal& journal, const std::string& effects)
+      : outer_(outer),
+        table_(table),
+        journal_(journal),
+        effects_(effects),
+        bytes_max_(table.bytes() + kGrowthBytesMax) {}
   bool breathe() override {
     return (outer_ == nullptr || outer_->breathe()) && effects_.size() <= kTriedBytesMax &&
-           journal_.bytes() <= limits::kRedisUndoBytesMax;
+           journal_.bytes() <= limits::kRedisUndoBytesMax && table_.bytes() <= bytes_max_;
   }
 
  private:
   Breath* const outer_;
+  const Table& table_;
   const Journal& journal_;
   const std::string& effects_;
+  const uint64_t bytes_max_;
 };
 
 }  // namespace
@@ -128,16 +138,18 @@ Answer State::RedisPart::run(const Run& command, const Moment& moment) {
                          .access = command.access,
                          .now = moment.at,
                          .breath = moment.breath};
-  if (!is_tried) {
+  if (!is_tried && command.kind != Run::Kind::kAtomic) {
     return perform(command, session);
   }
-  if (interpreter_ == nullptr && make_interpreter_ != nullptr) {
-    interpreter_ = make_interpreter_();
+  TrialBreath breath(moment.breath, state_.table_, journal_, effects_);
+  if (is_tried) {
+    if (interpreter_ == nullptr && make_interpreter_ != nullptr) {
+      interpreter_ = make_interpreter_();
+    }
+    session.breath = &breath;
+    session.interpreter = interpreter_.get();
+    session.effects = &effects_;
   }
-  TrialBreath breath(moment.breath, journal_, effects_);
-  session.breath = &breath;
-  session.interpreter = interpreter_.get();
-  session.effects = &effects_;
   begin(command.keyspace);
   Ran ran = perform(command, session);
   if (ran.end == Ran::End::kDone) {
@@ -146,11 +158,11 @@ Answer State::RedisPart::run(const Run& command, const Moment& moment) {
   }
   undo();
   effects_.clear();
-  return Status(
-      Code::kInvalidArgument,
-      interpreter_ == nullptr
-          ? "this node runs no scripts"
-          : "the transaction was stopped, ran for too long or changed too much; it was undone");
+  return is_tried && interpreter_ == nullptr
+             ? Status(Code::kInvalidArgument, "this node runs no scripts")
+             : Status(
+                   Code::kTooLarge,
+                   "the transaction was stopped, took too long or changed too much; it was undone");
 }
 
 bool State::RedisPart::conditions_hold(const Run& run, Stamp now) const {
@@ -177,8 +189,16 @@ Ran State::RedisPart::perform(const Run& run, redis::Session& session) {
   is_holding_ = false;
   Ran ran{.held = conditions_hold(run, session.now)};
   const bool is_atomic = run.kind == Run::Kind::kAtomic;
+  const uint64_t work_max =
+      state_.work_ + (is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes);
+  const uint64_t bytes_max =
+      state_.table_.bytes() + (is_atomic ? kGrowthBytesMax : kPipelineWorkBytes);
   for (Reader reader(ran.held ? run.commands : run.otherwise);
        redis::read_command(reader, words_);) {
+    if (state_.work_ > work_max || state_.table_.bytes() > bytes_max) {
+      ran.end = is_atomic ? Ran::End::kTooLong : ran.end;
+      break;
+    }
     const size_t begin = replies_.size();
     const redis::Outcome outcome = step(session, reply);
     const bool is_stopped = outcome == redis::Outcome::kStopped;

@@ -80,6 +80,22 @@ TEST_F(KvRedis, a_command_that_passes_a_quota_is_undone_with_its_history) {
   EXPECT_EQ(std::get<ChangeList>(changes).changes[0].count, 9u);
 }
 
+TEST_F(KvRedis, a_transaction_that_copies_too_much_is_undone_and_a_pipeline_pauses) {
+  rig_.checks_invariants = false;
+  rig_.run({"set", "big", std::string(limits::kValueBytesMax, 'v')});
+  std::string copies;
+  for (int at = 0; at < 600; ++at) {
+    copies += encoded({"copy", "big", std::to_string(at)});
+  }
+  const uint64_t digest = state().digest();
+  EXPECT_EQ(
+      code_of(rig_.apply(bytes_of(kv::Run{.kind = kv::Run::Kind::kAtomic, .commands = copies}))),
+      Code::kTooLarge);
+  EXPECT_EQ(state().digest(), digest);
+  rig_.apply(bytes_of(kv::Run{.commands = copies}));
+  EXPECT_LE(state().usage().keys, 3u);
+}
+
 TEST_F(KvRedis, effects_that_meet_another_state_or_stamp_do_nothing) {
   const std::string script = encoded({"eval", "return redis.call('incr', 'n')", "0"});
   const Moment moment{.at = rig_.now, .index = Index(1'000)};

@@ -120,6 +120,9 @@ Status KvRows::get(const Asked& asked, const Responder& responder) {
   Reading read;
   const kv::ReadOptions options = read(read_read_options(request));
   const bool meta = read(read_flag(request, "meta"));
+  if (const auto limit = request.query_value("limit"); limit.has_value()) {
+    (void)read(parse_number(*limit, "limit"));  // it is wrong even if the key is no collection
+  }
   RETURN_IF_ERROR(read.status());
   kv::Get get;
   get.keyspace = asked.keyspace;

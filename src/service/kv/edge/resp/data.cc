@@ -109,7 +109,8 @@ Session::Taken Client::run_on_keys(Table::Entry& entry, Arguments arguments) {
   }
   Route route;
   if (!add_route(command, arguments, route)) {
-    return refuse(kCrossSlot);
+    const bool lacks_value = command.keys.step == 2 && arguments.size() % 2 == 0;  // of MSET
+    return refuse(lacks_value ? redis::wrong_arity(command.name) : kCrossSlot);
   }
   if (is_tracking && (command.flags & (kReadOnly | redis::kTried)) != 0) {
     context_.tracking.before_read(*this, uses_);
