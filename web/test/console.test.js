@@ -481,7 +481,7 @@ test('runs: the page gives the commands that run the failed tests again, and tho
   const rest = await afterFailure('Run the rest…', 'quorate test rerun')
   const printed = inFolder(`${rest} 2>&1; echo "exit $?"`)
   assert.match(printed, /2 passed/)
-  assert.match(printed, /failed before, in run 1: sleep 0.5; test -e repaired/)
+  assert.match(printed, /failed before the run was stopped: sleep 0.5; test -e repaired/)
   assert.match(printed, /^exit 1$/m, 'the earlier failure still counts')
   const failed = await afterFailure('Rerun failures…', 'quorate test --last-failed')
   assert.match(inFolder(`touch repaired && ${failed}`), /1 passed/)

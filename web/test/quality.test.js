@@ -102,6 +102,7 @@ test('every view is accessible, in light, in dark and on a phone', async () => {
   for (const [way, options] of ways.entries()) {
     const page = await openPage(browser, node.url, options)
     await logIn(page, root)
+    await page.getByRole('button', { name: 'Log in' }).waitFor({ state: 'detached' })
     for (const [view, content] of Object.entries(views).filter((_, at) => isSoak || at % ways.length === way)) {
       await page.goto(node.url + view)
       await page.locator('.sentence').waitFor()
