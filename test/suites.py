@@ -318,7 +318,9 @@ ALL = {
     "jansson": CtestSuite("jansson", "-DJANSSON_BUILD_DOCS=OFF"),
     "cjson": CtestSuite("cjson", "-DENABLE_CJSON_UTILS=ON"),
     "brotli": CtestSuite("brotli"),
-    "googletest": GtestSuite("/usr/src/googletest", "sample*_unittest", "-Dgtest_build_samples=ON"),
+    # The main function of sample 9 hides a failure, which the runner reports.
+    "googletest": GtestSuite("/usr/src/googletest", "sample*[!9]_unittest",
+                             "-Dgtest_build_samples=ON"),
     "yaml-cpp": GtestSuite("yaml-cpp", "yaml-cpp-tests", "-DYAML_CPP_BUILD_TESTS=ON"),
     # Without shared libraries, two targets would write the same archive at the same time.
     "snappy": GtestSuite("snappy", "snappy_unittest", "-DSNAPPY_BUILD_BENCHMARKS=OFF",
