@@ -18,18 +18,29 @@ bool is_far(Duration off) {
 // the nodes may disagree about the median, and their times may drift apart by an eighth of that.
 constexpr int kEnough = 10;
 
+// A node that has this much less to go than a peer waits for it, for a few heartbeats.
+constexpr Duration kLeadMax = Duration::millis(30);
+constexpr Duration kWaitForPeer = Duration::millis(250);
+
+bool has_lead(Duration own_way, Duration other_way) {
+  return is_far(own_way) &&
+         (own_way > Duration() ? other_way > own_way + kLeadMax : other_way < own_way - kLeadMax);
+}
+
 }  // namespace
 
 void ClusterClock::write_reading(std::string& out) const {
   Writer writer(out);
   writer.stamp(machine_.wall());
   writer.stamp(settled_ ? wall() : Stamp());
+  writer.u64(settled_ ? static_cast<uint64_t>((behind() + correction()).nanos()) : 0);
 }
 
 void ClusterClock::on_reading(NodeId peer, std::string_view bytes, Instant now) {
   Reader in(bytes);
   const Stamp machine = in.stamp();
   const Stamp time = in.stamp();
+  const Duration way = Duration::nanos(static_cast<int64_t>(in.u64()));
   if (!in.ok() || machine <= Stamp() || MUTANT(clocks_are_not_compared)) {
     return;
   }
@@ -41,7 +52,11 @@ void ClusterClock::on_reading(NodeId peer, std::string_view bytes, Instant now) 
     }
     settled_ = true;
   }
-  steady_.follow(correction());
+  const Duration wanted = correction();
+  if (has_lead(behind() + wanted, way)) {
+    waits_until_ = now + kWaitForPeer;
+  }
+  steady_.follow(now < waits_until_ ? Duration() - behind() : wanted);
 }
 
 void ClusterClock::decide() {

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 // ClusterClock: the time by which a node stamps entries. No single wrong machine clock changes it.
 //
-// Every heartbeat between nodes carries two readings: the machine's wall clock, and the time with
-// which the sender stamps entries, if it has one.
+// Every heartbeat between nodes carries three readings: the machine's wall clock, the time with
+// which the sender stamps entries, if it has one, and how far that time still has to move.
 //
 //   start     A process continues with the time of the one before it (clock_file.h). After a reboot
 //             it has no time of its own, and takes over that of the first peer that has one. If it
 //             must lead before that, no node of the cluster is known to have kept the time, and it
 //             takes the median of the machine clocks that it knows.
 //   running   The time passes at the rate of the monotonic clock, and approaches the median of the
-//             machine clocks by at most an eighth of the time that passes (SteadyClock).
+//             machine clocks by at most an eighth of the time that passes (SteadyClock). A node
+//             waits while a peer has farther to go, or a change of leader would be a leap.
 //
 // Machine clocks that agree within kAgreed count as equal, so that a healthy cluster follows its
 // machines and not the noise of the network. Offsets are relative to this node's monotonic clock,
@@ -65,7 +66,7 @@ class ClusterClock final : public env::Clock {
     steady_.leap(kept - steady_.offset());
   }
 
-  // Writes the reading of a heartbeat: the machine clock, then the time or 0.
+  // Writes the reading of a heartbeat: the machine clock, the time or 0, and the way to go.
   void write_reading(std::string& out) const;
   // Ignores bytes that it cannot read: a peer of an older version sends no reading.
   void on_reading(NodeId peer, std::string_view bytes, Instant now);
@@ -94,6 +95,7 @@ class ClusterClock final : public env::Clock {
   bool settled_ = false;
   bool is_relied_on_ = false;  // it has stamped something
   std::map<NodeId, Offset> machines_;
+  Instant waits_until_;  // for a peer that has farther to go
 };
 
 }  // namespace quorate::node

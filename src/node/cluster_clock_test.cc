@@ -3,6 +3,7 @@
 
 #include <gtest/gtest.h>
 
+#include <algorithm>
 #include <initializer_list>
 #include <string>
 
@@ -72,6 +73,25 @@ TEST(cluster_clock, where_nobody_has_kept_the_time_one_wrong_clock_is_outvoted) 
     wrong.clock.settle();
     EXPECT_LE(wrong.wrong(), Duration::millis(21));
     EXPECT_GE(wrong.wrong(), Duration::millis(-1));
+  }
+}
+
+TEST(cluster_clock, nodes_on_their_way_to_the_median_wait_for_one_that_has_begun_late) {
+  for (const Duration off : {kHour, Duration() - kHour}) {
+    Member early{off};
+    Member late{off};
+    early.clock.settle();
+    late.clock.settle();
+    early.clock.go_on(*early.clock.kept() - off + off / 3'600);
+    late.clock.go_on(*late.clock.kept() - off);
+    for (int beat = 0; beat < 200; ++beat) {
+      SkewedMachine::passed = SkewedMachine::passed + Duration::millis(100);
+      early.hear(NodeId(2), late);
+      late.hear(NodeId(1), early);
+    }
+    const Duration apart = early.wrong() - late.wrong();
+    EXPECT_LT(std::max(apart, Duration() - apart), Duration::millis(60));
+    EXPECT_GT(std::max(late.wrong(), Duration() - late.wrong()), Duration::seconds(2));
   }
 }
 
