@@ -71,7 +71,10 @@ bool Lane::flush() {
 }
 
 void Lane::start(Batch batch) {
-  ASSERT(is_idle());
+  if (is_busy_) {
+    started_.push_back(std::move(batch));
+    return;
+  }
   sent_ = std::move(batch);
   is_busy_ = true;
   deadline_ = Instant::never();
@@ -209,14 +212,19 @@ void Lane::end(const Status& status, const kv::Ran& ran) {
   if (sent_.done) {
     Batch ended = std::exchange(sent_, {});
     ended.done(status, ran);
-    return;
+  } else {
+    sent_.tickets.clear();
+    sent_.commands.clear();
+    if (sent_.commands.capacity() > kRunBytesMax / 16) {
+      sent_.commands.shrink_to_fit();
+    }
+    flush();
   }
-  sent_.tickets.clear();
-  sent_.commands.clear();
-  if (sent_.commands.capacity() > kRunBytesMax / 16) {
-    sent_.commands.shrink_to_fit();
+  if (!is_busy_ && !started_.empty()) {
+    Batch next = std::move(started_.front());
+    started_.erase(started_.begin());
+    start(std::move(next));
   }
-  flush();
 }
 
 }  // namespace quorate::edge::resp

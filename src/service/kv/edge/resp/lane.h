@@ -52,7 +52,7 @@ class Lane {
   void add(const redis::Command& command, Arguments arguments, uint16_t slot, Ticket ticket);
   // Sends the next Run of the pipeline unless one is in flight; returns true if it did.
   bool flush();
-  // Before: is_idle().
+  // Sends a Run that is not part of a pipeline, after those that were started before it.
   void start(Batch batch);
 
  private:
@@ -68,6 +68,7 @@ class Lane {
   const GroupId group_;
   Batch next_;
   Batch sent_;
+  std::vector<Batch> started_;  // while another one was in flight
   bool is_busy_ = false;
   int64_t retries_ = 0;
   Instant deadline_;
