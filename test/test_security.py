@@ -361,6 +361,52 @@ def test_only_who_may_gets_in(directory, root_token):
         assert not any(secret in logs for secret in secrets)
 
 
+@pytest.mark.parametrize("change", ["removed", "password", "grants"])
+def test_open_connections_lose_the_rights_of_their_user(directory, root_token, change):
+    settings = {"access.control": True, "access.root_token_file": str(root_token)}
+    root = bearer("r" * 48)
+    with Cluster(directory, count=1, settings=settings) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        wait_for(lambda: ask(node, "GET", "/readyz")[0] == 200)
+
+        def set_user(password, prefix):
+            grants = [{"service": "kv", "prefix": prefix, "rights": ["read", "write"]}]
+            body = json.dumps({"password": password, "grants": grants})
+            assert ask(node, "PUT", "/access/users/ada", body, headers=root)[0] == 200
+
+        def connect(command):
+            link = socket.create_connection(("127.0.0.1", node.resp), 20)
+            link.sendall(f"AUTH ada {PASSWORD}\r\n{command}\r\n".encode())
+            told = link.makefile("rwb", 0)
+            assert told.readline() == b"+OK\r\n"
+            return told
+
+        set_user(PASSWORD, "app/")
+        admin = redis.Redis(port=node.resp, password="r" * 48)
+        idle, waiting = connect("PING"), connect("BLPOP app/jobs 0")
+        tracking = connect("HELLO 3\r\nCLIENT TRACKING ON BCAST PREFIX app/")
+        assert idle.readline() == b"+PONG\r\n"
+        assert b"+OK\r\n" in iter(tracking.readline, b"")
+        wait_for(lambda: admin.info("clients")["blocked_clients"] == 1)
+        if change == "removed":
+            assert ask(node, "DELETE", "/access/users/ada", headers=root)[0] == 200
+        else:
+            set_user(*{"password": (PASSWORD + "2", "app/"), "grants": (PASSWORD, "b/")}[change])
+        time.sleep(1.1)  # rights are at most a second old
+
+        idle.write(b"SET app/1 x\r\n")
+        assert idle.readline().startswith(b"-NO")
+        admin.rpush("app/jobs", "secret")
+        assert waiting.readline().startswith(b"-NOPERM")
+        assert admin.llen("app/jobs") == 1
+        tracking.write(b"GET app/1\r\n")
+        assert any(line.startswith(b"-NO") for line in iter(tracking.readline, b""))
+        admin.set("app/secret", "x")
+        tracking.write(b"GET app/1\r\n")
+        assert tracking.readline().startswith(b"-NO")
+
+
 def test_a_grant_may_name_each_service_that_there_is(directory, root_token):
     settings = {"access.control": True, "access.root_token_file": str(root_token)}
     root = bearer("r" * 48)

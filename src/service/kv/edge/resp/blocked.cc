@@ -56,8 +56,24 @@ void Blocked::begin() {
   attempt(client_.pops_at_once);
 }
 
+// The user may have lost its rights during the wait.
 void Blocked::attempt(bool as_write) {
   is_asking_ = true;
+  if (!is_waiting() || client_.caller() == nullptr) {
+    return send(as_write);
+  }
+  client_.with_present_rights([this, self = shared_from_this(), as_write] {
+    Reader reader(words_);
+    std::vector<std::string_view> words;
+    const Status status =
+        redis::read_command(reader, words)
+            ? kv::Api::permit(client_.caller(), client_.keyspace(), command_, words)
+            : Status(Code::kInternal, "the command cannot be read");
+    status.ok() ? send(as_write) : on_answer(status, {});
+  });
+}
+
+void Blocked::send(bool as_write) {
   holder_ = client_.next_holder();
   client_.lane_of(route_.group)
       .start(

@@ -88,6 +88,7 @@ class Blocked : public std::enable_shared_from_this<Blocked> {
  private:
   friend class Blockers;
   void attempt(bool as_write);
+  void send(bool as_write);
   void on_answer(const Status& status, const service::kv::Ran& ran);
   void wait(const service::kv::Ran& ran);
   void end(const Status& status, std::string_view reply);

@@ -58,8 +58,7 @@ bool may_have_level(const Table::Entry& entry) {
   return (entry.row->flags & kReadOnly) != 0 && is_on_keys(entry);
 }
 
-// Has no rights. Commands that are under way when their user is deleted go on as this caller:
-// without one they could do everything.
+// Has no rights. A client without a caller could do everything.
 const CallerRef& nobody() {
   static const CallerRef kNobody = std::make_shared<const Caller>("", std::vector<Caller::Grant>());
   return kNobody;
@@ -89,8 +88,8 @@ Table::Entry* Client::find(Arguments arguments, std::string& error) {
 }
 
 Session::Taken Client::take(Arguments arguments) {
-  if (caller_ == nobody() && connection_.in_flight() == 0) {
-    set_caller(nullptr);
+  if (context_.gate != nullptr && must_wait_for_rights()) {
+    return Taken::kLater;
   }
   if (speaks_http(arguments[0])) {
     answer([](Reply& reply) { reply.error(kNoHttp); });
@@ -295,8 +294,7 @@ std::string_view Client::turned_away(const Table::Entry& entry) {
   if ((entry.row->flags & kNoAuth) != 0) {
     return {};
   }
-  admit_again(connection_.used_at());
-  if (caller_ == nullptr || caller_ == nobody()) {
+  if (is_nobody()) {
     return "NOAUTH Authentication required.";
   }
   if ((entry.row->flags & kAdmin) != 0 && !caller_->administers()) {
@@ -307,7 +305,7 @@ std::string_view Client::turned_away(const Table::Entry& entry) {
 }
 
 void Client::note_deed(std::string_view deed, std::string_view outcome) const {
-  if (context_.gate != nullptr && caller_ != nullptr) {
+  if (context_.gate != nullptr && !is_nobody()) {
     context_.gate->note(caller_->name(), connection_.peer(), "resp " + std::string(deed), outcome);
   }
 }
@@ -331,28 +329,49 @@ void Client::admit(const Credentials& credentials, UniqueFunction<void(const Sta
 }
 
 void Client::set_caller(CallerRef caller) {
-  caller_ = std::move(caller);
-  connection_.set_known(context_.gate == nullptr || (caller_ != nullptr && caller_ != nobody()));
+  caller_ = caller == nullptr && context_.gate != nullptr ? nobody() : std::move(caller);
+  connection_.set_known(!is_nobody());
 }
 
+bool Client::is_nobody() const { return caller_ == nobody(); }
+
+// Only a node that does not know the users at present leaves the old rights.
 void Client::admit_again(Instant now) {
   constexpr Duration kInterval = Duration::seconds(1);
-  if (caller_ == nullptr || caller_ == nobody() || now < admitted_at_ + kInterval) {
+  if (caller_ == nullptr || is_nobody() || is_being_admitted_ || now < admitted_at_ + kInterval) {
     return;
   }
   admitted_at_ = now;
-  context_.gate->admit(credentials_, connection_.peer(),
-                       [this, login = logins_,
-                        connection = connection_.shared_from_this()](Result<CallerRef> admitted) {
-                         if (login != logins_) {
-                           return;  // the client is somebody else by now
-                         }
-                         if (admitted.ok()) {
-                           set_caller(*admitted);
-                         } else if (admitted.status().code() == Code::kUnauthenticated) {
-                           set_caller(connection_.in_flight() == 0 ? nullptr : nobody());
-                         }
-                       });
+  is_being_admitted_ = true;
+  context_.gate->admit(
+      credentials_, connection_.peer(),
+      [this, login = logins_, held = connection_.shared_from_this()](Result<CallerRef> admitted) {
+        is_being_admitted_ = false;
+        if (login == logins_ && admitted.status().code() != Code::kUnavailable) {
+          set_caller(admitted.ok() ? *admitted : nullptr);
+        }
+        for (UniqueFunction<void()>& then : std::exchange(once_admitted_, {})) {
+          then();
+        }
+      });
+}
+
+void Client::with_present_rights(UniqueFunction<void()> then) {
+  if (context_.gate != nullptr) {
+    admit_again(context_.clock.now());
+  }
+  is_being_admitted_ ? once_admitted_.push_back(std::move(then)) : then();
+}
+
+// The connection offers a command again when a reply is finished, so an empty one stands for the
+// check.
+bool Client::must_wait_for_rights() {
+  admit_again(connection_.used_at());
+  if (is_being_admitted_ && connection_.in_flight() == 0) {
+    once_admitted_.emplace_back(
+        [this, ticket = connection_.begin(nullptr)] { connection_.finish(ticket, [](Reply&) {}); });
+  }
+  return is_being_admitted_;
 }
 
 void Client::use(const std::string& keyspace, UniqueFunction<void(const Status&)> done) {

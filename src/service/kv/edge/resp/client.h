@@ -8,8 +8,9 @@
 //      waits for everything before it (running_). A write to a leader elsewhere may have to be sent
 //      twice, so it waits while one to a slot of its keys is on its way there (forwarded_).
 //
-// If access is controlled, a client has no rights until AUTH or HELLO. Its credentials are checked
-// again each second, so that deleting or changing a user also affects open connections.
+// If access is controlled, a client always has a caller, which has no rights until AUTH or HELLO.
+// No command runs on credentials that were last checked more than a second ago, so that deleting or
+// changing a user also affects open connections.
 //
 // The keyspace in use is also looked up again each second: one that was dropped and created again
 // with the same name has another number.
@@ -62,10 +63,12 @@ class Client final : public Session {
   // For the audit log: the present command was refused for lack of rights.
   void note_refusal() const { note_deed(last_command(), "403"); }
   void note_deed(std::string_view deed, std::string_view outcome) const;
-  // Checks the credentials again once per second, so that changed rights affect open connections.
+  // Checks the credentials again once per second. A changed password takes some time to check.
   void admit_again(Instant now);
+  // Calls `then` as soon as the rights are up to date, which is usually at once.
+  void with_present_rights(UniqueFunction<void()> then);
   // True if the client is not logged in, or its user was deleted.
-  [[nodiscard]] bool is_nobody() const { return context_.gate != nullptr && caller_ == nullptr; }
+  [[nodiscard]] bool is_nobody() const;
   // From now on all commands on keys use this keyspace, if it exists.
   void use(const std::string& keyspace, UniqueFunction<void(const Status&)> done);
   [[nodiscard]] service::kv::KeyspaceId keyspace() const { return keyspace_; }
@@ -176,7 +179,8 @@ class Client final : public Session {
   struct Exec;  // one MULTI on its way
 
   [[nodiscard]] std::string_view turned_away(const Table::Entry& entry);
-  void set_caller(CallerRef caller);
+  void set_caller(CallerRef caller);  // null: none
+  [[nodiscard]] bool must_wait_for_rights();
   void find_keyspace_again();
   [[nodiscard]] Table::Entry* find(Arguments arguments, std::string& error);
   // Writes an answer in the order of replies, whatever is in flight before it.
@@ -242,6 +246,8 @@ class Client final : public Session {
   CallerRef caller_;
   Credentials credentials_;  // that were admitted
   Instant admitted_at_;
+  bool is_being_admitted_ = false;
+  std::vector<UniqueFunction<void()>> once_admitted_;
   uint64_t logins_ = 0;        // and resets
   std::string keyspace_name_;  // empty: the default one
   service::kv::KeyspaceId keyspace_;

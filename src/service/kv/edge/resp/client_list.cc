@@ -16,8 +16,9 @@ std::string local_address(Connection& connection) {
 }
 
 std::string_view user_of(Connection& connection) {
-  const Caller* const caller = client_of(connection).caller();
-  return caller == nullptr ? std::string_view("default") : caller->name();
+  const Client& client = client_of(connection);
+  return client.caller() == nullptr || client.is_nobody() ? std::string_view("default")
+                                                          : client.caller()->name();
 }
 
 std::string client_flags(Client& client) {

@@ -166,7 +166,7 @@ void start_hello(Client& client, Arguments arguments, Ticket ticket) {
   hello.protocol = client.connection().protocol();
   std::string error = parse_hello(arguments, hello);
   const bool is_controlled = client.context().gate != nullptr;
-  if (error.empty() && is_controlled && !hello.has_credentials && client.caller() == nullptr) {
+  if (error.empty() && is_controlled && !hello.has_credentials && client.is_nobody()) {
     error = kHelloNoAuth;
   }
   if (error.empty() && !is_controlled && hello.has_credentials && hello.user != "default") {

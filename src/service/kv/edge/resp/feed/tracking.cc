@@ -114,10 +114,8 @@ void Tracking::beat() {
   const Instant now = context_.clock.now();
   is_beating_ = !trackers_.empty() || starting_ > 0;
   if (is_beating_) {
-    for (const uint64_t id : broadcast_) {
-      if (context_.gate != nullptr) {
-        trackers_.at(id).client->admit_again(now);
-      }
+    for (const auto& [id, tracker] : trackers_) {
+      tracker.client->admit_again(now);
     }
     context_.wake_at(now + Duration::seconds(1), [this] { beat(); });
     return;
@@ -209,7 +207,8 @@ void Tracking::invalidate(Readers::iterator entry) {
   const std::string& key = entry->first.second;
   for (const uint64_t id : entry->second) {
     if (trackers_.contains(id) && !broadcast_.contains(id)) {
-      note(trackers_.at(id), key, key);
+      Tracker& tracker = trackers_.at(id);
+      tracker.client->may(rights::kRead, key) ? note(tracker, key, key) : note_all(tracker);
     }
   }
   items_ -= entry->second.size();
