@@ -261,6 +261,16 @@ def test_a_collection_never_looks_like_a_string(ours):
     assert run(ours, "cache", "get", "default", "jobs").returncode == 1
 
 
+def test_json_lines_leave_out_no_database_and_keep_each_expiry_exact(ours, tmp_path):
+    port, end = ours.nodes[1].resp, 200_000_000_000_123
+    send(port, f"SET a 1 PXAT {end}", "SELECT 3", "SET b 2")
+    assert b"db3 has keys too" in run(ours, "kv", "export").stderr
+    assert run(ours, "kv", "export", str(tmp_path / "a"), "--prefix", "a").returncode == 0
+    send(port, "FLUSHALL")
+    assert run(ours, "kv", "import", str(tmp_path / "a")).returncode == 0
+    assert send(port, "PEXPIRETIME a") == [end]
+
+
 def test_databases_are_keyspaces_that_are_listed_if_they_have_keys(ours):
     def listed():
         with http_to(ours) as http:

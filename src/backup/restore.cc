@@ -251,7 +251,9 @@ Status restore_prefix(Session& session, const Plan& plan, std::optional<uint64_t
                                            {prefix, !arguments.has("--force")}, restored));
   return restored.keys + restored.kept + restored.ended > 0
              ? Status::success()
-             : Status(Code::kNotFound, "no key began with '" + prefix + "' at that moment");
+             : Status(Code::kNotFound, "no key began with '" + prefix + "' at that moment in " +
+                                           get_bytes(keyspace, "name") +
+                                           "; --keyspace chooses another keyspace, or db1 to db15");
 }
 
 // Strings are sent while the files are read. Until the end, a collection counts as a deleted key.

@@ -9,6 +9,7 @@
 #include "cli/table.h"
 #include "service/kv/edge/cli.h"
 #include "service/kv/edge/cli_upload.h"
+#include "service/kv/keyspaces.h"
 
 namespace quorate::cli {
 
@@ -32,7 +33,24 @@ std::string exported_line(const json::object& item) {
   return json::serialize(line) + "\n";
 }
 
+// A line does not name its database, so the user has to choose one if others have such keys too.
+Status check_other_databases(Session& session) {
+  for (uint32_t db = 1; db < redis::kDatabases; ++db) {
+    const std::string name = service::kv::name_of_database(db);
+    RETURN_IF_ERROR(each_page_of(session, name, true, [&](const json::array& items) {
+      return items.empty() ? Status::success()
+                           : Status(Code::kPreconditionFailed,
+                                    "the database " + name +
+                                        " has keys too: choose one by --keyspace (default, db1, "
+                                        "...), or export all by --format resp");
+    }));
+  }
+  return Status::success();
+}
+
 Status export_json(Session& session, const ExportOutput& output, uint64_t& exported) {
+  RETURN_IF_ERROR(session.arguments().has("--keyspace") ? Status::success()
+                                                        : check_other_databases(session));
   const std::string keyspace = session.arguments().value("--keyspace").value_or("");
   return each_page_of(session, keyspace, false, [&](const json::array& items) {
     std::string lines;

@@ -67,6 +67,8 @@ Status Upload::add(const json::object& entry) {
   copy_bytes(entry, "value", item);
   if (const json::value* ttl = entry.if_contains("ttl"); ttl != nullptr && end == 0) {
     item["ttl"] = *ttl;
+  } else if (end != 0 && !then_.has_value()) {
+    item["expires_at_ms"] = end;
   } else if (end != 0) {
     // A key may expire later than the largest TTL; after a century that makes no difference.
     const uint64_t left = std::min<uint64_t>(end - now, limits::kTtlMillisMax);

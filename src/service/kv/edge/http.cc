@@ -160,7 +160,7 @@ constexpr KvRoute kKvRoutes[] = {
      &KvRows::set_range},
     {{Method::kPost, "/v1/kv:put_many", "Keys and values",
       "Store many, one round of consensus per group touched; bytes that are not text go into "
-      "key_base64 and value_base64.",
+      "key_base64 and value_base64. An item may have a ttl or an expires_at_ms.",
       kWriteMany, Body::kJson,
       R"({"items":[{"key":"a","value":"1"},{"key":"b","value":"2","ttl":"30s"}]})",
       R"({"count":2})", Access::kKnown, R"({"if_all_absent":false})"},

@@ -241,14 +241,23 @@ Result<kv::PutMany::Item> read_item(const json::value& value, Arena& arena) {
     return wrong("each of 'items' must be an object");
   }
   const json::object& object = value.get_object();
-  RETURN_IF_ERROR(check_fields(object, {"key", "key_base64", "value", "value_base64", "ttl"}));
+  RETURN_IF_ERROR(
+      check_fields(object, {"key", "key_base64", "value", "value_base64", "ttl", "expires_at_ms"}));
   Reading read;
   const auto key = read(bytes_field(object, "key", arena));
   const auto bytes = read(bytes_field(object, "value", arena));
   const auto ttl = read(duration_field(object, "ttl"));
+  const auto end = read(number_field(object, "expires_at_ms"));
   RETURN_IF_ERROR(read.status());
   if (!key || !bytes) {
     return wrong("each of 'items' needs a key and a value");
+  }
+  if (end && (ttl || *end == 0 || *end > kv::Lifetime::kUntilMicrosMax / 1'000)) {
+    return wrong("'expires_at_ms' must be a time from 1970 to 9999, and excludes 'ttl'");
+  }
+  if (end) {
+    return kv::PutMany::Item{*key, *bytes,
+                             kv::Lifetime::until(Stamp::from_millis(static_cast<int64_t>(*end)))};
   }
   return kv::PutMany::Item{*key, *bytes, ttl ? kv::Lifetime::lasting(*ttl) : kv::Lifetime()};
 }
