@@ -1,7 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 """Random commands on lists, sorted sets, places and streams, for redis_random.py."""
-import functools
-
 from redis_random import COMMON
 
 GREATEST = 2**64 - 1
@@ -63,11 +61,10 @@ def weighted_keys(chance):
     return [*keys, "WEIGHTS", *(score(chance) for _ in keys[1:])]
 
 
-def same_scan(ours, theirs, is_ordered=True):
+def same_scan(ours, theirs):
     """Redis writes whole scores of small sets with all their digits."""
     def page(reply):
-        pairs = list(zip(reply[1][::2], map(float, reply[1][1::2])))
-        return reply[0], pairs if is_ordered else sorted(pairs)
+        return reply[0], sorted(zip(reply[1][::2], map(float, reply[1][1::2])))
     return page(ours[0]) == page(theirs[0])
 
 
@@ -128,7 +125,7 @@ LARGE_SORTED_SETS = ({
     "ZCOUNT key member member",
     "! ( ZREMRANGEBYRANK key rank rank | ZREMRANGEBYSCORE key member member )",
     "! ( ZUNIONSTORE | ZINTERSTORE ) key 2 key key AGGREGATE ( MIN | MAX )",
-    ("! ZSCAN key 0 MATCH *7 COUNT 10000", functools.partial(same_scan, is_ordered=False)),
+    ("! ZSCAN key 0 MATCH *7 COUNT 10000", same_scan),
 ])
 
 # A range of names is only defined where all scores are equal, so these have their own keys.

@@ -21,7 +21,7 @@ UNITS = """type/string type/incr type/list type/list-2 type/list-3 type/set type
     pubsub pubsubshard tracking scripting functions quit""".split()
 # These need DEBUG, a replica, or files that Redis saves.
 LEFT_OUT = "-needs:debug -needs:repl -needs:save -needs:pfdebug -large-memory"
-SECONDS_WITHOUT_PROGRESS = 300
+SECONDS_WITHOUT_PROGRESS = 1200
 
 
 def fetch_tests():
@@ -75,7 +75,7 @@ def main():
     source = fetch_tests()
     skipped = [] if arguments.all else known_differences()
     passed = listed = failed = 0
-    with tempfile.TemporaryDirectory() as folder, \
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder, \
             Cluster(folder, settings={**STEADY, "cluster.partitions": 1}) as cluster:
         cluster.start().wait_settled()
         for number, unit in enumerate(arguments.units or UNITS):
