@@ -44,6 +44,8 @@ PIPELINES_PER_CHECK = 10
 DAMAGED = 0.08
 WRONG_WORDS = (b"x", b"-1", b"0", b"1.5", b"01", b"+1", b" 1", b"-0", b"9223372036854775808",
                b"-9223372036854775808", b"\xff\r\n")
+# Redis's SORT fails if an earlier command has left ERANGE in errno. This one changes nothing else.
+CLEAR_ERRNO = b"ZADD none XX 1.5 a".split()
 COMMON = {"key": ["k1", "k2", "k3", "k4", "k5", "k6"], "db": list(DATABASES)}
 
 
@@ -112,7 +114,7 @@ class Step:
             wrong = chance.choice(WRONG_WORDS)
             words[at:at + 1] = chance.choice(([], [words[at]] * 2, [wrong], [words[at], wrong]))
             words[:] = [word or b"x" for word in words]  # Quorate has no key with an empty name
-        return commands
+        return [CLEAR_ERRNO, *commands] if commands[0][0].startswith(b"SORT") else commands
 
 
 def repeated(part, counts):

@@ -377,7 +377,7 @@ def test_open_connections_lose_the_rights_of_their_user(directory, root_token, c
 
         def connect(command):
             link = socket.create_connection(("127.0.0.1", node.resp), 20)
-            link.sendall(f"AUTH ada {PASSWORD}\r\n{command}\r\n".encode())
+            link.sendall(f'AUTH ada "{PASSWORD}"\r\n{command}\r\n'.encode())
             told = link.makefile("rwb", 0)
             assert told.readline() == b"+OK\r\n"
             return told
