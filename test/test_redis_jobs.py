@@ -1,12 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
 """A job framework runs unchanged. `./dev suites redis` has all the others, and failovers."""
+import socket
 import sys
 
 from redis_flows import SOURCES, flow_complaint
-from redis_servers import Nodes
+from redis_servers import Nodes, connect, wait
 
 
 def test_rq_runs_plain_delayed_and_failing_jobs(directory, tmp_path):
     with Nodes(directory) as nodes:
         complaint = flow_complaint([sys.executable, SOURCES / "with_rq.py"], nodes.ports, tmp_path)
         assert not complaint, complaint
+
+
+def test_a_popped_element_goes_back_if_the_client_leaves_before_it_has_arrived(directory):
+    with Nodes(directory) as nodes, socket.socket() as worker:
+        client = connect(nodes.ports[0])
+        client.rpush("jobs", "arrives", "x" * 100_000)
+        assert client.blpop("jobs") == (b"jobs", b"arrives")
+        client.close()
+        worker.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)  # too small for the response
+        worker.connect(("127.0.0.1", nodes.ports[0]))
+        worker.sendall(b"BLPOP jobs 0\r\n")
+        assert worker.recv(1) == b"*"
+        worker.close()
+        assert wait(lambda: client.lrange("jobs", 0, -1), "it is lost", 60) == [b"x" * 100_000]

@@ -218,6 +218,14 @@ bool Connection::has_room_for(size_t bytes) {
   return has_room;
 }
 
+bool Connection::has_delivered(uint64_t bytes) {
+  if (delivered_ < bytes && !is_closed()) {
+    const uint64_t missing = std::min<uint64_t>(stream_->unacknowledged(), written_);
+    delivered_ = std::max(delivered_, written_ - missing);
+  }
+  return delivered_ >= bytes;
+}
+
 bool Connection::is_stuck(Instant now) const {
   return writing_ && output_bytes() > ByteBudget::kFreeBytes &&
          write_deadline_ - all_->limits().write_timeout + kStuckTime <= now;
@@ -234,7 +242,9 @@ void Connection::flush() {
   count_output();
   // Nearly always the socket takes everything at once, without an asynchronous operation.
   if (output_.is_single() && output_.bytes() > 0) {
-    output_.sent(stream_->write_now(output_.first()));
+    const size_t size = stream_->write_now(output_.first());
+    output_.sent(size);
+    written_ += size;
   }
   if (output_.bytes() > 0) {
     write();
@@ -263,6 +273,7 @@ void Connection::on_written(const IoError& error, size_t size) {
   }
   const bool was_full = is_full();
   output_.sent(size);
+  written_ += size;
   if (was_full && is_open()) {
     advance();
   } else {
@@ -307,6 +318,7 @@ void Connection::close() {
     return;
   }
   const std::shared_ptr<Connection> self = shared_from_this();  // forget() may drop the last one
+  (void)has_delivered(written_);                                // a closed stream cannot tell
   phase_ = Phase::kClosed;
   stream_->close();
   on_closed();

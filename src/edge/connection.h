@@ -58,6 +58,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
   [[nodiscard]] size_t input_room() const { return input_.size() - input_bytes(); }
   // Answers that the client has not read yet.
   [[nodiscard]] size_t output_bytes() const { return early_bytes_ + output_.bytes(); }
+  // The bytes of all answers so far, and whether the client's machine has acknowledged so many.
+  [[nodiscard]] uint64_t output_end() const { return written_ + output_.bytes(); }
+  [[nodiscard]] bool has_delivered(uint64_t bytes);
   // True if the server has memory for an answer of this size to this client. Ask before the answer
   // is made. If there is no room, clients that have stopped reading are closed.
   [[nodiscard]] bool has_room_for(size_t bytes);
@@ -175,6 +178,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   ByteShare input_share_;
   Output output_;
   ByteShare output_share_;
+  uint64_t written_ = 0;
+  uint64_t delivered_ = 0;  // of those, when the stream was last asked
   size_t lingered_bytes_ = 0;
 };
 

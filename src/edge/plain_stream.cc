@@ -64,6 +64,7 @@ class PlainStream final : public Stream, private Poller::Watched {
   }
   void close() override;
   [[nodiscard]] bool peer_left() override { return hung_up_; }
+  [[nodiscard]] size_t unacknowledged() override { return unacknowledged_of(descriptor_); }
   [[nodiscard]] std::string peer() const override { return peer_; }
 
  private:

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "edge/stream.h"
 
+#include <linux/sockios.h>
 #include <poll.h>
+#include <sys/ioctl.h>
 #include <sys/socket.h>
 
 #include <boost/asio/ssl/context.hpp>
@@ -67,6 +69,10 @@ class TlsStream final : public Stream {
     pollfd asked{socket().native_handle(), POLLRDHUP, 0};
     return ::poll(&asked, 1, 0) > 0;
   }
+  // Records are longer than their contents, so this is never too little.
+  [[nodiscard]] size_t unacknowledged() override {
+    return unacknowledged_of(socket().native_handle());
+  }
   [[nodiscard]] std::string peer() const override { return peer_; }
 
  private:
@@ -109,6 +115,11 @@ std::string peer_of(const tcp::socket& socket) {
   const std::string address = endpoint.address().to_string();
   const bool six = endpoint.address().is_v6();
   return (six ? "[" + address + "]" : address) + ":" + std::to_string(endpoint.port());
+}
+
+size_t unacknowledged_of(int descriptor) {
+  int bytes = 0;
+  return ::ioctl(descriptor, SIOCOUTQ, &bytes) == 0 ? static_cast<size_t>(bytes) : SIZE_MAX;
 }
 
 std::unique_ptr<Stream> make_tls_stream(tcp::socket socket,

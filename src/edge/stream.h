@@ -43,6 +43,8 @@ class Stream {
   // Nothing more will come from the peer, though what came may still be unread: for who does not
   // read now and wants to know whether anybody is left.
   [[nodiscard]] virtual bool peer_left() = 0;
+  // At most so many of the written bytes have not been acknowledged by the peer's machine.
+  [[nodiscard]] virtual size_t unacknowledged() = 0;
   // "address:port" of the other side, for logs.
   [[nodiscard]] virtual std::string peer() const = 0;
 };
@@ -58,5 +60,7 @@ class Poller;
 
 // "address:port" of the other side of a socket, for logs.
 [[nodiscard]] std::string peer_of(const boost::asio::ip::tcp::socket& socket);
+// The bytes in the send queue of a TCP socket, also after a reset. SIZE_MAX if it is closed.
+[[nodiscard]] size_t unacknowledged_of(int descriptor);
 
 }  // namespace quorate::edge

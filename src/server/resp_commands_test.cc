@@ -5,6 +5,7 @@
 //   name> GET k          from another connection, by that name (without: a)
 //   advance 10s          time passes          hold, release N, release_back N   answers wait
 //   poll, leave NAME      locks are looked after; a peer goes
+//   delay NAME, deliver NAME      responses to a peer are written but do not arrive; they arrive
 //   keyspace NAME [partitions], drop NAME         tend     as leaders do     tick     watches go on
 //   led no, weather unavailable, leaderless yes, guarded, forget NAME           as the words say
 //   gate waits, goes_on, answers       from now on it checks later, or at once; it checks what
@@ -105,6 +106,9 @@ class RespScript final : public testing::Script {
       return heard();
     } else if (line.verb == "leave") {
       rig_.peer(line.arg(0)).hang_up();
+    } else if (line.verb == "delay" || line.verb == "deliver") {
+      rig_.peer(line.arg(0)).set_delaying(line.verb == "delay");
+      return heard();
     } else if (line.verb == "led") {
       groups.led = line.arg(0) == "yes";
     } else if (line.verb == "leaderless") {

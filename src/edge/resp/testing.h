@@ -31,7 +31,9 @@ class TestClock final : public env::Clock {
 struct Wire {
   std::string said;  // by the peer, and not read yet
   std::string told;  // to the peer
+  std::string on_the_way;
   size_t writes = 0;
+  bool delays = false;    // written bytes do not arrive
   bool reads = true;      // false: writes do not end
   bool at_once = false;   // its socket has room: write_now() takes all
   bool hung_up = false;   // by the peer
@@ -61,7 +63,7 @@ class TestStream final : public Stream {
     if (!wire_->at_once) {
       return 0;
     }
-    wire_->told.append(static_cast<const char*>(bytes.data()), bytes.size());
+    tell(bytes);
     return bytes.size();
   }
   void finish_writing() override { wire_->finished = true; }
@@ -70,6 +72,7 @@ class TestStream final : public Stream {
     pump();
   }
   [[nodiscard]] bool peer_left() override { return wire_->hung_up; }
+  [[nodiscard]] size_t unacknowledged() override { return wire_->on_the_way.size(); }
   [[nodiscard]] std::string peer() const override { return "192.0.2.1:4000"; }
 
   // Must be called after a change of the wire.
@@ -83,7 +86,7 @@ class TestStream final : public Stream {
     if (written_ && (wire_->closed || wire_->reads)) {
       size_t size = 0;
       for (const boost::asio::const_buffer& piece : pieces_) {
-        wire_->told.append(static_cast<const char*>(piece.data()), piece.size());
+        tell(piece);
         size += piece.size();
       }
       ++wire_->writes;
@@ -92,6 +95,10 @@ class TestStream final : public Stream {
   }
 
  private:
+  void tell(boost::asio::const_buffer bytes) {
+    (wire_->delays ? wire_->on_the_way : wire_->told)
+        .append(static_cast<const char*>(bytes.data()), bytes.size());
+  }
   void end(Done& done, size_t size) {
     const bool failed = wire_->closed || size == 0;
     boost::asio::post(loop_, [done = std::exchange(done, nullptr), failed, size]() mutable {
@@ -140,6 +147,10 @@ class TestPeer {
   void set_reading(bool reads) {
     wire_->reads = reads;
     run();
+  }
+  void set_delaying(bool delays) {
+    wire_->delays = delays;
+    wire_->told += std::exchange(wire_->on_the_way, {});
   }
   void take_at_once() { wire_->at_once = true; }
   void hang_up() {

@@ -16,6 +16,9 @@ namespace kv = service::kv;
 // A client that fails with its node has at most this long to make a popped element safe.
 constexpr Duration kReleaseAfter = Duration::seconds(1);
 constexpr Duration kReleaseInterval = Duration::millis(250);
+// A node that is so late with a release has stood still. For its client that was a failure: the
+// command after the pop may have timed out, and the client may have dropped the element.
+constexpr Duration kStandstill = Duration::seconds(1);
 // A longer timeout is none.
 constexpr uint64_t kTimeoutMillisMax = limits::kTtlMillisMax;
 constexpr Revision kNotFollowed(UINT64_MAX);
@@ -53,6 +56,8 @@ void Blocked::begin() {
     }
   }
   ++blockers_.groups_[route_.group].clients;
+  // In a pipeline, a pop does not show that the response to the last one has arrived.
+  client_.pop_series += connection_->has_delivered(client_.last_pop_end) ? 0 : 1;
   attempt(client_.pops_at_once);
 }
 
@@ -91,10 +96,11 @@ void Blocked::on_answer(const Status& status, const kv::Ran& ran) {
     blockers_.send_release(route_.group, {holder_}, true);
     return end(Status(Code::kUnavailable, "the client has left"), {});
   }
-  if (ran.is_holding) {
-    blockers_.hold(client_.id(), route_.group, holder_);
-  }
+  const std::shared_ptr<Connection> connection = connection_;  // owns the client
   end(status, ran.replies);
+  if (ran.is_holding) {
+    blockers_.hold(client_, route_.group, holder_);
+  }
 }
 
 void Blocked::wait(const kv::Ran& ran) {
@@ -232,45 +238,67 @@ void Blockers::on_gap(GroupId group) {
 
 // ---- holds --------------------------------------------------------------------------------------
 
-void Blockers::hold(uint64_t connection, GroupId group, std::string holder) {
-  const Instant now = context_.clock.now();
-  holds_[{connection, group}] = {std::move(holder), now + kReleaseAfter};
+bool Blockers::Hold::has_arrived() const {
+  const std::shared_ptr<Connection> open = connection.lock();
+  return open != nullptr && open->has_delivered(end);
+}
+
+bool Blockers::Hold::goes_back(Instant now) const {
+  return now > due + kStandstill || !has_arrived();
+}
+
+// Before: the response is in the output.
+void Blockers::hold(Client& client, GroupId group, std::string holder) {
+  Connection& connection = client.connection();
+  client.last_pop_end = connection.output_end();
+  holds_[{client.id(), client.pop_series, group}] = {std::move(holder), connection.weak_from_this(),
+                                                     client.last_pop_end,
+                                                     context_.clock.now() + kReleaseAfter};
   if (!std::exchange(is_release_planned_, true)) {
-    context_.wake_at(now + kReleaseAfter, [this] { release_due(); });
+    context_.wake_at(context_.clock.now() + kReleaseAfter, [this] { release_due(); });
   }
 }
 
 void Blockers::release(uint64_t connection) {
-  for (auto at = holds_.lower_bound({connection, GroupId()});
-       at != holds_.end() && at->first.first == connection;) {
+  for (auto at = holds_.lower_bound({connection, 0, GroupId()});
+       at != holds_.end() && std::get<0>(at->first) == connection;) {
     const auto held = holds_.extract(at++);
-    send_release(held.key().second, {held.mapped().holder}, false);
+    send_release(std::get<GroupId>(held.key()), {held.mapped().holder},
+                 held.mapped().goes_back(context_.clock.now()));
   }
 }
 
 void Blockers::release_due() {
   const Instant now = context_.clock.now();
-  std::map<GroupId, std::vector<std::string>> due;
-  std::erase_if(holds_, [&](const auto& held) {
-    std::vector<std::string>& holders = due[held.first.second];
-    const bool goes = held.second.due <= now && holders.size() < limits::kExpireItemsMax;
-    holders.insert(holders.end(), goes ? 1 : 0, held.second.holder);
-    return goes;
-  });
+  std::map<std::pair<GroupId, bool>, std::vector<std::string>> due;
+  for (auto at = holds_.begin(); at != holds_.end();) {
+    Hold& hold = at->second;
+    if (hold.due <= now && !hold.connection.expired() && !hold.has_arrived()) {
+      hold.due = now + kReleaseAfter;
+    }
+    if (hold.due > now) {
+      ++at;
+      continue;
+    }
+    due[{std::get<GroupId>(at->first), hold.goes_back(now)}].push_back(std::move(hold.holder));
+    at = holds_.erase(at);
+  }
   is_release_planned_ = !holds_.empty();
   if (is_release_planned_) {
     context_.wake_at(now + kReleaseInterval, [this] { release_due(); });
   }
-  for (const auto& [group, holders] : due) {
-    send_release(group, holders, false);
+  for (const auto& [kind, holders] : due) {
+    send_release(kind.first, holders, kind.second);
   }
 }
 
 // If the release gets lost, the elements go back when their hold ends: twice, but never lost.
 void Blockers::send_release(GroupId group, const std::vector<std::string>& holders,
                             bool gives_back) {
-  if (!holders.empty()) {
-    context_.kv.settle(group, kv::Release{{holders.begin(), holders.end()}, gives_back},
+  for (auto at = holders.begin(); at != holders.end();) {
+    const auto begin = at;
+    at += std::min<ptrdiff_t>(holders.end() - at, limits::kExpireItemsMax);
+    context_.kv.settle(group, kv::Release{{begin, at}, gives_back},
                        {.session = service::kOwnSession},
                        [](const Status&, const kv::Settled&, const service::Origin&) {});
   }

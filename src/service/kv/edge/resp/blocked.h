@@ -7,7 +7,8 @@
 // lines of every change after it. So no change gets lost between an attempt and the wait.
 //
 //   1. The clients of one node are served in the order in which they came.
-//   2. What a client has popped goes back unless the client was there to get the response.
+//   2. What a client has popped goes back unless the response has reached the client's machine,
+//      and this node has kept running for a moment after it.
 #pragma once
 
 #include <list>
@@ -39,7 +40,7 @@ class Blockers final : private Feed::Listener {
   ~Blockers() override;
 
   [[nodiscard]] size_t size() const { return size_; }
-  // Releases the hold of a connection now, because it will pop no more.
+  // Ends the holds of a connection that is closed.
   void release(uint64_t connection);
 
  private:
@@ -53,13 +54,18 @@ class Blockers final : private Feed::Listener {
   };
   struct Hold {
     std::string holder;
+    std::weak_ptr<Connection> connection;
+    uint64_t end = 0;  // of the response in the output of the connection
     Instant due;
+
+    [[nodiscard]] bool has_arrived() const;
+    [[nodiscard]] bool goes_back(Instant now) const;
   };
 
   void on_change(GroupId group, service::kv::KeyspaceId keyspace,
                  const service::kv::Change& change) override;
   void on_gap(GroupId group) override;
-  void hold(uint64_t connection, GroupId group, std::string holder);
+  void hold(Client& client, GroupId group, std::string holder);
   void release_due();
   void send_release(GroupId group, const std::vector<std::string>& holders, bool gives_back);
 
@@ -67,7 +73,7 @@ class Blockers final : private Feed::Listener {
   Lines lines_;
   std::map<GroupId, Followed> groups_;
   size_t size_ = 0;
-  std::map<std::pair<uint64_t, GroupId>, Hold> holds_;  // by connection
+  std::map<std::tuple<uint64_t, uint64_t, GroupId>, Hold> holds_;  // by connection and series
   bool is_release_planned_ = false;
 };
 

@@ -266,7 +266,7 @@ void Client::unblock(bool with_error) {
 std::string Client::next_holder() {
   std::string holder;
   Writer writer(holder);
-  writer.u64(id_);
+  writer.u64(id_ + pop_series);
   writer.u64(mix64(context_.process) ^ static_cast<uint64_t>(context_.begun.nanos()));
   writer.varint(++pops_);
   return holder;
@@ -277,8 +277,8 @@ void Client::on_gone() {
   if (blocked_ != nullptr) {
     std::shared_ptr(blocked_)->abandon();
   }
-  context_.blockers.release(id_);
   if (connection_.is_closed()) {
+    context_.blockers.release(id_);
     context_.subscribers.on_closed(*this);
     context_.tracking.on_closed(*this);
     (void)send_gathered();

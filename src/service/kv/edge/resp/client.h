@@ -103,6 +103,9 @@ class Client final : public Session {
   [[nodiscard]] uint64_t id() const { return id_; }
   // A name for the hold of a pop: this connection in the whole cluster, and a new number.
   [[nodiscard]] std::string next_holder();
+  // A pop replaces the hold of the one before it in the same series.
+  uint64_t pop_series = 0;
+  uint64_t last_pop_end = 0;  // in the output of the connection
   bool pops_at_once = false;  // its last blocking command did not wait
   bool is_tracking = false;
   size_t subscriptions = 0;
