@@ -12,8 +12,7 @@
 namespace quorate::redis {
 namespace {
 
-// Redis returns a collection up to this size in one page, and programs have come to rely on that.
-constexpr uint64_t kOnePageCount = 128;
+constexpr uint64_t kPackedCountMax = 128;
 // The shortest element of a reply has six bytes.
 constexpr uint64_t kRandomCountMax = limits::kRedisReplyBytesMax / 6;
 
@@ -67,10 +66,19 @@ ScanOptions scan_options(Call& call, size_t at, bool has_type) {
   return options;
 }
 
+bool is_packed(Collection& collection) {
+  bool fits = collection.count <= kPackedCountMax;
+  for (Rows::Cursor at = collection.rows(kMemberTag).first(); fits && at.valid(); at.next()) {
+    fits = std::max(member_of(at.name()).size(), at.value().size()) <= kPackedBytesMax;
+  }
+  return fits;
+}
+
 void scan_members(Call& call, Collection& collection, size_t each, const WriteMember& write) {
   const uint64_t cursor = scan_cursor(call, 2);
   const ScanOptions options = scan_options(call, collection.found() ? 3 : call.size(), false);
-  const uint64_t most = collection.count <= kOnePageCount ? kOnePageCount : options.count;
+  const bool is_set = each == 1;  // Redis 7.0 packs no set of strings
+  const uint64_t most = !is_set && is_packed(collection) ? kPackedCountMax : options.count;
   const Rows rows = collection.rows(kMemberTag);
   std::string begin;
   append_big_endian(cursor, begin, sizeof(uint32_t));

@@ -47,6 +47,11 @@ struct ScanOptions {
 // Reads MATCH and COUNT from this position on, and TYPE if it is allowed.
 [[nodiscard]] ScanOptions scan_options(Call& call, size_t at, bool has_type);
 
+// True if the members are as few and as short as those that Redis packs into one block. It returns
+// such a collection in one page and pages all others, and programs have come to rely on both.
+[[nodiscard]] bool is_packed(Collection& collection);
+inline constexpr size_t kPackedBytesMax = 64;
+
 // Writes the whole reply of SSCAN, HSCAN or ZSCAN. `write` appends `each` elements for a member.
 using WriteMember = std::function<void(std::string_view member, std::string_view value)>;
 void scan_members(Call& call, Collection& collection, size_t each, const WriteMember& write);

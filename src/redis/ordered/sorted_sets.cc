@@ -343,15 +343,14 @@ void zrandmember(Call& call) {
 }
 
 void zscan(Call& call) {
-  // Redis returns a set up to this size in one page, in the order of its scores.
-  constexpr uint64_t kSmallCount = 128;
   std::ignore = scan_cursor(call, 2);  // its error comes before that of a wrong type
   SortedSet set(call, call[1]);
-  if (set.count == 0 || set.count > kSmallCount) {
+  if (set.count == 0 || !is_packed(set)) {
     return scan_members(call, set, 2, [&](std::string_view member, std::string_view score) {
       call.reply.field(member, Score::from_bytes(score).text());
     });
   }
+  // Redis returns a packed set in the order of its scores.
   const ScanOptions options = scan_options(call, 3, false);
   call.reply.array(2);
   call.reply.bulk("0");

@@ -123,8 +123,6 @@ void copy_key(Call& call) {
 // The name of the form in which Redis would keep a new key with this content.
 std::string_view encoding_of(Call& call, std::string_view name, const Key& key) {
   constexpr size_t kEmbeddedBytesMax = 44;
-  constexpr size_t kPackedBytesMax = 64;
-  constexpr uint64_t kPackedCountMax = 128;
   if (key.type == Type::kString) {
     int64_t number = 0;
     return service::parse_whole(key.value, number) ? "int"
@@ -138,17 +136,13 @@ std::string_view encoding_of(Call& call, std::string_view name, const Key& key) 
     return key.type == Type::kList ? "quicklist" : "stream";
   }
   Collection collection(call, name, key.type);
-  bool is_packed = collection.count <= kPackedCountMax;
-  const auto check = [&is_packed](std::string_view member, std::string_view value) {
-    is_packed = is_packed && std::max(member.size(), value.size()) <= kPackedBytesMax;
-  };
+  bool fits = is_packed(collection);
   if (!collection.fields.empty() && key.type == Type::kHash) {
-    Hash(call, name).for_each(check);
+    Hash(call, name).for_each([&fits](std::string_view field, std::string_view value) {
+      fits = fits && std::max(field.size(), value.size()) <= kPackedBytesMax;
+    });
   }
-  for (Rows::Cursor at = collection.rows(kMemberTag).first(); is_packed && at.valid(); at.next()) {
-    check(member_of(at.name()), at.value());
-  }
-  return is_packed ? "listpack" : key.type == Type::kHash ? "hashtable" : "skiplist";
+  return fits ? "listpack" : key.type == Type::kHash ? "hashtable" : "skiplist";
 }
 
 void object_encoding(Call& call) {

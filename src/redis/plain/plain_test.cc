@@ -107,5 +107,27 @@ TEST(plain, a_scan_finds_each_field_of_a_hash_that_changes) {
   EXPECT_GE(pages, 30);
 }
 
+TEST(plain, a_scan_of_a_small_set_has_one_page_only_for_integers) {
+  Rig rig;
+  rig("sadd k 1 2 3");
+  EXPECT_EQ(rig("sscan k 0 count 1"), "*2 0 *3 1 2 3");
+  rig("sadd k a");
+  EXPECT_FALSE(rig("sscan k 0 count 1").starts_with("*2 0 "));
+}
+
+TEST(plain, a_scan_of_few_members_has_one_page_unless_a_member_is_long) {
+  // A hash of up to 4 KiB has no rows, and always has one page.
+  for (const auto& [fill, add, scan, bytes] :
+       {std::tuple("zadd k 1 a 2 b 3 c", "zadd k 4 ", "zscan k 0 count 1", 65u),
+        std::tuple("hset k a 1 b 2 c 3", "hset k d ", "hscan k 0 count 1", 4'096u)}) {
+    Rig rig;
+    rig(fill);
+    rig(add + std::string(64, 'x'));
+    EXPECT_TRUE(rig(scan).starts_with("*2 0 ")) << rig(scan);
+    rig(add + std::string(bytes, 'x'));
+    EXPECT_FALSE(rig(scan).starts_with("*2 0 ")) << rig(scan);
+  }
+}
+
 }  // namespace
 }  // namespace quorate::redis
