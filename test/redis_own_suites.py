@@ -30,13 +30,13 @@ def run_logged(words, cwd, log):
 class PytestSuite:
     """`sources`: the package whose source archive has the tests, unless they are installed."""
 
-    def __init__(self, *arguments, sources=None):
-        self.arguments, self.sources = arguments, sources
+    def __init__(self, *arguments, sources=None, requirements="requirements.txt"):
+        self.arguments, self.sources, self.requirements = arguments, sources, requirements
 
     def prepare(self):
-        self.python, self.folder = interpreter(), None
+        self.python, self.folder = interpreter(self.requirements), None
         if self.sources:
-            pinned = next(line for line in (SOURCES / "requirements.txt").read_text().split()
+            pinned = next(line for line in (SOURCES / self.requirements).read_text().split()
                           if line.startswith(f"{self.sources}=="))
             self.folder = cached(
                 self.sources, [],
@@ -68,7 +68,8 @@ class AsynqSuite:
             log = scratch / f"{package}.log"
             run_logged([self.folder / f"{package}.test", "-test.v", *options], scratch, log)
             for word, name in re.findall(r"--- (PASS|FAIL|SKIP): (\S+) \(", log.read_text()):
-                verdicts[f"{package}.{name}"] = names[word]
+                timeless = re.sub(r"\(\w{3}_\w{3}_+\d+_[\d:]{8}_.*\)", "(now)", name)
+                verdicts[f"{package}.{timeless}"] = names[word]
         return verdicts
 
 
@@ -76,7 +77,7 @@ SUITES = {
     "huey": PytestSuite("--pyargs", "huey.tests.test_storage", "huey.tests.test_helpers",
                         "huey.tests.test_wrappers", "-k", "not Sqlite and not File"),
     "asynq": AsynqSuite(),
-    "rq": PytestSuite("tests", sources="rq"),
+    "rq": PytestSuite("tests", sources="rq", requirements="requirements-rq.txt"),
 }
 
 
