@@ -333,7 +333,9 @@ void Client::set_caller(CallerRef caller) {
   connection_.set_known(!is_nobody());
 }
 
-bool Client::is_nobody() const { return caller_ == nobody(); }
+bool Client::is_nobody() const {
+  return context_.gate != nullptr && (caller_ == nullptr || caller_ == nobody());
+}
 
 // Only a node that does not know the users at present leaves the old rights.
 void Client::admit_again(Instant now) {
