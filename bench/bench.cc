@@ -20,11 +20,12 @@ namespace quorate::bench {
 namespace {
 
 constexpr const char* kHelp =
-    "usage: quorate bench NAME [--quick] [--json FILE] [--only ID] [--dir DIRECTORY]\n"
+    "usage: quorate bench NAME [OPTIONS]\n"
     "\n"
     "  core        the consensus core: latency, throughput, failover, many groups,\n"
     "              restart\n"
-    "  kv          keys and values by the Redis protocol, beside Redis itself\n"
+    "  kv          keys and values: sessions, expiry, snapshots; beside Redis, etcd\n"
+    "  redis       the commands of Redis, beside Redis itself; 4 minutes\n"
     "  embedded    one caller inside a node's process, at one to seven nodes\n"
     "  lock        locks over HTTP and by RESP: rates, hand-over, deadlocks, failover\n"
     "  queue       messages over HTTP and by RESP: rates, latencies, losses, memory,\n"
@@ -36,12 +37,16 @@ constexpr const char* kHelp =
     "              5 minutes\n"
     "\n"
     "  --quick     end within 40 seconds; the figures are rougher\n"
-    "  --json      also write {\"machine\": ..., \"rows\": [...]} to FILE\n"
-    "  --only      run only the rows that begin with ID\n"
-    "  --dir       where the nodes keep their data (default: ./bench-data); use a\n"
+    "  --smallest  only show that each row works; the figures mean nothing\n"
+    "  --json FILE also write {\"machine\": ..., \"rows\": [...]} to FILE\n"
+    "  --only ID   run only the rows that begin with ID, or with one of ID,ID\n"
+    "  --dir PATH  where the nodes keep their data (default: ./bench-data); use a\n"
     "              real disk\n"
     "\n"
-    "  of redundancy: --cluster-sizes 1,3,5 --operations 1000 --runs 3 --html FILE\n";
+    "  of redundancy: --cluster-sizes 1,3,5 --operations 1000 --runs 3 --html FILE\n"
+    "\n"
+    "An unexpected error, or data that is missing after a load, ends the run with\n"
+    "the code 1. A figure that misses its bar does not.\n";
 
 int usage(const char* complaint) {
   std::fprintf(stderr, "%s\n\n%s", complaint, kHelp);
@@ -70,6 +75,12 @@ bool read_option(int argc, char** argv, int& at, Arguments& arguments) {
   const std::string_view word = argv[at];
   if (word == "--quick") {
     return arguments.quick = true;
+  }
+  if (word == "--smallest") {
+    arguments.cluster_sizes = {3};
+    arguments.operations = 5;
+    arguments.runs = 1;
+    return arguments.quick = arguments.smallest = true;
   }
   if (word == "--cluster-sizes") {
     return read_sizes(argc, argv, at, arguments.cluster_sizes);
@@ -123,6 +134,9 @@ int bench_main(int argc, char** argv) {
   }
   if (arguments.name == "kv") {
     return run_kv(arguments);
+  }
+  if (arguments.name == "redis") {
+    return run_redis(arguments);
   }
   if (arguments.name == "embedded") {
     return run_embedded(arguments);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // bench cache: 200 clients that read and write keys through the caches of three nodes, by HTTP and
-// by the Redis protocol. A read is stale if its value was replaced before the client asked.
+// by the Redis protocol. A read is stale if its value was replaced before the client asked,
+// and that ends the run.
 #include <unistd.h>
 
 #include <algorithm>
@@ -12,7 +13,6 @@
 #include <string>
 #include <vector>
 
-#include "base/hash.h"
 #include "base/histogram.h"
 #include "base/prng.h"
 #include "bench/closed_loop.h"
@@ -26,7 +26,6 @@
 namespace quorate::bench {
 namespace {
 
-constexpr uint16_t kCachePorts = 17'900;
 constexpr uint32_t kNodes = 3;
 constexpr uint32_t kCacheClients = 200;
 constexpr size_t kCachedKeys = 10'000;
@@ -66,9 +65,26 @@ class Mixed final : public Conversation {
     reads = writes = Histogram();
   }
 
+  // Reads every key that was written.
+  Proof find_written(const std::vector<uint16_t>& ports) {
+    for (size_t key = 0; key < replaced_.size(); ++key) {
+      if (replaced_[key] != 0) {
+        unread_.push_back(key);
+      }
+    }
+    const uint64_t written = unread_.size();
+    reads_percent_ = 100;
+    found_ = 0;
+    run_closed_loop(ports, 10, {written}, *this);
+    return {"keys read back, none stale", found_, written};
+  }
+
   std::string_view next(size_t client) override {
     Question& question = asked_[client];
-    question.key = zipf_.draw(prng_);
+    question.key = unread_.empty() ? zipf_.draw(prng_) : unread_.back();
+    if (!unread_.empty()) {
+      unread_.pop_back();
+    }
     question.reads = prng_.chance(reads_percent_, 100);
     question.begun = ++now_;
     question.replaced = replaced_[question.key];
@@ -115,7 +131,8 @@ class Mixed final : public Conversation {
       const bool is_stale =
           is_known ? acknowledged_[write] != 0 && acknowledged_[write] < question.replaced
                    : question.replaced != 0;
-      stale += is_stale ? 1 : 0;
+      require(!is_stale, "a read was stale");
+      found_ += is_known ? 1 : 0;
     } else {
       acknowledged_[question.write] = now_;
       replaced_[question.key] = std::max(replaced_[question.key], question.begun);
@@ -125,7 +142,6 @@ class Mixed final : public Conversation {
 
   Histogram reads;  // ns
   Histogram writes;
-  uint64_t stale = 0;
 
  private:
   struct Question {
@@ -161,6 +177,8 @@ class Mixed final : public Conversation {
   std::vector<uint64_t> replaced_;      // of each key: when the last acknowledged write began
   std::vector<uint64_t> acknowledged_;  // of each write: when; 0: not yet
   std::vector<Question> asked_;
+  std::vector<size_t> unread_;  // by find_written()
+  uint64_t found_ = 0;
   std::string request_;
 };
 
@@ -172,26 +190,22 @@ class CacheBench {
  public:
   CacheBench(Report& report, const Arguments& arguments, const std::string& directory)
       : report_(report),
-        quick_(arguments.quick),
         arguments_(arguments),
         directory_(directory),
-        store_(directory + "/nodes", kCachePorts, kNodes) {
-    (void)store_.port();  // once it has settled
-  }
+        store_(arguments, directory + "/nodes", kNodes) {}
 
   void run() {
-    configure();
-    mixed({"cache_http", "HTTP", 25'000, quick_ ? 60'000u : 1'000'000u}, Speech::kHttp);
-    mixed({"cache_resp", "by RESP", 60'000, quick_ ? 150'000u : 3'000'000u}, Speech::kResp);
+    // Each node keeps at most 1,000 values, because the figures to compare with were measured so.
+    RedisClient(store_.leader()).ask({"CACHE.SET", "default", "ENTRIES", "1000"});
+    mixed({"cache_http", "HTTP", 25'000, arguments_.sized(1'000'000U, 60'000, 800)}, Speech::kHttp);
+    mixed({"cache_resp", "by RESP", 60'000, arguments_.sized(3'000'000U, 150'000, 800)},
+          Speech::kResp);
     one_client();
     if (arguments_.wants("cache_hit_rate")) {
-      const uint16_t leader = store_.leader_of("key-0");
-      measure_hit_rates(report_, store_,
-                        static_cast<uint16_t>(kCachePorts + (leader == kCachePorts + 1 ? 2 : 1)),
-                        quick_);
+      measure_hit_rates(report_, arguments_, store_);
     }
     if (arguments_.wants("cache_embedded")) {
-      measure_embedded_hits(report_, directory_ + "/embedded", quick_);
+      measure_embedded_hits(report_, arguments_, directory_ + "/embedded");
     }
   }
 
@@ -203,30 +217,8 @@ class CacheBench {
     uint64_t operations;
   };
 
-  [[nodiscard]] static std::vector<uint16_t> ports(Speech speech) {
-    std::vector<uint16_t> ports;
-    for (uint32_t node = 1; node <= kNodes; ++node) {
-      ports.push_back(
-          static_cast<uint16_t>(kCachePorts + (speech == Speech::kHttp ? 100 : 0) + node));
-    }
-    return ports;
-  }
-
-  // Each node keeps at most 1,000 values, because the figures to compare with were measured so.
-  void configure() {
-    class Configuration final : public Conversation {
-     public:
-      std::string_view next(size_t) override {
-        return "*4\r\n$9\r\nCACHE.SET\r\n$7\r\ndefault\r\n$7\r\nENTRIES\r\n$4\r\n1000\r\n";
-      }
-      Heard hear(size_t, std::string_view answer) override {
-        return answer[0] == '+' ? Heard::kWhole : Heard::kWrong;
-      }
-    } configuration;
-    if (closed_loop_per_second({ports(Speech::kResp)[0]}, 1, 1, configuration) == 0) {
-      std::fprintf(stderr, "bench: the limit of the caches could not be set\n");
-      std::_Exit(1);
-    }
+  [[nodiscard]] std::vector<uint16_t> ports(Speech speech) const {
+    return speech == Speech::kHttp ? store_.http_ports() : store_.ports();
   }
 
   void mixed(const Title& title, Speech speech) {
@@ -235,12 +227,12 @@ class CacheBench {
     }
     Mixed load(speech, kCachedKeys);
     load.begin(50);
-    (void)closed_loop_per_second(ports(speech), kCacheClients, title.operations / 4, load);
+    run_closed_loop(ports(speech), kCacheClients, {title.operations / 4}, load);
     load.begin(kReadsPercent);
     const double nodes_before = store_.cpu_seconds();
     const double load_before = cpu_seconds_of(getpid());
     const double rate =
-        closed_loop_per_second(ports(speech), kCacheClients, title.operations, load);
+        run_closed_loop(ports(speech), kCacheClients, {title.operations}, load).per_second();
     const auto per_operation = [&title](double seconds) {
       return seconds * 1e6 / static_cast<double>(title.operations);
     };
@@ -257,9 +249,8 @@ class CacheBench {
                                  "clients, ") +
                              title.what;
     report_.add(
-        {std::string(title.id) + "_ops", what, rate, "ops/s", title.bar, Better::kHigher, note});
-    report_.add({std::string(title.id) + "_stale", what + ": stale reads",
-                 static_cast<double>(load.stale), "", 0, Better::kLower, ""});
+        {std::string(title.id) + "_ops", what, rate, "ops/s", title.bar, Better::kHigher, note},
+        load.find_written(ports(speech)));
   }
 
   // One client asks a node that does not lead its keys: first for one key again and again, then for
@@ -268,89 +259,30 @@ class CacheBench {
     if (!arguments_.wants("cache_hit_p50") && !arguments_.wants("cache_miss_p50")) {
       return;
     }
-    const uint16_t leader = store_.leader_of("key-0");
-    const uint16_t other =
-        static_cast<uint16_t>(leader == kCachePorts + 1 ? kCachePorts + 2 : kCachePorts + 1);
-    const auto http = static_cast<uint16_t>(other + 100);
+    const uint16_t http = QuorateStore::http_of(store_.other_than(store_.leader()));
     Mixed hits(Speech::kHttp, 1);
-    (void)closed_loop_per_second({http}, 1, 1, hits);  // writes the key
+    run_closed_loop({http}, 1, {1}, hits);  // writes the key
     hits.begin(100);
-    (void)closed_loop_per_second({http}, 1, quick_ ? 5'000 : 50'000, hits);
-    report_.add({"cache_hit_p50", "hit p50 by HTTP, one client",
-                 micros_at(hits.reads, 500'000) / 1e3, "ms", 0.3, Better::kLower,
-                 "at a node that does not lead the key"});
-    const uint64_t keys = quick_ ? 2'000 : 20'000;
-    Misses misses(store_, other);
-    const bool are_there =
-        closed_loop_per_second({leader}, 1, keys / Misses::kTogether, misses) > 0;
-    misses.begin_reads();
-    const bool are_read = are_there && closed_loop_per_second({http}, 1, keys, misses) > 0;
-    report_.add({"cache_miss_p50", "miss p50 (keyspace) by HTTP, one client",
-                 are_read ? micros_at(misses.took, 500'000) / 1e3 : NAN, "ms", 1.5, Better::kLower,
-                 "the first read of a key that another node leads"});
+    const Ran hit = run_closed_loop({http}, 1, {arguments_.sized(50'000U, 5'000, 20)}, hits);
+    report_.add({"cache_hit_p50", "hit p50 by HTTP, one client", hit.millis(500'000), "ms", 0.3,
+                 Better::kLower, "at a node that does not lead the key"},
+                hits.find_written({http}));
+    const uint64_t keys = arguments_.sized(20'000, 2'000, 20);
+    const auto key_of = [](uint64_t number) { return "new-" + std::to_string(number); };
+    RedisClient(store_.leader()).ask_many(keys, [&key_of](uint64_t number) {
+      return Words{"SET", key_of(number), std::string(kPaddingBytes, '.')};
+    });
+    uint64_t asked = 0;
+    HttpConversation misses(
+        1, [&](size_t) { return http_request("GET", "/v1/caches/default/" + key_of(asked++)); });
+    const Ran missed = run_closed_loop({http}, 1, {keys}, misses);  // a missing key is an error
+    report_.add(
+        {"cache_miss_p50", "miss p50 (keyspace) by HTTP, one client", missed.millis(500'000), "ms",
+         1.5, Better::kLower, "the first read of a key that another node leads"},
+        {"keys read back", missed.operations, keys});
   }
 
-  // Writes keys, and then reads each of them for the first time.
-  class Misses final : public Conversation {
-   public:
-    Misses(const QuorateStore& store, uint16_t port)
-        : leaders_(store.ports_by_slot()), port_(port) {}
-    void begin_reads() {
-      reads_ = true;
-      number_ = 0;
-    }
-    std::string_view next(size_t) override {
-      if (!reads_) {
-        request_ = "*" + std::to_string(2 + 2 * kTogether) + "\r\n" + bulk("CACHE.PUTMANY") +
-                   bulk("default");
-        for (uint64_t key = 0; key < kTogether; ++key) {
-          request_ += bulk(next_key()) + bulk(std::string(kPaddingBytes, '.'));
-        }
-        return request_;
-      }
-      request_ = http_request("GET", "/v1/caches/default/" + next_key());
-      sent_ = std::chrono::steady_clock::now();
-      return request_;
-    }
-    Heard hear(size_t, std::string_view answer) override {
-      if (!reads_) {
-        return answer[0] != ':'        ? Heard::kWrong
-               : answer.back() == '\n' ? Heard::kWhole
-                                       : Heard::kPart;
-      }
-      std::string_view body;
-      const Heard heard = hear_http(answer, body);
-      if (heard != Heard::kWhole) {
-        return heard;
-      }
-      const auto nanos = std::chrono::duration_cast<std::chrono::nanoseconds>(
-                             std::chrono::steady_clock::now() - sent_)
-                             .count();
-      took.record(static_cast<uint64_t>(nanos));
-      return body.empty() ? Heard::kWrong : heard;
-    }
-    static constexpr uint64_t kTogether = 100;  // keys in a write
-    Histogram took;
-
-   private:
-    std::string next_key() {
-      std::string key;
-      do {
-        key = "new-" + std::to_string(++number_);
-      } while (leaders_[slot_of(key)] == port_);
-      return key;
-    }
-
-    const std::vector<uint16_t> leaders_;
-    const uint16_t port_;
-    bool reads_ = false;
-    uint64_t number_ = 0;
-    std::string request_;
-    std::chrono::steady_clock::time_point sent_;
-  };
-
   Report& report_;
-  const bool quick_;
   const Arguments& arguments_;
   const std::string directory_;
   const QuorateStore store_;

@@ -10,17 +10,16 @@
 #include <array>
 #include <bit>
 #include <chrono>
-#include <cstdio>
 #include <memory>
 #include <string>
 
 #include "base/function.h"
 #include "bench/link.h"
+#include "bench/report.h"
 
 namespace quorate::bench {
 namespace {
 
-constexpr int kPatienceSeconds = 5;
 constexpr size_t kAnswerBytes = 4096;  // that are received at once
 
 // Moves the bytes of all clients. The load shares its machine with the servers that it measures, so
@@ -29,15 +28,15 @@ constexpr size_t kAnswerBytes = 4096;  // that are received at once
 // two calls for each request.
 class Traffic {
  public:
-  // `bytes` are valid during the call. Returns false to end the load.
-  using Hear = UniqueFunction<bool(size_t client, std::string_view bytes)>;
+  // `bytes` are valid during the call.
+  using Hear = UniqueFunction<void(size_t client, std::string_view bytes)>;
 
   virtual ~Traffic() = default;
 
   // The request leaves now or with the next wait().
   [[nodiscard]] virtual bool send(size_t client, std::string_view request) = 0;
-  // Waits until some clients have received bytes, and passes these on. Returns false if `hear` did,
-  // if a connection has failed, or if nothing came for five seconds.
+  // Waits for at most a second until some clients have received bytes, and passes these on.
+  // Returns false if a connection has failed.
   [[nodiscard]] virtual bool wait(Hear& hear) = 0;
 };
 
@@ -60,16 +59,17 @@ class EpollTraffic final : public Traffic {
   }
   bool wait(Hear& hear) override {
     std::array<epoll_event, 128> events;
-    const int count = epoll_wait(set_, events.data(), events.size(), kPatienceSeconds * 1000);
+    const int count = epoll_wait(set_, events.data(), events.size(), 1000);
     for (int at = 0; at < count; ++at) {
       const size_t client = events[static_cast<size_t>(at)].data.u64;
       std::array<char, kAnswerBytes> bytes;
       const ssize_t size = recv(descriptors_[client], bytes.data(), bytes.size(), 0);
-      if (size <= 0 || !hear(client, {bytes.data(), static_cast<size_t>(size)})) {
+      if (size <= 0) {
         return false;
       }
+      hear(client, {bytes.data(), static_cast<size_t>(size)});
     }
-    return is_watched_ && count > 0;
+    return is_watched_;
   }
 
  private:
@@ -118,20 +118,18 @@ class RingTraffic final : public Traffic {
     return true;
   }
   bool wait(Hear& hear) override {
-    __kernel_timespec patience{kPatienceSeconds, 0};
+    __kernel_timespec patience{1, 0};
     io_uring_cqe* first = nullptr;
-    if (io_uring_submit_and_wait_timeout(&ring_, &first, 1, &patience, nullptr) < 0) {
-      return false;
-    }
+    (void)io_uring_submit_and_wait_timeout(&ring_, &first, 1, &patience, nullptr);
     std::array<io_uring_cqe*, kClientsAtOnce> ended;
     const unsigned count = io_uring_peek_batch_cqe(&ring_, ended.data(), ended.size());
-    bool goes_on = count > 0;
+    bool goes_on = true;
     for (unsigned at = 0; at < count && goes_on; ++at) {
       const size_t client = ended[at]->user_data;
       const int size = ended[at]->res;
-      goes_on = client != kFailedSend && size > 0 &&
-                hear(client, {clients_[client].answer.data(), static_cast<size_t>(size)});
+      goes_on = client != kFailedSend && size > 0;
       if (goes_on) {
+        hear(client, {clients_[client].answer.data(), static_cast<size_t>(size)});
         receive(client);
       }
     }
@@ -184,11 +182,12 @@ std::unique_ptr<Traffic> open_traffic(const std::vector<int>& descriptors) {
 class ClosedLoop {
  public:
   ClosedLoop(const std::vector<uint16_t>& ports, uint32_t clients, Conversation& conversation)
-      : conversation_(conversation), answers_(clients) {
+      : conversation_(conversation), answers_(clients), sent_at_(clients) {
     for (size_t n = 0; n < clients; ++n) {
       descriptors_.push_back(connect_to(ports[n % ports.size()]));
-      connected_ = connected_ && descriptors_.back() >= 0;
+      require(descriptors_.back() >= 0, "a client cannot connect");
     }
+    conversation_.on_connect(clients);
     traffic_ = open_traffic(descriptors_);
   }
   ~ClosedLoop() {
@@ -201,57 +200,64 @@ class ClosedLoop {
   ClosedLoop(const ClosedLoop&) = delete;
   ClosedLoop& operator=(const ClosedLoop&) = delete;
 
-  // False if one of them failed.
-  bool run(uint64_t operations) {
+  Ran run(Extent extent) {
+    extent_ = extent;
+    begun_ = heard_at_ = Time::now();
     for (size_t n = 0; n < answers_.size(); ++n) {
-      if (!connected_ || !traffic_->send(n, conversation_.next(n))) {
-        return false;
-      }
+      go_on(n, begun_);
     }
-    Traffic::Hear on_bytes = [this](size_t n, std::string_view bytes) { return hear(n, bytes); };
-    while (done_ < operations) {
-      if (!traffic_->wait(on_bytes)) {
-        return false;
-      }
+    Traffic::Hear on_bytes = [this](size_t n, std::string_view bytes) { hear(n, bytes); };
+    while (ran_.operations < sent_) {
+      require(traffic_->wait(on_bytes), "a client has lost its connection");
+      require(Time::now() - heard_at_ < std::chrono::seconds(kPatienceSeconds),
+              "a client gets no response");
     }
-    return true;
+    ran_.seconds = micros_since(begun_) / 1e6;
+    return ran_;
   }
 
  private:
-  bool hear(size_t n, std::string_view bytes) {
+  void go_on(size_t n, Time::time_point now) {
+    if (sent_ < extent_.operations &&
+        std::chrono::duration<double>(now - begun_).count() < extent_.seconds) {
+      ++sent_;
+      sent_at_[n] = now;
+      require(traffic_->send(n, conversation_.next(n)), "a client has lost its connection");
+    }
+  }
+
+  void hear(size_t n, std::string_view bytes) {
     std::string& answer = answers_[n];
     answer.append(bytes);
     switch (conversation_.hear(n, answer)) {
-      case Conversation::Heard::kPart: return true;
+      case Conversation::Heard::kPart: return;
       case Conversation::Heard::kWhole: break;
-      case Conversation::Heard::kWrong:
-        std::fprintf(stderr, "bench: a client was told: %s\n", answer.c_str());
-        return false;
+      case Conversation::Heard::kWrong: fail("a client got the response " + answer);
     }
     answer.clear();
-    ++done_;
-    return traffic_->send(n, conversation_.next(n));
+    ++ran_.operations;
+    const Time::time_point now = heard_at_ = Time::now();
+    ran_.took.record(static_cast<uint64_t>(std::chrono::nanoseconds(now - sent_at_[n]).count()));
+    go_on(n, now);
   }
 
   Conversation& conversation_;
-  bool connected_ = true;
   std::vector<int> descriptors_;
   std::vector<std::string> answers_;  // in the making
+  std::vector<Time::time_point> sent_at_;
   std::unique_ptr<Traffic> traffic_;
-  uint64_t done_ = 0;
+  Extent extent_;
+  Time::time_point begun_;
+  Time::time_point heard_at_;
+  uint64_t sent_ = 0;
+  Ran ran_;
 };
 
 }  // namespace
 
-double closed_loop_per_second(const std::vector<uint16_t>& ports, uint32_t clients,
-                              uint64_t operations, Conversation& conversation) {
-  ClosedLoop load(ports, clients, conversation);
-  const auto begun = std::chrono::steady_clock::now();
-  if (!load.run(operations)) {
-    return 0;
-  }
-  const std::chrono::duration<double> took = std::chrono::steady_clock::now() - begun;
-  return static_cast<double>(operations) / took.count();
+Ran run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients, Extent extent,
+                    Conversation& conversation) {
+  return ClosedLoop(ports, clients, conversation).run(extent);
 }
 
 }  // namespace quorate::bench

@@ -5,6 +5,7 @@
 
 #include <string>
 
+#include "bench/link.h"
 #include "bench/load.h"
 #include "bench/report.h"
 
@@ -13,7 +14,7 @@ namespace quorate::bench {
 class CoreBench {
  public:
   CoreBench(Report& report, const Arguments& arguments, std::string directory)
-      : report_(report), quick_(arguments.quick), directory_(std::move(directory)) {}
+      : report_(report), arguments_(arguments), directory_(std::move(directory)) {}
 
   void put1();
   void put64();
@@ -31,7 +32,7 @@ class CoreBench {
   void bulk(uint32_t members);
   [[nodiscard]] HostOptions fresh(uint32_t groups);
   [[nodiscard]] Duration span(int64_t full_ms, int64_t quick_ms) const {
-    return Duration::millis(quick_ ? quick_ms : full_ms);
+    return Duration::millis(arguments_.sized(full_ms, quick_ms, 10));
   }
   [[nodiscard]] LoadResult load64(uint32_t members, uint32_t groups);
   // Three nodes as processes, and a gateway here that holds nothing and forwards everything.
@@ -41,10 +42,12 @@ class CoreBench {
     LoadResult many;  // four times as many
   };
   [[nodiscard]] Spread spread_over(uint32_t groups);
-  void add(Row row) { report_.add(std::move(row)); }
+  void add(Row row, const Proof& proof) { report_.add(std::move(row), proof); }
+  [[nodiscard]] uint32_t crowd() const { return arguments_.sized(4'096U, 4'096, 16); }
 
   Report& report_;
-  const bool quick_;
+  const Arguments& arguments_;
+  const uint16_t ports_ = take_ports();
   const std::string directory_;
   int clusters_ = 0;
   double put64_ = 0;  // of this run, if that row has run

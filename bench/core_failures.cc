@@ -17,11 +17,6 @@
 #include "service/kv/commands.h"
 
 namespace quorate::bench {
-namespace {
-
-constexpr uint16_t kServerPorts = 17'500;
-
-}  // namespace
 
 struct CoreBench::Outside {
   explicit Outside(HostOptions options, uint32_t members = 3) {
@@ -40,23 +35,14 @@ struct CoreBench::Outside {
     host = std::make_unique<Host>(options);
   }
 
-  // Ends the process if a write has failed or was refused: its row would measure nothing.
-  static void must_succeed(const Status& status, std::string_view answer) {
-    Reader reader(answer);
-    const Status outcome = status.ok() ? service::decode_status(reader) : status;
-    if (!outcome.ok()) {
-      std::fprintf(stderr, "bench: a write failed: %s\n", outcome.to_string().c_str());
-      std::_Exit(1);
-    }
-  }
-
   // Makes one durable put; returns the node that answered.
   NodeId write(Duration limit) {
     bool done = false;
     NodeId answered;
     service::kv::Put put;
-    put.key = "failover";
-    put.value = "v";
+    const std::string key = "single" + std::to_string(stored.size());
+    put.key = key;
+    put.value = value;
     std::string body;
     service::kv::encode(put, body);
     service::Command command;
@@ -67,42 +53,32 @@ struct CoreBench::Outside {
     host->node->propose(
         command, [&](const Status& status, std::string_view answer, const service::Origin& origin) {
           if (status.ok()) {
-            must_succeed(status, answer);
+            require_done(status, answer);
           }
           done = true;
           answered = status.ok() ? origin.node : NodeId();
         });
-    (void)host->run_until([&] { return done; }, limit + Duration::seconds(2));
-    return answered;
-  }
-  // Returns the node that answered. Ends the process if none does for a minute: there is nothing to
-  // measure.
-  NodeId write_until_done() {
-    const Instant end = host->clock.now() + Duration::seconds(60);
-    NodeId answered;
-    while (answered.none()) {
-      if (host->clock.now() >= end) {
-        std::fprintf(stderr, "bench: no write was acknowledged for 60 s\n");
-        std::_Exit(1);
-      }
-      answered = write(Duration::seconds(5));
+    host->await("a write to end", [&] { return done; });
+    if (!answered.none()) {
+      stored.push_back({command.group, key});
     }
     return answered;
   }
+  // Tries again while there is no leader. Returns the node that answered.
+  NodeId write_until_done() {
+    NodeId answered;
+    wait_for("a write", [&] { return !(answered = write(Duration::seconds(5))).none(); });
+    return answered;
+  }
 
-  // Writes `keys` keys with values of so many bytes, 500 at a time, 32 batches in flight.
-  void fill(uint32_t keys, size_t bytes) {
-    value.assign(bytes, 'v');
-    uint32_t next = 0;
+  // Writes `keys` keys, 500 at a time, 32 batches in flight.
+  void fill(uint32_t keys) {
     uint32_t open = 0;
-    (void)host->run_until(
-        [&] {
-          for (; open < 32 && next < keys; next += 500) {
-            put_batch(next, open);
-          }
-          return next >= keys && open == 0;
-        },
-        Duration::seconds(240));
+    for (uint32_t next = 0; next < keys; next += 500) {
+      host->await("a batch", [&open] { return open < 32; });
+      put_batch(next, open);
+    }
+    host->await("the last batch", [&open] { return open == 0; });
   }
   void put_batch(uint32_t first, uint32_t& open) {
     std::vector<std::string> names;
@@ -120,39 +96,19 @@ struct CoreBench::Outside {
     command.group = GroupId(1 + (first / 500) % host->node->groups());
     command.body = body;
     command.timeout = Duration::seconds(60);
+    stored.push_back({command.group, names.back()});
     ++open;
     host->node->propose(
         command, [&open](const Status& status, std::string_view answer, const service::Origin&) {
-          must_succeed(status, answer);
+          require_done(status, answer);
           --open;
         });
   }
 
-  // Waits until every group has answered a linearizable read; returns false if that takes over a
-  // minute.
-  bool read_all_groups() {
-    uint32_t served = 0;
-    service::kv::Get get;
-    get.key = "key1";
-    std::string body;
-    service::kv::encode(get, body);
-    for (uint32_t g = 1; g <= host->node->groups(); ++g) {
-      service::Query query;
-      query.service = service::ServiceId::kKv;
-      query.group = GroupId(g);
-      query.body = body;
-      query.timeout = Duration::seconds(60);
-      host->node->query(query,
-                        [&served](const Status& status, std::string_view, const service::Origin&) {
-                          served += status.ok() ? 1 : 0;
-                        });
-    }
-    return host->run_until([&] { return served == host->node->groups(); }, Duration::seconds(61));
-  }
-
   std::vector<std::unique_ptr<Child>> nodes;
   std::unique_ptr<Host> host;
-  std::string value;
+  std::string value = std::string(100, 'v');
+  std::vector<StoredKey> stored;  // each single key, and one of each batch
 };
 
 namespace {
@@ -163,7 +119,7 @@ class SteadyWriter {
   explicit SteadyWriter(Host& host) : host_(host) {}
 
   void go_on() {
-    if (open_ || stopping_) {
+    if (open_) {
       return;
     }
     service::kv::Put put;
@@ -177,37 +133,36 @@ class SteadyWriter {
     command.body = body;
     open_ = true;
     const Instant begun = host_.clock.now();
-    host_.node->propose(
-        command, [this, begun](const Status& status, std::string_view, const service::Origin&) {
-          open_ = false;
-          ++writes_;
-          errors_ += status.ok() ? 0 : 1;
-          latency_.record(host_.clock.now() - begun);
-        });
+    host_.node->propose(command, [this, begun](const Status& status, std::string_view answer,
+                                               const service::Origin&) {
+      require_done(status, answer);
+      open_ = false;
+      ++writes_;
+      latency_.record(host_.clock.now() - begun);
+    });
   }
-  // False if a write failed, or there were none.
-  [[nodiscard]] bool finish() {
-    stopping_ = true;
-    const bool ended = host_.run_until([this] { return !open_; }, Duration::seconds(15));
-    return ended && writes_ > 0 && errors_ == 0;
-  }
+  [[nodiscard]] bool is_open() const { return open_; }
   [[nodiscard]] std::string note() const {
     const auto millis = [this](uint32_t ppm) {
       return std::to_string(latency_.quantile(ppm) / 1'000'000);
     };
     return std::to_string(writes_) + " puts one by one, p50 " + millis(500'000) + " p99 " +
-           millis(990'000) + " longest " + millis(1'000'000) + " ms, " + std::to_string(errors_) +
-           " errors";
+           millis(990'000) + " longest " + millis(1'000'000) + " ms";
   }
 
  private:
   Host& host_;
   bool open_ = false;
-  bool stopping_ = false;
   uint64_t writes_ = 0;
-  uint64_t errors_ = 0;
   Histogram latency_;
 };
+
+// An idle cluster has no data, so this shows that it serves.
+Proof write_and_read(const QuorateStore& store) {
+  RedisClient(store.leader()).ask({"SET", "idle", "1"});
+  return {"keys read back",
+          RedisClient(store.other_than(store.leader())).ask_number({"EXISTS", "idle"}), 1};
+}
 
 void announce(Host& joining, const HostOptions& options) {
   service::meta::AddNode knock;
@@ -239,7 +194,7 @@ void CoreBench::failover() {
   Outside cluster(fresh(1));
   Host& host = *cluster.host;
   std::vector<double> micros;
-  const int kills = quick_ ? 3 : 50;
+  const int kills = arguments_.sized(50, 3, 1);
   for (int i = 0; i < kills; ++i) {
     const NodeId leader = cluster.write_until_done();
     host.run_for(span(700, 300));
@@ -253,42 +208,49 @@ void CoreBench::failover() {
   }
   const Latency latency = latency_of(micros);
   const std::string note = std::to_string(kills) + " kills, election 150-300 ms";
+  const Proof proof = find_keys(host, cluster.stored, cluster.value);
   add({"failover_p50", "leader killed (-9), until the client's first committed write, p50",
-       latency.p50_us / 1000, "ms", 450, Better::kLower, note});
-  add({"failover_p99", "the same, p99", latency.p99_us / 1000, "ms", 1000, Better::kLower, note});
+       latency.p50_us / 1000, "ms", 450, Better::kLower, note},
+      proof);
+  add({"failover_p99", "the same, p99", latency.p99_us / 1000, "ms", 1000, Better::kLower, note},
+      proof);
 }
 
 // Servers as they are by default: with HTTP, the Redis protocol, placement and every service. With
 // the groups of a large cluster, and with those of a small one; both settle at the same time.
 void CoreBench::idle() {
-  const uint32_t groups = quick_ ? 1'000 : 10'000;
-  const QuorateStore large(directory_ + "/idle_groups", kServerPorts + 50, 3,
+  const uint32_t groups = arguments_.sized(10'000, 1'000, 16);
+  const QuorateStore large(arguments_, directory_ + "/idle_groups", 3,
                            {"--cluster-groups", std::to_string(groups)});
   {
-    const QuorateStore small(directory_ + "/idle", kServerPorts, 3);
-    (void)small.port();  // once it has settled
+    const QuorateStore small(arguments_, directory_ + "/idle", 3);
+    const Proof proof = write_and_read(small);
     add({"idle_mb", "idle server of three, 12 groups, resident", small.resident_mb(), "MB", 30,
-         Better::kLower, ""});
+         Better::kLower, ""},
+        proof);
   }
-  (void)large.port();
-  std::this_thread::sleep_for(std::chrono::milliseconds(quick_ ? 800 : 10'000));
+  (void)large.leader();  // once it has settled
+  std::this_thread::sleep_for(std::chrono::milliseconds(arguments_.sized(10'000, 800, 0)));
   const double before = large.cpu_seconds();
   const auto begun = std::chrono::steady_clock::now();
-  std::this_thread::sleep_for(std::chrono::milliseconds(quick_ ? 1'200 : 10'000));
+  std::this_thread::sleep_for(std::chrono::milliseconds(arguments_.sized(10'000, 1'200, 10)));
   const std::chrono::duration<double> measured = std::chrono::steady_clock::now() - begun;
   const double used = (large.cpu_seconds() - before) / 3 / measured.count();
   const std::string note = std::to_string(groups) + " groups";
+  const Proof proof = write_and_read(large);
   add({"idle_groups_cpu", "idle groups in servers of three, share of one core per node", used * 100,
-       "%", 2, Better::kLower, note});
+       "%", 2, Better::kLower, note},
+      proof);
   add({"idle_groups_mb", "the same, resident memory of the largest node", large.resident_mb(), "MB",
-       100, Better::kLower, note});
+       100, Better::kLower, note},
+      proof);
 }
 
 void CoreBench::restart() {
-  const uint32_t keys = quick_ ? 100'000 : 1'000'000;
+  const uint32_t keys = arguments_.sized(1'000'000, 100'000, 6'000);
   Outside cluster(fresh(12));
   (void)cluster.write_until_done();
-  cluster.fill(keys, 100);
+  cluster.fill(keys);
   for (auto& child : cluster.nodes) {
     child->kill();
   }
@@ -296,21 +258,23 @@ void CoreBench::restart() {
   for (auto& child : cluster.nodes) {
     child->start();
   }
-  const bool served = cluster.read_all_groups();
+  const Proof proof = find_keys(*cluster.host, cluster.stored, cluster.value);
   const double seconds = static_cast<double>((cluster.host->clock.now() - begun).micros()) / 1e6;
   add({"restart_s", "all 3 nodes killed and started: until every group answers a linearizable read",
-       served ? seconds : 999, "s", 2, Better::kLower, std::to_string(keys) + " keys of 100 B"});
+       seconds, "s", 2, Better::kLower, std::to_string(keys) + " keys of 100 B"},
+      proof);
 }
 
 // A node joins a cluster of two like a server does: it is announced, gets the meta group, and then
 // a replica of every group by placement. Meanwhile a client outside writes, one put at a time.
 void CoreBench::catch_up() {
-  const uint32_t megabytes = quick_ ? 96 : 1024;
-  HostOptions options = fresh(12);
+  const uint32_t megabytes = arguments_.sized(1024, 96, 1);
+  HostOptions options = fresh(arguments_.sized(12, 12, 2));
   options.places = true;
   Outside cluster(options, 2);
+  cluster.value.assign(1000, 'v');
   (void)cluster.write_until_done();
-  cluster.fill(megabytes * 1000, 1000);
+  cluster.fill(megabytes * 1000);
   options.id = 3;
   options.members = 0;
   options.known = 2;
@@ -320,32 +284,32 @@ void CoreBench::catch_up() {
   cluster.host->node->set_peer(NodeId(3), address_of(options, 3));  // soon it leads groups, too
   SteadyWriter writer(*cluster.host);
   std::atomic<bool> over = false;
+  std::atomic<bool> has_stopped = false;
   std::thread client([&] {
-    (void)cluster.host->run_until(
-        [&] {
-          writer.go_on();
-          return over.load();
-        },
-        Duration::seconds(150));
+    while (!over || writer.is_open()) {
+      writer.go_on();
+      cluster.host->run_for(Duration::millis(1));
+    }
+    has_stopped = true;
   });
-  const bool whole =
-      joining.run_until([&] { return holds_everything(joining); }, Duration::seconds(120));
-  over = true;
-  client.join();
+  joining.await("the new node to hold everything", [&] { return holds_everything(joining); });
   const double seconds = static_cast<double>((joining.clock.now() - begun).micros()) / 1e6;
-  const bool kept = writer.finish();
+  over = true;
+  joining.await("the last write", [&] { return has_stopped.load(); });  // it may lead that group
+  client.join();
   uint64_t held = 0;
   for (const GroupId id : joining.node->group_ids()) {
     held += joining.node->group(id)->view().machine_bytes;
   }
   char note[200];
-  std::snprintf(note, sizeof(note), "%.0f MB held; meanwhile %s%s", static_cast<double>(held) / 1e6,
-                writer.note().c_str(), kept ? "" : " AND WRITES FAILED");
+  std::snprintf(note, sizeof(note), "%.0f MB held; meanwhile %s", static_cast<double>(held) / 1e6,
+                writer.note().c_str());
   const double bar = 15.0 * megabytes / 1024;
   add({"catchup_s",
        "a node joins 2 others and holds all of " + std::to_string(megabytes) +
            " MB as a voter of every group (bar: 15 s for 1,024 MB, in proportion)",
-       whole && kept ? seconds : 999, "s", bar, Better::kLower, note});
+       seconds, "s", bar, Better::kLower, note},
+      find_keys(joining, cluster.stored, cluster.value, {service::Consistency::kEventual, {}}));
 }
 
 }  // namespace quorate::bench

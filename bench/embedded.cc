@@ -21,6 +21,7 @@
 
 #include "bench/bare.h"
 #include "bench/kv.h"
+#include "bench/link.h"
 #include "bench/load.h"
 #include "service/kv/api.h"
 
@@ -43,23 +44,33 @@ constexpr Size kSizes[] = {{1, 190, 35, 180, 200},
                            {5, 1'250, 35, 1'200, 1'300},
                            {7, 1'750, 35, kNothing, kNothing}};
 
+void require_ok(const Status& status) {
+  if (!status.ok()) {
+    fail("a request failed: " + status.to_string());
+  }
+}
+
 // One request after the other, each as soon as the one before it is answered.
 class Caller {
  public:
-  using Answered = std::function<void(bool ok)>;
+  using Answered = std::function<void(const Status& status, uint64_t keys)>;
   using Ask = std::function<void(kv::Api& api, std::string_view key, const Answered& answered)>;
 
   Caller(Host& host, size_t requests) : host_(host), api_(*host.node), requests_(requests) {}
 
-  // The time of each, in order of size; empty if one of them failed.
-  std::vector<double> run(const Ask& ask) {
+  struct Asked {
+    std::vector<double> took;  // in order of size
+    uint64_t keys = 0;         // that the responses have found
+  };
+
+  Asked run(const Ask& ask) {
     took_.clear();
-    failed_ = false;
+    keys_ = 0;
     ask_ = &ask;
     next();
     host_.loop.run();
     std::sort(took_.begin(), took_.end());
-    return failed_ ? std::vector<double>() : took_;
+    return {took_, keys_};
   }
 
  private:
@@ -69,9 +80,10 @@ class Caller {
       char key[32];
       std::snprintf(key, sizeof(key), "key:%09zu", took_.size());
       const Time::time_point begin = Time::now();
-      (*ask_)(api_, key, [this, begin](bool ok) {
+      (*ask_)(api_, key, [this, begin](const Status& status, uint64_t keys) {
         took_.push_back(micros_since(begin));
-        failed_ = failed_ || !ok;
+        require_ok(status);
+        keys_ += keys;
         took_.size() < requests_ ? next() : host_.loop.stop();
       });
     });
@@ -82,27 +94,33 @@ class Caller {
   const size_t requests_;
   const Ask* ask_ = nullptr;
   std::vector<double> took_;
-  bool failed_ = false;
+  uint64_t keys_ = 0;
 };
 
 template <class T>
 auto answer_to(const Caller::Answered& answered) {
-  return
-      [answered](const Status& status, const T&, const service::Origin&) { answered(status.ok()); };
+  return [answered](const Status& status, const T& answer, const service::Origin&) {
+    if constexpr (requires { answer.count; }) {
+      answered(status, answer.count);
+    } else {
+      answered(status, 1);  // a missing key is a refusal
+    }
+  };
 }
 
 class EmbeddedBench {
  public:
   EmbeddedBench(Report& report, const Arguments& arguments, std::string directory)
       : report_(report),
-        only_(arguments.only),
-        requests_(arguments.quick ? 1'000 : 5'000),
+        arguments_(arguments),
+        requests_(arguments.sized(5'000, 1'000, 10)),
         directory_(std::move(directory)) {}
 
   void run() {
     for (const Size& size : kSizes) {
       const std::string behind = "_" + std::to_string(size.nodes);
-      if (only_.empty() || only_.ends_with(behind)) {
+      if (std::ranges::any_of(Words{"put", "get", "touch", "delete"},
+                              [&](const auto& verb) { return arguments_.wants(verb + behind); })) {
         measure(size, behind);
       }
     }
@@ -112,49 +130,47 @@ class EmbeddedBench {
   void measure(const Size& size, const std::string& behind) {
     HostOptions options;
     options.directory = directory_ + "/nodes" + behind;
-    options.port = static_cast<uint16_t>(17'500 + 10 * size.nodes);
+    options.port = take_ports();
+    options.is_smallest = arguments_.smallest;
     Cluster cluster(options, size.nodes);
     Caller caller(cluster.host(), requests_);
     const std::string value(100, 'v');
-    const auto add = [&](const char* verb, double bar, const Caller::Ask& ask) {
-      row(verb + behind, std::string(verb) + ", nodes: " + std::to_string(size.nodes), bar,
-          caller.run(ask));
-    };
-    add("put", size.put_us,
-        [&](kv::Api& api, std::string_view key, const Caller::Answered& answered) {
+    const Caller::Asked put =
+        caller.run([&](kv::Api& api, std::string_view key, const Caller::Answered& answered) {
           api.write(kv::Put{.key = key, .value = value}, {}, answer_to<kv::Written>(answered));
         });
-    add("get", size.get_us,
-        [](kv::Api& api, std::string_view key, const Caller::Answered& answered) {
+    const Caller::Asked get =
+        caller.run([](kv::Api& api, std::string_view key, const Caller::Answered& answered) {
           api.get({.key = key}, {}, answer_to<kv::Found>(answered));
         });
-    add("touch", size.touch_us,
-        [](kv::Api& api, std::string_view key, const Caller::Answered& answered) {
+    row("put", size.nodes, size.put_us, {put.took, get.keys});
+    row("get", size.nodes, size.get_us, get);
+    row("touch", size.nodes, size.touch_us,
+        caller.run([](kv::Api& api, std::string_view key, const Caller::Answered& answered) {
           api.write(
               kv::Touch{.key = key, .lifetime = kv::Lifetime::lasting(Duration::seconds(1'800))},
               {}, answer_to<kv::Touched>(answered));
-        });
-    add("delete", size.delete_us,
-        [](kv::Api& api, std::string_view key, const Caller::Answered& answered) {
+        }));
+    row("delete", size.nodes, size.delete_us,
+        caller.run([](kv::Api& api, std::string_view key, const Caller::Answered& answered) {
           api.write(kv::Delete{.key = key}, {}, answer_to<kv::Removed>(answered));
-        });
+        }));
   }
 
-  void row(const std::string& id, const std::string& what, double bar,
-           const std::vector<double>& took) {
-    if (!only_.empty() && only_ != id) {
+  void row(const std::string& verb, uint32_t nodes, double bar, const Caller::Asked& asked) {
+    const std::string id = verb + "_" + std::to_string(nodes);
+    if (!arguments_.wants(id)) {
       return;
     }
-    const auto part = [&took](size_t of_hundred) {
-      return took.empty() ? 1e9 : took[std::min(took.size() - 1, took.size() * of_hundred / 100)];
-    };
     char note[64];
-    std::snprintf(note, sizeof(note), "p99 %.1f us", part(99));
-    report_.add({id, what, part(50), "us", bar, Better::kLower, note});
+    std::snprintf(note, sizeof(note), "p99 %.1f us", asked.took[requests_ * 99 / 100]);
+    report_.add({id, verb + ", nodes: " + std::to_string(nodes), asked.took[requests_ / 2], "us",
+                 bar, Better::kLower, note},
+                {"keys found", asked.keys, requests_});
   }
 
   Report& report_;
-  const std::string only_;
+  const Arguments& arguments_;
   const size_t requests_;
   const std::string directory_;
 };
@@ -168,21 +184,14 @@ class EmbeddedBench {
 // leader and proves it again. Reads of the level `follower` all wait for the leader, and have no
 // row.
 
-constexpr uint16_t kPort = 17'460;
 constexpr uint32_t kLeader = 2;
-constexpr size_t kEmbeddedKeys = 10'000;
 constexpr size_t kKeysAtOnce = 500;
-constexpr size_t kRuns = 5'000;
 // One read is shorter than a look at the clock.
 constexpr size_t kReadsOfRun = 100;
 constexpr Duration kBound = Duration::millis(100);
-constexpr Duration kPatience = Duration::seconds(30);
 
-HostOptions options_of(const std::string& directory, uint32_t node) {
-  HostOptions options;
+HostOptions options_of(HostOptions options, uint32_t node) {
   options.id = node;
-  options.port = kPort;
-  options.directory = directory;
   options.priority = node == kLeader ? 10 : 0;
   options.prefer = node == kLeader ? 0 : kLeader;
   return options;
@@ -190,23 +199,25 @@ HostOptions options_of(const std::string& directory, uint32_t node) {
 
 class FollowerReads {
  public:
-  explicit FollowerReads(const std::string& directory)
-      : leader_(options_of(directory, kLeader)),
-        other_(options_of(directory, 3)),
-        host_(options_of(directory, 1)),
+  FollowerReads(const Arguments& arguments, const HostOptions& options)
+      : runs_(arguments.sized(5'000, 5'000, 5)),
+        leader_(options_of(options, kLeader)),
+        other_(options_of(options, 3)),
+        host_(options_of(options, 1)),
         api_(*host_.node) {
-    for (size_t number = 0; number < kEmbeddedKeys; ++number) {
+    const size_t keys = arguments.sized(10'000, 10'000, kKeysAtOnce);
+    for (size_t number = 0; number < keys; ++number) {
       char key[32];
-      std::snprintf(key, sizeof(key), "key:%012zu", number * 7'919 % kEmbeddedKeys);
+      std::snprintf(key, sizeof(key), "key:%012zu", number * 7'919 % keys);
       keys_.emplace_back(key);
     }
   }
 
-  // This node follows in every group, and has every key. Stored first, for before the groups have
-  // leaders at all this node leads none of them either.
-  [[nodiscard]] bool prepare() {
-    return store() && host_.run_until([this] { return follows(true); }, kPatience) &&
-           host_.run_until([this] { return has_all(); }, kPatience);
+  // Afterwards this node follows in every group, and has every key.
+  void prepare() {
+    host_.await("the node to follow", [this] { return follows(); });
+    store();
+    host_.await("the node to have all keys", [this] { return has_all(); });
   }
 
   // The median over many runs, each in a turn of its own, so that the node can do its work between
@@ -216,26 +227,30 @@ class FollowerReads {
     here_ = answered_ = 0;
     host_.loop.defer([this, mode] { run(mode); });
     host_.loop.run();
-    const bool all =
-        host_.run_until([this] { return answered_ == kRuns * kReadsOfRun; }, kPatience);
-    std::nth_element(took_.begin(), took_.begin() + kRuns / 2, took_.end());
-    return all && follows(false) ? took_[kRuns / 2] : 1e6;
+    host_.await("the reads", [this] { return answered_ == runs_ * kReadsOfRun; });
+    require(std::ranges::none_of(host_.node->group_ids(),
+                                 [this](GroupId id) { return host_.node->group(id)->leads(); }),
+            "the node has become a leader");
+    std::ranges::sort(took_);
+    return took_[runs_ / 2];
   }
+  [[nodiscard]] Proof proof() const { return {"keys found", answered_, runs_ * kReadsOfRun}; }
   [[nodiscard]] std::string note() const {
     char text[120];
     std::snprintf(text, sizeof(text), "%zu keys, 3 nodes; %.2f%% answered by this one at once",
-                  kEmbeddedKeys, 100.0 * static_cast<double>(here_) / (kRuns * kReadsOfRun));
+                  keys_.size(),
+                  100.0 * static_cast<double>(here_) / static_cast<double>(answered_));
     return text;
   }
 
  private:
-  [[nodiscard]] bool follows(bool yields) {
+  [[nodiscard]] bool follows() {
     node::Node& node = *host_.node;
     bool all = !node.founding() && node.group_ids().size() >= node.groups();
     for (const GroupId id : node.group_ids()) {
-      if (node.group(id)->leads()) {
+      if (node.group(id)->raft().leader() != NodeId(kLeader)) {
         all = false;
-        if (yields) {
+        if (node.group(id)->leads()) {
           (void)node.group(id)->transfer(NodeId(kLeader));
         }
       }
@@ -243,20 +258,18 @@ class FollowerReads {
     return all;
   }
 
-  [[nodiscard]] bool store() {
+  void store() {
     const std::string value(100, 'v');
-    for (size_t begin = 0; begin < kEmbeddedKeys; begin += kKeysAtOnce) {
+    for (size_t begin = 0; begin < keys_.size(); begin += kKeysAtOnce) {
       for (size_t at = begin; at < begin + kKeysAtOnce; ++at) {
         api_.write(kv::Put{.key = keys_[at], .value = value}, {},
                    [this](const Status& status, const kv::Written&, const service::Origin&) {
-                     stored_ += status.ok() ? 1 : 0;
+                     require_ok(status);
+                     ++stored_;
                    });
       }
-      if (!host_.run_until([&] { return stored_ == begin + kKeysAtOnce; }, kPatience)) {
-        return false;
-      }
+      host_.await("the writes", [&] { return stored_ == begin + kKeysAtOnce; });
     }
-    return true;
   }
 
   [[nodiscard]] bool has_all() {
@@ -267,7 +280,7 @@ class FollowerReads {
                  found += status.ok() ? 1 : 0;
                });
     }
-    return found == kEmbeddedKeys;
+    return found == keys_.size();
   }
 
   void run(service::ReadMode mode) {
@@ -276,17 +289,19 @@ class FollowerReads {
     in_run_ = true;
     const Time::time_point begin = Time::now();
     for (size_t read = first; read < first + kReadsOfRun; ++read) {
-      api_.get({.key = keys_[read % kEmbeddedKeys]}, options,
+      api_.get({.key = keys_[read % keys_.size()]}, options,
                [this](const Status& status, const kv::Found&, const service::Origin& origin) {
-                 answered_ += status.ok() ? 1 : 0;
+                 require_ok(status);
+                 ++answered_;
                  here_ += in_run_ && origin.node == NodeId(1) ? 1 : 0;
                });
     }
     took_.push_back(micros_since(begin) / kReadsOfRun);
     in_run_ = false;
-    took_.size() < kRuns ? host_.loop.defer([this, mode] { run(mode); }) : host_.loop.stop();
+    took_.size() < runs_ ? host_.loop.defer([this, mode] { run(mode); }) : host_.loop.stop();
   }
 
+  const size_t runs_;
   Child leader_;
   Child other_;
   Host host_;
@@ -302,16 +317,18 @@ class FollowerReads {
 }  // namespace
 
 void run_kv_reads(Report& report, const Arguments& arguments, const std::string& directory) {
-  const bool eventual = arguments.only.empty() || arguments.only == "kv_eventual_read";
-  const bool bounded = arguments.only.empty() || arguments.only == "kv_bounded_read";
+  const bool eventual = arguments.wants("kv_eventual_read");
+  const bool bounded = arguments.wants("kv_bounded_read");
   if (!eventual && !bounded) {
     return;
   }
-  FollowerReads reads(directory + "/reads");
-  const bool ready = reads.prepare();
+  FollowerReads reads(
+      arguments,
+      {.port = take_ports(), .directory = directory + "/reads", .is_smallest = arguments.smallest});
+  reads.prepare();
   const auto add = [&](const char* id, const char* what, service::ReadMode mode) {
-    const double micros = ready ? reads.median_micros(mode) : 1e6;
-    report.add({id, what, micros, "us", 1, Better::kLower, reads.note()});
+    const double micros = reads.median_micros(mode);
+    report.add({id, what, micros, "us", 1, Better::kLower, reads.note()}, reads.proof());
   };
   if (eventual) {
     add("kv_eventual_read", "eventual read on the thread of a node that follows, p50",
@@ -329,7 +346,7 @@ int run_embedded(const Arguments& arguments) {
       "p50 of one caller on the thread of the node that leads; the other nodes\n"
       "are processes on this machine. Bars: published by Concord, unsynced, on another machine",
       [&arguments](Report& report, const std::string& directory) {
-        const Latency sync = measure_bare_sync(directory, arguments.quick ? 500 : 5'000);
+        const Latency sync = measure_bare_sync(directory, arguments.sized(5'000, 500, 5));
         report.fact("fdatasync_p50_us", std::to_string(std::lround(sync.p50_us)));
         report.header();
         EmbeddedBench(report, arguments, directory).run();

@@ -1,18 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
-// Load on etcd by its HTTP gateway, in a closed loop.
+// etcd as a peer, and load on it by its own protocol: gRPC, with a connection for each client.
 #pragma once
 
 #include <cstdint>
-#include <vector>
+#include <string>
+
+#include "bench/resp_load.h"
 
 namespace quorate::bench {
 
-// The clients are spread over the ports. Both give zero if any of them failed.
-[[nodiscard]] double etcd_puts_per_second(const std::vector<uint16_t>& ports, uint32_t clients,
-                                          uint64_t puts);
-// Locks and unlocks per second, each client with a lock and a lease of its own; as its clients do
-// it, by /v3/lock.
-[[nodiscard]] double etcd_locks_per_second(const std::vector<uint16_t>& ports, uint32_t clients,
-                                           uint64_t operations);
+// Three nodes, each with its default settings.
+class EtcdStore final : public Store {
+ public:
+  explicit EtcdStore(const std::string& directory);
+  // "none" if it is not in PATH.
+  [[nodiscard]] static std::string version();
+  [[nodiscard]] uint16_t leader() const override;
+};
+
+// Puts of the keys and values that set_workload() has.
+[[nodiscard]] Side etcd_puts(const EtcdStore& store, uint32_t clients);
+// Each client locks and unlocks a lock of its own, under a lease of its own.
+[[nodiscard]] Side etcd_locks(const EtcdStore& store, uint32_t clients);
 
 }  // namespace quorate::bench

@@ -14,21 +14,17 @@
 #include <filesystem>
 #include <fstream>
 
+#include "bench/proof.h"
 #include "meta/state.h"
 #include "service/kv/state.h"
 
 namespace quorate::bench {
 namespace {
 
-[[noreturn]] void give_up(const Status& status) {
-  std::fprintf(stderr, "bench: the node cannot start: %s\n", status.to_string().c_str());
-  std::exit(1);
-}
-
 template <class T>
 T must(Result<T> result) {
   if (!result.ok()) {
-    give_up(result.status());
+    fail("the node cannot start: " + result.status().to_string());
   }
   return std::move(result).value();
 }
@@ -43,7 +39,7 @@ std::vector<std::string> arguments_of(const HostOptions& options) {
           std::to_string(options.priority),
           std::to_string(options.spin_us),
           std::to_string(options.snapshot_mb),
-          options.plain_disk ? "plain" : "uring",
+          options.is_smallest ? "smallest" : "usual",
           std::to_string(options.prefer),
           options.places ? "places" : "stays"};
 }
@@ -68,12 +64,12 @@ std::string address_of(const HostOptions& options, uint32_t node) {
   return "127.0.0.1:" + std::to_string(options.port + node);
 }
 
-Host::Host(const HostOptions& options) : loop({Duration::micros(options.spin_us)}) {
+Host::Host(const HostOptions& options)
+    : loop({Duration::micros(options.is_smallest ? 0 : options.spin_us)}) {
   const std::string directory = options.directory + "/" + std::to_string(options.id);
   std::filesystem::create_directories(directory);
   os::Disk::Options disk_options;
-  disk_options.engine =
-      options.plain_disk ? os::Disk::EngineKind::kPlain : os::Disk::EngineKind::kUring;
+  disk_options.engine = os::Disk::EngineKind::kUring;
   disk = must(os::Disk::open(loop, directory, disk_options));
   os::Net::Options net_options;
   net_options.self = NodeId(options.id);
@@ -108,6 +104,11 @@ node::Options Host::node_options(const HostOptions& options) const {
   result.raft.priority = options.priority;
   result.snapshot_log_bytes = static_cast<uint64_t>(options.snapshot_mb) * 1024 * 1024;
   result.seed = options.id;
+  if (options.is_smallest) {
+    result.wal.segment_bytes = 1024 * 1024;
+    result.raft.election_timeout_min = Duration::millis(1'500);
+    result.raft.election_timeout_max = Duration::seconds(2);
+  }
   return result;
 }
 
@@ -125,6 +126,11 @@ bool Host::run_until(const std::function<bool()>& condition, Duration limit) {
     run_for(Duration::millis(1));
   }
   return true;
+}
+
+void Host::await(std::string_view what, const std::function<bool()>& condition) {
+  require(run_until(condition, Duration::seconds(kPatienceSeconds)),
+          "waited in vain for " + std::string(what));
 }
 
 bool Host::lead_all(Duration limit) {
@@ -214,7 +220,7 @@ int node_main(int argc, char** argv) {
   options.priority = std::atoi(argv[7]);
   options.spin_us = std::atoll(argv[8]);
   options.snapshot_mb = std::atoll(argv[9]);
-  options.plain_disk = std::string(argv[10]) == "plain";
+  options.is_smallest = std::string(argv[10]) == "smallest";
   options.prefer = static_cast<uint32_t>(std::atoi(argv[11]));
   options.places = std::string(argv[12]) == "places";
   Host host(options);

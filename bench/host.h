@@ -26,13 +26,13 @@ struct HostOptions {
   uint32_t members = 3;  // of the cluster: nodes 1..members; 0 for a gateway that holds nothing
   uint32_t known = 3;    // nodes that the gateway knows
   uint32_t groups = 12;
-  uint16_t port = 9500;   // node n listens on port + n
+  uint16_t port = 0;      // node n listens on port + n
   std::string directory;  // of the cluster; node n uses directory/n
   int priority = 0;
   int64_t spin_us = 200;
   int64_t snapshot_mb = 64;
-  bool plain_disk = false;
-  uint32_t prefer = 0;  // a Child hands leadership to this node; 0: it keeps what it gets
+  bool is_smallest = false;  // needs little processor time, and elects late
+  uint32_t prefer = 0;       // a Child hands leadership to this node; 0: it keeps what it gets
   bool settle = true;   // a Cluster waits until its nodes have written their spare segments ahead
   bool places = false;  // runs its part of the cluster's placement, as a server does
 };
@@ -50,6 +50,8 @@ class Host {
   void run_for(Duration duration);
   // False if it did not come true in time. The condition is looked at every millisecond.
   [[nodiscard]] bool run_until(const std::function<bool()>& condition, Duration limit);
+  // The same, but it ends the run after kPatienceSeconds.
+  void await(std::string_view what, const std::function<bool()>& condition);
   // Waits until this node leads every group; the others must prefer it.
   [[nodiscard]] bool lead_all(Duration limit);
 

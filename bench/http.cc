@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "bench/http.h"
 
-#include <sys/socket.h>
 #include <unistd.h>
 
-#include <array>
 #include <cstdlib>
 
 #include "bench/link.h"
+#include "bench/proof.h"
 
 namespace quorate::bench {
 namespace {
@@ -26,6 +25,22 @@ size_t body_of(std::string_view answer) {
   return answer.size() >= end + 4 + size ? end + 4 : 0;
 }
 
+// The whole response; empty if the connection failed.
+std::string http_exchange(uint16_t port, const std::string& request) {
+  const int descriptor = connect_to(port);
+  std::string answer;
+  if (descriptor >= 0 && send_all(descriptor, request)) {
+    while (body_of(answer) == 0) {
+      if (!read_more(descriptor, answer)) {
+        answer.clear();
+        break;
+      }
+    }
+  }
+  close(descriptor);
+  return answer;
+}
+
 }  // namespace
 
 std::string http_request(std::string_view method, std::string_view path, std::string_view body) {
@@ -35,32 +50,34 @@ std::string http_request(std::string_view method, std::string_view path, std::st
 }
 
 std::string http_ask(uint16_t port, const std::string& request) {
-  const int descriptor = connect_to(port);
-  std::string answer;
-  if (descriptor >= 0 && send_all(descriptor, request)) {
-    std::array<char, 65'536> bytes;
-    while (body_of(answer) == 0) {
-      const ssize_t got = recv(descriptor, bytes.data(), bytes.size(), 0);
-      if (got <= 0) {
-        answer.clear();
-        break;
-      }
-      answer.append(bytes.data(), static_cast<size_t>(got));
-    }
+  const std::string answer = http_exchange(port, request);
+  if (!answer.starts_with(kGood)) {
+    fail(request.substr(0, request.find('\r')) + " got the response " + answer);
   }
-  close(descriptor);
-  return answer.starts_with(kGood) ? answer.substr(body_of(answer)) : std::string();
+  return answer.substr(body_of(answer));
+}
+
+std::string http_insist(const std::vector<uint16_t>& ports, const std::string& request) {
+  std::string answer;
+  size_t turn = 0;
+  wait_for(request.substr(0, request.find('\r')), [&] {
+    answer = http_exchange(ports[turn++ % ports.size()], request);
+    return answer.starts_with(kGood);
+  });
+  return answer.substr(body_of(answer));
+}
+
+uint64_t json_number(const std::string& json, const std::string& field) {
+  const size_t at = json.find("\"" + field + "\":");
+  require(at != std::string::npos, "there is no field " + field + " in " + json);
+  return std::strtoull(json.c_str() + at + field.size() + 3, nullptr, 10);
 }
 
 Conversation::Heard HttpConversation::hear(size_t, std::string_view answer) {
   if (body_of(answer) == 0) {
     return Heard::kPart;
   }
-  if (answer.starts_with(kGood)) {
-    return Heard::kWhole;
-  }
-  first_error_ = first_error_.empty() ? std::string(answer) : first_error_;
-  return Heard::kWrong;
+  return answer.starts_with(kGood) ? Heard::kWhole : Heard::kWrong;
 }
 
 }  // namespace quorate::bench

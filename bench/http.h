@@ -14,9 +14,14 @@ namespace quorate::bench {
 
 [[nodiscard]] std::string http_request(std::string_view method, std::string_view path,
                                        std::string_view body = {});
-// Sends the request over a connection of its own and returns the response. The result is empty if
-// that fails, or if the response is an error.
-[[nodiscard]] std::string http_ask(uint16_t port, const std::string& request);
+// Sends the request over a connection of its own, and returns the body of the response. An error
+// ends the run.
+std::string http_ask(uint16_t port, const std::string& request);
+// Sends the request to one port after the other until it succeeds; for servers that are starting
+// or electing a leader.
+std::string http_insist(const std::vector<uint16_t>& ports, const std::string& request);
+// The number in the first field of this name. A missing field ends the run.
+[[nodiscard]] uint64_t json_number(const std::string& json, const std::string& field);
 
 // Clients that send the requests that make() gives them.
 class HttpConversation final : public Conversation {
@@ -29,12 +34,10 @@ class HttpConversation final : public Conversation {
     return asked_[client];
   }
   [[nodiscard]] Heard hear(size_t client, std::string_view answer) override;
-  [[nodiscard]] const std::string& first_error() const { return first_error_; }
 
  private:
   const Make make_;
   std::vector<std::string> asked_;
-  std::string first_error_;
 };
 
 }  // namespace quorate::bench

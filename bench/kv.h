@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The benches of services, by the protocols that they are used by, and from inside a process: see
-// kv.cc, lock.cc, queue.cc, cache.cc, tasks.cc, tasks_redundancy.cc and embedded.cc.
+// kv.cc, redis.cc, lock.cc, queue.cc, cache.cc, tasks.cc, tasks_redundancy.cc and embedded.cc.
 #pragma once
 
 #include <cstdint>
@@ -24,15 +24,17 @@ void run_kv_state(Report& report, const Arguments& arguments);
                                                     const std::string& directory);
 // Its rows of reads in the process of a node that follows; in embedded.cc.
 void run_kv_reads(Report& report, const Arguments& arguments, const std::string& directory);
+[[nodiscard]] int run_redis(const Arguments& arguments);
 [[nodiscard]] int run_embedded(const Arguments& arguments);
 [[nodiscard]] int run_lock(const Arguments& arguments);
 [[nodiscard]] int run_queue(const Arguments& arguments);
 [[nodiscard]] int run_cache(const Arguments& arguments);
-// Its rows about the memory of one node, in cache_memory.cc: how often the node that serves HTTP
-// 100 above `port` has a value that others lead, and how fast a program that embeds a node gets
+// Its rows about the memory of one node, in cache_memory.cc: how often a follower
+// has a value that others lead, and how fast a program that embeds a node gets
 // one. The bar of hits is what the eviction policy alone would have, minus a point.
-void measure_hit_rates(Report& report, const QuorateStore& store, uint16_t port, bool quick);
-void measure_embedded_hits(Report& report, const std::string& directory, bool quick);
+void measure_hit_rates(Report& report, const Arguments& arguments, const QuorateStore& store);
+void measure_embedded_hits(Report& report, const Arguments& arguments,
+                           const std::string& directory);
 [[nodiscard]] int run_tasks(const Arguments& arguments);
 [[nodiscard]] int run_redundancy(const Arguments& arguments);
 

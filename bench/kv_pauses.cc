@@ -22,8 +22,8 @@
 #include <utility>
 #include <vector>
 
-#include "bench/peers.h"
 #include "bench/prober.h"
+#include "bench/resp_load.h"
 #include "os/clock.h"
 
 namespace quorate::bench {
@@ -31,20 +31,22 @@ namespace {
 
 namespace fs = std::filesystem;
 
-constexpr uint16_t kPortOfExpiry = 17'900;
-constexpr uint16_t kPortOfSnapshot = 17'920;
 constexpr size_t kKeysOfPauses = 1'000'000;
-constexpr size_t kLoaders = 2;
-// All keys end within this time, which leaves a second of the ten for those that are late.
-constexpr Duration kEndsWithin = Duration::seconds(9);
-// The time after the first key in which all are stored and the node at rest is measured.
-constexpr Duration kStoredWithin = Duration::seconds(30);
+
+struct ExpiryPlan {
+  size_t keys;
+  Duration ends_within;    // all keys end within this time
+  Duration stored_within;  // in this time all keys are stored, and the node at rest is measured
+};
+// Nine seconds leave one of the ten for keys that are late.
+constexpr ExpiryPlan kExpiry = {kKeysOfPauses, Duration::seconds(9), Duration::seconds(30)};
+constexpr ExpiryPlan kSmallestExpiry = {1'000, Duration::millis(100), Duration::millis(500)};
 // The first of them may be gone in the moment in which it is due.
 constexpr Duration kCountedBefore = Duration::millis(200);
 // Writes beside a snapshot: they make the log grow, which is what it is made for.
 constexpr size_t kWritesAtOnce = 100;
 constexpr Duration kWritesPause = Duration::millis(2);
-constexpr Duration kSnapshotsWithin = Duration::seconds(45);
+constexpr Duration kSnapshotsWithin = Duration::seconds(kPatienceSeconds);
 
 // Snapshots of so many keys, far enough apart that as much time lies before each as it takes.
 struct SnapshotPlan {
@@ -58,26 +60,12 @@ constexpr SnapshotPlan kSnapshots = {kKeysOfPauses, 7, "36MiB", Duration::second
                                      Duration::seconds(1)};
 constexpr SnapshotPlan kQuickSnapshots = {150'000, 3, "8MiB", Duration::millis(500),
                                           Duration::millis(250)};
+constexpr SnapshotPlan kSmallestSnapshots = {20'000, 1, "1MiB", {}, Duration::millis(10)};
 
-std::string pause_key(size_t number) {
-  char key[32];
-  std::snprintf(key, sizeof(key), "key:%012zu", number);
-  return key;
-}
+std::string pause_key(size_t number) { return "key:" + digits_of(number); }
 
-bool store_all(uint16_t port, size_t keys, const std::function<std::string(size_t)>& command) {
-  std::vector<std::thread> loaders;
-  std::vector<char> well(kLoaders, 0);
-  for (size_t n = 0; n < kLoaders; ++n) {
-    loaders.emplace_back([&, n] {
-      well[n] = store_many(port, keys * n / kLoaders, keys * (n + 1) / kLoaders, command) ? 1 : 0;
-    });
-  }
-  for (std::thread& loader : loaders) {
-    loader.join();
-  }
-  return std::count(well.begin(), well.end(), 1) == static_cast<long>(kLoaders);
-}
+// All keys but that of the prober.
+uint64_t count_keys(uint16_t port) { return RedisClient(port).ask_number({"DBSIZE"}) - 1; }
 
 void sleep_for(Duration time) {
   std::this_thread::sleep_for(std::chrono::nanoseconds(std::max<int64_t>(time.nanos(), 0)));
@@ -105,76 +93,71 @@ double pause_ms(const Seen& with, const Seen& without) {
 class ExpiryPause {
  public:
   ExpiryPause(Report& report, const Arguments& arguments, const std::string& directory)
-      : report_(report), arguments_(arguments), node_(directory, kPortOfExpiry, 1) {}
+      : report_(report),
+        arguments_(arguments),
+        plan_(arguments.smallest ? kSmallestExpiry : kExpiry),
+        node_(arguments, directory, 1) {}
 
   void run() {
-    const Instant begin = clock_.now();
-    const Instant first_end = begin + kStoredWithin;
-    const int64_t first_end_ms = (clock_.wall() + kStoredWithin).millis();
-    const bool stored = store_all(node_.port(), kKeysOfPauses, [first_end_ms](size_t number) {
-      const auto later = static_cast<int64_t>(number) * kEndsWithin.millis() / kKeysOfPauses;
-      return command_of({"SET", pause_key(number), std::string(100, 'v'), "PXAT",
-                         std::to_string(first_end_ms + later)});
-    });
-    const Instant all_stored = clock_.now();
-    if (!stored || all_stored + kEndsWithin > first_end) {
-      fail("the keys were not stored in time");
-      return;
+    for (Duration time = plan_.stored_within; !measure(time); time = time * 2) {
+      require(time < Duration::seconds(kPatienceSeconds), "the keys were not stored in time");
     }
-    Prober prober(node_.port(), {});
-    sleep_for(first_end - kCountedBefore - clock_.now());
-    const int64_t before = keys();
-    const std::optional<Instant> gone = wait_until_gone(first_end);
-    prober.stop();
-    if (before < static_cast<int64_t>(kKeysOfPauses)) {
-      fail("some keys were not there before the first was due");
-      return;
-    }
-    if (!gone || prober.failed() > 0) {
-      fail(gone ? "probes failed" : "keys were left");
-      return;
-    }
-    tell(prober.seen(first_end - kEndsWithin, first_end), prober.seen(first_end, *gone),
-         *gone - first_end);
   }
 
  private:
-  [[nodiscard]] int64_t keys() const { return ask_number(node_.port(), command_of({"DBSIZE"})); }
-
-  // Only what was probed and what made the node ready is left.
-  std::optional<Instant> wait_until_gone(Instant first_end) const {
-    while (clock_.now() < first_end + kEndsWithin * 2) {
-      sleep_for(Duration::millis(50));
-      if (keys() <= 2) {
-        return clock_.now();
-      }
+  // False if the machine was too slow to store and count the keys before the first one was due.
+  bool measure(Duration stored_within) {
+    const uint16_t port = node_.leader();
+    const Instant first_end = clock_.now() + stored_within;
+    const int64_t first_end_ms = (clock_.wall() + stored_within).millis();
+    RedisClient(port).ask_many(plan_.keys, [&](uint64_t number) {
+      const auto later = static_cast<int64_t>(number * plan_.ends_within.millis() / plan_.keys);
+      return Words{"SET", pause_key(number), std::string(100, 'v'), "PXAT",
+                   std::to_string(first_end_ms + later)};
+    });
+    if (clock_.now() + plan_.ends_within > first_end) {
+      return false;
     }
-    return std::nullopt;
+    Prober prober(port, {});
+    sleep_for(first_end - kCountedBefore - clock_.now());
+    const uint64_t before = count_keys(port);
+    if (clock_.now() + kCountedBefore / 2 > first_end) {
+      return false;
+    }
+    const Proof proof("keys before the first was due, and none afterwards", before, plan_.keys);
+    wait_for("the keys to expire", [port] {
+      sleep_for(Duration::millis(50));
+      return count_keys(port) == 0;
+    });
+    const Instant gone = clock_.now();
+    prober.stop();
+    tell(prober.seen(first_end - plan_.ends_within, first_end), prober.seen(first_end, gone),
+         gone - first_end, proof);
+    return true;
   }
 
-  void fail(const char* why) {
-    report_.add({"kv_expiry_pause", "a million keys end: pause seen by a client", 9'999, "ms", 5,
-                 Better::kLower, why});
-  }
-
-  void tell(const Seen& before, const Seen& during, Duration took) {
+  void tell(const Seen& before, const Seen& during, Duration took, const Proof& proof) {
     if (arguments_.wants("kv_expiry_seen")) {
       char note[120];
       std::snprintf(note, sizeof(note), "%zu keys due within %.1f s were gone after %.2f s",
-                    kKeysOfPauses, millis_of_pause(kEndsWithin) / 1e3, millis_of_pause(took) / 1e3);
+                    plan_.keys, millis_of_pause(plan_.ends_within) / 1e3,
+                    millis_of_pause(took) / 1e3);
       report_.add({"kv_expiry_seen", "a million keys end on one node: rate seen by a client",
-                   static_cast<double>(kKeysOfPauses) / (millis_of_pause(took) / 1e3), "keys/s",
-                   100'000, Better::kHigher, note});
+                   static_cast<double>(plan_.keys) / (millis_of_pause(took) / 1e3), "keys/s",
+                   100'000, Better::kHigher, note},
+                  proof);
     }
     if (arguments_.wants("kv_expiry_pause")) {
       report_.add({"kv_expiry_pause", "a million keys end: pause seen by a client",
                    pause_ms(during, before), "ms", 5, Better::kLower,
-                   told("while they end", during) + "; " + told("before", before)});
+                   told("while they end", during) + "; " + told("before", before)},
+                  proof);
     }
   }
 
   Report& report_;
   const Arguments& arguments_;
+  const ExpiryPlan plan_;
   const os::Clock clock_;
   const QuorateStore node_;
 };
@@ -184,34 +167,28 @@ class ExpiryPause {
 // A writer that makes the log grow until snapshots have been made.
 class SnapshotPause {
  public:
-  SnapshotPause(Report& report, const SnapshotPlan& plan, const std::string& directory)
+  SnapshotPause(Report& report, const Arguments& arguments, const std::string& directory)
       : report_(report),
-        plan_(plan),
+        plan_(arguments.sized(kSnapshots, kQuickSnapshots, kSmallestSnapshots)),
         snapshots_(directory + "/1/snapshots"),
-        node_(directory, kPortOfSnapshot, 1,
-              {"--cluster-groups", "1", "--storage-snapshot-log-bytes", plan.log_bytes,
+        node_(arguments, directory, 1,
+              {"--cluster-groups", "1", "--storage-snapshot-log-bytes", plan_.log_bytes,
                "--storage-snapshot-state-percent", "0"}) {}
 
   void run() {
     standstills_.emplace();
-    if (!store_all(node_.port(), plan_.keys, [this](size_t at) { return put_of(at); })) {
-      fail("the keys were not stored");
-      return;
-    }
+    RedisClient(node_.leader()).ask_many(plan_.keys, [this](uint64_t at) { return put_of(at); });
     std::atomic<bool> ends = false;
     std::atomic<size_t> written = 0;
     std::thread writer([&] { write_on(ends, written); });
-    Prober prober(node_.port(), {});
+    Prober prober(node_.leader(), {});
     const std::vector<Span> made = watch_snapshots();
     ends = true;
     writer.join();
     prober.stop();
     standstills_->stop();
-    if (made.empty() || prober.failed() > 0) {
-      fail("no snapshot was made, or probes failed");
-      return;
-    }
-    tell(prober, made, written);
+    require(!made.empty(), "no snapshot was made");
+    tell(prober, made, written, {"keys", count_keys(node_.leader()), plan_.keys});
   }
 
  private:
@@ -220,17 +197,17 @@ class SnapshotPause {
     Instant end;
   };
 
-  [[nodiscard]] std::string put_of(size_t number) const {
-    return command_of({"SET", pause_key(number % plan_.keys), std::string(100, 'v')});
+  [[nodiscard]] Words put_of(size_t number) const {
+    return {"SET", pause_key(number % plan_.keys), std::string(100, 'v')};
   }
 
   void write_on(const std::atomic<bool>& ends, std::atomic<size_t>& written) const {
+    RedisClient client(node_.leader());
     Instant next = clock_.now();
     for (size_t number = 0; !ends; number += kWritesAtOnce) {
       // Keys all over the table, so that many have to be set aside for the image.
-      const bool well = store_many(node_.port(), number, number + kWritesAtOnce,
-                                   [this](size_t at) { return put_of(at * 7'919); });
-      written += well ? kWritesAtOnce : 0;
+      client.ask_many(kWritesAtOnce, [&](uint64_t at) { return put_of((number + at) * 7'919); });
+      written += kWritesAtOnce;
       next = next + kWritesPause;
       sleep_for(next - clock_.now());
     }
@@ -269,10 +246,6 @@ class SnapshotPause {
     return made;
   }
 
-  void fail(const char* why) {
-    report_.add({"kv_snapshot_pause", kWhat, 9'999, "ms", 1, Better::kLower, why});
-  }
-
   // The middle of each of `seen`.
   static Seen middle_of(const std::vector<Seen>& seen) {
     const auto middle = [&seen](Duration Seen::*part) {
@@ -303,7 +276,8 @@ class SnapshotPause {
     return {middle_of(with), middle_of(without)};
   }
 
-  void tell(const Prober& prober, const std::vector<Span>& made, size_t written) {
+  void tell(const Prober& prober, const std::vector<Span>& made, size_t written,
+            const Proof& proof) {
     const Standstills* const standstills = standstills_->watched() ? &*standstills_ : nullptr;
     Duration took;
     for (const Span& span : made) {
@@ -319,7 +293,8 @@ class SnapshotPause {
                   millis_of_pause(took) / 1e3 / static_cast<double>(made.size()), written,
                   pause_ms(during_raw, before_raw));
     report_.add({"kv_snapshot_pause", kWhat, pause_ms(during, before), "ms", 1, Better::kLower,
-                 note + told("while it is made", during) + "; " + told("before", before)});
+                 note + told("while it is made", during) + "; " + told("before", before)},
+                proof);
   }
 
   static constexpr const char* kWhat = "a snapshot is made: pause seen by a client";
@@ -336,13 +311,12 @@ class SnapshotPause {
 
 std::function<void()> begin_kv_pauses(Report& report, const Arguments& arguments,
                                       const std::string& directory) {
-  const bool is_short = arguments.quick && arguments.only.empty();
+  const bool is_short = arguments.quick && !arguments.smallest && arguments.only.empty();
   const bool with_expiry =
       !is_short && (arguments.wants("kv_expiry_pause") || arguments.wants("kv_expiry_seen"));
   std::shared_ptr<SnapshotPause> snapshot;
   if (arguments.wants("kv_snapshot_pause")) {
-    snapshot = std::make_shared<SnapshotPause>(
-        report, arguments.quick ? kQuickSnapshots : kSnapshots, directory + "/snapshot");
+    snapshot = std::make_shared<SnapshotPause>(report, arguments, directory + "/snapshot");
   }
   return [&report, &arguments, directory, with_expiry, snapshot] {
     if (with_expiry) {

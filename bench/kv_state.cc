@@ -21,7 +21,6 @@ namespace {
 
 namespace kv = service::kv;
 
-constexpr size_t kKeysOfState = 1'000'000;
 constexpr size_t kKeyBytes = 16;
 constexpr size_t kStateValueBytes = 100;
 constexpr Stamp kBegin = Stamp::from_millis(1'000'000'000);
@@ -69,7 +68,8 @@ class StateBench {
   StateBench(Report& report, const Arguments& arguments)
       : report_(report),
         arguments_(arguments),
-        ending_(arguments.quick ? 300'000 : kKeysOfState),
+        keys_(arguments.sized(1'000'000, 1'000'000, 2'000)),
+        ending_(arguments.sized(1'000'000, 300'000, 2'000)),
         value_(kStateValueBytes, 'v') {}
 
   void run() {
@@ -90,20 +90,30 @@ class StateBench {
                       {kBegin, Index(++index_)});
   }
 
+  // No key has expired at kBegin, so a key that is not found was removed.
+  [[nodiscard]] uint64_t count_found(const kv::State& state, size_t keys) const {
+    uint64_t found = 0;
+    for (size_t number = 0; number < keys; ++number) {
+      found += state.get({}, key_of(number), kBegin).found() ? 1 : 0;
+    }
+    return found;
+  }
+
   void memory_and_snapshot() {
     if (!arguments_.wants("kv_overhead") && !arguments_.wants("kv_snapshot")) {
       return;
     }
     kv::State state;
-    for (size_t number = 0; number < kKeysOfState; ++number) {
+    for (size_t number = 0; number < keys_; ++number) {
       put(state, number, {});
     }
     const auto held = static_cast<double>(state.memory_bytes() - state.history().memory_bytes());
-    const double above = held / static_cast<double>(kKeysOfState) -
-                         static_cast<double>(kKeyBytes + kStateValueBytes);
+    const double above =
+        held / static_cast<double>(keys_) - static_cast<double>(kKeyBytes + kStateValueBytes);
     if (arguments_.wants("kv_overhead")) {
       report_.add({"kv_overhead", "memory of a key above key and value, 100 B values", above, "B",
-                   60, Better::kLower, std::to_string(kKeysOfState) + " keys"});
+                   60, Better::kLower, ""},
+                  {"keys read back", count_found(state, keys_), keys_});
     }
     if (arguments_.wants("kv_snapshot")) {
       snapshot(state);
@@ -125,17 +135,18 @@ class StateBench {
       steps.time([&] { more = source->next(chunk_bytes, chunk); });
       image_bytes += chunk.size();
       for (int write = 0; write < 4; ++write) {
-        next = (next + 7'919) % kKeysOfState;
+        next = (next + 7'919) % keys_;
         steps.time([&] { put(state, next, {}); });
       }
     }
     steps.time([&] { source.reset(); });
     char note[160];
-    std::snprintf(note, sizeof(note), "%zu keys, %.0f MB, %s", kKeysOfState,
+    std::snprintf(note, sizeof(note), "%zu keys, %.0f MB, %s", keys_,
                   static_cast<double>(image_bytes) / 1e6, steps.note().c_str());
-    report_.add({"kv_snapshot",
-                 "longest step of one replica while a snapshot is made and keys are written",
-                 steps.longest() / 1'000, "ms", 1, Better::kLower, note});
+    report_.add(
+        {"kv_snapshot", "longest step of one replica while a snapshot is made and keys are written",
+         steps.longest() / 1'000, "ms", 1, Better::kLower, note},
+        {"keys read back", count_found(state, keys_), keys_});
   }
 
   // All keys end within ten seconds; the leader's commands come as they become due.
@@ -148,6 +159,7 @@ class StateBench {
       const auto end = static_cast<int64_t>(number * 10'000'000 / ending_);
       put(state, number, kv::Lifetime::lasting(Duration::seconds(10) + Duration::micros(end)));
     }
+    const uint64_t before = count_found(state, ending_);
     const Stamp last = kBegin + Duration::seconds(20);
     Steps steps;
     const Time::time_point begin = Time::now();
@@ -158,22 +170,26 @@ class StateBench {
       });
     }
     const double seconds = micros_since(begin) / 1e6;
+    const Proof proof("keys removed", before - count_found(state, ending_), ending_);
     char note[160];
     std::snprintf(note, sizeof(note), "%zu keys in %.2f s, %s", ending_, seconds,
                   steps.note().c_str());
     if (arguments_.wants("kv_expiry")) {
-      report_.add({"kv_expiry", "keys that end, all due within 10 s",
-                   static_cast<double>(ending_) / seconds, "keys/s", 100'000, Better::kHigher,
-                   note});
+      report_.add(
+          {"kv_expiry", "keys that end, all due within 10 s",
+           static_cast<double>(ending_) / seconds, "keys/s", 100'000, Better::kHigher, note},
+          proof);
     }
     if (arguments_.wants("kv_expiry_step")) {
       report_.add({"kv_expiry_step", "longest step of that", steps.longest() / 1'000, "ms", 5,
-                   Better::kLower, note});
+                   Better::kLower, note},
+                  proof);
     }
   }
 
   Report& report_;
   const Arguments& arguments_;
+  const size_t keys_;
   const size_t ending_;
   const std::string value_;
   uint64_t index_ = 0;

@@ -19,7 +19,11 @@ using service::kv::PutMany;
 class Clients {
  public:
   Clients(Host& host, const LoadOptions& options)
-      : host_(host), options_(options), value_(options.value_bytes, 'v'), prng_(7) {}
+      : host_(host),
+        options_(options),
+        value_(options.value_bytes, 'v'),
+        prng_(7),
+        last_(options.clients) {}
 
   void start() {
     for (uint32_t i = 0; i < options_.clients; ++i) {
@@ -29,6 +33,14 @@ class Clients {
   void measure(bool on) { measuring_ = on; }
   void stop() { stopping_ = true; }
   [[nodiscard]] bool idle() const { return in_flight_ == 0; }
+  [[nodiscard]] Proof find_last_keys() const {
+    std::vector<StoredKey> keys;
+    for (const auto& [group, number] : last_) {
+      keys.push_back({group, {}});
+      make_key(keys.back().key, number);
+    }
+    return find_keys(host_, keys, value_);
+  }
 
   LoadResult result;
 
@@ -37,44 +49,46 @@ class Clients {
     service::Command command;
     command.service = service::ServiceId::kKv;
     body_.clear();
+    const uint64_t first = prng_.below(options_.keys);
     if (options_.batch == 1) {
-      make_key(key_, prng_.below(options_.keys));
+      make_key(key_, first);
       Put put;
       put.key = key_;
       put.value = value_;
       service::kv::encode(put, body_);
     } else {
-      make_batch(client);
+      make_batch(first);
     }
     command.group = options_.by_slot && options_.batch == 1
                         ? host_.node->group_of_slot(slot_of(key_))
                         : GroupId(1 + client % host_.node->groups());
     command.body = body_;
+    last_[client] = {command.group, first};
     ++in_flight_;
     const Instant begun = host_.clock.now();
-    host_.node->propose(command, [this, client, begun](const Status& status, std::string_view,
-                                                       const service::Origin&) {
-      --in_flight_;
-      if (measuring_) {
-        result.latency.record(host_.clock.now() - begun);
-        ++result.requests;
-        status.ok() ? result.items += options_.batch : ++result.errors;
-      }
-      if (!stopping_) {
-        send(client);
-      }
-    });
+    host_.node->propose(command,
+                        [this, client, begun](const Status& status, std::string_view answer,
+                                              const service::Origin&) {
+                          require_done(status, answer);
+                          --in_flight_;
+                          if (measuring_) {
+                            result.latency.record(host_.clock.now() - begun);
+                            ++result.requests;
+                            result.items += options_.batch;
+                          }
+                          if (!stopping_) {
+                            send(client);
+                          }
+                        });
   }
 
-  void make_batch(uint32_t client) {
+  void make_batch(uint64_t first) {
     PutMany many;
     keys_.resize(options_.batch);
-    const uint64_t first = prng_.below(options_.keys);
     for (uint32_t i = 0; i < options_.batch; ++i) {
       make_key(keys_[i], first + i);
       many.items.push_back({keys_[i], value_, {}});
     }
-    (void)client;
     service::kv::encode(service::kv::Command(std::move(many)), body_);
   }
 
@@ -90,6 +104,7 @@ class Clients {
   const LoadOptions options_;
   const std::string value_;
   Prng prng_;
+  std::vector<std::pair<GroupId, uint64_t>> last_;  // the last key of each client
   std::string key_;
   std::string body_;
   std::vector<std::string> keys_;
@@ -110,11 +125,39 @@ std::string LoadResult::note() const {
   const auto micros = [this](uint32_t ppm) {
     return rounded(static_cast<double>(latency.quantile(ppm)) / 1000.0, 0);
   };
-  const double count = items == 0 ? 1 : static_cast<double>(items);
+  const auto count = static_cast<double>(items);
   return "p50 " + micros(500'000) + " p99 " + micros(990'000) + " p99.9 " + micros(999'000) +
          " us; cpu " + rounded(cpu_seconds * 1e6 / count, 2) + " s per million; syncs " +
-         rounded(static_cast<double>(syncs) / count, 4) + " per op; errors " +
-         std::to_string(errors);
+         rounded(static_cast<double>(syncs) / count, 4) + " per op";
+}
+
+void require_done(const Status& status, std::string_view answer) {
+  Reader reader(answer);
+  const Status outcome = status.ok() ? service::decode_status(reader) : status;
+  if (!outcome.ok()) {
+    fail("a request failed: " + outcome.to_string());
+  }
+}
+
+Proof find_keys(Host& host, const std::vector<StoredKey>& keys, std::string_view value,
+                service::ReadMode mode) {
+  uint64_t answered = 0;
+  uint64_t found = 0;
+  for (const StoredKey& stored : keys) {
+    service::kv::Get get;
+    get.key = stored.key;
+    std::string body;
+    service::kv::encode(get, body);
+    host.node->query(
+        {stored.group, service::ServiceId::kKv, mode, body, Duration::seconds(kPatienceSeconds)},
+        [&](const Status& status, std::string_view answer, const service::Origin&) {
+          require_done(status, answer);
+          found += answer.find(value) != std::string_view::npos ? 1 : 0;
+          ++answered;
+        });
+  }
+  host.await("the keys to be read", [&] { return answered == keys.size(); });
+  return {"keys read back", found, keys.size()};
 }
 
 LoadResult run_load(Cluster& cluster, const LoadOptions& options, Duration duration) {
@@ -127,16 +170,15 @@ LoadResult run_load(Cluster& cluster, const LoadOptions& options, Duration durat
   const double cpu = cluster.cpu_seconds();
   const uint64_t syncs = host.node->wal_stats().syncs;
   host.run_for(duration);
+  host.await("a response", [&clients] { return clients.result.requests > 0; });
   clients.measure(false);
   LoadResult result = clients.result;
   result.seconds = static_cast<double>((host.clock.now() - begun).micros()) / 1e6;
   result.cpu_seconds = cluster.cpu_seconds() - cpu;
   result.syncs = host.node->wal_stats().syncs - syncs;
   clients.stop();
-  if (!host.run_until([&clients] { return clients.idle(); }, Duration::seconds(20))) {
-    std::fprintf(stderr, "bench: requests are still open after 20 s\n");
-    std::_Exit(1);
-  }
+  host.await("the last responses", [&clients] { return clients.idle(); });
+  result.proof = clients.find_last_keys();
   return result;
 }
 
@@ -153,13 +195,12 @@ Cluster::Cluster(const HostOptions& options, uint32_t members) {
   own.id = 1;
   own.priority = 10;
   host_ = std::make_unique<Host>(own);
-  ready_ = host_->lead_all(Duration::seconds(60));
-  if (!ready_) {
-    std::fprintf(stderr, "bench: the node with the load could not become leader\n");
-  }
+  require(host_->lead_all(Duration::seconds(kPatienceSeconds)),
+          "the node with the load could not become leader");
   // A node that has just begun writes its spare segments ahead; the figures are of what follows.
-  (void)host_->run_until([&] { return !own.settle || settled(own.directory, members); },
-                         Duration::seconds(20));
+  (void)host_->run_until(
+      [&] { return !own.settle || own.is_smallest || settled(own.directory, members); },
+      Duration::seconds(20));
 }
 
 bool Cluster::settled(const std::string& directory, uint32_t members) {

@@ -4,11 +4,13 @@
 #pragma once
 
 #include <functional>
+#include <optional>
 #include <string>
 #include <vector>
 
 #include "base/histogram.h"
 #include "bench/host.h"
+#include "bench/proof.h"
 
 namespace quorate::bench {
 
@@ -23,11 +25,11 @@ struct LoadOptions {
 struct LoadResult {
   uint64_t items = 0;  // keys written by acknowledged requests
   uint64_t requests = 0;
-  uint64_t errors = 0;
   double seconds = 0;
-  double cpu_seconds = 0;  // of all processes of the cluster, the load among them
-  uint64_t syncs = 0;      // of the node with the load
-  Histogram latency;       // ns per request
+  double cpu_seconds = 0;      // of all processes of the cluster, the load among them
+  uint64_t syncs = 0;          // of the node with the load
+  Histogram latency;           // ns per request
+  std::optional<Proof> proof;  // run_load() sets it
 
   [[nodiscard]] double per_second() const { return static_cast<double>(items) / seconds; }
   // p50, p99 and p99.9 in microseconds, CPU seconds per million items, syncs per item.
@@ -36,7 +38,19 @@ struct LoadResult {
 
 class Cluster;
 
-// Runs for `duration` after a warm-up of a fifth of it, then waits for what is in flight.
+// Ends the run if a write has failed or was refused.
+void require_done(const Status& status, std::string_view answer);
+
+struct StoredKey {
+  GroupId group;
+  std::string key;
+};
+// Reads the keys, each of which must have this value.
+[[nodiscard]] Proof find_keys(Host& host, const std::vector<StoredKey>& keys,
+                              std::string_view value, service::ReadMode mode = {});
+
+// Runs for `duration` after a warm-up of a fifth of it, then waits for what is in flight. At last
+// it reads the key that each client wrote last.
 [[nodiscard]] LoadResult run_load(Cluster& cluster, const LoadOptions& options, Duration duration);
 
 // Nodes 2..n as processes, node 1 here, leading every group.
@@ -44,7 +58,6 @@ class Cluster {
  public:
   Cluster(const HostOptions& options, uint32_t members);
   [[nodiscard]] Host& host() { return *host_; }
-  [[nodiscard]] bool ready() const { return ready_; }
   [[nodiscard]] double cpu_seconds() const;
   [[nodiscard]] std::vector<std::unique_ptr<Child>>& children() { return children_; }
 
@@ -54,7 +67,6 @@ class Cluster {
 
   std::vector<std::unique_ptr<Child>> children_;
   std::unique_ptr<Host> host_;
-  bool ready_ = false;
 };
 
 }  // namespace quorate::bench

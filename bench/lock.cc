@@ -8,11 +8,14 @@
 #include <chrono>
 #include <cstdio>
 #include <memory>
+#include <optional>
 #include <string>
+#include <tuple>
 #include <vector>
 
 #include "bench/bare.h"
 #include "bench/etcd.h"
+#include "bench/http.h"
 #include "bench/kv.h"
 #include "bench/lock_load.h"
 #include "bench/peers.h"
@@ -20,7 +23,6 @@
 namespace quorate::bench {
 namespace {
 
-constexpr uint16_t kLockPorts = 17'700;
 constexpr uint32_t kP50 = 500'000;
 constexpr uint32_t kP99 = 990'000;
 // The number of the domain of all names, as its place among the groups goes by.
@@ -31,22 +33,21 @@ double millis_of_nanos(uint64_t nanos) { return static_cast<double>(nanos) / 1e6
 class LockBench {
  public:
   LockBench(Report& report, const Arguments& arguments, std::string directory)
-      : report_(report),
-        quick_(arguments.quick),
-        arguments_(arguments),
-        directory_(std::move(directory)) {}
+      : report_(report), arguments_(arguments), directory_(std::move(directory)) {}
 
   void run() {
-    start(1);
-    const double alone = arguments_.wants("lock_1_to_3") ? throughput(LockProtocol::kHttp) : 0;
+    double alone = 0;
+    if (arguments_.wants("lock_1_to_3")) {
+      start(1);
+      alone = measure(load(LockProtocol::kHttp)).first.per_second();
+    }
     start(3);
-    hundred_clients({"lock_http100", "over HTTP", 15'000, 15, quick_ ? 2.2 : 300},
+    hundred_clients({"lock_http100", "over HTTP", 15'000, 15, arguments_.sized(300.0, 2.2, 0.05)},
                     LockProtocol::kHttp, alone);
     hundred_clients({"lock_resp100", "by RESP", 40'000, 8, seconds()}, LockProtocol::kResp, 0);
     uncontended();
     hand_over();
     deadlocks();
-    deadlocks_of_two_groups();
     no_deadlocks();
     against_redis();
     against_etcd();
@@ -62,28 +63,13 @@ class LockBench {
     double seconds;
   };
 
-  [[nodiscard]] double seconds() const { return quick_ ? 2.2 : 20; }
+  [[nodiscard]] double seconds() const { return arguments_.sized(20.0, 2.2, 0.05); }
 
   void start(uint32_t nodes) {
     store_.reset();
-    base_ = static_cast<uint16_t>(kLockPorts + 10 * nodes);
-    nodes_ = nodes;
-    store_ = std::make_unique<QuorateStore>(directory_ + "/" + std::to_string(nodes), base_, nodes);
-    (void)store_->port();  // once it has settled
-  }
-  [[nodiscard]] std::vector<uint16_t> http_ports() const {
-    std::vector<uint16_t> ports;
-    for (uint32_t node = 1; node <= nodes_; ++node) {
-      ports.push_back(static_cast<uint16_t>(base_ + 100 + node));
-    }
-    return ports;
-  }
-  [[nodiscard]] std::vector<uint16_t> resp_ports() const {
-    std::vector<uint16_t> ports;
-    for (uint32_t node = 1; node <= nodes_; ++node) {
-      ports.push_back(static_cast<uint16_t>(base_ + node));
-    }
-    return ports;
+    store_ =
+        std::make_unique<QuorateStore>(arguments_, directory_ + "/" + std::to_string(nodes), nodes);
+    (void)store_->leader();  // once it has settled
   }
   // HTTP over all nodes, as behind a balancer; RESP at the node that leads, as clients that know
   // the slot map do.
@@ -93,26 +79,35 @@ class LockBench {
     options.name = "run" + std::to_string(++runs_);
     options.protocol = protocol;
     options.ports = protocol == LockProtocol::kHttp
-                        ? http_ports()
-                        : std::vector<uint16_t>{store_->leader_of(kDomain)};
+                        ? store_->http_ports()
+                        : std::vector<uint16_t>{store_->leader_of_name(kDomain)};
     options.seconds = seconds();
     return options;
   }
-  double throughput(LockProtocol protocol) { return run_lock_load(load(protocol)).per_second(); }
+
+  // The count is part of the replicated state.
+  [[nodiscard]] uint64_t grants() const {
+    return json_number(store_->get("/v1/locks:stats"), "grants");
+  }
+  // The cluster has also granted requests whose responses the load did not wait for.
+  std::pair<LockLoadResult, Proof> measure(const LockLoadOptions& options) {
+    const uint64_t before = grants();
+    const LockLoadResult result = run_lock_load(options);
+    return {result,
+            {"grants that the cluster has counted", std::min(grants() - before, result.grants),
+             result.grants}};
+  }
 
   static std::string note_of(const LockLoadResult& result) {
     char text[240];
     std::snprintf(text, sizeof(text),
-                  "p50 %.2f p99 %.2f ms; acquire p50 %.2f p99 %.2f, release p50 %.2f p99 %.2f; "
-                  "%llu errors%s",
+                  "p50 %.2f p99 %.2f ms; acquire p50 %.2f p99 %.2f, release p50 %.2f p99 %.2f",
                   millis_of_nanos(result.operation.quantile(kP50)),
                   millis_of_nanos(result.operation.quantile(kP99)),
                   millis_of_nanos(result.acquire.quantile(kP50)),
                   millis_of_nanos(result.acquire.quantile(kP99)),
                   millis_of_nanos(result.release.quantile(kP50)),
-                  millis_of_nanos(result.release.quantile(kP99)),
-                  static_cast<unsigned long long>(result.errors),
-                  result.first_error.empty() ? "" : (": " + result.first_error).c_str());
+                  millis_of_nanos(result.release.quantile(kP99)));
     return text;
   }
 
@@ -122,22 +117,22 @@ class LockBench {
     }
     LockLoadOptions options = load(protocol);
     options.seconds = title.seconds;
-    const LockLoadResult result = run_lock_load(options);
+    const auto [result, proof] = measure(options);
     const std::string id = title.id;
     const std::string what =
         std::string("100 clients, 50 locks, 60 % shared, 3 nodes, ") + title.what;
     report_.add({id + "_ops", what, result.per_second(), "ops/s", title.bar, Better::kHigher,
-                 note_of(result)});
+                 note_of(result)},
+                proof);
     report_.add({id + "_p99", what + ", p99", millis_of_nanos(result.operation.quantile(kP99)),
-                 "ms", title.bar_p99_ms, Better::kLower, "acquire with its wait, and release"});
-    report_.add({id + "_errors", what + ", errors and second holders",
-                 static_cast<double>(result.errors + result.double_holders), "", 0, Better::kLower,
-                 std::to_string(result.deadlocks) + " called a deadlock, of which there are none"});
+                 "ms", title.bar_p99_ms, Better::kLower, "acquire with its wait, and release"},
+                proof);
     if (alone > 0) {
       char note[80];
       std::snprintf(note, sizeof(note), "%.0f/s against %.0f/s", alone, result.per_second());
       report_.add({"lock_1_to_3", "what three nodes lose against one, over HTTP",
-                   (1 - result.per_second() / alone) * 100, "%", 40, Better::kLower, note});
+                   (1 - result.per_second() / alone) * 100, "%", 40, Better::kLower, note},
+                  proof);
     }
   }
 
@@ -149,10 +144,10 @@ class LockBench {
     options.clients = 1;
     options.own_resource = true;
     options.shared_percent = 0;
-    options.seconds = quick_ ? 1.5 : 8;
-    const int rounds = quick_ ? 400 : 2'000;
+    options.seconds = arguments_.sized(8.0, 1.5, 0.05);
+    const int rounds = arguments_.sized(2'000, 400, 5);
     const Latency before = measure_bare_sync(directory_, rounds);
-    const LockLoadResult result = run_lock_load(options);
+    const auto [result, proof] = measure(options);
     const Latency after = measure_bare_sync(directory_, rounds);
     const double sync_ms = (before.p50_us + after.p50_us) / 2'000;
     const double acquire_ms = millis_of_nanos(result.acquire.quantile(kP50));
@@ -163,8 +158,8 @@ class LockBench {
     report_.add({"lock_one_p50_x",
                  "one client, uncontended, 3 nodes, p50 of the slower of acquire and release over "
                  "the fdatasync of the run",
-                 sync_ms > 0 ? std::max(acquire_ms, release_ms) / sync_ms : 99, "x", 2.5,
-                 Better::kLower, note});
+                 std::max(acquire_ms, release_ms) / sync_ms, "x", 2.5, Better::kLower, note},
+                proof);
   }
 
   // A few clients that always wait for each other, at all nodes.
@@ -173,89 +168,70 @@ class LockBench {
       return;
     }
     LockLoadOptions options = load(LockProtocol::kResp);
-    options.ports = resp_ports();
+    options.ports = store_->ports();
     options.clients = 4;
     options.resources = 1;
     options.shared_percent = 0;
-    options.seconds = quick_ ? 1.5 : 8;
-    const LockLoadResult result = run_lock_load(options);
+    options.seconds = arguments_.sized(8.0, 1.5, 0.05);
+    const auto [result, proof] = measure(options);
     char note[120];
     std::snprintf(note, sizeof(note), "p50 %.2f ms, %llu times",
                   millis_of_nanos(result.hand_over.quantile(kP50)),
                   static_cast<unsigned long long>(result.hand_over.count()));
-    report_.add({"lock_hand_over_p99",
-                 "from a release that is sent to the next waiter's grant, p99",
-                 millis_of_nanos(result.hand_over.quantile(kP99)), "ms", 3, Better::kLower, note});
+    report_.add(
+        {"lock_hand_over_p99", "from a release that is sent to the next waiter's grant, p99",
+         millis_of_nanos(result.hand_over.quantile(kP99)), "ms", 3, Better::kLower, note},
+        proof);
   }
 
-  // Two who hold one lock each and want the other's; at different nodes.
   void deadlocks() {
-    if (!arguments_.wants("lock_deadlocks")) {
-      return;
+    const int times = arguments_.sized(12, 12, 2);
+    for (const auto& [id, what, domain] :
+         {std::tuple("lock_deadlock_ms", "one group", std::string(kDomain)),
+          std::tuple("lock_deadlock_wide_ms", "two groups", domain_elsewhere())}) {
+      if (!arguments_.wants(id)) {
+        continue;
+      }
+      uint64_t resolved = 0;
+      double longest_ms = 0;
+      for (int time = 0; time < times; ++time) {
+        const std::optional<double> took_ms = deadlock(" DOMAIN " + domain);
+        resolved += took_ms ? 1 : 0;
+        longest_ms = std::max(longest_ms, took_ms.value_or(0));
+      }
+      report_.add(
+          {id,
+           std::string("deadlocks on purpose in ") + what + ": longest time until one is refused",
+           longest_ms, "ms", 100, Better::kLower, ""},
+          {"deadlocks resolved", resolved, static_cast<uint64_t>(times)});
     }
-    constexpr int kTimes = 12;
-    int resolved = 0;
-    const std::vector<uint16_t> ports = resp_ports();
-    for (int time = 0; time < kTimes; ++time) {
-      LockCaller left(ports[static_cast<size_t>(time) % ports.size()]);
-      LockCaller right(ports[static_cast<size_t>(time + 1) % ports.size()]);
-      const std::string x = "dead-x-" + std::to_string(time);
-      const std::string y = "dead-y-" + std::to_string(time);
-      const std::string a = "dead-a-" + std::to_string(time);
-      const std::string b = "dead-b-" + std::to_string(time);
-      const bool have = left.ask("LOCK.ACQUIRE " + x + " EXCLUSIVE " + a)[0] == ':' &&
-                        right.ask("LOCK.ACQUIRE " + y + " EXCLUSIVE " + b)[0] == ':';
-      left.send("LOCK.ACQUIRE " + y + " EXCLUSIVE " + a + " WAIT 20000");
-      usleep(20'000);
-      const bool found = right.ask("LOCK.ACQUIRE " + x + " EXCLUSIVE " + b + " WAIT 20000")
-                             .starts_with("-DEADLOCK");
-      const bool released = right.ask("LOCK.RELEASE " + y + " " + b)[0] == ':';
-      resolved += have && found && released && left.hear()[0] == ':' ? 1 : 0;
-      (void)left.ask("LOCK.CLOSE " + a);
-    }
-    report_.add({"lock_deadlocks", "deadlocks on purpose, found and resolved, of 12",
-                 static_cast<double>(resolved), "", kTimes, Better::kHigher, ""});
   }
 
-  // The same with locks of two groups, of which neither sees the whole circle.
-  void deadlocks_of_two_groups() {
-    if (!arguments_.wants("lock_deadlocks_wide")) {
-      return;
-    }
-    constexpr int kTimes = 12;
-    const std::string other = " DOMAIN " + domain_elsewhere();
-    const std::vector<uint16_t> ports = resp_ports();
-    int resolved = 0;
-    double longest_ms = 0;
-    for (int time = 0; time < kTimes; ++time) {
-      LockCaller left(ports[static_cast<size_t>(time) % ports.size()]);
-      LockCaller right(ports[static_cast<size_t>(time + 1) % ports.size()]);
-      const std::string a = "wide-a-" + std::to_string(time);
-      const std::string b = "wide-b-" + std::to_string(time);
-      const std::string x = "wide-x-" + std::to_string(time) + " EXCLUSIVE ";
-      const std::string y = "wide-y-" + std::to_string(time) + " EXCLUSIVE ";
-      const bool have = left.ask("LOCK.ACQUIRE " + x + a)[0] == ':' &&
-                        right.ask("LOCK.ACQUIRE " + y + b + other)[0] == ':';
-      left.send("LOCK.ACQUIRE " + y + a + " WAIT 20000" + other);
-      usleep(20'000);
-      const auto begun = std::chrono::steady_clock::now();
-      right.send("LOCK.ACQUIRE " + x + b + " WAIT 20000");
-      const bool left_first = LockCaller::first_of(left, right, 5'000) == 0;
-      LockCaller& victim = left_first ? left : right;
-      const std::string& owner = left_first ? a : b;
-      const bool found = victim.hear().starts_with("-DEADLOCK");
-      const std::chrono::duration<double, std::milli> took =
-          std::chrono::steady_clock::now() - begun;
-      longest_ms = std::max(longest_ms, took.count());
-      (void)victim.ask("LOCK.CLOSE " + owner);
-      (void)victim.ask("LOCK.CLOSE " + owner + other);
-      resolved += have && found && (left_first ? right : left).hear()[0] == ':' ? 1 : 0;
-    }
-    report_.add({"lock_deadlocks_wide",
-                 "deadlocks on purpose between locks of two groups, found and resolved, of 12",
-                 static_cast<double>(resolved), "", kTimes, Better::kHigher, ""});
-    report_.add({"lock_deadlocks_wide_ms", "the longest of them, until one was told", longest_ms,
-                 "ms", 100, Better::kLower, ""});
+  // Two owners at different nodes hold one lock each, and want the other's. Returns the time until
+  // one was refused, if the other one then got its lock.
+  std::optional<double> deadlock(const std::string& other) {
+    const std::string number = std::to_string(++runs_);
+    LockCaller left(store_->ports()[runs_ % 3]);
+    LockCaller right(store_->ports()[(runs_ + 1) % 3]);
+    const std::string a = "dead-a-" + number;
+    const std::string b = "dead-b-" + number;
+    const std::string x = "dead-x-" + number + " EXCLUSIVE ";
+    const std::string y = "dead-y-" + number + " EXCLUSIVE ";
+    const bool have = left.ask("LOCK.ACQUIRE " + x + a)[0] == ':' &&
+                      right.ask("LOCK.ACQUIRE " + y + b + other)[0] == ':';
+    left.send("LOCK.ACQUIRE " + y + a + " WAIT 20000" + other);
+    usleep(20'000);
+    const Time::time_point begun = Time::now();
+    right.send("LOCK.ACQUIRE " + x + b + " WAIT 20000");
+    const bool left_first = LockCaller::is_left_first(left, right);
+    LockCaller& victim = left_first ? left : right;
+    const std::string& owner = left_first ? a : b;
+    const bool found = victim.hear().starts_with("-DEADLOCK");
+    const double took_ms = micros_since(begun) / 1e3;
+    (void)victim.ask("LOCK.CLOSE " + owner);
+    (void)victim.ask("LOCK.CLOSE " + owner + other);
+    const bool goes_on = (left_first ? right : left).hear()[0] == ':';
+    return have && found && goes_on ? std::optional(took_ms) : std::nullopt;
   }
 
   // In each round A waits for a lock of B in one domain, and B releases it at the same moment at
@@ -266,19 +242,19 @@ class LockBench {
     if (!arguments_.wants("lock_deadlocks_false")) {
       return;
     }
-    constexpr int kChances = 1'000;
-    constexpr size_t kPairs = 50;
+    const size_t rounds = arguments_.sized(20, 20, 2);
+    const size_t pairs = arguments_.sized(50, 50, 3);
     const std::string other = domain_elsewhere();
-    const std::vector<uint16_t> ports = resp_ports();
+    const std::vector<uint16_t> ports = store_->ports();
     std::vector<std::unique_ptr<LockCaller>> callers;
-    for (size_t at = 0; at < 2 * kPairs; ++at) {
+    for (size_t at = 0; at < 2 * pairs; ++at) {
       callers.push_back(std::make_unique<LockCaller>(ports[at % ports.size()]));
     }
-    int false_ones = 0;
-    int granted = 0;
-    for (int round = 0; round < kChances / static_cast<int>(kPairs); ++round) {
+    uint64_t false_ones = 0;
+    uint64_t granted = 0;
+    for (size_t round = 0; round < rounds; ++round) {
       const std::string mark = "-" + std::to_string(round) + "-";
-      for (size_t pair = 0; pair < kPairs; ++pair) {
+      for (size_t pair = 0; pair < pairs; ++pair) {
         const std::string number = mark + std::to_string(pair);
         LockCaller& a = *callers[2 * pair];
         (void)a.ask("LOCK.ACQUIRE x" + number + " EXCLUSIVE a" + number);
@@ -287,13 +263,13 @@ class LockBench {
         a.send("LOCK.ACQUIRE y" + number + " EXCLUSIVE a" + number + " WAIT 20000 DOMAIN " + other);
       }
       usleep(static_cast<useconds_t>(500 * round));
-      for (size_t pair = 0; pair < kPairs; ++pair) {
+      for (size_t pair = 0; pair < pairs; ++pair) {
         const std::string number = mark + std::to_string(pair);
         LockCaller& b = *callers[2 * pair + 1];
         b.send("LOCK.RELEASE y" + number + " b" + number + " DOMAIN " + other);
         b.send("LOCK.ACQUIRE x" + number + " EXCLUSIVE b" + number + " WAIT 20000");
       }
-      for (size_t pair = 0; pair < kPairs; ++pair) {
+      for (size_t pair = 0; pair < pairs; ++pair) {
         const std::string number = mark + std::to_string(pair);
         LockCaller& a = *callers[2 * pair];
         LockCaller& b = *callers[2 * pair + 1];
@@ -303,7 +279,7 @@ class LockBench {
         const std::string second = b.hear();
         false_ones += first.starts_with("-DEADLOCK") ? 1 : 0;
         false_ones += second.starts_with("-DEADLOCK") ? 1 : 0;
-        granted += first.starts_with(":") && second.starts_with(":") ? 1 : 0;
+        granted += (first[0] == ':' ? 1 : 0) + (second[0] == ':' ? 1 : 0);
         a.send("LOCK.CLOSE a" + number + " DOMAIN " + other);
         b.send("LOCK.CLOSE b" + number);
         (void)a.hear();
@@ -313,15 +289,15 @@ class LockBench {
     report_.add({"lock_deadlocks_false",
                  "waits through two domains that look like a deadlock and are none, called one, of "
                  "1,000",
-                 static_cast<double>(false_ones), "", 0, Better::kLower,
-                 std::to_string(granted) + " went on"});
+                 static_cast<double>(false_ones), "", 0, Better::kLower, ""},
+                {"waits that have ended", granted + false_ones, 2 * rounds * pairs});
   }
 
   // A domain whose group another node leads than that of the domain 0.
   [[nodiscard]] std::string domain_elsewhere() const {
-    const uint16_t first = store_->leader_of(kDomain);
+    const uint16_t first = store_->leader_of_name(kDomain);
     for (int domain = 1; domain < 100; ++domain) {
-      if (store_->leader_of(std::to_string(domain)) != first) {
+      if (store_->leader_of_name(std::to_string(domain)) != first) {
         return std::to_string(domain);
       }
     }
@@ -334,115 +310,89 @@ class LockBench {
     if (!arguments_.wants("lock_redis")) {
       return;
     }
-    if (find_program("redis-server").empty() || find_program("redis-benchmark").empty()) {
-      std::printf("lock_redis_x  skipped: redis-server and redis-benchmark are not there\n");
-      return;
+    std::vector<Measured> measured = {own_locks()};
+    if (const std::unique_ptr<RedisStore> redis = RedisStore::start(directory_ + "/redis")) {
+      const auto prepare = [](uint16_t port) {
+        return read_back(port, {"GET", "lock:" + kNumber}, bulk("me"), kAllNumbers);
+      };
+      Workload recipe = {{"SET", "lock:" + kNumber, "me", "NX", "PX", "600000"}, "+OK", prepare};
+      recipe.clients = 100;
+      measured.push_back(beside_redis(arguments_, *redis, nullptr, recipe).front());
     }
-    const RedisStore redis(directory_ + "/redis", kLockPorts);
-    const Load recipe{100,
-                      1,
-                      quick_ ? 20'000u : 40'000u,
-                      {"SET", "lock:__rand_int__", "me", "NX", "PX", "30000"}};
-    const Measured theirs = run_load(redis, redis.port(), recipe);
-    LockLoadOptions options = load(LockProtocol::kResp);
-    options.own_resource = true;
-    options.shared_percent = 0;
-    const LockLoadResult ours = run_lock_load(options);
-    char note[160];
-    std::snprintf(note, sizeof(note), "%.0f/s on 3 nodes against %.0f/s of one Redis; p99 %.2f ms",
-                  ours.per_second(), theirs.per_second,
-                  millis_of_nanos(ours.operation.quantile(kP99)));
-    report_.add({"lock_redis_x",
-                 "100 clients, a lock each, operations against Redis's SET NX PX (appendfsync)",
-                 theirs.ok() ? ours.per_second() / theirs.per_second : 0, "x", 0.5, Better::kHigher,
-                 note});
+    add_ratio(report_,
+              {"lock_redis_x",
+               "100 clients, a lock each, operations against Redis's SET NX PX (appendfsync)", 0,
+               "", 0.5, Better::kHigher, ""},
+              measured);
   }
 
-  // etcd's locks use its gateway, and ours HTTP, too. Each client has its own lock, because waiting
-  // works differently in etcd.
+  // Each client has its own lock, because waiting works differently in etcd.
   void against_etcd() {
     if (!arguments_.wants("lock_etcd")) {
       return;
     }
-    if (find_program("etcd").empty()) {
-      std::printf("lock_etcd_x  skipped: etcd is not there: apt-get install etcd-server\n");
-      return;
+    std::vector<Measured> measured = {own_locks()};
+    if (!find_program("etcd").empty()) {
+      const EtcdStore etcd(directory_ + "/etcd");
+      std::vector<Side> sides;
+      sides.push_back(etcd_locks(etcd, 100));
+      measured.push_back(by_turns(arguments_, std::move(sides)).front());
     }
-    const EtcdStore etcd(directory_ + "/etcd", kLockPorts + 50);
-    const double theirs = etcd_locks_per_second(etcd.ports(), 100, quick_ ? 3'000 : 12'000);
-    LockLoadOptions options = load(LockProtocol::kHttp);
+    add_ratio(
+        report_,
+        {"lock_etcd_x",
+         "100 clients, a lock each, locks and unlocks by RESP, against etcd's 3 nodes by gRPC", 0,
+         "", 2, Better::kHigher, ""},
+        measured);
+  }
+
+  Measured own_locks() {
+    LockLoadOptions options = load(LockProtocol::kResp);
     options.own_resource = true;
     options.shared_percent = 0;
-    const LockLoadResult ours = run_lock_load(options);
-    char note[160];
-    std::snprintf(note, sizeof(note), "%.0f/s against %.0f/s by etcd's HTTP gateway; p99 %.2f ms",
-                  ours.per_second(), theirs, millis_of_nanos(ours.operation.quantile(kP99)));
-    report_.add({"lock_etcd_x",
-                 "100 clients, a lock each, locks and unlocks over HTTP, 3 nodes against etcd's 3",
-                 theirs > 0 ? ours.per_second() / theirs : 0, "x", 2, Better::kHigher, note});
+    options.seconds = std::min(options.seconds, 3.0);
+    const double before = store_->cpu_seconds();
+    const auto [result, proof] = measure(options);
+    return {result.per_second(), millis_of_nanos(result.operation.quantile(kP50)),
+            millis_of_nanos(result.operation.quantile(kP99)),
+            (store_->cpu_seconds() - before) * 1e6 / static_cast<double>(result.operations), proof};
   }
 
   void leader_killed() {
     if (!arguments_.wants("lock_killed")) {
       return;
     }
-    const int kills = quick_ ? 2 : 10;
-    std::vector<double> gaps;
-    LockLoadResult all;
-    std::string list;
-    for (int kill = 0; kill < kills; ++kill) {
-      const LockLoadResult result = kill_leader(kill + 1 < kills);
-      gaps.push_back(result.longest_gap_ms);
-      list += " " + std::to_string(static_cast<int>(result.longest_gap_ms));
-      all.grants += result.grants;
-      all.errors += result.errors;
-      all.double_holders += result.double_holders;
-    }
-    std::sort(gaps.begin(), gaps.end());
-    const size_t p99 = (gaps.size() * 99 + 99) / 100 - 1;
-    char note[200];
-    std::snprintf(note, sizeof(note), "each:%s ms; %llu grants, %llu errors", list.c_str(),
-                  static_cast<unsigned long long>(all.grants),
-                  static_cast<unsigned long long>(all.errors));
-    report_.add(
-        {"lock_killed_gap",
-         "leader killed under load, " + std::to_string(kills) + " times: time without grants, p99",
-         gaps[p99], "ms", 1'000, Better::kLower, note});
-    report_.add({"lock_killed_double", "leader killed under load: second holders",
-                 static_cast<double>(all.double_holders), "", 0, Better::kLower, ""});
-  }
-
-  // Kills the leader once; it is restarted afterwards if it is needed again.
-  LockLoadResult kill_leader(bool comes_back) {
-    LockLoadOptions options = load(LockProtocol::kResp);
-    options.ports = resp_ports();
-    options.seconds = quick_ ? 2.5 : 5;
-    // The clients of a dead leader keep their locks until the lease expires. With a lock for each
-    // client no other one waits for that, so the gap is that of the cluster.
-    options.resources = 400;
-    options.hold_ms = 2;  // a second holder is seen while the first is inside
-    const uint16_t leader = store_->leader_of(kDomain);
-    bool killed = false;
-    options.meanwhile = [&](double passed) {
-      if (!killed && passed > 1) {
-        killed = true;
-        store_->kill_node(leader);
+    const int kills = arguments_.sized(10, 2, 1);
+    std::optional<Proof> last;
+    double longest_ms = 0;
+    std::string each = "each:";
+    for (int kill = 1; kill <= kills; ++kill) {
+      LockLoadOptions options = load(LockProtocol::kResp);
+      options.ports = store_->ports();
+      options.seconds = arguments_.sized(5.0, 2.5, 0.1);
+      // The clients of a dead leader keep their locks until the lease expires. With many locks, few
+      // others wait for that, so the gap is that of the cluster.
+      options.resources = 400;
+      options.hold_ms = 2;  // a second holder is seen while the first is inside
+      const uint16_t leader = store_->leader_of_name(kDomain);
+      options.fault = [this, leader] { store_->kill_node(leader); };
+      const auto [result, proof] = measure(options);
+      last = proof;
+      longest_ms = std::max(longest_ms, result.longest_gap_ms);
+      each += " " + std::to_string(std::lround(result.longest_gap_ms));
+      if (kill < kills) {
+        store_->start_node(leader);
       }
-    };
-    const LockLoadResult result = run_lock_load(options);
-    if (comes_back) {
-      store_->start_node(leader);
     }
-    return result;
+    report_.add({"lock_killed_gap", "leader killed under load: longest time without grants",
+                 longest_ms, "ms", 1'000, Better::kLower, each + " ms"},
+                *last);
   }
 
   Report& report_;
-  const bool quick_;
   const Arguments& arguments_;
   const std::string directory_;
   std::unique_ptr<QuorateStore> store_;
-  uint16_t base_ = 0;
-  uint32_t nodes_ = 0;
   uint32_t runs_ = 0;
 };
 
@@ -452,6 +402,8 @@ int run_lock(const Arguments& arguments) {
   return run_bench(arguments,
                    "all servers are processes with their own logs on this machine; so is the load",
                    [&arguments](Report& report, const std::string& directory) {
+                     report.fact("redis", RedisStore::version());
+                     report.fact("etcd", EtcdStore::version());
                      report.header();
                      LockBench(report, arguments, directory).run();
                    });

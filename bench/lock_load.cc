@@ -14,6 +14,7 @@
 
 #include "base/prng.h"
 #include "bench/link.h"
+#include "bench/proof.h"
 
 namespace quorate::bench {
 namespace {
@@ -104,12 +105,13 @@ class LockLoad {
 
   LockLoadResult run() {
     begun_ = last_grant_ = Clock::now();
-    for (double passed = 0; passed < options_.seconds; passed = seconds_since(begun_)) {
-      turn();
-      if (options_.meanwhile) {
-        options_.meanwhile(passed);
-      }
+    if (options_.fault) {
+      run_until(options_.seconds / 4);
+      options_.fault();
+      fault_at_ = Clock::now();
+      has_granted_ = false;
     }
+    run_until(options_.seconds);
     result_.seconds = seconds_since(begun_);
     for (Worker& worker : workers_) {
       drop(worker);
@@ -122,6 +124,15 @@ class LockLoad {
   static double seconds_since(Clock::time_point begin) {
     return static_cast<double>(nanos_between(begin, Clock::now())) / 1e9;
   }
+
+  void run_until(double seconds) {
+    while (seconds_since(begun_) < seconds || !has_granted_) {
+      require(seconds_since(last_grant_) < kPatienceSeconds, "no lock is granted");
+      turn();
+    }
+  }
+
+  void note_error(std::string_view what) const { require(fault_at_ != Clock::time_point(), what); }
 
   // The load shares the processors with the servers, so idle workers must cost nothing.
   void turn() {
@@ -167,6 +178,7 @@ class LockLoad {
   void begin(Worker& worker) {
     worker.descriptor = connect_to(options_.ports[worker.port]);
     if (worker.descriptor < 0) {
+      note_error("a client cannot connect");
       move_on(worker);
       return;
     }
@@ -238,7 +250,7 @@ class LockLoad {
     }
   }
   void lose(Worker& worker) {
-    ++result_.lost;
+    note_error("a client has lost its connection");
     drop(worker);
     move_on(worker);
   }
@@ -262,7 +274,7 @@ class LockLoad {
     const Clock::time_point now = Clock::now();
     const uint64_t took = nanos_between(worker.sent, now);
     if (!is_good(options_.protocol, answer)) {
-      fail(worker, answer);
+      start_over(worker, answer);
       return;
     }
     ++result_.operations;
@@ -277,15 +289,8 @@ class LockLoad {
     inside_.push_back({worker.number, worker.life, now + hold_});
   }
   // The state of the owner is uncertain, so the worker continues as another owner.
-  void fail(Worker& worker, const std::string& answer) {
-    ++result_.errors;
-    result_.deadlocks += answer.find("DEADLOCK") != std::string::npos ||
-                                 answer.find("\"deadlock\"") != std::string::npos
-                             ? 1
-                             : 0;
-    if (result_.first_error.empty()) {
-      result_.first_error = answer;
-    }
+  void start_over(Worker& worker, const std::string& answer) {
+    note_error("a client got the response " + answer);
     ++worker.life;
     leave(worker);
     acquire(worker);
@@ -293,7 +298,9 @@ class LockLoad {
 
   void enter(Worker& worker, Clock::time_point now) {
     Resource& resource = resources_[worker.resource];
-    result_.double_holders += resource.writers > 0 || (!worker.shared && resource.readers > 0);
+    require(resource.writers == 0 && (worker.shared || resource.readers == 0),
+            "a lock has a second holder");
+    has_granted_ = has_granted_ || worker.sent > fault_at_;
     (worker.shared ? resource.readers : resource.writers) += 1;
     worker.inside = true;
     ++result_.grants;
@@ -323,6 +330,8 @@ class LockLoad {
   LockLoadResult result_;
   Clock::time_point begun_;
   Clock::time_point last_grant_;
+  Clock::time_point fault_at_ = {};
+  bool has_granted_ = false;  // a request that was sent after the fault
 };
 
 }  // namespace
@@ -342,20 +351,16 @@ void LockCaller::send(const std::string& line) const {
   (void)!::send(descriptor_, bytes.data(), bytes.size(), MSG_NOSIGNAL);
 }
 
-size_t LockCaller::first_of(const LockCaller& left, const LockCaller& right, int timeout_ms) {
+bool LockCaller::is_left_first(const LockCaller& left, const LockCaller& right) {
   std::array<pollfd, 2> wait = {{{left.descriptor_, POLLIN, 0}, {right.descriptor_, POLLIN, 0}}};
-  const int ready = poll(wait.data(), wait.size(), timeout_ms);
-  return ready <= 0 ? 2 : wait[0].revents != 0 ? 0 : 1;
+  require(poll(wait.data(), wait.size(), kPatienceSeconds * 1'000) > 0,
+          "no client gets a response");
+  return wait[0].revents != 0;
 }
 
 std::string LockCaller::hear() {
-  std::array<char, 4096> bytes;
   while (heard_.find("\r\n") == std::string::npos) {
-    const ssize_t got = recv(descriptor_, bytes.data(), bytes.size(), 0);
-    if (got <= 0) {
-      return {};
-    }
-    heard_.append(bytes.data(), static_cast<size_t>(got));
+    require(read_more(descriptor_, heard_), "a client has lost its connection");
   }
   const size_t end = heard_.find("\r\n");
   std::string line = heard_.substr(0, end);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Load on locks: clients over real sockets that acquire and release locks, all on one thread. It
-// also simulates the resource that the locks protect, and notices if two clients are inside at
+// also simulates the resource that the locks protect, and ends the run if two clients are inside at
 // once.
 #pragma once
 
@@ -25,22 +25,17 @@ struct LockLoadOptions {
   uint32_t hold_ms = 0;       // how long a client keeps what it was granted
   double seconds = 3;
   std::string name = "bench";  // of the resources and owners
-  // Called every few milliseconds with the seconds that have passed; for what is done to the
-  // servers meanwhile.
-  std::function<void(double)> meanwhile = {};
+  // Harms a server, after a quarter of the time. Only after that may a request fail. The load goes
+  // on until a later request is granted.
+  std::function<void()> fault = {};
 };
 
 struct LockLoadResult {
   uint64_t operations = 0;  // acquires and releases that were answered
   uint64_t grants = 0;
-  uint64_t errors = 0;     // of any kind but a lost connection
-  uint64_t deadlocks = 0;  // there can be none
-  uint64_t lost = 0;       // connections
-  uint64_t double_holders = 0;
   double seconds = 0;
   double longest_gap_ms = 0;  // between two grants
-  std::string first_error;
-  Histogram operation;  // ns from the request to its answer
+  Histogram operation;        // ns from the request to its answer
   Histogram acquire;
   Histogram release;
   Histogram hand_over;  // from the release that was sent to the waiter's grant
@@ -49,8 +44,8 @@ struct LockLoadResult {
 
 [[nodiscard]] LockLoadResult run_lock_load(const LockLoadOptions& options);
 
-// One blocking connection, for stories. A line of words, and the first line of the answer; empty if
-// the connection is lost.
+// One blocking connection, for stories. A line of words, and the first line of the answer; a lost
+// connection ends the run.
 class LockCaller {
  public:
   explicit LockCaller(uint16_t port);
@@ -63,9 +58,8 @@ class LockCaller {
     send(line);
     return hear();
   }
-  // Waits for the first of the two that has input: 0, 1, or 2 if neither has any in time.
-  [[nodiscard]] static size_t first_of(const LockCaller& left, const LockCaller& right,
-                                       int timeout_ms);
+  // Waits for the first of the two that has input.
+  [[nodiscard]] static bool is_left_first(const LockCaller& left, const LockCaller& right);
 
  private:
   int descriptor_ = -1;

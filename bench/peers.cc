@@ -18,7 +18,6 @@
 #include <thread>
 
 #include "base/hash.h"
-#include "bench/etcd.h"
 #include "bench/host.h"
 #include "bench/http.h"
 #include "bench/link.h"
@@ -26,50 +25,14 @@
 namespace quorate::bench {
 namespace {
 
-constexpr int kReadyTries = 200;
-constexpr auto kReadyPause = std::chrono::milliseconds(100);
 // Leaders move to where they are preferred once they have led for three seconds, one of a node each
 // third of a second. A client that asked before that would be at a node that forwards.
 constexpr auto kBalanceBegins = std::chrono::milliseconds(3'500);
 constexpr auto kLookPause = std::chrono::milliseconds(250);
 constexpr int kLooksAlike = 5;
 constexpr int kLooksMax = 60;
-// Keys of the load: enough that none is hot, few enough that they fit any cache.
-constexpr const char* kKeysOfPeers = "100000";
-
-std::vector<std::string> fields_of(const std::string& line) {
-  std::vector<std::string> fields;
-  std::istringstream parts(line);
-  for (std::string field; std::getline(parts, field, ',');) {
-    std::erase(field, '"');
-    fields.push_back(field);
-  }
-  return fields;
-}
-
-// "test","rps","avg_latency_ms","min_latency_ms","p50_latency_ms","p95","p99","max"
-Measured read_csv(const std::string& output) {
-  Measured measured;
-  std::istringstream lines(output);
-  for (std::string line; std::getline(lines, line);) {
-    const std::vector<std::string> fields = fields_of(line);
-    if (fields.size() >= 8 && fields[1] != "rps") {
-      measured.per_second = std::atof(fields[fields.size() - 7].c_str());
-      measured.p50_ms = std::atof(fields[fields.size() - 4].c_str());
-      measured.p99_ms = std::atof(fields[fields.size() - 2].c_str());
-    }
-  }
-  return measured;
-}
-
-std::string shell_word(const std::string& word) { return "'" + word + "'"; }
-
-std::string cli(uint16_t port, const std::string& words) {
-  return output_of("redis-cli -p " + std::to_string(port) + " " + words + " 2>/dev/null");
-}
 
 constexpr int kBrokerNodes = 3;
-constexpr int kBrokerTries = 900;
 constexpr auto kBrokerPause = std::chrono::milliseconds(200);
 constexpr const char* kRabbitScripts = "/usr/lib/rabbitmq/bin";
 
@@ -140,6 +103,23 @@ std::string output_of(const std::string& command) {
   return pclose(pipe) == 0 ? text : std::string();
 }
 
+std::string version_in(const std::string& text) {
+  std::istringstream words(text);
+  for (std::string word; words >> word;) {
+    if (std::ranges::count(word, '.') == 2) {
+      return word.substr(word.find_first_not_of("v="));
+    }
+  }
+  return "none";
+}
+
+Store::Store(uint32_t nodes) {
+  const uint16_t base = take_ports();
+  for (uint32_t node = 1; node <= nodes; ++node) {
+    ports_.push_back(static_cast<uint16_t>(base + node));
+  }
+}
+
 double Store::cpu_seconds() const {
   double sum = 0;
   for (const std::unique_ptr<Program>& program : programs_) {
@@ -156,176 +136,176 @@ double Store::resident_mb() const {
   return greatest;
 }
 
-void Store::wait_until_ready(const std::string& name) const {
-  for (int tries = 0; tries < kReadyTries; ++tries) {
-    if (cli(port_, "set ready yes") == "OK\n") {
+void Store::wait_until_idle() const {
+  constexpr std::chrono::duration<double> kLook(0.03);
+  for (int looks = 0; looks < 300; ++looks) {
+    const double before = cpu_seconds();
+    std::this_thread::sleep_for(kLook);
+    if (cpu_seconds() - before < kLook.count() / 5) {
       return;
     }
-    std::this_thread::sleep_for(kReadyPause);
   }
-  std::fprintf(stderr, "bench: %s does not answer on port %u\n", name.c_str(), port_);
-  std::_Exit(1);
 }
 
-RedisStore::RedisStore(const std::string& directory, uint16_t port) {
-  port_ = port;
+RedisStore::RedisStore(const std::string& directory) : Store(1) {
   std::filesystem::create_directories(directory);
   programs_.push_back(std::make_unique<Program>(
-      std::vector<std::string>{find_program("redis-server"), "--port", std::to_string(port),
-                               "--bind", "127.0.0.1", "--dir", directory, "--save", "",
-                               "--appendonly", "yes", "--appendfsync", "always"},
+      Words{find_program("redis-server"), "--port", std::to_string(leader()), "--bind", "127.0.0.1",
+            "--dir", directory, "--save", "", "--appendonly", "yes", "--appendfsync", "always"},
       directory + "/log"));
-  wait_until_ready("redis-server");
+  wait_for("redis-server", [this] { return RedisClient(leader()).try_ask({"PING"})[0] == '+'; });
 }
 
-EtcdStore::EtcdStore(const std::string& directory, uint16_t port) {
-  const auto url = [port](int number) {
-    return "http://127.0.0.1:" + std::to_string(port + number);
-  };
-  std::string members;
-  for (int n = 1; n <= 3; ++n) {
-    members += (n == 1 ? "" : ",") + ("n" + std::to_string(n)) + "=" + url(100 + n);
-  }
-  std::filesystem::create_directories(directory);
-  for (int n = 1; n <= 3; ++n) {
-    const std::string name = "n" + std::to_string(n);
-    ports_.push_back(static_cast<uint16_t>(port + n));
-    programs_.push_back(std::make_unique<Program>(
-        std::vector<std::string>{find_program("etcd"), "--name", name, "--data-dir",
-                                 directory + "/" + name, "--listen-client-urls", url(n),
-                                 "--advertise-client-urls", url(n), "--listen-peer-urls",
-                                 url(100 + n), "--initial-advertise-peer-urls", url(100 + n),
-                                 "--initial-cluster", members},
-        directory + "/" + name + ".log"));
-  }
-  port_ = ports_.front();
-  for (int tries = 0; tries < kReadyTries; ++tries) {
-    if (etcd_puts_per_second(ports_, 1, 1) > 0) {
-      return;
-    }
-    std::this_thread::sleep_for(kReadyPause);
-  }
-  std::fprintf(stderr, "bench: etcd does not answer\n");
+std::unique_ptr<RedisStore> RedisStore::start(const std::string& directory) {
+  return find_program("redis-server").empty() ? nullptr : std::make_unique<RedisStore>(directory);
 }
 
-QuorateStore::QuorateStore(const std::string& directory, uint16_t port, uint32_t nodes,
+std::string RedisStore::version() {
+  return version_in(output_of("redis-server --version 2>/dev/null"));
+}
+
+QuorateStore::QuorateStore(const Arguments& arguments, const std::string& directory, uint32_t nodes,
                            std::vector<std::string> flags)
-    : directory_(directory), base_(port), nodes_(nodes), flags_(std::move(flags)) {
-  port_ = static_cast<uint16_t>(port + 1);
+    : Store(nodes),
+      directory_(directory),
+      is_smallest_(arguments.smallest),
+      flags_(std::move(flags)) {
+  if (is_smallest_) {
+    // These save processor time, and keep a busy machine from causing an election.
+    flags_.insert(flags_.end(), {"--storage-segment-bytes", "1MiB", "--loop-spin", "0s",
+                                 "--consensus-election-timeout-min", "1500ms",
+                                 "--consensus-election-timeout-max", "2s"});
+    if (std::ranges::count(flags_, "--cluster-groups") == 0) {
+      flags_.insert(flags_.end(), {"--cluster-groups", "3"});
+    }
+  }
   std::filesystem::create_directories(directory);
-  for (uint32_t n = 1; n <= nodes; ++n) {
-    programs_.push_back(program(n));
+  programs_.resize(nodes);
+  for (const uint16_t port : ports_) {
+    launch_node(port);
   }
   settled_ = std::async(std::launch::async, [this] {
-               wait_until_ready("quorate server");
-               settle();
+               wait_until_ready();
+               wait_for_balance();
              }).share();
 }
 
+void QuorateStore::launch_node(uint16_t port) {
+  const auto address = [](int number) { return "127.0.0.1:" + std::to_string(number); };
+  const auto id_of = [this](uint16_t node) { return std::to_string(place_of(node) + 1); };
+  std::string members;
+  for (const uint16_t member : ports_) {
+    members += (members.empty() ? "" : ",") + id_of(member) + "=" + address(member + 200);
+  }
+  const std::string own = directory_ + "/" + id_of(port);
+  Words words = {quorate_program(), "server",
+                 "--node",          id_of(port),
+                 "--data",          own,
+                 "--resp-listen",   address(port),
+                 "--http-listen",   address(http_of(port)),
+                 "--raft-listen",   address(port + 200),
+                 "--cluster-nodes", members};
+  words.insert(words.end(), flags_.begin(), flags_.end());
+  programs_[place_of(port)] = std::make_unique<Program>(std::move(words), own + ".log");
+}
+
+// In the smallest size, only requests that are tried again follow a restart.
 void QuorateStore::settle() const {
-  if (nodes_ == 1) {
-    std::this_thread::sleep_for(std::chrono::seconds(1));
+  wait_until_ready();
+  if (!is_smallest_) {
+    wait_for_balance();
+  }
+}
+
+void QuorateStore::wait_until_ready() const {
+  for (const uint16_t port : http_ports()) {
+    http_insist({port}, http_request("GET", "/readyz"));
+  }
+}
+
+// A request may fail while its leader moves.
+void QuorateStore::wait_for_balance() const {
+  if (ports_.size() == 1) {
+    std::this_thread::sleep_for(std::chrono::seconds(is_smallest_ ? 0 : 1));
     return;
   }
   std::this_thread::sleep_for(kBalanceBegins);
-  std::vector<uint16_t> leaders = this->leaders();
+  std::vector<uint16_t> leaders = leaders_by_slot();
   for (int same = 0, looks = 0; same < kLooksAlike && looks < kLooksMax; ++looks) {
     std::this_thread::sleep_for(kLookPause);
-    std::vector<uint16_t> now = this->leaders();
-    same = now == leaders ? same + 1 : 0;
+    std::vector<uint16_t> now = leaders_by_slot();
+    const bool all_lead = std::ranges::all_of(
+        ports_, [&now](uint16_t port) { return std::ranges::count(now, port) > 0; });
+    same = now == leaders && all_lead ? same + 1 : 0;
     leaders = std::move(now);
   }
 }
 
-std::unique_ptr<Program> QuorateStore::program(uint32_t node) const {
-  const auto address = [](uint32_t number) { return "127.0.0.1:" + std::to_string(number); };
-  std::string members;
-  for (uint32_t n = 1; n <= nodes_; ++n) {
-    members += (n == 1 ? "" : ",") + std::to_string(n) + "=" + address(base_ + 200 + n);
-  }
-  const std::string own = directory_ + "/" + std::to_string(node);
-  std::vector<std::string> words = {quorate_program(), "server",
-                                    "--node",          std::to_string(node),
-                                    "--data",          own,
-                                    "--resp-listen",   address(base_ + node),
-                                    "--http-listen",   address(base_ + 100 + node),
-                                    "--raft-listen",   address(base_ + 200 + node),
-                                    "--cluster-nodes", members};
-  words.insert(words.end(), flags_.begin(), flags_.end());
-  return std::make_unique<Program>(std::move(words), own + ".log");
-}
-
-void QuorateStore::launch_node(uint16_t port) {
-  const auto at = static_cast<size_t>(port - port_);
-  programs_[at] = program(static_cast<uint32_t>(at + 1));
-}
-
 void QuorateStore::pause_node(uint16_t port, bool pauses) const {
-  programs_[static_cast<size_t>(port - port_)]->signal(pauses ? SIGSTOP : SIGCONT);
+  programs_[place_of(port)]->signal(pauses ? SIGSTOP : SIGCONT);
 }
 
-std::vector<uint16_t> QuorateStore::leaders() const {
-  std::vector<uint16_t> ports(kSlots, port_);
-  std::istringstream lines(cli(port_, "cluster nodes"));
-  for (std::string line; std::getline(lines, line);) {
-    std::istringstream words(line);
-    std::string word;
-    uint32_t port = 0;
-    while (words >> word) {
-      unsigned first = 0;
-      unsigned last = 0;
-      unsigned peer = 0;
-      if (std::sscanf(word.c_str(), "127.0.0.1:%u@%u", &first, &peer) == 2) {
-        port = first;
-      } else if (std::sscanf(word.c_str(), "%u-%u", &first, &last) == 2 && word.size() < 12 &&
-                 first <= last && last < kSlots) {
-        std::fill(ports.begin() + first, ports.begin() + last + 1, static_cast<uint16_t>(port));
-      }
-    }
-  }
+std::vector<uint16_t> QuorateStore::http_ports() const {
+  std::vector<uint16_t> ports = ports_;
+  std::ranges::transform(ports, ports.begin(), http_of);
   return ports;
 }
 
-uint16_t QuorateStore::leader_of(const std::string& key) const {
-  return ports_by_slot()[slot_of(key)];
+// The default keyspace has one partition, which is the first group.
+uint16_t QuorateStore::leader() const {
+  settled_.wait();
+  return leaders_by_slot().front();
 }
 
 uint16_t QuorateStore::leader_of_name(const std::string& name) const {
-  wait();
-  const std::string status =
-      http_ask(static_cast<uint16_t>(port_ + 100), http_request("GET", "/cluster/status"));
-  const unsigned slot = slot_of(name);
+  settled_.wait();
+  return leaders_by_slot()[slot_of(name)];
+}
+
+std::vector<uint16_t> QuorateStore::leaders_by_slot() const {
   constexpr const char* kGroup = "\"slot_begin\":%u,\"slot_end\":%u,\"leader\":%u";
-  for (size_t at = status.find("\"slot_begin\""); at != std::string::npos;
-       at = status.find("\"slot_begin\"", at + 1)) {
-    unsigned begin = 0;
-    unsigned end = 0;
-    unsigned leader = 0;
-    if (std::sscanf(status.c_str() + at, kGroup, &begin, &end, &leader) == 3 && slot >= begin &&
-        slot < end) {
-      return static_cast<uint16_t>(base_ + leader);
+  std::vector<uint16_t> ports;
+  wait_for("every group to have a leader", [&] {
+    ports.assign(kSlots, 0);
+    const std::string status = get("/cluster/status");
+    for (size_t at = status.find("\"slot_begin\""); at != std::string::npos;
+         at = status.find("\"slot_begin\"", at + 1)) {
+      unsigned begin = 0;
+      unsigned end = 0;
+      unsigned node = 0;
+      if (std::sscanf(status.substr(at, 80).c_str(), kGroup, &begin, &end, &node) == 3 &&
+          node > 0) {
+        std::fill(ports.begin() + begin, ports.begin() + end, ports_[node - 1]);
+      }
     }
-  }
-  return port_;
+    return std::ranges::count(ports, 0) == 0;
+  });
+  return ports;
+}
+
+std::string QuorateStore::get(const std::string& path) const {
+  return http_insist(http_ports(), http_request("GET", path));
+}
+
+double QuorateStore::metric(uint16_t port, const std::string& name) const {
+  const std::string page = http_ask(http_of(port), http_request("GET", "/metrics"));
+  const size_t at = page.find("\n" + name + " ");
+  require(at != std::string::npos, "there is no metric " + name);
+  return std::strtod(page.c_str() + at + name.size() + 2, nullptr);
 }
 
 // ---- message queues -----------------------------------------------------------------------------
 
-bool Broker::wait_until_ready(const MakeWire& wire, const char* name) const {
-  for (int tries = 0; tries < kBrokerTries; ++tries) {
-    size_t ready = 0;
-    for (const uint16_t port : ports_) {
+void Broker::wait_until_ready(const MakeWire& wire, const char* name) const {
+  for (const uint16_t port : ports_) {
+    wait_for(name, [&wire, port] {
+      std::this_thread::sleep_for(kBrokerPause);
       const int descriptor = connect_to(port);
-      ready += descriptor >= 0 && wire()->open(descriptor, {"ready", true}) ? 1 : 0;
+      const bool is_ready = descriptor >= 0 && wire()->open(descriptor, {"ready", true});
       close(descriptor);
-    }
-    if (ready == ports_.size()) {
-      return true;
-    }
-    std::this_thread::sleep_for(kBrokerPause);
+      return is_ready;
+    });
   }
-  std::fprintf(stderr, "bench: %s does not serve\n", name);
-  return false;
 }
 
 std::string RabbitCluster::installed() {
@@ -334,8 +314,9 @@ std::string RabbitCluster::installed() {
 }
 
 // All of its files, and its directory of node names, are of this run alone.
-RabbitCluster::RabbitCluster(const std::string& directory, uint16_t port)
-    : epmd_port_(std::to_string(port + 90)) {
+RabbitCluster::RabbitCluster(const std::string& directory)
+    : epmd_port_(std::to_string(ports_.front() + 200)) {
+  const int port = ports_.front() - 1;
   const std::string home = std::filesystem::absolute(directory).string();
   std::filesystem::create_directories(home);
   const std::string config = home + "/rabbitmq.conf";
@@ -349,7 +330,6 @@ RabbitCluster::RabbitCluster(const std::string& directory, uint16_t port)
   settings.close();
   for (int node = 1; node <= kBrokerNodes; ++node) {
     const std::string own = home + "/" + std::to_string(node);
-    ports_.push_back(static_cast<uint16_t>(port + node));
     programs_.push_back(std::make_unique<Program>(
         std::vector<std::string>{
             "/usr/bin/env", "HOME=" + home, "ERL_EPMD_PORT=" + epmd_port_,
@@ -357,7 +337,7 @@ RabbitCluster::RabbitCluster(const std::string& directory, uint16_t port)
             "RUNNING_UNDER_SYSTEMD=1",  // then it is one process, which can be killed
             "RABBITMQ_NODENAME=" + rabbit_node(node), "RABBITMQ_NODE_IP_ADDRESS=127.0.0.1",
             "RABBITMQ_NODE_PORT=" + std::to_string(port + node),
-            "RABBITMQ_DIST_PORT=" + std::to_string(port + 10 + node),
+            "RABBITMQ_DIST_PORT=" + std::to_string(port + 100 + node),
             "RABBITMQ_CONFIG_FILE=" + config, "RABBITMQ_MNESIA_BASE=" + own,
             "RABBITMQ_LOG_BASE=" + own, "RABBITMQ_PID_FILE=" + own + ".pid",
             "RABBITMQ_ENABLED_PLUGINS_FILE=" + home + "/plugins", installed()},
@@ -374,12 +354,13 @@ RabbitCluster::~RabbitCluster() {
   (void)output_of("ERL_EPMD_PORT=" + epmd_port_ + " epmd -kill 2>/dev/null");
 }
 
-NatsCluster::NatsCluster(const std::string& directory, uint16_t port) {
+NatsCluster::NatsCluster(const std::string& directory) {
+  const int port = ports_.front() - 1;
   std::filesystem::create_directories(directory);
   std::string routes;
   for (int node = 1; node <= kBrokerNodes; ++node) {
     routes += (node == 1 ? "\"" : ", \"") +
-              ("nats://127.0.0.1:" + std::to_string(port + 10 + node)) + "\"";
+              ("nats://127.0.0.1:" + std::to_string(port + 100 + node)) + "\"";
   }
   for (int node = 1; node <= kBrokerNodes; ++node) {
     const std::string own = directory + "/n" + std::to_string(node);
@@ -388,29 +369,10 @@ NatsCluster::NatsCluster(const std::string& directory, uint16_t port) {
                                  << "\"\njetstream { store_dir: \"" << own
                                  << "\", sync_interval: always }\n"
                                  << "cluster { name: bench, listen: \"127.0.0.1:"
-                                 << port + 10 + node << "\", routes: [" << routes << "] }\n";
-    ports_.push_back(static_cast<uint16_t>(port + node));
+                                 << port + 100 + node << "\", routes: [" << routes << "] }\n";
     programs_.push_back(std::make_unique<Program>(
         std::vector<std::string>{find_program("nats-server"), "-c", own + ".conf"}, own + ".log"));
   }
-}
-
-// ---- load ---------------------------------------------------------------------------------------
-
-Measured run_load(const Store& store, uint16_t port, const Load& load) {
-  std::string command = "redis-benchmark -d 100 -r " + std::string(kKeysOfPeers) + " -p " +
-                        std::to_string(port) + " -c " + std::to_string(load.connections) + " -P " +
-                        std::to_string(load.pipeline) + " -n " + std::to_string(load.requests) +
-                        " --csv";
-  for (const std::string& word : load.words) {
-    command += " " + shell_word(word);
-  }
-  const double before = store.cpu_seconds();
-  const std::string output = output_of(command + " 2>/dev/null");
-  Measured measured = read_csv(output);
-  measured.cpu_us = (store.cpu_seconds() - before) * 1e6 /
-                    static_cast<double>(std::max<uint64_t>(load.requests, 1));
-  return measured;
 }
 
 }  // namespace quorate::bench

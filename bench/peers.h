@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Peers: servers in processes of their own, ours and those that it is compared with; and
-// redis-benchmark as the load on those that speak the protocol of Redis.
+// Peers: servers in processes of their own, ours and those that it is compared with.
 #pragma once
 
 #include <sys/types.h>
@@ -12,6 +11,7 @@
 #include <vector>
 
 #include "bench/queue_wire.h"
+#include "bench/report.h"
 
 namespace quorate::bench {
 
@@ -37,109 +37,96 @@ class Program {
 [[nodiscard]] std::string quorate_program();
 // Standard output; nothing if it failed.
 [[nodiscard]] std::string output_of(const std::string& command);
+// The first word of the form 1.2.3; "none" if there is none.
+[[nodiscard]] std::string version_in(const std::string& text);
 
-// A server, or several that form one cluster. If it needs time to settle, others are measured
-// meanwhile: a request for its port waits until it has settled.
+// A server, or several that form one cluster.
 class Store {
  public:
+  explicit Store(uint32_t nodes);
   virtual ~Store() = default;
-  [[nodiscard]] uint16_t port() const {
-    wait();
-    return port_;
-  }
+  // The port of each node, for clients.
+  [[nodiscard]] const std::vector<uint16_t>& ports() const { return ports_; }
+  // The port at which keys are written without a detour.
+  [[nodiscard]] virtual uint16_t leader() const { return ports_.front(); }
   // The sum of all its processes.
   [[nodiscard]] double cpu_seconds() const;
   // The memory of the largest of them.
   [[nodiscard]] double resident_mb() const;
+  // Waits until its work in the background is done, but only for some seconds.
+  void wait_until_idle() const;
 
  protected:
-  // Waits until it answers PING and accepts a write; ends the process if it does not.
-  void wait_until_ready(const std::string& name) const;
-  void wait() const {
-    if (settled_.valid()) {
-      settled_.wait();
-    }
-  }
-
-  uint16_t port_ = 0;
+  std::vector<uint16_t> ports_;
   std::vector<std::unique_ptr<Program>> programs_;
-  std::shared_future<void> settled_;  // who sets it waits for it before it ends
 };
 
 // redis-server with appendfsync always.
 class RedisStore final : public Store {
  public:
-  RedisStore(const std::string& directory, uint16_t port);
+  explicit RedisStore(const std::string& directory);
+  // Null if it is not in PATH.
+  [[nodiscard]] static std::unique_ptr<RedisStore> start(const std::string& directory);
+  [[nodiscard]] static std::string version();
 };
 
-// Three nodes, each with its default settings.
-class EtcdStore final : public Store {
- public:
-  EtcdStore(const std::string& directory, uint16_t port);
-  // The ports for clients.
-  [[nodiscard]] const std::vector<uint16_t>& ports() const { return ports_; }
-
- private:
-  std::vector<uint16_t> ports_;
-};
-
-// This program's server, with default settings except for the given flags.
+// This program's server, with default settings except for the given flags. A node is named by its
+// port for Redis clients. The cluster needs time to settle, in which others may be measured: a
+// request for a leader waits until it has settled.
 class QuorateStore final : public Store {
  public:
-  QuorateStore(const std::string& directory, uint16_t port, uint32_t nodes,
+  QuorateStore(const Arguments& arguments, const std::string& directory, uint32_t nodes,
                std::vector<std::string> flags = {});
-  ~QuorateStore() override { wait(); }
-  // The port of the node that leads each slot.
-  [[nodiscard]] std::vector<uint16_t> ports_by_slot() const {
-    wait();
-    return leaders();
-  }
-  // The port of the node that leads a key's slot.
-  [[nodiscard]] uint16_t leader_of(const std::string& key) const;
-  // The same for a name of another service, which can live in another group than the key.
-  [[nodiscard]] uint16_t leader_of_name(const std::string& name) const;
-  // The node that serves Redis clients there.
-  void kill_node(uint16_t port) { programs_[static_cast<size_t>(port - port_)].reset(); }
+  ~QuorateStore() override { settled_.wait(); }
+
+  void kill_node(uint16_t port) { programs_[place_of(port)].reset(); }
   // Restarts the node and waits until the cluster has settled with it.
   void start_node(uint16_t port) {
     launch_node(port);
-    wait_settled();
+    settle();
   }
   void launch_node(uint16_t port);
-  // Waits until the leaders do not move any more.
-  void wait_settled() const { settle(); }
+  // Waits until all nodes are ready, and the leaders do not move any more.
+  void settle() const;
   // A node that pauses is silent, and keeps its connections.
   void pause_node(uint16_t port, bool pauses) const;
 
+  [[nodiscard]] static uint16_t http_of(uint16_t port) { return static_cast<uint16_t>(port + 100); }
+  [[nodiscard]] std::vector<uint16_t> http_ports() const;
+  // The leader of the default keyspace.
+  [[nodiscard]] uint16_t leader() const override;
+  // The leader for a name of another service, such as that of a queue.
+  [[nodiscard]] uint16_t leader_of_name(const std::string& name) const;
+  [[nodiscard]] uint16_t other_than(uint16_t port) const {
+    return ports_[(place_of(port) + 1) % ports_.size()];
+  }
+  // Returns the body of the response to a GET, from any node that runs.
+  [[nodiscard]] std::string get(const std::string& path) const;
+  [[nodiscard]] double metric(uint16_t port, const std::string& name) const;
+
  private:
-  [[nodiscard]] std::unique_ptr<Program> program(uint32_t node) const;
-  void settle() const;
-  [[nodiscard]] std::vector<uint16_t> leaders() const;
+  void wait_until_ready() const;
+  void wait_for_balance() const;
+  [[nodiscard]] size_t place_of(uint16_t port) const { return port - ports_.front(); }
+  [[nodiscard]] std::vector<uint16_t> leaders_by_slot() const;
 
   const std::string directory_;
-  const uint16_t base_;
-  const uint32_t nodes_;
-  const std::vector<std::string> flags_;
+  const bool is_smallest_;
+  std::vector<std::string> flags_;
+  std::shared_future<void> settled_;
 };
 
 // Another message queue, three nodes on this machine.
-class Broker {
+class Broker : public Store {
  public:
-  virtual ~Broker() = default;
-  // The ports for clients.
-  [[nodiscard]] const std::vector<uint16_t>& ports() const { return ports_; }
-  // False, with a word on standard error, if it does not serve in time.
-  [[nodiscard]] bool wait_until_ready(const MakeWire& wire, const char* name) const;
-
- protected:
-  std::vector<uint16_t> ports_;
-  std::vector<std::unique_ptr<Program>> programs_;
+  Broker() : Store(3) {}
+  void wait_until_ready(const MakeWire& wire, const char* name) const;
 };
 
 // RabbitMQ as the package of the distribution has it.
 class RabbitCluster final : public Broker {
  public:
-  RabbitCluster(const std::string& directory, uint16_t port);
+  explicit RabbitCluster(const std::string& directory);
   ~RabbitCluster() override;
   // The folder of its scripts; empty: it is not installed.
   [[nodiscard]] static std::string installed();
@@ -151,24 +138,7 @@ class RabbitCluster final : public Broker {
 // NATS with JetStream that syncs each message, as RabbitMQ and we do; by default it does not.
 class NatsCluster final : public Broker {
  public:
-  NatsCluster(const std::string& directory, uint16_t port);
+  explicit NatsCluster(const std::string& directory);
 };
-
-struct Load {
-  uint32_t connections = 50;
-  uint32_t pipeline = 1;
-  uint64_t requests = 0;
-  std::vector<std::string> words;  // "-t", "set", or a command
-};
-
-struct Measured {
-  double per_second = 0;
-  double p50_ms = 0;
-  double p99_ms = 0;
-  double cpu_us = 0;  // of the servers, per request
-  [[nodiscard]] bool ok() const { return per_second > 0; }
-};
-
-[[nodiscard]] Measured run_load(const Store& store, uint16_t port, const Load& load);
 
 }  // namespace quorate::bench

@@ -10,57 +10,20 @@
 #include <deque>
 
 #include "bench/link.h"
+#include "bench/proof.h"
 
 namespace quorate::bench {
 namespace {
 
-constexpr size_t kProbeBatch = 1'000;
 constexpr size_t kProbeValueBytes = 100;
 // A probe without an answer by then has failed.
-constexpr Duration kProbePatience = Duration::seconds(10);
-
-// Answers of one line each, counted; an error is none of them.
-class Lines {
- public:
-  explicit Lines(int descriptor) : descriptor_(descriptor) {}
-  // The next line, without its end; empty if there is none to come.
-  std::string next() {
-    size_t end = text_.find("\r\n", at_);
-    while (end == std::string::npos) {
-      text_.erase(0, at_);
-      at_ = 0;
-      std::array<char, 65'536> bytes;
-      const ssize_t size = recv(descriptor_, bytes.data(), bytes.size(), 0);
-      if (size <= 0) {
-        return {};
-      }
-      text_.append(bytes.data(), static_cast<size_t>(size));
-      end = text_.find("\r\n");
-    }
-    std::string line = text_.substr(at_, end - at_);
-    at_ = end + 2;
-    return line;
-  }
-
- private:
-  const int descriptor_;
-  std::string text_;
-  size_t at_ = 0;
-};
+constexpr Duration kProbePatience = Duration::seconds(kPatienceSeconds);
 
 Duration part_of(std::vector<Duration>& sorted, size_t per_thousand) {
   return sorted.empty() ? Duration() : sorted[(sorted.size() - 1) * per_thousand / 1'000];
 }
 
 }  // namespace
-
-std::string command_of(const std::vector<std::string>& words) {
-  std::string text = "*" + std::to_string(words.size()) + "\r\n";
-  for (const std::string& word : words) {
-    text += bulk(word);
-  }
-  return text;
-}
 
 struct Prober::Link {
   Link(uint16_t port, std::string asks, Duration pause, Instant begin)
@@ -78,8 +41,10 @@ struct Prober::Link {
   std::string answer;
 };
 
-Prober::Prober(uint16_t port, Rates rates)
-    : port_(port), rates_(rates), thread_([this] { run(); }) {}
+Prober::Prober(uint16_t port, Rates rates) : port_(port), rates_(rates) {
+  RedisClient(port).ask({"SET", "probe", std::string(kProbeValueBytes, 'p')});
+  thread_ = std::thread([this] { run(); });
+}
 
 Prober::~Prober() { stop(); }
 
@@ -97,10 +62,8 @@ void Prober::run() {
   const Instant begin = clock_.now();
   Link writes(port_, command_of({"SET", "probe", value}),
               Duration::nanos(1'000'000'000 / rates_.writes_per_second), begin);
-  // The first write is answered before the first read is asked.
   Link reads(port_, command_of({"GET", "probe"}),
-             Duration::nanos(1'000'000'000 / rates_.reads_per_second),
-             begin + Duration::millis(100));
+             Duration::nanos(1'000'000'000 / rates_.reads_per_second), begin);
   writes.writes = true;
   std::array<Link*, 2> links = {&writes, &reads};
   Instant end = Instant::never();
@@ -132,7 +95,7 @@ void Prober::run() {
       }
     }
   }
-  failed_ += writes.waiting.size() + reads.waiting.size();
+  require(!is_waited_for(), "a probe gets no response");
 }
 
 void Prober::ask_due(Link& link, Instant now) {
@@ -141,9 +104,7 @@ void Prober::ask_due(Link& link, Instant now) {
     requests += link.request;
     link.waiting.push_back(link.next);
   }
-  if (!requests.empty() && !send_all(link.descriptor, requests)) {
-    ends_ = true;
-  }
+  require(send_all(link.descriptor, requests), "a probe has lost its connection");
 }
 
 // "+OK" of a write, "$100" and a line of a read.
@@ -151,18 +112,15 @@ void Prober::hear(Link& link) {
   std::array<char, 65'536> bytes;
   const ssize_t size = recv(link.descriptor, bytes.data(), bytes.size(), MSG_DONTWAIT);
   if (size <= 0) {
-    ends_ = ends_ || size == 0 || (errno != EAGAIN && errno != EINTR);
+    require(size < 0 && (errno == EAGAIN || errno == EINTR), "a probe has lost its connection");
     return;
   }
   link.answer.append(bytes.data(), static_cast<size_t>(size));
   const Instant now = clock_.now();
-  const size_t whole = link.writes ? 5 : 6 + kProbeValueBytes + 2;
   size_t at = 0;
-  while (link.answer.size() - at >= whole && !link.waiting.empty()) {
-    if (link.answer[at] != (link.writes ? '+' : '$')) {
-      ++failed_;
-      ends_ = true;
-      return;
+  while (const size_t whole = resp_size(std::string_view(link.answer).substr(at))) {
+    if (link.answer.compare(at, 3, link.writes ? "+OK" : "$10") != 0) {
+      fail("a probe got the response " + link.answer.substr(at));
     }
     probes_.push_back({link.waiting.front(), now - link.waiting.front(), link.writes});
     link.waiting.pop_front();
@@ -191,34 +149,6 @@ Seen Prober::seen(Instant begin, Instant end, const Standstills* standstills) co
   seen.p50 = part_of(all, 500);
   seen.p999 = part_of(all, 999);
   return seen;
-}
-
-bool store_many(uint16_t port, size_t begin, size_t end,
-                const std::function<std::string(size_t number)>& command) {
-  const int descriptor = connect_to(port);
-  Lines answers(descriptor);
-  bool well = descriptor >= 0;
-  for (size_t first = begin; first < end && well; first += kProbeBatch) {
-    const size_t last = std::min(end, first + kProbeBatch);
-    std::string commands;
-    for (size_t number = first; number < last; ++number) {
-      commands += command(number);
-    }
-    well = send_all(descriptor, commands);
-    for (size_t number = first; number < last && well; ++number) {
-      well = answers.next().starts_with("+");
-    }
-  }
-  close(descriptor);
-  return well;
-}
-
-int64_t ask_number(uint16_t port, const std::string& command) {
-  const int descriptor = connect_to(port);
-  const bool sent = descriptor >= 0 && send_all(descriptor, command);
-  const std::string answer = sent ? Lines(descriptor).next() : "";
-  close(descriptor);
-  return answer.starts_with(":") ? std::atoll(answer.c_str() + 1) : -1;
 }
 
 }  // namespace quorate::bench

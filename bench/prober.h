@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // A client that looks for pauses: reads and writes of one key each, due at even distances, whether
-// or not those before them were answered; and a client that stores many keys as fast as it can.
+// or not those before them were answered.
 #pragma once
 
 #include <atomic>
 #include <cstdint>
-#include <functional>
 #include <string>
 #include <thread>
 #include <vector>
@@ -15,9 +14,6 @@
 #include "os/clock.h"
 
 namespace quorate::bench {
-
-// One command of the Redis protocol.
-[[nodiscard]] std::string command_of(const std::vector<std::string>& words);
 
 struct Probe {
   Instant due;
@@ -52,7 +48,6 @@ class Prober {
   // Leaves out the time in which the machine stood still, if that was measured.
   [[nodiscard]] Seen seen(Instant begin, Instant end,
                           const Standstills* standstills = nullptr) const;
-  [[nodiscard]] uint64_t failed() const { return failed_; }
 
  private:
   struct Link;
@@ -65,14 +60,7 @@ class Prober {
   const os::Clock clock_;
   std::atomic<bool> ends_ = false;
   std::vector<Probe> probes_;
-  uint64_t failed_ = 0;
   std::thread thread_;
 };
-
-// Sends commands and waits for their answers, up to a thousand at once. False if one was refused.
-[[nodiscard]] bool store_many(uint16_t port, size_t begin, size_t end,
-                              const std::function<std::string(size_t number)>& command);
-// The number that a command is answered with; -1 if it is none.
-[[nodiscard]] int64_t ask_number(uint16_t port, const std::string& command);
 
 }  // namespace quorate::bench

@@ -22,7 +22,7 @@ PATHS = [str(ROOT / "bench"), str(ROOT / "clients/python"), str(ROOT / "test")]
 sys.path[:0] = PATHS
 
 import quorate  # noqa: E402
-from cluster import Cluster  # noqa: E402
+from cluster import SETTINGS, STEADY, Cluster  # noqa: E402
 from workers import nodes_of  # noqa: E402
 
 
@@ -96,11 +96,14 @@ def measure_cluster(directory, count):
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench python", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="200 calls instead of 2,000")
+    parser.add_argument("--smallest", action="store_true", help="only show that each row works")
     parser.add_argument("--json", metavar="FILE", help="also write the figures there")
     parser.add_argument("--dir", type=lambda text: pathlib.Path(text).resolve(),
                         help="the nodes keep their data below it")
     options = parser.parse_args()
-    count = 200 if options.quick else 2000
+    count = 3 if options.smallest else 200 if options.quick else 2000
+    if options.smallest:
+        SETTINGS.update({**STEADY, "storage.segment_bytes": "1MiB", "loop.spin": "0s"})
     with concurrent.futures.ProcessPoolExecutor(2) as executor:
         figures = {"ProcessPoolExecutor": measure(executor, same, count)}
     if options.dir:

@@ -13,7 +13,7 @@
 #include <string>
 #include <vector>
 
-#include "base/hash.h"
+#include "bench/http.h"
 #include "bench/kv.h"
 #include "bench/peers.h"
 #include "bench/queue_load.h"
@@ -21,7 +21,6 @@
 namespace quorate::bench {
 namespace {
 
-constexpr uint16_t kQueuePorts = 18'100;
 constexpr uint32_t kQueueNodes = 3;
 constexpr uint32_t kQueues = 10;
 constexpr size_t kBodyBytes = 1'024;
@@ -62,12 +61,11 @@ class QueueBench {
         directory_(std::move(directory)) {}
 
   void run() {
-    store_ = std::make_unique<QuorateStore>(directory_ + "/three", kQueuePorts, kQueueNodes);
-    (void)store_->port();  // once it has settled
+    store_ = std::make_unique<QuorateStore>(arguments_, directory_ + "/three", kQueueNodes);
+    (void)store_->leader();  // once it has settled
     through_http();
     in_batches();
     at_a_rate();
-    tell_faultless();
     against_rabbitmq();
     against_nats();
     older_calls();
@@ -85,10 +83,8 @@ class QueueBench {
     options.wire = [] { return http_wire(kBodyBytes); };
     options.name = "run" + std::to_string(++runs_);
     options.queues = kQueues;
-    options.seconds = quick_ ? 2.5 : 20;
-    for (uint32_t node = 1; node <= kQueueNodes; ++node) {
-      options.ports.push_back(static_cast<uint16_t>(kQueuePorts + 100 + node));
-    }
+    options.seconds = arguments_.sized(20.0, 2.5, 0.05);
+    options.ports = store_->http_ports();
     return options;
   }
   // Clients use RESP and the node that leads their queue, as those that know the slot map do.
@@ -96,9 +92,8 @@ class QueueBench {
     QueueLoadOptions options = http_load();
     options.wire = [] { return resp_wire(kBodyBytes); };
     options.ports.clear();
-    const std::vector<uint16_t> ports = store_->ports_by_slot();
     for (uint32_t queue = 0; queue < kQueues; ++queue) {
-      options.ports.push_back(ports[slot_of(options.name + "-" + std::to_string(queue))]);
+      options.ports.push_back(store_->leader_of_name(options.name + "-" + std::to_string(queue)));
     }
     return options;
   }
@@ -108,11 +103,6 @@ class QueueBench {
     QueueLoadResult result = run_queue_load(options);
     server_cpu_us_ = (store_->cpu_seconds() - before) * 1e6 /
                      static_cast<double>(std::max<uint64_t>(result.settled, 1));
-    lost_ += result.lost;
-    doubles_ += result.doubles;
-    messages_ += result.sent;
-    errors_ += result.errors + result.cut;
-    first_error_ = first_error_.empty() ? result.first_error : first_error_;
     return result;
   }
 
@@ -122,7 +112,8 @@ class QueueBench {
       report_.add({"queue_http",
                    "50 producers, 100 consumers, 10 queues, 1 KB, HTTP: messages sent, delivered "
                    "and acknowledged",
-                   result.per_second(), "/s", 10'000, Better::kHigher, note_of(result)});
+                   result.per_second(), "/s", 10'000, Better::kHigher, note_of(result)},
+                  result.proof());
     }
   }
   void in_batches() {
@@ -131,7 +122,8 @@ class QueueBench {
       options.batch = kBatch;
       const QueueLoadResult result = run_faultless(options);
       report_.add({"queue_resp32", "the same by RESP, in batches of up to 32", result.per_second(),
-                   "/s", 50'000, Better::kHigher, note_of(result)});
+                   "/s", 50'000, Better::kHigher, note_of(result)},
+                  result.proof());
     }
   }
   [[nodiscard]] std::string note_of(const QueueLoadResult& result) const {
@@ -154,34 +146,24 @@ class QueueBench {
     }
     QueueLoadOptions options = http_load();
     options.per_second = kRate;
-    options.seconds = quick_ ? 2 : 10;
-    options.stock = 500;
+    options.seconds = arguments_.sized(10.0, 2, 0.05);
+    options.stock = arguments_.sized(500, 500, 150);
     const QueueLoadResult stocked = run_faultless(options);
     options.name += "-waiting";
     options.stock = 0;
     const QueueLoadResult waiting = run_faultless(options);
-    const auto add = [this](const char* id, const char* what, const Histogram& took, double bar) {
+    const Proof proof("messages delivered", stocked.delivered + waiting.delivered,
+                      stocked.sent + waiting.sent);
+    const auto add = [&](const char* id, const char* what, const Histogram& took, double bar) {
       char note[60];
       std::snprintf(note, sizeof(note), "p99 %.2f ms", millis(took, kTailPart));
-      report_.add({id, what, millis(took, kMedianPart), "ms", bar, Better::kLower, note});
+      report_.add({id, what, millis(took, kMedianPart), "ms", bar, Better::kLower, note}, proof);
     };
     add("queue_p50_send", "enqueue p50 at 1,000/s, HTTP", stocked.enqueue, 1);
     add("queue_p50_take", "dequeue p50 at 1,000/s, HTTP, of a message that is there",
         stocked.dequeue, 1);
     add("queue_p50_way", "from enqueue to a consumer that waits, p50 at 1,000/s, HTTP",
         waiting.delivery, 2);
-  }
-
-  void tell_faultless() {
-    if (messages_ == 0) {
-      return;
-    }
-    const std::string note = std::to_string(messages_) + " messages; " + std::to_string(errors_) +
-                             " errors" + (first_error_.empty() ? "" : ": " + first_error_);
-    report_.add({"queue_lost", "lost without faults, in the runs above", static_cast<double>(lost_),
-                 "", 0, Better::kLower, note});
-    report_.add({"queue_doubles", "duplicates without faults, in the runs above",
-                 static_cast<double>(doubles_), "", 0, Better::kLower, ""});
   }
 
   // Other brokers get the same load in batches, each by its own protocol. They also have a message
@@ -196,7 +178,7 @@ class QueueBench {
       return report_.skip("queue_rabbitmq_x", "against RabbitMQ quorum queues, same run",
                           is_short() ? kTooSlow : "apt-get install rabbitmq-server");
     }
-    const RabbitCluster rabbits(directory_ + "/rabbitmq", kQueuePorts + 300);
+    const RabbitCluster rabbits(directory_ + "/rabbitmq");
     against({"queue_rabbitmq_x", "RabbitMQ quorum queues"}, rabbits,
             [] { return amqp_wire(kBodyBytes); });
   }
@@ -210,7 +192,7 @@ class QueueBench {
                                      : "go install github.com/nats-io/nats-server/v2@latest, and "
                                        "have it in PATH");
     }
-    const NatsCluster servers(directory_ + "/nats", kQueuePorts + 400);
+    const NatsCluster servers(directory_ + "/nats");
     against({"queue_nats_x", "NATS JetStream"}, servers, [] { return nats_wire(kBodyBytes); });
   }
   struct Title {
@@ -218,9 +200,7 @@ class QueueBench {
     const char* what;
   };
   void against(const Title& title, const Broker& broker, const MakeWire& wire) {
-    if (!broker.wait_until_ready(wire, title.what)) {
-      return;
-    }
+    broker.wait_until_ready(wire, title.what);
     QueueLoadOptions load = resp_load();
     load.batch = kBatch;
     const QueueLoadResult ours = run_queue_load(load);
@@ -228,14 +208,14 @@ class QueueBench {
     load.ports = broker.ports();
     const QueueLoadResult theirs = run_queue_load(load);
     char note[200];
-    std::snprintf(note, sizeof(note), "%.0f/s against %.0f/s; send p50 %.2f against %.2f ms%s",
+    std::snprintf(note, sizeof(note),
+                  "%.0f/s against %.0f/s; send p50 %.2f against %.2f ms; theirs: %s",
                   ours.per_second(), theirs.per_second(), millis(ours.enqueue, kMedianPart),
-                  millis(theirs.enqueue, kMedianPart),
-                  theirs.first_error.empty() ? "" : "; they had errors");
-    report_.add({title.id,
-                 std::string("against ") + title.what + ", same run, in batches of up to 32",
-                 theirs.settled > 0 ? ours.per_second() / theirs.per_second() : 0, "x", 1.5,
-                 Better::kHigher, note});
+                  millis(theirs.enqueue, kMedianPart), theirs.proof().text().c_str());
+    report_.add(
+        {title.id, std::string("against ") + title.what + ", same run, in batches of up to 32",
+         ours.per_second() / theirs.per_second(), "x", 1.5, Better::kHigher, note},
+        ours.proof());
   }
 
   // Locks, queues and the cache by the calls of older services, as their users mix them. What
@@ -247,10 +227,11 @@ class QueueBench {
     const std::string what = "locks, queues and cache by Locust (bench/locust/), 50 users: ";
     const std::string file = "bench/locust/locustfile.py";
     const bool is_there = std::filesystem::exists(file);
-    if (!is_there || find_program("locust").empty()) {
-      const std::string why = is_there ? "pip install locust" : "run it in the sources";
-      report_.skip("queue_locust_failures", what + "failures", why);
-      return report_.skip("queue_locust_p99", what + "p99", why);
+    if (!is_there || find_program("locust").empty() || (arguments_.smallest && is_short())) {
+      return report_.skip("queue_locust_p99", what + "p99",
+                          !is_there             ? "run it in the sources"
+                          : arguments_.smallest ? kTooSlow
+                                                : "pip install locust");
     }
     std::string hosts;
     for (const uint16_t port : http_load().ports) {
@@ -262,13 +243,11 @@ class QueueBench {
                     (quick_ ? "10s" : "35s") + " --host " + hosts + " --csv " + table + " 2> " +
                     table + ".log");
     const std::map<std::string, double> sums = sums_of_locust(table + "_stats.csv");
-    if (!sums.contains("Request Count")) {
-      return report_.skip("queue_locust_failures", what + "failures", "Locust has failed");
-    }
-    const std::string note = std::to_string(std::lround(sums.at("Request Count"))) + " requests";
-    report_.add({"queue_locust_failures", what + "failures", sums.at("Failure Count"), "", 0,
-                 Better::kLower, note});
-    report_.add({"queue_locust_p99", what + "p99", sums.at("99%"), "ms", 15, Better::kLower, note});
+    require(sums.contains("Request Count"), "Locust has failed: see " + table + ".log");
+    const auto requests = static_cast<uint64_t>(sums.at("Request Count"));
+    report_.add({"queue_locust_p99", what + "p99", sums.at("99%"), "ms", 15, Better::kLower, ""},
+                {"responses that Locust accepts",
+                 requests - static_cast<uint64_t>(sums.at("Failure Count")), requests});
   }
 
   // The node that leads a queue of the load is killed. Messages that its clients had taken are
@@ -279,16 +258,10 @@ class QueueBench {
     }
     QueueLoadOptions options = http_load();
     options.names = true;
-    options.lease_seconds = 2;
-    options.seconds = quick_ ? 3 : 8;
-    const uint16_t leader = store_->leader_of(options.name + "-0");
-    bool killed = false;
-    options.meanwhile = [&](double passed) {
-      if (!killed && passed > 1) {
-        killed = true;
-        store_->kill_node(leader);
-      }
-    };
+    options.lease_seconds = arguments_.sized(2, 2, 1);
+    options.seconds = arguments_.sized(8.0, 3, 0.1);
+    const uint16_t leader = store_->leader_of_name(options.name + "-0");
+    options.fault = [this, leader] { store_->kill_node(leader); };
     const QueueLoadResult result = run_queue_load(options);
     char note[160];
     std::snprintf(note, sizeof(note), "%llu messages; %llu delivered again; %llu connections cut",
@@ -297,9 +270,8 @@ class QueueBench {
                   static_cast<unsigned long long>(result.cut));
     report_.add({"queue_killed_gap",
                  "one node killed: recovery (the longest time without a delivery of any queue)",
-                 result.longest_gap_ms, "ms", 1'000, Better::kLower, note});
-    report_.add({"queue_killed_lost", "one node killed: messages lost",
-                 static_cast<double>(result.lost), "", 0, Better::kLower, ""});
+                 result.longest_gap_ms, "ms", 1'000, Better::kLower, note},
+                result.proof());
   }
 
   // Bodies move to files beyond a bound. From then on memory grows only by what a node keeps of
@@ -308,39 +280,43 @@ class QueueBench {
     if (!arguments_.wants("queue_waiting")) {
       return;
     }
-    if (is_short()) {
+    if (is_short() && !arguments_.smallest) {
       return report_.skip("queue_waiting_10m", "a node with ten million messages of 1 KB",
                           kTooSlow);
     }
-    constexpr uint32_t kFirst = 500'000;
-    constexpr uint32_t kMessages = 2'000'000;
+    const uint32_t first = arguments_.sized(500'000, 500'000, 256);
+    const uint32_t messages = 4 * first;
     constexpr uint32_t kMany = 10'000'000;
-    const QuorateStore store(directory_ + "/waiting", kQueuePorts + 500, 1);
+    const QuorateStore store(arguments_, directory_ + "/waiting", 1);
     QueueLoadOptions options;
     options.wire = [] { return resp_wire(kBodyBytes); };
-    options.ports = {store.port()};
+    options.ports = {store.leader()};
     options.queues = 1;
     options.producers = options.consumers = 4;
     options.batch = 256;
     options.seconds = 0;
     double resident[2] = {};
-    options.stock = kFirst;
+    options.stock = first;
     options.keep = true;
-    (void)run_queue_load(options);
+    uint64_t sent = run_queue_load(options).sent;
     resident[0] = store.resident_mb();
-    options.stock = kMessages - kFirst;
-    (void)run_queue_load(options);
+    options.stock = messages - first;
+    sent += run_queue_load(options).sent;
     resident[1] = store.resident_mb();
-    const double each = (resident[1] - resident[0]) * 1e6 / (kMessages - kFirst);
-    const double ten_million = resident[1] + (kMany - kMessages) * each / 1e6;
+    const Proof proof("messages that wait", json_number(store.get("/v1/queues/bench-0"), "waiting"),
+                      sent);
+    const double each = (resident[1] - resident[0]) * 1e6 / (messages - first);
+    const double ten_million = resident[1] + (kMany - messages) * each / 1e6;
     char note[160];
     std::snprintf(note, sizeof(note),
                   "%.0f MB with 500,000, %.0f MB with 2,000,000; so %.0f MB with 10,000,000",
                   resident[0], resident[1], ten_million);
     report_.add({"queue_waiting", "memory that a waiting message of 1 KB takes of a node", each,
-                 "B", 70, Better::kLower, note});
+                 "B", 70, Better::kLower, note},
+                proof);
     report_.add({"queue_waiting_10m", "a node with ten million of them, by these figures",
-                 ten_million, "MB", 1'000, Better::kLower, ""});
+                 ten_million, "MB", 1'000, Better::kLower, ""},
+                proof);
   }
 
   Report& report_;
@@ -350,11 +326,6 @@ class QueueBench {
   std::unique_ptr<QuorateStore> store_;
   uint32_t runs_ = 0;
   double server_cpu_us_ = 0;  // of the last run, per message
-  uint64_t messages_ = 0;     // of all runs without a fault, as are those below
-  uint64_t lost_ = 0;
-  uint64_t doubles_ = 0;
-  uint64_t errors_ = 0;
-  std::string first_error_;
 };
 
 }  // namespace

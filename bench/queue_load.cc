@@ -11,6 +11,7 @@
 #include <chrono>
 #include <deque>
 #include <memory>
+#include <set>
 #include <utility>
 
 #include "bench/link.h"
@@ -23,7 +24,7 @@ using Clock = std::chrono::steady_clock;
 constexpr auto kTurnLongest = std::chrono::milliseconds(5);
 constexpr auto kComeBackPause = std::chrono::milliseconds(20);
 // Without any progress for so long, what has not come by now does not come.
-constexpr auto kQueuePatience = std::chrono::seconds(12);
+constexpr auto kQueuePatience = std::chrono::seconds(kPatienceSeconds / 2);
 // An acknowledgement without an answer was accepted if its message is not delivered again for this
 // many leases.
 constexpr uint32_t kLeasesOfDoubt = 2;
@@ -82,20 +83,23 @@ class QueueLoad {
     begun_ = progress_ = Clock::now();
     next_due_.fill(begun_);
     std::fill(last_delivery_.begin(), last_delivery_.end(), begun_);
-    for (QueueClient& worker : workers_) {
-      go_on(worker);
+    for (size_t at = 0; at < workers_.size() && !options_.keep; ++at) {
+      go_on(workers_[at]);
     }
     while (!options_.keep && !is_over()) {
       turn();
-      if (options_.meanwhile) {
-        options_.meanwhile(seconds_from(begun_, Clock::now()));
+      if (options_.fault && !has_fault() && result_.settled > 0 &&
+          seconds_from(begun_, Clock::now()) >= options_.seconds / 4) {
+        options_.fault();
+        first_after_fault_ = messages_.size() + 1;
       }
     }
     result_.seconds = seconds_from(begun_, std::max(progress_, begun_));
     for (const Message& message : messages_) {
-      result_.lost += message.is_sent && message.deliveries == 0 ? 1 : 0;
+      result_.delivered += message.is_sent && message.deliveries > 0 ? 1 : 0;
       result_.doubles += message.deliveries > 1 ? message.deliveries - 1 : 0;
     }
+    require(has_fault() || result_.doubles == 0, "a message was delivered twice");
     for (const QueueClient& worker : workers_) {
       close(worker.descriptor);
     }
@@ -111,7 +115,9 @@ class QueueLoad {
   // Producers alone, as fast as they can.
   void stock_up() {
     phase_ = Phase::kStock;
+    progress_ = Clock::now();
     while (messages_.size() < options_.stock || is_sending()) {
+      require(Clock::now() - progress_ < kQueuePatience, "no message is accepted");
       turn();
     }
     phase_ = Phase::kMeasure;
@@ -122,15 +128,23 @@ class QueueLoad {
       return worker.produces && worker.batch.first != 0;
     });
   }
+  [[nodiscard]] bool has_fault() const { return first_after_fault_ != 0; }
+  // The time alone does not end a measurement, because a slow machine may have done nothing in it.
+  [[nodiscard]] bool has_measured() const {
+    return options_.fault ? recovered_.size() == options_.queues : result_.settled > 0;
+  }
   [[nodiscard]] bool is_over() {
     const Clock::time_point now = Clock::now();
-    if (phase_ == Phase::kMeasure && seconds_from(begun_, now) >= options_.seconds) {
+    if (phase_ == Phase::kMeasure && seconds_from(begun_, now) >= options_.seconds &&
+        has_measured()) {
       phase_ = Phase::kDrain;
       for (const Clock::time_point last : last_delivery_) {  // an outage may last until now
         result_.longest_gap_ms = std::max(result_.longest_gap_ms, seconds_from(last, now) * 1e3);
       }
     }
     if (phase_ != Phase::kDrain) {
+      require(seconds_from(begun_, now) < options_.seconds + kPatienceSeconds,
+              "a queue delivers nothing");
       return false;
     }
     const auto quiet = now - progress_;
@@ -263,6 +277,7 @@ class QueueLoad {
     lost_.push_back(worker.number);
   }
   void cut(QueueClient& worker) {
+    require(has_fault(), "a client has lost its connection");
     ++result_.cut;
     close(worker.descriptor);
     worker.descriptor = -1;
@@ -334,10 +349,7 @@ class QueueLoad {
     worker.asked.pop_front();
     const Clock::time_point now = Clock::now();
     if (!worker.wire->is_good(answer)) {
-      ++result_.errors;
-      if (result_.first_error.empty()) {
-        result_.first_error = answer;
-      }
+      require(options_.fault != nullptr, "a client got the response " + std::string(answer));
       cut(worker);  // another node may know better
     } else if (asked == Asked::kSend) {
       confirm_sent(worker, now);
@@ -370,6 +382,9 @@ class QueueLoad {
       Message& message = messages_.at(taken.number - 1);
       ++message.deliveries;
       message.is_doubtful = false;
+      if (has_fault() && taken.number >= first_after_fault_) {
+        recovered_.insert(worker.queue);
+      }
       if (phase_ == Phase::kMeasure && message.deliveries == 1) {
         result_.delivery.record(nanos_from(message.due, now));
       }
@@ -403,6 +418,8 @@ class QueueLoad {
   std::vector<Message> messages_;                 // by number, less one
   int64_t open_ = 0;                              // sent and not settled
   std::vector<Clock::time_point> last_delivery_;  // of each queue
+  uint64_t first_after_fault_ = 0;                // the number of that message
+  std::set<uint32_t> recovered_;                  // queues that have delivered such a one
   const int ready_ = epoll_create1(EPOLL_CLOEXEC);
   std::string request_;
   std::array<char, 262'144> bytes_ = {};

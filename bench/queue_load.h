@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/histogram.h"
+#include "bench/proof.h"
 #include "bench/queue_wire.h"
 
 namespace quorate::bench {
@@ -32,23 +33,23 @@ struct QueueLoadOptions {
   bool keep = false;   // ends when the stock is there: nobody takes anything
   bool names = false;  // messages have ids, so that producers may repeat what was not answered
   double seconds = 3;  // producers stop then; the run ends when all messages are acknowledged
-  // Called every few milliseconds with the seconds that have passed.
-  std::function<void(double)> meanwhile = {};
+  // Harms a server, after a quarter of that time. Without it, an error, a lost connection or a
+  // second delivery ends the run. Producers go on until each queue has delivered a later message.
+  std::function<void()> fault = {};
 };
 
 struct QueueLoadResult {
   uint64_t sent = 0;          // messages whose sending was confirmed
   uint64_t settled = 0;       // messages whose acknowledgement was
-  uint64_t lost = 0;          // sent and never delivered
+  uint64_t delivered = 0;     // of those that were sent
   uint64_t doubles = 0;       // deliveries beyond the first of a message
-  uint64_t errors = 0;        // answers that refuse
   uint64_t cut = 0;           // connections that were lost
   double seconds = 0;         // from the first request to the last acknowledgement
   double longest_gap_ms = 0;  // between two deliveries of one queue, while producers send
-  std::string first_error;
-  Histogram enqueue;   // ns from when a request to send was due to its answer
-  Histogram dequeue;   // the same of requests to take, if there is a stock
-  Histogram delivery;  // ns from when a message was due to be sent until a consumer has it
+  Histogram enqueue;          // ns from when a request to send was due to its answer
+  Histogram dequeue;          // the same of requests to take, if there is a stock
+  Histogram delivery;         // ns from when a message was due to be sent until a consumer has it
+  [[nodiscard]] Proof proof() const { return {"messages delivered", delivered, sent}; }
   [[nodiscard]] double per_second() const {
     return seconds > 0 ? static_cast<double>(settled) / seconds : 0;
   }

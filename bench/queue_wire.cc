@@ -113,29 +113,7 @@ class RespWire final : public QueueWire {
     }
   }
 
-  // Walks over the elements of an answer, of which arrays add more.
-  [[nodiscard]] size_t whole(Asked, std::string_view heard) override {
-    size_t at = 0;
-    for (int64_t left = 1; left > 0; --left) {
-      const size_t end = heard.find(kRespLineEnd, at);
-      if (end == std::string_view::npos) {
-        return 0;
-      }
-      int64_t count = 0;
-      (void)std::from_chars(heard.data() + at + 1, heard.data() + end, count);
-      const char kind = heard[at];
-      at = end + kRespLineEnd.size();
-      if (kind == '$' && count >= 0) {
-        at += static_cast<size_t>(count) + kRespLineEnd.size();
-      } else if (kind == '*') {
-        left += std::max<int64_t>(count, 0);
-      }
-      if (at > heard.size()) {
-        return 0;
-      }
-    }
-    return at;
-  }
+  [[nodiscard]] size_t whole(Asked, std::string_view heard) override { return resp_size(heard); }
   [[nodiscard]] bool is_good(std::string_view answer) const override { return answer[0] != '-'; }
   [[nodiscard]] std::vector<Taken> taken(std::string_view answer) const override {
     constexpr std::string_view kReceipt = "\r\nreceipt\r\n$";

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "bench/report.h"
 
+#include <sys/resource.h>
 #include <sys/utsname.h>
 #include <unistd.h>
 
@@ -9,6 +10,7 @@
 #include <filesystem>
 #include <fstream>
 #include <limits>
+#include <sstream>
 
 namespace quorate::bench {
 namespace {
@@ -45,7 +47,34 @@ std::string processor_model() {
   return "unknown";
 }
 
+// Ten thousand clients have a connection each.
+void allow_many_files() {
+  rlimit files = {};
+  if (getrlimit(RLIMIT_NOFILE, &files) == 0) {
+    files.rlim_cur = files.rlim_max;
+    (void)setrlimit(RLIMIT_NOFILE, &files);
+  }
+}
+
+std::string json_of(const std::vector<std::pair<std::string, double>>& figures) {
+  std::string out;
+  for (const auto& [name, value] : figures) {
+    out += (out.empty() ? "" : ", ") + quoted(name) + ": " + number(value);
+  }
+  return "{" + out + "}";
+}
+
 }  // namespace
+
+bool Arguments::wants(std::string_view id) const {
+  std::istringstream prefixes(only);
+  for (std::string prefix; std::getline(prefixes, prefix, ',');) {
+    if (id.starts_with(prefix) || prefix.starts_with(id)) {
+      return true;
+    }
+  }
+  return only.empty();
+}
 
 double micros_since(Time::time_point begin) {
   return std::chrono::duration<double, std::micro>(Time::now() - begin).count();
@@ -60,13 +89,15 @@ void Report::header() const {
   std::printf("\n%-18s %14s %-10s %14s  %-4s %s\n", "id", "value", "unit", "bar", "ok", "what");
 }
 
-void Report::add(Row row) {
+void Report::add(Row row, const Proof& proof) {
+  require(std::isfinite(row.value), "the row " + row.id + " has no value");
+  row.proof = proof.text();
   const bool barred = std::isfinite(row.bar);
   const char* sign = !barred ? "" : row.better == Better::kHigher ? ">=" : "<=";
-  std::printf("%-18s %14s %-10s %3s %10s  %-4s %s%s%s\n", row.id.c_str(), number(row.value).c_str(),
-              row.unit.c_str(), sign, barred ? number(row.bar).c_str() : "none",
-              row.ok() ? "yes" : "NO", row.what.c_str(), row.note.empty() ? "" : "; ",
-              row.note.c_str());
+  std::printf("%-18s %14s %-10s %3s %10s  %-4s %s%s%s; checked: %s\n", row.id.c_str(),
+              number(row.value).c_str(), row.unit.c_str(), sign,
+              barred ? number(row.bar).c_str() : "none", row.ok() ? "yes" : "NO", row.what.c_str(),
+              row.note.empty() ? "" : "; ", row.note.c_str(), row.proof.c_str());
   std::fflush(stdout);
   const auto now = std::chrono::steady_clock::now();
   char took[32];
@@ -84,7 +115,6 @@ void Report::skip(std::string id, std::string what, std::string why) {
   row.what = std::move(what);
   row.value = row.bar = std::numeric_limits<double>::quiet_NaN();
   row.note = "skipped: " + why;
-  row.is_skipped = true;
   rows_.push_back(std::move(row));
 }
 
@@ -107,10 +137,11 @@ std::string Report::to_json() const {
            ", \"bar\": " + number(row.bar) +
            ", \"better\": " + (row.better == Better::kHigher ? "\"higher\"" : "\"lower\"") +
            ", \"ok\": " +
-           (row.is_skipped ? "null"
-            : row.ok()     ? "true"
-                           : "false") +
-           ", \"note\": " + quoted(row.note) + "}";
+           (row.proof.empty() ? "null"
+            : row.ok()        ? "true"
+                              : "false") +
+           ", \"note\": " + quoted(row.note) + ", \"proof\": " + quoted(row.proof) +
+           ", \"figures\": " + json_of(row.figures) + "}";
   }
   return out + "\n]}\n";
 }
@@ -142,6 +173,9 @@ int run_bench(const Arguments& arguments, const char* about,
   Report report(arguments.name);
   std::printf("bench %s: %s\n", arguments.name.c_str(), about);
   describe_machine(report);
+  report.fact("size", arguments.sized("full", "quick", "smallest: the figures mean nothing"));
+  report.fact("directory", directory.string());
+  allow_many_files();
   run(report, directory.string());
   fs::remove_all(directory);
   report.tell_times();

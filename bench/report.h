@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Report: the one form of every bench: a table for people and a JSON file for tools.
 //
-//   {"machine": {...}, "rows": [{"id", "what", "value", "unit", "bar", "better", "ok"}]}
+//   {"machine": {...}, "rows": [{"id", "what", "value", "unit", "bar", "better", "ok",
+//                                "note", "proof", "figures"}]}
 //
 // A row that was not measured has neither value nor verdict; its note says why.
 // A row's `ok` says whether its bar was reached in this run. Absolute figures of a noisy machine
@@ -14,8 +15,11 @@
 #include <functional>
 #include <string>
 #include <string_view>
+#include <type_traits>
 #include <utility>
 #include <vector>
+
+#include "bench/proof.h"
 
 namespace quorate::bench {
 
@@ -29,16 +33,18 @@ struct Row {
   double bar = 0;
   Better better = Better::kHigher;
   std::string note;  // percentiles, CPU, whatever explains the figure; not judged
-  bool is_skipped = false;
+  std::vector<std::pair<std::string, double>> figures = {};  // parts of the note, for tools
+  std::string proof = {};  // set by the report; empty: the row was skipped
 
   [[nodiscard]] bool ok() const { return better == Better::kHigher ? value >= bar : value <= bar; }
 };
 
 struct Arguments {
   std::string name;
-  bool quick = false;     // ends within 40 seconds
+  bool quick = false;     // ends within 40 seconds; also set if `smallest` is
+  bool smallest = false;  // only shows that each row works, on a machine of any speed
   std::string json;       // file to write; empty: none
-  std::string only;       // run just the rows whose ids begin with this; empty: all
+  std::string only;       // run just the rows whose ids begin with this, or with one of "a,b"
   std::string directory;  // where data goes; empty: under the current directory
   // Only bench redundancy uses these:
   std::vector<uint32_t> cluster_sizes = {1, 3, 5};
@@ -46,10 +52,13 @@ struct Arguments {
   uint32_t runs = 3;
   std::string html;  // file to write; empty: none
 
-  // `id`: a row, or the beginning that rows have in common if they are measured together.
-  [[nodiscard]] bool wants(std::string_view id) const {
-    return id.starts_with(only) || only.starts_with(id);
+  template <class T>
+  [[nodiscard]] T sized(T if_full, std::type_identity_t<T> if_quick,
+                        std::type_identity_t<T> if_smallest) const {
+    return smallest ? if_smallest : quick ? if_quick : if_full;
   }
+  // `id`: a row, or the beginning that rows have in common if they are measured together.
+  [[nodiscard]] bool wants(std::string_view id) const;
 };
 
 using Time = std::chrono::steady_clock;
@@ -61,8 +70,9 @@ class Report {
   explicit Report(std::string name) : name_(std::move(name)) {}
   // A fact describes the machine or the run: its cores, its fdatasync, where the clients ran.
   void fact(const std::string& name, const std::string& value);
-  // Adds the row and prints it at once, so that a long run shows how far it is.
-  void add(Row row);
+  // Adds the row and prints it at once, so that a long run shows how far it is. Ends the run if
+  // the value is not a number.
+  void add(Row row, const Proof& proof);
   // Says why the row was not measured.
   void skip(std::string id, std::string what, std::string why);
   void header() const;

@@ -2,17 +2,14 @@
 #include "bench/sessions.h"
 
 #include <sys/epoll.h>
-#include <sys/resource.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <array>
-#include <cstdio>
 #include <string_view>
 #include <thread>
 
-#include "base/hash.h"
 #include "base/prng.h"
 #include "bench/link.h"
 #include "bench/prober.h"
@@ -23,41 +20,29 @@ namespace quorate::bench {
 namespace {
 
 // A request without an answer by then has failed.
-constexpr Duration kSessionPatience = Duration::seconds(10);
+constexpr Duration kSessionPatience = Duration::seconds(kPatienceSeconds);
 constexpr size_t kSessionValueBytes = 100;
 // Sessions that are begun at once, so that no backlog of a listener overflows.
 constexpr size_t kBeginAtOnce = 64;
-constexpr int kTriesForAnIdleOne = 64;
-constexpr uint64_t kFailuresTold = 3;
 
-void raise_descriptor_limit() {
-  rlimit limit{};
-  if (getrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur < limit.rlim_max) {
-    limit.rlim_cur = limit.rlim_max;
-    (void)setrlimit(RLIMIT_NOFILE, &limit);
-  }
-}
+std::string session_key(uint64_t number) { return "session:" + std::to_string(number); }
 
 class Sessions {
  public:
-  Sessions(const std::vector<uint16_t>& ports_by_slot, const SessionLoad& load)
+  Sessions(uint16_t port, const SessionLoad& load)
       : load_(load), set_(epoll_create1(EPOLL_CLOEXEC)), all_(load.sessions) {
     const std::string value(kSessionValueBytes, 's');
     for (size_t n = 0; n < all_.size(); ++n) {
-      const std::string key = "session:" + std::to_string(n);
-      all_[n].descriptor = connect_to(ports_by_slot[slot_of(key)]);
+      const std::string key = session_key(n);
+      all_[n].descriptor = connect_to(port);
       all_[n].get = "*2\r\n" + bulk("GET") + bulk(key);
       all_[n].set = "*5\r\n" + bulk("SET") + bulk(key) + bulk(value) + bulk("EX") +
                     bulk(std::to_string(load.lifetime_s));
       epoll_event event{};
       event.events = EPOLLIN;
       event.data.u64 = n;
-      if (all_[n].descriptor < 0 ||
-          epoll_ctl(set_, EPOLL_CTL_ADD, all_[n].descriptor, &event) != 0) {
-        std::fprintf(stderr, "bench: session %zu of %zu finds no connection\n", n, all_.size());
-        result_.failed = all_.size();
-        return;
-      }
+      require(epoll_ctl(set_, EPOLL_CTL_ADD, all_[n].descriptor, &event) == 0,
+              "a session cannot connect");
     }
   }
   ~Sessions() {
@@ -71,9 +56,7 @@ class Sessions {
 
   std::vector<SessionResult> run() {
     std::vector<SessionResult> results;
-    if (result_.failed > 0 || !begin_all()) {
-      return results;
-    }
+    begin_all();
     for (const uint32_t rate : load_.rates) {
       result_ = {};
       result_.per_second = rate;
@@ -85,7 +68,7 @@ class Sessions {
       count(standstills);
       results.push_back(result_);
       const auto p999 = static_cast<int64_t>(result_.seconds.quantile(999'000));
-      if (result_.failed > 0 || p999 > load_.p999_max.nanos()) {
+      if (p999 > load_.p999_max.nanos()) {
         break;
       }
     }
@@ -114,19 +97,20 @@ class Sessions {
   }
 
   // Each session is written once; its time is not counted.
-  bool begin_all() {
-    const Instant end = clock_.now() + kSessionPatience * 3;
-    for (size_t next = 0; next < all_.size() || waiting_ > 0;) {
-      while (next < all_.size() && waiting_ < kBeginAtOnce) {
-        ask(all_[next++], false, clock_.now());
-      }
-      take_answers(clock_.now() + Duration::millis(100));
-      if (clock_.now() > end) {
-        result_.failed += waiting_ + all_.size() - next;
-        return false;
-      }
+  void begin_all() {
+    for (Session& session : all_) {
+      wait_until_at_most(kBeginAtOnce - 1);
+      ask(session, false, clock_.now());
     }
-    return result_.failed == 0;
+    wait_until_at_most(0);
+  }
+
+  void wait_until_at_most(size_t waiting) {
+    const Instant end = clock_.now() + kSessionPatience;
+    while (waiting_ > waiting) {
+      require(clock_.now() < end, "a session gets no response");
+      take_answers(clock_.now() + Duration::millis(10));
+    }
   }
 
   void keep_rate() {
@@ -135,30 +119,22 @@ class Sessions {
     Instant due = begin;
     while (due < begin + load_.lasts) {
       for (; due <= clock_.now() && due < begin + load_.lasts; due = due + distance) {
-        Session* const session = idle_one();
-        if (session == nullptr) {
-          ++result_.failed;
-          continue;
-        }
-        ask(*session, prng_.below(100) < load_.reads_percent, due);
+        ask(idle_one(), prng_.below(100) < load_.reads_percent, due);
       }
       take_answers(due);
     }
-    const Instant end = clock_.now() + kSessionPatience;
-    while (waiting_ > 0 && clock_.now() < end) {
-      take_answers(clock_.now() + Duration::millis(10));
-    }
-    result_.failed += waiting_;
+    wait_until_at_most(0);
   }
 
-  Session* idle_one() {
-    for (int tries = 0; tries < kTriesForAnIdleOne; ++tries) {
+  // If most sessions wait, the next request is late, which counts as its latency.
+  Session& idle_one() {
+    wait_until_at_most(all_.size() / 2);
+    while (true) {
       Session& session = all_[prng_.below(all_.size())];
       if (!session.waits) {
-        return &session;
+        return session;
       }
     }
-    return nullptr;
   }
 
   void ask(Session& session, bool reads, Instant due) {
@@ -167,10 +143,7 @@ class Sessions {
     session.writes = !reads;
     session.waits = true;
     ++waiting_;
-    if (send(session.descriptor, request.data(), request.size(), MSG_NOSIGNAL) !=
-        static_cast<ssize_t>(request.size())) {
-      answered(session, false);
-    }
+    require(send_all(session.descriptor, request), "a session has lost its connection");
   }
 
   void take_answers(Instant until) {
@@ -186,31 +159,17 @@ class Sessions {
   void hear(Session& session) {
     std::array<char, 1024> bytes;
     const ssize_t size = recv(session.descriptor, bytes.data(), bytes.size(), MSG_DONTWAIT);
-    if (size <= 0) {
-      epoll_ctl(set_, EPOLL_CTL_DEL, session.descriptor, nullptr);
-      answered(session, false);
+    require(size > 0, "a session has lost its connection");
+    session.answer.append(bytes.data(), static_cast<size_t>(size));
+    if (resp_size(session.answer) == 0) {
       return;
     }
-    session.answer.append(bytes.data(), static_cast<size_t>(size));
-    const bool is_value = session.answer.starts_with("$100\r\n");
-    if (is_value ? session.answer.size() == 6 + kSessionValueBytes + 2
-                 : session.answer.ends_with("\r\n")) {
-      answered(session, is_value || session.answer == "+OK\r\n");
+    if (!session.answer.starts_with(session.writes ? "+OK" : "$100")) {
+      fail("a session got the response " + session.answer);
     }
-  }
-
-  void answered(Session& session, bool ok) {
-    if (session.waits) {
-      session.waits = false;
-      --waiting_;
-      asked_.push_back({session.due, clock_.now() - session.due, session.writes});
-    }
-    result_.failed += ok ? 0 : 1;
-    if (!ok && result_.failed <= kFailuresTold) {
-      std::fprintf(stderr, "bench: a session was told: %.*s\n",
-                   static_cast<int>(std::min(session.answer.find('\r'), session.answer.size())),
-                   session.answer.c_str());
-    }
+    session.waits = false;
+    --waiting_;
+    asked_.push_back({session.due, clock_.now() - session.due, session.writes});
     session.answer.clear();
   }
 
@@ -226,18 +185,22 @@ class Sessions {
 
 }  // namespace
 
-std::vector<SessionResult> run_sessions(const std::vector<uint16_t>& ports_by_slot,
-                                        const SessionLoad& load) {
-  raise_descriptor_limit();
+std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load) {
   std::vector<SessionResult> results;
   // In a thread of its own, for processes inherit the rank of who begins them.
   std::thread client([&] {
     // Clients elsewhere do not wait for a core behind the servers that they ask.
     (void)take_rank(1);
-    results = Sessions(ports_by_slot, load).run();
+    results = Sessions(port, load).run();
   });
   client.join();
   return results;
+}
+
+Proof find_sessions(uint16_t port, const SessionLoad& load) {
+  const auto get = [](uint64_t number) { return Words{"GET", session_key(number)}; };
+  return {"sessions read back", RedisClient(port).ask_many(load.sessions, get, "$100"),
+          load.sessions};
 }
 
 }  // namespace quorate::bench

@@ -8,6 +8,7 @@
 
 #include "base/histogram.h"
 #include "base/time.h"
+#include "bench/proof.h"
 
 namespace quorate::bench {
 
@@ -25,13 +26,11 @@ struct SessionResult {
   Histogram seconds;  // from when a request was due, not from when it could be sent
   Histogram reads;    // of them
   Histogram moving;   // less what the machine itself stood still, if that was watched
-  uint64_t failed = 0;
 };
 
-// `ports_by_slot`: where the leader of each of the 16,384 slots serves Redis clients. The requests
-// are due at even distances, whether or not those before them were answered.
-// One result per rate; nothing if not all sessions could be begun.
-[[nodiscard]] std::vector<SessionResult> run_sessions(const std::vector<uint16_t>& ports_by_slot,
-                                                      const SessionLoad& load);
+// The requests are due at even distances, whether or not those before them were answered. Returns
+// one result for each rate that was tried.
+[[nodiscard]] std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load);
+[[nodiscard]] Proof find_sessions(uint16_t port, const SessionLoad& load);
 
 }  // namespace quorate::bench

@@ -24,13 +24,10 @@
 namespace quorate::bench {
 namespace {
 
-constexpr uint16_t kTaskPorts = 17'800;
 constexpr uint32_t kTaskNodes = 3;
 constexpr uint32_t kConnections = 50;
 // The pool whose name decides which group has all of this.
 constexpr const char* kPool = "default";
-constexpr uint64_t kHeldByWorker = 4'000;
-constexpr uint64_t kBulk = 1'000;
 constexpr uint64_t kBulksOfRun = 500;  // a run can have a million tasks
 
 std::string task_json(uint64_t number) {
@@ -83,15 +80,15 @@ class TaskBench {
  public:
   TaskBench(Report& report, const Arguments& arguments, const std::string& directory)
       : report_(report),
-        quick_(arguments.quick),
+        bulk_(arguments.sized(1'000, 1'000, 5)),
         arguments_(arguments),
         directory_(directory),
-        store_(directory + "/tasks", kTaskPorts, kTaskNodes) {}
+        store_(arguments, directory + "/tasks", kTaskNodes) {}
 
   void run() {
+    update();  // its workers would also take the tasks that the other rows leave
     exec();
     submit();
-    update();
     query();
     bulk();
     memory();
@@ -99,20 +96,18 @@ class TaskBench {
   }
 
  private:
-  // The nodes serve HTTP a hundred ports above the Redis protocol. Clients that know who leads go
-  // there, as ours do after their first call.
+  // Clients that know who leads go there, as ours do after their first call.
   [[nodiscard]] uint16_t leader() const {
-    return static_cast<uint16_t>(store_.leader_of_name(kPool) + 100);
+    return QuorateStore::http_of(store_.leader_of_name(kPool));
   }
 
   double rate(uint64_t operations, const HttpConversation::Make& make) {
     HttpConversation conversation(kConnections, make);
-    const double per_second =
-        closed_loop_per_second({leader()}, kConnections, operations, conversation);
-    if (!conversation.first_error().empty()) {
-      std::printf("refused: %.300s\n", conversation.first_error().c_str());
-    }
-    return per_second;
+    return run_closed_loop({leader()}, kConnections, {operations}, conversation).per_second();
+  }
+
+  [[nodiscard]] uint64_t count(const std::string& run, const std::string& field = "tasks") const {
+    return json_number(store_.get("/v1/runs/" + run), field);
   }
 
   // One command after the other, each with a process of its own that submits it and waits for it.
@@ -121,30 +116,27 @@ class TaskBench {
       return;
     }
     std::string nodes;
-    for (uint16_t node = 1; node <= kTaskNodes; ++node) {
-      nodes +=
-          (nodes.empty() ? "127.0.0.1:" : ",127.0.0.1:") + std::to_string(kTaskPorts + 100 + node);
+    for (const uint16_t port : store_.http_ports()) {
+      nodes += (nodes.empty() ? "127.0.0.1:" : ",127.0.0.1:") + std::to_string(port);
     }
     (void)leader();  // waits until the cluster has settled
     const Program worker({quorate_program(), "worker", "--name", "bench", "--node", nodes, "--dir",
                           directory_ + "/worker"},
                          directory_ + "/worker.log");
-    bool has_failed = false;
-    const auto exec_true = [&nodes, &has_failed] {
-      if (run_quorate({"exec", "--node", nodes, "--", "true"}) != 0) {
-        std::printf("quorate exec failed\n");
-        has_failed = true;
-      }
+    uint64_t passed = 0;
+    const auto exec_true = [&nodes, &passed] {
+      passed += run_quorate({"exec", "--node", nodes, "--", "true"}) == 0 ? 1 : 0;
     };
-    (void)time_millis(5, exec_true);  // the first one waits for the worker
-    const size_t times = quick_ ? 100 : 500;
+    exec_true();  // the first one waits for the worker
+    const size_t times = arguments_.sized(500, 100, 2);
     const auto [half, most] = time_millis(times, exec_true);
     const double start = time_millis(times, [] { (void)run_quorate({"version"}); }).first;
     char note[100];
     std::snprintf(note, sizeof(note), "p99 %.1f ms; start and end of the client's process %.1f ms",
                   most, start);
-    report_.add({"task_exec", "quorate exec -- true with a waiting worker, p50",
-                 has_failed ? NAN : half, "ms", 15, Better::kLower, note});
+    report_.add({"task_exec", "quorate exec -- true with a waiting worker, p50", half, "ms", 15,
+                 Better::kLower, note},
+                {"commands that have passed", passed, times + 1});
   }
 
   void submit() {
@@ -152,12 +144,13 @@ class TaskBench {
       return;
     }
     uint64_t number = 0;
-    const double per_second = rate(quick_ ? 30'000 : 300'000, [&number](size_t) {
+    const double per_second = rate(arguments_.sized(300'000, 30'000, 100), [&number](size_t) {
       return http_request("POST", "/v1/runs/singles/tasks",
                           R"({"tasks":[)" + task_json(++number) + "]}");
     });
     report_.add({"task_submit", "tasks submitted one by one, 50 connections", per_second, "tasks/s",
-                 12'000, Better::kHigher, "published elsewhere: 3,320 without a sync"});
+                 12'000, Better::kHigher, "published elsewhere: 3,320 without a sync"},
+                {"tasks in the run", count("singles"), number});
   }
 
   // Each worker has as many leases as it may; their results are reported one by one.
@@ -165,17 +158,17 @@ class TaskBench {
     if (!arguments_.wants("task_update")) {
       return;
     }
-    const uint64_t workers = quick_ ? 6 : 40;
+    const uint64_t workers = arguments_.sized(40, 6, 2);
     std::vector<std::string> attempts;
     for (uint64_t worker = 0; worker < workers; ++worker) {
-      for (uint64_t sent = 0; sent < kHeldByWorker; sent += kBulk) {
-        (void)http_ask(leader(), http_request("POST", "/v1/runs/updates/tasks", tasks_body(kBulk)));
+      for (uint64_t sent = 0; sent < 4 * bulk_; sent += bulk_) {
+        http_ask(leader(), http_request("POST", "/v1/runs/updates/tasks", tasks_body(bulk_)));
       }
       const std::string path = "/v1/workers/bench-" + std::to_string(worker);
-      (void)http_ask(leader(), http_request("PUT", path, R"({"cpu":100000,"lease":"1h"})"));
+      http_ask(leader(), http_request("PUT", path, R"({"cpu":100000,"lease":"1h"})"));
       const std::string taken = http_ask(
           leader(), http_request("POST", path + "/take",
-                                 R"({"number":1,"limit":)" + std::to_string(kHeldByWorker) + "}"));
+                                 R"({"number":1,"limit":)" + std::to_string(4 * bulk_) + "}"));
       constexpr std::string_view kField = R"("attempt":")";
       for (size_t at = taken.find(kField); at != std::string::npos; at = taken.find(kField, at)) {
         at += kField.size();
@@ -191,36 +184,44 @@ class TaskBench {
     });
     report_.add({"task_update", "results reported one by one, 50 connections", per_second,
                  "results/s", 12'000, Better::kHigher,
-                 std::to_string(attempts.size()) + " results; published elsewhere: 5,240"});
+                 std::to_string(attempts.size()) + " results; published elsewhere: 5,240"},
+                {"results in the run", count("updates", "passed"), workers * 4 * bulk_});
   }
 
   void query() {
     if (!arguments_.wants("task_query")) {
       return;
     }
-    (void)http_ask(leader(), http_request("POST", "/v1/runs/queries/tasks", tasks_body(kBulk)));
+    http_ask(leader(), http_request("POST", "/v1/runs/queries/tasks", tasks_body(bulk_)));
     uint64_t number = 0;
-    const double per_second = rate(quick_ ? 100'000 : 1'000'000, [&number](size_t) {
-      return http_request(
-          "GET", "/v1/runs/queries/tasks?limit=1&after=" + std::to_string(++number % kBulk));
-    });
+    const double per_second =
+        rate(arguments_.sized(1'000'000, 100'000, 100), [this, &number](size_t) {
+          return http_request(
+              "GET", "/v1/runs/queries/tasks?limit=1&after=" + std::to_string(++number % bulk_));
+        });
     report_.add({"task_query", "results read one by one, linearizable, 50 connections", per_second,
-                 "reads/s", 43'000, Better::kHigher, "published elsewhere: 42,800"});
+                 "reads/s", 43'000, Better::kHigher, "published elsewhere: 42,800"},
+                {"tasks in the run", count("queries"), bulk_});
   }
 
   void bulk() {
     if (!arguments_.wants("task_bulk")) {
       return;
     }
-    const std::string body = tasks_body(kBulk);
-    const uint64_t requests = quick_ ? 400 : 4'000;
+    const std::string body = tasks_body(bulk_);
+    const uint64_t requests = arguments_.sized(4'000, 400, 50);
     uint64_t sent = 0;
     const double per_second = rate(requests, [&body, &sent](size_t) {
       const std::string run = "bulk-" + std::to_string(sent++ / kBulksOfRun);
       return http_request("POST", "/v1/runs/" + run + "/tasks", body);
     });
+    uint64_t stored = 0;
+    for (uint64_t run = 0; run * kBulksOfRun < requests; ++run) {
+      stored += count("bulk-" + std::to_string(run));
+    }
     report_.add({"task_bulk", "tasks submitted, 1,000 in a request",
-                 per_second * static_cast<double>(kBulk), "tasks/s", 100'000, Better::kHigher, ""});
+                 per_second * static_cast<double>(bulk_), "tasks/s", 100'000, Better::kHigher, ""},
+                {"tasks in the runs", stored, requests * bulk_});
   }
 
   void memory() {
@@ -228,15 +229,15 @@ class TaskBench {
       return;
     }
     constexpr uint64_t kHundredThousands = 4;
-    const std::string request = http_request("POST", "/v1/runs/memory/tasks", tasks_body(kBulk));
+    const std::string request = http_request("POST", "/v1/runs/memory/tasks", tasks_body(bulk_));
     const HttpConversation::Make make = [&request](size_t) { return request; };
-    const bool has_begun = rate(100, make) > 0;
+    rate(100, make);
     const double before = store_.resident_mb();
-    const bool is_loaded = has_begun && rate(kHundredThousands * 100, make) > 0;
-    const double grown =
-        is_loaded ? (store_.resident_mb() - before) / static_cast<double>(kHundredThousands) : NAN;
+    rate(kHundredThousands * 100, make);
+    const double grown = (store_.resident_mb() - before) / static_cast<double>(kHundredThousands);
     report_.add({"task_memory", "memory of the largest node per 100,000 tasks", grown, "MB", 100,
-                 Better::kLower, "published elsewhere: 2,400 MB"});
+                 Better::kLower, "published elsewhere: 2,400 MB"},
+                {"tasks in the run", count("memory"), (kHundredThousands + 1) * 100 * bulk_});
   }
 
   // Measures the time from the kill of the leader to the first task that the others accept.
@@ -244,20 +245,17 @@ class TaskBench {
     if (!arguments_.wants("task_failover")) {
       return;
     }
-    const size_t times = quick_ ? 3 : 20;
+    const size_t times = arguments_.sized(20, 3, 1);
     std::vector<double> gaps;
     for (size_t time = 0; time < times; ++time) {
       const uint16_t old = store_.leader_of_name(kPool);
-      const std::vector<uint16_t> others = {
-          static_cast<uint16_t>(kTaskPorts + 1 + (old - kTaskPorts) % kTaskNodes + 100),
-          static_cast<uint16_t>(kTaskPorts + 1 + (old - kTaskPorts + 1) % kTaskNodes + 100)};
+      std::vector<uint16_t> others = store_.http_ports();
+      std::erase(others, QuorateStore::http_of(old));
       const std::string request = http_request("POST", "/v1/runs/failover/tasks?timeout=100ms",
                                                R"({"tasks":[)" + task_json(time) + "]}");
       const Time::time_point begin = Time::now();
       store_.kill_node(old);
-      for (size_t turn = 0; http_ask(others[turn % 2], request).empty(); ++turn) {
-        usleep(2'000);
-      }
+      http_insist(others, request);
       gaps.push_back(micros_since(begin) / 1e3);
       store_.start_node(old);
     }
@@ -265,12 +263,14 @@ class TaskBench {
     char note[80];
     std::snprintf(note, sizeof(note), "longest %.0f ms of %zu; published elsewhere: 2,400 ms",
                   gaps.back(), gaps.size());
-    report_.add({"task_failover", "leader killed: first task accepted, p50", gaps[gaps.size() / 2],
-                 "ms", 450, Better::kLower, note});
+    report_.add(
+        {"task_failover", "leader killed: first task accepted, p50", gaps[gaps.size() / 2], "ms",
+         450, Better::kLower, note},
+        {"tasks in the run, at least", std::min<uint64_t>(count("failover"), times), times});
   }
 
   Report& report_;
-  const bool quick_;
+  const uint64_t bulk_;  // tasks in a request
   const Arguments& arguments_;
   const std::string directory_;
   QuorateStore store_;

@@ -1,14 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // bench redundancy: clusters of several sizes as coordinators of distributed tests, beside figures
 // that another such system has published. Clients use the paths of that system where it has them.
-#include <sys/resource.h>
-#include <unistd.h>
-
 #include <algorithm>
 #include <cmath>
 #include <fstream>
 #include <iostream>
-#include <limits>
 #include <map>
 #include <string>
 #include <utility>
@@ -24,14 +20,10 @@ namespace {
 
 using Published = std::map<uint32_t, double>;  // by the number of nodes
 
-constexpr uint16_t kRedundancyPorts = 18'400;
-constexpr uint16_t kHttpAbove = 100;  // the port of HTTP, above that of the Redis protocol
 constexpr uint32_t kClientsAtOnce = 50;
 constexpr const char* kHome = "default";  // the pool whose name decides which group has all of this
-constexpr useconds_t kLookMicros = 2'000;
-// The cluster accepts a million tasks in a run; three measurements begin with the first run.
+// The cluster accepts a million tasks in a run.
 constexpr uint64_t kTasksOfRun = 250'000;
-constexpr double kUnmeasured = std::numeric_limits<double>::quiet_NaN();
 
 double median(std::vector<double> values) {
   if (values.empty()) {
@@ -40,30 +32,6 @@ double median(std::vector<double> values) {
   std::sort(values.begin(), values.end());
   return values[values.size() / 2];
 }
-
-// Notes how long each response took.
-class Timed final : public Conversation {
- public:
-  Timed(size_t clients, HttpConversation::Make make)
-      : inner_(clients, std::move(make)), asked_(clients) {}
-  [[nodiscard]] std::string_view next(size_t client) override {
-    asked_[client] = Time::now();
-    return inner_.next(client);
-  }
-  [[nodiscard]] Heard hear(size_t client, std::string_view answer) override {
-    const Heard heard = inner_.hear(client, answer);
-    if (heard == Heard::kWhole) {
-      millis_.push_back(micros_since(asked_[client]) / 1e3);
-    }
-    return heard;
-  }
-  [[nodiscard]] double median_millis() const { return median(millis_); }
-
- private:
-  HttpConversation inner_;
-  std::vector<Time::time_point> asked_;
-  std::vector<double> millis_;
-};
 
 std::string task_of(uint64_t number) {
   return R"({"name":"suite/test_)" + std::to_string(number) +
@@ -74,15 +42,6 @@ std::string run_of(uint64_t task) { return "bench-" + std::to_string(task / kTas
 
 std::string list_path() { return "/v1/runs/" + run_of(0) + "/tasks?limit=1"; }
 
-std::string submission(uint64_t first, uint64_t count) {
-  std::string tasks;
-  for (uint64_t at = 0; at < count; ++at) {
-    tasks += (at == 0 ? "" : ",") + task_of(first + at);
-  }
-  return http_request("POST", "/v1/runs/" + run_of(first) + "/tasks",
-                      R"({"tasks":[)" + tasks + "]}");
-}
-
 class RedundancyBench {
  public:
   RedundancyBench(Report& report, const Arguments& arguments, std::string directory)
@@ -92,9 +51,12 @@ class RedundancyBench {
     for (const uint32_t nodes : arguments_.cluster_sizes) {
       nodes_ = nodes;
       // Every node has a replica, so that the tasks survive the loss of any minority.
-      QuorateStore store(directory_ + "/" + std::to_string(nodes), kRedundancyPorts, nodes,
+      QuorateStore store(arguments_, directory_ + "/" + std::to_string(nodes), nodes,
                          {"--cluster-replication", std::to_string(nodes)});
       store_ = &store;
+      submitted_.clear();
+      tasks_ = 0;
+      http_ask(leader(), submission(1));
       measure_memory();
       measure_operations();
       measure_batches();
@@ -113,14 +75,44 @@ class RedundancyBench {
   };
 
   [[nodiscard]] uint16_t leader() const {
-    return static_cast<uint16_t>(store_->leader_of_name(kHome) + kHttpAbove);
+    return QuorateStore::http_of(store_->leader_of_name(kHome));
+  }
+
+  // The request must then be sent.
+  std::string submission(uint64_t count) {
+    const std::string run = run_of(tasks_);
+    submitted_[run] += count;
+    std::string tasks;
+    for (uint64_t at = 0; at < count; ++at) {
+      tasks += (at == 0 ? "" : ",") + task_of(tasks_++);
+    }
+    return http_request("POST", "/v1/runs/" + run + "/tasks", R"({"tasks":[)" + tasks + "]}");
+  }
+
+  // A request that was repeated after a fault may have added its task twice.
+  [[nodiscard]] Proof find_tasks() const {
+    uint64_t found = 0;
+    uint64_t expected = 0;
+    for (const auto& [run, tasks] : submitted_) {
+      found += std::min(json_number(store_->get("/v1/runs/" + run), "tasks"), tasks);
+      expected += tasks;
+    }
+    return {"tasks in the runs", found, expected};
+  }
+
+  [[nodiscard]] Proof find_workers() const {
+    uint64_t found = 0;
+    const std::string workers = store_->get("/v1/workers");
+    for (uint32_t id = 0; id < kClientsAtOnce; ++id) {
+      found += workers.find("\"w" + std::to_string(id) + "\"") != std::string::npos ? 1 : 0;
+    }
+    return {"workers", found, kClientsAtOnce};
   }
 
   void add(const Comparison& table, const std::string& what, double measured,
            const Published& published) {
     const auto known = published.find(nodes_);
-    const Cell cell = {known == published.end() ? 0 : known->second,
-                       std::isnan(measured) ? 0 : measured};
+    const Cell cell = {known == published.end() ? 0 : known->second, measured};
     auto place = std::find_if(tables_.begin(), tables_.end(),
                               [&table](const Comparison& each) { return each.id == table.id; });
     if (place == tables_.end()) {
@@ -135,22 +127,21 @@ class RedundancyBench {
     const double bar = cell.published > 0                ? cell.published
                        : table.better == Better::kHigher ? 0
                                                          : HUGE_VAL;
-    report_.add({table.id + "_" + std::to_string(nodes_), table.title + ": " + what, measured,
-                 table.unit, bar, table.better, cell.published > 0 ? "bar: as published" : ""});
+    report_.add(
+        {table.id + "_" + std::to_string(nodes_), table.title + ": " + what, measured, table.unit,
+         bar, table.better, cell.published > 0 ? "bar: as published" : ""},
+        what.ends_with("worker") || what.ends_with("status") ? find_workers() : find_tasks());
   }
 
-  // The result is kUnmeasured if a request was refused: the other ones say nothing about the load.
   [[nodiscard]] Loaded load(uint32_t clients, const HttpConversation::Make& make) const {
     std::vector<double> rates;
     std::vector<double> latencies;
     for (uint32_t run = 0; run < arguments_.runs; ++run) {
-      Timed conversation(clients, make);
+      HttpConversation conversation(clients, make);
       const uint64_t operations = std::max<uint64_t>(arguments_.operations, clients);
-      rates.push_back(closed_loop_per_second({leader()}, clients, operations, conversation));
-      if (rates.back() == 0) {
-        return {kUnmeasured, kUnmeasured};
-      }
-      latencies.push_back(conversation.median_millis());
+      const Ran ran = run_closed_loop({leader()}, clients, {operations}, conversation);
+      rates.push_back(ran.per_second());
+      latencies.push_back(ran.millis(500'000));
     }
     return {median(rates), median(latencies)};
   }
@@ -174,7 +165,8 @@ class RedundancyBench {
                                   R"({"worker_id":"w)" + id + R"(","capabilities":["cuda"]})");
             });
     compare("submit a task", {{1, 8.7}, {3, 17.5}, {5, 26.2}}, {{1, 3'960}, {3, 3'320}, {5, 2'980}},
-            [&number](size_t) {
+            [this, &number](size_t) {
+              ++submitted_["tasks"];
               return http_request(
                   "POST", "/api/tasks/submit",
                   R"({"task_id":")" + std::to_string(++number) + R"(","type":"benchmark"})");
@@ -197,9 +189,8 @@ class RedundancyBench {
   void measure_batches() {
     static const Comparison kGain = {"batch", "Submission in batches", "% more tasks per s",
                                      Better::kHigher};
-    uint64_t number = 0;
     const auto rate = [&](uint64_t size) {
-      const Loaded loaded = load(1, [&](size_t) { return submission(number += size, size); });
+      const Loaded loaded = load(1, [&](size_t) { return submission(size); });
       return loaded.per_second * static_cast<double>(size);
     };
     const double alone = rate(1);
@@ -218,7 +209,7 @@ class RedundancyBench {
     const uint16_t port = leader();
     const Time::time_point begin = Time::now();
     for (uint64_t left = arguments_.operations; left > 0; --left) {
-      (void)http_ask(port, request);
+      http_ask(port, request);
     }
     const double alone = static_cast<double>(arguments_.operations) * 1e6 / micros_since(begin);
     for (const auto& [size, published] :
@@ -236,9 +227,9 @@ class RedundancyBench {
                                                      {1'000, {{3, 124.8}, {5, 105.3}}},
                                                      {5'000, {{3, 582.4}, {5, 385.6}}},
                                                      {10'000, {{3, 1'248.6}, {5, 712.9}}}};
-    uint64_t number = 0;
     for (const auto& [clients, published] : crowds) {
-      const Loaded loaded = load(clients, [&](size_t) { return submission(++number, 1); });
+      const Loaded loaded = load(arguments_.sized(clients, clients, clients / 100),
+                                 [&](size_t) { return submission(1); });
       add(kCrowd, std::to_string(clients) + " clients", loaded.median_millis, published);
     }
   }
@@ -252,47 +243,34 @@ class RedundancyBench {
         {100'000, {{1, 2'400}, {3, 2'600}, {5, 2'700}}}};
     constexpr uint64_t kPiece = 1'000;
     uint64_t there = 0;
-    bool is_loaded = true;
     const uint16_t port = leader();
     for (const auto& [tasks, published] : steps) {
       for (; there < tasks; there += kPiece) {
-        is_loaded = !http_ask(port, submission(there, kPiece)).empty() && is_loaded;
+        http_ask(port, submission(arguments_.sized(kPiece, kPiece, 1)));
       }
-      add(kMemory, std::to_string(tasks) + " tasks",
-          is_loaded ? store_->resident_mb() : kUnmeasured, published);
+      add(kMemory, std::to_string(tasks) + " tasks", store_->resident_mb(), published);
     }
   }
 
   // ---- what dies --------------------------------------------------------------------------------
 
   // Seconds until one of the nodes accepts a task.
-  [[nodiscard]] static double until_accepted(const std::vector<uint16_t>& nodes) {
+  [[nodiscard]] double until_accepted(std::vector<uint16_t> nodes) {
     const Time::time_point begin = Time::now();
-    std::string request = submission(0, 1);
+    std::string request = submission(1);
     request.replace(request.find("/tasks "), 7, "/tasks?timeout=100ms ");
-    for (size_t turn = 0;
-         http_ask(static_cast<uint16_t>(nodes[turn % nodes.size()] + kHttpAbove), request).empty();
-         ++turn) {
-      usleep(kLookMicros);
-    }
+    std::ranges::transform(nodes, nodes.begin(), QuorateStore::http_of);
+    http_insist(nodes, request);
     return micros_since(begin) / 1e6;
-  }
-
-  [[nodiscard]] std::vector<uint16_t> nodes() const {
-    std::vector<uint16_t> ports;
-    for (uint32_t node = 1; node <= nodes_; ++node) {
-      ports.push_back(static_cast<uint16_t>(kRedundancyPorts + node));
-    }
-    return ports;
   }
 
   // The median of several times in which nodes are killed, the leader first, and started again.
   // `recovery`: also measure until they serve again.
-  [[nodiscard]] std::pair<double, double> kill_and_restart(size_t count) const {
+  [[nodiscard]] std::pair<double, double> kill_and_restart(size_t count) {
     std::vector<double> gaps;
     std::vector<double> returns;
     for (uint32_t run = 0; run < arguments_.runs; ++run) {
-      std::vector<uint16_t> rest = nodes();
+      std::vector<uint16_t> rest = store_->ports();
       std::vector<uint16_t> dead = {store_->leader_of_name(kHome)};
       std::erase(rest, dead.front());
       while (dead.size() < count) {
@@ -311,7 +289,7 @@ class RedundancyBench {
         (void)until_accepted({node});
       }
       returns.push_back(micros_since(begin) / 1e6);
-      store_->wait_settled();
+      store_->settle();
     }
     return {median(gaps), median(returns)};
   }
@@ -337,13 +315,13 @@ class RedundancyBench {
     std::vector<double> returns;
     for (uint32_t run = 0; run < arguments_.runs; ++run) {
       const uint16_t old = store_->leader_of_name(kHome);
-      std::vector<uint16_t> rest = nodes();
+      std::vector<uint16_t> rest = store_->ports();
       std::erase(rest, old);
       store_->pause_node(old, true);
       gaps.push_back(until_accepted(rest));
       store_->pause_node(old, false);
       returns.push_back(until_accepted({old}));
-      store_->wait_settled();
+      store_->settle();
     }
     add(failover, "leader cut off", median(gaps), {{3, 3.1}, {5, 3.5}, {7, 3.9}});
     add(recovery, "old leader is back", median(returns), {{3, 8.3}, {5, 10.7}});
@@ -354,22 +332,14 @@ class RedundancyBench {
   const std::string directory_;
   QuorateStore* store_ = nullptr;
   uint32_t nodes_ = 0;
+  uint64_t tasks_ = 0;
+  std::map<std::string, uint64_t> submitted_;  // by the name of the run
   std::vector<Comparison> tables_;
 };
-
-// Ten thousand clients have a connection each.
-void allow_many_files() {
-  rlimit files = {};
-  if (getrlimit(RLIMIT_NOFILE, &files) == 0) {
-    files.rlim_cur = files.rlim_max;
-    (void)setrlimit(RLIMIT_NOFILE, &files);
-  }
-}
 
 }  // namespace
 
 int run_redundancy(const Arguments& arguments) {
-  allow_many_files();
   bool has_page = true;
   const int code = run_bench(
       arguments, "coordinators of distributed tests; all nodes and the load share this machine",

@@ -191,7 +191,7 @@ def test_every_example_shows_something(shell, topic):
 
 
 def test_bench_starts_the_program_beside_it_or_says_how_to_build_it(tmp_path):
-    """The gate does not build the benches, so a script stands in for them."""
+    """A script stands in for the benches."""
     shutil.copy(BINARY, tmp_path / "quorate")
     command = [tmp_path / "quorate", "bench", "kv", "--quick"]
     missing = subprocess.run(command, env={"PATH": ""}, capture_output=True, text=True, check=False)

@@ -29,6 +29,7 @@ rule compile
   command = compiler $out
   description = Building CXX object $out
 build quorate: compile
+build quorate-bench: compile
 build quorate-sim: compile
 build quorate-stream: compile
 build service_queue_test: compile

@@ -26,7 +26,7 @@ PR_SET_CHILD_SUBREAPER = 36
 # command for one of them. Without a match, the command of the part repeats the failure.
 Part = collections.namedtuple("Part", "about command failure repeat", defaults=(None, None))
 UNIT_TEST = r"^(?:FAILED +|(?:FAIL|CRASH|TIMEOUT) | *\d+/\d+ Test +#\d+: (?=.*\*\*\*[FET]))(\S+)"
-BENCHES = "core kv lock queue cache tasks embedded redundancy python"
+BENCHES = "core kv redis jobs lock queue cache tasks embedded redundancy python"
 FUZZED = "backup|coherence|edge|engine_runner_plan|meta|node|raft|rpc|service|state|verb|wal"
 PARTS = {
     "sim": Part("every plan of the simulator, with fresh seeds",

@@ -136,13 +136,18 @@ class Flink:
                     raise Missing(f"no gateway within {START_WITHIN} s") from None
                 time.sleep(0.2)
 
+    def overview(self):
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.rest}/overview", timeout=30) as answer:
+            return json.load(answer)
+
     def free_slots(self):
         try:
-            url = f"http://127.0.0.1:{self.rest}/overview"
-            with urllib.request.urlopen(url, timeout=5) as answer:
-                return json.load(answer)["slots-available"]
+            return self.overview()["slots-available"]
         except OSError:
             return 0
+
+    def finished_jobs(self):
+        return self.overview()["jobs-finished"]
 
     def __exit__(self, *_):
         for process in self.processes:
@@ -165,5 +170,5 @@ class Flink:
                               cwd=self.home, env=self.environment(), capture_output=True, text=True,
                               timeout=JOB_WITHIN, check=False)
         if done.returncode != 0 or "[ERROR]" in done.stdout:
-            raise Missing("Flink refused the job: " + done.stdout[-500:])
+            raise RuntimeError("Flink refused the job: " + done.stdout[-500:])
         return self.processor_time() - begin

@@ -26,7 +26,7 @@ import flink  # noqa: E402
 import kafka_broker  # noqa: E402
 import pytest  # noqa: E402
 import redis  # noqa: E402
-from cluster import Cluster  # noqa: E402
+from cluster import SETTINGS, STEADY, Cluster  # noqa: E402
 from quorate import Queue, streams  # noqa: E402
 from test_stream_cluster import Workers, quorate, status, wait_until  # noqa: E402
 
@@ -92,7 +92,8 @@ class Report:
     def __init__(self, only):
         self.only = only
         self.facts = {"processor": platform.processor() or platform.machine(),
-                      "cores": str(os.cpu_count()), "kernel": platform.release()}
+                      "cores": str(os.cpu_count()), "kernel": platform.release(),
+                      "flink": flink.VERSION}
         self.rows = []
         print("bench streams: SQL over events")
         for name, value in self.facts.items():
@@ -102,7 +103,13 @@ class Report:
     def wants(self, *ids):
         return any(one.startswith(tuple(self.only.split(","))) for one in ids)
 
-    def add(self, name, value, unit, bar, what):
+    def add(self, name, value, target, what, proof):
+        """`target` is the unit and the bar. `proof` is a plural, how many of these things were
+        found, and how many are expected."""
+        unit, bar = target
+        things, found, expected = proof
+        if found != expected or expected == 0:
+            sys.exit(f"bench: FAILED: {name}: {found} {things}, but {expected} were expected")
         if not self.wants(name):
             return
         lower = unit != RATE
@@ -114,7 +121,8 @@ class Report:
         print(f"{name:18} {figure_of:>14} {unit:10} {sign:>3}{wanted:>11}  {judged:4} {what}",
               flush=True)
         self.rows.append({"id": name, "what": what, "value": value, "unit": unit, "bar": bar,
-                          "better": "lower" if lower else "higher", "ok": ok, "note": ""})
+                          "better": "lower" if lower else "higher", "ok": ok, "note": "",
+                          "proof": f"{found} {things}"})
 
 
 def engine(directory, command, *scripts, options=()):
@@ -137,6 +145,10 @@ def figure(text, pattern):
     return float(re.search(r"([\d.e+-]+) " + pattern, text)[1])
 
 
+def rows_read(text, expected):
+    return "rows read", int(figure(text, "rows in")), expected
+
+
 def bids(events, density=50_000, more=""):
     return (f"CREATE TABLE bid {COLUMNS.format('', '')} "
             + NEXMARK.format(events=events, density=density, more=more))
@@ -146,21 +158,21 @@ def kept(directory, interval):
     return ["--checkpoints", directory / "state", "--interval", str(interval)]
 
 
-def measure_kafka(report, directory, events):
+def measure_kafka(report, directory, events, runs):
     """Both engines read the same topics of JSON, and write nowhere."""
     with kafka_broker.Broker(directory / "kafka") as broker:
         jobs = {}  # for Flink, with the rows that each reads
         if report.wants("kafka_q0", "kafka_q5", "flink_q0", "flink_q5"):
-            measure_nexmark(report, directory, broker, events)
+            measure_nexmark(report, directory, broker, events, runs)
             table = FLINK_TABLE.format(brokers=broker.address)
             jobs = {query: (table + job, events * 46 // 50) for query, job in FLINK_JOBS.items()}
         if report.wants("kafka_sum", "flink_sum"):
             jobs["sum"] = measure_sums(report, directory, broker, events), events
         if jobs := {query: job for query, job in jobs.items() if report.wants(f"flink_{query}")}:
-            measure_flink(report, directory, jobs)
+            measure_flink(report, directory, jobs, runs)
 
 
-def measure_nexmark(report, directory, broker, events):
+def measure_nexmark(report, directory, broker, events, runs):
     broker.create("bid")
     topic = f"connector = 'kafka', brokers = '{broker.address}', topic = 'bid'"
     filling = bids(events).replace("TABLE bid", "TABLE made")
@@ -168,12 +180,13 @@ def measure_nexmark(report, directory, broker, events):
                              "INSERT INTO bid SELECT * FROM made;")
     table = (f"CREATE TABLE bid {COLUMNS.format('', '')} ({topic}, stop = 'latest',"
              " watermark = 'date_time - INTERVAL 4 SECOND');")
-    for query, bar in (("q0", 900_000), ("q5", 800_000)):
+    for query, bar in (("q0", 900_000), ("q5", 800_000)) * runs:
         if report.wants(f"kafka_{query}"):
             text = engine(directory, "bench", table, QUERIES / f"{query}.sql",
                           options=kept(directory, 1000))
-            report.add(f"kafka_{query}", figure(text, "rows per processor second"), RATE, bar,
-                       f"{query} of Nexmark, from a Kafka topic of JSON")
+            report.add(f"kafka_{query}", figure(text, "rows per processor second"), (RATE, bar),
+                       f"{query} of Nexmark, from a Kafka topic of JSON",
+                       proof=rows_read(text, events * 46 // 50))
 
 
 def measure_sums(report, directory, broker, events):
@@ -187,19 +200,22 @@ def measure_sums(report, directory, broker, events):
       INSERT INTO orders SELECT n * 7919 % {keys}, n % 100 FROM made;""")
     if report.wants("kafka_sum"):
         text = engine(directory, "bench", table + OUR_SUMS + SUMS, options=kept(directory, 1000))
-        assert figure(text, "rows in") == events, text
-        report.add("kafka_sum", figure(text, "rows per processor second"), RATE, None,
-                   f"a running sum over {keys:,} keys, from a Kafka topic of JSON")
+        report.add("kafka_sum", figure(text, "rows per processor second"), (RATE, None),
+                   f"a running sum over {keys:,} keys, from a Kafka topic of JSON",
+                   proof=rows_read(text, events))
     return FLINK_SUMS.format(brokers=broker.address) + SUMS
 
 
-def measure_flink(report, directory, jobs):
+def measure_flink(report, directory, jobs, runs):
     try:
         with flink.Flink(directory / "flink") as cluster:
             cluster.run(next(iter(jobs.values()))[0])  # so that its virtual machine is warm
-            for query, (job, rows) in jobs.items():
-                report.add(f"flink_{query}", rows / cluster.run(job), RATE, None,
-                           f"the same in Apache Flink {flink.VERSION}, only its task manager")
+            for query, (job, rows) in [*jobs.items()] * runs:
+                before = cluster.finished_jobs()
+                report.add(f"flink_{query}", rows / cluster.run(job), (RATE, None),
+                           f"the same in Apache Flink {flink.VERSION}, only its task manager",
+                           proof=("jobs that have read their topic to its end",
+                                  cluster.finished_jobs() - before, 1))
     except flink.Missing as lack:
         print(f"Apache Flink is not measured: {lack}")
 
@@ -209,37 +225,39 @@ def measure_memory(report, directory, events):
     text = engine(directory, "bench", bids(events), QUERIES / "q5.sql",
                   options=kept(directory, 200))
     report.add("memory_q5", figure(text.split("without them")[-1], "rows per processor second"),
-               RATE, 8_000_000, "q5 from a generator, whose own time is not counted, with "
-               "checkpoints every 200 ms on disk")
+               (RATE, 8_000_000), "q5 from a generator, whose own time is not counted, with "
+               "checkpoints every 200 ms on disk", proof=rows_read(text, events * 46 // 50))
     return int(figure(text, "rows in") / figure(text, "s, "))
 
 
 def measure_latency(report, directory, rate, seconds):
     """Under the conditions of Hazelcast Jet's published figures, and with the keys of Nexmark."""
     tables = {
-        "latency": (STEADY.format(rows=rate * seconds, rate=rate),
+        "latency": (STEADY.format(rows=rate * seconds, rate=rate), rate * seconds,
                     f"q5 over 10,000 auctions, {rate:,} bids a second, half of what it can"),
         "latency_new": (bids(rate * seconds, rate, f", rows_per_second = {rate}"),
+                        rate * seconds * 46 // 50,
                         f"the same with {rate * 3 // 46:,} new auctions a second, as Nexmark has "
                         "them: a window that closes has millions of groups")}
-    for name, (table, what) in tables.items():
+    for name, (table, rows, what) in tables.items():
         if report.wants(f"{name}_p99", f"{name}_p999"):
             text = engine(directory, "bench", table, QUERIES / "q5.sql",
                           options=kept(directory, 200))
-            report.add(f"{name}_p99", figure(text, r"ms \(p99\)"), "ms", 10,
-                       f"{what}; from the generator to the sink")
-            report.add(f"{name}_p999", figure(text, r"ms \(p99.9\)"), "ms", 30,
-                       f"{what}; from the generator to the sink")
+            report.add(f"{name}_p99", figure(text, r"ms \(p99\)"), ("ms", 10),
+                       f"{what}; from the generator to the sink", proof=rows_read(text, rows))
+            report.add(f"{name}_p999", figure(text, r"ms \(p99.9\)"), ("ms", 30),
+                       f"{what}; from the generator to the sink", proof=rows_read(text, rows))
 
 
 def measure_state(report, directory):
     text = engine(directory, "bench", ROOT / "bench/streams/large_state.sql",
                   options=kept(directory, 1000))
     what = "1 GB of state, of which 5 % have changed"
-    report.add("checkpoint", figure(text.split("complete after")[1], "ms on average"), "ms", 1000,
-               "a checkpoint on average, with the first ones, which hold all; " + what)
-    report.add("checkpoint_pause", figure(text, "ms at most, and was complete"), "ms", 5,
-               "the job stops for it at most; " + what)
+    proof = rows_read(text, 48_000_000)
+    report.add("checkpoint", figure(text.split("complete after")[1], "ms on average"), ("ms", 1000),
+               "a checkpoint on average, with the first ones, which hold all; " + what, proof)
+    report.add("checkpoint_pause", figure(text, "ms at most, and was complete"), ("ms", 5),
+               "the job stops for it at most; " + what, proof)
 
 
 BEATS = """
@@ -248,21 +266,20 @@ CREATE TABLE numbers (n BIGINT)
 CREATE TABLE last (n BIGINT) WITH (connector = 'keys', key = '''beat''', value = 'n');
 INSERT INTO last SELECT n FROM numbers;
 """
-KILLS = 5
 
 
-def measure_kills(report, directory):
+def measure_kills(report, directory, kills):
     """How long the results of a job in a cluster of three nodes stand still."""
     (directory / "beats.sql").write_text(BEATS)
     (directory / "cluster").mkdir()
-    gaps = []
+    gaps, went_on = [], 0
     with Cluster(directory / "cluster") as cluster, Workers(cluster.start(), directory) as workers:
         workers.start()
         workers.start()
         done = quorate(cluster, "submit", str(directory / "beats.sql"))
         assert done.returncode == 0, done.stderr
         client = redis.Redis(port=cluster.running()[0].resp)
-        while len(gaps) < KILLS:
+        while len(gaps) < kills:
             time.sleep(1)
             worker = status(cluster, "beats").get("worker", "")
             busy = [one for one in workers.running if worker.endswith(f"-{one.pid}")]
@@ -271,14 +288,17 @@ def measure_kills(report, directory):
             workers.running.remove(busy[0])
             busy[0].kill()
             killed, before = time.monotonic(), client.get("beat")
-            while client.get("beat") == before:
+            while (after := client.get("beat")) == before:
+                assert time.monotonic() < killed + 120, "the results do not go on"
                 time.sleep(0.005)
             gaps.append(time.monotonic() - killed)
+            went_on += after is not None
             busy[0].wait()
             workers.start()
         client.close()
-    report.add("worker_killed", max(gaps), "s", 2,
-               f"a worker is killed: until the results go on, the longest of {KILLS}")
+    report.add("worker_killed", max(gaps), ("s", 2),
+               f"a worker is killed: until the results go on, the longest of {kills}",
+               proof=("kills after which a new result was read", went_on, kills))
 
 
 PYTHON_CALL = """
@@ -307,8 +327,8 @@ def measure_python(report, directory, rows):
         before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
         text = engine(directory, "run", script, options=["--python", sys.executable])
         took = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
-        assert json.loads(text.splitlines()[-1]) == {"total": total}, text
-        report.add(name, rows / took, RATE, 200_000, what + "; both processes count")
+        report.add(name, rows / took, (RATE, 200_000), what + "; both processes count",
+                   proof=("as the total", json.loads(text.splitlines()[-1])["total"], total))
 
 
 TOTALS = """
@@ -344,12 +364,12 @@ def delays_of(queue, total, batches):
     return sorted(delays)
 
 
-def measure_freshness(report, directory, seconds):
+def measure_freshness(report, directory, batches):
     """From a queue to keys, in a cluster of three nodes."""
     (directory / "totals").mkdir()
     with Cluster(directory / "totals") as cluster, Workers(cluster.start(), directory) as workers:
         workers.start()
-        node, batches = cluster.running()[0], seconds * BATCHES_PER_SECOND
+        node = cluster.running()[0]
         for name, interval, bar in (("fresh", "200ms", 400), ("fresh_fast", "20ms", 100)):
             (directory / f"{name}.sql").write_text(TOTALS.format(name=name))
             done = quorate(cluster, "submit", directory / f"{name}.sql", "--interval", interval)
@@ -359,60 +379,75 @@ def measure_freshness(report, directory, seconds):
                 def total(customer=CUSTOMERS - 1):
                     return int(keys.get(f"{name}:{customer}") or 0)
                 delays = delays_of(queue, total, batches)
-                wait_until(lambda: all(total(one) == batches + 1 for one in range(CUSTOMERS)))
+                wait_until(lambda: all(total(one) > batches for one in range(CUSTOMERS)))
+                proof = ("events in the totals", sum(map(total, range(CUSTOMERS))),
+                         (batches + 1) * CUSTOMERS)
             quorate(cluster, "cancel", name)
-            report.add(f"{name}_p99", delays[len(delays) * 99 // 100] * 1000, "ms", bar,
+            report.add(f"{name}_p99", delays[len(delays) * 99 // 100] * 1000, ("ms", bar),
                        "10,000 events a second enter a queue: until the total with an event can be "
-                       f"read as a key, with checkpoints every {interval}")
+                       f"read as a key, with checkpoints every {interval}", proof)
 
 
-def measure_start(report, directory):
+def measure_start(report, directory, times):
     script = "CREATE TABLE t (a BIGINT) WITH (connector = 'stdin'); SELECT a + 1 AS b FROM t;"
     (directory / "first.sql").write_text(script)
-    took = []
-    for _ in range(5):
+    took, right = [], 0
+    for _ in range(times):
         begin = time.monotonic()
         with subprocess.Popen([ENGINE, "run", "first.sql"], cwd=directory, stdin=subprocess.PIPE,
                               stdout=subprocess.PIPE) as process:
             process.stdin.write(b'{"a": 1}\n')
             process.stdin.flush()
-            assert process.stdout.readline() == b'{"b":2}\n'
+            right += process.stdout.readline() == b'{"b":2}\n'
             took.append(time.monotonic() - begin)
             process.stdin.close()
-    report.add("first_result", min(took), "s", 0.2, "from the start of the program")
+    report.add("first_result", min(took), ("s", 0.2), "from the start of the program",
+               proof=("right results", right, times))
+
+
+def measure_all(report, directory, options):
+    def sized(full, quick, smallest):
+        return smallest if options.smallest else quick if options.quick else full
+    events = sized(4_000_000, 500_000, 5_000)
+    if report.wants("first_result"):
+        measure_start(report, directory, sized(5, 5, 1))
+    if report.wants("worker_killed"):
+        measure_kills(report, directory, sized(5, 5, 1))
+    latency = report.wants("latency_p99", "latency_p999", "latency_new_p99", "latency_new_p999")
+    if latency or report.wants("memory_q5"):
+        rate = measure_memory(report, directory, events * 5) // 100 * 50  # whole fifties of events
+    if latency:
+        measure_latency(report, directory, sized(rate, rate, 1_000), sized(30, 12, 1))
+    if report.wants("checkpoint", "checkpoint_pause") and sized(True, False, False):
+        measure_state(report, directory)
+    if report.wants("python_call", "python_steps"):
+        measure_python(report, directory, events)
+    if report.wants("fresh_p99", "fresh_fast_p99"):
+        measure_freshness(report, directory, sized(2_000, 500, 4))
+    if not options.smallest and report.wants("kafka_q0", "kafka_q5", "kafka_sum", "flink_q0",
+                                             "flink_q5", "flink_sum"):
+        try:
+            measure_kafka(report, directory, events, options.runs)
+        except pytest.skip.Exception as lack:
+            print(f"Kafka is not measured: {lack}")
 
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench streams", description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="fewer rows, without Flink and 1 GB")
+    parser.add_argument("--quick", action="store_true", help="fewer rows, and without 1 GB")
+    parser.add_argument("--smallest", action="store_true",
+                        help="only show that each row works; without 1 GB, Kafka and Flink")
     parser.add_argument("--only", default="", metavar="ID",
                         help="only rows that begin like this, or like one of A,B")
+    parser.add_argument("--runs", type=int, default=1, help="of Nexmark from Kafka, and of Flink")
     parser.add_argument("--json", metavar="FILE", help="write the rows there as well")
+    parser.add_argument("--dir", type=os.path.abspath, help="the data is kept below it")
     options = parser.parse_args()
     report = Report(options.only)
-    events = 500_000 if options.quick else 4_000_000
-    with tempfile.TemporaryDirectory(prefix="quorate-bench-") as made:
-        directory = pathlib.Path(made)
-        if report.wants("first_result"):
-            measure_start(report, directory)
-        if report.wants("worker_killed"):
-            measure_kills(report, directory)
-        latency = report.wants("latency_p99", "latency_p999", "latency_new_p99", "latency_new_p999")
-        if latency or report.wants("memory_q5"):
-            rate = measure_memory(report, directory, events * 5)
-        if latency:
-            measure_latency(report, directory, rate // 2, 12 if options.quick else 30)
-        if report.wants("checkpoint", "checkpoint_pause") and not options.quick:
-            measure_state(report, directory)
-        if report.wants("python_call", "python_steps"):
-            measure_python(report, directory, events)
-        if report.wants("fresh_p99", "fresh_fast_p99"):
-            measure_freshness(report, directory, 5 if options.quick else 20)
-        if report.wants("kafka_q0", "kafka_q5", "kafka_sum", "flink_q0", "flink_q5", "flink_sum"):
-            try:
-                measure_kafka(report, directory, events)
-            except pytest.skip.Exception as lack:
-                print(f"Kafka is not measured: {lack}")
+    if options.smallest:
+        SETTINGS.update({**STEADY, "storage.segment_bytes": "1MiB", "loop.spin": "0s"})
+    with tempfile.TemporaryDirectory(prefix="quorate-bench-", dir=options.dir) as made:
+        measure_all(report, pathlib.Path(made), options)
     if options.json:
         pathlib.Path(options.json).write_text(json.dumps(
             {"bench": "streams", "machine": report.facts, "rows": report.rows}, indent=1) + "\n")

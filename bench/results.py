@@ -1,0 +1,186 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Repeats the comparisons of the README, each time with new servers. Then it writes
+bench/results.json, the README's table and its plot; commit all three. The machine should be idle.
+"""
+import argparse
+import datetime
+import html
+import json
+import math
+import os
+import pathlib
+import re
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+
+import peers
+
+ROOT = pathlib.Path(__file__).resolve().parent.parent
+BINARY = os.environ.get("QUORATE_BINARY") or ROOT / "build/release/quorate"
+RESULTS, README = ROOT / "bench/results.json", ROOT / "README.md"
+PLOT = ROOT / "docs/images/comparisons.svg"
+TABLE = re.compile(r"(?<=<!-- \./dev bench results writes this -->\n).*?(?=<!-- end -->)", re.S)
+# The rows of each bench: what is measured, and the peer.
+ROWS = {
+    "redis": {"set": ("SET, 50 clients", "one Redis {redis}"),
+              "get": ("GET, 50 clients", "one Redis {redis}"),
+              "p16_set": ("SET in pipelines of 16", "one Redis {redis}"),
+              "evalsha": ("a rate limiter in Lua", "one Redis {redis}")},
+    "kv": {"etcd_put64_x": ("puts, 64 clients", "three nodes of etcd {etcd}, by gRPC")},
+}
+STREAMS = "SQL over Kafka (Nexmark q5), per processor second", "Apache Flink {flink}"
+
+
+# ---- measuring ----------------------------------------------------------------------------------
+
+def report_of(*command):
+    with tempfile.NamedTemporaryFile() as file:
+        if subprocess.run([*command, "--json", file.name], check=False).returncode != 0:
+            sys.exit("bench results: a bench has failed, so nothing is written")
+        report = json.load(file)
+    if skipped := [row["id"] for row in report["rows"] if row["value"] is None]:
+        sys.exit(f"bench results: these rows were skipped: {skipped}")
+    return report
+
+
+def busy_percent():
+    def ticks():
+        return [int(word) for word in pathlib.Path("/proc/stat").read_text().split()[1:9]]
+    before = ticks()
+    time.sleep(1)
+    spent = [now - then for now, then in zip(ticks(), before)]
+    return round(100 * (1 - (spent[3] + spent[4]) / sum(spent)))
+
+
+def measure_stores(results, options, size):
+    for bench, rows in ROWS.items():
+        runs = {name: [] for name in rows}
+        for _ in range(options.runs):
+            report = report_of(BINARY, "bench", bench, "--only", ",".join(rows), "--dir",
+                               options.dir, *size)
+            facts = report["machine"]
+            if old := [name for name, version in peers.VERSIONS.items()
+                       if facts.get(name, version) != version]:
+                sys.exit(f"bench results: {old} must have the version in bench/peers.py")
+            results["machine"] |= {name: facts[name] for name in ("processor", "cores",
+                                                                  "memory_gib", "kernel", "size")}
+            for row in report["rows"]:
+                runs[row["id"]].append(row["figures"])
+        results["rows"] += [{"what": what, "peer": peer.format(**facts), "runs": runs[name]}
+                            for name, (what, peer) in rows.items()]
+
+
+def measure_streams(results, options, size):
+    report = report_of(sys.executable, ROOT / "bench/streams/measure.py", "--only",
+                       "kafka_q5,flink_q5", "--runs", str(options.runs), *size)
+    ours, theirs = ([row["value"] for row in report["rows"] if row["id"] == name]
+                    for name in ("kafka_q5", "flink_q5"))
+    if not len(ours) == len(theirs) == options.runs:
+        sys.exit("bench results: Kafka or Flink is missing; --without-streams leaves them out")
+    runs = [{"per_second": round(one), "cpu_us": round(1e6 / one, 3),
+             "peer_per_second": round(other), "peer_cpu_us": round(1e6 / other, 3)}
+            for one, other in zip(ours, theirs)]
+    results["rows"].append({"what": STREAMS[0], "peer": STREAMS[1].format(**report["machine"]),
+                            "runs": runs})
+
+
+def measure(options):
+    commit = subprocess.check_output(["git", "-C", ROOT, "rev-parse", "--short", "HEAD"], text=True)
+    results = {"date": str(datetime.date.today()), "commit": commit.strip(),
+               "machine": {"busy_percent_before": busy_percent()}, "rows": []}
+    size = ["--quick"] if options.quick else []
+    measure_stores(results, options, size)
+    if not options.without_streams:
+        measure_streams(results, options, size)
+    return results
+
+
+# ---- the table and the plot ---------------------------------------------------------------------
+
+def rounded(value):
+    digits = 1 - math.floor(math.log10(value))
+    return f"{round(value, digits):,.{max(digits, 0)}f}"
+
+
+def span(values):
+    low, high = rounded(min(values)), rounded(max(values))
+    return low if low == high else f"{low} to {high}"
+
+
+def ratios(row):
+    return [run["per_second"] / run["peer_per_second"] for run in row["runs"]]
+
+
+def table_of(results):
+    machine = results["machine"]
+    lines = ["", "| | compared with | times its rate | Quorate, a second | "
+             "processor time of a request, µs: Quorate; the other |", "|---|---|---|---|---|"]
+    for row in results["rows"]:
+        rate, ours, theirs = (span([run[name] for run in row["runs"]])
+                              for name in ("per_second", "cpu_us", "peer_cpu_us"))
+        lines.append(f"| {row['what']} | {row['peer']} | **{span(ratios(row))}** | {rate} | "
+                     f"{ours}; {theirs} |")
+    return "\n".join([
+        *lines, "", f"![The same ratios as a plot]({PLOT.relative_to(ROOT)})", "",
+        f"These are the ranges of [{len(results['rows'][0]['runs'])} runs]"
+        f"({RESULTS.relative_to(ROOT)}) on one machine: {machine['cores']} cores of "
+        f"{machine['processor']}.", ""])
+
+
+def plot_of(results):
+    """A line for the range of each ratio and a dot for its median, on a logarithmic scale."""
+    rows = results["rows"]
+    every = [1, *(ratio for row in rows for ratio in ratios(row))]
+    first, last = math.floor(math.log2(min(every)) - 0.1), math.ceil(math.log2(max(every)) + 0.1)
+    bottom = 40 + 40 * len(rows)
+
+    def x_of(ratio):
+        return round(370 + 410 * (math.log2(ratio) - first) / (last - first))
+    parts = ['<rect width="100%" height="100%" fill="#fff"/>',
+             '<text x="10" y="22" font-weight="bold">The rate of Quorate, divided by that of the '
+             'other system</text>']
+    for tick in (2 ** power for power in range(first, last + 1)):
+        colour = "#555" if tick == 1 else "#ddd"
+        parts += [f'<path d="M{x_of(tick)} 36V{bottom}" stroke="{colour}"/>',
+                  f'<text x="{x_of(tick)}" y="{bottom + 16}" text-anchor="middle">{tick:g}</text>']
+    for y, row in zip(range(60, bottom, 40), rows):
+        found = ratios(row)
+        parts += [f'<text x="10" y="{y - 3}">{html.escape(row["what"])}</text>',
+                  f'<text x="10" y="{y + 12}" fill="#666">{html.escape(row["peer"])}</text>',
+                  f'<path d="M{x_of(min(found))} {y}H{x_of(max(found))}" stroke="#2f6fde" '
+                  'stroke-width="4"/>',
+                  f'<circle cx="{x_of(statistics.median(found))}" cy="{y}" r="5" fill="#2f6fde"/>']
+    return (f'<svg xmlns="http://www.w3.org/2000/svg" width="800" height="{bottom + 26}" '
+            'font-family="sans-serif" font-size="13">\n' + "\n".join(parts) + "\n</svg>\n")
+
+
+def pages():
+    """The files that follow from the results. Without results, the README has no figures."""
+    if not RESULTS.exists():
+        return {README: TABLE.sub("", README.read_text())}
+    results = json.loads(RESULTS.read_text())
+    return {README: TABLE.sub(lambda _: table_of(results), README.read_text()),
+            PLOT: plot_of(results)}
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="./dev bench results", description=__doc__)
+    parser.add_argument("--runs", type=int, default=3, choices=range(1, 100), metavar="N")
+    parser.add_argument("--dir", default=ROOT / "build/bench-data", help="of the servers' data")
+    parser.add_argument("--quick", action="store_true", help="a trial; the gate refuses its file")
+    parser.add_argument("--without-streams", action="store_true", help="leave out Kafka and Flink")
+    parser.add_argument("--redraw", action="store_true", help="use the file, and measure nothing")
+    options = parser.parse_args()
+    if not options.redraw:
+        RESULTS.write_text(json.dumps(measure(options), indent=1) + "\n")
+    for path, text in pages().items():
+        path.write_text(text)
+    print(TABLE.search(README.read_text())[0])
+
+
+if __name__ == "__main__":
+    main()
