@@ -384,7 +384,7 @@ class RedisBench {
 
   // The resident size also grows by the buffers of the log, so it is only in the note.
   void memory() {
-    const uint64_t elements = arguments_.sized(500'000, 50'000, 1'000);
+    const uint64_t elements = arguments_.sized(1'000'000, 50'000, 1'000);
     for (const Collection* const type : {&kList, &kSet, &kHash, &kSorted, &kStream}) {
       const std::string id = std::string("bytes_") + type->name;
       if (!arguments_.wants(id)) {
