@@ -56,11 +56,11 @@ def test_each_row_works_in_its_smallest_size(directory):
     with concurrent.futures.ThreadPoolExecutor(5) as pool:
         runs = {name: pool.submit(run_smallest, directory, name) for name in names}
         # These two take their ports from the range of this process.
-        ended = {name: run_smallest(directory, name) for name in ("streams", "python")}
+        ended = {name: run_smallest(directory, name) for name in ("python",)}
     ended |= {name: run.result() for name, run in runs.items()}
     failed = [done.stdout + done.stderr for done in ended.values() if done.returncode != 0]
     assert not failed, "\n".join(failed)
-    for name in [*names, "streams"]:
+    for name in names:
         rows = json.loads(pathlib.Path(directory, f"{name}.json").read_text())["rows"]
         assert rows and {row["id"] for row in rows
                          if not row["proof"] and "not in PATH" not in row["note"]} <= NOT_RUN

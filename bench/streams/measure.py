@@ -41,7 +41,7 @@ NEXMARK = """(connector = 'nexmark', kind = 'bid', events = {events},
               events_per_second = {density}, watermark = 'date_time - INTERVAL 4 SECOND'{more});"""
 
 # Auctions do not change, and event time is real time.
-STEADY = """CREATE TABLE bid (auction BIGINT, date_time TIMESTAMP)
+AUCTIONS = """CREATE TABLE bid (auction BIGINT, date_time TIMESTAMP)
   WITH (connector = 'generator', rows = {rows}, rows_per_second = {rate},
         watermark = 'date_time - INTERVAL 4 SECOND',
         values = '(hash(n) >> 33)::BIGINT % 10000,
@@ -233,7 +233,7 @@ def measure_memory(report, directory, events):
 def measure_latency(report, directory, rate, seconds):
     """Under the conditions of Hazelcast Jet's published figures, and with the keys of Nexmark."""
     tables = {
-        "latency": (STEADY.format(rows=rate * seconds, rate=rate), rate * seconds,
+        "latency": (AUCTIONS.format(rows=rate * seconds, rate=rate), rate * seconds,
                     f"q5 over 10,000 auctions, {rate:,} bids a second, half of what it can"),
         "latency_new": (bids(rate * seconds, rate, f", rows_per_second = {rate}"),
                         rate * seconds * 46 // 50,
