@@ -39,8 +39,7 @@ if "--port" in sys.argv:
 
 
 def run_smallest(directory, name, *options, path=os.environ["PATH"]):
-    scripts = {"python": "python_tasks.py", "streams": "streams/measure.py"}
-    command = ([sys.executable, BENCH / scripts[name]] if name in scripts
+    command = ([sys.executable, BENCH / "python_tasks.py"] if name == "python"
                else [BINARY, "bench", name])
     return subprocess.run(
         ["setpriv", "--pdeathsig", "KILL", *command, "--smallest", "--json",
@@ -54,11 +53,8 @@ def test_each_row_works_in_its_smallest_size(directory):
     names = re.findall(r"^  ([a-z]+)  ", usage, re.M)
     assert {"core", "redis", "redundancy"} < set(names)
     with concurrent.futures.ThreadPoolExecutor(5) as pool:
-        runs = {name: pool.submit(run_smallest, directory, name) for name in names}
-        # These two take their ports from the range of this process.
-        ended = {name: run_smallest(directory, name) for name in ("python",)}
-    ended |= {name: run.result() for name, run in runs.items()}
-    failed = [done.stdout + done.stderr for done in ended.values() if done.returncode != 0]
+        ended = list(pool.map(lambda name: run_smallest(directory, name), [*names, "python"]))
+    failed = [done.stdout + done.stderr for done in ended if done.returncode != 0]
     assert not failed, "\n".join(failed)
     for name in names:
         rows = json.loads(pathlib.Path(directory, f"{name}.json").read_text())["rows"]
