@@ -2,11 +2,13 @@
 #include "os/heap.h"
 
 #include <malloc.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <cstdio>
 #include <memory>
+#include <utility>
 
 #include "base/assert.h"
 
@@ -38,6 +40,31 @@ void keep_freed_memory() {
   ASSERT(was_set, "both are within what the allocator takes");
 }
 
-void return_freed_memory() { ::malloc_trim(0); }
+// The sweep has made the heap a little longer, so the allocator may shorten it now.
+HeapSweep::~HeapSweep() {
+  ::mallopt(M_TRIM_THRESHOLD, 0);
+  blocks_.clear();
+  keep_freed_memory();
+}
+
+bool HeapSweep::step() {
+  constexpr size_t kStepBytes = 8 * 1024 * 1024;
+  constexpr size_t kSmallBlockBytes = 60 * 1024;  // fits where a chunk of a table was
+  const auto page = static_cast<uintptr_t>(::sysconf(_SC_PAGESIZE));
+  for (size_t bytes = 0; bytes < kStepBytes; bytes += block_bytes_) {
+    const auto heap_end = reinterpret_cast<uintptr_t>(::sbrk(0));
+    const auto begin = reinterpret_cast<uintptr_t>(
+        blocks_.emplace_back(std::make_unique_for_overwrite<char[]>(block_bytes_)).get());
+    const uintptr_t end = begin + block_bytes_;
+    if (end > heap_end) {  // no unused part was large enough
+      return std::exchange(block_bytes_, kSmallBlockBytes) != kSmallBlockBytes;
+    }
+    const uintptr_t first = (begin + page - 1) / page * page;
+    if (first + page <= end) {
+      ::madvise(reinterpret_cast<void*>(first), (end - first) / page * page, MADV_DONTNEED);
+    }
+  }
+  return true;
+}
 
 }  // namespace quorate::os

@@ -7,7 +7,10 @@
 // many milliseconds. If the memory is kept, freeing costs nothing, and the next keys reuse it.
 #pragma once
 
+#include <cstddef>
 #include <cstdint>
+#include <memory>
+#include <vector>
 
 namespace quorate::os {
 
@@ -18,8 +21,24 @@ namespace quorate::os {
 // its program's.
 void keep_freed_memory();
 
-// Returns the unused pages of the heap to the system. This blocks for about a millisecond for each
-// 10 MiB that were freed since the last call.
-void return_freed_memory();
+// One pass over the unused parts of the heap, which returns their pages to the system. It works in
+// steps, because malloc_trim() blocks for 80 ms after 10 million rows have gone. A step allocates
+// unused blocks and empties them; they are kept to the end so that it does not get them again.
+//
+// For the main thread; the heaps of other threads stay as they are.
+class HeapSweep {
+ public:
+  HeapSweep() = default;
+  HeapSweep(const HeapSweep&) = delete;
+  HeapSweep& operator=(const HeapSweep&) = delete;
+  ~HeapSweep();
+
+  // Takes a few milliseconds. Returns false at the end.
+  [[nodiscard]] bool step();
+
+ private:
+  std::vector<std::unique_ptr<char[]>> blocks_;
+  size_t block_bytes_ = 1024 * 1024;
+};
 
 }  // namespace quorate::os

@@ -4,14 +4,13 @@
 #include <algorithm>
 #include <string>
 
-#include "os/heap.h"
 #include "server/all_services.h"
 #include "server/figures.h"
 
 namespace quorate::server {
 namespace {
 
-// Small enough that returning it does not block the loop for long.
+// Less is soon used again.
 constexpr uint64_t kReturnedBytesMin = 32 * 1024 * 1024;
 
 // A look visits every group, so thousands of them are looked at less often.
@@ -72,9 +71,12 @@ void MemoryWatch::refuse_growth(uint64_t bytes, const ByService& of) {
 
 void MemoryWatch::return_freed(uint64_t bytes) {
   peak_ = std::max(peak_, bytes);
-  if (returns_memory_ && peak_ - bytes >= kReturnedBytesMin) {
-    os::return_freed_memory();
+  if (returns_memory_ && !sweep_.has_value() && peak_ - bytes >= kReturnedBytesMin) {
+    sweep_.emplace();
     peak_ = bytes;
+  }
+  if (sweep_.has_value() && !sweep_->step()) {
+    sweep_.reset();
   }
 }
 

@@ -7,9 +7,11 @@
 
 #include <array>
 #include <cstdint>
+#include <optional>
 
 #include "base/metrics.h"
 #include "node/node.h"
+#include "os/heap.h"
 #include "server/log.h"
 #include "server/paced_proposer.h"
 
@@ -45,6 +47,7 @@ class MemoryWatch {
   const bool returns_memory_;
   PacedProposer::ServiceSet refused_;
   uint64_t peak_ = 0;  // since memory was last returned
+  std::optional<os::HeapSweep> sweep_;
   Instant look_at_;
 };
 
