@@ -9,6 +9,7 @@
 #include <chrono>
 #include <cmath>
 #include <cstdio>
+#include <filesystem>
 #include <list>
 #include <memory>
 #include <thread>
@@ -382,7 +383,8 @@ class RedisBench {
                 {"keys as the script must leave them", is_right ? 1U : 0U, 1});
   }
 
-  // The resident size also grows by the buffers of the log, so it is only in the note.
+  // Each type gets a new node, and is measured when no snapshot holds old rows. The resident size
+  // also grows by the buffers of the log, so it is only in the note.
   void memory() {
     const uint64_t elements = arguments_.sized(1'000'000, 50'000, 1'000);
     for (const Collection* const type : {&kList, &kSet, &kHash, &kSorted, &kStream}) {
@@ -390,9 +392,12 @@ class RedisBench {
       if (!arguments_.wants(id)) {
         continue;
       }
+      one_.reset();
+      std::filesystem::remove_all(directory_ + "/one");
       const double state = state_bytes();
       const double resident = one().resident_mb();
       const Proof proof = fill(one().leader(), *type, elements);
+      one().wait_until_idle();
       const auto count = static_cast<double>(elements);
       const double each = (state_bytes() - state) / count;
       std::string note =
