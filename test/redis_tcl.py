@@ -83,7 +83,8 @@ def main():
             if unit == "tracking":  # it allows no invalidation late, or without need
                 node = cluster.leader(1)
             ok, known, failures = run_unit(source, unit, node.resp, skipped)
-            print(f"{unit:22}{ok:5} passed {known:4} known differences {len(failures):4} failed")
+            print(f"{unit:22}{ok:5} passed {known:4} known differences {len(failures):4} failed",
+                  flush=True)
             for text in failures:
                 print(f"FAILED {unit}: {text[:700]}", flush=True)
             passed, listed, failed = passed + ok, listed + known, failed + len(failures)
