@@ -187,8 +187,8 @@ def cached(region, *settings):
     """A short request for one value, many times over."""
     def send(cluster):
         node = cluster.running()[0]
-        resp(node, ("CACHE.SET", region, *settings), ("CACHE.PUT", region, "{t}big", "x" * BIG),
-             lines=2)
+        assert resp(node, ("CACHE.SET", region, *settings),
+                    ("CACHE.PUT", region, "{t}big", "x" * BIG), lines=2) == b"+OK\r\n" * 2
         keys = json.dumps({"keys": ["{t}big"] * 10_000})
         for node in cluster.running():
             assert b" 413 " in post(node, f"/v1/caches/{region}/get_many", keys)[:20]

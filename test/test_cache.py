@@ -81,6 +81,17 @@ def test_a_stock_redis_client_knows_the_verbs(shared):
             assert client.execute_command("CACHE.DELETE", "default", "a", "b", "r", "none") == 3
 
 
+def test_a_pipeline_waits_for_the_settings_that_it_changes(shared):
+    for number, node in shared.nodes.items():
+        region = f"piped{number}"
+        with redis.Redis(port=node.resp) as client:
+            pipeline = client.pipeline(transaction=False)
+            pipeline.execute_command("CACHE.SET", region)
+            pipeline.execute_command("CACHE.PUT", region, "key", "value")
+            pipeline.execute_command("CACHE.GET", region, "key")
+            assert pipeline.execute() == [b"OK", b"OK", b"value"]
+
+
 def test_the_python_client_knows_every_verb(shared):
     with cache_of(shared) as cache:
         version = cache.put("ä", b"\xff\x00")

@@ -97,7 +97,6 @@ Session::Taken flow_verb(Client& client, Arguments arguments) {
   if (!ticket.has_value()) {
     return Session::Taken::kLater;
   }
-  audit_verb(client, command, arguments);
   WordsSource source(arguments.subspan(1), command.fields);
   api_of(client, command)
       .call(*command.verb, source, call_options(client),
@@ -149,13 +148,15 @@ Row row_of(const VerbCommand& command) {
   const int key = service::resource_of(command.fields) == nullptr ? 0 : 1;
   const VerbInfo& verb = *command.verb;
   uint32_t flags = kNoScript | kNoMulti | (verb.is_query ? kReadOnly : kWrite);
-  if (verb.may_wait && verb.can_be_fenced) {
+  if ((verb.may_wait || verb.administers()) && verb.can_be_fenced) {
     flags |= kFencedToo;
   }
   // Writes flow by the slots of the names that they are about. Where the scope decides who leads
-  // them, that would not keep them in order, so they are done one by one.
-  const bool is_alone = verb.is_query || verb.may_wait || verb.is_ordered_by_scope;
-  if (!verb.is_query && verb.is_ordered_by_scope) {
+  // them, that would not keep them in order, so they are done one by one. So are changes of
+  // settings: they take several steps, and decide where the next command goes.
+  const bool is_slow_write = !verb.is_query && (verb.is_ordered_by_scope || verb.administers());
+  const bool is_alone = verb.is_query || verb.may_wait || is_slow_write;
+  if (is_slow_write) {
     flags |= kOnceToo;
   }
   return {command.name,
