@@ -31,7 +31,8 @@ class Input {
   }
   [[nodiscard]] const auto& one_of(const auto& list) { return list[below(std::size(list))]; }
   [[nodiscard]] std::string_view bytes(size_t most) {
-    const std::string_view some = bytes_.substr(at_, below(most + 1));
+    const size_t size = below(most + 1);
+    const std::string_view some = bytes_.substr(at_, size);
     at_ += some.size();
     return some;
   }

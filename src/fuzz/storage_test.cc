@@ -32,7 +32,8 @@ void damage_file(Input& input, wal::FaultyDisk& disk) {
     case 0: bytes.resize(at); break;
     case 1: files.erase(file); break;
     case 2: {  // a write that went to the wrong place, with valid checksums
-      const std::string piece = bytes.substr(input.below(bytes.size() + 1), input.below(9'000));
+      const size_t from = input.below(bytes.size() + 1);
+      const std::string piece = bytes.substr(from, input.below(9'000));
       bytes.replace(at, piece.size(), piece);
       break;
     }
@@ -119,7 +120,8 @@ void run_snapshots(Input& input) {
   std::map<Index, std::string> bodies;
   auto store = wal::SnapshotStore::open(disk, "snapshots");
   for (uint64_t number = 1, last = 1 + input.below(3); number <= last; ++number) {
-    const std::string& body = bodies[Index(number)] = input.text() + input.text();
+    std::string& body = bodies[Index(number)] = input.text();
+    body += input.text();
     const auto writer =
         (*store)->create({GroupId(1), Index(number), Term(1), input.text().substr(0, 99)});
     (*writer)->write(body, [](const Status&) {});
