@@ -171,6 +171,11 @@ def parsed(reply):
     return int(reply[1:]) if reply.startswith(b":") else reply[:-2].decode("latin-1")
 
 
+def unsigned_zero(reply):
+    """Quorate stores the score -0 as 0. Redis does so in small sets only."""
+    return reply.replace(b",-0\r\n", b",0\r\n").replace(b"$2\r\n-0\r\n", b"$1\r\n0\r\n")
+
+
 def encoded(commands):
     return b"".join([b"*%d\r\n" % len(words) +
                      b"".join([b"$%d\r\n%s\r\n" % (len(word), word) for word in words])
@@ -285,6 +290,10 @@ class Comparison:
     def compare(self, commands, judge, ours, theirs):
         if ours == theirs:
             return
+        if commands[0][0].upper().startswith((b"Z", b"BZ")):
+            ours, theirs = ([*map(unsigned_zero, replies)] for replies in (ours, theirs))
+            if ours == theirs:
+                return
         pairs = [(a[:1], b[:1]) for a, b in zip(ours, theirs) if a != b]
         if judge and all(a == b != b"-" for a, b in pairs) and \
                 judge([*map(parsed, ours)], [*map(parsed, theirs)]):
