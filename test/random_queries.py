@@ -7,6 +7,9 @@ the columns t, window_start, window_end, old_start and old_end.
 
 The events of a and b are out of order, but never late. Some of those of `tardy` are, and SQLite
 leaves them out. The table `changing` has upserts and deletions.
+
+The events come from generators, or from queues with partitions. A queue does not end, so its last
+messages have a much later time, and a view leaves them out.
 """
 import collections
 import json
@@ -16,6 +19,7 @@ import sqlite3
 EVENTS = 30
 DISORDER_MS = 2000
 ROWS_MAX = 200  # a larger step is not joined or windowed again
+LAST_KEY = 99
 WINDOW = ["window_start", "window_end"]
 
 # `is_timely`: t is still an event time, which a session needs.
@@ -35,10 +39,12 @@ def interval(length):
 
 
 class Events:
-    """`tables` declares them for the stream engine, and `batch` has them in SQLite."""
+    """`tables` declares them for the stream engine, and `batch` has them in SQLite. With
+    partitions, `queues` has the messages that the caller must send to each queue."""
 
-    def __init__(self, seed, rate, has_late):
+    def __init__(self, seed, rate, has_late, partitions=0):
         self.chance = random.Random(seed)
+        self.seed, self.rate, self.partitions, self.queues = seed, rate, partitions, {}
         self.batch = sqlite3.connect(":memory:")
         self.steps = 0
         begin = self.chance.choice([-9000, 1_700_000_000_000])
@@ -46,10 +52,10 @@ class Events:
         for name in ("events_a", "events_b", "tardy"):
             disorder = 4 * DISORDER_MS if name == "tardy" and has_late else DISORDER_MS
             events = self.make(name, begin, disorder)
-            self.tables += self.table(name, events, f"rows_per_second = {rate}")
+            self.tables += self.table(name, events, "")
             if name != "tardy":
                 self.tables += self.table(name.replace("events", "kept"), events,
-                                          f"rows_per_second = {rate}, keep = '3 seconds'")
+                                          "keep = '3 seconds', ")
         fixed = ("CREATE TABLE fixed AS SELECT 0 AS k, 5 AS v UNION ALL SELECT 1, 6 "
                  "UNION ALL SELECT 1, 7;\n")
         self.batch.execute(fixed)
@@ -85,13 +91,25 @@ class Events:
         self.batch.executemany("INSERT INTO changing VALUES (:k, :v)", rows.values())
         return "\n".join(lines) + "\n"
 
-    @staticmethod
-    def table(name, events, options):
+    def table(self, name, events, options):
+        columns = (f"(k BIGINT, v BIGINT, t TIMESTAMP) WITH ({options}"
+                   f"watermark = 't - INTERVAL {DISORDER_MS} MILLISECOND',\n")
+        if self.partitions:
+            queue = f"{name}_{self.seed}"
+            self.queues[queue] = self.batches(events)
+            return (f"CREATE TABLE {queue} {columns}  connector = 'queue', timestamps = 'ms');\n"
+                    f"CREATE VIEW {name} AS FROM {queue} WHERE k IS DISTINCT FROM {LAST_KEY};\n")
         k, v, t = (str(list(column)).replace("None", "NULL") + "[n + 1]" for column in zip(*events))
-        return (f"CREATE TABLE {name} (k BIGINT, v BIGINT, t TIMESTAMP) WITH ({options}, "
-                f"connector = 'generator', rows = {EVENTS},\n"
-                f"  watermark = 't - INTERVAL {DISORDER_MS} MILLISECOND',\n"
+        return (f"CREATE TABLE {name} {columns}"
+                f"  connector = 'generator', rows = {EVENTS}, rows_per_second = {self.rate},\n"
                 f"  values = '{k},\n  {v},\n  epoch_ms({t})');\n")
+
+    def batches(self, events):
+        """They go to the partitions in turn, so with large ones a partition is far behind."""
+        cuts = sorted(self.chance.sample(range(1, EVENTS), self.chance.choice([1, 3, 10, 29])))
+        batches = [events[begin:end] for begin, end in zip([0, *cuts], [*cuts, EVENTS])]
+        batches += [[(LAST_KEY, 0, events[0][2] + 3_600_000)]] * self.partitions
+        return [[json.dumps(dict(zip("kvt", event))) for event in batch] for batch in batches]
 
 
 class RandomQuery:

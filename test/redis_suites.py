@@ -52,11 +52,9 @@ def failover(name, scratch, arguments):
         folder.mkdir()
         with Nodes(folder, settings={}) if server == "Quorate" else ReplicatedRedis(folder) as made:
             outcome = redis_failover.run(command, made, folder, arguments.jobs, arguments.faults)
-        dropped = f" ({len(outcome.dropped)} by the worker)" if outcome.dropped else ""
-        row(name, server, arguments.faults, len(outcome.acknowledged),
-            f"{len(outcome.lost)}{dropped}", len(outcome.stuck), len(outcome.twice),
-            outcome.restarts)
-        lost = outcome.lost - outcome.dropped
+        lost = outcome.lost
+        row(name, server, arguments.faults, len(outcome.acknowledged), len(lost),
+            len(outcome.stuck), len(outcome.twice), outcome.restarts)
         # At each fault, a worker may leave behind the few jobs that it has just taken.
         if server == "Quorate" and (lost or len(outcome.stuck) > 10 * arguments.faults):
             complaint = f"lost: {sorted(lost)[:20]}, stuck: {sorted(outcome.stuck)[:20]}"
