@@ -18,7 +18,7 @@ LOST_AFTER, STUCK_AFTER = 20, 130
 READERS = {b"string": ["GET"], b"hash": ["HGETALL"], b"set": ["SMEMBERS"],
            b"list": ["LRANGE", 0, -1], b"zset": ["ZRANGE", 0, -1]}
 
-Outcome = collections.namedtuple("Outcome", "acknowledged lost dropped stuck twice restarts")
+Outcome = collections.namedtuple("Outcome", "acknowledged lost stuck twice restarts")
 
 
 class Producer:
@@ -118,5 +118,4 @@ def run(command, servers, directory, jobs, faults):
             servers.wait_whole()
         lost, stuck = drain(program, servers, producer.acknowledged)
         twice = [name for name, count in program.runs().items() if count > 1]
-        return Outcome(producer.acknowledged, lost, lost & program.received(), stuck, twice,
-                       program.restarts())
+        return Outcome(producer.acknowledged, lost, stuck, twice, program.restarts())

@@ -91,7 +91,7 @@ class Program(contextlib.ExitStack):
         super().__init__()
         self.command, self.directory = command, pathlib.Path(directory)
         self.environment = {**os.environ, "RAN": str(self.directory / "ran"), **environment}
-        for name in ("ran", "received", "restarts"):
+        for name in ("ran", "restarts"):
             (self.directory / name).touch()
 
     def start(self, mode, ports, wrapper=(), **streams):
@@ -110,9 +110,6 @@ class Program(contextlib.ExitStack):
 
     def runs(self):
         return collections.Counter((self.directory / "ran").read_text().split())
-
-    def received(self):
-        return set((self.directory / "received").read_text().split())
 
     def restarts(self):
         return (self.directory / "restarts").stat().st_size

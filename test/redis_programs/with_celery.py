@@ -1,9 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-import re
 import time
 
 from celery import Celery, chord
-from redis import Redis
 
 import jobs
 
@@ -37,19 +35,4 @@ def flow():
     assert len(app.control.ping(timeout=60, limit=1)) == 1
 
 
-def work():
-    """Notes each job that BRPOP returns. Celery drops it if the next command fails."""
-    parse = Redis.parse_response
-
-    def parse_and_note(client, connection, command, **options):
-        response = parse(client, connection, command, **options)
-        if command == "BRPOP" and response:
-            with open("received", "a") as file:
-                print(*re.findall(r"job-\d{7}", repr(response)), file=file)
-        return response
-
-    Redis.parse_response = parse_and_note
-    app.worker_main(["worker", "--concurrency=2"])
-
-
-jobs.main(work, flow, run.delay)
+jobs.main(lambda: app.worker_main(["worker", "--concurrency=2"]), flow, run.delay)
