@@ -44,6 +44,7 @@ def test_dashboard_and_alerts_name_metrics_that_exist(directory):
         known = metrics_of(cluster.start())
     known.add("quorate_tls_certificate_days")  # where there is TLS: test_security.py
     known.add("quorate_node_retries_total")  # after the first failure
+    known.add("quorate_groups_exposed")  # while there are any: test_zones.py
     assert not named - known, named - known
 
 
@@ -228,7 +229,10 @@ def test_a_pod_starts_a_node_that_clients_reach(number, tmp_path):
     program = tmp_path / "quorate"
     program.write_text("#!/bin/sh\nenv\n")
     program.chmod(0o755)
-    given = {each["name"]: each["value"] for each in container["env"]}
+    fields = {"metadata.labels['topology.kubernetes.io/zone']": "eu-1a" if number > 1 else "",
+              "spec.nodeName": "ip-10-0-0-1.internal"}
+    given = {each["name"]: each["value"] if "value" in each
+             else fields[each["valueFrom"]["fieldRef"]["fieldPath"]] for each in container["env"]}
     mounts = {each["name"]: each["mountPath"] for each in container["volumeMounts"]}
     here = {mounts["access"]: tmp_path / "access", mounts["data"]: tmp_path / "data"}
     (tmp_path / "data").mkdir()
@@ -248,6 +252,7 @@ def test_a_pod_starts_a_node_that_clients_reach(number, tmp_path):
     variables = dict(line.split("=", 1) for line in done.stdout.splitlines()
                      if line.startswith("QUORATE_"))
     assert variables["QUORATE_NODE"] == str(number)
+    assert variables["QUORATE_ZONE"] == ("eu-1a" if number > 1 else "")
     assert ("QUORATE_CLUSTER_NODES" in variables) == (number <= 3)
     ports = {each["name"]: each["containerPort"] for each in container["ports"]}
     assert ports == {name.lower(): port_of(variables, name) for name in ["HTTP", "RESP", "RAFT"]}

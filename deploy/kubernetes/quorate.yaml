@@ -11,8 +11,9 @@
 #   kubectl apply -f quorate.yaml
 #   kubectl exec quorate-0 -- quorate cluster status --tls-authority /access/ca.pem \
 #     --token @/data/root.token
-# To grow: put a certificate for the new number into the secret, announce the node first (quorate cluster add), then raise `replicas`; the new pod joins by
-# the others (see the start script). To shrink: 'quorate cluster remove N', wait, lower `replicas`.
+# To grow: put a certificate for the new number into the secret, and raise `replicas`; the new pod
+# joins by itself. To shrink for good: 'quorate cluster remove N', wait, lower `replicas`.
+# docs/guide/capacity.md shows an autoscaler.
 apiVersion: v1
 kind: Service
 metadata:
@@ -72,6 +73,12 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {app: quorate}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: quorate}
       # A pod of a set is started again whatever it ended with, at distances that grow to five minutes.
       # For a node whose settings are wrong (2), or whose data or cluster refuse it (3), that helps
       # nothing and harms nothing: it ends before it has changed anything. In CrashLoopBackOff look at
@@ -101,6 +108,12 @@ spec:
               (umask 077 && cat /access/root.token > /data/root.token)
               exec quorate server
           env:
+            # Kubernetes 1.35 copies this label from the node to the pod. On an older one it is empty,
+            # unless you turn on the feature gate PodTopologyLabelsAdmission (1.33).
+            - name: QUORATE_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            - name: QUORATE_HOST
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - {name: QUORATE_DATA, value: /data}
             - {name: QUORATE_HTTP_LISTEN, value: "0.0.0.0:8001"}
             - {name: QUORATE_RESP_LISTEN, value: "0.0.0.0:7001"}

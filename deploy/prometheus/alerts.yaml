@@ -24,6 +24,27 @@ groups:
         annotations:
           summary: "A group has had no leader for 15 seconds: its keys can be neither written nor read"
           action: "Are a majority of nodes up, and do they reach each other? quorate cluster status."
+      - alert: QuorateGroupsExposed
+        expr: max by (zone, host) (quorate_groups_exposed) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} groups would stop if {{ $labels.zone }} {{ $labels.host }} failed"
+          action: "quorate cluster status names them. A cluster needs three zones, or three hosts, to survive the loss of one: docs/guide/regions.md."
+      - alert: QuorateLeaseTooShort
+        expr: quorate_node_lease_too_short == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The lease of {{ $labels.instance }} is too short for the distance to the other nodes"
+          action: "Reads are slow, and caches have no hits. Set consensus.preset to continent or global: docs/guide/regions.md."
+      - alert: QuorateNodeBusy
+        expr: rate(quorate_node_busy_micros_total[5m]) > 0.8e6
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} works more than 80 % of the time"
+          action: "Add processes or machines, and spread the load over more groups: docs/guide/capacity.md."
       - alert: QuorateAvailability
         expr: |
           ((sum(rate(quorate_http_requests_total{status="5xx",route!~"GET /(readyz|healthz)"}[5m])) or vector(0))

@@ -8,7 +8,7 @@
 namespace quorate {
 
 void Histogram::merge(const Histogram& other) {
-  for (size_t bucket = 0; bucket < kBuckets; ++bucket) {
+  for (size_t bucket = bucket_of(other.min()); bucket <= bucket_of(other.max_); ++bucket) {
     buckets_[bucket] += other.buckets_[bucket];
   }
   count_ += other.count_;

@@ -60,6 +60,10 @@ inline constexpr size_t kSnapshotChunkBytes = 256 * 1024;
 inline constexpr size_t kReplicasMax = 9;
 // Nodes of one cluster: each hosts the meta group, whose leader feeds all of them.
 inline constexpr size_t kNodesMax = 256;
+// Processes of one machine. Each is a node, whose number is that of the process before it plus the
+// step; the first has a number below the step.
+inline constexpr uint32_t kProcessesMax = 64;
+inline constexpr uint32_t kProcessNumberStep = 1'000;
 // Named objects of one cluster; all of them live in every node's memory.
 inline constexpr size_t kCatalogueMax = 100'000;
 // Users and tokens of one cluster, and what one of them may be granted.

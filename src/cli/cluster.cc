@@ -6,6 +6,7 @@
 #include <boost/json/serialize.hpp>
 #include <charconv>
 #include <ctime>
+#include <sstream>
 
 #include "base/text.h"
 #include "cli/commands.h"
@@ -39,6 +40,10 @@ std::vector<json::object> objects_at(const json::object& object, std::string_vie
     }
   }
   return list;
+}
+
+std::string plain_text(const json::value& value) {
+  return value.is_string() ? std::string(value.get_string()) : json::serialize(value);
 }
 
 std::string numbers_at(const json::object& object, std::string_view name) {
@@ -98,9 +103,29 @@ std::string summary(const json::object& status) {
   return text;
 }
 
+std::string round_trip_of(const json::object& node) {
+  const uint64_t tenths = (get_number(node, "round_trip_us") + 50) / 100;
+  return !node.contains("round_trip_us") || text_at(node, "alive") == "no"
+             ? "-"
+             : std::to_string(tenths / 10) + "." + std::to_string(tenths % 10) + " ms";
+}
+
+std::string layout_notes(const json::object& status) {
+  std::string text;
+  for (const json::value& zone : get_list(status, "leader_zones")) {
+    text += (text.empty() ? "leaders prefer " : ", then ") + plain_text(zone);
+  }
+  text += text.empty() ? "" : "\n";
+  for (const json::value& warning : get_list(status, "warnings")) {
+    text += "WARNING: " + plain_text(warning) + "\n";
+  }
+  return text;
+}
+
 std::string nodes_table(const json::object& status) {
-  std::vector<std::vector<std::string>> rows = {
-      {"NODE", "STATE", "ALIVE", "READY", "MAY STOP", "LEADS", "HOLDS", "HTTP", "RAFT", "LABEL"}};
+  std::vector<std::vector<std::string>> rows = {{"NODE", "STATE", "ALIVE", "READY", "MAY STOP",
+                                                 "LEADS", "HOLDS", "HTTP", "RAFT", "ZONE", "HOST",
+                                                 "ROUND TRIP"}};
   std::string reasons;
   for (const json::object& node : objects_at(status, "nodes")) {
     if (text_at(node, "state") == "removed") {
@@ -110,11 +135,17 @@ std::string nodes_table(const json::object& status) {
       reasons +=
           "node " + text_at(node, "id") + " is not ready: " + text_at(node, "ready_why") + "\n";
     }
+    if (text_at(node, "evicted") == "yes") {
+      reasons +=
+          "node " + text_at(node, "id") +
+          " was dead for long, so others take its replicas; remove it if it is gone for good\n";
+    }
     const bool meta = get_number(node, "id") == get_number(status, "leader");
     rows.push_back({text_at(node, "id") + (meta ? "*" : ""), text_at(node, "state"),
                     text_at(node, "alive"), text_at(node, "ready"), text_at(node, "may_stop"),
                     text_at(node, "leaders"), text_at(node, "replicas"), text_at(node, "http"),
-                    text_at(node, "raft"), text_at(node, "label")});
+                    text_at(node, "raft"), text_at(node, "zone"), text_at(node, "host"),
+                    round_trip_of(node)});
   }
   return table(rows) + "(* leads the meta group, which manages the cluster)\n" + reasons;
 }
@@ -157,7 +188,7 @@ Exit status(Session& session) {
   if (session.json()) {
     session.print(answer->body);
   } else {
-    session.print(summary(status) + "\n" + nodes_table(status));
+    session.print(summary(status) + layout_notes(status) + "\n" + nodes_table(status));
     session.print(session.arguments().has("--groups") ? "\n" + groups_table(status) : "");
   }
   return are_all_led(status) ? Exit::kDone : Exit::kUnavailable;
@@ -230,9 +261,6 @@ Exit add(Session& session) {
   if (const auto http = arguments.value("--http")) {
     body["http"] = *http;
   }
-  if (const auto label = arguments.value("--label")) {
-    body["label"] = *label;
-  }
   if (const auto weight = arguments.value("--weight")) {
     const Result<uint64_t> number = number_of(*weight);
     if (!number.ok()) {
@@ -299,13 +327,25 @@ Exit replication(Session& session) {
                 counted(*replicas, "replica") + " of each group, as far as there are nodes");
 }
 
+Exit leaders(Session& session) {
+  const std::string& list = session.arguments().words[0];
+  json::array zones;
+  std::istringstream names(list == "any" ? "" : list);
+  for (std::string zone; std::getline(names, zone, ',');) {
+    zones.emplace_back(zone);
+  }
+  const json::object body = {{"zones", zones}};
+  return change(session,
+                {.method = "POST", .target = "/cluster/leaders", .body = json::serialize(body)},
+                zones.empty() ? "leaders prefer no zone" : "leaders prefer " + list);
+}
+
 // ---- the table ---------------------------------------------------------------------------------
 
 constexpr Flag kStatusFlags[] = {{"--groups", "", "also show each Raft group"}};
 constexpr Flag kEventsFlags[] = {{"--limit", "N", "show the last N events (20)"}};
 constexpr Flag kAddFlags[] = {
     {"--http", "HOST:PORT", "its HTTP address"},
-    {"--label", "TEXT", "a note for people, such as a rack or a zone"},
     {"--weight", "N", "its share of the replicas, compared with 100 of the other nodes; 0: none"}};
 constexpr Flag kRemoveFlags[] = {
     {"--force", "", "remove it at once: for a machine that will not come back"}};
@@ -368,6 +408,16 @@ const Command kCommands[] = {
      1,
      1,
      replication},
+    {"leaders",
+     "ZONE,...",
+     "Keep the leaders in a zone, near their clients.",
+     "A group is led in the first zone in which it has a live voter. Examples:\n"
+     "  quorate cluster leaders us-east,us-west\n"
+     "  quorate cluster leaders any           # spread them over all zones again",
+     {},
+     1,
+     1,
+     leaders},
 };
 
 }  // namespace

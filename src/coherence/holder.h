@@ -89,8 +89,8 @@ class Holder {
     Instant sent;  // by the renewal that it was granted for
     Instant end;
     uint32_t renewals_left = 0;
-    // When renewals were sent lately: a grant that comes later than the next few is worth nothing.
-    std::array<Instant, 4> asked = {};
+    // When renewals were sent lately. They cover the round trip to the farthest home.
+    std::array<Instant, 64> asked = {};
     size_t asks = 0;
   };
   struct Scope {

@@ -52,11 +52,15 @@ Result<tcp::endpoint> endpoint_of(const ListenOptions& options) {
   return tcp::endpoint(address, options.port);
 }
 
-Status bind(tcp::acceptor& acceptor, const tcp::endpoint& endpoint) {
+Status bind(tcp::acceptor& acceptor, const tcp::endpoint& endpoint, bool is_shared) {
   IoError error;
   acceptor.open(endpoint.protocol(), error);
   if (!error) {
     acceptor.set_option(tcp::acceptor::reuse_address(true), error);
+  }
+  if (!error && is_shared) {
+    const int on = 1;  // a failure shows when the second process binds
+    ::setsockopt(acceptor.native_handle(), SOL_SOCKET, SO_REUSEPORT, &on, sizeof(on));
   }
   if (!error) {
     acceptor.bind(endpoint, error);
@@ -130,7 +134,7 @@ Result<std::unique_ptr<Listener>> Listener::open(asio::io_context& loop,
     RETURN_IF_ERROR(poller);
     state->poller = std::move(*poller);
   }
-  RETURN_IF_ERROR(bind(state->acceptor, *endpoint));
+  RETURN_IF_ERROR(bind(state->acceptor, *endpoint, options.is_shared));
   state->port = state->acceptor.local_endpoint().port();
   state->accept();
   return std::unique_ptr<Listener>(new Listener(std::move(state)));

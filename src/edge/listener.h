@@ -22,6 +22,7 @@ struct ListenOptions {
   std::string address = "127.0.0.1";  // numeric, or "localhost"
   uint16_t port = 0;                  // 0: any free one
   std::shared_ptr<const Tls> tls;     // null: in the clear
+  bool is_shared = false;             // with other processes; the kernel spreads the connections
 };
 
 class Listener {

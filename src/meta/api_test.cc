@@ -41,7 +41,7 @@ TEST(meta_api, answers_refusals_and_weather_come_back_as_what_they_are) {
   Api api(machine);
   Bootstrap bootstrap;
   bootstrap.settings.cluster_id = 4;
-  bootstrap.nodes.push_back({NodeId(1), {"a:1", "", ""}, "", kWeightDefault});
+  bootstrap.nodes.push_back({NodeId(1), {"a:1", "", ""}, kWeightDefault});
   int answers = 0;
   const auto expect = [&](Code code) {
     return [&answers, code](const Answer& answer, const Origin&) {

@@ -18,14 +18,12 @@ namespace quorate::service::meta {
 struct NodeSpec {
   NodeId id;
   Addresses addresses;
-  std::string label;
   uint32_t weight = kWeightDefault;
 
   bool operator==(const NodeSpec&) const = default;
   static void fields(auto& self, auto& io) {
     io("id", self.id);
     io("addresses", self.addresses);
-    io("label", self.label);
     io("weight", self.weight);
   }
 };
@@ -136,7 +134,7 @@ struct ReplaceNode {
 };
 
 // Sent by the meta group's leader, which gets heartbeats from every node. Changes the preferred
-// leaders and the displayed status, but never the location of replicas.
+// leaders and the displayed status. An evicted node that lives again gets its share back.
 struct SetNodeDead {
   NodeId node;
   bool dead = false;
@@ -246,10 +244,40 @@ struct ChangeObject {
   }
 };
 
-using Command = std::variant<Bootstrap, AddNode, ActivateNode, SetNodeAddresses, SetNodeWeight,
-                             DrainNode, ResumeNode, RemoveNode, ReplaceNode, SetNodeDead,
-                             SetReplication, ReportGroups, Rebalance, CreateObject, DeleteObject,
-                             PutPrincipal, DeletePrincipal, ChangeObject>;
+// Sent by a node whose configuration has another site than the map.
+struct SetNodeSite {
+  NodeId node;
+  Site site;
+
+  bool operator==(const SetNodeSite&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("node", self.node);
+    io("site", self.site);
+  }
+};
+
+// Sets Settings::leader_zones. Each must be the zone of a node.
+struct SetLeaderZones {
+  std::vector<std::string> zones;
+
+  bool operator==(const SetLeaderZones&) const = default;
+  static void fields(auto& self, auto& io) { io("zones", self.zones); }
+};
+
+// Sent by the meta group's leader for a node that has been dead for long. Drains it, unless
+// may_evict() of topology.h refuses.
+struct EvictNode {
+  NodeId node;
+
+  bool operator==(const EvictNode&) const = default;
+  static void fields(auto& self, auto& io) { io("node", self.node); }
+};
+
+using Command =
+    std::variant<Bootstrap, AddNode, ActivateNode, SetNodeAddresses, SetNodeWeight, DrainNode,
+                 ResumeNode, RemoveNode, ReplaceNode, SetNodeDead, SetReplication, ReportGroups,
+                 Rebalance, CreateObject, DeleteObject, PutPrincipal, DeletePrincipal, ChangeObject,
+                 SetNodeSite, SetLeaderZones, EvictNode>;
 
 [[nodiscard]] std::string encode_command(const Command& command);
 // kCorrupted if the bytes are not exactly one command.

@@ -17,7 +17,7 @@ namespace quorate::service::meta {
 namespace {
 
 NodeSpec spec(uint32_t id) {
-  return {NodeId(id), {"host:900" + std::to_string(id), "host:800", ""}, "rack", 70};
+  return {NodeId(id), {"host:900" + std::to_string(id), "host:800", ""}, 70};
 }
 
 Group group() {
@@ -52,7 +52,10 @@ std::vector<Command> every_command() {
           DeleteObject{ServiceId::kLock, "leader"},
           PutPrincipal{{PrincipalKind::kToken, "t1", "hash", {{ServiceId::kKv, "a/", 3}}, Stamp()}},
           DeletePrincipal{PrincipalKind::kUser, "u"},
-          ChangeObject{ServiceId::kKv, "users", 7, "old", "new", true}};
+          ChangeObject{ServiceId::kKv, "users", 7, "old", "new", true},
+          SetNodeSite{NodeId(4), {"west", "h7"}},
+          SetLeaderZones{{"west", "east"}},
+          EvictNode{NodeId(4)}};
 }
 
 std::vector<Query> every_query() {
@@ -108,15 +111,15 @@ TEST(meta_codec, every_query_and_answer_comes_back_as_it_was) {
   EXPECT_EQ(decode_answer(refusal).status(), Status(Code::kNotFound, "no"));
 }
 
-// Bytes in existing logs must keep their meaning: version 1, AddNode, id 4, three addresses, label,
-// weight 70, replaces 2.
-TEST(meta_codec, the_bytes_of_version_one_stay) {
-  EXPECT_EQ(encode_command(AddNode{{NodeId(4), {"a:1", "b:2", ""}, "r", 70}, NodeId(2)}),
-            std::string("\x01\x02\x04\x03"
+// Bytes in existing logs must keep their meaning: version 2, AddNode, id 4, three addresses, weight
+// 70, replaces 2.
+TEST(meta_codec, the_bytes_of_version_two_stay) {
+  EXPECT_EQ(encode_command(AddNode{{NodeId(4), {"a:1", "b:2", ""}, 70}, NodeId(2)}),
+            std::string("\x02\x02\x04\x03"
                         "a:1\x03"
-                        "b:2\x00\x01"
-                        "rF\x02",
-                        16));
+                        "b:2\x00"
+                        "F\x02",
+                        14));
 }
 
 TEST(meta_codec, a_cut_or_lengthened_command_is_refused) {

@@ -10,7 +10,7 @@
 
 namespace quorate::service::meta {
 
-inline constexpr uint8_t kFormatVersion = 1;
+inline constexpr uint8_t kFormatVersion = 2;
 
 template <class T>
 void encode(const T& value, std::string& out) {

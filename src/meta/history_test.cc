@@ -16,7 +16,12 @@ namespace {
 
 Command random_command(Prng& prng) {
   const auto node = [&] { return NodeId(static_cast<uint32_t>(prng.below(12))); };
-  switch (prng.below(16)) {
+  const auto name = [&] { return std::string(prng.below(4), 'a'); };
+  switch (prng.below(20)) {
+    case 16:
+    case 17: return SetNodeSite{node(), {name(), name()}};
+    case 18: return SetLeaderZones{std::vector(prng.below(3), name())};
+    case 19: return EvictNode{node()};
     case 0:
     case 1: {
       NodeSpec spec;

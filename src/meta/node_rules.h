@@ -17,7 +17,6 @@ inline Node make_node(const NodeSpec& spec, NodeState state, Stamp at) {
   Node node;
   node.id = spec.id;
   node.addresses = spec.addresses;
-  node.label = spec.label;
   node.weight = spec.weight;
   node.state = state;
   node.changed_at = at;
@@ -28,6 +27,7 @@ inline void set_state(Node& node, NodeState state, Stamp at) {
   node.state = state;
   node.changed_at = at;
   node.leaving = node.leaving && state == NodeState::kDraining;
+  node.evicted = false;
 }
 
 // True if there are neither repeats nor steps back.

@@ -2,7 +2,8 @@
 // The assignment of replicas is a flow problem: groups need replicas, nodes have quotas. The
 // highest score decides nearly always. If that gets stuck, a shortest path of moves through other
 // groups makes room. By the theory of flows such a path exists whenever the quotas can be met at
-// all, and quotas() only makes quotas that can be met.
+// all, and Domains::shares() only makes quotas that can be met. With limits for zones and hosts the
+// same holds by the theory of matroids, because the path is a shortest one.
 #include "meta/placement.h"
 
 #include <algorithm>
@@ -11,6 +12,7 @@
 
 #include "base/assert.h"
 #include "base/prng.h"
+#include "meta/domains.h"
 #include "meta/flow.h"
 
 namespace quorate::service::meta {
@@ -33,6 +35,7 @@ class ReplicaSpread {
       : rules_(rules),
         nodes_(rules.nodes.size()),
         replicas_(std::min<size_t>(rules.replication, nodes_)),
+        domains_(rules.nodes, replicas_),
         groups_(current.size()),
         load_(nodes_),
         together_(nodes_) {
@@ -74,10 +77,35 @@ class ReplicaSpread {
                        [](const Replica& replica) { return replica.role == Role::kWitness; });
   }
 
-  void set_quotas() {
-    const auto total = static_cast<uint32_t>(groups_.size() * replicas_);
-    quota_ = quotas(rules_.nodes, total, static_cast<uint32_t>(groups_.size()), load_);
+  // True if the limits of zones and hosts let the group have `node` in place of `giver`. The two
+  // may be the same, and `giver` may be nodes_, which is none.
+  [[nodiscard]] bool admits(size_t group, size_t node, size_t giver) const {
+    if (!domains_.restricts()) {
+      return true;
+    }
+    std::vector<size_t> others;
+    for (const Replica& replica : groups_[group]) {
+      others.push_back(position_of(rules_.nodes, replica.node));
+    }
+    std::erase(others, giver);
+    return domains_.admits(others, node);
   }
+  [[nodiscard]] bool may_enter(size_t group, size_t node) const {
+    return !holds(group, node) && admits(group, node, nodes_);
+  }
+  [[nodiscard]] bool may_move(size_t group, size_t giver, size_t taker) const {
+    return holds(group, giver) && !holds(group, taker) && admits(group, taker, giver);
+  }
+  [[nodiscard]] bool may_give(size_t giver, size_t taker) const {
+    for (size_t group = 0; domains_.restricts() && group < groups_.size(); ++group) {
+      if (may_move(group, giver, taker)) {
+        return true;
+      }
+    }
+    return !domains_.restricts() && load_[giver] > together_.of(giver, taker);
+  }
+
+  void set_quotas() { quota_ = domains_.shares(static_cast<uint32_t>(groups_.size()), load_); }
 
   void enter(size_t group, size_t node, Role role) {
     count_company(group, node, true);
@@ -103,25 +131,31 @@ class ReplicaSpread {
     }
   }
 
-  // Removes surplus replicas: those on the fullest nodes, and of these the lowest scores. A witness
-  // stays while there are three replicas, and is removed first below that.
   void trim() {
-    const Role spared = replicas_ >= 3 ? Role::kWitness : Role::kVoter;
     for (size_t group = 0; group < groups_.size(); ++group) {
-      while (groups_[group].size() > replicas_) {
-        size_t victim = nodes_;
-        std::tuple<bool, int64_t, uint64_t> worst;
-        for (const Replica& replica : groups_[group]) {
-          const size_t node = position_of(rules_.nodes, replica.node);
-          const std::tuple rank(replica.role != spared, excess(node), ~score(group, node));
-          if (victim == nodes_ || rank > worst) {
-            victim = node;
-            worst = rank;
-          }
-        }
-        leave(group, victim);
+      for (size_t node = surplus_of(group); node < nodes_; node = surplus_of(group)) {
+        leave(group, node);
       }
     }
+  }
+
+  // The replica to remove, or nodes_ if there is none too many. Those in crowded zones and hosts go
+  // first, then those on the fullest nodes, and of these the lowest scores. A witness stays while
+  // there are three replicas, and is removed first below that.
+  [[nodiscard]] size_t surplus_of(size_t group) const {
+    const Role spared = replicas_ >= 3 ? Role::kWitness : Role::kVoter;
+    size_t victim = nodes_;
+    std::tuple<bool, bool, int64_t, uint64_t> worst;
+    for (const Replica& replica : groups_[group]) {
+      const size_t node = position_of(rules_.nodes, replica.node);
+      const bool is_crowded = !admits(group, node, node);
+      const std::tuple rank(is_crowded, replica.role != spared, excess(node), ~score(group, node));
+      if ((is_crowded || groups_[group].size() > replicas_) && (victim == nodes_ || rank > worst)) {
+        victim = node;
+        worst = rank;
+      }
+    }
+    return victim;
   }
 
   void fill() {
@@ -129,7 +163,7 @@ class ReplicaSpread {
       while (groups_[group].size() < replicas_) {
         size_t best = nodes_;
         for (size_t node = 0; node < nodes_; ++node) {
-          if (excess(node) < 0 && !holds(group, node) &&
+          if (excess(node) < 0 && may_enter(group, node) &&
               (best == nodes_ || score(group, node) > score(group, best))) {
             best = node;
           }
@@ -142,11 +176,11 @@ class ReplicaSpread {
     }
   }
 
-  // Every node with room is already in the group, so another node passes on one of its replicas.
+  // The group can take no node with room, so another node passes on one of its replicas.
   size_t make_room(size_t group) {
     std::vector<size_t> outside;
     for (size_t node = 0; node < nodes_; ++node) {
-      if (!holds(group, node)) {
+      if (may_enter(group, node)) {
         outside.push_back(node);
       }
     }
@@ -162,13 +196,13 @@ class ReplicaSpread {
       }
       std::vector<std::pair<uint64_t, size_t>> offers;
       for (size_t group = 0; group < groups_.size(); ++group) {
-        if (!holds(group, taker) && fullest(group) < nodes_) {
+        if (fullest(group, taker) < nodes_) {
           offers.emplace_back(score(group, taker), group);
         }
       }
       std::sort(offers.rbegin(), offers.rend());
       for (const auto& [unused, group] : offers) {
-        const size_t giver = fullest(group);
+        const size_t giver = fullest(group, taker);
         if (excess(taker) < 0 && giver < nodes_) {
           enter(group, taker, leave(group, giver));
         }
@@ -176,12 +210,14 @@ class ReplicaSpread {
     }
   }
 
-  // The member that is furthest above its quota; nodes_ if there is none.
-  [[nodiscard]] size_t fullest(size_t group) const {
+  // The member that is furthest above its quota, and that `taker` may replace; nodes_ if there is
+  // none.
+  [[nodiscard]] size_t fullest(size_t group, size_t taker) const {
     size_t found = nodes_;
     for (const Replica& replica : groups_[group]) {
       const size_t node = position_of(rules_.nodes, replica.node);
-      if (excess(node) > 0 && (found == nodes_ || excess(node) > excess(found))) {
+      if (excess(node) > 0 && may_move(group, node, taker) &&
+          (found == nodes_ || excess(node) > excess(found))) {
         found = node;
       }
     }
@@ -199,7 +235,7 @@ class ReplicaSpread {
   // Frees a place on one of the nodes by a chain of moves that ends at a node with room.
   size_t shift_from(const std::vector<size_t>& sources) {
     const std::vector<size_t> path = shortest_path(
-        nodes_, sources, [this](size_t a, size_t b) { return load_[a] > together_.of(a, b); },
+        nodes_, sources, [this](size_t a, size_t b) { return may_give(a, b); },
         [this](size_t node) { return excess(node) < 0; });
     ASSERT(path.size() >= 2, "quotas that cannot be met");
     for (size_t step = path.size() - 1; step > 0; --step) {
@@ -211,7 +247,7 @@ class ReplicaSpread {
   void hand_over(size_t giver, size_t taker) {
     size_t best = groups_.size();
     for (size_t group = 0; group < groups_.size(); ++group) {
-      if (holds(group, giver) && !holds(group, taker) &&
+      if (may_move(group, giver, taker) &&
           (best == groups_.size() || score(group, taker) > score(best, taker))) {
         best = group;
       }
@@ -223,13 +259,15 @@ class ReplicaSpread {
   const PlacementRules& rules_;
   const size_t nodes_;
   const size_t replicas_;
+  const Domains domains_;
   Placement groups_;
   std::vector<uint32_t> load_;
   std::vector<uint32_t> quota_;
   PairCounts together_;  // groups that two nodes are both in
 };
 
-// One run of spread_leaders(). The possible leaders of a group are its voters that may lead.
+// One run of spread_leaders(). The possible leaders of a group are those of its voters that may
+// lead, and have the lowest rank.
 class LeaderSpread {
  public:
   LeaderSpread(const PlacementRules& rules, const Placement& placement,
@@ -241,12 +279,7 @@ class LeaderSpread {
         load_(nodes_),
         could_(nodes_) {
     for (size_t group = 0; group < placement.size(); ++group) {
-      for (const Replica& replica : placement[group]) {
-        const size_t node = position_of(rules.nodes, replica.node);
-        if (node < nodes_ && replica.role == Role::kVoter && rules.nodes[node].may_lead) {
-          choices_[group].push_back(node);
-        }
-      }
+      choices_[group] = choices_of(placement[group]);
       if (group < current.size()) {
         const size_t node = position_of(rules.nodes, current[group]);
         const auto& choices = choices_[group];
@@ -283,6 +316,19 @@ class LeaderSpread {
   [[nodiscard]] int64_t excess(size_t node) const {
     return static_cast<int64_t>(load_[node]) - static_cast<int64_t>(quota_[node]);
   }
+  [[nodiscard]] std::vector<size_t> choices_of(const std::vector<Replica>& replicas) const {
+    std::vector<size_t> choices;
+    size_t rank = SIZE_MAX;
+    for (const Replica& replica : replicas) {
+      const size_t node = position_of(rules_.nodes, replica.node);
+      if (node < nodes_ && replica.role == Role::kVoter && rules_.nodes[node].may_lead) {
+        choices.push_back(node);
+        rank = std::min(rank, rules_.nodes[node].leader_rank);
+      }
+    }
+    std::erase_if(choices, [&](size_t node) { return rules_.nodes[node].leader_rank > rank; });
+    return choices;
+  }
   // True if moving one leader from `giver` to `taker` makes their loads more equal.
   [[nodiscard]] bool evens(size_t giver, size_t taker) const {
     return excess(giver) > excess(taker) + 1;
@@ -290,22 +336,19 @@ class LeaderSpread {
 
   void set_quotas() {
     quota_.assign(nodes_, 0);
-    std::vector<Candidate> leaders;
-    std::vector<uint32_t> held;
-    for (size_t node = 0; node < nodes_; ++node) {
-      if (rules_.nodes[node].may_lead) {
-        leaders.push_back(rules_.nodes[node]);
-        held.push_back(load_[node]);
-      }
-    }
-    if (leaders.empty()) {
-      return;
-    }
     const auto led = static_cast<uint32_t>(
         std::count_if(choices_.begin(), choices_.end(), [](const auto& c) { return !c.empty(); }));
-    const std::vector<uint32_t> parts = quotas(leaders, led, led, held);
+    std::vector<size_t> leaders;
+    std::vector<Claim> claims;
+    for (size_t node = 0; node < nodes_; ++node) {
+      if (rules_.nodes[node].may_lead) {
+        leaders.push_back(node);
+        claims.push_back({rules_.nodes[node].weight, led, load_[node]});
+      }
+    }
+    const std::vector<uint32_t> parts = quotas(claims, led);
     for (size_t i = 0; i < leaders.size(); ++i) {
-      quota_[position_of(rules_.nodes, leaders[i].node)] = parts[i];
+      quota_[leaders[i]] = parts[i];
     }
   }
 
@@ -415,32 +458,46 @@ class LeaderSpread {
   PairCounts could_;  // groups that the first leads and the second could lead
 };
 
+size_t count_meta_voters(const std::vector<Candidate>& nodes, uint32_t voters_max) {
+  const auto survives = [&nodes](size_t voters) {
+    const Domains domains(nodes, voters);
+    return std::pair(2 * domains.in_zone_max() < voters, 2 * domains.on_host_max() < voters);
+  };
+  size_t best = std::min<size_t>(nodes.size(), voters_max);
+  if (best > 2 && best % 2 == 0) {
+    --best;
+  }
+  for (size_t fewer = best; fewer >= 5;) {
+    fewer -= 2;
+    best = survives(fewer) > survives(best) ? fewer : best;
+  }
+  return best;
+}
+
 }  // namespace
 
 uint64_t placement_score(uint64_t seed, GroupId group, NodeId node) {
   return mix64(mix64(seed ^ mix64(group.value())) ^ node.value());
 }
 
-std::vector<uint32_t> quotas(const std::vector<Candidate>& nodes, uint32_t total, uint32_t cap,
-                             const std::vector<uint32_t>& held) {
-  ASSERT(held.size() == nodes.size() && total <= uint64_t{cap} * nodes.size());
-  std::vector<uint32_t> parts(nodes.size(), 0);
+std::vector<uint32_t> quotas(const std::vector<Claim>& claims, uint32_t total) {
+  std::vector<uint32_t> parts(claims.size(), 0);
   std::vector<size_t> open;
   uint64_t weight = 0;
-  for (size_t i = 0; i < nodes.size(); ++i) {
-    ASSERT(nodes[i].weight > 0);
+  for (size_t i = 0; i < claims.size(); ++i) {
+    ASSERT(claims[i].weight > 0);
     open.push_back(i);
-    weight += nodes[i].weight;
+    weight += claims[i].weight;
   }
-  // A node cannot hold a group twice. So a node's quota is limited to `cap`, and the others share
-  // the rest, which may bring further nodes over the limit.
+  // A claim at its cap leaves more for the others, which may bring further ones to theirs.
   for (bool changed = true; changed;) {
     changed = false;
     for (auto at = open.begin(); at != open.end();) {
-      if (uint64_t{total} * nodes[*at].weight >= uint64_t{cap} * weight && weight > 0) {
-        parts[*at] = std::min(cap, total);
-        total -= parts[*at];
-        weight -= nodes[*at].weight;
+      const Claim& claim = claims[*at];
+      if (uint64_t{total} * claim.weight >= uint64_t{claim.cap} * weight) {
+        parts[*at] = claim.cap;
+        total -= claim.cap;
+        weight -= claim.weight;
         at = open.erase(at);
         changed = true;
       } else {
@@ -456,11 +513,11 @@ std::vector<uint32_t> quotas(const std::vector<Candidate>& nodes, uint32_t total
   std::vector<Remainder> remainders;
   uint32_t left = total;
   for (const size_t i : open) {
-    const uint64_t share = uint64_t{total} * nodes[i].weight;
+    const uint64_t share = uint64_t{total} * claims[i].weight;
     parts[i] = static_cast<uint32_t>(share / weight);
     left -= parts[i];
     if (share % weight != 0) {
-      remainders.push_back({held[i] > parts[i], share % weight, i});
+      remainders.push_back({claims[i].held > parts[i], share % weight, i});
     }
   }
   std::stable_sort(remainders.begin(), remainders.end(), [](const auto& a, const auto& b) {
@@ -486,10 +543,6 @@ std::vector<NodeId> spread_leaders(const PlacementRules& rules, const Placement&
 std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
                                const std::vector<NodeId>& current) {
   ASSERT(!rules.nodes.empty() && voters_max > 0);
-  size_t wanted = std::min<size_t>(rules.nodes.size(), voters_max);
-  if (wanted > 2 && wanted % 2 == 0) {
-    --wanted;
-  }
   std::vector<Candidate> ranked = rules.nodes;
   std::stable_sort(ranked.begin(), ranked.end(), [&](const Candidate& a, const Candidate& b) {
     return std::tuple(contains(current, a.node), a.may_lead,
@@ -497,9 +550,15 @@ std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
            std::tuple(contains(current, b.node), b.may_lead,
                       placement_score(rules.seed, kMetaGroup, b.node));
   });
+  const size_t wanted = count_meta_voters(ranked, voters_max);
+  const Domains domains(ranked, wanted);
+  std::vector<size_t> chosen;
   std::vector<NodeId> voters;
-  for (size_t i = 0; i < wanted; ++i) {
-    voters.push_back(ranked[i].node);
+  for (size_t node = 0; voters.size() < wanted; ++node) {
+    if (domains.admits(chosen, node)) {
+      chosen.push_back(node);
+      voters.push_back(ranked[node].node);
+    }
   }
   std::sort(voters.begin(), voters.end());
   return voters;

@@ -8,6 +8,7 @@
 //   1. a node that joins receives its quota, and nothing else moves;
 //   2. of a node that leaves, exactly its replicas move (rarely one more has to make room);
 //   3. loads differ from the weighted share by less than one, wherever that is possible at all.
+// All of that holds within the limits for zones and hosts (domains.h), which come first.
 // The price is that the result depends on history; all replicas of the meta group have the same
 // one. See docs/decisions/placement.md.
 //
@@ -27,6 +28,8 @@ struct Candidate {
   NodeId node;
   uint32_t weight = kWeightDefault;  // not 0
   bool may_lead = true;
+  Site site = {};
+  size_t leader_rank = 0;  // a group is led by one of its voters with the lowest
 };
 
 struct PlacementRules {
@@ -40,11 +43,15 @@ using Placement = std::vector<std::vector<Replica>>;  // by group, each sorted b
 
 [[nodiscard]] uint64_t placement_score(uint64_t seed, GroupId group, NodeId node);
 
-// `total` in parts by weight, none above `cap`; each part is its exact share rounded down or up.
-// Who holds more than its share rounded down (`held`) is rounded up first, then who lost most.
-// Before: total <= cap * number of nodes.
-[[nodiscard]] std::vector<uint32_t> quotas(const std::vector<Candidate>& nodes, uint32_t total,
-                                           uint32_t cap, const std::vector<uint32_t>& held);
+struct Claim {
+  uint32_t weight = 0;  // not 0
+  uint32_t cap = 0;
+  uint32_t held = 0;
+};
+// `total` in parts by weight, none above its cap; each part is its exact share rounded down or up.
+// A claim that holds more than its share rounded down is rounded up first, then the one that lost
+// most. Before: the caps add up to `total` at least.
+[[nodiscard]] std::vector<uint32_t> quotas(const std::vector<Claim>& claims, uint32_t total);
 
 // Each group gets min(replication, nodes) replicas. Those in `current` stay where they may.
 [[nodiscard]] Placement place(const PlacementRules& rules, Placement current);
@@ -56,7 +63,8 @@ using Placement = std::vector<std::vector<Replica>>;  // by group, each sorted b
                                                  std::vector<NodeId> current);
 
 // The voters of the meta group: all nodes if there are up to two, otherwise the largest odd number
-// of them up to `voters_max`. Those in `current` stay if possible. Sorted.
+// of them up to `voters_max`, or fewer if only they survive the loss of a zone or host. Those in
+// `current` stay if possible. Sorted.
 [[nodiscard]] std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
                                              const std::vector<NodeId>& current);
 

@@ -206,11 +206,11 @@ TEST(placement, quotas_are_shares_rounded_to_who_holds_more_then_to_who_lost_mos
       {{100, 100, 1}, 12, 4, {0, 0, 0}, {4, 4, 4}}, {{1}, 0, 0, {0}, {0}},
   };
   for (const QuotaRow& row : rows) {
-    std::vector<Candidate> nodes;
+    std::vector<Claim> claims;
     for (const uint32_t weight : row.weights) {
-      nodes.push_back({NodeId(static_cast<uint32_t>(nodes.size()) + 1), weight, true});
+      claims.push_back({weight, row.cap, row.held[claims.size()]});
     }
-    EXPECT_EQ(quotas(nodes, row.total, row.cap, row.held), row.quota);
+    EXPECT_EQ(quotas(claims, row.total), row.quota);
   }
 }
 

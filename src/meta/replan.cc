@@ -5,6 +5,7 @@
 
 #include "base/hash.h"
 #include "base/limits.h"
+#include "meta/domains.h"
 #include "meta/node_rules.h"
 #include "meta/placement.h"
 #include "meta/topology.h"
@@ -21,7 +22,11 @@ PlacementRules rules_of(const Map& map, bool meta) {
   rules.witness = map.settings.witness;
   for (const Node& node : map.nodes) {
     if (node.state == NodeState::kActive && (meta || node.weight > 0)) {
-      rules.nodes.push_back({node.id, std::max<uint32_t>(node.weight, 1), !node.dead});
+      const std::vector<std::string>& zones = map.settings.leader_zones;
+      const auto rank =
+          static_cast<size_t>(std::ranges::find(zones, node.site.zone) - zones.begin());
+      rules.nodes.push_back(
+          {node.id, std::max<uint32_t>(node.weight, 1), !node.dead, node.site, rank});
     }
   }
   return rules;
@@ -47,6 +52,41 @@ bool needs(const Group& group, NodeId node) {
     return find_replica(group.birth, node) != nullptr;
   }
   return group.id != kMetaGroup && contains(group.reported.members.learners, node);
+}
+
+// Many dead nodes are more likely a broken network than broken machines, and copying their data
+// would load what is left. Evicted nodes count until their replicas have moved.
+Status may_evict(const Map& map, NodeId id) {
+  const Node* const node = map.node(id);
+  if (node == nullptr || node->state != NodeState::kActive || !node->dead) {
+    return refuse(Code::kPreconditionFailed, "it is not an active node that is dead");
+  }
+  size_t members = 0;
+  size_t dead = 0;
+  for (const Node& each : map.nodes) {
+    const auto needs_it = [&each](const Group& group) { return needs(group, each.id); };
+    if (each.state == NodeState::kActive ||
+        (each.state == NodeState::kDraining && std::ranges::any_of(map.groups, needs_it))) {
+      ++members;
+      dead += each.dead ? 1 : 0;
+    }
+  }
+  const PlacementRules all = rules_of(map, false);
+  std::vector<Candidate> living = all.nodes;
+  std::erase_if(living, [](const Candidate& each) { return !each.may_lead; });
+  if (living.size() < all.replication) {
+    return refuse(Code::kPreconditionFailed, "no other node is left to take its replicas");
+  }
+  if (3 * dead > members) {
+    return refuse(Code::kPreconditionFailed, "more than a third of the nodes are dead");
+  }
+  const Domains before(all.nodes, all.replication);
+  const Domains after(living, all.replication);
+  if (after.in_zone_max() > before.in_zone_max() || after.on_host_max() > before.on_host_max()) {
+    return refuse(Code::kPreconditionFailed,
+                  "the other nodes have too few zones or hosts for its replicas");
+  }
+  return Status::success();
 }
 
 Result<Node*> Topology::find(NodeId id) {
@@ -304,6 +344,9 @@ void Topology::check_invariants() const {
   uint32_t slot = 0;
   for (size_t i = 1; i < map_.nodes.size(); ++i) {
     ASSERT(map_.nodes[i - 1].id < map_.nodes[i].id);
+  }
+  for (const Node& node : map_.nodes) {
+    ASSERT(!node.evicted || (node.dead && node.state == NodeState::kDraining && !node.leaving));
   }
   for (size_t i = 0; i < map_.groups.size(); ++i) {
     const Group& group = map_.groups[i];

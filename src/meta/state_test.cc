@@ -50,7 +50,6 @@ NodeSpec spec_of(NodeId id, const Line& line) {
   spec.id = id;
   const std::string number = std::to_string(id.value());
   spec.addresses = {line.option("raft", "n" + number + ":900"), "n" + number + ":800", ""};
-  spec.label = line.option("label", "");
   spec.weight = static_cast<uint32_t>(line.option_number("weight", kWeightDefault));
   return spec;
 }

@@ -24,11 +24,14 @@ Status check_addresses(const Addresses& addresses) {
   return Status::success();
 }
 
+Status check_site(const Site& site) {
+  return std::max(site.zone.size(), site.host.size()) > limits::kNameBytesMax
+             ? refuse(Code::kTooLarge, "the name of the zone or host is too long")
+             : Status::success();
+}
+
 Status check_spec(const NodeSpec& spec) {
   RETURN_IF_ERROR(check_addresses(spec.addresses));
-  if (spec.label.size() > limits::kNameBytesMax) {
-    return refuse(Code::kTooLarge, "the label is too long");
-  }
   if (spec.weight > kWeightMax) {
     return refuse(Code::kInvalidArgument,
                   "the weight must be between 0 and " + std::to_string(kWeightMax));
@@ -196,7 +199,8 @@ Answer Topology::apply(const DrainNode& command, Stamp at) {
   RETURN_IF_ERROR(found);
   Node& node = **found;
   RETURN_IF_ERROR(may_lose(node));
-  if (node.state == NodeState::kDraining && (node.leaving || !command.then_remove)) {
+  if (node.state == NodeState::kDraining && !node.evicted &&
+      (node.leaving || !command.then_remove)) {
     return Success(Placed{0, 0, map_.generation});
   }
   set_state(node, NodeState::kDraining, at);
@@ -268,6 +272,9 @@ Answer Topology::apply(const SetNodeDead& command, Stamp at) {
   }
   node.dead = command.dead;
   node.changed_at = at;
+  if (node.evicted) {
+    set_state(node, NodeState::kActive, at);
+  }
   return Success(replan());
 }
 
@@ -314,6 +321,48 @@ Answer Topology::apply(const Rebalance&, Stamp) {
     return Success(Placed{0, 0, map_.generation});
   }
   return Success(placed);
+}
+
+Answer Topology::apply(const SetNodeSite& command, Stamp at) {
+  RETURN_IF_ERROR(check_site(command.site));
+  const Result<Node*> found = find(command.node);
+  RETURN_IF_ERROR(found);
+  Node& node = **found;
+  if (node.site == command.site) {
+    return Success(Placed{0, 0, map_.generation});
+  }
+  node.site = command.site;
+  node.changed_at = at;
+  return Success(replan());
+}
+
+Answer Topology::apply(const SetLeaderZones& command, Stamp) {
+  for (const std::string& zone : command.zones) {
+    RETURN_IF_ERROR(check_site({.zone = zone}));
+    const bool is_known = std::ranges::any_of(map_.nodes, [&zone](const Node& node) {
+      return node.state != NodeState::kRemoved && node.site.zone == zone;
+    });
+    if (zone.empty() || !is_known) {
+      return refuse(Code::kNotFound, "no node is in the zone '" + zone + "'");
+    }
+    if (std::ranges::count(command.zones, zone) > 1) {
+      return refuse(Code::kInvalidArgument, "the zone '" + zone + "' is named twice");
+    }
+  }
+  if (map_.settings.leader_zones == command.zones) {
+    return Success(Placed{0, 0, map_.generation});
+  }
+  map_.settings.leader_zones = command.zones;
+  return Success(replan());
+}
+
+Answer Topology::apply(const EvictNode& command, Stamp at) {
+  const Result<Node*> found = find(command.node);
+  RETURN_IF_ERROR(found);
+  RETURN_IF_ERROR(may_evict(map_, command.node));
+  set_state(**found, NodeState::kDraining, at);
+  (*found)->evicted = true;
+  return Success(replan());
 }
 
 }  // namespace quorate::service::meta

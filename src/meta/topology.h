@@ -36,6 +36,9 @@ class Topology {
   Answer apply(const SetReplication& command, Stamp at);
   Answer apply(const ReportGroups& command, Stamp at);
   Answer apply(const Rebalance& command, Stamp at);
+  Answer apply(const SetNodeSite& command, Stamp at);
+  Answer apply(const SetLeaderZones& command, Stamp at);
+  Answer apply(const EvictNode& command, Stamp at);
 
   [[nodiscard]] const Map& map() const { return map_; }
   [[nodiscard]] bool bootstrapped() const { return map_.settings.cluster_id != 0; }
@@ -68,5 +71,7 @@ class Topology {
 // True if the group's members, as far as they are known, or its wanted replicas name the node. In
 // the meta group every node learns, so only voters count there.
 [[nodiscard]] bool needs(const Group& group, NodeId node);
+// Says why a dead node must keep its replicas, if it must.
+[[nodiscard]] Status may_evict(const Map& map, NodeId node);
 
 }  // namespace quorate::service::meta

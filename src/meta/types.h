@@ -60,17 +60,30 @@ struct Addresses {
   }
 };
 
+// Nodes with the same zone, or the same zone and host, may fail together. Empty: not known.
+struct Site {
+  std::string zone = {};
+  std::string host = {};
+
+  auto operator<=>(const Site&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("zone", self.zone);
+    io("host", self.host);
+  }
+};
+
 inline constexpr uint32_t kWeightDefault = 100;
 inline constexpr uint32_t kWeightMax = 10'000;
 
 struct Node {
   NodeId id;
   Addresses addresses;
-  std::string label;                 // for people: a rack, a zone
+  Site site;
   uint32_t weight = kWeightDefault;  // its share of replicas and leaders; 0: none
   NodeState state = NodeState::kJoining;
   bool dead = false;     // the meta group's leader has not heard from it for long
   bool leaving = false;  // draining, and removed as soon as nothing needs it
+  bool evicted = false;  // draining because it was dead for long; it is active again if it returns
   NodeId replaces;       // takes over exactly this node's share when it becomes active
   Stamp changed_at;
 
@@ -78,11 +91,12 @@ struct Node {
   static void fields(auto& self, auto& io) {
     io("id", self.id);
     io("addresses", self.addresses);
-    io("label", self.label);
+    io("site", self.site);
     io("weight", self.weight);
     io("state", self.state);
     io("dead", self.dead);
     io("leaving", self.leaving);
+    io("evicted", self.evicted);
     io("replaces", self.replaces);
     io("changed_at", self.changed_at);
   }
@@ -163,6 +177,7 @@ struct Settings {
   uint32_t meta_voters_max = 5;  // of the meta group; further nodes learn
   // Chosen at random by the founder. Most clusters have the same cluster_id, but never this.
   uint64_t identity = 0;
+  std::vector<std::string> leader_zones = {};  // a group's leader is in the first that it can be in
 
   bool operator==(const Settings&) const = default;
   static void fields(auto& self, auto& io) {
@@ -171,6 +186,7 @@ struct Settings {
     io("witness", self.witness);
     io("meta_voters_max", self.meta_voters_max);
     io("identity", self.identity);
+    io("leader_zones", self.leader_zones);
   }
 };
 

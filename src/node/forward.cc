@@ -19,15 +19,17 @@ constexpr int64_t kMicrosMax = int64_t{24} * 3600 * 1'000'000;
 constexpr uint8_t kQuestion = 4;
 constexpr Duration kRetryPause = Duration::millis(20);
 constexpr uint32_t kImmediateRetries = 3;
-// An election and a round of replication, with some room.
-constexpr Duration kTrialPatience = Duration::millis(600);
-// This node learns about as soon what a new leader has committed.
-constexpr Duration kOutcomePatience = kTrialPatience;
 // A node that does not lead answers at once, so its silence means a lost frame and not a slow
 // round.
 constexpr Duration kStrayPatience = Duration::millis(50);
 
 const Status kPassed(Code::kUnavailable, "later commands went to another leader meanwhile");
+
+// An election and a round of replication, with some room. This node learns about as soon what a new
+// leader has committed.
+Duration trial_patience(const ForwardRoutes& routes) {
+  return Duration::millis(600) + routes.round_trip() * 6;
+}
 
 // The answer only means "ask elsewhere or a little later"; nothing was done.
 bool may_try_again(Code code) { return code == Code::kNotLeader || code == Code::kUnavailable; }
@@ -185,6 +187,13 @@ std::optional<std::string_view> decode_question(std::string_view bytes) {
 }
 
 NodeId Targets::of(const Forwarded& request) {
+  const bool may_be_old = request.mode.consistency == service::Consistency::kBounded ||
+                          request.mode.consistency == service::Consistency::kEventual;
+  if (may_be_old && request.attempts <= 1) {
+    if (const NodeId near = routes_.nearer_holder_of(request.group); !near.none()) {
+      return near;
+    }
+  }
   const NodeId leader = routes_.leader_of(request.group);
   if (!leader.none() && leader != self_) {
     return leader;
@@ -358,7 +367,7 @@ bool Forwarder::holds(GroupId group, Line& line) {
     return false;
   }
   line.held_since = std::min(line.held_since, routes_.now());
-  return routes_.now() - line.held_since < kOutcomePatience;
+  return routes_.now() - line.held_since < trial_patience(routes_);
 }
 
 // A leader took the first request of the line. The line remains until its last request is on its
@@ -436,7 +445,7 @@ void Forwarder::tend_line(GroupId group, Instant now) {
 Duration Forwarder::patience_with(GroupId group, const Line& line) {
   const NodeId leader = routes_.leader_of(group);
   const bool is_astray = !line.guessed.none() && !leader.none() && leader != line.guessed;
-  return is_astray ? kStrayPatience : kTrialPatience;
+  return is_astray ? kStrayPatience + routes_.round_trip() : trial_patience(routes_);
 }
 
 bool Forwarder::on_trial(const Forwarded& request) const {

@@ -116,6 +116,9 @@ class ForwardRoutes {
   // The node that probably leads the group; zero if none is known.
   [[nodiscard]] virtual NodeId leader_of(GroupId group) = 0;
   [[nodiscard]] virtual bool peer_alive(NodeId) const { return true; }
+  [[nodiscard]] virtual Duration round_trip() const { return {}; }
+  // A live holder of the group that is much nearer than its leader; zero if there is none.
+  [[nodiscard]] virtual NodeId nearer_holder_of(GroupId) { return {}; }
   // Nodes that hold the group, for the case that no leader is known.
   [[nodiscard]] virtual std::vector<NodeId> holders_of(GroupId group) = 0;
   // Sends the request and calls back once: with the answer's bytes, with kUnavailable if it was

@@ -12,12 +12,13 @@
 namespace quorate::node {
 namespace {
 
-// A read round without an answer is repeated after this time. Raft itself never retries one, so
-// that an old answer can never serve a newer read.
 constexpr Duration kServeTime = Duration::millis(3);  // for reads, in one turn
+// A read round without an answer is repeated after this time and some round trips. Raft itself
+// never retries one, so that an old answer can never serve a newer read.
 constexpr Duration kReadRoundPatience = Duration::millis(200);
-// After so long a follower's read is for the leader: some rounds were asked for in vain.
-constexpr Duration kReadPointPatience = Duration::millis(600);
+constexpr int kReadRoundTrips = 4;
+// After so many rounds in vain, a follower's read is for the leader.
+constexpr int kReadRoundsMax = 3;
 
 // Turns that a follower sends and syncs in before it applies: one to hand its entries to the disk,
 // one to acknowledge them.
@@ -103,9 +104,10 @@ void Group::tick(Instant now) {
     shell_.mark_dirty(*this);
   }
   if (reads_.pending() != 0) {
-    reads_.expire_round(now, kReadRoundPatience);
+    const Duration patience = kReadRoundPatience + raft_.round_trip() * kReadRoundTrips;
+    reads_.expire_round(now, patience);
     if (!leads()) {
-      for (WaitingRead& read : reads_.take_pointless(now - kReadPointPatience)) {
+      for (WaitingRead& read : reads_.take_pointless(now - patience * kReadRoundsMax)) {
         shell_.hand_on(id_, std::move(read));
       }
     }
@@ -224,7 +226,7 @@ void Group::work(Instant now) {
     answer_log_reads(now);
   }
   propose_batch(now);
-  ask_read_round();
+  ask_read_round(now);
   handle_readys(now);
 }
 
@@ -369,6 +371,10 @@ service::LocalRead Group::read_here(service::ServiceId service, service::ReadMod
     return {};
   }
   ++shell_.counters.reads_local;
+  if (mode.consistency == service::Consistency::kBounded && *staleness > mode.bound / 2 &&
+      reads_.renew_freshness(mode.bound, now)) {
+    shell_.mark_dirty(*this);
+  }
   return {machine_->service(service), time_at(now), origin(*staleness)};
 }
 
@@ -456,8 +462,8 @@ void Group::refuse_beats() {
 
 // Some of them may have been requested since this turn began, and the process may have been
 // suspended in between. So the lease must still be valid now.
-void Group::ask_read_round() {
-  if (!reads_.wants_round()) {
+void Group::ask_read_round(Instant turn_began) {
+  if (!reads_.wants_round(turn_began)) {
     return;
   }
   const Instant now = shell_.clock.now();

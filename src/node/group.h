@@ -89,6 +89,7 @@ class Group {
   void repeat_state_mark() { state_check_.repeat(); }
   void on_state_mark(const StateMark& mark, NodeId from);
 
+  void set_timing(const raft::Timing& timing) { raft_.set_timing(timing); }
   // Its mark as a suspect was removed from the disk.
   void on_trusted() { raft_.on_trusted(); }
 
@@ -203,7 +204,7 @@ class Group {
 
   // The staleness of a read of this replica; nothing if the mode needs a read point first.
   [[nodiscard]] std::optional<Duration> staleness_for(service::ReadMode mode, Instant now) const;
-  void ask_read_round();
+  void ask_read_round(Instant turn_began);
   bool serve_reads();
   void serve(WaitingRead& read, Duration staleness);
   [[nodiscard]] service::Origin origin(Duration staleness) const;
@@ -216,6 +217,8 @@ class Group {
     return time_at(now);
   }
   void maybe_snapshot(Instant now);
+  // The size of the state, in memory or as a snapshot, whichever is larger.
+  [[nodiscard]] uint64_t state_bytes() const;
   [[nodiscard]] bool hole_stays(Instant now);
 
   const GroupId id_;

@@ -332,8 +332,7 @@ void Group::maybe_snapshot(Instant now) {
   if (bytes < shell_.options.snapshot_log_bytes && applying_ < kReplayTime) {
     return;  // as nearly always, and without a look at the machine, which is far from the caches
   }
-  const uint64_t machine_bytes =
-      std::max<uint64_t>(machine_->memory_bytes(), last_image_bytes(shell_.snapshots(), id_));
+  const uint64_t machine_bytes = state_bytes();
   const bool is_long = bytes >= shell_.options.snapshot_log_bytes &&
                        bytes >= machine_bytes / 100 * shell_.options.snapshot_machine_percent;
   const auto restore_millis = static_cast<int64_t>(machine_bytes / kRestoredPerMilli);
@@ -341,6 +340,10 @@ void Group::maybe_snapshot(Instant now) {
       (is_long || applying_ >= kReplayTime + Duration::millis(restore_millis))) {
     taker_.start();
   }
+}
+
+uint64_t Group::state_bytes() const {
+  return std::max<uint64_t>(machine_->memory_bytes(), last_image_bytes(shell_.snapshots(), id_));
 }
 
 // ---- handing over -------------------------------------------------------------------------------

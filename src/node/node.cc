@@ -98,6 +98,7 @@ void Node::on_item(NodeId from, const rpc::Item& item) {
     case rpc::ItemKind::kAnswer: calls_.on_answer(from, item.bytes.view()); break;
     case rpc::ItemKind::kFounding: on_founding(from, item.bytes.view()); break;
     case rpc::ItemKind::kHeartbeat: on_heartbeat(from, item.bytes.view()); break;
+    case rpc::ItemKind::kTiming: on_timing(from, item.bytes.view()); break;
     case rpc::ItemKind::kState: on_state_mark(from, item.group, item.bytes.view()); break;
     case rpc::ItemKind::kCache:
       Shell::counters.messages_bad += caching_->on_message(from, item.bytes.view()) ? 0 : 1;
@@ -107,31 +108,6 @@ void Node::on_item(NodeId from, const rpc::Item& item) {
       on_peer_changed(from);  // it may have let us go while its groups were quiet
       break;
     default: ++Shell::counters.messages_bad; break;
-  }
-}
-
-void Node::on_heartbeat(NodeId from, std::string_view bytes) {
-  // A node that is about to join knows no peers. It answers its callers to show that it is alive.
-  const Group* const meta = group(GroupId(0));
-  const bool knows_nobody = meta != nullptr && meta->raft().config().voters.empty();
-  if (knows_nobody && peers_.size() < limits::kNodesMax &&
-      std::find(peers_.begin(), peers_.end(), from) == peers_.end()) {
-    peers_.push_back(from);
-  }
-  // The peer may have been away when it was removed, and so was not notified. It gets a heartbeat,
-  // too, because it only transfers its leaderships to peers that are alive.
-  if (std::find(former_.begin(), former_.end(), from) != former_.end()) {
-    outbox_.add(from, GroupId(), rpc::ItemKind::kRemoved, [](std::string&) {});
-    add_heartbeat(outbox_, from);
-  } else if (bytes.size() > rpc::Liveness::kBeatBytes &&
-             std::find(peers_.begin(), peers_.end(), from) != peers_.end()) {
-    Shell::clock.on_reading(from, bytes.substr(rpc::Liveness::kBeatBytes), now_);
-  }
-  switch (liveness_.on_beat(from, bytes, now_)) {
-    case rpc::Heard::kSame: break;
-    case rpc::Heard::kMalformed: ++Shell::counters.messages_bad; break;
-    case rpc::Heard::kReturned:
-    case rpc::Heard::kRestarted: on_peer_changed(from); break;
   }
 }
 
@@ -186,13 +162,6 @@ void Node::send(GroupId id, const raft::SingleAppend& append, const raft::Receiv
   }
 }
 
-void Node::add_heartbeat(rpc::Outbox& lane, NodeId peer) {
-  lane.add(peer, GroupId(), rpc::ItemKind::kHeartbeat, [this](std::string& out) {
-    liveness_.write_beat(out);
-    Shell::clock.write_reading(out);
-  });
-}
-
 void Node::on_link(NodeId peer, bool up) {
   now_ = Shell::clock.now();
   // Before any vote goes this way: who wins an election then knows the clocks of its voters.
@@ -241,6 +210,8 @@ void Node::remove_peer(NodeId peer) {
   former_.push_back(peer);
   std::erase(peers_, peer);
   liveness_.forget(peer);
+  distances_.forget(peer);
+  partners_.erase(peer);
   Shell::clock.forget(peer);
   calls_.forget(peer);
   world_.net.remove_peer(peer);

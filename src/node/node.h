@@ -53,6 +53,7 @@
 #include "node/shell.h"
 #include "node/views.h"
 #include "rpc/calls.h"
+#include "rpc/distances.h"
 #include "rpc/heartbeat.h"
 #include "rpc/outbox.h"
 #include "state/proposer.h"
@@ -96,6 +97,8 @@ class Node final : public service::Proposer,
   }
   [[nodiscard]] service::LocalRead read_here(GroupId group, service::ServiceId service,
                                              service::ReadMode mode) override;
+  [[nodiscard]] service::LocalRead read_if_leader(GroupId id, service::ServiceId service) override;
+  [[nodiscard]] Duration round_trip() const override { return distances_.farthest(); }
   [[nodiscard]] uint32_t groups() const override { return identity_.groups; }
   // Registers a function that is called whenever the node learns from its cluster how many groups
   // and partitions that has. `owner` names it for forget_size().
@@ -125,6 +128,8 @@ class Node final : public service::Proposer,
   // True if another node has said that this one was removed from the cluster.
   [[nodiscard]] bool removed() const { return removed_; }
   [[nodiscard]] bool peer_alive(NodeId peer) const override;
+  [[nodiscard]] const std::vector<NodeId>& peers() const { return peers_; }
+  [[nodiscard]] const rpc::Distances& distances() const { return distances_; }
 
   // ---- questions about a node ------------------------------------------------------------------
   // A question to another node itself, and not to a group. The caller defines the meaning of the
@@ -232,7 +237,6 @@ class Node final : public service::Proposer,
   void found_groups();
   void found_group(GroupId id, const std::vector<NodeId>& voters, NodeId leader);
   void tell_link(NodeId peer, bool up);
-  void add_heartbeat(rpc::Outbox& lane, NodeId peer);
   [[nodiscard]] rpc::Outbox& lane_to(NodeId peer);
   void send_out();
   [[nodiscard]] bool is_linked(NodeId peer) const;
@@ -245,6 +249,21 @@ class Node final : public service::Proposer,
   [[nodiscard]] std::unique_ptr<Caching> make_caching(uint64_t incarnation);
   // Like serve_here(), for a value that lives in this node's memory.
   [[nodiscard]] bool serve_at_home(Forwarded& request);
+
+  // The mode in which the replica here serves a read: see Options::minority_reads.
+  [[nodiscard]] service::ReadMode mode_of(GroupId group, service::ServiceId service,
+                                          service::ReadMode asked) const;
+
+  // peers.cc
+  void send_heartbeats();
+  void find_partners();
+  void note_partner(NodeId peer);
+  [[nodiscard]] bool is_partner(NodeId peer) const;
+  void add_heartbeat(rpc::Outbox& lane, NodeId peer);
+  void on_heartbeat(NodeId from, std::string_view bytes);
+  void on_timing(NodeId from, std::string_view bytes);
+  void retime(Group& group);
+  void on_peer_changed(NodeId peer);
 
   // Shell
   Caching& caching() override { return *caching_; }
@@ -282,6 +301,7 @@ class Node final : public service::Proposer,
   void overtake(GroupId group) override;
   [[nodiscard]] NodeId leader_of(GroupId group) override;
   [[nodiscard]] std::vector<NodeId> holders_of(GroupId group) override;
+  [[nodiscard]] NodeId nearer_holder_of(GroupId group) override;
   void call(NodeId target, std::string request, Duration timeout,
             UniqueFunction<void(const Status&, std::string_view)> done) override;
   [[nodiscard]] Instant now() const override { return Shell::clock.now(); }
@@ -302,14 +322,12 @@ class Node final : public service::Proposer,
   void tick();
   void arm_tick();
   void beat();
-  void on_heartbeat(NodeId from, std::string_view bytes);
   void tell_observer();
   void tell_listeners();
   void forward(std::unique_ptr<Forwarded> command);
   // Forwards it when the entrance lets it pass: to this node, if it still leads by then.
   void forward_in_turn(std::unique_ptr<Forwarded> command);
   void forward_read(ForwardKind kind, const service::Query& query, service::Done done);
-  void on_peer_changed(NodeId peer);
   void on_item(NodeId from, const rpc::Item& item);
   void on_raft_message(NodeId from, GroupId group, const Buffer& bytes);
   void on_state_mark(NodeId from, GroupId group, std::string_view bytes);
@@ -349,6 +367,8 @@ class Node final : public service::Proposer,
   rpc::Outbox words_;  // leave first, where much waits to
   rpc::Calls calls_;
   rpc::Liveness liveness_;
+  rpc::Distances distances_;
+  std::map<NodeId, Instant> partners_;  // that expect frequent heartbeats, and until when
   Forwarder forwarder_;
   Repeater repeater_;
   Entrance entrance_;
@@ -370,6 +390,8 @@ class Node final : public service::Proposer,
   Status failure_;
   Instant now_;  // as of the last event; good for deadlines, not for leases
   Instant beat_at_;
+  Instant greet_all_at_;  // when those that are no partners get a heartbeat
+  Instant find_partners_at_;
   Instant marks_at_;  // when the state marks are due again
   Instant ticked_at_;
   Instant tick_at_;          // when the next one is due

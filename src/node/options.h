@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -11,6 +12,7 @@
 #include "coherence/exclusion.h"
 #include "coherence/rules.h"
 #include "raft/types.h"
+#include "state/machine.h"
 #include "wal/wal.h"
 
 namespace quorate::node {
@@ -64,6 +66,9 @@ struct Options {
   // If not null, other threads of the program read this node's memory. Then it also caches the
   // answers of groups that it leads.
   coherence::Exclusion* shared_cache = nullptr;
+  // A replica that has long been without a leader serves the linearizable reads of this service as
+  // eventual ones.
+  std::optional<service::ServiceId> minority_reads;
   Duration tick = Duration::millis(5);
   uint64_t seed = 1;
   // Names the run of the machine's monotonic clock: the same until it reboots. 0: not known.

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/limits.h"
+#include "meta/topology.h"
 
 namespace quorate::node {
 namespace {
@@ -262,7 +263,9 @@ void Placement::keep_self(const meta::Map& map) {
   if (self == nullptr || self->state == meta::NodeState::kRemoved) {
     return;
   }
-  if (self->state == meta::NodeState::kJoining) {
+  if (self->site != options_.site) {  // first, because it decides the share of a new node
+    say(meta::SetNodeSite{self->id, options_.site});
+  } else if (self->state == meta::NodeState::kJoining) {
     say(meta::ActivateNode{self->id});
   } else if (!options_.self.raft.empty() && self->addresses != options_.self) {
     say(meta::SetNodeAddresses{self->id, options_.self});
@@ -319,14 +322,17 @@ bool Placement::attend(const meta::Group& wanted, bool may_balance) {
   Group& group = *node_.group(wanted.id);
   Led& led = led_[wanted.id];
   if (led.term != group.raft().term()) {
-    led = {group.raft().term(), now_, Index(), now_ + options_.balance_after,
+    led = {group.raft().term(),    now_, Index(), Instant(), now_ + options_.balance_after,
            meta::Reason::kAsWanted};
   }
   note_report(wanted, group);
   const bool looked_before = !led.last_seen.none();
   const meta::LeaderView view = view_of(wanted, group, led, may_balance && now_ >= led.balance_at);
   const meta::Step step = meta::next_step(wanted, view);
-  led.last_seen = group.raft().last_index();
+  if (now_ - led.seen_at >= group.raft().round_trip() * 3 / 2) {  // a peer could have confirmed it
+    led.last_seen = group.raft().last_index();
+    led.seen_at = now_;
+  }
   led.reason = step.reason;
   take(step, group, led);
   if (!is_balanced(wanted, node_.id())) {
@@ -468,6 +474,27 @@ void Placement::watch_nodes(const meta::Map& map) {
     const Duration patience = alive ? options_.alive_after : options_.dead_after;
     if (node.dead == alive && now_ - health.since >= patience) {
       say(meta::SetNodeDead{node.id, !alive});
+    }
+  }
+  evict(map);
+}
+
+// The map must show all nodes that are silent now, or a partition that has just begun would not
+// count. A new leader of group 0 measures the silence anew.
+void Placement::evict(const meta::Map& map) {
+  const bool is_map_behind = std::ranges::any_of(map.nodes, [this](const meta::Node& node) {
+    const bool is_watched =
+        node.state == meta::NodeState::kActive || node.state == meta::NodeState::kDraining;
+    return is_watched && node.dead == health_.at(node.id).alive;
+  });
+  if (options_.evict_after == Duration() || is_map_behind) {
+    return;
+  }
+  for (const meta::Node& node : map.nodes) {
+    if (node.dead && node.state == meta::NodeState::kActive &&
+        now_ - health_.at(node.id).since >= options_.evict_after &&
+        meta::may_evict(map, node.id).ok()) {
+      return say(meta::EvictNode{node.id});
     }
   }
 }

@@ -5,10 +5,10 @@
 // leader nor messages to know the goal, and does this node's part of it:
 //
 //   as any node             peers and routes from the map; create and destroy replicas; announce
-//                           itself (ActivateNode) after joining; report changed addresses
+//                           itself (ActivateNode) after joining; report changed addresses and sites
 //   as a group's leader     one step at a time towards the goal (meta/plan.h); report
 //                           settled configurations and the own term to the meta group
-//   as group 0's leader     found the cluster (Bootstrap); report nodes that are silent for long
+//   as group 0's leader     found the cluster (Bootstrap); report and evict nodes that are silent
 //
 // Placement looks at the groups every `look_interval`. That costs nothing while nothing changes:
 // only groups that are led here and not yet as wanted (`restless_`) are examined. While one step
@@ -45,12 +45,15 @@ namespace quorate::node {
 struct PlacementOptions {
   // The addresses at which others reach this node. Empty: those in the map.
   service::meta::Addresses self;
+  service::meta::Site site;
   Duration look_interval = Duration::millis(100);
   Duration hurry_interval = Duration::millis(10);
   // How long a node must be silent towards the leader of group 0 to count as dead, and how long it
   // must answer to count as alive again.
   Duration dead_after = Duration::seconds(10);
   Duration alive_after = Duration::seconds(1);
+  // After so much silence its replicas are made again on other nodes. Zero: never.
+  Duration evict_after = Duration::seconds(600);
   Duration balance_after = Duration::seconds(3);
   Duration balance_interval = Duration::millis(300);
   Duration destroy_after = Duration::seconds(5);
@@ -97,7 +100,8 @@ class Placement {
   struct Led {
     Term term;
     Instant since;
-    Index last_seen;  // end of the log at the last look
+    Index last_seen;  // end of the log at an earlier look
+    Instant seen_at;
     Instant balance_at;
     service::meta::Reason reason = service::meta::Reason::kAsWanted;
   };
@@ -126,6 +130,7 @@ class Placement {
   void keep_self(const service::meta::Map& map);
   [[nodiscard]] bool is_needed() const;
   void watch_nodes(const service::meta::Map& map);
+  void evict(const service::meta::Map& map);
   void say(const service::meta::Command& command);
   void note(const service::meta::Answer& answer);
   [[nodiscard]] std::vector<NodeId> routes(GroupId group) const;

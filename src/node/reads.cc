@@ -2,6 +2,7 @@
 #include "node/reads.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "base/assert.h"
 #include "base/mutant.h"
@@ -24,52 +25,68 @@ void move_all(std::vector<WaitingRead>& from, std::vector<WaitingRead>& to) {
 }  // namespace
 
 size_t Reads::pending() const {
-  size_t total = waiting_.size() + asked_.size();
+  size_t total = waiting_.size();
+  for (const Round& round : rounds_) {
+    total += round.reads.size();
+  }
   for (const Granted& granted : granted_) {
     total += granted.reads.size();
   }
   return total;
 }
 
+bool Reads::renew_freshness(Duration bound, Instant now) {
+  renews_ = renews_ || now - begun_ >= std::max(bound / 4, kOverlapAfter);
+  return renews_;
+}
+
 uint64_t Reads::begin_round(Instant now) {
-  ASSERT(wants_round());
-  asked_ = std::move(waiting_);
-  waiting_.clear();
-  round_ = ++last_round_;
-  round_begun_ = now;
-  return round_;
+  ASSERT(wants_round(now));
+  rounds_.push_back({++last_round_, now, std::exchange(waiting_, {})});
+  begun_ = now;
+  renews_ = false;
+  return last_round_;
 }
 
 void Reads::round_failed(uint64_t context) {
-  if (context != round_) {
+  const auto round = std::ranges::find(rounds_, context, &Round::context);
+  if (round == rounds_.end()) {
     return;
   }
-  round_ = 0;
-  move_all(waiting_, asked_);  // the older ones stay first
-  waiting_ = std::move(asked_);
-  asked_.clear();
+  std::vector<WaitingRead> reads = std::move(round->reads);
+  const auto next = rounds_.erase(round);
+  // A later round began after these reads, too. The older ones stay first.
+  std::vector<WaitingRead>& later = next == rounds_.end() ? waiting_ : next->reads;
+  move_all(later, reads);
+  later = std::move(reads);
 }
 
 void Reads::round_granted(uint64_t context, Index index) {
-  if (context != round_ && !MUTANT(stale_round_serves_reads)) {
+  auto round = std::ranges::find(rounds_, context, &Round::context);
+  if (round == rounds_.end() && MUTANT(stale_round_serves_reads)) {
+    round = rounds_.begin();
+  }
+  if (round == rounds_.end()) {
     return;  // a round that was given up; its reads were asked for anew
   }
-  round_ = 0;
-  if (proven_.asked < round_begun_) {
-    proven_ = {round_begun_, index};
+  if (proven_.asked < round->begun) {
+    proven_ = {round->begun, index};
   }
   // The read points of one leader only grow. After a change of leader a smaller one may come, and
   // it is always safe to wait for the larger of the two.
   if (!granted_.empty()) {
     index = std::max(index, granted_.back().index);
   }
-  granted_.push_back({index, std::move(asked_)});
-  asked_.clear();
+  granted_.push_back({index, {}});
+  for (auto earlier = rounds_.begin(); earlier <= round; ++earlier) {
+    move_all(earlier->reads, granted_.back().reads);
+  }
+  rounds_.erase(rounds_.begin(), round + 1);
 }
 
 void Reads::expire_round(Instant now, Duration patience) {
-  if (round_ != 0 && now - round_begun_ >= patience) {
-    round_failed(round_);
+  while (!rounds_.empty() && now - rounds_.front().begun >= patience) {
+    round_failed(rounds_.front().context);
   }
 }
 
@@ -96,7 +113,9 @@ void Reads::put_back(std::vector<WaitingRead> reads, Index applied) {
 std::vector<WaitingRead> Reads::take_pointless(Instant then) {
   std::vector<WaitingRead> old;
   const auto is_young = [then](const WaitingRead& read) { return read.begun >= then; };
-  move_others(asked_, old, is_young);
+  for (Round& round : rounds_) {
+    move_others(round.reads, old, is_young);
+  }
   move_others(waiting_, old, is_young);
   return old;
 }
@@ -105,7 +124,9 @@ std::vector<WaitingRead> Reads::take_late(Instant now) {
   std::vector<WaitingRead> late;
   const auto has_time = [now](const WaitingRead& read) { return read.deadline > now; };
   move_others(waiting_, late, has_time);
-  move_others(asked_, late, has_time);
+  for (Round& round : rounds_) {
+    move_others(round.reads, late, has_time);
+  }
   for (Granted& granted : granted_) {
     move_others(granted.reads, late, has_time);
   }
@@ -118,9 +139,10 @@ std::vector<WaitingRead> Reads::take_all() {
     move_all(granted.reads, all);
   }
   granted_.clear();
-  move_all(asked_, all);
+  for (Round& round : std::exchange(rounds_, {})) {
+    move_all(round.reads, all);
+  }
   move_all(waiting_, all);
-  round_ = 0;
   return all;
 }
 

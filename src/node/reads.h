@@ -5,7 +5,7 @@
 // write answered before the read began, from the leader's lease, from a round of a quorum, or from
 // the leader on behalf of a follower), and the machine applied through it. One round serves every
 // read that was waiting when the round began; reads that come later wait for the next one, since a
-// point fetched before a read began may be too old for it.
+// point fetched before a read began may be too old for it. Rounds that take long overlap.
 #pragma once
 
 #include <cstdint>
@@ -36,13 +36,21 @@ struct Freshness {
 
 class Reads {
  public:
+  // Within a data center a round ends sooner, and the next one takes all reads that came meanwhile.
+  static constexpr Duration kOverlapAfter = Duration::millis(10);
+
   void add(WaitingRead read) { waiting_.push_back(std::move(read)); }
   [[nodiscard]] size_t pending() const;
 
-  // True if reads wait and no round is under way. Then begin_round() gives the context to ask with.
-  [[nodiscard]] bool wants_round() const { return !waiting_.empty() && round_ == 0; }
+  // A read was served whose bound the freshness will soon exceed. True if a round is to renew it.
+  [[nodiscard]] bool renew_freshness(Duration bound, Instant now);
+
+  // If true, begin_round() gives the context to ask with.
+  [[nodiscard]] bool wants_round(Instant now) const {
+    return (!waiting_.empty() || renews_) && (rounds_.empty() || now - begun_ >= kOverlapAfter);
+  }
   [[nodiscard]] uint64_t begin_round(Instant now);
-  // The round could not be asked for or was refused: its reads wait again, until `retry_at`.
+  // The round could not be asked for or was refused: its reads wait again.
   void round_failed(uint64_t context);
   void round_granted(uint64_t context, Index index);
   // A round that gets no answer is given up, so that a lost message does not hang reads for ever.
@@ -69,12 +77,17 @@ class Reads {
     Index index;
     std::vector<WaitingRead> reads;
   };
+  struct Round {
+    uint64_t context;
+    Instant begun;
+    std::vector<WaitingRead> reads;
+  };
 
   std::vector<WaitingRead> waiting_;
-  std::vector<WaitingRead> asked_;
-  uint64_t round_ = 0;  // context of the round under way; 0 for none
+  std::vector<Round> rounds_;  // under way, the oldest first
   uint64_t last_round_ = 0;
-  Instant round_begun_;
+  Instant begun_;  // the last round
+  bool renews_ = false;
   std::vector<Granted> granted_;
   Freshness proven_;  // newest granted point
 };

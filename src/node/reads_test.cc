@@ -54,10 +54,10 @@ TEST(reads, a_read_that_came_after_the_round_began_waits_for_the_next) {
   reads.add(read("a"));
   const uint64_t first = reads.begin_round(at_millis(1));
   reads.add(read("b"));
-  EXPECT_FALSE(reads.wants_round());
+  EXPECT_FALSE(reads.wants_round(at_millis(2)));
   reads.round_granted(first, Index(7));
   EXPECT_EQ(names(reads.take_served(Index(9))), "a");
-  EXPECT_TRUE(reads.wants_round());
+  EXPECT_TRUE(reads.wants_round(at_millis(2)));
   reads.round_granted(reads.begin_round(at_millis(2)), Index(9));
   EXPECT_EQ(names(reads.take_served(Index(9))), "b");
 }
@@ -67,14 +67,31 @@ TEST(reads, the_answer_of_a_round_that_was_given_up_serves_nobody) {
   reads.add(read("a"));
   const uint64_t first = reads.begin_round(at_millis(0));
   reads.expire_round(at_millis(199), Duration::millis(200));
-  EXPECT_FALSE(reads.wants_round());
+  EXPECT_FALSE(reads.wants_round(at_millis(200)));
   reads.expire_round(at_millis(200), Duration::millis(200));
-  EXPECT_TRUE(reads.wants_round());
+  EXPECT_TRUE(reads.wants_round(at_millis(200)));
   const uint64_t second = reads.begin_round(at_millis(201));
   reads.round_granted(first, Index(3));
   EXPECT_EQ(names(reads.take_served(Index(100))), "");
   reads.round_granted(second, Index(5));
   EXPECT_EQ(names(reads.take_served(Index(5))), "a");
+}
+
+TEST(reads, long_rounds_overlap_and_a_later_one_serves_the_earlier_reads_too) {
+  Reads reads;
+  const auto ask = [&reads](const std::string& name, int64_t millis) {
+    reads.add(read(name));
+    return reads.begin_round(at_millis(millis));
+  };
+  const uint64_t first = ask("a", 10);
+  (void)ask("b", 20);
+  const uint64_t third = ask("c", 30);
+  (void)ask("d", 40);
+  reads.round_granted(first, Index(1));
+  EXPECT_EQ(names(reads.take_served(Index(9))), "a");
+  reads.round_granted(third, Index(2));
+  EXPECT_EQ(names(reads.take_served(Index(9))), "bc");
+  EXPECT_EQ(reads.freshness(Index(9))->asked, at_millis(30));
 }
 
 TEST(reads, a_failed_round_keeps_the_order) {

@@ -433,6 +433,7 @@ Group& Node::add_group(GroupId id, ReplicaState state) {
       slot.group->on_link(peer, false, now_);
     }
   }
+  retime(*slot.group);
   leaderless_[id] = Instant();
   activate(*slot.group);
   return *slot.group;

@@ -108,7 +108,29 @@ service::LocalRead Node::look(GroupId id, service::ServiceId service) {
 
 service::LocalRead Node::read_here(GroupId id, service::ServiceId service, service::ReadMode mode) {
   Group* const here = group(id);
-  return here == nullptr || !failure_.ok() ? service::LocalRead{} : here->read_here(service, mode);
+  return here == nullptr || !failure_.ok() ? service::LocalRead{}
+                                           : here->read_here(service, mode_of(id, service, mode));
+}
+
+service::LocalRead Node::read_if_leader(GroupId id, service::ServiceId service) {
+  const Group* const here = group(id);
+  return here != nullptr && here->leads()
+             ? read_here(id, service, {service::Consistency::kEventual, {}})
+             : service::LocalRead{};
+}
+
+// A replica that never had a leader in this process may not have replayed its log.
+service::ReadMode Node::mode_of(GroupId id, service::ServiceId service,
+                                service::ReadMode asked) const {
+  constexpr Duration kElectionsTake = Duration::seconds(2);
+  if (options_.minority_reads != service ||
+      asked.consistency != service::Consistency::kLinearizable) {
+    return asked;
+  }
+  const auto since = leaderless_.find(id);
+  const bool is_cut_off = since != leaderless_.end() && since->second != Instant() &&
+                          now_ - since->second >= kElectionsTake + round_trip() * 8;
+  return is_cut_off ? service::ReadMode{service::Consistency::kEventual, {}} : asked;
 }
 
 GroupId Node::group_of_slot(uint16_t slot) const {
@@ -132,6 +154,9 @@ bool Node::serve_here(Forwarded& request) {
     }
     here->propose(command_of(request, now_), std::move(request.done), request.deadline);
     return true;
+  }
+  if (request.kind == ForwardKind::kQuery) {
+    request.mode = mode_of(request.group, request.service, request.mode);
   }
   // Another replica's linearizable answer needs the leader either way: let the leader answer.
   const bool is_beat = request.kind == ForwardKind::kHeartbeat;
@@ -216,6 +241,7 @@ void Node::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answe
     return;
   }
   ++Shell::counters.forwarded_served;
+  note_partner(from);
   Forwarded& request = *decoded;
   request.asked_by = from;
   // Shared by the two ways in which it can be answered; exactly one of them happens.

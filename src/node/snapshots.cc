@@ -115,6 +115,7 @@ void SnapshotTaker::finished(Status status) {
   }
   ++group_.shell_.counters.snapshots_taken;
   releasable_ = meta;
+  state_bytes_ = group_.state_bytes();
   group_.sender_.drop_idle();
   group_.shell_.snapshots().prune(group_.id_);
   group_.shell_.mark_dirty(group_);
@@ -140,21 +141,28 @@ void SnapshotTaker::release_log() {
   if (!releasable_.has_value()) {
     return;
   }
-  // A follower that is a few entries behind should get those, not a whole snapshot; one that is far
-  // behind or gone must not hold the log for ever.
-  if (group_.leads() &&
-      group_.shell_.wal().bytes_of(group_.id_) < 2 * group_.shell_.options.snapshot_log_bytes) {
-    for (const raft::PeerView& peer : group_.raft_.peers()) {
-      if (peer.active && !peer.snapshotting && peer.match < releasable_->index) {
-        return;
-      }
-    }
+  if (group_.leads() && is_log_needed()) {
+    return;
   }
   if (releasable_->index >= group_.raft_.first_index()) {
     group_.shell_.wal().compact(group_.id_, releasable_->index, releasable_->term);
     group_.raft_.on_compacted(*releasable_);
   }
   releasable_.reset();
+}
+
+// A follower that is behind should get entries, not a whole snapshot, and one that gets a snapshot
+// needs the log behind it. When that transfer begins, the log may be as long as the state. It grows
+// by less than that during the transfer, and again while the follower gets it, if the link is
+// faster than the writers. If it is not, the follower must not hold the log for ever.
+bool SnapshotTaker::is_log_needed() const {
+  constexpr uint64_t kStatesKept = 3;
+  const bool is_behind = std::ranges::any_of(group_.raft_.peers(), [this](const auto& peer) {
+    return peer.active && peer.match < releasable_->index;
+  });
+  return is_behind &&
+         group_.shell_.wal().bytes_of(group_.id_) <
+             kStatesKept * std::max(group_.shell_.options.snapshot_log_bytes, state_bytes_);
 }
 
 // ---- sending ------------------------------------------------------------------------------------

@@ -46,6 +46,7 @@ class SnapshotTaker {
   void finished(Status status);
   void failed(const Status& status);
   void stop();
+  [[nodiscard]] bool is_log_needed() const;
 
   Group& group_;
   raft::SnapshotMeta meta_;
@@ -54,6 +55,7 @@ class SnapshotTaker {
   std::string chunk_;
   uint64_t run_ = 0;  // what still comes for one that was given up is not for the next
   std::optional<raft::SnapshotMeta> releasable_;
+  uint64_t state_bytes_ = 0;  // when that was taken
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 

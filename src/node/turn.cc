@@ -290,6 +290,8 @@ void Node::on_group_changed(Group& group) {
     const NodeId before = std::exchange(slots_[group.id().value()].leader, leader);
     Shell::counters.leader_changes += !before.none() && before != leader ? 1 : 0;
   }
+  retime(group);
+  find_partners_at_ = Instant();
   forwarder_.leader_changed();
   repeater_.leader_changed();
   lived_ = lived_ || !group.raft().leader().none();
@@ -451,12 +453,7 @@ void Node::beat() {
     send_out();
     return;
   }
-  for (const NodeId peer : peers_) {
-    rpc::Outbox& lane = lane_to(peer);
-    add_heartbeat(lane, peer);
-    lane.add(peer, GroupId(), rpc::ItemKind::kFounding,
-             [this](std::string& out) { write_founding(out); });
-  }
+  send_heartbeats();
   release_held();
   // If all disks are slow, another leader would be no faster. So the others must have committed
   // entries that this disk has not written yet.
@@ -484,21 +481,6 @@ void Node::beat() {
     on_peer_changed(lost);
   }
   send_out();
-}
-
-// Quiet groups rely on the nodes' heartbeats instead of their leaders'. A peer that was lost, came
-// back or restarted may have missed something, or may not lead any more.
-void Node::on_peer_changed(NodeId peer) {
-  for (Slot& slot : slots_) {
-    if (slot.group == nullptr) {
-      continue;
-    }
-    slot.group->repeat_state_mark();
-    if (slot.group->raft().quiet() &&
-        (slot.group->leads() || slot.group->raft().leader() == peer)) {
-      slot.group->wake(now_);
-    }
-  }
 }
 
 void Node::send_out() {

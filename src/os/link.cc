@@ -72,6 +72,7 @@ void Link::dial(const std::string& host, uint16_t port, NodeId peer) {
 }
 
 void Link::start_deadline() {
+  setup_.loop.cancel(deadline_);
   deadline_ =
       setup_.loop.start(setup_.loop.clock().now() + setup_.timeout, [weak = weak_from_this()] {
         if (const auto link = weak.lock(); link != nullptr) {
@@ -89,7 +90,8 @@ void Link::connect(const Endpoints& endpoints) {
       [self = shared_from_this()](const error_code& error, const asio::ip::tcp::endpoint&) {
         if (error) {
           self->end(LinkEnd::kBroken);
-        } else {
+        } else if (self->state_ != State::kClosed) {
+          self->start_deadline();  // a distant peer needs all of it for TLS and the hello
           self->connected();
         }
       });

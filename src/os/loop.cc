@@ -95,20 +95,23 @@ void Loop::stop() {
 
 void Loop::turn() {
   ++counters_.turns;
-  take_in();
+  const Instant begin = clock_.now();
+  take_in(begin);
   const Instant taken_in = clock_.now();
   fire_timers();
   run_posts();
   run_phase(Phase::kStep);
   run_phase(Phase::kSubmit);
   run_phase(Phase::kSend);
+  const Instant sent = clock_.now();
+  counters_.busy = counters_.busy + (sent - begin);
+  const bool has_disk_work = awaits(Phase::kDisk);
   run_phase(Phase::kDisk);
-  others_took_ = clock_.now() - taken_in;
+  others_took_ = (has_disk_work ? clock_.now() : sent) - taken_in;
   yield_if_asked();
 }
 
-void Loop::take_in() {
-  const Instant begin = clock_.now();
+void Loop::take_in(Instant begin) {
   take_in_end_ = begin + kTakeInMax;
   clients_until_ = begin + std::clamp(others_took_, kClientsMin, kTakeInMax);
   for (int i = 0; i < kHandlersPerTurn && reactor_->context.poll_one() > 0; ++i) {

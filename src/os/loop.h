@@ -58,6 +58,8 @@ class Loop final : public env::Timer {
     uint64_t timers = 0;
     uint64_t posts = 0;
     uint64_t wakes = 0;  // system calls by posts to wake a sleeping loop
+    // The time in turns, without that for the disk: a sync takes as long for one write as for many.
+    Duration busy;
   };
 
   Loop() : Loop(Options{}) {}
@@ -101,7 +103,7 @@ class Loop final : public env::Timer {
  private:
   struct Reactor;
 
-  void take_in();
+  void take_in(Instant begin);
   void fire_timers();
   void run_posts();
   void run_phase(Phase phase);

@@ -47,7 +47,7 @@ class Net final : public env::Net {
     std::optional<TlsFiles> tls;
     Duration keepalive = Duration::millis(250);
     Duration dead_after = Duration::millis(1'000);
-    Duration connect_timeout = Duration::millis(1'000);  // until the peer's hello
+    Duration connect_timeout = Duration::millis(1'000);  // for TCP, and again for the hello
     Duration redial_min = Duration::millis(10);
     Duration redial_max = Duration::millis(500);
   };

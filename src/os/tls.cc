@@ -6,6 +6,8 @@
 
 #include <string>
 
+#include "base/limits.h"
+
 namespace quorate::os {
 
 namespace ssl = boost::asio::ssl;
@@ -43,12 +45,18 @@ bool certificate_names(SSL* connection, NodeId node) {
   if (certificate == nullptr) {
     return false;
   }
-  const std::string name = "node-" + std::to_string(node.value());
-  const int matches = ::X509_check_host(
-      certificate, name.data(), name.size(),
-      X509_CHECK_FLAG_ALWAYS_CHECK_SUBJECT | X509_CHECK_FLAG_NO_WILDCARDS, nullptr);
+  const auto names = [certificate](uint32_t number) {
+    const std::string name = "node-" + std::to_string(number);
+    return ::X509_check_host(certificate, name.data(), name.size(),
+                             X509_CHECK_FLAG_ALWAYS_CHECK_SUBJECT | X509_CHECK_FLAG_NO_WILDCARDS,
+                             nullptr) == 1;
+  };
+  // All processes of a machine have the certificate of the first.
+  const bool matches =
+      names(node.value()) || (node.value() / limits::kProcessNumberStep < limits::kProcessesMax &&
+                              names(node.value() % limits::kProcessNumberStep));
   ::X509_free(certificate);
-  return matches == 1;
+  return matches;
 }
 
 }  // namespace quorate::os

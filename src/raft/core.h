@@ -102,6 +102,7 @@ struct Node::Core {
   Core(const Options& options_in, Restored restored, Instant start);
 
   // ---- node.cc ------------------------------------------------------------------------------
+  void set_timing(const Timing& told);
   void note_now(Instant instant);
   void step(Message& message);
   bool settle_term(const Message& message);
@@ -253,6 +254,7 @@ struct Node::Core {
   // ---- snapshot.cc ----------------------------------------------------------------------------
   void pump_snapshot(Progress& peer);
   void repeat_chunk(Progress& peer);
+  void note_chunk_time(Progress& peer, Duration took) const;
   void send_piece(Progress& peer, SnapshotPiece piece);
   void on_snapshot_read(NodeId peer, SnapshotPiece piece);
   void on_snapshot_read_failed(NodeId peer);
@@ -304,8 +306,14 @@ struct Node::Core {
   int greatest_priority = 0;  // among those who could win instead of us
   std::variant<Follower, Candidate, Leader> role;
   Options options;
+  Timing timing;
+  // The election time-outs of `options`, or longer ones if the members are far apart. Loyalty
+  // does not use them.
+  Duration timeout_min;
+  Duration timeout_max;
   // Few messages need the members from here on (Node::prefetch).
   Configs configs;
+  size_t near_window_bytes;  // options.inflight_bytes_max without a distance
   uint64_t asked_number = 0;
   uint64_t context_max = 0;  // of reads asked here: a greater one cannot be a retry
   std::vector<Serving> serving;

@@ -254,7 +254,7 @@ Status Node::Core::ask_leader(uint64_t context, ReadKind kind) {
     follower->open_quorum = quorum;
     send(make(follower->leader, ReadIndexRequest{asked_number, quorum}));
   }
-  follower->reads.push_back({follower->open_question, context, now + options.election_timeout_max});
+  follower->reads.push_back({follower->open_question, context, now + timeout_max});
   return Status::success();
 }
 
@@ -310,7 +310,7 @@ void Node::Core::ask_for_repair() {
       out().messages.push_back(make(node, RepairRequest{hole.first, hole.last}));
     }
   }
-  repair_at = now + options.election_timeout_min;
+  repair_at = now + timeout_min;
 }
 
 // The response comes from memory if all entries are there, otherwise from the owner's log.

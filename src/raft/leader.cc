@@ -46,7 +46,7 @@ void Node::Core::tick_leader() {
   }
   if (now >= leader.check_at) {
     // The deadline is computed only here: newer answers of followers can only postpone it.
-    leader.check_at = quorum_heard() + options.election_timeout_max * patience();
+    leader.check_at = quorum_heard() + timeout_max * patience();
     if (now >= leader.check_at) {
       return become_follower(term, NodeId());
     }
@@ -171,9 +171,10 @@ void Node::Core::settle_rounds() {
       quorum_of(leader.rounds.newest(), [](const Progress& peer) { return peer.round; });
   const uint64_t round = std::min(reached, leader.rounds.newest());
   leader.settled_round = round;
-  const Duration agreed = MUTANT(lease_of_own_timeout)
-                              ? options.election_timeout_min
-                              : std::min(options.lease, options.election_timeout_min);
+  const Duration agreed =
+      MUTANT(lease_of_own_timeout)
+          ? options.election_timeout_min
+          : std::min({options.lease, options.election_timeout_min, timing.loyalty});
   const Duration lease =
       agreed * (1000 - (MUTANT(lease_ignores_drift) ? 0 : options.lease_margin_per_mille)) / 1000;
   leader.lease_until = (MUTANT(lease_from_the_answer) ? now : leader.rounds.sent_at(round)) + lease;
@@ -227,7 +228,7 @@ bool Node::Core::may_go_quiet() const {
     return false;
   }
   // A node that has failed may stay away for long. Its return wakes the group (on_link).
-  const Duration recently = options.election_timeout_min * patience();
+  const Duration recently = timeout_min * patience();
   return now - quorum_heard() < recently &&
          std::all_of(leader.peers.begin(), leader.peers.end(), [&](const Progress& peer) {
            return std::find(cut.begin(), cut.end(), peer.node) != cut.end() ||

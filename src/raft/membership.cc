@@ -110,7 +110,7 @@ Status Node::Core::transfer_leadership(NodeId target) {
     return {Code::kInvalidArgument, "the target is a witness, which cannot lead"};
   }
   wake();
-  leader->transfer = {target, now + options.election_timeout_max, false};
+  leader->transfer = {target, now + timeout_max, false};
   leader->busy_at = now;
   pump_due = true;
   push_transfer();

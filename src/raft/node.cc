@@ -35,7 +35,9 @@ Node::Core::Core(const Options& options_in, Restored restored, Instant start)
       prng(mix64(options_in.seed) ^ mix64(options_in.id.value())),
       greatest_priority(std::max(options_in.priority, restored.greatest_priority)),
       options(options_in),
-      configs(restored.snapshot.index, restored.snapshot.config) {
+      configs(restored.snapshot.index, restored.snapshot.config),
+      near_window_bytes(options.inflight_bytes_max) {
+  set_timing({});
   for (const Entry& entry : restored.configs) {
     if (entry.index > log.base() && entry.index <= log.last()) {
       configs.add(entry);
@@ -55,6 +57,23 @@ Node::Core::Core(const Options& options_in, Restored restored, Instant start)
   if (only_voter()) {
     campaign();
   }
+}
+
+// A lost packet delays those behind it by two round trips, and an election takes two more. The
+// range of the random wait grows alike, so that two replicas still rarely stand at once.
+void Node::Core::set_timing(const Timing& told) {
+  constexpr Duration kWindowLasts = Duration::millis(20);
+  timing = told;
+  const Duration trips = told.round_trip * 3;
+  const Duration spread = options.election_timeout_max - options.election_timeout_min;
+  timeout_min = options.election_timeout_min;
+  if (trips > options.heartbeat_interval) {
+    timeout_min = std::max(timeout_min, trips + options.heartbeat_interval * 2);
+  }
+  timeout_max = timeout_min + std::max(spread, trips);
+  const auto windows = static_cast<size_t>(1 + told.round_trip.nanos() / kWindowLasts.nanos());
+  options.inflight_bytes_max = std::max(
+      near_window_bytes, std::min(near_window_bytes * windows, Options().inflight_bytes_max));
 }
 
 void Node::Core::note_now(Instant instant) {
@@ -377,6 +396,12 @@ void Node::wake(Instant now) {
   core_->wake();
 }
 
+void Node::set_timing(const Timing& timing) {
+  ++core_->changes;
+  core_->set_timing(timing);
+}
+
+Duration Node::round_trip() const { return core_->timing.round_trip; }
 bool Node::quiet() const { return core_->is_quiet(); }
 bool Node::has_ready() const { return core_->has_ready(); }
 Ready Node::take_ready() {
@@ -528,15 +553,14 @@ std::vector<PeerView> Node::peers() const {
     return views;
   }
   for (const Progress& peer : leader->peers) {
-    views.push_back(
-        {.node = peer.node,
-         .match = peer.match,
-         .next = peer.next,
-         .active = leader->quiet || core_->now - peer.heard < core_->options.election_timeout_max,
-         .snapshotting = peer.flow == Flow::kSnapshot,
-         .learner = contains(config().learners, peer.node),
-         .witness = is_witness(config(), peer.node),
-         .doubted = peer.doubted});
+    views.push_back({.node = peer.node,
+                     .match = peer.match,
+                     .next = peer.next,
+                     .active = leader->quiet || core_->now - peer.heard < core_->timeout_max,
+                     .snapshotting = peer.flow == Flow::kSnapshot,
+                     .learner = contains(config().learners, peer.node),
+                     .witness = is_witness(config(), peer.node),
+                     .doubted = peer.doubted});
   }
   return views;
 }

@@ -69,6 +69,7 @@ class Node {
   // notified at once and not with the next append. Does nothing if this replica does not lead, or
   // if all know it.
   void tell_commit(Instant now);
+  void set_timing(const Timing& timing);
   // Leaves the quiet state: the owner has a reason to expect work, or lost the leader's process.
   void wake(Instant now);
   // True until woken. The replica has no deadline and relies on the owner to watch the leader's
@@ -127,6 +128,7 @@ class Node {
   // Grows with every input and with every Ready that is taken. While it stays the same, the replica
   // has not changed.
   [[nodiscard]] uint64_t changes() const;
+  [[nodiscard]] Duration round_trip() const;  // as of set_timing()
   [[nodiscard]] Role role() const;
   [[nodiscard]] Term term() const;
   [[nodiscard]] NodeId vote() const;    // in this term; zero: none given

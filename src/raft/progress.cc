@@ -92,6 +92,7 @@ void Progress::become_snapshot() {
   snapshot_offset = 0;
   chunk_at = Instant::never();
   chunk_patience = Duration();
+  chunk_doublings = 0;
 }
 
 void Progress::sent(Index last, size_t bytes) {

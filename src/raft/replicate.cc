@@ -280,7 +280,8 @@ void Node::Core::on_link(NodeId node, bool up) {
     peer->become_probe();
   }
   peer->waiting = !up;
-  peer->chunk_at = Instant::never();  // a chunk that was on its way is lost
+  peer->chunk_at = now;  // a chunk that was on its way is lost
+  peer->chunk_patience = Duration();
   pump_due = true;
   if (up && is_quiet()) {
     wake();

@@ -13,6 +13,9 @@
 // The follower requests an offset, so a transfer resumes where it was, after a lost message or a
 // restart of either side. From the last chunk until the owner is done, the log does not change and
 // nothing is applied: an append cannot race the snapshot.
+//
+// Each chunk costs a round trip. So chunks grow while they take little more than that, and shrink
+// when the link is the limit, because the appends of other groups wait behind them.
 #include <algorithm>
 
 #include "raft/core.h"
@@ -21,6 +24,7 @@ namespace quorate::raft {
 namespace {
 
 constexpr Duration kChunkPatienceMax = Duration::seconds(60);
+constexpr uint8_t kChunkDoublingsMax = 4;
 
 }  // namespace
 
@@ -40,15 +44,24 @@ void Node::Core::pump_snapshot(Progress& peer) {
     peer.snapshot_index = log.base();
     return send_piece(peer, std::move(piece));
   }
-  out().snapshot_reads.push_back(
-      {peer.node, peer.snapshot_index, peer.snapshot_offset, options.snapshot_chunk_bytes});
+  out().snapshot_reads.push_back({peer.node, peer.snapshot_index, peer.snapshot_offset,
+                                  options.snapshot_chunk_bytes << peer.chunk_doublings});
+}
+
+void Node::Core::note_chunk_time(Progress& peer, Duration took) const {
+  peer.chunk_patience = std::min(took * 2, kChunkPatienceMax);
+  if (took < timing.round_trip * 2 && peer.chunk_doublings < kChunkDoublingsMax) {
+    ++peer.chunk_doublings;
+  } else if (took >= timing.round_trip * 3 && peer.chunk_doublings > 0) {
+    --peer.chunk_doublings;
+  }
 }
 
 // A chunk may be under way for long, because the link is slow or the follower restores its machine.
 // To repeat it would only make that longer. So the patience is twice what the last chunk took, and
 // doubles with each repetition.
 void Node::Core::repeat_chunk(Progress& peer) {
-  peer.chunk_patience = std::max(peer.chunk_patience, options.election_timeout_max);
+  peer.chunk_patience = std::max(peer.chunk_patience, timeout_max);
   const Duration waited = now - peer.chunk_at;
   if (peer.waiting && waited >= peer.chunk_patience) {
     peer.waiting = false;
@@ -110,7 +123,7 @@ void Node::Core::on_snapshot_answer(Progress& peer, const SnapshotAnswer& answer
   // An answer to a repeated chunk says again what is known.
   if (answer.index == peer.snapshot_index && answer.offset != peer.snapshot_offset) {
     if (peer.chunk_at <= now) {
-      peer.chunk_patience = std::min((now - peer.chunk_at) * 2, kChunkPatienceMax);
+      note_chunk_time(peer, now - peer.chunk_at);
     }
     peer.chunk_at = Instant::never();
     peer.snapshot_offset = answer.offset;

@@ -372,5 +372,18 @@ TEST_F(traps, a_slow_link_carries_the_chunks_of_a_snapshot_about_once) {
   EXPECT_LE(chunks, needed + 4);
 }
 
+// The lease is being lengthened on one node after the other.
+TEST_F(traps, a_lease_is_no_longer_than_the_loyalty_of_the_other_voters) {
+  build(3);
+  run(200);
+  const auto has_lease = [this] {
+    return node(1).lease_read(cluster_->now + Duration::millis(70)).has_value();
+  };
+  EXPECT_TRUE(has_lease());
+  node(1).set_timing({.round_trip = {}, .loyalty = Duration::millis(70)});
+  run(200);
+  EXPECT_FALSE(has_lease());
+}
+
 }  // namespace
 }  // namespace quorate::raft::testing

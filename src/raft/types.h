@@ -135,11 +135,19 @@ struct Options {
   size_t inflight_bytes_max = 8 * 1024 * 1024;
   size_t inflight_messages_max = 256;
   size_t uncommitted_bytes_max = 64 * 1024 * 1024;
-  size_t snapshot_chunk_bytes = 256 * 1024;
+  size_t snapshot_chunk_bytes = 256 * 1024;  // at first; see snapshot.cc
   // Entries kept in memory after they are durable and applied, for followers that lag a little.
   // Entries that every follower has may use a sixteenth of it.
   size_t cached_bytes_max = 4 * 1024 * 1024;
   uint64_t seed = 1;
+};
+
+// Facts about the other members, which the owner has learnt.
+struct Timing {
+  // To the farthest one. The time-outs and windows of Options grow with it; promises do not.
+  Duration round_trip;
+  // The smallest election_timeout_min of a voter. The lease is no longer than that.
+  Duration loyalty = Duration::nanos(INT64_MAX);
 };
 
 // The state of a replica when its process starts, from the WAL and the newest snapshot.

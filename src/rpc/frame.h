@@ -30,6 +30,7 @@ enum class ItemKind : uint8_t {
   kRemoved = 6,    // the receiver was removed from the cluster, for good; empty; group 0
   kState = 7,      // what the leader's machine is, for its followers (node/state_check.h)
   kCache = 8,      // leases and invalidations of cached answers (coherence/messages.h); group 0
+  kTiming = 9,     // measures the round trip, and follows a heartbeat (distances.h); group 0
 };
 
 inline constexpr uint8_t kFrameVersion = 1;

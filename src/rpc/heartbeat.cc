@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "rpc/heartbeat.h"
 
+#include <algorithm>
+
 #include "base/codec.h"
 #include "base/limits.h"
 
@@ -25,22 +27,29 @@ Heard Liveness::on_beat(NodeId from, std::string_view bytes, Instant now) {
     if (peers_.size() >= limits::kPeersMax) {
       return Heard::kMalformed;
     }
-    peers_.emplace(from, Peer{now, incarnation, level, false});
+    peers_.emplace(from, Peer{now, incarnation, level, false, timeout_});
     return Heard::kReturned;
   }
   Peer& peer = found->second;
-  const bool was_lost = peer.lost || now - peer.heard > timeout_;
+  const bool was_lost = peer.lost || now - peer.heard > peer.timeout;
   const bool restarted = peer.incarnation != incarnation;
-  peer = Peer{now, incarnation, level, false};
+  peer = Peer{now, incarnation, level, false, peer.timeout};
   if (restarted) {
     return Heard::kRestarted;
   }
   return was_lost ? Heard::kReturned : Heard::kSame;
 }
 
+void Liveness::allow(NodeId peer, Duration silence) {
+  if (const auto found = peers_.find(peer); found != peers_.end()) {
+    found->second.timeout = std::max(timeout_, silence);
+  }
+}
+
 bool Liveness::alive(NodeId peer, Instant now) const {
   const auto found = peers_.find(peer);
-  return found != peers_.end() && !found->second.lost && now - found->second.heard <= timeout_;
+  return found != peers_.end() && !found->second.lost &&
+         now - found->second.heard <= found->second.timeout;
 }
 
 uint8_t Liveness::level_of(NodeId peer) const {
@@ -51,7 +60,7 @@ uint8_t Liveness::level_of(NodeId peer) const {
 std::vector<NodeId> Liveness::take_lost(Instant now) {
   std::vector<NodeId> lost;
   for (auto& [id, peer] : peers_) {
-    if (!peer.lost && now - peer.heard > timeout_) {
+    if (!peer.lost && now - peer.heard > peer.timeout) {
       peer.lost = true;
       lost.push_back(id);
     }

@@ -40,6 +40,8 @@ class Liveness {
 
   void write_beat(std::string& out) const;
   [[nodiscard]] Heard on_beat(NodeId from, std::string_view bytes, Instant now);
+  // A peer that is far away, or sends its heartbeats rarely, may be silent for longer.
+  void allow(NodeId peer, Duration silence);
   void forget(NodeId peer) { peers_.erase(peer); }
 
   [[nodiscard]] bool alive(NodeId peer, Instant now) const;
@@ -54,6 +56,7 @@ class Liveness {
     uint64_t incarnation = 0;
     uint8_t level = 0;
     bool lost = false;
+    Duration timeout;
   };
 
   const Duration timeout_;

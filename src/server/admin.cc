@@ -7,12 +7,13 @@
 #include <utility>
 
 #include "meta/state.h"
-#include "os/probe.h"
+#include "meta/topology.h"
 #include "server/access/certificates.h"
-#include "server/cache_metrics.h"
 #include "server/console/transfer.h"
 #include "server/figures.h"
+#include "server/hazards.h"
 #include "server/must_run.h"
+#include "server/processes.h"
 #include "server/version.h"
 
 namespace quorate::server {
@@ -24,8 +25,6 @@ namespace {
 
 // Long enough for several elections, so that a normal failover is not reported as an outage.
 constexpr Duration kLeaderlessGrace = Duration::seconds(2);
-// A follower that is late under load gets so long to reach what its leader had.
-constexpr Duration kBehindGrace = Duration::seconds(5);
 constexpr Duration kTransferPatience = Duration::seconds(2);
 
 std::string name_of(raft::Role role) {
@@ -163,12 +162,15 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
       row.raft_address = node.addresses.raft;
       row.http_address = node.addresses.http;
       row.resp_address = node.addresses.resp;
-      row.label = node.label;
+      row.zone = node.site.zone;
+      row.host = node.site.host;
+      row.evicted = node.evicted;
       row.weight = node.weight;
       status.nodes.push_back(row);
     }
   }
   for (http::NodeStatus& node : status.nodes) {
+    node.round_trip = parts_.node.distances().measured(node.id);
     node.alive = node.id == parts_.node.id() || parts_.node.peer_alive(node.id);
     for (const http::GroupStatus& group : status.groups) {
       const auto holds = [&node](const std::vector<NodeId>& members) {
@@ -225,7 +227,65 @@ http::ClusterStatus NodeAdmin::status() {
   list_groups(status);
   list_nodes(status);
   judge_nodes(status);
+  if (known != nullptr) {
+    status.leader_zones = known->settings.leader_zones;
+    add_warnings(*known, status);
+  }
   return status;
+}
+
+void NodeAdmin::add_warnings(const meta::Map& known, http::ClusterStatus& status) const {
+  for (const Hazard& hazard : find_hazards(status)) {
+    status.warnings.push_back(hazard.sentence());
+  }
+  for (const meta::Node& node : known.nodes) {
+    if (!node.dead || node.state != meta::NodeState::kActive ||
+        parts_.config.cluster_replace_after == Duration()) {
+      continue;
+    }
+    if (const Status may = meta::may_evict(known, node.id); !may.ok()) {
+      status.warnings.push_back("Node " + std::to_string(node.id.value()) +
+                                " is dead, and will not be replaced: " + may.message() + ".");
+    }
+  }
+  if (is_lease_short()) {
+    status.warnings.push_back(
+        "The lease of " + std::to_string(parts_.config.lease.millis()) +
+        " ms is too short for the distance between the nodes, so reads are slow and caches have "
+        "no hits. Set consensus.preset to continent or global.");
+  }
+}
+
+// A lease is renewed with each heartbeat, and counts from the sending of that.
+bool NodeAdmin::is_lease_short() const {
+  const Config& config = parts_.config;
+  const Duration distance = parts_.node.round_trip();
+  return config.lease_reads && distance > Duration() &&
+         config.lease < distance * 6 / 5 + config.heartbeat_interval;
+}
+
+bool NodeAdmin::all_ready(std::string& why) {
+  if (!ready(why)) {
+    return false;
+  }
+  for (const NodeId sibling : siblings_of(parts_.config)) {
+    const meta::Node* const known = map()->node(sibling);
+    if (known == nullptr || known->state != meta::NodeState::kRemoved) {
+      why = unready(sibling, Instant());
+    }
+    if (!why.empty()) {
+      why = "node " + std::to_string(sibling.value()) + " of this machine is not ready: " + why;
+      return false;
+    }
+  }
+  return true;
+}
+
+std::string NodeAdmin::unready(NodeId peer, Instant since) const {
+  const NodeSample* const said = view_ == nullptr ? nullptr : view_->of(peer, since);
+  return !parts_.node.peer_alive(peer) ? "it does not respond"
+         : said == nullptr             ? "it has not reported yet"
+                                       : said->unready;
 }
 
 void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
@@ -235,12 +295,8 @@ void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
     links_changed_at_ = parts_.clock.now();
   }
   for (http::NodeStatus& node : status.nodes) {
-    const NodeSample* const said =
-        view_ == nullptr ? nullptr : view_->of(node.id, links_changed_at_);
-    node.ready_why = node.id == status.node ? status.ready_why
-                     : !node.alive          ? "it does not respond"
-                     : said == nullptr      ? "it has not reported yet"
-                                            : said->unready;
+    node.ready_why =
+        node.id == status.node ? status.ready_why : unready(node.id, links_changed_at_);
     node.ready = node.ready_why.empty();
   }
   find_must_run(status);
@@ -322,8 +378,9 @@ bool NodeAdmin::serves(std::string& why) {
   // no reason to take the node out of service and back. It only counts if it lasts, or if there has
   // never been a leader.
   const Instant now = parts_.clock.now();
+  const Duration grace = kLeaderlessGrace + parts_.node.round_trip() * 8;
   for (const auto& [id, since] : parts_.node.leaderless()) {
-    if ((since == Instant() || now - since > kLeaderlessGrace) && is_member(*known, id)) {
+    if ((since == Instant() || now - since > grace) && is_member(*known, id)) {
       why = "group " + std::to_string(id.value()) + " has no leader";
       if (parts_.node.group(id) != nullptr && parts_.node.group(id)->raft().suspect()) {
         why += ", and this node has lost its data of it. Do not delete the directories of others";
@@ -360,164 +417,6 @@ bool NodeAdmin::is_level(const meta::Map& known, std::string& why) {
   return lacking == 0;
 }
 
-// ---- metrics -----------------------------------------------------------------------------------
-
-void NodeAdmin::collect() {
-  Metrics& metrics = parts_.metrics;
-  const node::Counters& node = parts_.node.counters();
-  if (certificate_end_.ok()) {
-    metrics.gauge("quorate_tls_certificate_days", "Days until the certificate in use expires.")
-        .set(days_until(*certificate_end_, parts_.clock.wall()));
-  }
-  count_figure(metrics, "quorate_node_turns_total", "Turns of the node's loop.", node.turns);
-  count_figure(metrics, "quorate_node_proposals_total", "Commands proposed here.", node.proposals);
-  count_figure(metrics, "quorate_node_commands_applied_total", "Commands applied.",
-               node.commands_applied);
-  count_figure(metrics, "quorate_node_entries_applied_total", "Log entries applied.",
-               node.entries_applied);
-  count_figure(metrics, "quorate_node_reads_local_total", "Reads served under a lease or locally.",
-               node.reads_local);
-  count_figure(metrics, "quorate_node_reads_by_round_total", "Reads that asked a quorum.",
-               node.reads_by_round);
-  count_figure(metrics, "quorate_node_forwarded_total", "Requests passed to another node.",
-               node.forwarded);
-  count_figure(metrics, "quorate_node_leader_changes_total", "Changes of leader seen by a group.",
-               node.leader_changes);
-  count_figure(metrics, "quorate_node_snapshots_taken_total", "Snapshots taken.",
-               node.snapshots_taken);
-  count_figure(metrics, "quorate_node_snapshots_installed_total",
-               "Snapshots received and installed.", node.snapshots_installed);
-  collect_damage();
-  collect_room();
-  const wal::Stats wal = parts_.node.wal_stats();
-  count_figure(metrics, "quorate_wal_flushes_total", "Writes of the log.", wal.flushes);
-  count_figure(metrics, "quorate_wal_syncs_total", "Syncs of the log.", wal.syncs);
-  count_figure(metrics, "quorate_wal_written_bytes_total", "Bytes written to the log.", wal.bytes);
-  metrics.histogram("quorate_disk_sync_seconds", "How long the disk took to make writes durable.",
-                    Unit::kNanos) = parts_.disk.counters().syncs_took;
-  metrics.gauge("quorate_wal_segments", "Files of the log in use.")
-      .set(static_cast<int64_t>(wal.segments));
-  const os::Net::Counters& net = parts_.net.counters();
-  count_figure(metrics, "quorate_net_sent_bytes_total", "Bytes sent to other nodes.",
-               net.bytes_sent);
-  count_figure(metrics, "quorate_net_received_bytes_total", "Bytes received from other nodes.",
-               net.bytes_received);
-  count_figure(metrics, "quorate_net_links_down_total", "Links to other nodes that broke.",
-               net.links_down);
-  count_figure(metrics, "quorate_net_dropped_total",
-               "Messages to other nodes that had no link or no room; they are sent again.",
-               net.dropped_no_link + net.dropped_full + net.dropped_size);
-  count_figure(metrics, "quorate_net_damaged_total",
-               "Links closed for bytes that were not what was sent.", net.corrupt + net.oversized);
-  count_figure(metrics, "quorate_net_refused_total",
-               "Links to nodes of another cluster, or without the right certificate.",
-               net.refused_hello + net.refused_tls);
-  count_figure(
-      metrics, "quorate_net_twins_refused_total",
-      "Links that were refused here or by a peer, for another process with the same number.",
-      net.refused_twins);
-  parts_.services.collect(metrics);
-  collect_cache(parts_.node.cache(), metrics);
-  metrics
-      .gauge("quorate_node_clock_behind_ms",
-             "How far the machine's clock was set ahead of the node's time (back: negative).")
-      .set(parts_.node.clock_behind().millis());
-  const os::ProcessUsage usage = os::process_usage();
-  metrics.gauge("quorate_process_resident_bytes", "Memory in use.")
-      .set(static_cast<int64_t>(usage.resident_bytes));
-  metrics.gauge("quorate_process_descriptors", "Open descriptors.")
-      .set(static_cast<int64_t>(usage.descriptors));
-  count_figure(metrics, "quorate_process_cpu_micros_total", "Processor time used, in microseconds.",
-               static_cast<uint64_t>((usage.user + usage.system).micros()));
-  metrics.gauge("quorate_process_uptime_seconds", "Since the process started.")
-      .set((parts_.clock.now() - begun_).millis() / 1'000);
-}
-
-// Metrics of damage that disks or memory have caused. Each node reports the groups that it leads,
-// so that the sum over all nodes is that of the cluster.
-void NodeAdmin::collect_damage() {
-  Metrics& metrics = parts_.metrics;
-  const node::Counters& node = parts_.node.counters();
-  count_figure(metrics, "quorate_node_holes_found_total", "Log entries found damaged.",
-               node.holes_found);
-  count_figure(metrics, "quorate_node_replicas_diverged_total",
-               "Replicas replaced because their leader lacked writes that were acknowledged.",
-               node.replicas_diverged);
-  count_figure(metrics, "quorate_node_states_unequal_total",
-               "Replicas whose state was equal to their leader's, and is not any more.",
-               node.states_unequal);
-  for (const auto& [work, kind] : parts_.node.retries().kinds) {
-    Counter& counter = metrics.counter("quorate_node_retries_total",
-                                       "Failures of work in the background, which is tried again.",
-                                       {{"work", std::string(work)}});
-    counter.add(kind.count - counter.value());
-  }
-  metrics.gauge("quorate_node_start_damages", "Damaged places of the disk that the start found.")
-      .set(static_cast<int64_t>(node.start_damages));
-}
-
-void NodeAdmin::collect_room() {
-  if (const Result<os::DiskSpace> space = os::disk_space(parts_.config.data); space.ok()) {
-    set_figure(parts_.metrics, "quorate_disk_free_bytes",
-               "Free space of the file system with the data directory.", space->free_bytes);
-    set_figure(parts_.metrics, "quorate_disk_bytes", "Size of that file system.",
-               space->total_bytes);
-  }
-}
-
-void NodeAdmin::look_at_lag() {
-  if (view_ != nullptr) {  // what leaders say is a second old, so it is only a reason to look
-    const std::set<GroupId> behind = view_->behind_of(parts_.node.id());
-    catch_up_.doubt({behind.begin(), behind.end()}, parts_.clock.now() + kBehindGrace);
-  }
-  lag_.begin(parts_.clock.now());
-  for (const GroupId id : parts_.node.group_ids()) {
-    const node::Group& group = *parts_.node.group(id);
-    if (!group.leads()) {
-      continue;
-    }
-    for (const raft::PeerView& peer : group.raft().peers()) {
-      lag_.look(id, peer.node, peer.match, group.raft().last_index());
-    }
-  }
-}
-
-const Metrics& NodeAdmin::metrics() {
-  collect();
-  int64_t led = 0;
-  int64_t leaderless = 0;
-  uint64_t lag = 0;
-  for (const GroupId id : parts_.node.group_ids()) {
-    const node::Group& group = *parts_.node.group(id);
-    led += group.leads() ? 1 : 0;
-    leaderless += group.raft().leader().none() ? 1 : 0;
-    for (const raft::PeerView& peer : group.raft().peers()) {
-      const Index last = group.raft().last_index();
-      lag = std::max(lag, last > peer.match ? last - peer.match : 0);
-    }
-  }
-  Metrics& metrics = parts_.metrics;
-  metrics.gauge("quorate_node_groups", "Replicas on this node.")
-      .set(static_cast<int64_t>(parts_.node.group_ids().size()));
-  metrics.gauge("quorate_node_groups_led", "Groups that this node leads.").set(led);
-  metrics.gauge("quorate_node_groups_leaderless", "Groups here that know no leader.")
-      .set(leaderless);
-  metrics
-      .gauge("quorate_node_groups_halted",
-             "Replicas here that cannot apply their log: it was written by a newer release.")
-      .set(static_cast<int64_t>(parts_.node.halted().size()));
-  metrics.gauge("quorate_node_lag_entries_max", "Of the followers of groups led here.")
-      .set(static_cast<int64_t>(lag));
-  metrics.gauge("quorate_node_lag_ms_max", "For how long one of them has lacked an entry.")
-      .set(lag_.worst().millis());
-  std::string why;
-  metrics.gauge("quorate_node_ready", "1 if /readyz says so.").set(ready(why) ? 1 : 0);
-  shown_ = Metrics();
-  shown_.merge(metrics);
-  parts_.services.collect_objects(shown_);
-  return shown_;
-}
-
 // ---- verbs -------------------------------------------------------------------------------------
 
 void NodeAdmin::command(const meta::Command& command, Done done) {
@@ -529,7 +428,6 @@ void NodeAdmin::add_node(const http::NodeRequest& request, Done done) {
   meta::AddNode add;
   add.node.id = request.id;
   add.node.addresses = {request.raft_address, request.http_address, request.resp_address};
-  add.node.label = request.label;
   add.node.weight = request.weight;
   command(add, std::move(done));
 }
@@ -576,6 +474,10 @@ void NodeAdmin::rebalance(Done done) { command(meta::Rebalance(), std::move(done
 
 void NodeAdmin::set_replication(uint32_t replicas, Done done) {
   command(meta::SetReplication{replicas}, std::move(done));
+}
+
+void NodeAdmin::set_leader_zones(std::vector<std::string> zones, Done done) {
+  command(meta::SetLeaderZones{std::move(zones)}, std::move(done));
 }
 
 }  // namespace quorate::server

@@ -14,6 +14,7 @@
 #include "os/disk.h"
 #include "os/loop.h"
 #include "os/net.h"
+#include "rpc/packing_net.h"
 #include "server/catch_up.h"
 #include "server/config.h"
 #include "server/console/cluster_view.h"
@@ -31,6 +32,7 @@ class NodeAdmin final : public edge::http::Admin {
     const os::Loop& loop;
     const os::Disk& disk;
     const os::Net& net;
+    const rpc::PackingNet& packing;
     node::Node& node;
     node::Placement& placement;
     Services& services;
@@ -41,6 +43,8 @@ class NodeAdmin final : public edge::http::Admin {
   [[nodiscard]] edge::http::ClusterStatus status() override;
   [[nodiscard]] bool ready(std::string& why) override;
   [[nodiscard]] const Metrics& metrics() override;
+  [[nodiscard]] bool all_ready(std::string& why) override;
+  void write_all_metrics(UniqueFunction<void(std::string)> done) override;
   [[nodiscard]] std::string leader_http(GroupId group) override;
   void note_backup() override;
   // The identity of the cluster; empty while this node does not know it.
@@ -62,12 +66,17 @@ class NodeAdmin final : public edge::http::Admin {
   void transfer_leadership(GroupId group, NodeId target, Done done) override;
   void rebalance(Done done) override;
   void set_replication(uint32_t replicas, Done done) override;
+  void set_leader_zones(std::vector<std::string> zones, Done done) override;
 
  private:
   // Like ready(), but without the reasons that lie in this process alone.
   [[nodiscard]] bool serves(std::string& why);
   [[nodiscard]] bool is_level(const service::meta::Map& known, std::string& why);
   void judge_nodes(edge::http::ClusterStatus& status);
+  // Why the peer is not ready, by what it has said after `since`; empty if it is.
+  [[nodiscard]] std::string unready(NodeId peer, Instant since) const;
+  void add_warnings(const service::meta::Map& known, edge::http::ClusterStatus& status) const;
+  [[nodiscard]] bool is_lease_short() const;
   // Null while this node has no copy of the meta group, or that is not bootstrapped yet.
   [[nodiscard]] const service::meta::Map* map() const { return parts_.placement.map(); }
   [[nodiscard]] NodeId leader_of(GroupId group) const;
@@ -78,6 +87,7 @@ class NodeAdmin final : public edge::http::Admin {
   void collect();
   void collect_damage();
   void collect_room();
+  void collect_layout();
 
   Parts parts_;
   const Instant begun_;

@@ -29,6 +29,7 @@
 #include "server/memory_watch.h"
 #include "server/node_caches.h"
 #include "server/paced_proposer.h"
+#include "server/processes.h"
 #include "server/resp_topology.h"
 #include "server/version.h"
 #include "service/cache/kv_rule.h"
@@ -81,7 +82,8 @@ edge::TlsFiles client_tls(const Config& config) {
 }
 
 uint64_t memory_limit(const Config& config) {
-  return config.state_memory_max > 0 ? config.state_memory_max : os::memory_for_process() / 2;
+  return (config.state_memory_max > 0 ? config.state_memory_max : os::memory_for_process() / 2) /
+         config.processes;
 }
 
 // The nodes of an older cluster connect to this one again at least every second, and need up to
@@ -120,6 +122,9 @@ node::Options node_options(const Config& config) {
   options.raft.heartbeat_interval = config.heartbeat_interval;
   options.raft.lease = config.lease;
   options.raft.lease_reads = config.lease_reads;
+  if (config.minority_reads) {
+    options.minority_reads = service::ServiceId::kKv;
+  }
   options.raft.quiet_after = config.quiet_after;
   options.wal.sync = sync_policy(config.sync);
   options.wal.sync_interval = config.sync_interval;
@@ -162,16 +167,7 @@ Assembly::~Assembly() {
   }
 }
 
-Status Assembly::open_node() {
-  const Instant begun = clock_.now();
-  loop_ = std::make_unique<os::Loop>(os::Loop::Options{config_.loop_spin});
-  os::Disk::Options disk;
-  disk.engine =
-      config_.disk_engine == "plain" ? os::Disk::EngineKind::kPlain : os::Disk::EngineKind::kUring;
-  Result<std::unique_ptr<os::Disk>> opened_disk = os::Disk::open(*loop_, config_.data, disk);
-  RETURN_IF_ERROR(opened_disk);
-  disk_ = std::move(*opened_disk);
-
+Status Assembly::open_net() {
   os::Net::Options net;
   net.self = NodeId(config_.node);
   net.cluster = config_.cluster_id;
@@ -182,6 +178,27 @@ Status Assembly::open_node() {
   Result<std::unique_ptr<os::Net>> opened_net = os::Net::open(*loop_, net);
   RETURN_IF_ERROR(opened_net);
   net_ = std::move(*opened_net);
+  packing_ = std::make_unique<rpc::PackingNet>(
+      *net_, [this](NodeId peer) { return config_.raft_compress && is_in_other_zone(peer); });
+  return Status::success();
+}
+
+bool Assembly::is_in_other_zone(NodeId peer) const {
+  const service::meta::Map* const map = placement_ == nullptr ? nullptr : placement_->map();
+  const service::meta::Node* const node = map == nullptr ? nullptr : map->node(peer);
+  return node != nullptr && node->site.zone != config_.zone;
+}
+
+Status Assembly::open_node() {
+  const Instant begun = clock_.now();
+  loop_ = std::make_unique<os::Loop>(os::Loop::Options{config_.loop_spin});
+  os::Disk::Options disk;
+  disk.engine =
+      config_.disk_engine == "plain" ? os::Disk::EngineKind::kPlain : os::Disk::EngineKind::kUring;
+  Result<std::unique_ptr<os::Disk>> opened_disk = os::Disk::open(*loop_, config_.data, disk);
+  RETURN_IF_ERROR(opened_disk);
+  disk_ = std::move(*opened_disk);
+  RETURN_IF_ERROR(open_net());
 
   spill_ = std::make_unique<node::SpillFiles>(*disk_);
   service::add_all(registry_, spill_.get());
@@ -191,7 +208,7 @@ Status Assembly::open_node() {
   options.program = kVersion;
   options.shared_cache = options_.shared_cache;
   Result<std::unique_ptr<node::Node>> opened_node =
-      node::Node::open({clock_, *loop_, *disk_, *net_, registry_}, options);
+      node::Node::open({clock_, *loop_, *disk_, *packing_, registry_}, options);
   RETURN_IF_ERROR(opened_node);
   node_ = std::move(*opened_node);
   RETURN_IF_ERROR(check_cluster(node_->identity().cluster_id));
@@ -204,6 +221,8 @@ Status Assembly::open_node() {
       advertised(config_.raft_advertise, config_.raft_listen, net_->port()),
       advertised(config_.http_advertise, config_.http_listen, config_.http_listen.port),
       config_.resp_listen ? resp_address() : ""};
+  placement.site = {config_.zone, config_.host};
+  placement.evict_after = config_.cluster_replace_after;
   placement_ = std::make_unique<node::Placement>(*node_, clock_, *loop_, placement);
   paced_ = std::make_unique<PacedProposer>(*node_, clock_, *loop_);
   kv_ = std::make_unique<service::kv::Api>(*paced_);
@@ -213,7 +232,8 @@ Status Assembly::open_node() {
   keyspaces_ = std::make_unique<service::kv::Keyspaces>(*kv_, *node_);
   services_ = std::make_unique<Services>(*node_, *paced_, node_->clock(), *loop_);
   admin_ = std::make_unique<NodeAdmin>(NodeAdmin::Parts{config_, clock_, *loop_, *disk_, *net_,
-                                                        *node_, *placement_, *services_, metrics_});
+                                                        *packing_, *node_, *placement_, *services_,
+                                                        metrics_});
   caches_ = std::make_unique<NodeCaches>(services_->of<service::cache::Verbs>(), *node_,
                                          RedisLink::World{loop_->context(), *loop_, clock_},
                                          [this] { return live_peers(admin_->status()); });
@@ -303,6 +323,7 @@ Status Assembly::open_http() {
   listen.address = config_.http_listen.host;
   listen.port = config_.http_listen.port;
   listen.tls = tls_;
+  listen.is_shared = config_.processes > 1;
   const Result<uint16_t> port = http_->listen(listen);
   RETURN_IF_ERROR(port);
   http_port_ = *port;
@@ -329,16 +350,18 @@ Status Assembly::open_resp() {
                                       memory_->bytes_max()};
   };
   options.gate = gate_.get();
-  resp_topology_ = std::make_unique<RespTopology>(*node_, *placement_, resp_address());
+  resp_topology_ =
+      std::make_unique<RespTopology>(*node_, *placement_, resp_address(), siblings_of(config_));
   resp_ = std::make_unique<edge::resp::Face>(
       edge::resp::Face::Parts{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
                               services_->apis(), *resp_topology_, edge::all_commands(), &metrics_},
       std::move(options));
-  console_->set_clients([this] { return resp_->list_clients(); });
+  console_->set_redis([this](std::string_view question) { return answer_for(*resp_, question); });
   edge::ListenOptions listen;
   listen.address = config_.resp_listen->host;
   listen.port = config_.resp_listen->port;
   listen.tls = tls_;
+  listen.is_shared = config_.processes > 1;
   const Result<uint16_t> port = resp_->listen(listen);
   RETURN_IF_ERROR(port);
   resp_port_ = *port;

@@ -25,6 +25,7 @@
 #include "os/disk.h"
 #include "os/loop.h"
 #include "os/net.h"
+#include "rpc/packing_net.h"
 #include "server/chronicle.h"
 #include "server/config.h"
 #include "server/key_groups.h"
@@ -100,6 +101,8 @@ class Assembly {
  private:
   Assembly(const Config& config, const Log& log, const Options& options);
 
+  [[nodiscard]] Status open_net();
+  [[nodiscard]] bool is_in_other_zone(NodeId peer) const;
   [[nodiscard]] Status open_node();
   [[nodiscard]] Status check_cluster(uint64_t cluster) const;
   [[nodiscard]] Status open_access();
@@ -126,6 +129,7 @@ class Assembly {
   std::unique_ptr<os::Loop> loop_;
   std::unique_ptr<os::Disk> disk_;
   std::unique_ptr<os::Net> net_;
+  std::unique_ptr<rpc::PackingNet> packing_;  // how the node reaches net_
   std::unique_ptr<node::SpillFiles> spill_;
   service::Registry registry_;
   std::unique_ptr<node::Node> node_;

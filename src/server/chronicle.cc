@@ -1,30 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "server/chronicle.h"
 
+#include <algorithm>
 #include <utility>
 #include <vector>
 
+#include "server/hazards.h"
+
 namespace quorate::server {
-namespace {
-
-// "1,4,7", or "1,2,3,4,5,6,7,8 and 90 more".
-std::string list_of_groups(const std::vector<GroupId>& groups) {
-  constexpr size_t kListed = 8;
-  std::string text;
-  for (size_t at = 0; at < groups.size() && at < kListed; ++at) {
-    text += (at == 0 ? "" : ",") + std::to_string(groups[at].value());
-  }
-  return groups.size() <= kListed
-             ? text
-             : text + " and " + std::to_string(groups.size() - kListed) + " more";
-}
-
-}  // namespace
 
 void Chronicle::look(const edge::http::ClusterStatus& status) {
   if (!status.identity.empty()) {  // until then, the node only knows its configuration
     look_at_peers(status);
     look_at_leaders(status);
+    look_at_warnings(status);
   }
 }
 
@@ -35,6 +24,10 @@ void Chronicle::look_at_peers(const edge::http::ClusterStatus& status) {
     if (std::exchange(peer.state, node.state) != node.state) {
       log_.info("member",
                 {{"node", node.id.value()}, {"state", node.state}, {"raft", node.raft_address}});
+      if (node.evicted) {
+        log_.warning("evicted", {{"node", node.id.value()},
+                                 {"what", "it was dead for long, so others take its replicas"}});
+      }
     }
     const bool is_expected = node.state == "active" || node.state == "draining";
     if (!is_expected || std::exchange(peer.alive, node.alive) == node.alive) {
@@ -66,6 +59,19 @@ void Chronicle::look_at_leaders(const edge::http::ClusterStatus& status) {
                          {"before", nodes.first.value()},
                          {"groups", list_of_groups(groups)}});
   }
+}
+
+// While replicas move, the warnings change with each look. Only those that stay are logged.
+void Chronicle::look_at_warnings(const edge::http::ClusterStatus& status) {
+  constexpr int kLooksAlike = 5;
+  std::map<std::string, int> seen;
+  for (const std::string& warning : status.warnings) {
+    seen[warning] = std::min(warnings_[warning], kLooksAlike) + 1;
+    if (seen[warning] == kLooksAlike) {
+      log_.warning("layout", {{"what", warning}});
+    }
+  }
+  warnings_ = std::move(seen);
 }
 
 void Chronicle::look(const node::Counters& counters, const node::Retries& retries, Instant now) {

@@ -39,10 +39,12 @@ class Chronicle {
 
   void look_at_peers(const edge::http::ClusterStatus& status);
   void look_at_leaders(const edge::http::ClusterStatus& status);
+  void look_at_warnings(const edge::http::ClusterStatus& status);
 
   const Log& log_;
   std::map<NodeId, Peer> peers_;
   std::map<GroupId, NodeId> leaders_;
+  std::map<std::string, int> warnings_;  // seen in so many looks in a row
   std::map<std::string_view, Told> retries_;
   uint64_t snapshots_installed_ = 0;
 };

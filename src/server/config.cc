@@ -6,6 +6,7 @@
 #include <map>
 #include <set>
 
+#include "base/limits.h"
 #include "base/text.h"
 
 namespace quorate::server {
@@ -173,8 +174,9 @@ bool is_any(const Address& address) {
   return address.host == "0.0.0.0" || address.host == "::" || address.host == "[::]";
 }
 
-bool collide(const Address& left, const Address& right) {
-  return left.port == right.port && left.port != 0 &&
+// `left` stands for so many ports in a row.
+bool collide(const Address& left, uint32_t ports, const Address& right) {
+  return right.port >= left.port && right.port < left.port + ports && left.port != 0 &&
          (left.host == right.host || is_any(left) || is_any(right));
 }
 
@@ -201,24 +203,51 @@ void check_times(const Config& config, Collector& collector) {
 }
 
 void check_addresses(const Config& config, Collector& collector) {
-  const auto apart = [&collector](std::string_view left, const Address& at, std::string_view right,
-                                  const Address& other) {
-    if (collector.sound({left, right}) && collide(at, other)) {
+  const auto apart = [&](std::string_view left, const Address& at, std::string_view right,
+                         const Address& other) {
+    if (!collector.sound({left, right})) {
+      return;
+    }
+    if (collide(at, 1, other)) {
       collector.problem("config", std::string(left) + " and " + std::string(right) +
                                       " are one address: " + other.text());
+    } else if (right == "raft.listen" && collide(other, config.processes, at)) {
+      collector.problem("config", std::string(left) +
+                                      " is among the ports from raft.listen on, "
+                                      "of which each process needs one");
     }
   };
   apart("http.listen", config.http_listen, "raft.listen", config.raft_listen);
   if (config.resp_listen.has_value()) {
     apart("http.listen", config.http_listen, "resp.listen", *config.resp_listen);
-    apart("raft.listen", config.raft_listen, "resp.listen", *config.resp_listen);
+    apart("resp.listen", *config.resp_listen, "raft.listen", config.raft_listen);
   }
+}
+
+void check_processes(const Config& config, Collector& collector) {
+  const auto require = [&](bool holds, const std::string& text) {
+    if (!holds && config.processes > 1) {
+      collector.problem("config", "with several processes, " + text);
+    }
+  };
+  require(config.node < limits::kProcessNumberStep,
+          "node must be below " + std::to_string(limits::kProcessNumberStep));
+  require(config.http_listen.port != 0 && config.raft_listen.port != 0 &&
+              config.resp_listen.value_or(config.http_listen).port != 0,
+          "no port may be 0");
+  require(std::max(config.raft_listen.port, config.raft_advertise.value_or(Address()).port) +
+                  config.processes - 1 <=
+              UINT16_MAX,
+          "the port for nodes must leave room for one port for each");
+  require(!config.access_control || !config.access_root_token_file.empty(),
+          "access.control needs access.root_token_file, with which they join the cluster");
 }
 
 // Checks that involve several keys.
 void check_whole(const Config& config, Collector& collector) {
   check_times(config, collector);
   check_addresses(config, collector);
+  check_processes(config, collector);
   const auto require = [&collector](Keys keys, bool holds, const char* text) {
     if (!holds && collector.sound(keys)) {
       collector.problem("config", text);
@@ -347,6 +376,12 @@ std::vector<std::string> host_names(const Config& config) {
 
 std::vector<std::string> doubts_about(const Config& config) {
   std::vector<std::string> doubts;
+  const size_t founded = std::max<size_t>(config.cluster_nodes.size(), 1) * config.processes;
+  if (config.cluster_join.empty() && config.processes > 1 && founded > config.cluster_groups) {
+    doubts.push_back("the cluster has " + std::to_string(founded) + " processes, but only " +
+                     std::to_string(config.cluster_groups) +
+                     " groups that they could lead: set cluster.groups before its first start");
+  }
   const bool is_served_to_others =
       !config.http_listen.is_loopback() ||
       (config.resp_listen.has_value() && !config.resp_listen->is_loopback());

@@ -50,6 +50,9 @@ struct ClusterNode {
 struct Config {
   uint32_t node = 1;
   std::string data = "data";
+  std::string zone;
+  std::string host;
+  uint32_t processes = 1;
   std::string pid_file;
   Duration stop_timeout = Duration::seconds(10);
 
@@ -67,6 +70,7 @@ struct Config {
 
   Address raft_listen{"127.0.0.1", 9001};
   std::optional<Address> raft_advertise;
+  bool raft_compress = false;
 
   uint64_t cluster_id = 1;
   uint32_t cluster_groups = 12;
@@ -74,6 +78,7 @@ struct Config {
   uint32_t cluster_replication = 3;
   std::vector<ClusterNode> cluster_nodes;
   std::vector<Address> cluster_join;
+  Duration cluster_replace_after;
 
   std::string tls_directory;  // as `quorate certs` fills it; or each file by itself:
   std::string tls_authority;
@@ -89,6 +94,7 @@ struct Config {
   Duration heartbeat_interval;
   Duration lease;
   bool lease_reads = true;
+  bool minority_reads = false;
   Duration quiet_after;
 
   std::string sync;  // always, interval, never

@@ -2,6 +2,7 @@
 // The table of keys, and the readers of their types.
 #include <algorithm>
 #include <array>
+#include <cctype>
 #include <charconv>
 
 #include "base/hash.h"
@@ -141,6 +142,18 @@ Status one_of(const std::string& value, std::initializer_list<std::string_view> 
   return wrong("must be one of " + list);
 }
 
+// These names appear in tables, in labels of metrics, and in lists with commas.
+template <std::string Config::*field>
+Status name(Config& config, const Values& values) {
+  const bool is_plain = std::ranges::all_of(values[0], [](unsigned char c) {
+    return std::isalnum(c) != 0 || c == '-' || c == '_' || c == '.';
+  });
+  if (!is_plain || values[0].size() > limits::kNameBytesMax) {
+    return wrong("must be a name of letters, digits, '-', '_' and '.'");
+  }
+  return text<field>(config, values);
+}
+
 Status set_data(Config& config, const Values& values) {
   if (values[0].empty()) {
     return wrong("must name a directory");
@@ -201,10 +214,11 @@ Status set_join(Config& config, const Values& values) {
 
 // The single timings come after the preset in the table, so that they can correct it.
 Status set_preset(Config& config, const Values& values) {
-  RETURN_IF_ERROR(one_of(values[0], {"development", "testing", "production"}));
-  const bool production = values[0] == "production";
-  config.election_timeout_min = Duration::millis(production ? 300 : 150);
-  config.election_timeout_max = Duration::millis(production ? 600 : 300);
+  const std::string& name = values[0];
+  RETURN_IF_ERROR(one_of(name, {"development", "testing", "production", "continent", "global"}));
+  config.lease = Duration::millis(name == "global" ? 1'000 : name == "continent" ? 400 : 150);
+  config.election_timeout_min = name == "production" ? Duration::millis(300) : config.lease;
+  config.election_timeout_max = config.election_timeout_min * 2;
   return Status::success();
 }
 
@@ -240,6 +254,18 @@ constexpr ConfigKey kKeys[] = {
      count<&Config::node, 1, UINT32_MAX>},
     {"data", "path", "data", "The directory for everything that this node must not lose.",
      set_data},
+    {"zone", "word", "",
+     "The zone or region of this machine. With three zones or more, no group needs any one of "
+     "them.",
+     name<&Config::zone>},
+    {"host", "word", "",
+     "The machine of this node, if other nodes run on it too. A group gets one replica on each "
+     "host.",
+     name<&Config::host>},
+    {"processes", "number", "1",
+     "Cores to use. Each further process is a node, with the number of the one before plus 1000, "
+     "and its port for nodes plus 1. All share the ports for clients.",
+     count<&Config::processes, 1, limits::kProcessesMax>},
     {"pid_file", "path", "", "File for the process id. Default: none.", text<&Config::pid_file>},
     {"stop_timeout", "duration", "10s",
      "How long a stopping node waits until its leaderships have moved and its requests have "
@@ -286,6 +312,9 @@ constexpr ConfigKey kKeys[] = {
      "Address at which the other nodes reach this one. Default: raft.listen or, if that is every "
      "interface, this node's address in cluster.nodes.",
      optional_address<&Config::raft_advertise>},
+    {"raft.compress", "flag", "false",
+     "Compresses large messages to nodes in other zones. Saves traffic, and costs processor time.",
+     flag<&Config::raft_compress>},
 
     {"cluster.id", "number", "1", "Nodes with different cluster ids refuse to talk to each other.",
      count<&Config::cluster_id, 1, UINT64_MAX>},
@@ -308,6 +337,9 @@ constexpr ConfigKey kKeys[] = {
      "Replicas of each group of a new cluster, if there are enough nodes. Change it later with "
      "'quorate cluster replication'.",
      count<&Config::cluster_replication, 1, 9>},
+    {"cluster.replace_after", "duration", "10m",
+     "If a node is dead for so long, the other nodes take over its replicas. 0s: never.",
+     duration<&Config::cluster_replace_after>},
 
     {"tls.directory", "path", "",
      "Directory with ca.pem, node-N.pem and node-N.key from 'quorate certs'. Turns on TLS for "
@@ -338,7 +370,8 @@ constexpr ConfigKey kKeys[] = {
 
     {"consensus.preset", "word", "development",
      "development and testing: elections start after 150-300 ms without a leader; production: "
-     "300-600 ms.",
+     "300-600 ms; all three have a lease of 150 ms. For distant regions, continent: a lease of "
+     "400 ms; global: 1 s. Their elections start after one to two leases.",
      set_preset},
     {"consensus.election_timeout_min", "duration", "", "Overrides the preset.",
      duration<&Config::election_timeout_min>},
@@ -347,13 +380,17 @@ constexpr ConfigKey kKeys[] = {
     {"consensus.heartbeat_interval", "duration", "50ms",
      "Must be well below consensus.lease, or some reads have to ask a quorum.",
      duration<&Config::heartbeat_interval>},
-    {"consensus.lease", "duration", "150ms",
-     "How long a leader may serve reads after a quorum has responded. Must not be longer than the "
-     "election_timeout_min of any node.",
+    {"consensus.lease", "duration", "",
+     "Overrides the preset: how long a leader may serve reads after a quorum has responded. At "
+     "most election_timeout_min.",
      duration<&Config::lease>},
     {"consensus.lease_reads", "flag", "true",
      "true: leaders serve linearizable reads under their lease. false: each read asks a quorum.",
      flag<&Config::lease_reads>},
+    {"consensus.minority_reads", "flag", "false",
+     "true: a node that is cut off from the majority serves reads of keys from its own replicas, "
+     "which may be old. false: they fail.",
+     flag<&Config::minority_reads>},
     {"consensus.quiet_after", "duration", "5s",
      "An idle group stops its heartbeats after this time. 0s: never.",
      duration<&Config::quiet_after>},
@@ -378,7 +415,7 @@ constexpr ConfigKey kKeys[] = {
      count<&Config::snapshot_state_percent, 0, 1'000>},
     {"memory.state_max", "size", "auto",
      "Above this size of the state of all services, the node refuses writes that need more "
-     "memory. auto: half of the machine's or container's memory.",
+     "memory. auto: half of the machine's or container's memory. Several processes share it.",
      set_state_memory},
     {"loop.spin", "duration", "200us",
      "How long an idle node polls before it sleeps. A longer time costs processor time and lowers "

@@ -1,33 +1,41 @@
 // SPDX-License-Identifier: Apache-2.0
-// A node may stop if every group keeps a majority of ready voters without it.
+// A node may stop if every group keeps a majority of ready voters without its host.
 #pragma once
 
-#include <algorithm>
 #include <map>
 #include <string>
+#include <utility>
 
 #include "edge/http/admin.h"
 
 namespace quorate::server {
 
-// Sets NodeStatus::must_run, from `ready` and the voters of the groups. It holds for one node at a
+// Sets NodeStatus::must_run, from `ready` and the voters of the groups. It holds for one host at a
 // time.
 inline void find_must_run(edge::http::ClusterStatus& status) {
   std::map<NodeId, bool> is_ready;
+  std::map<NodeId, NodeId> host_of;  // by its first node
+  std::map<std::pair<std::string, std::string>, NodeId> hosts;
   for (const edge::http::NodeStatus& node : status.nodes) {
     is_ready[node.id] = node.ready;
+    host_of[node.id] = node.host.empty()
+                           ? node.id
+                           : hosts.try_emplace({node.zone, node.host}, node.id).first->second;
   }
   std::map<NodeId, size_t> needed_by;  // so many groups
   for (const edge::http::GroupStatus& group : status.groups) {
-    const auto ready = static_cast<size_t>(std::count_if(
-        group.voters.begin(), group.voters.end(), [&](NodeId voter) { return is_ready[voter]; }));
+    std::map<NodeId, size_t> ready_on;
+    size_t ready = 0;
     for (const NodeId voter : group.voters) {
-      const size_t others = ready - (is_ready[voter] ? 1 : 0);
-      needed_by[voter] += 2 * others <= group.voters.size() ? 1 : 0;
+      ready_on[host_of[voter]] += is_ready[voter] ? 1 : 0;
+      ready += is_ready[voter] ? 1 : 0;
+    }
+    for (const auto& [host, there] : ready_on) {
+      needed_by[host] += 2 * (ready - there) <= group.voters.size() ? 1 : 0;
     }
   }
   for (edge::http::NodeStatus& node : status.nodes) {
-    const size_t groups = needed_by[node.id];
+    const size_t groups = needed_by[host_of[node.id]];
     if (status.identity.empty()) {
       node.must_run = "the groups of the cluster are not known here";
     } else if (groups != 0) {

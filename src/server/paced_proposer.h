@@ -36,6 +36,10 @@ class PacedProposer final : public service::Proposer {
                                              service::ReadMode mode) override {
     return node_.read_here(group, service, mode);
   }
+  [[nodiscard]] service::LocalRead read_if_leader(GroupId id, service::ServiceId service) override {
+    return node_.read_if_leader(id, service);
+  }
+  [[nodiscard]] Duration round_trip() const override { return node_.round_trip(); }
   void note_retry(std::string_view work, const Status& status) override {
     node_.note_retry(work, status);
   }

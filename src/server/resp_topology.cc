@@ -2,8 +2,10 @@
 #include "server/resp_topology.h"
 
 #include <algorithm>
+#include <memory>
 #include <utility>
 
+#include "base/codec.h"
 #include "base/hash.h"
 #include "server/config.h"
 #include "server/console/sample.h"
@@ -88,6 +90,33 @@ void RespTopology::ask_for_clients(NodeId node, UniqueFunction<void(std::string_
             [done = std::move(done)](const Status& status, std::string_view lines) mutable {
               done(status.ok() && lines.starts_with("id=") ? lines : "");
             });
+}
+
+void RespTopology::ask_for_cursor(uint64_t cursor, UniqueFunction<void(std::string_view)> done) {
+  if (siblings_.empty()) {
+    return done("");
+  }
+  std::string question(1, static_cast<char>(kAsksForCursor));
+  Writer(question).u64(cursor);
+  struct Search {
+    size_t awaited;
+    UniqueFunction<void(std::string_view)> done;
+  };
+  const auto search = std::make_shared<Search>(Search{siblings_.size(), std::move(done)});
+  for (const NodeId sibling : siblings_) {
+    node_.ask(sibling, question, Duration::seconds(5),
+              [search](const Status&, std::string_view position) {
+                if (search->awaited != 0 && (--search->awaited == 0 || !position.empty())) {
+                  search->awaited = 0;
+                  search->done(position);
+                }
+              });
+  }
+}
+
+std::string answer_for(resp::Face& face, std::string_view question) {
+  Reader reader(question);
+  return reader.u8() == kAsksForClients ? face.list_clients() : face.find_cursor(reader.u64());
 }
 
 }  // namespace quorate::server

@@ -4,9 +4,11 @@
 #pragma once
 
 #include <string>
+#include <vector>
 
 #include "node/node.h"
 #include "node/placement.h"
+#include "service/kv/edge/resp/face.h"
 #include "service/kv/edge/resp/topology.h"
 
 namespace quorate::server {
@@ -14,12 +16,17 @@ namespace quorate::server {
 class RespTopology final : public edge::resp::Topology {
  public:
   // Both must outlive it. `self`: where Redis clients find this node.
-  RespTopology(node::Node& node, node::Placement& placement, std::string self)
-      : node_(node), placement_(placement), self_(std::move(self)) {}
+  RespTopology(node::Node& node, node::Placement& placement, std::string self,
+               std::vector<NodeId> siblings)
+      : node_(node),
+        placement_(placement),
+        self_(std::move(self)),
+        siblings_(std::move(siblings)) {}
 
   [[nodiscard]] edge::resp::ClusterView view() override;
   [[nodiscard]] bool leads(GroupId group) override;
   void ask_for_clients(NodeId node, UniqueFunction<void(std::string_view lines)> done) override;
+  void ask_for_cursor(uint64_t cursor, UniqueFunction<void(std::string_view)> done) override;
 
  private:
   [[nodiscard]] edge::resp::SlotsView slots_of(const service::meta::Group& group) const;
@@ -27,6 +34,10 @@ class RespTopology final : public edge::resp::Topology {
   node::Node& node_;
   node::Placement& placement_;
   const std::string self_;
+  const std::vector<NodeId> siblings_;
 };
+
+// Answers the questions that the RespTopology of another node asks.
+[[nodiscard]] std::string answer_for(edge::resp::Face& face, std::string_view question);
 
 }  // namespace quorate::server

@@ -19,6 +19,7 @@
 #include "server/assembly.h"
 #include "server/commands.h"
 #include "server/join.h"
+#include "server/processes.h"
 #include "server/version.h"
 
 namespace quorate::server {
@@ -36,6 +37,7 @@ Flags override the environment, and the environment overrides the file:
   QUORATE_HTTP_LISTEN=0.0.0.0:8001 quorate server --data /var/lib/quorate
   quorate server --node 1 --cluster-nodes '1=10.0.0.1:9001,2=10.0.0.2:9001,3=10.0.0.3:9001'
   quorate server --node 4 --cluster-join 10.0.0.1:8001 --raft-listen 10.0.0.4:9001
+  quorate server --config /etc/quorate.conf --zone eu-1a --processes 4
 
 Exit codes: 0 stopped; 1 failed, a restart may help (a full disk, a port in
 use); 2 wrong settings; 3 refused by its data directory or its cluster, a
@@ -126,12 +128,19 @@ int exit_code_of(const Status& status) {
   }
 }
 
+// Several processes write to one log, so each line says whose it is.
+Log::Sink sink_of(const Config& config) {
+  if (config.processes == 1) {
+    return standard_error_sink();
+  }
+  return [sink = standard_error_sink(), node = config.node](std::string_view line) {
+    sink(std::string(line.substr(0, line.size() - 1)) + " process=" + std::to_string(node) + "\n");
+  };
+}
+
 int run(Config config, const std::vector<std::string>& doubts) {
-  os::ignore_broken_pipes();
-  raise_descriptor_limit();
-  ::umask(S_IRWXG | S_IRWXO);  // whoever reads a log or a snapshot reads what is stored
   const os::Clock clock;
-  const Log log(clock, config.log_level, standard_error_sink());
+  const Log log(clock, config.log_level, sink_of(config));
   log.info("start", {{"version", kVersion}, {"node", config.node}, {"pid", getpid()}});
   for (const std::string& doubt : doubts) {
     log.warning("config", {{"what", doubt}});
@@ -168,6 +177,20 @@ int run(Config config, const std::vector<std::string>& doubts) {
     return kExitFailed;
   }
   return kExitStopped;
+}
+
+int run_processes(const Config& machine, const std::vector<std::string>& doubts) {
+  const os::Clock clock;
+  const Log log(clock, machine.log_level, standard_error_sink());
+  for (const std::string& doubt : doubts) {
+    log.warning("config", {{"what", doubt}});
+  }
+  PidFile pid(machine.pid_file);
+  if (const Status written = pid.write(); !written.ok()) {
+    log.error("failed", {{"why", "pid_file: " + written.message()}});
+    return kExitFailed;
+  }
+  return supervise(machine, log, [](Config config) { return run(std::move(config), {}); });
 }
 
 StartFiles files_of(const Config& config) {
@@ -244,7 +267,11 @@ int server_main(const Words& words) {
     return wrong_settings(config.status().message());
   }
   os::keep_freed_memory();
-  return run(*config, doubts_of(*config, *sources));
+  os::ignore_broken_pipes();
+  raise_descriptor_limit();
+  ::umask(S_IRWXG | S_IRWXO);  // whoever reads a log or a snapshot reads what is stored
+  const std::vector<std::string> doubts = doubts_of(*config, *sources);
+  return config->processes > 1 ? run_processes(*config, doubts) : run(*config, doubts);
 }
 
 int config_main(const Words& words) {

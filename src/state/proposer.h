@@ -91,10 +91,16 @@ class Proposer {
   // Work in the background has failed, and will be tried again. `work` is a literal of one word,
   // which names it in the log and in a metric.
   virtual void note_retry(std::string_view /*work*/, const Status&) {}
+  // To the farthest node, for time-outs; zero within a data center.
+  [[nodiscard]] virtual Duration round_trip() const { return {}; }
   // True while commands that may make the state of this service larger must be refused.
   [[nodiscard]] virtual bool is_short_of_memory(ServiceId) const { return false; }
   // The fast way to read, without a copy or a callback.
   [[nodiscard]] virtual LocalRead read_here(GroupId group, ServiceId service, ReadMode mode) = 0;
+  // For work that one node should do. Leaders need no lease for it, so the machine may be old.
+  [[nodiscard]] virtual LocalRead read_if_leader(GroupId group, ServiceId service) {
+    return read_here(group, service, {});
+  }
   // Data groups are numbered 1..groups(); group 0 is the meta group.
   [[nodiscard]] virtual uint32_t groups() const = 0;
   [[nodiscard]] virtual GroupId group_of_slot(uint16_t slot) const = 0;

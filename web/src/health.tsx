@@ -54,6 +54,8 @@ export function sentence(cluster: Cluster): ComponentChildren {
       <Warn>{behind.length === 1 ? `Node ${behind[0]!.id} is` : `${names(behind)} are`} {seconds(behind[0]!.lag!)} behind.</Warn>,
       why('nodes'),
     )
+  } else if (cluster.warnings.length) {
+    parts.push(<Warn>The layout has {plural(cluster.warnings.length, 'warning')}.</Warn>, why('nodes'))
   }
   return parts.flatMap((part) => [part, ' '])
 }

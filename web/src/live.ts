@@ -17,7 +17,8 @@ export interface Node {
   alive: boolean
   http: string
   raft: string
-  label: string
+  zone: string
+  host: string
   leads: number
   replicas: number
   cells: string
@@ -27,6 +28,8 @@ export interface Node {
   sync: number | null
   started: number | null
   version: string | null
+  /** The other nodes that it hears, each with the round trip in whole milliseconds. */
+  trips: [number, number][] | null
 }
 
 export interface Cluster {
@@ -34,6 +37,7 @@ export interface Cluster {
   leaderless: number
   leaderless_groups: number[]
   generation: number
+  warnings: string[]
   all: Service
   services: Record<string, Service>
   nodes: Record<string, Node>

@@ -4,8 +4,10 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/function.h"
@@ -23,13 +25,17 @@ struct NodeStatus {
   std::string raft_address = {};
   std::string http_address = {};
   std::string resp_address = {};
-  std::string label = {};
+  std::string zone = {};
+  std::string host = {};
+  std::optional<Duration> round_trip = {};  // from the node that answers
+  bool evicted = false;                     // it is draining because it was dead for long
   uint32_t weight = 0;
   uint32_t replicas = 0;  // groups that it holds a replica of
   uint32_t leaders = 0;   // groups that it leads
   bool ready = false;     // as it has said within the last seconds
   std::string ready_why = {};
-  // Empty if every group would keep a majority of ready nodes without it; otherwise the reason.
+  // Empty if every group would keep a majority of ready nodes without it and the others of its
+  // host; otherwise the reason.
   std::string must_run = {};
 };
 
@@ -77,6 +83,8 @@ struct ClusterStatus {
   bool ready = false;
   std::string ready_why = {};  // if not: what is missing
   uint64_t start_damages = 0;  // places of its disk that it found damaged when it started
+  std::vector<std::string> leader_zones = {};
+  std::vector<std::string> warnings = {};  // about the layout of the cluster, a sentence each
   std::vector<NodeStatus> nodes;
   std::vector<GroupStatus> groups;
 };
@@ -96,7 +104,6 @@ struct NodeRequest {
   std::string raft_address = {};
   std::string http_address = {};
   std::string resp_address = {};
-  std::string label = {};
   uint32_t weight = 100;
 };
 
@@ -119,6 +126,13 @@ class Admin {
   [[nodiscard]] virtual bool ready(std::string& why) = 0;
   // The present metrics of the whole process.
   [[nodiscard]] virtual const Metrics& metrics() = 0;
+  // Several processes may share a port. These two speak for all of them.
+  [[nodiscard]] virtual bool all_ready(std::string& why) { return ready(why); }
+  virtual void write_all_metrics(UniqueFunction<void(std::string text)> done) {
+    std::string text;
+    metrics().write(text);
+    done(std::move(text));
+  }
   // The HTTP address of the node that leads a group; empty if that is not known.
   [[nodiscard]] virtual std::string leader_http(GroupId group) = 0;
 
@@ -134,6 +148,8 @@ class Admin {
   virtual void rebalance(Done done) = 0;
   // Sets how many replicas of each group the cluster keeps, as far as there are nodes.
   virtual void set_replication(uint32_t replicas, Done done) = 0;
+  // Each group is led in the first of these zones in which it has a live voter.
+  virtual void set_leader_zones(std::vector<std::string> zones, Done done) = 0;
 };
 
 }  // namespace quorate::edge::http

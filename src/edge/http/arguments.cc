@@ -475,6 +475,9 @@ void add_origin(const service::Origin& origin, Response& response) {
     response.headers.emplace_back("Quorate-Staleness-Ms",
                                   std::to_string(origin.staleness.millis()));
   }
+  if (origin.staleness > Duration()) {
+    response.headers.emplace_back("Quorate-Possibly-Old", "true");
+  }
 }
 
 void fail_from(const Responder& responder, const Status& status, const service::Origin& origin) {

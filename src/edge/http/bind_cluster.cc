@@ -19,7 +19,11 @@ void write_node(const NodeStatus& node, JsonWriter& json) {
   json.begin_object().field("id", node.id.value()).field("state", node.state);
   json.field("alive", node.alive).field("raft", node.raft_address);
   json.field("http", node.http_address).field("resp", node.resp_address);
-  json.field("label", node.label).field("weight", node.weight);
+  json.field("zone", node.zone).field("host", node.host).field("weight", node.weight);
+  if (node.round_trip.has_value()) {
+    json.field("round_trip_us", node.round_trip->micros());
+  }
+  json.field("evicted", node.evicted);
   json.field("replicas", node.replicas).field("leaders", node.leaders);
   json.field("ready", node.ready).field("ready_why", node.ready_why);
   json.field("may_stop", node.must_run.empty()).field("may_stop_why", node.must_run).end_object();
@@ -29,6 +33,14 @@ void write_ids(std::string_view name, const std::vector<NodeId>& nodes, JsonWrit
   json.key(name).begin_array();
   for (const NodeId node : nodes) {
     json.number(node.value());
+  }
+  json.end_array();
+}
+
+void write_texts(std::string_view name, const std::vector<std::string>& texts, JsonWriter& json) {
+  json.key(name).begin_array();
+  for (const std::string& text : texts) {
+    json.text(text);
   }
   json.end_array();
 }
@@ -71,6 +83,8 @@ void write_status(const ClusterStatus& status, JsonWriter& json) {
   json.field("partitions", status.partitions);
   json.field("uptime_seconds", status.uptime.millis() / 1000).field("ready", status.ready);
   json.field("ready_why", status.ready_why).field("start_damages", status.start_damages);
+  write_texts("leader_zones", status.leader_zones, json);
+  write_texts("warnings", status.warnings, json);
   json.key("nodes").begin_array();
   for (const NodeStatus& node : status.nodes) {
     write_node(node, json);
@@ -95,7 +109,7 @@ Status get_health(Admin&, const Request&, const Responder& responder) {
 
 Status get_ready(Admin& admin, const Request&, const Responder& responder) {
   std::string why;
-  const bool ready = admin.ready(why);
+  const bool ready = admin.all_ready(why);
   responder.send({.status = ready ? 200 : 503,
                   .content_type = "text/plain",
                   .body = ready ? "ready\n" : "not ready: " + why + "\n"});
@@ -103,9 +117,10 @@ Status get_ready(Admin& admin, const Request&, const Responder& responder) {
 }
 
 Status get_metrics(Admin& admin, const Request&, const Responder& responder) {
-  Response response{.content_type = "text/plain; version=0.0.4; charset=utf-8"};
-  admin.metrics().write(response.body);
-  responder.send(std::move(response));
+  admin.write_all_metrics([responder](std::string text) {
+    responder.send(
+        {.content_type = "text/plain; version=0.0.4; charset=utf-8", .body = std::move(text)});
+  });
   return Status::success();
 }
 
@@ -214,11 +229,10 @@ Status check_addresses(const NodeRequest& node) {
 Status read_node(const Request& request, NodeRequest& node) {
   Reading read;
   const boost::json::object body =
-      read(read_body(request, {"id", "raft", "http", "resp", "label", "weight"}));
+      read(read_body(request, {"id", "raft", "http", "resp", "weight"}));
   const auto raft = read(text_field(body, "raft"));
   node.http_address = read(text_field(body, "http")).value_or("");
   node.resp_address = read(text_field(body, "resp")).value_or("");
-  node.label = read(text_field(body, "label")).value_or("");
   const uint64_t weight = read(number_field(body, "weight")).value_or(100);
   const uint64_t id = read(number_field(body, "id")).value_or(0);
   RETURN_IF_ERROR(read.status());
@@ -312,6 +326,22 @@ Status set_replication(Admin& admin, const Request& request, const Responder& re
   return Status::success();
 }
 
+Status set_leader_zones(Admin& admin, const Request& request, const Responder& responder) {
+  const Result<boost::json::object> body = read_body(request, {"zones"});
+  RETURN_IF_ERROR(body);
+  const boost::json::value* const list = body->if_contains("zones");
+  if (list == nullptr || !list->is_array() || list->get_array().size() > limits::kNodesMax ||
+      !std::ranges::all_of(list->get_array(), &boost::json::value::is_string)) {
+    return Status(Code::kInvalidArgument, "'zones' must be a list of names");
+  }
+  std::vector<std::string> zones;
+  for (const boost::json::value& zone : list->get_array()) {
+    zones.emplace_back(zone.get_string());
+  }
+  admin.set_leader_zones(std::move(zones), answer_with(responder));
+  return Status::success();
+}
+
 // ---- the table ---------------------------------------------------------------------------------
 
 constexpr Parameter kIdParameters[] = {{"id", In::kPath, "integer", "The node's number."}};
@@ -372,7 +402,7 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
       .body_example = R"({"raft":"10.0.0.4:9004","http":"10.0.0.4:8004"})",
       .answer_example = kChangedExample,
       .access = Access::kAdmin,
-      .body_more = R"({"id":4,"resp":"10.0.0.4:7004","label":"rack-b","weight":100})"},
+      .body_more = R"({"id":4,"resp":"10.0.0.4:7004","weight":100})"},
      add_node},
     {{.method = Method::kDelete,
       .pattern = "/cluster/nodes/{id}",
@@ -424,6 +454,15 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
       .answer_example = kChangedExample,
       .access = Access::kAdmin},
      set_replication},
+    {{.method = Method::kPost,
+      .pattern = "/cluster/leaders",
+      .group = "Cluster",
+      .summary = "The zones that leaders prefer, the best one first. An empty list: all are equal.",
+      .body = Body::kJson,
+      .body_example = R"({"zones":[]})",
+      .answer_example = kChangedExample,
+      .access = Access::kAdmin},
+     set_leader_zones},
 };
 
 }  // namespace

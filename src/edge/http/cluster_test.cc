@@ -24,7 +24,7 @@ class RecordingAdmin final : public Admin {
                             .raft_address = "a:1",
                             .http_address = {},
                             .resp_address = {},
-                            .label = "rack \"7\""});
+                            .zone = "rack \"7\""});
     GroupStatus group;
     group.id = GroupId(1);
     group.leader = NodeId(2);
@@ -63,6 +63,10 @@ class RecordingAdmin final : public Admin {
   }
   void set_replication(uint32_t replicas, Done done) override {
     said = "replicas " + std::to_string(replicas);
+    done(Changed());
+  }
+  void set_leader_zones(std::vector<std::string> zones, Done done) override {
+    said = "leaders " + std::to_string(zones.size());
     done(Changed());
   }
 
@@ -108,6 +112,9 @@ TEST(cluster, each_verb_reads_its_arguments_and_refuses_others) {
       {Method::kPost, "/cluster/transfer", R"({"group":0,"to":2})", 200, "transfer 0 2"},
       {Method::kPost, "/cluster/transfer", R"({"to":2})", 400, ""},
       {Method::kPost, "/cluster/rebalance", "", 200, "rebalance"},
+      {Method::kPost, "/cluster/leaders", R"({"zones":["a","b"]})", 200, "leaders 2"},
+      {Method::kPost, "/cluster/leaders", R"({"zones":["a",1]})", 400, ""},
+      {Method::kPost, "/cluster/leaders", R"({"zones":"a"})", 400, ""},
       {Method::kPost, "/cluster/rebalance?group=3", "", 400, ""},
       {Method::kPost, "/cluster/replication", R"({"replicas":5})", 200, "replicas 5"},
       {Method::kPost, "/cluster/replication", R"({"replicas":0})", 400, ""},
@@ -132,7 +139,7 @@ TEST(cluster, the_pages_say_what_the_admin_says) {
   const boost::json::value status =
       boost::json::parse(ask(router, Method::kGet, "/cluster/status").body);
   EXPECT_EQ(status.at("node").as_int64(), 2);
-  EXPECT_EQ(status.at("nodes").at(0).at("label").as_string(), "rack \"7\"");
+  EXPECT_EQ(status.at("nodes").at(0).at("zone").as_string(), "rack \"7\"");
   EXPECT_EQ(status.at("groups").at(0).at("digest").as_string(), "18446744073709551615");
   EXPECT_EQ(status.at("groups").at(0).at("peers").at(0).at("lag_entries").as_int64(), 4);
   EXPECT_EQ(ask(router, Method::kGet, "/healthz").body, "ok\n");

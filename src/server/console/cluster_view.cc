@@ -25,6 +25,15 @@ std::string json_of(std::string_view text) {
 
 std::string json_of(bool value) { return value ? "true" : "false"; }
 
+std::string json_of_trips(const NodeSample& sample) {
+  std::string pairs;
+  for (const auto& [peer, millis] : sample.round_trips_ms) {
+    pairs += (pairs.empty() ? "[" : ",[") + std::to_string(peer.value()) + "," +
+             std::to_string(millis) + "]";
+  }
+  return "[" + pairs + "]";
+}
+
 bool holds(const http::GroupStatus& group, NodeId node) {
   const auto names = [node](const std::vector<NodeId>& members) {
     return std::find(members.begin(), members.end(), node) != members.end();
@@ -43,6 +52,11 @@ void put_groups(const http::ClusterStatus& status, Values& values) {
   values["groups"] = std::to_string(status.groups.size());
   values["leaderless"] = std::to_string(count);
   values["leaderless_groups"] = "[" + leaderless + "]";
+  std::string warnings;
+  for (const std::string& warning : status.warnings) {
+    warnings += (warnings.empty() ? "" : ",") + json_of(std::string_view(warning));
+  }
+  values["warnings"] = "[" + warnings + "]";
   values["generation"] = std::to_string(status.generation);
 }
 
@@ -154,13 +168,15 @@ void ClusterView::put_nodes(const http::ClusterStatus& status, Values& values) c
     values[path + "alive"] = json_of(node.alive);
     values[path + "http"] = json_of(std::string_view(node.http_address));
     values[path + "raft"] = json_of(std::string_view(node.raft_address));
-    values[path + "label"] = json_of(std::string_view(node.label));
+    values[path + "zone"] = json_of(std::string_view(node.zone));
+    values[path + "host"] = json_of(std::string_view(node.host));
     values[path + "leads"] = std::to_string(node.leaders);
     values[path + "replicas"] = std::to_string(node.replicas);
     values[path + "cells"] = json_of(std::string_view(cells_of(node.id, status)));
     const NodeSample* const sample = node.alive ? of(node.id) : nullptr;
     if (sample == nullptr) {
-      for (const char* const unknown : {"lag", "cpu", "memory", "sync", "started", "version"}) {
+      for (const char* const unknown :
+           {"lag", "cpu", "memory", "sync", "started", "version", "trips"}) {
         values[path + unknown] = "null";
       }
       continue;
@@ -173,6 +189,7 @@ void ClusterView::put_nodes(const http::ClusterStatus& status, Values& values) c
         sample->sync == Duration() ? "null" : std::to_string(sample->sync.micros());
     values[path + "started"] = std::to_string(sample->started.millis());
     values[path + "version"] = json_of(std::string_view(sample->version));
+    values[path + "trips"] = json_of_trips(*sample);
   }
 }
 

@@ -19,6 +19,10 @@ constexpr Duration kAskAt = Duration::millis(100);
 constexpr Duration kPublishAt = Duration::millis(300);
 // The number of events in one answer between nodes; the next answer has more.
 constexpr size_t kEventsAtOnce = 100;
+// Each node asks each other one. With more peers, that happens only every few seconds while nobody
+// watches. ClusterView keeps a sample for so long.
+constexpr size_t kPeersAskedOften = 16;
+constexpr int64_t kRarely = 3;
 
 }  // namespace
 
@@ -50,6 +54,11 @@ void Console::sample() {
 }
 
 void Console::ask() {
+  run_at(kPublishAt, &Console::publish);
+  const int64_t second = parts_.clock.wall().millis() / 1'000;
+  if (peers_.size() > kPeersAskedOften && !live_.is_watched() && second % kRarely != 0) {
+    return;
+  }
   for (const NodeId peer : peers_) {
     parts_.node.ask(peer, encode(heard_[peer]), kSecond,
                     [this](const Status& status, std::string_view bytes) {
@@ -60,7 +69,6 @@ void Console::ask() {
                       }
                     });
   }
-  run_at(kPublishAt, &Console::publish);
 }
 
 std::string Console::answer(std::string_view question) const {
@@ -73,8 +81,14 @@ std::string Console::answer(std::string_view question) const {
   if (question.starts_with(static_cast<char>(kAsksForCache))) {
     return answer_usage(parts_.node, question);
   }
-  if (question.starts_with(static_cast<char>(kAsksForClients))) {
-    return clients_ ? clients_() : "";
+  if (question.starts_with(static_cast<char>(kAsksForClients)) ||
+      question.starts_with(static_cast<char>(kAsksForCursor))) {
+    return redis_ ? redis_(question) : "";
+  }
+  if (question.starts_with(static_cast<char>(kAsksForMetrics))) {
+    std::string text;
+    admin_.metrics().write(text);
+    return text;
   }
   const Result<SampleQuestion> asked = decode_question(question);
   NodeSample sample = sampler_.sample();

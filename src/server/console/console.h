@@ -34,8 +34,8 @@ class Console {
           std::span<const service::AnyApi> services);
 
   [[nodiscard]] const ClusterView& view() const { return view_; }
-  // Sets the source of the answer to kAsksForClients.
-  void set_clients(std::function<std::string()> clients) { clients_ = std::move(clients); }
+  // Sets who answers kAsksForClients and kAsksForCursor.
+  void set_redis(std::function<std::string(std::string_view)> redis) { redis_ = std::move(redis); }
   // Adds its routes.
   void bind(edge::http::Router& router) {
     live_.bind(router);
@@ -64,7 +64,7 @@ class Console {
   Live::Board board_;
   Live live_;
   BusyLocks busy_locks_;
-  std::function<std::string()> clients_;
+  std::function<std::string(std::string_view)> redis_;
 };
 
 }  // namespace quorate::server

@@ -32,6 +32,7 @@ class Live {
   };
   explicit Live(const Board& board) : board_(board) {}
 
+  [[nodiscard]] bool is_watched() const { return !streams_.empty(); }
   // Adds its routes.
   void bind(edge::http::Router& router);
   // Called after the board has changed. `changes` are the changed values.

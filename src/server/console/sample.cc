@@ -9,9 +9,12 @@
 namespace quorate::server {
 namespace {
 
-constexpr uint8_t kSampleVersion = 2;
+constexpr uint8_t kSampleVersion = 3;
 
 void encode_histogram(const Histogram& histogram, Writer& writer) {
+  if (histogram.count() == 0) {
+    return writer.varint(0);
+  }
   size_t buckets = 0;
   histogram.each([&buckets](uint64_t, uint64_t) { ++buckets; });
   writer.varint(buckets);
@@ -116,6 +119,11 @@ std::string encode(const NodeSample& sample) {
   for (const LagSample& lag : sample.lags) {
     encode_lag(lag, writer);
   }
+  writer.varint(sample.round_trips_ms.size());
+  for (const auto& [peer, millis] : sample.round_trips_ms) {
+    writer.id(peer);
+    writer.varint(millis);
+  }
   writer.varint(sample.events.size());
   for (const Event& event : sample.events) {
     encode(event, writer);
@@ -140,6 +148,10 @@ Result<NodeSample> decode_sample(std::string_view bytes) {
   }
   for (uint64_t left = reader.count(3); left > 0; --left) {
     decode_lag(reader, sample.lags.emplace_back());
+  }
+  for (uint64_t left = reader.count(2); left > 0; --left) {
+    const auto peer = reader.id<NodeId>();
+    sample.round_trips_ms[peer] = reader.varint();
   }
   for (uint64_t left = reader.count(16); left > 0 && reader.ok(); --left) {
     sample.events.push_back(decode_event(reader));

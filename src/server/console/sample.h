@@ -4,6 +4,7 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -47,7 +48,8 @@ struct NodeSample {
   std::string unready;  // why the node is not ready, at the moment of its answer; empty: it is
   std::vector<ServiceSample> services;
   std::vector<LagSample> lags;
-  std::vector<Event> events;  // those that the asking node does not have yet
+  std::map<NodeId, uint64_t> round_trips_ms;  // to the nodes that are alive
+  std::vector<Event> events;                  // those that the asking node does not have yet
 };
 
 // The first byte of a request from one node to another.
@@ -55,6 +57,8 @@ inline constexpr uint8_t kAsksForSample = 1;
 inline constexpr uint8_t kAsksForLocks = 2;     // busy_locks.h
 inline constexpr uint8_t kAsksForTransfer = 3;  // transfer.h
 inline constexpr uint8_t kAsksForClients = 5;   // the lines of CLIENT LIST
+inline constexpr uint8_t kAsksForMetrics = 6;   // the text for Prometheus
+inline constexpr uint8_t kAsksForCursor = 7;    // of SCAN, as u64; its position, or nothing
 // 4: server/cache_usages.h
 
 struct SampleQuestion {

@@ -30,6 +30,10 @@ class Reader final : public Proposer {
   }
   void add_listener(AppliedListener& listener) override { cluster_.add_listener(listener); }
   void remove_listener(AppliedListener& listener) override { cluster_.remove_listener(listener); }
+  [[nodiscard]] LocalRead read_if_leader(GroupId group, ServiceId service) override {
+    return cluster_.read_if_leader(group, service);
+  }
+  [[nodiscard]] Duration round_trip() const override { return cluster_.round_trip(); }
   [[nodiscard]] bool is_short_of_memory(ServiceId service) const override {
     return cluster_.is_short_of_memory(service);
   }

@@ -25,7 +25,7 @@ inline constexpr uint32_t kTestGroups = 2;
   first.settings.cluster_id = 1;
   first.settings.replication = 1;
   first.groups = groups;
-  first.nodes = {{.id = NodeId(1), .addresses = {"a:1", "a:2", ""}, .label = "", .weight = 100}};
+  first.nodes = {{.id = NodeId(1), .addresses = {"a:1", "a:2", ""}, .weight = 100}};
   return meta::encode_command(first);
 }
 

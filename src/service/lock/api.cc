@@ -20,6 +20,8 @@ constexpr uint64_t kPollsBetweenQuestions = 4;
 constexpr uint64_t kPollsBetweenLooks = 500;
 // A heartbeat that is lost on the way blocks those behind it, and a lease may last only a second.
 constexpr Duration kHeartbeatTimeout = Duration::millis(300);
+// It travels to the leader, which may have to ask a quorum, and a packet may be late.
+constexpr int kHeartbeatTrips = 4;
 
 Status lost() {
   return Status(Code::kLeaseLost, "there is no such owner, or its lease has expired");
@@ -410,7 +412,7 @@ void Api::send_beats(GroupId group) {
                         .service = ServiceId::kLock,
                         .mode = {},
                         .body = body,
-                        .timeout = kHeartbeatTimeout},
+                        .timeout = kHeartbeatTimeout + proposer().round_trip() * kHeartbeatTrips},
                        [this, group, here = alive_](const Status& status, std::string_view bytes,
                                                     const Origin& origin) {
                          if (*here) {

@@ -36,7 +36,7 @@ void Detector::on_applied(GroupId group) {
   if (is_busy_) {
     return;
   }
-  const LocalRead here = proposer_.read_here(group, ServiceId::kLock, {});
+  const LocalRead here = proposer_.read_if_leader(group, ServiceId::kLock);
   const State* const state = typed<State>(here.machine);
   if (state != nullptr && state->has_waits()) {
     is_busy_ = true;
@@ -46,7 +46,7 @@ void Detector::on_applied(GroupId group) {
   }
 }
 
-// A machine that may be read here and now as the newest there is belongs to the leader.
+// The waits that a search begins with may be old, because it confirms them.
 void Detector::poll(Instant now) {
   now_ = now;
   pass_over_the_slow();
@@ -61,12 +61,12 @@ void Detector::poll(Instant now) {
     follow();
   }
   auto search = std::make_unique<Search>();
-  search->enough = now + options_.asking;
-  search->give_up = now + options_.patience;
+  search->enough = now + options_.asking + question_time() * 3;
+  search->give_up = now + options_.patience + question_time() * 5;
   is_busy_ = search_ != nullptr;
   for (uint32_t number = 1; number <= proposer_.groups(); ++number) {
     const GroupId group(number);
-    const LocalRead here = proposer_.read_here(group, ServiceId::kLock, {});
+    const LocalRead here = proposer_.read_if_leader(group, ServiceId::kLock);
     const State* const state = typed<State>(here.machine);
     if (state == nullptr || !state->has_waits()) {
       watched_.erase(group);
@@ -187,7 +187,7 @@ void Detector::ask(const std::set<std::string>& names) {
                      .service = ServiceId::kLock,
                      .mode = {},
                      .body = body,
-                     .timeout = options_.answer},
+                     .timeout = options_.answer + question_time() * 2},
                     [this, number, group, alive = alive_](const Status& status,
                                                           std::string_view bytes, const Origin&) {
                       if (*alive) {
@@ -239,7 +239,7 @@ void Detector::pass_over_the_slow() {
   }
   const size_t passed_over = std::erase_if(search_->awaited, [this](GroupId group) {
     Pace& pace = paces_[group];
-    if (now_ - pace.asked < options_.prompt + pace.took * 2) {
+    if (now_ - pace.asked < options_.prompt + std::max(pace.took * 2, question_time())) {
       return false;
     }
     pace.is_passed_over = true;
@@ -331,7 +331,7 @@ void Detector::refuse(const std::vector<Knot::Link>& cycle, const Begun& origin)
        .session = {},
        .sequence = 0,
        .body = body,
-       .timeout = options_.patience},
+       .timeout = options_.patience + question_time()},
       [this, origin, alive = alive_](const Status& status, std::string_view bytes, const Origin&) {
         const Answer answer = status.ok() ? read_answer<Answer>(bytes) : Answer(status);
         const Cancelled* const done = std::get_if<Cancelled>(&answer);

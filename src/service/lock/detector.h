@@ -141,6 +141,8 @@ class Detector final : public Companion, private AppliedListener {
     bool is_cut = false;        // something was not seen
   };
 
+  // Distance delays a question by the way to the leader, its round, and some jitter.
+  [[nodiscard]] Duration question_time() const { return proposer_.round_trip() * 3; }
   void on_applied(GroupId group) override;
   void watch(GroupId group, const State& state, Instant now);
   void pick(GroupId group, const State& state, Instant now, Search& search);

@@ -11,7 +11,7 @@ namespace {
 namespace lock = service::lock;
 
 constexpr Duration kLookInterval = Duration::millis(10);
-// How long a deadlock may last on a healthy cluster.
+// How long a deadlock may last on a healthy cluster in one region.
 constexpr Duration kDeadlockMax = Duration::millis(100);
 
 void add(const lock::State& state, uint32_t domain, std::string_view name, Waits& waits) {
@@ -132,7 +132,8 @@ void Locks::look_at_circles(const std::set<std::string>& owners) {
     const std::pair key(owner, client == clients_.end() ? 0 : client->step);
     const auto found = stuck_since_.find(key);
     since[key] = found == stuck_since_.end() ? world_.now() : found->second;
-    if (cluster_.plan().faults.empty() && world_.now() - since[key] > kDeadlockMax) {
+    if (cluster_.plan().faults.empty() && cluster_.plan().distances.empty() &&
+        world_.now() - since[key] > kDeadlockMax) {
       complain("a deadlock is not broken, of " + owner + " and others");
     }
   }

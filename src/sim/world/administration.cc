@@ -205,6 +205,39 @@ void Nemesis::join(const FaultRule&) { operator_.join(); }
 void Nemesis::leave(const FaultRule&) { operator_.leave(); }
 void Nemesis::rest(const FaultRule& rule) { operator_.rest(around(rule.length)); }
 void Nemesis::replace(const FaultRule&) { operator_.replace(); }
+void Nemesis::lose_node(const FaultRule&) { operator_.lose_node(); }
+
+// All machines of a zone lose their power, or the network around it fails. If nothing else was
+// wrong before, and nothing else happens meanwhile, each group must find a leader elsewhere.
+void Nemesis::lose_zone(const FaultRule& rule) {
+  const Plan& plan = cluster_.plan();
+  const uint64_t zone = plan.zone_of(any_node());
+  std::vector<NodeId> inside;
+  std::vector<NodeId> outside;
+  for (const NodeId id : cluster_.ids()) {
+    (plan.zone_of(id) == zone ? inside : outside).push_back(id);
+  }
+  const bool was_well = plan.placement != 0 && cluster_.unsettled().empty();
+  const bool loses_power = prng_.chance(1, 2);
+  note("zone " + std::to_string(zone) + (loses_power ? " loses its power" : " is cut off"));
+  world_.count("zone_lost");
+  for (const NodeId id : inside) {
+    loses_power ? cluster_.end(id, Cluster::End::kPowerCut) : cut_off(id, outside, true);
+  }
+  world_.after(rule.length, [=, this, faults = injected_, &plan] {
+    for (uint32_t g = 0; was_well && !stopped_ && injected_ == faults && g <= plan.groups; ++g) {
+      const NodeId leader = cluster_.leader_of(GroupId(g));
+      if (leader.none() || plan.zone_of(leader) == zone) {
+        cluster_.complain("group " + std::to_string(g) + " has stopped with one zone");
+      }
+      world_.count("zone_survived");
+    }
+    for (const NodeId id : inside) {
+      loses_power ? void(cluster_.start(id)) : cut_off(id, outside, false);
+    }
+  });
+}
+
 void Nemesis::lose_directory(const FaultRule& rule) {
   const NodeId victim = operator_.choose_loss();
   if (victim.none()) {

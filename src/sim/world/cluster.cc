@@ -2,6 +2,7 @@
 #include "sim/world/cluster.h"
 
 #include <algorithm>
+#include <set>
 
 #include "meta/state.h"
 #include "raft/config_change.h"
@@ -15,14 +16,13 @@ namespace meta = service::meta;
 
 constexpr Duration kPlacementInterval = Duration::millis(200);
 constexpr Duration kPollInterval = Duration::millis(5);
-// A lease and a heartbeat.
-constexpr Duration kWriteWaitMax = Duration::millis(200);
 
 }  // namespace
 
 Cluster::Cluster(World& world, const Plan& plan, SimulatedServices services)
     : world_(world), plan_(plan), services_(services), network_(world), prng_(world.fork_prng()) {
   network_.set_model(plan.link);
+  network_.set_round_trip([&plan](NodeId from, NodeId to) { return plan.round_trip(from, to); });
   const bool placement = plan.placement != 0;
   for (uint64_t i = 1; i <= plan.nodes + (placement ? 0 : plan.spares); ++i) {
     add_machine();
@@ -92,6 +92,8 @@ node::Options Cluster::options_of(NodeId id, uint64_t start) const {
   options.raft.witness = is_witness(id);
   options.raft.quiet_after = plan_.quiet_after;
   options.raft.lease_reads = plan_.lease_reads != 0;
+  options.raft.lease = options.raft.election_timeout_min = plan_.lease;
+  options.raft.election_timeout_max = plan_.lease * 2;
   if (plan_.mixed_presets != 0 && (start + id.value()) % 3 == 0) {
     options.raft.election_timeout_min = options.raft.election_timeout_min * 2;
     options.raft.election_timeout_max = options.raft.election_timeout_max * 2;
@@ -186,6 +188,8 @@ void Cluster::enter(NodeId id, Process& process) {
   if (plan_.placement != 0) {
     node::PlacementOptions options;
     options.self = {Network::address_of(id), "", ""};
+    options.site.zone = plan_.zones == 0 ? "" : "z" + std::to_string(plan_.zone_of(id));
+    options.evict_after = plan_.replace_after;
     options.dead_after = Duration::seconds(2);
     options.balance_after = Duration::seconds(1);
     options.destroy_after = Duration::seconds(1);
@@ -311,6 +315,9 @@ std::string Cluster::unsettled() {
     return "the meta group has no leader, or no map";
   }
   for (const meta::Node& one : map->nodes) {
+    if (one.evicted && machine(one.id).retired) {
+      continue;  // the checks of the groups show whether its replicas have moved
+    }
     if (one.state == meta::NodeState::kJoining || one.state == meta::NodeState::kDraining) {
       return "node " + std::to_string(one.id.value()) + " comes or goes";
     }
@@ -327,6 +334,9 @@ std::string Cluster::unsettled() {
       wanted.push_back(replica.node);
     }
     const std::string what = "group " + std::to_string(group.id.value());
+    if (is_exposed(wanted, *map)) {
+      return what + " would stop with one of its zones";
+    }
     if (group.reported.members.voters != wanted ||
         group.reported.members.learners != group.learners) {
       return what + " is not where it is wanted";
@@ -336,6 +346,20 @@ std::string Cluster::unsettled() {
     }
   }
   return "";
+}
+
+// With fewer than three zones, no placement could prevent it.
+bool Cluster::is_exposed(const std::vector<NodeId>& voters, const meta::Map& map) const {
+  std::set<uint64_t> zones;
+  for (const meta::Node& node : map.nodes) {
+    if (node.state == meta::NodeState::kActive) {
+      zones.insert(plan_.zone_of(node.id));
+    }
+  }
+  return zones.size() >= 3 && std::ranges::any_of(zones, [&](uint64_t zone) {
+           const auto is_in = [&](NodeId voter) { return plan_.zone_of(voter) == zone; };
+           return 2 * static_cast<size_t>(std::ranges::count_if(voters, is_in)) >= voters.size();
+         });
 }
 
 std::string Cluster::unsettled(NodeId id, const meta::Map& map) {
@@ -393,7 +417,8 @@ void Cluster::harvest(const node::Node& node) {
   world_.count("cache_invalidated", cached.acknowledgements);
   world_.count("cache_write_delayed", cached.home.delayed);
   world_.count("cache_holder_given_up", cached.home.given_up);
-  if (cached.home.longest_wait > kWriteWaitMax && complaint_.empty()) {
+  if (cached.home.longest_wait > plan_.lease + raft::Options().heartbeat_interval &&
+      complaint_.empty()) {
     complaint_ =
         "a write had to wait " + show(cached.home.longest_wait) + " for a node that caches its key";
   }

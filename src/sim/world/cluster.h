@@ -120,6 +120,12 @@ class Cluster {
   // caused.
   [[nodiscard]] const std::string& complaint() const { return complaint_; }
 
+  // Ends the run with this complaint.
+  void complain(std::string what) {
+    complaint_ = std::move(what);
+    world_.stop();
+  }
+
   // Must be called after each event: ends processes that died in it.
   void after_event(LifeId life);
   // The node whose process this life is; zero if none is.
@@ -175,6 +181,8 @@ class Cluster {
   void poll(LifeId life, Door& door);
   void count_births(Machine& machine);
   [[nodiscard]] std::string unsettled(NodeId id, const service::meta::Map& map);
+  [[nodiscard]] bool is_exposed(const std::vector<NodeId>& voters,
+                                const service::meta::Map& map) const;
   // Replaces the placement of a real cluster. Each node that is a member of a group, by the
   // configuration of any replica (the leader that proposed it may be gone), gets a replica of that
   // group.

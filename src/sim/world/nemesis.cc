@@ -44,6 +44,8 @@ const std::vector<FaultTable>& FaultTable::rows() {
       {"rest", &Nemesis::rest},
       {"replace", &Nemesis::replace},
       {"lose_directory", &Nemesis::lose_directory},
+      {"lose_node", &Nemesis::lose_node},
+      {"lose_zone", &Nemesis::lose_zone},
       {"upgrade", &Nemesis::upgrade},
   };
   return table;

@@ -87,6 +87,8 @@ class Nemesis {
   void rest(const FaultRule& rule);
   void replace(const FaultRule& rule);
   void lose_directory(const FaultRule& rule);
+  void lose_node(const FaultRule& rule);
+  void lose_zone(const FaultRule& rule);
   void upgrade(const FaultRule& rule);
   void roll(bool to_newer);
   void isolate(NodeId id, bool cut);

@@ -199,6 +199,9 @@ void Net::transmit(NodeId peer, Link& link, Link::Lane& lane, std::string frame)
   Instant arrival =
       lane.free_at + Duration::nanos(prng.between(model.delay_min.nanos(),
                                                   std::max(model.delay_min, longest).nanos()));
+  if (network_.round_trip_) {
+    arrival = arrival + network_.round_trip_(self_, peer) / 2;
+  }
   if (prng.chance(model.reorder_ppm, 1'000'000)) {
     ++network_.stats_.reordered;
   } else {

@@ -55,6 +55,9 @@ class Network {
   explicit Network(World& world) : world_(world), prng_(world.fork_prng()) {}
 
   void set_model(const LinkModel& model) { model_ = model; }
+  // Half of it is added to the delay of each frame between the two nodes.
+  using RoundTrip = UniqueFunction<Duration(NodeId from, NodeId to)>;
+  void set_round_trip(RoundTrip round_trip) { round_trip_ = std::move(round_trip); }
   // Called for each frame that leaves a process, even if it is lost later.
   using Tap = UniqueFunction<void(NodeId from, NodeId to, std::string_view frame)>;
   void set_tap(Tap tap) { tap_ = std::move(tap); }
@@ -81,6 +84,7 @@ class Network {
   std::set<std::pair<NodeId, NodeId>> cuts_;
   std::map<std::string, Net*> listening_;
   Tap tap_;
+  RoundTrip round_trip_;
   NetworkStats stats_;
 };
 

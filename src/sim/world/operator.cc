@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "meta/topology.h"
+
 namespace quorate::sim {
 namespace {
 
@@ -76,6 +78,24 @@ void Operator::replace() {
   cluster_.retire(lost);
   cluster_.start(id);
   begin(Kind::kJoin, id, lost);
+}
+
+// Only one that the cluster can replace by itself.
+void Operator::lose_node() {
+  const NodeId lost = choose_loss();
+  if (lost.none()) {
+    return;
+  }
+  losing_ = false;
+  meta::Map map = *newest_map();
+  if (map.node(lost) != nullptr) {
+    map.node(lost)->dead = true;
+  }
+  if (meta::may_evict(map, lost).ok()) {
+    note("n" + std::to_string(lost.value()) + " is lost for good");
+    world_.count("node_lost");
+    cluster_.retire(lost);
+  }
 }
 
 NodeId Operator::choose_loss() {
@@ -186,7 +206,7 @@ void Operator::answered(const Errand& errand, const Status& status) {
 void Operator::resume_rested(const meta::Map& map) {
   for (const meta::Node& node : map.nodes) {
     const bool rests = std::find(resting_.begin(), resting_.end(), node.id) != resting_.end();
-    if (node.state == meta::NodeState::kDraining && !node.leaving && !rests) {
+    if (node.state == meta::NodeState::kDraining && !node.leaving && !node.evicted && !rests) {
       std::erase_if(errands_, [&](const Errand& open) {
         return open.node == node.id && (open.kind == Kind::kDrain || open.kind == Kind::kResume);
       });

@@ -9,6 +9,7 @@
 //   leave            a node is drained and removed; then its machine is switched off
 //   rest             a node is drained, and takes its share again some time later
 //   replace          a machine is lost for good; a new one takes over its share
+//   lose_node        a machine is lost for good, and nobody does anything about it
 //   lose_directory   a machine loses its disk and comes back under its own number
 //
 // An acknowledged write is on a majority of the replicas, but perhaps on no more. So a disk may
@@ -33,6 +34,7 @@ class Operator {
   void leave();
   void rest(Duration length);
   void replace();
+  void lose_node();
   // The machine whose disk is lost next, if that is allowed now. No other disk is lost before that.
   [[nodiscard]] NodeId choose_loss();
   void lose_directory(NodeId id, Duration length);

@@ -30,6 +30,9 @@ std::vector<Setting> settings_of(Plan& plan) {
       {"placement", &plan.placement},
       {"groups", &plan.groups},
       {"replication", &plan.replication},
+      {"zones", &plan.zones},
+      {"replace_after", &plan.replace_after},
+      {"lease", &plan.lease},
       {"quiet_after", &plan.quiet_after},
       {"snapshot_log_bytes", &plan.snapshot_log_bytes},
       {"segment_bytes", &plan.segment_bytes},
@@ -143,6 +146,11 @@ Status parse_line(Plan& plan, size_t number, const std::string& line) {
     return {};
   }
   std::string word;
+  if (name == "distances") {
+    while (words >> word && set(&plan.distances.emplace_back(), word)) {
+    }
+    return words ? bad(plan.name, number, "bad value: " + word) : Status();
+  }
   words >> word;
   for (const Setting& setting : settings_of(plan)) {
     if (setting.name == name) {
@@ -153,6 +161,19 @@ Status parse_line(Plan& plan, size_t number, const std::string& line) {
 }
 
 }  // namespace
+
+uint64_t Plan::zone_of(NodeId node) const {
+  const uint64_t place = node.value() - 1;
+  return zones == 0 ? 0 : place < nodes ? place * zones / nodes : place % zones;
+}
+
+Duration Plan::round_trip(NodeId from, NodeId to) const {
+  const uint64_t low = std::min(zone_of(from), zone_of(to));
+  const uint64_t high = std::max(zone_of(from), zone_of(to));
+  return low == high || distances.empty()
+             ? Duration()
+             : distances[low * (2 * zones - low - 1) / 2 + high - low - 1];
+}
 
 Result<Duration> parse_duration(std::string_view text) {
   const size_t digits = std::min(text.find_first_not_of("0123456789"), text.size());
@@ -185,9 +206,10 @@ Result<Plan> parse_plan(const std::string& name, std::string_view text) {
   if (plan.replication == 0) {
     plan.replication = plan.nodes;
   }
-  if (plan.nodes == 0 || plan.nodes + plan.spares > 16 || plan.groups == 0 || plan.keys == 0 ||
-      plan.clients == 0 || plan.lock_domains == 0 || plan.locks == 0 ||
-      plan.replication > plan.nodes || plan.witnesses > plan.spares ||
+  if (plan.nodes == 0 || plan.nodes + plan.spares > 64 || plan.zones > plan.nodes ||
+      (!plan.distances.empty() && 2 * plan.distances.size() != plan.zones * (plan.zones - 1)) ||
+      plan.groups == 0 || plan.keys == 0 || plan.clients == 0 || plan.lock_domains == 0 ||
+      plan.locks == 0 || plan.replication > plan.nodes || plan.witnesses > plan.spares ||
       (plan.witnesses != 0 && plan.placement != 0)) {
     return Status(Code::kInvalidArgument, "plan " + name + ": impossible numbers");
   }

@@ -37,6 +37,9 @@ struct Plan {
   uint64_t placement = 0;  // 1: node::Placement decides who holds what
   uint64_t groups = 2;
   uint64_t replication = 0;  // zero: all nodes
+  uint64_t zones = 0;        // the first nodes fill one after the other; zero: nodes have none
+  Duration replace_after;    // see PlacementOptions::evict_after
+  Duration lease = Duration::millis(150);
   Duration quiet_after;
   uint64_t snapshot_log_bytes = 256 * 1024;
   uint64_t segment_bytes = 256 * 1024;
@@ -72,12 +75,18 @@ struct Plan {
   Duration heal = Duration::seconds(40);  // how long a cluster without faults may take
   // The world.
   LinkModel link;
+  // Round trips between the zones 1-2, 1-3, ..., 2-3, ...; none: all are near.
+  std::vector<Duration> distances;
   DiskModel disk;
   int64_t drift_ppm = 100;  // each clock is off by up to this
   std::vector<FaultRule> faults;
   // Counters that must have changed after this many seeds.
   std::vector<std::string> must_reach;
   uint64_t reach_seeds = 8;
+
+  // From 0. Spares go to the zones in turn.
+  [[nodiscard]] uint64_t zone_of(NodeId node) const;
+  [[nodiscard]] Duration round_trip(NodeId from, NodeId to) const;
 };
 
 [[nodiscard]] Result<Plan> parse_plan(const std::string& name, std::string_view text);

@@ -55,6 +55,7 @@ export default function Nodes() {
   }
   return (
     <Page title="Nodes" command="quorate cluster status" sentence={sentence(now)} aside={<><AddNode /><Act of={rebalance} disabled={notAllowed()} /></>}>
+      {now.warnings.map((warning) => <p key={warning}><Warn>{warning}</Warn></p>)}
       <Table
         label="Nodes"
         rows={nodes}
@@ -63,7 +64,7 @@ export default function Nodes() {
           { title: 'Node', class: 'narrow', cell: (node) => <a href={link('nodes', String(node.id))}><b>{node.id}</b></a> },
           { title: 'Address', cell: (node) => <span class="mono">{node.http || node.raft}</span> },
           { title: 'State', cell: stateOf },
-          { title: 'Label', wide: true, class: 'spare', cell: (node) => node.label || <span class="faint">{unknown}</span> },
+          { title: 'Zone and host', wide: true, class: 'spare', cell: (node) => siteOf(node) || <span class="faint">{unknown}</span> },
           { title: 'Leads', number: true, cell: (node) => count(node.leads) },
           { title: 'Replicas', number: true, wide: true, cell: (node) => count(node.replicas) },
           { title: 'Lag', number: true, wide: true, cell: (node) => <Amount of={node.lag == null ? [unknown, ''] : [count(node.lag), 'ms']} class={isBehind(node) ? 'warn' : ''} /> },
@@ -73,12 +74,40 @@ export default function Nodes() {
           { title: 'Version', wide: true, class: 'spare', cell: (node) => node.version ?? unknown },
         ]}
       />
+      {nodes.length > 1 && nodes.length <= matrixNodesMax && <RoundTrips rows={nodes} columns={nodes} />}
     </Page>
+  )
+}
+
+/** A larger cluster shows the round trips on the page of each node. */
+const matrixNodesMax = 12
+
+const siteOf = (node: Node) => [node.zone, node.host].filter(Boolean).join(' / ')
+
+function RoundTrips({ rows, columns }: { rows: Node[]; columns: Node[] }) {
+  const trip = (from: Node, to: Node) => {
+    const millis = from.trips?.find(([id]) => id === to.id)?.[1]
+    return millis == null ? <span class="faint">{unknown}</span> : <Amount of={[millis ? count(millis) : '< 1', 'ms']} />
+  }
+  return (
+    <>
+      <Section title="Round trips" />
+      <Table
+        label="Round trips"
+        rows={rows}
+        keyOf={(node) => String(node.id)}
+        columns={[
+          { title: 'From', cell: (node) => <><b>{node.id}</b> <span class="faint">{node.zone}</span></> },
+          ...columns.map((to) => ({ title: `To ${to.id}`, number: true, wide: columns.length > 3, cell: (from: Node) => trip(from, to) })),
+        ]}
+      />
+    </>
   )
 }
 
 function OneNode({ node }: { node: Node }) {
   const lost = cluster.value?.leaderless
+  const others = nodesOf(cluster.value!).filter((other) => other.id !== node.id)
   const up = node.started && duration(Date.now() - node.started)
   return (
     <Page
@@ -107,9 +136,10 @@ function OneNode({ node }: { node: Node }) {
       <dl class="card facts">
         <Fact title="HTTP" value={node.http || unknown} />
         <Fact title="Between nodes" value={node.raft} />
-        <Fact title="Label" value={node.label || unknown} />
+        <Fact title="Zone and host" value={siteOf(node) || unknown} />
         <Fact title="Version" value={node.version ?? unknown} />
       </dl>
+      {others.length > 0 && <RoundTrips rows={others} columns={[node]} />}
     </Page>
   )
 }

@@ -3,7 +3,7 @@
 //
 // A cursor of Redis is a 64-bit number, but a scan here continues after a key. So this node
 // remembers the key of each number that it returned, and drops those that were used longest ago if
-// there are too many. An unknown number, for example one of another node, is refused, and the
+// there are too many. An unknown number, for example one of another machine, is refused, and the
 // client starts again; that is better than a wrong scan.
 #pragma once
 

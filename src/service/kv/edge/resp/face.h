@@ -43,6 +43,10 @@ class Face {
   void drain(UniqueFunction<void()> done);
   // The lines of CLIENT LIST for another node.
   [[nodiscard]] std::string list_clients();
+  // The position that a cursor of this node stands for; empty if it has none.
+  [[nodiscard]] std::string find_cursor(uint64_t cursor) {
+    return context_.cursors.find(cursor).value_or("");
+  }
   [[nodiscard]] Server& server() { return server_; }
   [[nodiscard]] Context& context() { return context_; }
 

@@ -55,6 +55,10 @@ class Topology {
   virtual void ask_for_clients(NodeId, UniqueFunction<void(std::string_view lines)> done) {
     done("");
   }
+  // Asks the other processes of this machine for a cursor of SCAN (Face::find_cursor).
+  virtual void ask_for_cursor(uint64_t, UniqueFunction<void(std::string_view position)> done) {
+    done("");
+  }
 };
 
 }  // namespace quorate::edge::resp

@@ -120,14 +120,14 @@ struct Scanning {
   }
 };
 
-// Returns false if the cursor was not made by this node, or belongs to another keyspace.
-bool go_on_at(const std::optional<std::string>& position, Walk::Plan& plan) {
-  Reader reader(position.has_value() ? std::string_view(*position) : std::string_view());
+// Returns false if the position is empty, or belongs to another keyspace.
+bool go_on_at(std::string_view position, Walk::Plan& plan) {
+  Reader reader(position);
   const auto keyspace = reader.id<kv::KeyspaceId>();
   const auto group = reader.id<GroupId>();
   plan.after = reader.rest();
   std::erase_if(plan.groups, [group](GroupId each) { return each < group; });
-  return position.has_value() && keyspace == plan.keyspace && !plan.groups.empty();
+  return !position.empty() && keyspace == plan.keyspace && !plan.groups.empty();
 }
 
 void start_scan(Client& client, Arguments arguments, Ticket ticket) {
@@ -146,13 +146,19 @@ void start_scan(Client& client, Arguments arguments, Ticket ticket) {
   scanning->last = plan.groups.back();
   plan.prefix = service::literal_prefix(scanning->words.pattern);
   plan.page_items = std::min<uint64_t>(scanning->words.count, limits::kScanItemsMax);
-  if (cursor != 0 && !go_on_at(context.cursors.find(cursor), plan)) {
-    return place.fail("ERR invalid cursor");
-  }
-  Walk::start(
-      context.kv, std::move(plan),
-      [scanning](GroupId group, const kv::Page& page) { return scanning->on_page(group, page); },
-      [scanning](const Status& status) { scanning->on_end(status); });
+  auto go_on = [&context, scanning, cursor, plan = std::move(plan)](std::string_view at) mutable {
+    if (cursor != 0 && !go_on_at(at, plan)) {
+      return scanning->place.fail("ERR invalid cursor");
+    }
+    Walk::start(
+        context.kv, std::move(plan),
+        [scanning](GroupId group, const kv::Page& page) { return scanning->on_page(group, page); },
+        [scanning](const Status& status) { scanning->on_end(status); });
+  };
+  // The connections of one client's pool may end in different processes.
+  const std::optional<std::string> position = cursor == 0 ? "" : context.cursors.find(cursor);
+  position.has_value() ? go_on(*position)
+                       : context.topology.ask_for_cursor(cursor, std::move(go_on));
 }
 
 // ---- KEYS ---------------------------------------------------------------------------------------

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+// PackingNet: a Net that compresses large frames to some peers, to save traffic between zones.
+//
+// A packed frame is one frame of zstd, whose first byte is not that of an ordinary frame. Every
+// node reads both kinds, so the sender decides alone.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+
+#include "base/function.h"
+#include "env/net.h"
+
+namespace quorate::rpc {
+
+class PackingNet final : public env::Net, private env::NetHandler {
+ public:
+  // Smaller frames gain too little, and a client waits for most of them.
+  static constexpr size_t kPackedBytesMin = 4096;
+
+  // `net` must outlive this. `packs` is asked for each frame that is large enough.
+  PackingNet(env::Net& net, UniqueFunction<bool(NodeId peer)> packs);
+  ~PackingNet() override;
+
+  void set_handler(env::NetHandler* handler) override;
+  void set_peer(NodeId peer, const std::string& address) override { net_.set_peer(peer, address); }
+  void remove_peer(NodeId peer) override { net_.remove_peer(peer); }
+  bool send(NodeId peer, std::string frame) override;
+  bool send_first(NodeId peer, std::string frame) override {
+    return net_.send_first(peer, std::move(frame));
+  }
+  [[nodiscard]] size_t queued_bytes(NodeId peer) const override { return net_.queued_bytes(peer); }
+
+  [[nodiscard]] uint64_t saved_bytes() const { return saved_bytes_; }
+
+ private:
+  struct Contexts;
+
+  // A frame that cannot be unpacked is passed on as it is, and the handler finds it damaged.
+  void on_frame(NodeId from, std::string_view frame) override;
+  void on_link(NodeId peer, bool up) override { handler_->on_link(peer, up); }
+  [[nodiscard]] Contexts& contexts();
+
+  env::Net& net_;
+  UniqueFunction<bool(NodeId)> packs_;
+  env::NetHandler* handler_ = nullptr;
+  std::unique_ptr<Contexts> contexts_;  // null until the first use
+  uint64_t saved_bytes_ = 0;
+};
+
+}  // namespace quorate::rpc

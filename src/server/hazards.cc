@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/hazards.h"
+
+#include <algorithm>
+#include <map>
+#include <set>
+
+#include "meta/types.h"
+
+namespace quorate::server {
+
+using service::meta::Site;
+
+std::string Hazard::sentence() const {
+  return "If " + (host.empty() ? "zone " + zone : "host " + host) + " fails, " +
+         (groups.size() == 1 ? "group " : "groups ") + list_of_groups(groups) +
+         " will have no majority.";
+}
+
+std::vector<Hazard> find_hazards(const edge::http::ClusterStatus& status) {
+  std::map<Site, std::set<NodeId>> domains;
+  size_t members = 0;
+  for (const edge::http::NodeStatus& node : status.nodes) {
+    if (node.state != "removed") {
+      ++members;
+      domains[{node.zone, ""}].insert(node.id);
+      domains[{node.zone, node.host}].insert(node.id);
+    }
+  }
+  domains.erase(Site());
+  std::vector<Hazard> hazards;
+  for (const auto& [site, nodes] : domains) {
+    Hazard hazard{site.zone, site.host, {}};
+    for (const edge::http::GroupStatus& group : status.groups) {
+      const auto inside = static_cast<size_t>(std::ranges::count_if(
+          group.voters, [&within = nodes](NodeId voter) { return within.contains(voter); }));
+      if (group.voters.size() >= 3 && 2 * inside >= group.voters.size()) {
+        hazard.groups.push_back(group.id);
+      }
+    }
+    if (!hazard.groups.empty() && nodes.size() < members) {
+      hazards.push_back(std::move(hazard));
+    }
+  }
+  return hazards;
+}
+
+std::string list_of_groups(const std::vector<GroupId>& groups) {
+  constexpr size_t kListed = 8;
+  std::string text;
+  for (size_t at = 0; at < groups.size() && at < kListed; ++at) {
+    text += (at == 0 ? "" : ",") + std::to_string(groups[at].value());
+  }
+  return groups.size() <= kListed
+             ? text
+             : text + " and " + std::to_string(groups.size() - kListed) + " more";
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,197 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/processes.h"
+
+#include <sys/prctl.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <csignal>
+#include <map>
+#include <optional>
+#include <sstream>
+
+#include "base/limits.h"
+#include "os/clock.h"
+#include "server/commands.h"
+
+namespace quorate::server {
+namespace {
+
+constexpr Duration kRestartPause = Duration::seconds(1);
+// If the first process fails so soon, a port is in use, and the user should see that at once.
+constexpr Duration kFirstMoments = Duration::seconds(2);
+
+class Supervisor {
+ public:
+  Supervisor(const Config& machine, const Log& log, const std::function<int(Config)>& serve)
+      : machine_(machine), log_(log), serve_(serve), children_(machine.processes) {
+    sigemptyset(&awaited_);
+    for (const int signal : {SIGTERM, SIGINT, SIGUSR1, SIGHUP, SIGCHLD}) {
+      sigaddset(&awaited_, signal);
+    }
+    std::signal(SIGCHLD, SIG_DFL);  // if it were ignored, no child could be waited for
+    sigprocmask(SIG_BLOCK, &awaited_, &usual_);
+  }
+
+  int run() {
+    const auto is_left = [](const Child& child) { return child.pid > 0 || child.start_at; };
+    while (std::ranges::any_of(children_, is_left)) {
+      for (uint32_t process = 0; process < children_.size(); ++process) {
+        if (children_[process].start_at.value_or(Instant::never()) <= clock_.now()) {
+          start(process);
+        }
+      }
+      const timespec pause{.tv_sec = 0, .tv_nsec = kRestartPause.nanos() / 4};
+      if (const int signal = sigtimedwait(&awaited_, nullptr, &pause); signal == SIGCHLD) {
+        reap();
+      } else if (signal > 0) {
+        pass_on(signal);
+      }
+    }
+    return code_;
+  }
+
+ private:
+  struct Child {
+    pid_t pid = 0;
+    std::optional<Instant> start_at = Instant();
+  };
+
+  void start(uint32_t process) {
+    const pid_t supervisor = getpid();
+    const pid_t pid = fork();
+    if (pid != 0) {
+      children_[process] = {pid, pid > 0 ? std::nullopt : std::optional(later())};
+      return;
+    }
+    // Ctrl-C must reach it only once, because a second signal stops it without a hand-over.
+    setpgid(0, 0);
+    prctl(PR_SET_PDEATHSIG, SIGKILL);
+    std::signal(SIGHUP, SIG_IGN);  // until it has a certificate that it could reload
+    sigprocmask(SIG_SETMASK, &usual_, nullptr);
+    _exit(getppid() == supervisor ? serve_(config_of_process(machine_, process)) : kExitFailed);
+  }
+
+  void reap() {
+    int status = 0;
+    for (pid_t pid = 0; (pid = waitpid(-1, &status, WNOHANG)) > 0;) {
+      const auto child = std::ranges::find(children_, pid, &Child::pid);
+      if (child != children_.end()) {
+        child->pid = 0;
+        on_end(static_cast<uint32_t>(child - children_.begin()), status);
+      }
+    }
+  }
+
+  void on_end(uint32_t process, int status) {
+    const bool was_killed = WIFSIGNALED(status);
+    const int code = was_killed ? kExitFailed : WEXITSTATUS(status);
+    if (is_stopping_ || code == kExitStopped) {
+      return;
+    }
+    const uint32_t node = config_of_process(machine_, process).node;
+    const bool never_ran = process == 0 && !was_killed && clock_.now() - begun_ < kFirstMoments;
+    if (code != kExitFailed || never_ran) {
+      log_.error("process", {{"node", node}, {"code", code}, {"what", "all processes stop"}});
+      code_ = code;
+      return pass_on(SIGTERM);
+    }
+    log_.warning("process", {{"node", node},
+                             {was_killed ? "signal" : "code", was_killed ? WTERMSIG(status) : code},
+                             {"what", "it has ended, and starts again in a second"}});
+    children_[process].start_at = later();
+  }
+
+  void pass_on(int signal) {
+    is_stopping_ = is_stopping_ || signal != SIGHUP;
+    for (Child& child : children_) {
+      if (child.pid > 0) {
+        kill(child.pid, signal);
+      }
+      if (is_stopping_) {
+        child.start_at.reset();
+      }
+    }
+  }
+
+  [[nodiscard]] Instant later() const { return clock_.now() + kRestartPause; }
+
+  const Config& machine_;
+  const Log& log_;
+  const std::function<int(Config)>& serve_;
+  const os::Clock clock_;
+  const Instant begun_ = clock_.now();
+  std::vector<Child> children_;
+  sigset_t awaited_;
+  sigset_t usual_;
+  bool is_stopping_ = false;
+  int code_ = kExitStopped;
+};
+
+}  // namespace
+
+Config config_of_process(const Config& machine, uint32_t process) {
+  Config config = machine;
+  config.pid_file.clear();
+  if (config.host.empty()) {
+    config.host = "node-" + std::to_string(machine.node);
+  }
+  if (process == 0) {
+    return config;
+  }
+  config.node += process * limits::kProcessNumberStep;
+  config.data += "/process-" + std::to_string(process);
+  config.raft_listen.port += static_cast<uint16_t>(process);
+  if (config.raft_advertise.has_value()) {
+    config.raft_advertise->port += static_cast<uint16_t>(process);
+  }
+  config.http_hosts = host_names(machine);
+  config.cluster_nodes.clear();
+  config.cluster_join.insert(config.cluster_join.begin(),
+                             machine.http_advertise.value_or(machine.http_listen));
+  return config;
+}
+
+std::vector<NodeId> siblings_of(const Config& process) {
+  std::vector<NodeId> siblings;
+  for (uint32_t at = 0; process.processes > 1 && at < process.processes; ++at) {
+    siblings.emplace_back(process.node % limits::kProcessNumberStep +
+                          at * limits::kProcessNumberStep);
+  }
+  std::erase(siblings, NodeId(process.node));
+  return siblings;
+}
+
+int supervise(const Config& machine, const Log& log, const std::function<int(Config)>& serve) {
+  return Supervisor(machine, log, serve).run();
+}
+
+// The series of a family must stand together, behind its lines HELP and TYPE.
+std::string join_metrics(const std::vector<MetricsOfNode>& all) {
+  std::map<std::string, std::string> families;  // by the line HELP
+  for (const auto& [node, text] : all) {
+    const std::string label = "node=\"" + std::to_string(node.value()) + "\"";
+    std::istringstream lines(text);
+    std::string* family = nullptr;
+    for (std::string line; std::getline(lines, line);) {
+      if (line.starts_with("# HELP ")) {
+        family = &families[line];
+      } else if (family != nullptr && line.starts_with("# TYPE ")) {
+        *family += family->empty() ? line + "\n" : "";
+      } else if (const size_t end = line.find_first_of("{ ");
+                 family != nullptr && end != line.npos) {
+        *family += (line[end] == '{' ? line.insert(end + 1, label + ",")
+                                     : line.insert(end, "{" + label + "}")) +
+                   "\n";
+      }
+    }
+  }
+  std::string joined;
+  for (const auto& [help, rest] : families) {
+    joined += help + "\n" + rest;
+  }
+  return joined;
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: Apache-2.0
+// Several processes on one machine, from one configuration.
+//
+//   quorate server --node 2 --processes 3     the supervisor: starts them, and passes signals on
+//     node 2       data/                      raft port       founds or joins, as configured
+//     node 1002    data/process-1             raft port + 1   joins by the shared HTTP port
+//     node 2002    data/process-2             raft port + 2
+//
+// Each is an ordinary node. They have one host, so a group has a replica on only one of them.
+#pragma once
+
+#include <functional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/ids.h"
+#include "server/config.h"
+#include "server/log.h"
+
+namespace quorate::server {
+
+// `process` counts from 0.
+[[nodiscard]] Config config_of_process(const Config& machine, uint32_t process);
+// The other processes of the machine.
+[[nodiscard]] std::vector<NodeId> siblings_of(const Config& process);
+
+// Calls `serve` in a child for each process, and again when that has died. Returns the exit code.
+// Before: this process has no other thread.
+[[nodiscard]] int supervise(const Config& machine, const Log& log,
+                            const std::function<int(Config)>& serve);
+
+struct MetricsOfNode {
+  NodeId node;
+  std::string text;
+};
+// One text for Prometheus, in which each series has the label `node`.
+[[nodiscard]] std::string join_metrics(const std::vector<MetricsOfNode>& all);
+
+}  // namespace quorate::server
