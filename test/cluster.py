@@ -77,7 +77,7 @@ class Node:
                     "raft": {"listen": f"{self.host}:{self.raft}"}, "cluster": cluster}
         for name, value in {**SETTINGS, **settings}.items():
             section, _, key = name.rpartition(".")
-            sections.setdefault(section, {})[key] = value
+            sections.setdefault(section, {})[key] = value(self.number) if callable(value) else value
         text = ""
         for section, values in sections.items():
             text += f"[{section}]\n" if section else ""
@@ -156,6 +156,7 @@ class Cluster:
     """Nodes 1 to n, and those that join later. A context: nothing outlives it."""
 
     def __init__(self, directory, count=3, settings=None, network=None, data=None):
+        """A setting may be a function, which gets the number of each node."""
         self.directory, self.network = pathlib.Path(directory), network
         self.settings = dict(settings or {})
         self.keeps = False  # the directory, because the test failed
@@ -168,7 +169,9 @@ class Cluster:
             node.configure(born, self.settings)
 
     def _make(self, number, data=None):
-        host = self.network.host(number) if self.network else "127.0.0.1"
+        # The further processes of a node take the ports after its own, which only it may have.
+        alone = f"127.0.1.{number}" if "processes" in self.settings else "127.0.0.1"
+        host = self.network.host(number) if self.network else alone
         namespace = self.network.namespace(number) if self.network else None
         self.nodes[number] = Node(number, self.directory, host, namespace, data)
         return self.nodes[number]

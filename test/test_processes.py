@@ -1,0 +1,129 @@
+# SPDX-License-Identifier: Apache-2.0
+"""quorate server --processes N: several nodes behind one configuration and one set of ports."""
+import os
+import pathlib
+import re
+import signal
+import socket
+import subprocess
+
+import redis
+
+from cluster import BINARY, Cluster
+from load import Load
+
+
+def children(node):
+    pid = node.process.pid
+    return {int(each) for each in
+            pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()}
+
+
+def wait_until_spread(cluster, processes):
+    """All processes are members, and no group needs any one machine."""
+    wanted = {number + 1000 * at for number in cluster.nodes for at in range(processes)}
+
+    def look():
+        statuses = [node.status() if node.ready() else None for node in cluster.nodes.values()]
+        for status in statuses:
+            if status is None:
+                return "a machine is not ready"
+            active = {n["id"] for n in status["nodes"] if n["alive"] and n["state"] == "active"}
+            if active != wanted:
+                return f"the nodes are {status['nodes']}"
+            voters = [group["voters"] for group in status["groups"]]
+            if ({voter for each in voters for voter in each} != wanted or
+                    any(2 * [voter % 1000 for voter in each].count(number) >= len(each)
+                        for each in voters for number in cluster.nodes)):
+                return f"the voters are {voters}"
+        return ""
+    cluster.wait(look)
+
+
+def start_machines(cluster, processes):
+    for node in cluster.nodes.values():
+        node.start()
+    wait_until_spread(cluster, processes)
+
+
+def test_a_process_starts_again_and_a_machine_can_be_lost(directory):
+    with Cluster(directory, settings={"processes": 2}) as cluster:
+        start_machines(cluster, 2)
+        first, second = cluster.nodes[1], cluster.nodes[2]
+        with Load(cluster) as load:
+            for pid in children(first):
+                os.kill(pid, signal.SIGKILL)
+                cluster.wait(lambda: "" if len(children(first) - {pid}) == 2 else "one is missing")
+                wait_until_spread(cluster, 2)
+                load.wait_acknowledged(20)
+            orphans = children(second)
+            second.kill()
+            load.wait_acknowledged(20)
+            cluster.wait(lambda: "a process outlives the first" if any(map(runs, orphans)) else "")
+            second.start()
+            wait_until_spread(cluster, 2)
+        load.verify()
+        assert first.log_text().count("starts again in a second") == 2
+        stopped = children(first)
+        assert first.stop() == 0 and not any(map(runs, stopped))
+
+
+def runs(pid):
+    try:
+        return pathlib.Path(f"/proc/{pid}/cmdline").read_bytes() != b""  # a zombie has none
+    except OSError:
+        return False
+
+
+def test_clients_need_not_know_which_process_they_reach(directory):
+    with Cluster(directory, settings={"processes": 2}) as cluster:
+        start_machines(cluster, 2)
+        node = cluster.nodes[1]
+
+        def scraped():
+            text = node.client(30).get("/metrics").body.decode()
+            assert text.count("# TYPE quorate_node_groups gauge") == 1
+            found = set(re.findall(r'^quorate_node_groups\{node="(\d+)"\}', text, re.M))
+            return "" if found == {"1", "1001"} else f"the metrics are those of {found}"
+        cluster.wait(scraped)
+        keys = {f"key{number}".encode() for number in range(200)}
+        with redis.Redis(port=node.resp, socket_timeout=60) as client:
+            for key in keys:
+                client.set(key, 1)
+        cursor, seen = None, set()
+        while cursor != 0:  # as a pool does: each page on another connection
+            with redis.Redis(port=node.resp, socket_timeout=60) as client:
+                cursor, page = client.scan(cursor or 0, count=5)
+            seen.update(page)
+        assert seen == keys
+
+
+def test_the_certificate_and_token_of_a_machine_serve_all_its_processes(directory, tmp_path):
+    subprocess.run([BINARY, "certs", "node", "1", "--dir", str(tmp_path)], check=True, timeout=60,
+                   capture_output=True)
+    token = tmp_path / "root.token"
+    token.write_text("r" * 48)
+    token.chmod(0o600)
+    settings = {"processes": 3, "tls.directory": str(tmp_path), "access.control": True,
+                "access.root_token_file": str(token)}
+    with Cluster(directory, count=1, settings=settings) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+
+        def look():
+            done = subprocess.run(
+                [BINARY, "cluster", "status", "--node", f"127.0.0.1:{node.http}", "--token",
+                 f"@{token}", "--tls-authority", str(tmp_path / "ca.pem")],
+                capture_output=True, text=True, timeout=60)
+            active = re.findall(r"^(\d+)\*? +active +yes +yes", done.stdout, re.M)
+            return "" if active == ["1", "1001", "2001"] else done.stdout + done.stderr
+        cluster.wait(look)
+
+
+def test_a_port_that_is_in_use_stops_all_processes(directory):
+    with Cluster(directory, count=1, settings={"processes": 2}) as cluster:
+        node = cluster.nodes[1]
+        with socket.create_server(("127.0.0.1", node.http)):
+            node.start()
+            assert node.process.wait(60) != 0
+        assert "in use" in node.log_text()

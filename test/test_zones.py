@@ -1,0 +1,149 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Zones that fail, nodes that stay dead, and a minority that goes on reading."""
+import re
+import subprocess
+
+import redis
+
+from cluster import BINARY, Cluster
+from load import Load
+
+
+def quorate(node, *words):
+    done = subprocess.run([BINARY, *words, "--node", f"127.0.0.1:{node.http}"], capture_output=True,
+                          text=True, timeout=120)
+    assert done.returncode == 0, done
+    return done.stdout
+
+
+def metrics(node):
+    return node.client(30).get("/metrics").body.decode()
+
+
+def in_zones(names):
+    """The zone of each node is a letter of `names`."""
+    return {"zone": lambda number: names[number - 1]}
+
+
+def wait_for_status(cluster, holds):
+    def look():
+        status = cluster.running()[0].status()
+        return "" if status and holds(status) else f"the status is {status}"
+    cluster.wait(look)
+
+
+def voters(status):
+    return [group["voters"] for group in status["groups"]]
+
+
+def test_nine_nodes_lose_any_zone_and_no_group(directory):
+    zones = "aaabbbccc"
+    with Cluster(directory, count=9, settings=in_zones(zones)) as cluster:
+        cluster.start()
+        wait_for_status(cluster, lambda status: all(
+            2 * [zones[voter - 1] for voter in each].count(zone) < len(each)
+            for each in voters(status) for zone in "abc"))
+        assert cluster.nodes[1].status()["warnings"] == []
+        with Load(cluster) as load:
+            for zone in "abc":
+                lost = [node for node in cluster.nodes.values() if zones[node.number - 1] == zone]
+                for node in lost:
+                    node.kill()
+                for group in range(len(cluster.running()[0].status(30)["groups"])):
+                    cluster.leader(group)
+                load.wait_acknowledged(20)
+                for node in lost:
+                    node.start()
+                cluster.wait_caught_up()
+        load.verify()
+
+
+def test_a_zone_with_a_majority_is_named_until_a_third_zone_comes(directory):
+    with Cluster(directory, settings=in_zones("aabc")) as cluster:
+        node = cluster.start().nodes[3]
+        wait_for_status(cluster, lambda status: status["warnings"])
+        cluster.wait(lambda: "" if node.status()["warnings"] else "node 3 does not warn")
+        assert ("WARNING: If zone a fails, groups 0,1,2,3,4 will have no majority."
+                in quorate(node, "cluster", "status"))
+        assert 'quorate_groups_exposed{zone="a",host=""} 5' in metrics(node)
+        cluster.join(4)
+        wait_for_status(cluster, lambda status: not status["warnings"] and all(
+            len(each) == 3 and {3, 4} < set(each) for each in voters(status)))
+        cluster.wait(lambda: "it is exposed" if "quorate_groups_exposed" in metrics(node) else "")
+
+
+def test_leaders_move_to_the_first_preferred_zone_that_is_alive(directory):
+    def led_by(*numbers):
+        return lambda status: {group["leader"] for group in status["groups"][1:]} == set(numbers)
+
+    with Cluster(directory, settings=in_zones("abc")) as cluster:
+        cluster.start()
+        quorate(cluster.nodes[1], "cluster", "leaders", "c,b")
+        wait_for_status(cluster, led_by(3))
+        assert "leaders prefer c, then b" in quorate(cluster.nodes[1], "cluster", "status")
+        mistyped = cluster.nodes[1].client(30).post("/cluster/leaders", {"zones": ["d"]})
+        assert 400 <= mistyped.status < 500, mistyped
+        cluster.nodes[3].kill()
+        wait_for_status(cluster, led_by(2))
+        cluster.nodes[3].start()
+        quorate(cluster.nodes[1], "cluster", "leaders", "any")
+        wait_for_status(cluster, led_by(1, 2, 3))
+
+
+def test_others_take_over_from_a_dead_node_until_it_returns(directory):
+    def holds(status):
+        return sum(4 in each for each in voters(status))
+
+    with Cluster(directory, count=4, settings={"cluster.replace_after": "1s"}) as cluster:
+        assert holds(cluster.start().nodes[1].status()) > 0
+        with Load(cluster) as load:
+            cluster.nodes[4].kill()
+            wait_for_status(cluster, lambda status: all(
+                sorted(each) == [1, 2, 3] for each in voters(status)))
+            assert "node 4 was dead for long" in quorate(cluster.nodes[1], "cluster", "status")
+            cluster.nodes[3].kill()  # which half of the groups would not have survived
+            load.wait_acknowledged(20)
+            cluster.nodes[3].start()
+            cluster.nodes[4].start()
+            wait_for_status(cluster, lambda status: holds(status) > 0)
+            cluster.wait_caught_up()
+        load.verify()
+
+
+def test_only_a_minority_with_the_setting_reads_and_it_says_that_the_value_may_be_old(directory):
+    def reads(node):
+        return node.client(30).get("/v1/kv/a?timeout=500ms")
+
+    settings = {"cluster.replication": 5, "consensus.minority_reads": lambda number: number == 1}
+    with Cluster(directory, count=5, settings=settings) as cluster:
+        cluster.start().nodes[1].client().insist("PUT", "/v1/kv/a", b"1")
+        cluster.wait_healthy()
+        for number in 3, 4, 5:
+            cluster.nodes[number].kill()
+
+        def look():
+            answer = reads(cluster.nodes[1])
+            marked = answer.body == b"1" and answer.headers["Quorate-Possibly-Old"] == "true"
+            return "" if marked else f"node 1 responds {answer} {answer.headers}"
+        cluster.wait(look)
+        with redis.Redis(port=cluster.nodes[1].resp, socket_timeout=30) as client:
+            assert client.get("a") == b"1"
+        refused = reads(cluster.nodes[2])
+        assert refused.status >= 500 and "Quorate-Possibly-Old" not in refused.headers
+        assert cluster.nodes[1].client(30).put("/v1/kv/a?timeout=500ms", b"2").status >= 500
+
+
+def test_large_messages_are_compressed_only_between_zones(directory):
+    def saved(node):
+        return int(re.search(r"^quorate_net_saved_bytes_total (\d+)", metrics(node), re.M)[1])
+
+    value = b"the same words again " * 10_000
+    for zones in "abc", "aaa":
+        settings = {"raft.compress": True, **in_zones(zones)}
+        with Cluster(f"{directory}/{zones}", settings=settings) as cluster:
+            cluster.start().nodes[1].client().insist("PUT", "/v1/kv/a", value)
+            cluster.wait_healthy()
+            for node in cluster.nodes.values():
+                assert node.client(30).get("/v1/kv/a?consistency=eventual").body == value
+            total = sum(map(saved, cluster.nodes.values()))
+            assert total > 1.9 * len(value) if zones == "abc" else total == 0
