@@ -35,6 +35,9 @@ constexpr const char* kHelp =
     "  tasks       tasks submitted, reported and read over HTTP; memory, failover\n"
     "  redundancy  coordinators of distributed tests, beside published figures;\n"
     "              5 minutes\n"
+    "  regions     nodes that are 2 to 300 ms apart, beside published figures;\n"
+    "              10 minutes\n"
+    "  scale       3 to 9 nodes, beside published figures; 50 idle nodes; 3 minutes\n"
     "\n"
     "  --quick     end within 40 seconds; the figures are rougher\n"
     "  --smallest  only show that each row works; the figures mean nothing\n"
@@ -43,7 +46,8 @@ constexpr const char* kHelp =
     "  --dir PATH  where the nodes keep their data (default: ./bench-data); use a\n"
     "              real disk\n"
     "\n"
-    "  of redundancy: --cluster-sizes 1,3,5 --operations 1000 --runs 3 --html FILE\n"
+    "  of redundancy: --cluster-sizes 1,3,5 --operations 1000 --runs 3\n"
+    "  of the last three: --html FILE writes a page with the tables and their plots\n"
     "\n"
     "An unexpected error, or data that is missing after a load, ends the run with\n"
     "the code 1. A figure that misses its bar does not.\n";
@@ -129,32 +133,15 @@ int bench_main(int argc, char** argv) {
       return usage(("bench: unknown or incomplete option " + std::string(argv[i])).c_str());
     }
   }
-  if (arguments.name == "core") {
-    return run_core(arguments);
-  }
-  if (arguments.name == "kv") {
-    return run_kv(arguments);
-  }
-  if (arguments.name == "redis") {
-    return run_redis(arguments);
-  }
-  if (arguments.name == "embedded") {
-    return run_embedded(arguments);
-  }
-  if (arguments.name == "lock") {
-    return run_lock(arguments);
-  }
-  if (arguments.name == "queue") {
-    return run_queue(arguments);
-  }
-  if (arguments.name == "cache") {
-    return run_cache(arguments);
-  }
-  if (arguments.name == "tasks") {
-    return run_tasks(arguments);
-  }
-  if (arguments.name == "redundancy") {
-    return run_redundancy(arguments);
+  const std::pair<std::string_view, int (*)(const Arguments&)> benches[] = {
+      {"core", run_core},         {"kv", run_kv},       {"redis", run_redis},
+      {"embedded", run_embedded}, {"lock", run_lock},   {"queue", run_queue},
+      {"cache", run_cache},       {"tasks", run_tasks}, {"redundancy", run_redundancy},
+      {"regions", run_regions},   {"scale", run_scale}};
+  for (const auto& [name, run] : benches) {
+    if (arguments.name == name) {
+      return run(arguments);
+    }
   }
   return usage(("bench: there is no bench called " + arguments.name).c_str());
 }

@@ -4,6 +4,8 @@
 #include <algorithm>
 #include <cmath>
 #include <cstdio>
+#include <fstream>
+#include <iostream>
 #include <set>
 
 namespace quorate::bench {
@@ -56,8 +58,9 @@ std::set<uint32_t> sizes_of(const Comparison& table) {
   return sizes;
 }
 
-std::string nodes_text(uint32_t nodes) {
-  return std::to_string(nodes) + (nodes == 1 ? " node" : " nodes");
+std::string column_text(const Comparison& table, uint32_t column) {
+  const std::string nodes = column == 1 ? "node" : "nodes";
+  return std::to_string(column) + " " + (table.column_unit.empty() ? nodes : table.column_unit);
 }
 
 Cell cell_of(const Comparison::Line& line, uint32_t nodes) {
@@ -103,7 +106,7 @@ std::string plot_of(const Comparison& table) {
                       "<rect class=\"%s\" x=\"%.1f\" y=\"%.1f\" width=\"%.1f\" height=\"%.1f\">"
                       "<title>%s, %s: %s %s</title></rect>\n",
                       name, x, kPlotHeight - height, bar * 0.9, height,
-                      name[0] == 't' ? "published" : "measured", nodes_text(nodes).c_str(),
+                      name[0] == 't' ? "published" : "measured", column_text(table, nodes).c_str(),
                       figure(value).c_str(), escaped(table.unit).c_str());
         bars += text;
         x += bar;
@@ -122,7 +125,7 @@ std::string table_of(const Comparison& table) {
   std::string head = "<table>\n<tr><th></th>";
   std::string second = "<tr><th></th>";
   for (const uint32_t nodes : sizes) {
-    head += "<th colspan=\"2\">" + nodes_text(nodes) + "</th>";
+    head += "<th colspan=\"2\">" + column_text(table, nodes) + "</th>";
     second += "<th>published</th><th>measured</th>";
   }
   std::string text = head + "</tr>\n" + second + "</tr>\n";
@@ -137,8 +140,6 @@ std::string table_of(const Comparison& table) {
   return text + "</table>\n";
 }
 
-}  // namespace
-
 std::string text_of(const Comparison& table) {
   const std::set<uint32_t> sizes = sizes_of(table);
   char text[160];
@@ -146,7 +147,7 @@ std::string text_of(const Comparison& table) {
   std::string out = text;
   std::string second(34, ' ');
   for (const uint32_t nodes : sizes) {
-    std::snprintf(text, sizeof(text), " %21s", nodes_text(nodes).c_str());
+    std::snprintf(text, sizeof(text), " %21s", column_text(table, nodes).c_str());
     out += text;
     second += "  published  measured";
   }
@@ -165,14 +166,13 @@ std::string text_of(const Comparison& table) {
   return out;
 }
 
-std::string page_of(const std::vector<Comparison>& tables,
+std::string page_of(const std::string& title, const std::vector<Comparison>& tables,
                     const std::vector<std::pair<std::string, std::string>>& facts) {
   std::string text =
       "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n"
-      "<title>Redundant coordinators: published and measured</title>\n<style>" +
-      std::string(kStyle) +
-      "</style></head><body>\n<h1>Redundant coordinators: published and measured</h1>\n"
-      "<p>Grey: published, with four processors and 16 GB for each node. Blue: measured, with all "
+      "<title>" +
+      title + "</title>\n<style>" + kStyle + "</style></head><body>\n<h1>" + title +
+      "</h1>\n<p>Grey: published, by another system on its own machines. Blue: measured, with all "
       "nodes and the load on one machine, each write synced by a majority. The plots have "
       "logarithmic scales.</p>\n<p class=\"facts\">";
   for (const auto& [name, value] : facts) {
@@ -184,6 +184,27 @@ std::string page_of(const std::vector<Comparison>& tables,
             plot_of(table);
   }
   return text + "</body></html>\n";
+}
+
+}  // namespace
+
+int run_comparison(
+    const Arguments& arguments, const Comparing& comparing,
+    const std::function<std::vector<Comparison>(Report& report, const std::string& directory)>&
+        run) {
+  return run_bench(arguments, comparing.about, [&](Report& report, const std::string& directory) {
+    report.header();
+    const std::vector<Comparison> tables = run(report, directory);
+    for (const Comparison& table : tables) {
+      std::cout << text_of(table);
+    }
+    if (!arguments.html.empty()) {
+      std::ofstream page(arguments.html);
+      page << page_of(comparing.title + std::string(": published and measured"), tables,
+                      report.facts());
+      require(static_cast<bool>(page.flush()), "cannot write " + arguments.html);
+    }
+  });
 }
 
 }  // namespace quorate::bench

@@ -20,17 +20,24 @@ struct Cell {
 struct Comparison {
   struct Line {
     std::string what;
-    std::map<uint32_t, Cell> cells = {};  // by the number of nodes
+    std::map<uint32_t, Cell> cells = {};  // by column
   };
   std::string id;
   std::string title;
   std::string unit;
   Better better = Better::kLower;
   std::vector<Line> lines = {};
+  std::string column_unit = {};  // empty: the columns are numbers of nodes
 };
 
-[[nodiscard]] std::string text_of(const Comparison& table);
-[[nodiscard]] std::string page_of(const std::vector<Comparison>& tables,
-                                  const std::vector<std::pair<std::string, std::string>>& facts);
+struct Comparing {
+  const char* title;
+  const char* about;
+};
+// Calls run_bench(), prints the tables, and writes their page if the arguments name one.
+[[nodiscard]] int run_comparison(
+    const Arguments& arguments, const Comparing& comparing,
+    const std::function<std::vector<Comparison>(Report& report, const std::string& directory)>&
+        run);
 
 }  // namespace quorate::bench

@@ -37,5 +37,7 @@ void measure_embedded_hits(Report& report, const Arguments& arguments,
                            const std::string& directory);
 [[nodiscard]] int run_tasks(const Arguments& arguments);
 [[nodiscard]] int run_redundancy(const Arguments& arguments);
+[[nodiscard]] int run_regions(const Arguments& arguments);
+[[nodiscard]] int run_scale(const Arguments& arguments);
 
 }  // namespace quorate::bench

@@ -207,31 +207,8 @@ class LockBench {
     }
   }
 
-  // Two owners at different nodes hold one lock each, and want the other's. Returns the time until
-  // one was refused, if the other one then got its lock.
   std::optional<double> deadlock(const std::string& other) {
-    const std::string number = std::to_string(++runs_);
-    LockCaller left(store_->ports()[runs_ % 3]);
-    LockCaller right(store_->ports()[(runs_ + 1) % 3]);
-    const std::string a = "dead-a-" + number;
-    const std::string b = "dead-b-" + number;
-    const std::string x = "dead-x-" + number + " EXCLUSIVE ";
-    const std::string y = "dead-y-" + number + " EXCLUSIVE ";
-    const bool have = left.ask("LOCK.ACQUIRE " + x + a)[0] == ':' &&
-                      right.ask("LOCK.ACQUIRE " + y + b + other)[0] == ':';
-    left.send("LOCK.ACQUIRE " + y + a + " WAIT 20000" + other);
-    usleep(20'000);
-    const Time::time_point begun = Time::now();
-    right.send("LOCK.ACQUIRE " + x + b + " WAIT 20000");
-    const bool left_first = LockCaller::is_left_first(left, right);
-    LockCaller& victim = left_first ? left : right;
-    const std::string& owner = left_first ? a : b;
-    const bool found = victim.hear().starts_with("-DEADLOCK");
-    const double took_ms = micros_since(begun) / 1e3;
-    (void)victim.ask("LOCK.CLOSE " + owner);
-    (void)victim.ask("LOCK.CLOSE " + owner + other);
-    const bool goes_on = (left_first ? right : left).hear()[0] == ':';
-    return have && found && goes_on ? std::optional(took_ms) : std::nullopt;
+    return time_deadlock(store_->ports(), ++runs_, other);
   }
 
   // In each round A waits for a lock of B in one domain, and B releases it at the same moment at

@@ -211,6 +211,10 @@ class LockLoad {
   [[nodiscard]] std::string name_of(const Worker& worker) const {
     return options_.name + "-" + std::to_string(worker.resource);
   }
+  [[nodiscard]] std::string domain_of(const Worker& worker) const {
+    return options_.domains == 1 ? ""
+                                 : " DOMAIN " + std::to_string(worker.resource % options_.domains);
+  }
 
   void acquire(Worker& worker) {
     worker.releasing = false;
@@ -221,7 +225,7 @@ class LockLoad {
     if (options_.protocol == LockProtocol::kResp) {
       say(worker, "LOCK.ACQUIRE " + name_of(worker) + (worker.shared ? " SHARED " : " EXCLUSIVE ") +
                       owner_of(worker) + " LEASE " + std::to_string(kLeaseMillis) + " WAIT " +
-                      std::to_string(kWaitMillis) + "\r\n");
+                      std::to_string(kWaitMillis) + domain_of(worker) + "\r\n");
     } else {
       say(worker, lock_request("/v1/locks/" + name_of(worker) + "/acquire",
                                R"({"owner":")" + owner_of(worker) + R"(","mode":")" +
@@ -236,7 +240,8 @@ class LockLoad {
     resources_[worker.resource].released = Clock::now();
     worker.releasing = true;
     if (options_.protocol == LockProtocol::kResp) {
-      say(worker, "LOCK.RELEASE " + name_of(worker) + " " + owner_of(worker) + "\r\n");
+      say(worker,
+          "LOCK.RELEASE " + name_of(worker) + " " + owner_of(worker) + domain_of(worker) + "\r\n");
     } else {
       say(worker, lock_request("/v1/locks/" + name_of(worker) + "/release",
                                R"({"owner":")" + owner_of(worker) + "\"}"));
@@ -366,6 +371,32 @@ std::string LockCaller::hear() {
   std::string line = heard_.substr(0, end);
   heard_.erase(0, end + 2);
   return line;
+}
+
+std::optional<double> time_deadlock(const std::vector<uint16_t>& ports, uint64_t run,
+                                    const std::string& other) {
+  const std::string number = std::to_string(run);
+  LockCaller left(ports[run % 3]);
+  LockCaller right(ports[(run + 1) % 3]);
+  const std::string a = "dead-a-" + number;
+  const std::string b = "dead-b-" + number;
+  const std::string x = "dead-x-" + number + " EXCLUSIVE ";
+  const std::string y = "dead-y-" + number + " EXCLUSIVE ";
+  const bool have = left.ask("LOCK.ACQUIRE " + x + a)[0] == ':' &&
+                    right.ask("LOCK.ACQUIRE " + y + b + other)[0] == ':';
+  left.send("LOCK.ACQUIRE " + y + a + " WAIT 20000" + other);
+  usleep(20'000);
+  const Time::time_point begun = Time::now();
+  right.send("LOCK.ACQUIRE " + x + b + " WAIT 20000");
+  const bool left_first = LockCaller::is_left_first(left, right);
+  LockCaller& victim = left_first ? left : right;
+  const std::string& owner = left_first ? a : b;
+  const bool found = victim.hear().starts_with("-DEADLOCK");
+  const double took_ms = micros_since(begun) / 1e3;
+  (void)victim.ask("LOCK.CLOSE " + owner);
+  (void)victim.ask("LOCK.CLOSE " + owner + other);
+  const bool goes_on = (left_first ? right : left).hear()[0] == ':';
+  return have && found && goes_on ? std::optional(took_ms) : std::nullopt;
 }
 
 }  // namespace quorate::bench

@@ -6,6 +6,7 @@
 
 #include <cstdint>
 #include <functional>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -20,6 +21,7 @@ struct LockLoadOptions {
   std::vector<uint16_t> ports;  // clients are spread over them, and move on if one is lost
   uint32_t clients = 100;
   uint32_t resources = 50;
+  uint32_t domains = 1;  // that share the resources; only by RESP
   uint32_t shared_percent = 60;
   bool own_resource = false;  // client i takes resource i and no other
   uint32_t hold_ms = 0;       // how long a client keeps what it was granted
@@ -65,5 +67,11 @@ class LockCaller {
   int descriptor_ = -1;
   std::string heard_;
 };
+
+// Two owners at different ones of three nodes hold one lock each, and want the other's. `other` is
+// appended to the commands for the second lock. Returns the milliseconds until one was refused, if
+// the other one then got its lock.
+[[nodiscard]] std::optional<double> time_deadlock(const std::vector<uint16_t>& ports, uint64_t run,
+                                                  const std::string& other);
 
 }  // namespace quorate::bench

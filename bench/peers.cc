@@ -14,6 +14,7 @@
 #include <cstdlib>
 #include <filesystem>
 #include <fstream>
+#include <numeric>
 #include <sstream>
 #include <thread>
 
@@ -121,11 +122,16 @@ Store::Store(uint32_t nodes) {
 }
 
 double Store::cpu_seconds() const {
-  double sum = 0;
+  const std::vector<double> each = cpu_seconds_of_each();
+  return std::accumulate(each.begin(), each.end(), 0.0);
+}
+
+std::vector<double> Store::cpu_seconds_of_each() const {
+  std::vector<double> each;
   for (const std::unique_ptr<Program>& program : programs_) {
-    sum += program == nullptr ? 0 : program->cpu_seconds();
+    each.push_back(program == nullptr ? 0 : program->cpu_seconds());
   }
-  return sum;
+  return each;
 }
 
 double Store::resident_mb() const {
@@ -165,10 +171,11 @@ std::string RedisStore::version() {
 }
 
 QuorateStore::QuorateStore(const Arguments& arguments, const std::string& directory, uint32_t nodes,
-                           std::vector<std::string> flags)
+                           std::vector<std::string> flags, Relay* relay)
     : Store(nodes),
       directory_(directory),
       is_smallest_(arguments.smallest),
+      relay_(relay),
       flags_(std::move(flags)) {
   if (is_smallest_) {
     // These save processor time, and keep a busy machine from causing an election.
@@ -193,20 +200,30 @@ QuorateStore::QuorateStore(const Arguments& arguments, const std::string& direct
 void QuorateStore::launch_node(uint16_t port) {
   const auto address = [](int number) { return "127.0.0.1:" + std::to_string(number); };
   const auto id_of = [this](uint16_t node) { return std::to_string(place_of(node) + 1); };
+  const auto advertised = [&](uint16_t node) {
+    const auto own = static_cast<uint16_t>(node + 200);
+    return address(relay_ == nullptr ? own : relay_->port_to(own));
+  };
   std::string members;
   for (const uint16_t member : ports_) {
-    members += (members.empty() ? "" : ",") + id_of(member) + "=" + address(member + 200);
+    members += (members.empty() ? "" : ",") + id_of(member) + "=" + advertised(member);
   }
   const std::string own = directory_ + "/" + id_of(port);
-  Words words = {quorate_program(), "server",
-                 "--node",          id_of(port),
-                 "--data",          own,
-                 "--resp-listen",   address(port),
-                 "--http-listen",   address(http_of(port)),
-                 "--raft-listen",   address(port + 200),
-                 "--cluster-nodes", members};
+  Words words = {quorate_program(),  "server",
+                 "--node",           id_of(port),
+                 "--data",           own,
+                 "--resp-listen",    address(port),
+                 "--http-listen",    address(http_of(port)),
+                 "--raft-listen",    address(port + 200),
+                 "--raft-advertise", advertised(port),
+                 "--cluster-nodes",  members};
   words.insert(words.end(), flags_.begin(), flags_.end());
   programs_[place_of(port)] = std::make_unique<Program>(std::move(words), own + ".log");
+}
+
+void QuorateStore::lose_node(uint16_t port) {
+  kill_node(port);
+  std::filesystem::remove_all(directory_ + "/" + std::to_string(place_of(port) + 1));
 }
 
 // In the smallest size, only requests that are tried again follow a restart.

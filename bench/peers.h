@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "bench/queue_wire.h"
+#include "bench/relay.h"
 #include "bench/report.h"
 
 namespace quorate::bench {
@@ -51,6 +52,7 @@ class Store {
   [[nodiscard]] virtual uint16_t leader() const { return ports_.front(); }
   // The sum of all its processes.
   [[nodiscard]] double cpu_seconds() const;
+  [[nodiscard]] std::vector<double> cpu_seconds_of_each() const;
   // The memory of the largest of them.
   [[nodiscard]] double resident_mb() const;
   // Waits until its work in the background is done, but only for some seconds.
@@ -76,10 +78,12 @@ class RedisStore final : public Store {
 class QuorateStore final : public Store {
  public:
   QuorateStore(const Arguments& arguments, const std::string& directory, uint32_t nodes,
-               std::vector<std::string> flags = {});
+               std::vector<std::string> flags = {}, Relay* relay = nullptr);
   ~QuorateStore() override { settled_.wait(); }
 
   void kill_node(uint16_t port) { programs_[place_of(port)].reset(); }
+  // Kills it, and removes its data.
+  void lose_node(uint16_t port);
   // Restarts the node and waits until the cluster has settled with it.
   void start_node(uint16_t port) {
     launch_node(port);
@@ -112,6 +116,7 @@ class QuorateStore final : public Store {
 
   const std::string directory_;
   const bool is_smallest_;
+  Relay* const relay_;  // between the nodes; null: none
   std::vector<std::string> flags_;
   std::shared_future<void> settled_;
 };

@@ -76,6 +76,14 @@ bool Arguments::wants(std::string_view id) const {
   return only.empty();
 }
 
+double median(std::vector<double> values) {
+  if (values.empty()) {
+    return 0;
+  }
+  std::sort(values.begin(), values.end());
+  return values[values.size() / 2];
+}
+
 double micros_since(Time::time_point begin) {
   return std::chrono::duration<double, std::micro>(Time::now() - begin).count();
 }

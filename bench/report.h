@@ -46,7 +46,7 @@ struct Arguments {
   std::string json;       // file to write; empty: none
   std::string only;       // run just the rows whose ids begin with this, or with one of "a,b"
   std::string directory;  // where data goes; empty: under the current directory
-  // Only bench redundancy uses these:
+  // Only the comparisons with published figures use these:
   std::vector<uint32_t> cluster_sizes = {1, 3, 5};
   uint64_t operations = 1'000;
   uint32_t runs = 3;
@@ -63,6 +63,8 @@ struct Arguments {
 
 using Time = std::chrono::steady_clock;
 
+// Zero if there are no values.
+[[nodiscard]] double median(std::vector<double> values);
 [[nodiscard]] double micros_since(Time::time_point begin);
 
 class Report {

@@ -3,8 +3,6 @@
 // that another such system has published. Clients use the paths of that system where it has them.
 #include <algorithm>
 #include <cmath>
-#include <fstream>
-#include <iostream>
 #include <map>
 #include <string>
 #include <utility>
@@ -24,14 +22,6 @@ constexpr uint32_t kClientsAtOnce = 50;
 constexpr const char* kHome = "default";  // the pool whose name decides which group has all of this
 // The cluster accepts a million tasks in a run.
 constexpr uint64_t kTasksOfRun = 250'000;
-
-double median(std::vector<double> values) {
-  if (values.empty()) {
-    return 0;
-  }
-  std::sort(values.begin(), values.end());
-  return values[values.size() / 2];
-}
 
 std::string task_of(uint64_t number) {
   return R"({"name":"suite/test_)" + std::to_string(number) +
@@ -340,26 +330,15 @@ class RedundancyBench {
 }  // namespace
 
 int run_redundancy(const Arguments& arguments) {
-  bool has_page = true;
-  const int code = run_bench(
-      arguments, "coordinators of distributed tests; all nodes and the load share this machine",
+  return run_comparison(
+      arguments,
+      {"Redundant coordinators",
+       "coordinators of distributed tests; all nodes and the load share this machine"},
       [&](Report& report, const std::string& directory) {
-        report.header();
         RedundancyBench bench(report, arguments, directory);
         bench.run();
-        for (const Comparison& table : bench.tables()) {
-          std::cout << text_of(table);
-        }
-        if (!arguments.html.empty()) {
-          std::ofstream page(arguments.html);
-          page << page_of(bench.tables(), report.facts());
-          has_page = static_cast<bool>(page.flush());
-        }
+        return bench.tables();
       });
-  if (!has_page) {
-    std::cerr << "bench: cannot write " << arguments.html << "\n";
-  }
-  return has_page ? code : 1;
 }
 
 }  // namespace quorate::bench
