@@ -130,7 +130,9 @@ def a_shell(tmp_path_factory):
         (folder / name).write_text(f"#!/bin/sh\necho {name}\n")
         (folder / name).chmod(0o700)
     (folder / "quorate").symlink_to(BINARY)
-    with Cluster(folder / "cluster", settings={**STEADY, "cluster.groups": 12}) as cluster:
+    zones = {1: "us-east", 2: "us-west", 3: "eu-west"}
+    with Cluster(folder / "cluster",
+                 settings={**STEADY, "cluster.groups": 12, "zone": zones.get}) as cluster:
         cluster.start()
         environment = {**os.environ, "QUORATE_NODES": nodes_of(cluster), "QUORATE_LOCK_TOKEN": "1",
                        "PATH": f"{folder}:{os.environ['PATH']}"}

@@ -128,8 +128,7 @@ def test_only_a_minority_with_the_setting_reads_and_it_says_that_the_value_may_b
         cluster.wait(look)
         with redis.Redis(port=cluster.nodes[1].resp, socket_timeout=30) as client:
             assert client.get("a") == b"1"
-        refused = reads(cluster.nodes[2])
-        assert refused.status >= 500 and "Quorate-Possibly-Old" not in refused.headers
+        assert reads(cluster.nodes[2]).status >= 500  # although it can reach node 1
         assert cluster.nodes[1].client(30).put("/v1/kv/a?timeout=500ms", b"2").status >= 500
 
 

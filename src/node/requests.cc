@@ -155,7 +155,8 @@ bool Node::serve_here(Forwarded& request) {
     here->propose(command_of(request, now_), std::move(request.done), request.deadline);
     return true;
   }
-  if (request.kind == ForwardKind::kQuery) {
+  // The setting only holds for this node's own clients.
+  if (request.kind == ForwardKind::kQuery && request.asked_by.none()) {
     request.mode = mode_of(request.group, request.service, request.mode);
   }
   // Another replica's linearizable answer needs the leader either way: let the leader answer.
