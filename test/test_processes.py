@@ -96,6 +96,40 @@ def test_clients_need_not_know_which_process_they_reach(directory):
                 cursor, page = client.scan(cursor or 0, count=5)
             seen.update(page)
         assert seen == keys
+        ids = []
+        for _ in range(40):
+            with redis.Redis(port=node.resp, socket_timeout=60) as client:
+                ids.append(client.client_id())
+        assert len(set(ids)) == len(ids) and {each // 10**10 for each in ids} == {1, 1001}
+
+
+def test_there_are_fewer_processes_only_after_one_was_removed(directory):
+    with Cluster(directory, count=1, settings={"processes": 4}) as cluster:
+        node = cluster.nodes[1]
+        configuration = node.directory / "quorate.conf"
+
+        def start(processes):
+            configuration.write_text(re.sub(r"processes = \d", f"processes = {processes}",
+                                            configuration.read_text()))
+            node.start()
+
+        def wait_for(processes):
+            cluster.wait(lambda: "" if node.ready() and len(children(node)) == processes
+                         else f"{len(children(node))} processes run, or one is not ready")
+        start(4)
+        wait_for(4)
+        assert node.stop() == 0
+        start(3)
+        assert node.process.wait(60) == 2 and "which needs processes = 4" in node.log_text()
+        start(4)
+        wait_for(4)
+        node.client(30).insist("DELETE", "/cluster/nodes/3001")
+        wait_for(3)
+        for processes in 4, 3:
+            assert node.stop() == 0
+            start(processes)
+            wait_for(3)
+        assert node.log_text().count("it was removed, and does not run") == 1
 
 
 def test_the_certificate_and_token_of_a_machine_serve_all_its_processes(directory, tmp_path):
@@ -120,10 +154,10 @@ def test_the_certificate_and_token_of_a_machine_serve_all_its_processes(director
         cluster.wait(look)
 
 
-def test_a_port_that_is_in_use_stops_all_processes(directory):
+def test_no_port_is_shared_with_another_server(directory):
     with Cluster(directory, count=1, settings={"processes": 2}) as cluster:
         node = cluster.nodes[1]
-        with socket.create_server(("127.0.0.1", node.http)):
+        with socket.create_server(("127.0.0.1", node.resp), reuse_port=True):
             node.start()
             assert node.process.wait(60) != 0
         assert "in use" in node.log_text()

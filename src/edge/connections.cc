@@ -50,7 +50,7 @@ Result<uint16_t> Connections::listen(const ListenOptions& options) {
 
 void Connections::accept(std::unique_ptr<Stream> stream, uint16_t port) {
   const bool is_full = connections_.size() >= limits_.connections_max;
-  const uint64_t id = ++accepted_;
+  const uint64_t id = limits_.id_base + ++accepted_;
   const std::shared_ptr<Connection> connection =
       make(std::move(stream), Connection::Origin{.id = id, .port = port});
   connections_.emplace(id, connection);

@@ -37,6 +37,7 @@ class Connections : public std::enable_shared_from_this<Connections> {
     Duration handshake_timeout;
     Duration write_timeout;  // without any progress of the reader
     Duration shortest_timeout;
+    uint64_t id_base = 0;  // the ids of connections are larger
   };
   // Runs a callback at the end of the turn in which it was given, before the loop blocks.
   using AtEndOfTurn = UniqueFunction<void(UniqueFunction<void()>)>;

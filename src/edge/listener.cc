@@ -123,6 +123,14 @@ struct Listener::State : std::enable_shared_from_this<State> {
   uint16_t port = 0;
 };
 
+Status check_free(const ListenOptions& options) {
+  const Result<tcp::endpoint> endpoint = endpoint_of(options);
+  RETURN_IF_ERROR(endpoint);
+  asio::io_context loop;
+  tcp::acceptor acceptor(loop);
+  return bind(acceptor, *endpoint, false);
+}
+
 Result<std::unique_ptr<Listener>> Listener::open(asio::io_context& loop,
                                                  const ListenOptions& options, Accepted accepted) {
   const Result<tcp::endpoint> endpoint = endpoint_of(options);

@@ -25,6 +25,9 @@ struct ListenOptions {
   bool is_shared = false;             // with other processes; the kernel spreads the connections
 };
 
+// Fails if something listens at that address, even if it would share it.
+[[nodiscard]] Status check_free(const ListenOptions& options);
+
 class Listener {
  public:
   using Accepted = UniqueFunction<void(std::unique_ptr<Stream>)>;

@@ -339,6 +339,8 @@ std::string Assembly::resp_address() const {
 
 Status Assembly::open_resp() {
   edge::resp::Face::Options options;
+  // A command that names a client of another process must not find one here.
+  options.server.id_base = config_.processes > 1 ? edge::resp::kIdsPerNode * config_.node : 0;
   options.server.connections_max = config_.resp_connections_max;
   options.server.idle_timeout = config_.resp_idle_timeout;
   options.server.at_end_of_turn = at_end_of_turn();
@@ -383,9 +385,7 @@ void Assembly::watch() {
     tell_ready(ready, why);
   }
   if (options_.ends_by_itself && !stopping_ && placement_->dismissed()) {
-    log_.warning("removed", {{"node", config_.node},
-                             {"data", config_.data},
-                             {"what", "it ends, and nobody needs its data any more"}});
+    note_removal(config_, log_);
     stop(Others::kStopToo);
   }
   if (const uint64_t diverged = node_->counters().replicas_diverged; diverged != diverged_told_) {

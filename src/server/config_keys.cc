@@ -149,7 +149,11 @@ Status name(Config& config, const Values& values) {
     return std::isalnum(c) != 0 || c == '-' || c == '_' || c == '.';
   });
   if (!is_plain || values[0].size() > limits::kNameBytesMax) {
-    return wrong("must be a name of letters, digits, '-', '_' and '.'");
+    return wrong("must be a name of up to " + std::to_string(limits::kNameBytesMax) +
+                 " letters, digits, '-', '_' and '.'");
+  }
+  if (values[0] == "any") {
+    return wrong("must not be 'any', which has a meaning for 'quorate cluster leaders'");
   }
   return text<field>(config, values);
 }

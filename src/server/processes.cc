@@ -7,11 +7,14 @@
 
 #include <algorithm>
 #include <csignal>
+#include <filesystem>
+#include <fstream>
 #include <map>
 #include <optional>
 #include <sstream>
 
 #include "base/limits.h"
+#include "edge/listener.h"
 #include "os/clock.h"
 #include "server/commands.h"
 
@@ -21,6 +24,22 @@ namespace {
 constexpr Duration kRestartPause = Duration::seconds(1);
 // If the first process fails so soon, a port is in use, and the user should see that at once.
 constexpr Duration kFirstMoments = Duration::seconds(2);
+
+std::string removal_mark(const Config& process) { return process.data + "/removed"; }
+
+bool exists(const std::string& path) {
+  std::error_code ignored;
+  return std::filesystem::exists(path, ignored);
+}
+
+// The kernel would also let the processes share their ports with those of another server.
+Status check_ports(const Config& machine) {
+  for (const Address& address :
+       {machine.http_listen, machine.resp_listen.value_or(machine.http_listen)}) {
+    RETURN_IF_ERROR(edge::check_free({.address = address.host, .port = address.port, .tls = {}}));
+  }
+  return Status::success();
+}
 
 class Supervisor {
  public:
@@ -35,6 +54,13 @@ class Supervisor {
   }
 
   int run() {
+    for (uint32_t process = 0; process < children_.size(); ++process) {
+      if (const Config config = config_of_process(machine_, process);
+          exists(removal_mark(config))) {
+        log_.info("process", {{"node", config.node}, {"what", "it was removed, and does not run"}});
+        children_[process].start_at.reset();
+      }
+    }
     const auto is_left = [](const Child& child) { return child.pid > 0 || child.start_at; };
     while (std::ranges::any_of(children_, is_left)) {
       for (uint32_t process = 0; process < children_.size(); ++process) {
@@ -163,7 +189,40 @@ std::vector<NodeId> siblings_of(const Config& process) {
   return siblings;
 }
 
+void note_removal(const Config& process, const Log& log) {
+  const bool has_siblings = process.processes > 1;
+  const bool is_first = has_siblings && process.node < limits::kProcessNumberStep;
+  log.warning("removed", {{"node", process.node},
+                          {"data", process.data},
+                          {"what", is_first ? "it ends. Keep its directory: the data of the "
+                                              "machine's other processes is in there"
+                                            : "it ends, and nobody needs its data any more"}});
+  if (has_siblings) {
+    std::ofstream(removal_mark(process)) << "This node was removed from its cluster.\n";
+  }
+}
+
+Status check_process_directories(const Config& machine) {
+  for (uint32_t process = limits::kProcessesMax - 1; process >= machine.processes; --process) {
+    const Config config = config_of_process(machine, process);
+    if (exists(config.data) && !exists(removal_mark(config))) {
+      const std::string node = std::to_string(config.node);
+      return Status(Code::kInvalidArgument,
+                    config.data + " belongs to node " + node +
+                        ", which needs processes = " + std::to_string(process + 1) +
+                        ". To run fewer, first say 'quorate cluster " + "remove " + node +
+                        "' and wait until it has ended. If the cluster has " +
+                        "already removed it, delete that directory");
+    }
+  }
+  return Status::success();
+}
+
 int supervise(const Config& machine, const Log& log, const std::function<int(Config)>& serve) {
+  if (const Status status = check_ports(machine); !status.ok()) {
+    log.error("failed", {{"why", status.message()}});
+    return kExitFailed;
+  }
   return Supervisor(machine, log, serve).run();
 }
 

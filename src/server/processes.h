@@ -25,6 +25,11 @@ namespace quorate::server {
 // The other processes of the machine.
 [[nodiscard]] std::vector<NodeId> siblings_of(const Config& process);
 
+// Logs that the node was removed. The supervisor will not start it again.
+void note_removal(const Config& process, const Log& log);
+// Fails if the data directory has a process that these settings would not run.
+[[nodiscard]] Status check_process_directories(const Config& machine);
+
 // Calls `serve` in a child for each process, and again when that has died. Returns the exit code.
 // Before: this process has no other thread.
 [[nodiscard]] int supervise(const Config& machine, const Log& log,

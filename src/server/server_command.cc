@@ -266,6 +266,9 @@ int server_main(const Words& words) {
   if (!config.ok()) {
     return wrong_settings(config.status().message());
   }
+  if (const Status status = check_process_directories(*config); !status.ok()) {
+    return wrong_settings(status.message());
+  }
   os::keep_freed_memory();
   os::ignore_broken_pipes();
   raise_descriptor_limit();

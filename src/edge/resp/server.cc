@@ -22,7 +22,8 @@ Connections::Limits limits_of(const ServerOptions& options) {
           .unread_bytes_max = options.unread_bytes_max,
           .handshake_timeout = kHandshakeTimeout,
           .write_timeout = options.write_timeout,
-          .shortest_timeout = std::min({idle, options.request_timeout, options.write_timeout})};
+          .shortest_timeout = std::min({idle, options.request_timeout, options.write_timeout}),
+          .id_base = options.id_base};
 }
 
 }  // namespace

@@ -30,7 +30,12 @@
 
 namespace quorate::edge::resp {
 
+// A client's id that is unique among all nodes is its node's number times this, plus a count. For
+// the nodes that share a port, JavaScript can still hold it exactly.
+inline constexpr uint64_t kIdsPerNode = 10'000'000'000;
+
 struct ServerOptions {
+  uint64_t id_base = 0;  // the ids of clients are larger
   size_t connections_max = limits::kConnectionsMax;
   size_t request_bytes_max = limits::kRequestBytesMax;
   size_t input_bytes_max = ByteBudget::kBytesMax;   // of commands, over all connections

@@ -176,7 +176,8 @@ void EventWatch::look_at_nodes(const Look& look) {
       }
     }
     if (records && node.state != now.state && now.state == "draining") {
-      add(Weight::kNote, "leaving", title_of(now.id) + " is leaving",
+      add(Weight::kNote, "leaving",
+          title_of(now.id) + (now.evicted ? " is being replaced" : " is leaving"),
           "Its groups are moved to other nodes");
     }
     node.state = now.state;

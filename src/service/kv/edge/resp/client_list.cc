@@ -181,12 +181,11 @@ struct ClientList {
 }  // namespace
 
 std::string clients_for_peer(Context& context) {
-  constexpr uint64_t kIdsPerNode = 1'000'000'000'000;
   const uint64_t offset = kIdsPerNode * context.topology.view().self.value();
   std::string text;
   for (const std::shared_ptr<Connection>& each : context.server.all()) {
     if (text.size() < limits::kValueBytesMax) {  // it has to fit into a frame
-      text += described(*each, context.clock.now(), offset);
+      text += described(*each, context.clock.now(), each->id() < kIdsPerNode ? offset : 0);
     }
   }
   return text;
