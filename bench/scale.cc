@@ -133,7 +133,8 @@ class Scale {
     return {ran.operations, ran.seconds, read_back_of(written, value)};
   }
 
-  // Each client writes to one group, at its leader, as a client for Redis Cluster does.
+  // Each client writes to one group, at its leader, as a client for Redis Cluster does. Each node
+  // has the same number of clients at all sizes, because fewer would make its batches smaller.
   Work keys() {
     constexpr uint32_t kPipeline = 16;
     std::vector<std::string> tags(groups_);
@@ -151,7 +152,8 @@ class Scale {
       written = tags[client % groups_] + std::to_string(prng_.below(2'000));
       return Words{"SET", written, value};
     });
-    const Ran ran = run_closed_loop(leaders, 8 * groups_, {.seconds = seconds_}, requests);
+    const auto clients = static_cast<uint32_t>(8 * groups_ * store_.ports().size() / 3);
+    const Ran ran = run_closed_loop(leaders, clients, {.seconds = seconds_}, requests);
     return {ran.operations * kPipeline, ran.seconds, read_back_of(written, value)};
   }
 
@@ -207,7 +209,7 @@ std::vector<Comparison> measure_sizes(Report& report, const Arguments& arguments
                                       const std::string& directory) {
   std::vector<Comparison> tables = {
       {"measured", "operations, on shared cores", "/s", Better::kHigher},
-      {"busiest", "with a core for each node", "/s", Better::kHigher}};
+      {"busiest", "operations, by the busiest node", "/s", Better::kHigher}};
   using Sizes = std::vector<uint32_t>;
   const double groups = Scale::groups_for(arguments);
   double cost_us = 0;

@@ -17,10 +17,10 @@ LONG = os.environ.get("QUORATE_LONG") == "1"
 # Each process of pytest-xdist runs one file after the other. The longest come first, so that none
 # of them is left for the end, when the other processes have nothing to do.
 LONGEST = ("test_benches", "test_stream_failures", "test_stream_jobs", "test_locks_failures",
-           "test_archive", "test_membership", "test_partitions", "test_outages", "test_fleet",
-           "test_runner_pytest", "test_cache_backings", "test_workers", "test_queues", "test_tasks",
-           "test_cache", "test_redis", "test_restarts", "test_stream_cluster",
-           "test_python_examples")
+           "test_archive", "test_membership", "test_zones", "test_partitions", "test_outages",
+           "test_fleet", "test_runner_pytest", "test_cache_backings", "test_workers", "test_queues",
+           "test_tasks", "test_cache", "test_redis", "test_restarts", "test_stream_cluster",
+           "test_processes", "test_python_examples")
 # By default, each new node fills two log segments of 64 MiB with zeros, and polls before it sleeps.
 # Both shorten latency, which the gate does not measure, and the gate starts some 700 nodes.
 GATE_SETTINGS = {"storage.segment_bytes": "1MiB", "loop.spin": "0s"}
