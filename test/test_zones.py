@@ -10,10 +10,8 @@ from load import Load
 
 
 def quorate(node, *words):
-    done = subprocess.run([BINARY, *words, "--node", f"127.0.0.1:{node.http}"], capture_output=True,
-                          text=True, timeout=120)
-    assert done.returncode == 0, done
-    return done.stdout
+    return subprocess.run([BINARY, *words, "--node", f"127.0.0.1:{node.http}"], capture_output=True,
+                          text=True, timeout=120, check=False)
 
 
 def metrics(node):
@@ -32,6 +30,14 @@ def wait_for_status(cluster, holds):
     cluster.wait(look)
 
 
+def wait_for_line(cluster, node, line):
+    """The command fails while a group has no leader."""
+    def look():
+        shown = quorate(node, "cluster", "status").stdout
+        return "" if line in shown else shown or "there is no status"
+    cluster.wait(look)
+
+
 def voters(status):
     return [group["voters"] for group in status["groups"]]
 
@@ -40,10 +46,10 @@ def test_nine_nodes_lose_any_zone_and_no_group(directory):
     zones = "aaabbbccc"
     with Cluster(directory, count=9, settings=in_zones(zones)) as cluster:
         cluster.start()
-        wait_for_status(cluster, lambda status: all(
+        wait_for_status(cluster, lambda status: not status["warnings"] and all(
             2 * [zones[voter - 1] for voter in each].count(zone) < len(each)
             for each in voters(status) for zone in "abc"))
-        assert cluster.nodes[1].status()["warnings"] == []
+        cluster.wait_healthy()
         with Load(cluster) as load:
             for zone in "abc":
                 lost = [node for node in cluster.nodes.values() if zones[node.number - 1] == zone]
@@ -61,10 +67,8 @@ def test_nine_nodes_lose_any_zone_and_no_group(directory):
 def test_a_zone_with_a_majority_is_named_until_a_third_zone_comes(directory):
     with Cluster(directory, settings=in_zones("aabc")) as cluster:
         node = cluster.start().nodes[3]
-        wait_for_status(cluster, lambda status: status["warnings"])
-        cluster.wait(lambda: "" if node.status()["warnings"] else "node 3 does not warn")
-        assert ("WARNING: If zone a fails, groups 0,1,2,3,4 will have no majority."
-                in quorate(node, "cluster", "status"))
+        wait_for_line(cluster, node,
+                      "WARNING: If zone a fails, groups 0,1,2,3,4 will have no majority.")
         assert 'quorate_groups_exposed{zone="a",host=""} 5' in metrics(node)
         cluster.join(4)
         wait_for_status(cluster, lambda status: not status["warnings"] and all(
@@ -76,17 +80,20 @@ def test_leaders_move_to_the_first_preferred_zone_that_is_alive(directory):
     def led_by(*numbers):
         return lambda status: {group["leader"] for group in status["groups"][1:]} == set(numbers)
 
+    def prefer(zones):  # a node tells its zone a moment after it is ready
+        cluster.wait(lambda: quorate(cluster.nodes[1], "cluster", "leaders", zones).stderr)
+
     with Cluster(directory, settings=in_zones("abc")) as cluster:
         cluster.start()
-        quorate(cluster.nodes[1], "cluster", "leaders", "c,b")
+        prefer("c,b")
         wait_for_status(cluster, led_by(3))
-        assert "leaders prefer c, then b" in quorate(cluster.nodes[1], "cluster", "status")
-        mistyped = cluster.nodes[1].client(30).post("/cluster/leaders", {"zones": ["d"]})
-        assert 400 <= mistyped.status < 500, mistyped
+        wait_for_line(cluster, cluster.nodes[1], "leaders prefer c, then b")
+        mistyped = cluster.nodes[1].client(30).insist("POST", "/cluster/leaders", '{"zones":["d"]}')
+        assert b"no node is in the zone 'd'" in mistyped.body, mistyped
         cluster.nodes[3].kill()
         wait_for_status(cluster, led_by(2))
         cluster.nodes[3].start()
-        quorate(cluster.nodes[1], "cluster", "leaders", "any")
+        prefer("any")
         wait_for_status(cluster, led_by(1, 2, 3))
 
 
@@ -95,12 +102,12 @@ def test_others_take_over_from_a_dead_node_until_it_returns(directory):
         return sum(4 in each for each in voters(status))
 
     with Cluster(directory, count=4, settings={"cluster.replace_after": "1s"}) as cluster:
-        assert holds(cluster.start().nodes[1].status()) > 0
+        wait_for_status(cluster.start(), lambda status: holds(status) > 0)
         with Load(cluster) as load:
             cluster.nodes[4].kill()
             wait_for_status(cluster, lambda status: all(
                 sorted(each) == [1, 2, 3] for each in voters(status)))
-            assert "node 4 was dead for long" in quorate(cluster.nodes[1], "cluster", "status")
+            wait_for_line(cluster, cluster.nodes[1], "node 4 was dead for long")
             cluster.nodes[3].kill()  # which half of the groups would not have survived
             load.wait_acknowledged(20)
             cluster.nodes[3].start()
@@ -140,7 +147,9 @@ def test_large_messages_are_compressed_only_between_zones(directory):
     for zones in "abc", "aaa":
         settings = {"raft.compress": True, **in_zones(zones)}
         with Cluster(f"{directory}/{zones}", settings=settings) as cluster:
-            cluster.start().nodes[1].client().insist("PUT", "/v1/kv/a", value)
+            wait_for_status(cluster.start(), lambda status: all(n["zone"] for n in status["nodes"]))
+            cluster.wait_healthy()
+            cluster.nodes[1].client().insist("PUT", "/v1/kv/a", value)
             cluster.wait_healthy()
             for node in cluster.nodes.values():
                 assert node.client(30).get("/v1/kv/a?consistency=eventual").body == value
