@@ -10,7 +10,7 @@ import pytest
 import redis
 
 from cluster import BINARY, Cluster
-from test_stream_random import current_rows, run as run_and_kill
+from test_stream_random import current_rows, kill_after_a_checkpoint
 
 ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
 pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
@@ -308,7 +308,11 @@ def test_windows_that_wait_for_another_part_of_a_union_are_in_the_checkpoint(tmp
     script = script.replace("'stdout'", "'file', path = 'b'").replace(
         "'t - INTERVAL 12 SECOND'", "'t', rows_per_second = 10")
     (tmp_path / "job.sql").write_text(script)
-    assert run_and_kill(tmp_path, 1, 4).returncode == 0
+    command = [ENGINE, "run", "--parallel", "1", "job.sql", "--checkpoints", "state",
+               "--interval", "50"]
+    for _ in range(4):
+        kill_after_a_checkpoint(tmp_path, lambda: subprocess.Popen(command, cwd=tmp_path))
+    subprocess.run(command, cwd=tmp_path, timeout=300, check=True)
     assert sorted(current_rows((tmp_path / "b").read_text().splitlines()).elements()) == [
         (k, v) for k in (0, 1) for v in (4, 9, 14, 19)]
 

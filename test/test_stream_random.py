@@ -56,6 +56,15 @@ def newest_checkpoint(directory):
     return sorted(path.name for path in directory.glob("state/*"))
 
 
+def kill_after_a_checkpoint(directory, start):
+    before = newest_checkpoint(directory)
+    with start() as job:
+        while job.poll() is None and newest_checkpoint(directory) == before:
+            time.sleep(0.01)
+        time.sleep(random.random() * 0.15)
+        job.kill()
+
+
 class Job:
     """The queries of one seed, and the process that runs them."""
 
@@ -118,11 +127,7 @@ class Job:
         """Returns the errors. Each kill comes soon after a checkpoint of its process."""
         (self.directory / "job.sql").write_text(self.script())
         for _ in range(self.mode.kills):
-            before = newest_checkpoint(self.directory)
-            with self.process() as job:
-                while job.poll() is None and newest_checkpoint(self.directory) == before:
-                    time.sleep(0.01)
-                time.sleep(random.random() * 0.15)
+            kill_after_a_checkpoint(self.directory, self.process)
         with self.process() as job:
             if self.mode.partitions and self.follow(job, client):
                 return ""
