@@ -8,6 +8,7 @@
 // than it sent.
 #pragma once
 
+#include <algorithm>
 #include <concepts>
 #include <cstdint>
 #include <cstring>
@@ -30,6 +31,9 @@ class Writer {
   void u32(uint32_t value) { fixed(value); }
   void u64(uint64_t value) { fixed(value); }
   void varint(uint64_t value) {
+    if (value < 0x80) {
+      return u8(static_cast<uint8_t>(value));
+    }
     char bytes[10];
     size_t n = 0;
     while (value >= 0x80) {
@@ -115,23 +119,14 @@ class Reader {
   uint16_t u16() { return fixed<uint16_t>(); }
   uint32_t u32() { return fixed<uint32_t>(); }
   uint64_t u64() { return fixed<uint64_t>(); }
+  // Most numbers have one byte, so only that case is inlined.
   uint64_t varint() {
-    uint64_t value = 0;
-    for (int shift = 0; shift < 70; shift += 7) {
-      if (in_.empty()) {
-        return fail();
-      }
-      const auto byte = static_cast<uint8_t>(in_.front());
-      in_.remove_prefix(1);
-      if (shift == 63 && byte > 1) {
-        return fail();
-      }
-      value |= static_cast<uint64_t>(byte & 0x7f) << shift;
-      if ((byte & 0x80) == 0) {
-        return value;
-      }
+    if (in_.empty() || static_cast<uint8_t>(in_.front()) >= 0x80) {
+      return long_varint();
     }
-    return fail();
+    const auto value = static_cast<uint8_t>(in_.front());
+    in_.remove_prefix(1);
+    return value;
   }
   bool boolean() {
     const uint8_t value = u8();
@@ -185,6 +180,19 @@ class Reader {
   [[nodiscard]] size_t left() const { return in_.size(); }
 
  private:
+  [[gnu::noinline]] uint64_t long_varint() {
+    const size_t most = std::min<size_t>(in_.size(), 10);
+    uint64_t value = 0;
+    for (size_t at = 0; at < most; ++at) {
+      const auto byte = static_cast<uint8_t>(in_[at]);
+      value |= static_cast<uint64_t>(byte & 0x7f) << (7 * at);
+      if (byte < 0x80) {
+        in_.remove_prefix(at + 1);
+        return at == 9 && byte > 1 ? fail() : value;  // the tenth byte has room for one bit
+      }
+    }
+    return fail();
+  }
   template <std::unsigned_integral T>
   T fixed() {
     if (in_.size() < sizeof(T)) {
