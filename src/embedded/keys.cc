@@ -21,19 +21,6 @@ std::pair<Database::Done<T>, std::future<Result<T>>> promised() {
           std::move(future)};
 }
 
-// Nothing is sent that every replica would refuse.
-template <class Command, class Done>
-void write(kv::Api& api, const Command& command, const kv::WriteOptions& options, Done done) {
-  const Status status = service::check(command);
-  if (!status.ok()) {
-    done(status, typename Command::Answer{}, service::Origin{});
-  } else if constexpr (requires { api.write(command, options, std::move(done)); }) {
-    api.write(command, options, std::move(done));
-  } else {
-    api.rate_limit(command, options, std::move(done));
-  }
-}
-
 constexpr auto kAny = [](const auto& answer, const service::Origin&) { return answer.count > 0; };
 constexpr auto kCount = [](const auto& answer, const service::Origin&) { return answer.count; };
 
@@ -65,11 +52,11 @@ void Database::put_async(std::string key, std::string value, PutOptions options,
           tell(condition.status());
           return;
         }
-        write(api, kv::Put{keyspace, key, value, lifetime_of(options), *condition},
-              write_options(options),
-              told<Written>(std::move(tell), [](const kv::Written& it, const service::Origin&) {
-                return Written{it.version, it.revision.value()};
-              }));
+        api.write(kv::Put{keyspace, key, value, lifetime_of(options), *condition},
+                  write_options(options),
+                  told<Written>(std::move(tell), [](const kv::Written& it, const service::Origin&) {
+                    return Written{it.version, it.revision.value()};
+                  }));
       });
 }
 
@@ -90,30 +77,29 @@ Result<bool> Database::remove_if(std::string key, PutOptions conditions) {
       done(condition.status());
       return;
     }
-    write(api, kv::Delete{keyspace, key, *condition}, write_options(conditions),
-          told<bool>(std::move(done), kAny));
+    api.write(kv::Delete{keyspace, key, *condition}, write_options(conditions),
+              told<bool>(std::move(done), kAny));
   });
 }
 
 void Database::remove_async(std::string key, WriteOptions options, Done<bool> done) {
   state_->run<bool>(std::move(done), [key = std::move(key), options = std::move(options)](
                                          kv::Api& api, kv::KeyspaceId keyspace, Done<bool> tell) {
-    write(api, kv::Delete{keyspace, key}, write_options(options),
-          told<bool>(std::move(tell), kAny));
+    api.write(kv::Delete{keyspace, key}, write_options(options), told<bool>(std::move(tell), kAny));
   });
 }
 
 void Database::touch_async(std::string key, Duration ttl, WriteOptions options, Done<bool> done) {
   state_->run<bool>(std::move(done), [key = std::move(key), ttl, options = std::move(options)](
                                          kv::Api& api, kv::KeyspaceId keyspace, Done<bool> tell) {
-    write(api, kv::Touch{keyspace, key, lifetime_of(ttl)}, write_options(options),
-          told_touched(std::move(tell)));
+    api.write(kv::Touch{keyspace, key, lifetime_of(ttl)}, write_options(options),
+              told_touched(std::move(tell)));
   });
 }
 
 Result<bool> Database::persist(std::string key, WriteOptions options) {
   return state_->ask<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
-    write(api, kv::Touch{keyspace, key}, write_options(options), told_touched(std::move(done)));
+    api.write(kv::Touch{keyspace, key}, write_options(options), told_touched(std::move(done)));
   });
 }
 
@@ -122,10 +108,10 @@ void Database::increment_async(std::string key, int64_t by, WriteOptions options
   state_->run<int64_t>(
       std::move(done), [key = std::move(key), by, options = std::move(options)](
                            kv::Api& api, kv::KeyspaceId keyspace, Done<int64_t> tell) {
-        write(api, kv::Increment{keyspace, key, by}, write_options(options),
-              told<int64_t>(std::move(tell), [](const kv::Counted& it, const service::Origin&) {
-                return it.value;
-              }));
+        api.write(kv::Increment{keyspace, key, by}, write_options(options),
+                  told<int64_t>(std::move(tell), [](const kv::Counted& it, const service::Origin&) {
+                    return it.value;
+                  }));
       });
 }
 
@@ -133,11 +119,11 @@ void Database::rate_limit_async(std::string name, RateLimit limit, WriteOptions 
                                 Done<Rated> done) {
   state_->run<Rated>(std::move(done), [name = std::move(name), limit, options = std::move(options)](
                                           kv::Api& api, kv::KeyspaceId keyspace, Done<Rated> tell) {
-    write(api, kv::RateLimit{keyspace, name, limit.burst, limit.tokens, limit.period, limit.cost},
-          write_options(options),
-          told<Rated>(std::move(tell), [](const kv::Rated& it, const service::Origin&) {
-            return Rated{it.allowed, it.tokens_left, it.retry_after};
-          }));
+    api.write(kv::RateLimit{keyspace, name, limit.burst, limit.tokens, limit.period, limit.cost},
+              write_options(options),
+              told<Rated>(std::move(tell), [](const kv::Rated& it, const service::Origin&) {
+                return Rated{it.allowed, it.tokens_left, it.retry_after};
+              }));
   });
 }
 

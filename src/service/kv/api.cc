@@ -51,11 +51,20 @@ struct GatherPart {
   GroupId group;
 };
 
-void gather(Proposer& proposer, const Query& query, const ReadOptions& options, const Gather& all,
+// The share of one group in a request that was checked as a whole.
+template <class Verb>
+Checked<Verb> part_of(const Verb& part) {
+  const Result<Checked<Verb>> checked = Checked<Verb>::of(part);
+  ASSERT(checked.ok(), "a part is within the limits of the whole");
+  return *checked;
+}
+
+template <class Verb>
+void gather(Proposer& proposer, Checked<Verb> query, const ReadOptions& options, const Gather& all,
             GatherPart part) {
   std::string body;
   begin_routed(options.routing, body);
-  encode(query, body);
+  encode(Query(*query), body);
   service::gather(proposer,
                   {.group = part.group,
                    .service = ServiceId::kKv,
@@ -172,17 +181,6 @@ void join_index(const IndexList::Index& part, IndexList& list) {
   }
 }
 
-// Answers requests for which the caller has no right, or that exceed a limit.
-template <class Asked, class Done>
-bool is_refused(const Asked& asked, const Caller* caller, Done& done) {
-  Status status = kv::permit(caller, asked);
-  status = status.ok() ? check(asked) : status;
-  if (!status.ok()) {
-    done(status, {}, {});
-  }
-  return !status.ok();
-}
-
 // The tag in a prefix decides the slot of every key that begins with it.
 bool has_whole_tag(std::string_view prefix) {
   const size_t open = prefix.find('{');
@@ -247,20 +245,20 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
   join->done = std::move(done);
   join->left = parts.size();
   for (const auto& [group, part] : parts) {
-    propose(group, part, options,
+    propose(group, part_of(part), options,
             [join](const Status& status, const typename Verb::Answer& answer,
                    const Origin& origin) { join->on_part(status, answer, origin); });
   }
 }
 
-bool Api::shrinks(GroupId group, const Put& command) {
+bool Api::shrinks(GroupId group, Checked<Put> command) {
   const LocalRead here = proposer_.read_here(group, ServiceId::kKv, {Consistency::kEventual, {}});
   const State* const state = typed<State>(here.machine);
-  if (state == nullptr || !check(command).ok()) {
+  if (state == nullptr) {
     return false;
   }
-  const Item before = state->get_more({command.keyspace, command.key, false}, here.now);
-  return before.found() && command.value.size() <= before.value_bytes;
+  const Item before = state->get_more({command->keyspace, command->key, false}, here.now);
+  return before.found() && command->value.size() <= before.value_bytes;
 }
 
 // The caller has just found that this replica may be read.
@@ -271,7 +269,8 @@ bool Api::is_current_here(GroupId group, const Routing& routing) {
 }
 
 void Api::put_many(const PutMany& command, const WriteOptions& options, DoneOf<PutMany> done) {
-  if (is_refused(command, options.caller, done)) {
+  const auto checked = admit(command, options.caller, done);
+  if (!checked) {
     return;
   }
   std::map<GroupId, PutMany> parts;
@@ -290,7 +289,8 @@ void Api::put_many(const PutMany& command, const WriteOptions& options, DoneOf<P
 
 void Api::delete_many(const DeleteMany& command, const WriteOptions& options,
                       DoneOf<DeleteMany> done) {
-  if (is_refused(command, options.caller, done)) {
+  const auto checked = admit(command, options.caller, done);
+  if (!checked) {
     return;
   }
   std::map<GroupId, DeleteMany> parts;
@@ -304,7 +304,8 @@ void Api::delete_many(const DeleteMany& command, const WriteOptions& options,
 
 void Api::touch_many(const TouchMany& command, const WriteOptions& options,
                      DoneOf<TouchMany> done) {
-  if (is_refused(command, options.caller, done)) {
+  const auto checked = admit(command, options.caller, done);
+  if (!checked) {
     return;
   }
   std::map<GroupId, TouchMany> parts;
@@ -319,7 +320,8 @@ void Api::touch_many(const TouchMany& command, const WriteOptions& options,
 
 void Api::delete_range(const DeleteRange& command, const WriteOptions& options,
                        DoneOf<DeleteRange> done) {
-  if (is_refused(command, options.caller, done)) {
+  const auto checked = admit(command, options.caller, done);
+  if (!checked) {
     return;
   }
   std::vector<std::pair<GroupId, DeleteRange>> parts;
@@ -330,7 +332,8 @@ void Api::delete_range(const DeleteRange& command, const WriteOptions& options,
 }
 
 void Api::txn(const Txn& command, const WriteOptions& options, DoneOf<Txn> done) {
-  if (is_refused(command, options.caller, done)) {
+  const auto checked = admit(command, options.caller, done);
+  if (!checked) {
     return;
   }
   GroupId group;
@@ -352,11 +355,12 @@ void Api::txn(const Txn& command, const WriteOptions& options, DoneOf<Txn> done)
     done(Status(Code::kInvalidArgument, kSeveralGroups), {}, {});
     return;
   }
-  propose(group, command, options, std::move(done));
+  propose(group, *checked, options, std::move(done));
 }
 
 void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetMany> done) {
-  if (is_refused(query, options.caller, done)) {
+  const auto checked = admit(query, options.caller, done);
+  if (!checked) {
     return;
   }
   std::map<GroupId, GetMany> parts;
@@ -403,24 +407,25 @@ void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetM
   };
   size_t at = 0;
   for (const auto& [group, part] : parts) {
-    gather(proposer_, Query(part), options, all, {at++, group});
+    gather(proposer_, part_of(part), options, all, {at++, group});
   }
 }
 
 void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done) {
-  if (is_refused(query, options.caller, done)) {
+  const auto checked = admit(query, options.caller, done);
+  if (!checked) {
     return;
   }
   const std::vector<GroupId> groups = groups_of(query.keyspace, query.range);
   if (groups.size() == 1) {
-    ask_one<Scan>(groups.front(), Query(query), options, std::move(done));
+    ask(groups.front(), *checked, options, std::move(done));
     return;
   }
   auto all = std::make_shared<Gathered>(groups.size());
   gather_pages(PagesOf<Page, Item>{page_bounds_of(query), {&Page::items, &Item::key}},
                std::move(done), *all);
   for (size_t at = 0; at < groups.size(); ++at) {
-    gather(proposer_, Query(query), options, all, {at, groups[at]});
+    gather(proposer_, *checked, options, all, {at, groups[at]});
   }
 }
 
@@ -428,7 +433,8 @@ void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done)
 
 template <class Verb>
 void Api::tell_all(const Verb& command, const WriteOptions& options, DoneOf<Verb> done) {
-  if (is_refused(command, options.caller, done)) {
+  const auto checked = admit(command, options.caller, done);
+  if (!checked) {
     return;
   }
   std::vector<std::pair<GroupId, Verb>> parts;
@@ -455,7 +461,8 @@ void Api::drop_index(const DropIndex& command, const WriteOptions& options,
 }
 
 void Api::indexes(const Indexes& query, const ReadOptions& options, DoneOf<Indexes> done) {
-  if (is_refused(query, options.caller, done)) {
+  const auto checked = admit(query, options.caller, done);
+  if (!checked) {
     return;
   }
   const std::vector<GroupId> groups = groups_of(query.keyspace, {});
@@ -473,75 +480,68 @@ void Api::indexes(const Indexes& query, const ReadOptions& options, DoneOf<Index
     done(it.failure, it.failure.ok() ? list : IndexList{}, it.origin);
   };
   for (size_t at = 0; at < groups.size(); ++at) {
-    gather(proposer_, Query(query), options, all, {at, groups[at]});
+    gather(proposer_, *checked, options, all, {at, groups[at]});
   }
 }
 
 void Api::find(const Find& query, const ReadOptions& options, DoneOf<Find> done) {
-  if (is_refused(query, options.caller, done)) {
+  const auto checked = admit(query, options.caller, done);
+  if (!checked) {
     return;
   }
   const std::vector<GroupId> groups = groups_of(query.keyspace, {});
   if (groups.size() == 1) {
-    ask_one<Find>(groups.front(), Query(query), options, std::move(done));
+    ask(groups.front(), *checked, options, std::move(done));
     return;
   }
   auto all = std::make_shared<Gathered>(groups.size());
   gather_pages(PagesOf<Hits, Hit>{page_bounds_of(query), {&Hits::hits, &Hit::place}},
                std::move(done), *all);
   for (size_t at = 0; at < groups.size(); ++at) {
-    gather(proposer_, Query(query), options, all, {at, groups[at]});
+    gather(proposer_, *checked, options, all, {at, groups[at]});
   }
 }
 
 void Api::stats(const Stats& query, const ReadOptions& options, DoneOf<Stats> done) {
-  if (is_refused(query, options.caller, done)) {
+  const auto checked = admit(query, options.caller, done);
+  if (!checked) {
     return;
   }
   const std::vector<GroupId> groups = groups_of(query.keyspace, {});
   auto join = std::make_shared<Join<Stats>>();
   join->done = std::move(done);
   join->left = groups.size();
-  std::string body;
-  encode(Query(query), body);
   for (const GroupId group : groups) {
-    ask<Stats>(group, body, options,
-               [join](const Status& status, const Usage& usage, const Origin& origin) {
-                 join->on_part(status, usage, origin);
-               });
+    ask(group, *checked, options,
+        [join](const Status& status, const Usage& usage, const Origin& origin) {
+          join->on_part(status, usage, origin);
+        });
   }
 }
 
 void Api::stats_of(GroupId group, const Stats& query, const ReadOptions& options,
                    DoneOf<Stats> done) {
-  if (is_refused(query, options.caller, done)) {
-    return;
-  }
-  ask_one<Stats>(group, Query(query), options, std::move(done));
+  ask_one(group, query, options, std::move(done));
 }
 
 void Api::changes(GroupId group, const Changes& query, const ReadOptions& options,
                   DoneOf<Changes> done) {
-  if (is_refused(query, options.caller, done)) {
-    return;
-  }
-  ask_one<Changes>(group, Query(query), options, std::move(done));
+  ask_one(group, query, options, std::move(done));
 }
 
 void Api::dump(GroupId group, const Dump& query, const ReadOptions& options, DoneOf<Dump> done) {
-  ask_one<Dump>(group, Query(query), options, std::move(done));
+  ask_one(group, query, {options.mode, options.timeout}, std::move(done));
 }
 
 void Api::trail(GroupId group, const Trail& query, const ReadOptions& options, DoneOf<Trail> done) {
-  ask_one<Trail>(group, Query(query), options, std::move(done));
+  ask_one(group, query, {options.mode, options.timeout}, std::move(done));
 }
 
 template <class Verb>
-void Api::ask_one(GroupId group, const Query& query, const ReadOptions& options,
-                  DoneOf<Verb> done) {
-  std::string body;
-  encode(query, body);
-  ask<Verb>(group, body, options, std::move(done));
+void Api::ask_one(GroupId group, const Verb& query, const ReadOptions& options, DoneOf<Verb> done) {
+  if (const auto checked = admit(query, options.caller, done)) {
+    ask(group, *checked, options, std::move(done));
+  }
 }
 
 void Api::define(KeyspaceId keyspace, const std::vector<GroupId>& partitions) {
@@ -555,6 +555,9 @@ void Api::define(KeyspaceId keyspace, const std::vector<GroupId>& partitions) {
 
 void Api::settle(GroupId group, const Command& command, const WriteOptions& options,
                  DoneOf<SetKeyspace> done) {
+  if (const Status status = check(command); !status.ok()) {
+    return done(status, {}, {});
+  }
   std::string body;
   const uint8_t level = encode(command, body);
   send<Settled>(group, {body, level}, options, std::move(done));

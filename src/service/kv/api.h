@@ -14,6 +14,7 @@
 #pragma once
 
 #include <map>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -81,53 +82,33 @@ class Api {
 
   // --- One key -------------------------------------------------------------------------------
 
-  // Runs a Put, Delete, Touch, Increment, Append or SetRange.
+  // Runs a Put, Delete, Touch, Increment, Append, SetRange or RateLimit.
   template <class Single, class F>
-  requires requires(const Single& command) {
-    Command(command).index();
-    command.key;
-  }
   void write(const Single& command, const WriteOptions& options, F&& done) {
-    write_to(group_of(command.keyspace, command.key), command, options, std::forward<F>(done));
+    if (const auto checked = admit(command, options.caller, done)) {
+      propose(route(*checked), *checked, options, std::forward<F>(done));
+    }
   }
   // The same for callers that already know the group of the key.
-  template <class Single, class F>
-  requires requires(const Single& command) {
-    Command(command).index();
-    command.key;
-  }
-  void write_to(GroupId group, const Single& command, const WriteOptions& options, F&& done) {
-    if (Status status = kv::permit(options.caller, command); !status.ok()) {
-      done(status, typename Single::Answer{}, Origin{});
-      return;
-    }
-    propose(group, command, options, std::forward<F>(done));
-  }
   template <class F>
-  void rate_limit(const RateLimit& command, const WriteOptions& options, F&& done) {
-    if (Status status = kv::permit(options.caller, command); !status.ok()) {
-      done(status, Rated{}, Origin{});
-      return;
+  void write_to(GroupId group, const Put& command, const WriteOptions& options, F&& done) {
+    if (const auto checked = admit(command, options.caller, done)) {
+      propose(group, *checked, options, std::forward<F>(done));
     }
-    propose(group_of(command.keyspace, command.name), command, options, std::forward<F>(done));
   }
 
   // Returns not_found if the key does not exist.
   template <class F>
   void get(const Get& query, const ReadOptions& options, F&& done) {
-    if (Status status = kv::permit(options.caller, query); !status.ok()) {
-      done(status, Found{}, Origin{});
+    const auto checked = admit(query, options.caller, done);
+    if (!checked) {
       return;
     }
-    const GroupId group = group_of(query.keyspace, query.key);
+    const GroupId group = route(*checked);
     const LocalRead here = proposer_.read_here(group, ServiceId::kKv, options.mode);
     const State* const state = typed<State>(here.machine);
-    if (state == nullptr || query.key.empty() || query.key.size() > limits::kKeyBytesMax ||
-        (!options.routing.none() && !is_current_here(group, options.routing))) {
-      std::string body;
-      encode(query, body);
-      ask<Get>(group, body, options, std::forward<F>(done));
-      return;
+    if (state == nullptr || (!options.routing.none() && !is_current_here(group, options.routing))) {
+      return ask(group, *checked, options, std::forward<F>(done));
     }
     Found found{state->get(query.keyspace, query.key, here.now)};
     if (!query.with_value) {
@@ -152,7 +133,12 @@ class Api {
   [[nodiscard]] redis::Access access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
                                         bool with_grants) const;
   // These check no rights, except those for a fence.
-  void run(GroupId group, const Run& command, const WriteOptions& options, DoneOf<Run> done);
+  template <class F>
+  void run(GroupId group, const Run& command, const WriteOptions& options, F&& done) {
+    if (const auto checked = admit(command, nullptr, done)) {
+      propose(group, *checked, options, std::forward<F>(done));
+    }
+  }
   void look(GroupId group, const Run& query, const ReadOptions& options, DoneOf<Run> done);
   void listen(GroupId group, const Listen& query, DoneOf<Listen> done);
 
@@ -220,10 +206,32 @@ class Api {
   [[nodiscard]] Proposer& proposer() { return proposer_; }
 
  private:
+  // Checks the rights and the limits. A request that fails gets its response here, and no result.
+  // All functions that route or send a request take only this result.
   template <class V, class F>
-  void propose(GroupId group, const V& command, const WriteOptions& options, F&& done) {
+  [[nodiscard]] static std::optional<Checked<V>> admit(const V& verb, const Caller* caller,
+                                                       F& done) {
+    const Status allowed = kv::permit(caller, verb);
+    const Result<Checked<V>> checked = Checked<V>::of(verb);
+    if (!allowed.ok() || !checked.ok()) {
+      done(allowed.ok() ? checked.status() : allowed, typename V::Answer{}, Origin{});
+      return std::nullopt;
+    }
+    return *checked;
+  }
+  template <class Single>
+  [[nodiscard]] GroupId route(Checked<Single> verb) const {
+    return group_of(verb->keyspace, verb->key);
+  }
+  [[nodiscard]] GroupId route(Checked<RateLimit> verb) const {
+    return group_of(verb->keyspace, verb->name);
+  }
+
+  template <class V, class F>
+  void propose(GroupId group, Checked<V> checked, const WriteOptions& options, F&& done) {
+    const V& command = *checked;
     if (proposer_.is_short_of_memory(ServiceId::kKv) && may_grow(command) &&
-        !shrinks(group, command)) {
+        !shrinks(group, checked)) {
       return done(short_of_memory(), typename V::Answer{}, Origin{});
     }
     std::string body = std::exchange(scratch_, {});  // a callback may come back in meanwhile
@@ -244,7 +252,7 @@ class Api {
     scratch_ = std::move(body);
   }
   // True if the command replaces a value by one that is no longer, as far as this node knows.
-  [[nodiscard]] bool shrinks(GroupId group, const Put& command);
+  [[nodiscard]] bool shrinks(GroupId group, Checked<Put> command);
   [[nodiscard]] static bool shrinks(GroupId, const auto&) { return false; }
   [[nodiscard]] bool is_current_here(GroupId group, const Routing& routing);
   struct Encoded {
@@ -281,12 +289,14 @@ class Api {
     return Status::success();
   }
   template <class Verb, class F>
-  void ask(GroupId group, std::string_view body, const ReadOptions& options, F&& done) {
+  void ask(GroupId group, Checked<Verb> query, const ReadOptions& options, F&& done) {
     using T = typename Verb::Answer;
-    std::string routed;
-    if (!options.routing.none()) {
-      begin_routed(options.routing, routed);
-      body = routed.append(body);
+    std::string body;
+    begin_routed(options.routing, body);
+    if constexpr (std::is_same_v<Verb, Get>) {
+      encode(*query, body);
+    } else {
+      encode(Query(*query), body);
     }
     proposer_.query({.group = group,
                      .service = ServiceId::kKv,
@@ -300,7 +310,7 @@ class Api {
   }
 
   template <class Verb>
-  void ask_one(GroupId group, const Query& query, const ReadOptions& options, DoneOf<Verb> done);
+  void ask_one(GroupId group, const Verb& query, const ReadOptions& options, DoneOf<Verb> done);
   template <class Verb>
   void tell_all(const Verb& command, const WriteOptions& options, DoneOf<Verb> done);
   template <class Verb>

@@ -55,14 +55,10 @@ redis::Access Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t
   return access;
 }
 
-void Api::run(GroupId group, const Run& command, const WriteOptions& options, DoneOf<Run> done) {
-  propose(group, command, options, std::move(done));
-}
-
 void Api::look(GroupId group, const Run& query, const ReadOptions& options, DoneOf<Run> done) {
-  std::string body;
-  encode(Query(query), body);
-  ask<Run>(group, body, options, std::move(done));
+  if (const auto checked = admit(query, nullptr, done)) {
+    ask(group, *checked, options, std::move(done));
+  }
 }
 
 void Api::listen(GroupId group, const Listen& query, DoneOf<Listen> done) {

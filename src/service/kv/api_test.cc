@@ -316,9 +316,8 @@ TEST_F(ApiTest, the_stalest_part_speaks_for_the_whole) {
 
 TEST_F(ApiTest, rate_limits_and_changes_are_of_one_group) {
   bool allowed = false;
-  api.rate_limit({.name = "login"}, {}, [&](const Status&, const Rated& rated, const Origin&) {
-    allowed = rated.allowed;
-  });
+  api.write(RateLimit{.name = "login"}, {},
+            [&](const Status&, const Rated& rated, const Origin&) { allowed = rated.allowed; });
   EXPECT_TRUE(allowed);
   put("a", "1");
   size_t seen = 0;

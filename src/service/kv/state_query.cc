@@ -45,6 +45,9 @@ Dumped::Entry dumped_row(std::string_view key, std::optional<std::string_view> v
 }  // namespace
 
 KeyRecord State::find_key(KeyspaceId keyspace, std::string_view key, Stamp now) const {
+  if (key.size() > limits::kKeyBytesMax) {
+    return {};  // no key has such a name, so a lookup is harmless for any input
+  }
   const TableKey table_key(keyspace, RecordKind::kKey, key);
   const std::optional<std::string_view> bytes = table_.find(table_key.view());
   if (!bytes.has_value()) {
@@ -78,10 +81,6 @@ Item State::get(KeyspaceId keyspace, std::string_view key, Stamp now) const {
 }
 
 Item State::get_more(const Get& query, Stamp now) const {
-  // Pacing asks for the size of a value before the request has been checked.
-  if (query.key.size() > limits::kKeyBytesMax) {
-    return {};
-  }
   return shown(find_key(query.keyspace, query.key, now), query.with_value);
 }
 

@@ -318,7 +318,7 @@ void Store::take_token(Client& client, kv::Api& api) {
   }
   ++bucket.sent;
   const std::string name = "b" + std::to_string(bucket.number);
-  api.rate_limit(
+  api.write(
       kv::RateLimit{.keyspace = keyspace_of(client.group),
                     .name = name,
                     .burst = kBurst,

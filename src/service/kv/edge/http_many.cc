@@ -55,7 +55,6 @@ Status KvRows::put_many(const Asked& asked, const Responder& responder) {
     RETURN_IF_ERROR(item);
     command.items.push_back(*item);
   }
-  RETURN_IF_ERROR(service::check(command));
   api_.put_many(command, options,
                 answer<kv::Stored>(responder, [](const kv::Stored& stored, JsonWriter& out, Stamp) {
                   out.field("count", stored.count);
@@ -73,7 +72,6 @@ Status KvRows::get_many(const Asked& asked, const Responder& responder) {
   query.with_values = !read(flag_field(body, "keys_only")).value_or(false);
   query.keys = read(read_keys(body, *arena));
   RETURN_IF_ERROR(read.status());
-  RETURN_IF_ERROR(service::check(query));
   // The items come in the order of the question and do not repeat its keys.
   const auto write = [arena, asked = query.keys, with_values = query.with_values](
                          const kv::Items& items, JsonWriter& out, Stamp now) {
@@ -102,7 +100,6 @@ Status KvRows::delete_many(const Asked& asked, const Responder& responder) {
   Arena arena;
   const kv::DeleteMany command{asked.keyspace, read(read_keys(body, arena))};
   RETURN_IF_ERROR(read.status());
-  RETURN_IF_ERROR(service::check(command));
   api_.delete_many(
       command, options,
       answer<kv::Removed>(responder, [](const kv::Removed& removed, JsonWriter& out, Stamp) {
@@ -126,7 +123,6 @@ Status KvRows::touch_many(const Asked& asked, const Responder& responder) {
   const kv::TouchMany command{asked.keyspace, ttl ? kv::Lifetime::lasting(*ttl) : kv::Lifetime(),
                               read(read_keys(body, arena))};
   RETURN_IF_ERROR(read.status());
-  RETURN_IF_ERROR(service::check(command));
   api_.touch_many(command, options,
                   answer<kv::Touched>(responder, [](const kv::Touched& touched, JsonWriter& out,
                                                     Stamp) { out.field("count", touched.count); }));
@@ -152,7 +148,6 @@ Status KvRows::delete_range(const Asked& asked, const Responder& responder) {
     return Status(Code::kInvalidArgument,
                   "give 'prefix', 'start' or 'end'; or 'all', to delete every key");
   }
-  RETURN_IF_ERROR(service::check(command));
   api_.delete_range(
       command, options,
       answer<kv::Removed>(responder, [](const kv::Removed& removed, JsonWriter& out, Stamp) {
@@ -171,7 +166,6 @@ Status KvRows::scan(const Asked& asked, const Responder& responder) {
   kv::Scan scan = read(read_scan(body, arena));
   RETURN_IF_ERROR(read.status());
   scan.keyspace = asked.keyspace;
-  RETURN_IF_ERROR(service::check(scan));
   const auto write = [with_values = scan.with_values](const kv::Page& page, JsonWriter& out,
                                                       Stamp now) {
     out.key("items").begin_array();

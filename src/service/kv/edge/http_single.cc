@@ -104,7 +104,6 @@ Status KvRows::put(const Asked& asked, const Responder& responder) {
   put.condition = read(read_condition(request, arena));
   put.with_previous = read(read_flag(request, "return_previous"));
   RETURN_IF_ERROR(read.status());
-  RETURN_IF_ERROR(service::check(put));
   api_.write(
       put, options,
       answer<kv::Written>(responder, [](const kv::Written& written, JsonWriter& json, Stamp now) {
@@ -128,7 +127,6 @@ Status KvRows::get(const Asked& asked, const Responder& responder) {
   get.keyspace = asked.keyspace;
   get.key = request.parameter("key");
   get.with_value = !meta;
-  RETURN_IF_ERROR(service::check(get));
   if (get.with_value && is_large_here(api_, get)) {
     get_any(get, options, responder);  // the node spaces these out, also if it could answer at once
     return Status::success();
@@ -183,7 +181,6 @@ Status KvRows::remove(const Asked& asked, const Responder& responder) {
   command.condition = read(read_condition(request, arena));
   command.with_previous = read(read_flag(request, "return_previous"));
   RETURN_IF_ERROR(read.status());
-  RETURN_IF_ERROR(service::check(command));
   api_.write(
       command, options,
       answer<kv::Removed>(responder, [](const kv::Removed& removed, JsonWriter& json, Stamp now) {
@@ -208,7 +205,6 @@ Status KvRows::touch(const Asked& asked, const Responder& responder) {
   if ((touch.lifetime.kind() == kv::Lifetime::Kind::kForever) != persist) {
     return Status(Code::kInvalidArgument, "give either 'ttl' or 'persist'");
   }
-  RETURN_IF_ERROR(service::check(touch));
   api_.write(
       touch, options,
       answer<kv::Touched>(responder, [](const kv::Touched& touched, JsonWriter& json, Stamp now) {
@@ -231,7 +227,6 @@ Status KvRows::increment(const Asked& asked, const Responder& responder) {
   const bool unsaid = lifetime.kind() == kv::Lifetime::Kind::kForever;
   command.lifetime = unsaid ? kv::Lifetime::keep() : lifetime;
   RETURN_IF_ERROR(read.status());
-  RETURN_IF_ERROR(service::check(command));
   api_.write(
       command, options,
       answer<kv::Counted>(responder, [](const kv::Counted& counted, JsonWriter& json, Stamp) {
@@ -250,7 +245,6 @@ Status KvRows::append(const Asked& asked, const Responder& responder) {
   command.keyspace = asked.keyspace;
   command.key = request.parameter("key");
   command.value = request.body;
-  RETURN_IF_ERROR(service::check(command));
   api_.write(command, *options, answer<kv::Written>(responder, write_grown));
   return Status::success();
 }
@@ -266,7 +260,6 @@ Status KvRows::set_range(const Asked& asked, const Responder& responder) {
   command.offset = read(parse_number(request.query_value("offset").value_or(""), "offset"));
   command.value = request.body;
   RETURN_IF_ERROR(read.status());
-  RETURN_IF_ERROR(service::check(command));
   api_.write(command, options, answer<kv::Written>(responder, write_grown));
   return Status::success();
 }
@@ -285,13 +278,12 @@ Status KvRows::rate_limit(const Asked& asked, const Responder& responder) {
   command.cost = read(number_field(body, "cost")).value_or(1);
   command.period = read(duration_field(body, "period")).value_or(Duration::seconds(1));
   RETURN_IF_ERROR(read.status());
-  RETURN_IF_ERROR(service::check(command));
-  api_.rate_limit(command, options,
-                  answer<kv::Rated>(responder, [](const kv::Rated& rated, JsonWriter& json, Stamp) {
-                    json.field("allowed", rated.allowed).field("tokens_left", rated.tokens_left);
-                    json.field("retry_after_ms", rated.retry_after.millis());
-                    json.field("full_after_ms", rated.full_after.millis());
-                  }));
+  api_.write(command, options,
+             answer<kv::Rated>(responder, [](const kv::Rated& rated, JsonWriter& json, Stamp) {
+               json.field("allowed", rated.allowed).field("tokens_left", rated.tokens_left);
+               json.field("retry_after_ms", rated.retry_after.millis());
+               json.field("full_after_ms", rated.full_after.millis());
+             }));
   return Status::success();
 }
 

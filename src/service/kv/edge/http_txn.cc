@@ -286,7 +286,6 @@ Status KvRows::txn(const Asked& asked, const Responder& responder) {
   }));
   RETURN_IF_ERROR(read_list(body, "then", txn.then, op));
   RETURN_IF_ERROR(read_list(body, "else", txn.otherwise, op));
-  RETURN_IF_ERROR(service::check(txn));
   api_.txn(txn, options,
            answer<kv::TxnDone>(responder, [](const kv::TxnDone& done, JsonWriter& out, Stamp now) {
              out.field("held", done.held).field("revision", done.revision.value());

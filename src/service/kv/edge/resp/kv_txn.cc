@@ -78,8 +78,7 @@ Taken limit(Client& client, Arguments arguments) {
   if (!ticket.has_value()) {
     return Taken::kLater;
   }
-  client.context().kv.rate_limit(command, client.write_options(),
-                                 told_at(client, *ticket, tell_rated));
+  client.context().kv.write(command, client.write_options(), told_at(client, *ticket, tell_rated));
   return Taken::kYes;
 }
 
