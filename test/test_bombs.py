@@ -510,6 +510,9 @@ def test_short_of_memory_a_node_refuses_growth_and_serves_the_rest(directory, ke
         assert answer.status == 429 and answer.retry == "safe", answer
         assert client.get("/v1/kv/big0").body.decode() == value + "0"
         assert resp(node, ("SET", "small", "x")).startswith(b"-OOM")
+        script = ("EVAL", "return redis.call(ARGV[1], KEYS[1], 'x')", "1")
+        assert resp(node, (*script, "small", "set")).startswith(b"-OOM")
+        assert resp(node, (*script, "big0", "set")) == b"+OK\r\n"
         assert client.post("/v1/locks/a/acquire", {"owner": "me", "lease": "10s"}).ok
         for gone in range(at):
             assert client.call("DELETE", f"/v1/kv/big{gone}").ok

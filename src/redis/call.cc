@@ -25,6 +25,20 @@ constexpr char kReplyTooLarge[] = "TOOLARGE the response would have more than 15
 constexpr char kWasStopped[] =
     "ERR the command was stopped, or ran for more than 5 seconds; it has changed nothing";
 
+constexpr std::string_view kEmptyKey = "ERR a key must not be empty";
+
+// The error as a status if it is one of Session::limit; otherwise ok.
+Status limit_in(std::string_view error) {
+  const size_t end = error.find(' ');
+  for (const Code code : {Code::kTooLarge, Code::kQuotaExceeded, Code::kAlreadyExists}) {
+    if (end != error.npos && error.substr(0, end) == row_of(code).resp) {
+      return Status(code, std::string(error.substr(end + 1)));
+    }
+  }
+  return error == kEmptyKey ? Status(Code::kInvalidArgument, std::string(error.substr(end + 1)))
+                            : Status();
+}
+
 void check(const Status& status) {
   if (!status.ok()) {
     Call::fail(std::string(row_of(status.code()).resp) + " " + status.message());
@@ -49,6 +63,7 @@ void perform(Session& session, const Command& command, Arguments arguments, Repl
   Call call(session, command, arguments, reply);
   call.breathe(4);
   command.function(call);
+  check(session.limit);
   Call::require(!reply.is_full(), kReplyTooLarge);
   if (session.effects != nullptr && !is_tried && session.view.revision() != revision) {
     add_effect(session, arguments);
@@ -83,6 +98,9 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
   session.effects_db = effects_db;
   session.db = db;
   reply.return_to(mark);
+  if (session.limit.ok()) {
+    session.limit = limit_in(ending.error);
+  }
   if (!ending.error.empty()) {
     reply.error(ending.error);
   }
@@ -164,7 +182,7 @@ void help(Call& call, std::string_view name, std::span<const Command> subcommand
 
 std::string_view fault_of_key(std::string_view key) {
   static_assert(limits::kKeyBytesMax == 4096);
-  return key.empty()                         ? "ERR a key must not be empty"
+  return key.empty()                         ? kEmptyKey
          : key.size() > limits::kKeyBytesMax ? "TOOLARGE a key is over 4096 bytes"
                                              : "";
 }
@@ -176,6 +194,12 @@ int64_t Call::integer(size_t at, std::string_view error) const {
 }
 
 void Call::fail(std::string_view error) { throw Ending{Outcome::kDone, std::string(error)}; }
+
+void Call::require_string_size(uint64_t bytes) {
+  constexpr uint64_t kRedisBytesMax = 512 * 1024 * 1024;
+  require(bytes <= kRedisBytesMax, "ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+  require(bytes <= limits::kValueBytesMax, "TOOLARGE a string has at most 8 MiB");
+}
 
 void Call::end_like(Outcome outcome) {
   throw Ending{outcome, outcome == Outcome::kStopped ? kWasStopped : ""};
@@ -225,8 +249,7 @@ Store& Call::store() const {
 
 void Call::put(Address at, const Key& key) {
   require(fault_of_key(at.key).empty(), fault_of_key(at.key));
-  require(key.value.size() <= limits::kValueBytesMax,
-          "ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+  require_string_size(key.value.size());
   if (key.expires <= now()) {
     remove(at);
     return;

@@ -92,6 +92,9 @@ struct Session {
   std::string* effects = nullptr;
 
   std::optional<Blocked> blocked = {};
+  // A command has met a limit that Redis does not have. A program does not expect that in the
+  // middle of a script or a transaction, so these are undone. The owner resets it before the next.
+  Status limit = {};
   uint64_t steps = 0;
   Db effects_db = 0;  // that the effects so far have selected
 };
@@ -154,6 +157,7 @@ class Call {
       fail(error);
     }
   }
+  static void require_string_size(uint64_t bytes);
   // Ends the command like one inside it, whose outcome was not kDone.
   [[noreturn]] static void end_like(Outcome outcome);
 

@@ -142,28 +142,28 @@ bool Rows::put(std::string_view name, std::string_view value) const {
     owner_->prefix_ = rows_prefix(owner_->id_);
   }
   const std::string key = key_of(name);
-  const std::optional<std::string_view> old = table().find(key);
+  const service::Table::Place place = table().locate(key);
   if (owner_ != nullptr) {
     owner_->bytes_ += value.size();
-    owner_->bytes_ +=
-        old.has_value() ? -old->size() : tag_.size() + name.size() + kRowOverheadBytes;
+    owner_->bytes_ += place.found() ? -table().record(place).size()
+                                    : tag_.size() + name.size() + kRowOverheadBytes;
   }
-  store.put_row(key, value);
+  store.put_row(place, value);
   call_->breathe(4 + value.size() / 64);
-  return !old.has_value();
+  return !place.found();
 }
 
 bool Rows::erase(std::string_view name) const {
   const std::string key = key_of(name);
-  const std::optional<std::string_view> old = table().find(key);
-  if (!old.has_value()) {
+  const service::Table::Place place = table().locate(key);
+  if (!place.found()) {
     return false;
   }
+  const size_t bytes = table().record(place).size();
   if (owner_ != nullptr) {
-    owner_->bytes_ -= tag_.size() + name.size() + old->size() + kRowOverheadBytes;
+    owner_->bytes_ -= tag_.size() + name.size() + bytes + kRowOverheadBytes;
   }
-  const size_t bytes = old->size();
-  call_->store().erase_row(key);
+  call_->store().erase_row(place);
   call_->breathe(4 + bytes / 128);
   return true;
 }
@@ -173,6 +173,12 @@ uint64_t Rows::rank(std::string_view name) const {
 }
 
 uint64_t Rows::size() const { return table().rank(behind(key_of({}))) - table().rank(key_of({})); }
+
+Rows::Cursor Rows::first() const {
+  std::string prefix = key_of({});
+  const service::Table::Cursor at = table().at_or_after(prefix);
+  return {*call_, std::move(prefix), at};
+}
 
 Rows::Cursor Rows::last() const { return {*call_, key_of({}), table().before(behind(key_of({})))}; }
 

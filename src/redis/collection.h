@@ -59,7 +59,7 @@ class Rows {
     size_t prefix_;
     bool is_valid_ = false;
   };
-  [[nodiscard]] Cursor first() const { return at_or_after({}); }
+  [[nodiscard]] Cursor first() const;
   [[nodiscard]] Cursor last() const;
   [[nodiscard]] Cursor at_or_after(std::string_view name) const;
   [[nodiscard]] Cursor before(std::string_view name) const;

@@ -164,7 +164,8 @@ void eval(Call& call) {
   const std::optional<uint8_t> flags = take_flags(invocation.source.code);
   if (!Rows(call, Shelf::kScripts, "s").find(hash).has_value()) {
     interpreter_of(call).compile(call, invocation.source);
-    change(call, {"_script", hash, call[1], "eval"});  // it also runs if there is no room for it
+    change(call, {"_script", hash, call[1], "eval"});
+    call.session.limit = {};  // it also runs if there is no room for it
   }
   run_invocation(call, invocation, flags);
 }

@@ -19,10 +19,7 @@
 
 #include "base/status.h"
 #include "base/time.h"
-
-namespace quorate::service {
-class Table;
-}
+#include "state/table.h"
 
 namespace quorate::redis {
 
@@ -98,16 +95,17 @@ class Store : public View {
   virtual void remove(Address at, bool keeps_rows) = 0;
   // Before: the key is found, and the time is in the future.
   virtual void expire(Address at, Stamp expires) = 0;
-  virtual void put_row(std::string_view table_key, std::string_view value) = 0;
+  // The place is one of table(), since its last change.
+  virtual void put_row(const service::Table::Place& place, std::string_view value) = 0;
   // Before: the row exists.
-  virtual void erase_row(std::string_view table_key) = 0;
+  virtual void erase_row(const service::Table::Place& place) = 0;
   // Hands a message to the subscribers of all nodes.
   virtual void emit(std::string_view channel, std::string_view message, bool is_sharded) = 0;
   // Keeps an encoded command that the group runs unless the client has received its response.
   virtual void hold(Db db, std::string_view command) = 0;
 
   // A command's changes stand between begin() and commit() or undo(); commands may be nested.
-  // commit() fails if the changes exceed a quota; then undo() must follow.
+  // The outermost commit() fails if the changes exceed a quota; then undo() must follow.
   virtual void begin() = 0;
   [[nodiscard]] virtual Status commit() = 0;
   virtual void undo() = 0;

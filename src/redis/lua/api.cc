@@ -232,9 +232,11 @@ std::string_view take_words(lua_State* lua, Job& job) {
     bytes += job.words.emplace_back(text_at(lua, at)).size();
   }
   Sandbox::of(lua).work_for(bytes);
+  if (bytes > kCommandBytesMax) {
+    Sandbox::of(lua).abandon(Outcome::kDone, "TOOLARGE a command of a script has at most 15 MiB");
+  }
   return job.words.empty() ? "ERR Please specify at least one argument for this redis lib call"
-         : bytes > kCommandBytesMax ? "TOOLARGE a command of a script has at most 15 MiB"
-                                    : "";
+                           : "";
 }
 
 // The words are those of XREAD or XREADGROUP.

@@ -72,8 +72,7 @@ void tell_value(Reply& reply, Value value) {
 }
 
 std::string grown(Call& call, std::string_view value, uint64_t size) {
-  Call::require(size <= limits::kValueBytesMax,
-                "ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+  Call::require_string_size(size);
   std::string copy;
   copy.reserve(std::max<size_t>(size, value.size()));
   copy.append(value).resize(std::max<size_t>(size, value.size()));

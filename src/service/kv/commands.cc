@@ -135,7 +135,8 @@ bool Run::may_grow() const {
     const redis::Command* const command = redis::find_command(words, error);
     return command == nullptr || !redis::may_grow(*command);
   };
-  return !all_commands(commands, is_harmless) || !all_commands(otherwise, is_harmless);
+  return !(is_tried && must_not_grow) &&
+         (!all_commands(commands, is_harmless) || !all_commands(otherwise, is_harmless));
 }
 
 Fault Txn::error() const {

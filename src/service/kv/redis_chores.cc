@@ -113,19 +113,18 @@ bool State::has_subject(std::string_view subject) const {
 
 // ---- records ------------------------------------------------------------------------------------
 
-void State::RedisPart::put(std::string_view key, std::string_view record) {
+void State::RedisPart::put(const Table::Place& place, std::string_view record) {
   Table& table = state_.table_;
-  const Table::Place place = table.locate(key);
+  const std::string_view key = place.key();
   const bool is_valid =
       (!place.found() || derive(key, table.record(place), -1)) && derive(key, record, 1);
   ASSERT(is_valid);
   table.put(place, {record, {}});
 }
 
-void State::RedisPart::erase(std::string_view key) {
+void State::RedisPart::erase(const Table::Place& place) {
   Table& table = state_.table_;
-  const Table::Place place = table.locate(key);
-  const bool is_valid = derive(key, table.record(place), -1);
+  const bool is_valid = derive(place.key(), table.record(place), -1);
   ASSERT(is_valid);
   table.erase(place);
 }

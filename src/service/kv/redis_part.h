@@ -86,22 +86,25 @@ class State::RedisPart {
     size_t journal;
     Revision revision;
     History::Mark history;
-    Amount used;  // of the keyspace, if there are quotas
-    uint64_t table_bytes;
   };
 
-  void begin(KeyspaceId keyspace);
+  void begin();
   void end();
   void undo();
-  [[nodiscard]] Ran perform(const Run& run, redis::Session& session);
+  // Fails if an atomic Run has met a limit; the caller undoes it.
+  [[nodiscard]] Result<Ran> perform(const Run& run, redis::Session& session);
   [[nodiscard]] bool conditions_hold(const Run& run, Stamp now) const;
   [[nodiscard]] redis::Outcome step(redis::Session& session, redis::Reply& reply);
   [[nodiscard]] Answer replay(const Run& effects, const Moment& moment);
   void run_quietly(redis::Session& session, std::string_view commands);
 
   // These keep the derived members up to date.
-  void put(std::string_view key, std::string_view record);
-  void erase(std::string_view key);
+  void put(const Table::Place& place, std::string_view record);
+  void erase(const Table::Place& place);
+  void put(std::string_view key, std::string_view record) {
+    put(state_.table_.locate(key), record);
+  }
+  void erase(std::string_view key) { erase(state_.table_.locate(key)); }
   // Returns true if none is left.
   bool erase_rows(std::string_view prefix, uint64_t& left);
   void hold(const Run& run, redis::Db db, std::string_view command);
@@ -156,13 +159,16 @@ class State::RedisStore final : public redis::Store {
   [[nodiscard]] Status put(redis::Address at, const redis::Key& key) override;
   void remove(redis::Address at, bool keeps_rows) override;
   void expire(redis::Address at, Stamp expires) override;
-  void put_row(std::string_view table_key, std::string_view value) override;
-  void erase_row(std::string_view table_key) override;
+  void put_row(const Table::Place& place, std::string_view value) override;
+  void erase_row(const Table::Place& place) override;
   void emit(std::string_view channel, std::string_view message, bool is_sharded) override;
   void hold(redis::Db db, std::string_view command) override;
-  void begin() override { part_.begin(home_); }
+  void begin() override;
   [[nodiscard]] Status commit() override;
-  void undo() override { part_.undo(); }
+  void undo() override {
+    --depth_;
+    part_.undo();
+  }
 
  private:
   // A spot that keeps its name when the table changes.
@@ -170,11 +176,19 @@ class State::RedisStore final : public redis::Store {
     OwnSpot(RedisStore& store, redis::Address at);
   };
 
+  [[nodiscard]] bool has_quota() const {
+    return run_ != nullptr && (state_.has_quota_ || run_->must_not_grow);
+  }
+  [[nodiscard]] Status check_growth() const;
+
   State& state_;
   RedisPart& part_;
   const KeyspaceId home_;
   const Stamp now_;
   const Run* const run_;
+  size_t depth_ = 0;    // of the changes that have begun
+  Amount used_before_;  // the outermost one; only if has_quota()
+  uint64_t table_bytes_before_ = 0;
 };
 
 }  // namespace quorate::service::kv

@@ -5,6 +5,7 @@
 
 #include "base/mutant.h"
 #include "service/kv/redis_part.h"
+#include "verb/call.h"
 #include "verb/to_bytes.h"
 
 namespace quorate::service::kv {
@@ -38,6 +39,8 @@ bool can_be_undone(const Command& command) {
          !std::holds_alternative<CreateIndex>(command) &&
          !std::holds_alternative<DropIndex>(command);
 }
+
+Answer answer_of(Result<Ran> ran) { return ran.ok() ? Answer(std::move(*ran)) : ran.status(); }
 
 // Stops a script that has changed too much to be undone, besides what the node's Breath stops.
 class TrialBreath final : public Breath {
@@ -118,7 +121,7 @@ Answer State::RedisPart::look(const Run& query, Stamp now) {
   const RedisStore view(state_, query.keyspace, now);
   redis::Session session{
       .view = view, .access = query.access, .now = now, .steps_max = limits::kRedisReadStepsMax};
-  return perform(query, session);
+  return answer_of(perform(query, session));
 }
 
 Answer State::RedisPart::run(const Run& command, const Moment& moment) {
@@ -138,8 +141,9 @@ Answer State::RedisPart::run(const Run& command, const Moment& moment) {
                          .access = command.access,
                          .now = moment.at,
                          .breath = moment.breath};
-  if (!is_tried && command.kind != Run::Kind::kAtomic) {
-    return perform(command, session);
+  const bool is_atomic = command.kind == Run::Kind::kAtomic;
+  if (!is_tried && !is_atomic) {
+    return answer_of(perform(command, session));
   }
   TrialBreath breath(moment.breath, state_.table_, journal_, effects_);
   if (is_tried) {
@@ -150,14 +154,21 @@ Answer State::RedisPart::run(const Run& command, const Moment& moment) {
     session.interpreter = interpreter_.get();
     session.effects = &effects_;
   }
-  begin(command.keyspace);
-  Ran ran = perform(command, session);
-  if (ran.end == Ran::End::kDone) {
-    end();
-    return ran;
+  // A transaction is one change for the quota, and each command of a pipeline is one.
+  is_atomic ? store.begin() : begin();
+  Result<Ran> ran = perform(command, session);
+  Status refusal = ran.status();
+  if (ran.ok() && ran->end == Ran::End::kDone) {
+    is_atomic ? void(refusal = store.commit()) : end();
+    if (refusal.ok()) {
+      return std::move(*ran);
+    }
   }
   undo();
   effects_.clear();
+  if (!refusal.ok()) {
+    return Status(refusal.code(), refusal.message() + "; the transaction was undone");
+  }
   return is_tried && interpreter_ == nullptr
              ? Status(Code::kInvalidArgument, "this node runs no scripts")
              : Status(
@@ -180,7 +191,7 @@ bool State::RedisPart::conditions_hold(const Run& run, Stamp now) const {
          std::all_of(run.compares.begin(), run.compares.end(), holds);
 }
 
-Ran State::RedisPart::perform(const Run& run, redis::Session& session) {
+Result<Ran> State::RedisPart::perform(const Run& run, redis::Session& session) {
   reuse(replies_);
   redis::Reply reply(replies_, run.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
   session.db = std::min<redis::Db>(run.db, session.view.databases() - 1);
@@ -201,11 +212,14 @@ Ran State::RedisPart::perform(const Run& run, redis::Session& session) {
     }
     const size_t begin = replies_.size();
     const redis::Outcome outcome = step(session, reply);
+    if (Status limit = std::exchange(session.limit, {}); is_atomic && !limit.ok()) {
+      return limit;
+    }
     const bool is_stopped = outcome == redis::Outcome::kStopped;
     if (outcome != redis::Outcome::kDone && (is_atomic || !is_stopped)) {
       ran.end = outcome == redis::Outcome::kWrites ? Ran::End::kWrites : Ran::End::kTooLong;
       if (is_atomic) {
-        return {.end = ran.end, .db = run.db};
+        return Ran{.end = ran.end, .db = run.db};
       }
       break;
     }
@@ -240,7 +254,7 @@ redis::Outcome State::RedisPart::step(redis::Session& session, redis::Reply& rep
   const redis::Reply::Mark mark = reply.mark();
   const size_t effects = effects_.size();
   const redis::Db effects_db = session.effects_db;
-  begin(KeyspaceId(session.view.keyspace()));
+  begin();
   const redis::Outcome outcome = redis::execute(session, words_, reply);
   if (effects_.size() + replies_.size() <= kTriedBytesMax) {
     end();
@@ -259,7 +273,7 @@ Answer State::RedisPart::replay(const Run& effects, const Moment& moment) {
   if (!is_same && !MUTANT(effects_ignore_the_digest)) {
     return Status(Code::kUnavailable, "another command came between the trial and the log");
   }
-  RedisStore store(state_, effects.keyspace, moment.at, &effects);
+  RedisStore store(state_, effects.keyspace, moment.at);  // the trial has checked the quota
   redis::Session session{.view = store,
                          .store = &store,
                          .access = effects.access,
@@ -276,6 +290,7 @@ void State::RedisPart::run_quietly(redis::Session& session, std::string_view com
     replies_.clear();
     redis::Reply reply(replies_, 2);
     outcome = redis::execute(session, words_, reply);
+    session.limit = {};
   }
 }
 
@@ -283,7 +298,7 @@ void State::RedisPart::run_quietly(redis::Session& session, std::string_view com
 
 void State::RedisPart::begin_trial() {
   ASSERT(marks_.empty());
-  begin({});
+  begin();
   is_trying_ = true;
 }
 
@@ -325,11 +340,9 @@ void State::RedisPart::end_trial(Breath* breath) {
 
 // ---- undoing ------------------------------------------------------------------------------------
 
-void State::RedisPart::begin(KeyspaceId keyspace) {
+void State::RedisPart::begin() {
   state_.table_.set_journal(&journal_);
-  marks_.push_back({journal_.size(), state_.revision_, state_.history_.mark(),
-                    state_.has_quota_ ? state_.against_quota(keyspace) : Amount(),
-                    state_.table_.bytes()});
+  marks_.push_back({journal_.size(), state_.revision_, state_.history_.mark()});
 }
 
 void State::RedisPart::end() {
@@ -404,14 +417,14 @@ void State::RedisStore::expire(redis::Address at, Stamp expires) {
   (void)state_.touch(spot, expires, Touch::When::kAlways);
 }
 
-void State::RedisStore::put_row(std::string_view table_key, std::string_view value) {
-  state_.note(home_, {.kind = Change::Kind::kRow, .key = table_key, .value = value});
-  part_.put(table_key, part_.copied_.assign(value));
+void State::RedisStore::put_row(const Table::Place& place, std::string_view value) {
+  state_.note(home_, {.kind = Change::Kind::kRow, .key = place.key(), .value = value});
+  part_.put(place, part_.copied_.assign(value));
 }
 
-void State::RedisStore::erase_row(std::string_view table_key) {
-  state_.note(home_, {.kind = Change::Kind::kUnrow, .key = table_key});
-  part_.erase(table_key);
+void State::RedisStore::erase_row(const Table::Place& place) {
+  state_.note(home_, {.kind = Change::Kind::kUnrow, .key = place.key()});
+  part_.erase(place);
 }
 
 void State::RedisStore::emit(std::string_view channel, std::string_view message, bool is_sharded) {
@@ -427,21 +440,39 @@ void State::RedisStore::hold(redis::Db db, std::string_view command) {
   }
 }
 
+void State::RedisStore::begin() {
+  if (depth_++ == 0) {
+    used_before_ = has_quota() ? state_.against_quota(home_) : Amount();
+    table_bytes_before_ = state_.table_.bytes();
+  }
+  part_.begin();
+}
+
+// Only the sum of a script or a transaction counts. If one of its commands were refused, a job
+// could be popped from one list and not pushed to the other.
 Status State::RedisStore::commit() {
-  const RedisPart::Mark& mark = part_.marks_.back();
-  if (run_ != nullptr && state_.has_quota_) {
-    const Amount used = state_.against_quota(home_);
-    if (used.keys > mark.used.keys || used.bytes > mark.used.bytes) {
-      RETURN_IF_ERROR(state_.check_room(home_, used.keys > mark.used.keys ? 1 : 0,
-                                        used.bytes - mark.used.bytes, true));
-    }
+  if (depth_ == 1 && run_ != nullptr) {
+    RETURN_IF_ERROR(check_growth());
+  }
+  --depth_;
+  part_.end();
+  return Status::success();
+}
+
+Status State::RedisStore::check_growth() const {
+  const Amount used = has_quota() ? state_.against_quota(home_) : Amount();
+  const int64_t bytes = used.bytes - used_before_.bytes;
+  if (bytes > 0 && run_->must_not_grow) {
+    return Status(Code::kQuotaExceeded, short_of_memory().message());
+  }
+  if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
+    RETURN_IF_ERROR(state_.check_room(home_, has_more_keys ? 1 : 0, bytes, true));
   }
   // A pop makes the table larger by its hold, and must be possible in a full group.
-  if (run_ != nullptr && !part_.is_holding_ &&
-      state_.table_.bytes() > std::max(mark.table_bytes, limits::kKvBytesMax)) {
+  if (!part_.is_holding_ &&
+      state_.table_.bytes() > std::max(table_bytes_before_, limits::kKvBytesMax)) {
     return Status(Code::kQuotaExceeded, "the group has reached its limit of bytes");
   }
-  part_.end();
   return Status::success();
 }
 

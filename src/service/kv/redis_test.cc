@@ -80,6 +80,29 @@ TEST_F(KvRedis, a_command_that_passes_a_quota_is_undone_with_its_history) {
   EXPECT_EQ(std::get<ChangeList>(changes).changes[0].count, 9u);
 }
 
+TEST_F(KvRedis, a_script_that_meets_a_limit_of_ours_is_undone_even_if_it_catches_the_error) {
+  push("waiting", 2);
+  rig_.apply(bytes_of(SetKeyspace{.revision = 1, .keys_max = 1}));
+  const std::pair<std::string, std::string> cases[] = {
+      {"'rpush', 'active', job", "-OOM"},
+      {"'rpush', 'waiting', string.rep('x', 9e6)", "-TOOLARGE"},
+      {"'rpush', string.rep('k', 5000), job", "-TOOLARGE"},
+      {"'setrange', 'text', 9e6, job", "-TOOLARGE"},
+      {"'rpush', '', job", "-ERR a key must not be empty"}};
+  for (const auto& [words, error] : cases) {
+    const std::string script = "local job = redis.call('lpop', 'waiting') redis.pcall(" + words;
+    EXPECT_TRUE(rig_.run({"eval", script + ")", "0"}).starts_with(error)) << words;
+    EXPECT_EQ(rig_("llen waiting"), ":2") << words;
+  }
+}
+
+TEST_F(KvRedis, only_the_sum_of_a_script_counts_for_the_quota) {
+  push("waiting", 1);
+  rig_.apply(bytes_of(SetKeyspace{.revision = 1, .keys_max = 1}));
+  rig_.run({"eval", "redis.call('rpush', 'active', 'job') redis.call('lpop', 'waiting')", "0"});
+  EXPECT_EQ(rig_("keys *"), "*1 active");
+}
+
 TEST_F(KvRedis, a_transaction_that_copies_too_much_is_undone_and_a_pipeline_pauses) {
   rig_.checks_invariants = false;
   rig_.run({"set", "big", std::string(limits::kValueBytesMax, 'v')});

@@ -62,6 +62,8 @@ struct Run {
   uint64_t seed = 0;               // of the chance of reads
   std::string_view commands = {};  // see redis::append_command()
   redis::Access access = {};
+  // The client's node is short of memory, so a tried command is undone if it has added data.
+  bool must_not_grow = false;
   // An atomic Run does `otherwise` unless all of these hold.
   std::vector<Watched> watched = {};
   std::vector<Compare> compares = {};
@@ -91,6 +93,9 @@ struct Run {
     io("is_resp3", self.is_resp3);
     io("seed", self.seed);
     io("access", self.access);
+    if (self.is_tried) {
+      io("must_not_grow", self.must_not_grow);
+    }
     if (self.kind == Kind::kAtomic) {
       io("watched", self.watched, kTxnPart);
       io("compares", self.compares, kTxnPart);

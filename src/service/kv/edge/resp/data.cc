@@ -50,7 +50,8 @@ std::string Client::fault_of(const redis::Command& command, Arguments arguments)
       return "NOPERM " + status.message();
     }
   }
-  if (redis::may_grow(command) &&
+  // The lane decides about a SET and a script, since they may also make room.
+  if (redis::may_grow(command) && (command.flags & redis::kTried) == 0 &&
       context_.kv.proposer().is_short_of_memory(service::ServiceId::kKv) &&
       !is_word(arguments[0], "set")) {
     return "OOM " + service::short_of_memory().message();

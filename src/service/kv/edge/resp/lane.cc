@@ -106,6 +106,10 @@ void Lane::send() {
   run.is_resp3 = connection.protocol() == 3;
   // A repetition of ONCE must have the same bytes.
   run.seed = options.key.none() ? context.chance() >> 40 : 0;
+  // Only the trial shows whether a script adds data. One that releases a lock, or drains a queue,
+  // must still run.
+  run.must_not_grow = run.is_tried && options.key.none() &&
+                      context.kv.proposer().is_short_of_memory(service::ServiceId::kKv);
   run.commands = sent_.commands;
   run.access = context.kv.access_of(options.caller, run.keyspace, sent_.slot, run.is_tried);
   auto done = [this, held = connection.shared_from_this()](const Status& status, const kv::Ran& ran,
