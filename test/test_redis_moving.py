@@ -3,6 +3,7 @@
 archives, over HTTP and on the command line. A Redis client judges by reading all of them."""
 import contextlib
 import json
+import os
 import random
 import shutil
 import subprocess
@@ -13,6 +14,7 @@ import pytest
 import redis
 
 from cluster import BINARY, STEADY, Cluster, free_port
+from redis_random import ONE_GROUP, Connection, encoded, load_families
 from test_archive import catch_up, follow, moment, wait_for, wait_until_archived
 from test_backup import http_to, run
 from test_guide import ROOT, run_commands
@@ -103,10 +105,14 @@ def everything(port, with_times=False, first=()):
 
 
 def assert_same(ours, theirs):
-    """Shows only the beginnings of contents, since they are long."""
+    """Shows only the place where contents begin to differ, since they are long."""
+    def place(key):
+        texts = [f"{side.get(key)}" for side in (ours, theirs)]
+        at = len(os.path.commonprefix(texts))
+        return key, *(text[max(at - 100, 0):at + 100] for text in texts)
+
     different = [key for key in {*ours, *theirs} if ours.get(key) != theirs.get(key)]
-    assert not different, [(key, f"{ours.get(key)}"[:80], f"{theirs.get(key)}"[:80])
-                           for key in different]
+    assert not different, [*map(place, different)]
 
 
 def every_kind():
@@ -423,3 +429,77 @@ def test_a_restore_keeps_scripts_settings_and_times_of_delivery(directory, tmp_p
         said = run(target, "restore", str(archive), "--keyspace", "db9", "--prefix", "a:")
         assert b"1 stored, 1 exist and were kept" in said.stdout, said
         assert send(other, "SELECT 9", "SCARD a:1", "SCARD a:2", "SCARD b")[1:] == [1, 2, 0]
+
+
+# ---- states that nobody has written by hand -----------------------------------------------------
+
+def random_commands(chance, count, *names):
+    families = load_families()[0]
+    steps = [step for name in names or families for step in families[name]]
+    return [words for step in chance.choices(steps, k=count) for words in step.commands(chance)]
+
+
+def run_all(port, commands):
+    connection = Connection(port)
+    with connection.socket:
+        connection.socket.sendall(encoded(commands))
+        return [connection.receive() for _ in commands]
+
+
+def lasting(port):
+    """Takes away the times of expiry, so that no key ends between two looks."""
+    for db in range(16):
+        keys = send(port, f"SELECT {db}", "KEYS *")[1]
+        send(port, f"SELECT {db}", *(("PERSIST", key) for key in keys))
+    return port
+
+
+def test_whatever_random_commands_leave_is_restored(ours, directory, tmp_path, rounds):
+    port, seed = ours.nodes[1].resp, random.getrandbits(32)
+    streams = [name for name in load_families()[0] if "stream" in name]
+    with Cluster(directory, count=1) as target:
+        other = target.start().nodes[1].resp
+        for number in range(rounds(60)):
+            send(port, "FLUSHALL", "XADD odd 5-1 f v", "XDEL odd 5-1", "XSETID odd 1-0")
+            chance = random.Random(seed + number)
+            run_all(port, random_commands(chance, 500) + random_commands(chance, 300, *streams))
+            expected = everything(lasting(port))
+            send(other, "FLUSHALL")
+            backup = str(tmp_path / f"{number}.qb")
+            assert run(ours, "backup", backup).returncode == 0
+            said = run(target, "restore", backup, "--force")
+            assert said.returncode == 0, (seed + number, said)
+            restored = everything(other)
+            for key, (kind, contents, _) in expected.items():
+                # A pending id without an entry is restored by XDEL, and no command resets this id.
+                if kind == b"stream" and contents[0][2] == b"0-0" and key in restored:
+                    restored[key][1][0][2] = b"0-0"
+            assert_same(restored, expected)
+
+
+def test_a_transaction_at_a_quota_is_done_whole_or_not_at_all(directory):
+    chance = random.Random(15)
+    with Cluster(directory, count=1, settings=ONE_GROUP) as cluster:
+        port = cluster.start().nodes[1].resp
+        run_all(port, random_commands(chance, 100))
+        assert run(cluster, "keyspace", "change", "default", "--keys-max", "5", "--bytes-max",
+                   "500").returncode == 0
+        before, refused = everything(lasting(port)), 0
+        for _ in range(50):
+            commands = [[b"MULTI"], *random_commands(chance, 4), [b"EXEC"]]
+            reply = run_all(port, commands)[-1]
+            after = everything(lasting(port))
+            assert b"\r\n-OOM" not in reply, commands
+            if reply.startswith(b"-OOM"):
+                refused += 1
+                assert_same(after, before)
+            before = after
+        assert 5 < refused < 45
+
+
+def test_a_transaction_does_not_delete_what_it_cannot_return(ours):
+    port = ours.nodes[1].resp
+    send(port, *[("RPUSH", "buffer", "x" * (1 << 20))] * 16)
+    replies = run_all(port, [line.encode().split() for line in (
+        "MULTI", "LRANGE buffer 0 -1", "DEL buffer", "EXEC", "LLEN buffer")])
+    assert replies[-2].startswith(b"-TOOLARGE") and replies[-1] == b":16\r\n", replies

@@ -119,10 +119,10 @@ Status Collections::restore_keys(Session& session, uint64_t keyspace, const std:
     RETURN_IF_ERROR(read_keys(image, keys, writer));
     RETURN_IF_ERROR(writer.finish());
     count.keys += keys.size() - writer.failures.size();
-    if (const auto first = writer.failures.begin(); !writer.failures.empty()) {
-      return Status(Code::kPreconditionFailed,
-                    "the key " + shown(first->first) + " was not restored: " + first->second);
+    if (const auto first = writer.failures.begin(); count.failed == 0 && !writer.failures.empty()) {
+      count.first_failure = shown(first->first) + " in " + name + ": " + first->second;
     }
+    count.failed += writer.failures.size();
   }
   return Status::success();
 }

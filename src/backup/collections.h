@@ -34,6 +34,9 @@ class Collections {
     uint64_t keys = 0;
     uint64_t kept = 0;   // that exist
     uint64_t ended = 0;  // that have expired since
+    // Keys that the cluster has refused, and the reason for the first. The others are restored.
+    uint64_t failed = 0;
+    std::string first_failure = {};
   };
   // These restore a keyspace of the backup into the one with this name.
   [[nodiscard]] Status restore_keys(Session& session, uint64_t keyspace, const std::string& name,

@@ -249,7 +249,7 @@ Status restore_prefix(Session& session, const Plan& plan, std::optional<uint64_t
   RETURN_IF_ERROR(collections.restore_keys(session, get_number(keyspace, "id"),
                                            get_bytes(keyspace, "name"),
                                            {prefix, !arguments.has("--force")}, restored));
-  return restored.keys + restored.kept + restored.ended > 0
+  return restored.keys + restored.kept + restored.ended + restored.failed > 0
              ? Status::success()
              : Status(Code::kNotFound, "no key began with '" + prefix + "' at that moment in " +
                                            get_bytes(keyspace, "name") +
@@ -278,6 +278,8 @@ Status restore_keys(Session& session, const Plan& plan,
   for (const auto& [id, name] : names) {
     RETURN_IF_ERROR(collections.restore_keys(session, id, name, {}, count));
     restored.keys += std::exchange(count.keys, 0);
+    restored.failed = count.failed;
+    restored.first_failure = count.first_failure;
     RETURN_IF_ERROR(collections.restore_shelves(session, id, name));
   }
   return Status::success();
@@ -363,7 +365,12 @@ Exit restore(Session& session) {
     return session.fail_input(plan.status());
   }
   Restored restored;
-  const Status status = carry_out(session, *plan, wishes->moment, restored);
+  Status status = carry_out(session, *plan, wishes->moment, restored);
+  if (status.ok() && restored.failed != 0) {
+    status = Status(Code::kPreconditionFailed,
+                    "all was restored but " + std::to_string(restored.failed) +
+                        " key(s); the first is " + restored.first_failure);
+  }
   if (!status.ok()) {
     session.tell_done("stored", restored.keys);
     return session.fail(status);

@@ -175,9 +175,14 @@ class CollectionReader {
     // Before version 7, Redis has no such counts.
     const ReplyTree& added = stream_.field("entries-added");
     const ReplyTree& deleted = stream_.field("max-deleted-entry-id");
-    return emit({"XSETID", key_, stream_.field("last-generated-id").text, "ENTRIESADDED",
-                 added.is_null() ? std::to_string(length_) : added.text, "MAXDELETEDID",
-                 deleted.is_null() ? "0-0" : deleted.text});
+    // The last id may have been set below the greatest deleted one, but not by one command.
+    const std::string& last = stream_.field("last-generated-id").text;
+    const bool is_below =
+        !deleted.is_null() && edge::parse_entry_id(last) < edge::parse_entry_id(deleted.text);
+    RETURN_IF_ERROR(emit({"XSETID", key_, is_below ? deleted.text : last, "ENTRIESADDED",
+                          added.is_null() ? std::to_string(length_) : added.text, "MAXDELETEDID",
+                          deleted.is_null() ? "0-0" : deleted.text}));
+    return is_below ? emit({"XSETID", key_, last}) : Status::success();
   }
 
   Peer& source_;
