@@ -27,6 +27,7 @@
 #include <vector>
 
 #include "base/limits.h"
+#include "base/mutant.h"
 #include "service/queue/partition_verbs.h"
 #include "verb/bytes.h"
 #include "verb/call.h"
@@ -178,7 +179,11 @@ bool Spread<Api>::take(Checked<V> checked, const CallOptions& options, DoneOf<V>
     }
     const std::optional<uint64_t> partitions =
         may_spread ? known_partitions(verb.queue) : std::optional<uint64_t>(1);
-    if (!partitions.has_value()) {
+    // No group refuses a query as misplaced. If it went by this node's copy, which may lag, it
+    // could show one partition as the whole queue.
+    const bool asks_first =
+        Api::template kIsQuery<V> && may_spread && !MUTANT(queue_queries_trust_the_copy);
+    if (!partitions.has_value() || asks_first) {
       // The client may give up, which ask() could not notice. The call begins in the group of the
       // name, which refuses it if there are other partitions: then change() continues.
       if constexpr (std::same_as<V, Consume>) {
@@ -209,7 +214,8 @@ template <class V>
 void Spread<Api>::ask(const V& verb, const CallOptions& options, DoneOf<V> done) {
   const auto kept = api_.keep(verb, options, std::move(done));
   api_.template read_from<Info>(
-      api_.group_of(verb.queue), Info{verb.queue}, {.timeout = options.timeout},
+      api_.group_of(verb.queue), Info{verb.queue},
+      {.timeout = options.timeout, .mode = options.mode},
       [this, kept, alive = api_.waiters().alive()](const Result<QueueDetails>& details,
                                                    const Origin& origin) {
         if (!*alive) {
@@ -219,8 +225,13 @@ void Spread<Api>::ask(const V& verb, const CallOptions& options, DoneOf<V> done)
           kept->done(Result<typename V::Answer>(details.status()), origin);
           return;
         }
-        learn(std::string(kept->verb->queue), details.ok() ? details->settings.partitions : 1);
-        (void)api_.call(*kept->verb, kept->options, std::move(kept->done));
+        const uint64_t partitions = details.ok() ? details->settings.partitions : 1;
+        learn(std::string(kept->verb->queue), partitions);
+        if constexpr (Api::template kIsQuery<V>) {
+          (void)call(*kept->verb, partitions, kept->options, std::move(kept->done));
+        } else {
+          (void)api_.call(*kept->verb, kept->options, std::move(kept->done));
+        }
       });
 }
 

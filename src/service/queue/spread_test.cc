@@ -141,6 +141,24 @@ TEST_F(QueueSpreadTest, a_retry_at_a_node_that_lags_is_not_taken_for_another_req
   EXPECT_EQ(call(Info{"q"})->counts.waiting, 5u);
 }
 
+TEST_F(QueueSpreadTest, a_node_that_lags_does_not_show_one_partition_as_the_whole_queue) {
+  groups.reads_here = false;
+  const auto lags = [this](const auto& query, const auto& check) {
+    Api<State> lagging(groups);
+    ASSERT_TRUE(call(Configure{"q"}).ok());
+    (void)lagging.call(Purge{"q"}, {}, [](const auto&, const Origin&) {});  // learns of one
+    make();
+    for (int each = 0; each < 3; ++each) {
+      ASSERT_TRUE(call(Produce{"q", {{.body = "in the next partition"}}}).ok());
+    }
+    (void)lagging.call(query, {}, [&](const auto& answer, const Origin&) { check(*answer); });
+    ASSERT_TRUE(call(Purge{"q"}).ok() && call(Drop{"q"}).ok());
+  };
+  lags(Info{"q"}, [](const QueueDetails& details) { EXPECT_EQ(details.counts.waiting, 3u); });
+  lags(Peek{"q"}, [](const MessagePage& page) { EXPECT_EQ(page.messages.size(), 3u); });
+  lags(Partitions{"q"}, [](const Places& places) { EXPECT_EQ(places.partitions.size(), 3u); });
+}
+
 TEST_F(QueueSpreadTest, messages_of_a_key_stay_in_order_and_all_are_delivered) {
   make();
   Produce produce{"q", {}};
