@@ -108,6 +108,8 @@ constexpr MutantRow kTable[] = {
     {"queue_takes_stale_receipts", "queues", 40, "any receipt of a message counts"},
     {"queue_forgets_ids", "queues", 20, "a message that is sent again is taken again"},
     {"queue_forgets_the_dead", "queues", 40, "what was delivered too often is gone"},
+    {"queue_queries_trust_the_copy", "partitions", 200,
+     "a node that lags shows one partition as the whole queue"},
     // Streams.
     {"stream_takes_stale_tokens", "streams", 40, "a worker that lost its job goes on with it"},
     {"stream_forgets_checkpoints", "streams", 20, "a restart begins from the start"},

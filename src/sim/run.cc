@@ -6,6 +6,7 @@
 #include <sstream>
 
 #include "sim/observer.h"
+#include "sim/workloads/administrator.h"
 #include "sim/workloads/commands.h"
 #include "sim/workloads/documents.h"
 #include "sim/workloads/fleet.h"
@@ -44,7 +45,8 @@ class Simulation {
         store_(cluster_),
         unlogged_(cluster_),
         written_back_(cluster_),
-        commands_(cluster_) {
+        commands_(cluster_),
+        administrator_(cluster_) {
     world_.set_after_event([this](LifeId life) { after_event(life); });
   }
   ~Simulation() {
@@ -199,7 +201,8 @@ class Simulation {
   Unlogged unlogged_;
   WrittenBack written_back_;
   Commands commands_;
-  const Load loads_[10] = {{registers_, "does not answer"},
+  Administrator administrator_;
+  const Load loads_[11] = {{registers_, "does not answer"},
                            {locks_, "keeps locks"},
                            {queues_, "does not empty its queues"},
                            {jobs_, "does not finish its jobs"},
@@ -208,7 +211,8 @@ class Simulation {
                            {store_, "leaves the store's clients waiting"},
                            {unlogged_, "leaves cached values unwritten"},
                            {written_back_, "leaves cached values unsaved"},
-                           {commands_, "leaves the clients of Redis waiting"}};
+                           {commands_, "leaves the clients of Redis waiting"},
+                           {administrator_, "leaves the administrator waiting"}};
   std::string failure_;
 };
 

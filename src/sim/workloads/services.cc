@@ -11,6 +11,7 @@
 #include "service/queue/state.h"
 #include "service/stream/state.h"
 #include "service/task/state.h"
+#include "sim/workloads/administrator.h"
 #include "sim/workloads/lock_door.h"
 #include "sim/workloads/store_door.h"
 #include "sim/world/verb_door.h"
@@ -53,8 +54,10 @@ constexpr SimulatedService kSimulated[] = {
     {.is_used = [](const Plan& plan) { return plan.lock_clients + plan.document_clients != 0; },
      .add = add_machine<service::lock::State>,
      .open = open_door<LockDoor>},
-    {.is_used = [](const Plan& plan) { return plan.queue_clients != 0; },
+    {.is_used = [](const Plan&) { return true; },
      .add = add_queues,
+     .open = open_door<AdministratorDoor>},
+    {.is_used = [](const Plan& plan) { return plan.queue_clients != 0; },
      .open = open_door<VerbDoor<service::queue::State>>},
     {.is_used = [](const Plan& plan) { return plan.stream_workers != 0; },
      .add = add_machine<service::stream::State>,

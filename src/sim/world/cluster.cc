@@ -182,7 +182,9 @@ void Cluster::enter(NodeId id, Process& process) {
   for (const SimulatedService& service : services_) {
     if (service.open != nullptr && service.is_used(plan_)) {
       process.doors.push_back(service.open(*process.node));
-      poll(process.life, *process.doors.back());
+      if (process.doors.back()->needs_polls()) {
+        poll(process.life, *process.doors.back());
+      }
     }
   }
   if (plan_.placement != 0) {

@@ -20,6 +20,7 @@ namespace quorate::sim {
 class Door {
  public:
   virtual ~Door() = default;
+  [[nodiscard]] virtual bool needs_polls() const { return true; }
   virtual void poll(Instant now) = 0;
 };
 
