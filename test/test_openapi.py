@@ -2,6 +2,7 @@
 """The API's own description is good enough for a client that a program makes of it."""
 import json
 import os
+import pathlib
 import re
 import subprocess
 import venv
@@ -12,6 +13,7 @@ import pytest
 from cluster import Cluster
 
 GENERATOR = "openapi-python-client==0.29.1"
+COMMITTED = pathlib.Path(__file__).resolve().parent.parent / "docs/openapi.json"
 
 # What a user of the generated client would write; run by the Python that it is installed for.
 SESSION = '''
@@ -112,6 +114,17 @@ def complaint(schema, value, place="answer"):
     return next(filter(None, (complaint(*part) for part in parts)), "")
 
 
+def test_the_committed_description_is_that_of_the_program(directory):
+    """So a review shows each change of the API. `QUORATE_REWRITE=1 ./dev pytest` takes it over."""
+    with Cluster(directory, count=1) as cluster:
+        cluster.start()
+        document = httpx.get(f"http://127.0.0.1:{cluster.nodes[1].http}/openapi.json", timeout=30)
+    actual = json.dumps(document.json(), indent=1, ensure_ascii=False) + "\n"
+    if os.environ.get("QUORATE_REWRITE") == "1":
+        COMMITTED.write_text(actual)
+    assert COMMITTED.read_text().splitlines() == actual.splitlines()
+
+
 def test_answers_are_as_described(directory):
     checked = 0
     with Cluster(directory, count=1) as cluster:
@@ -119,13 +132,15 @@ def test_answers_are_as_described(directory):
         with httpx.Client(base_url=f"http://127.0.0.1:{cluster.nodes[1].http}", timeout=30,
                           follow_redirects=True) as http:
             for path, methods in http.get("/openapi.json").json()["paths"].items():
-                if "get" not in methods or path.endswith(":watch") or path == "/cluster/live":
-                    continue  # those that never end
+                if "get" not in methods:
+                    continue
+                content = methods["get"]["responses"]["200"]["content"]
+                if "text/event-stream" in content:
+                    continue  # it never ends
                 name = "jobs" if "queue" in path else "1"
                 answer = http.get(re.sub(r"\{\w+\}", name, path))
                 if answer.status_code != 200:
                     continue
-                content = methods["get"]["responses"]["200"]["content"]
                 kind = answer.headers["Content-Type"].split(";")[0]
                 assert kind in content, (path, kind)
                 if kind == "application/json":

@@ -434,7 +434,7 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
     {{.method = Method::kPost,
       .pattern = "/cluster/rebalance",
       .group = "Cluster",
-      .summary = "Compute the placement of replicas and leaders anew.",
+      .summary = "Rebalance replicas and leaders.",
       .answer_example = kChangedExample,
       .access = Access::kAdmin},
      rebalance},

@@ -25,8 +25,8 @@ constexpr service::Field kWait = {.name = "wait", .rule = kWaitRule};
 
 constexpr Parameter kFenceParameter = {
     "fence", In::kQuery, "string",
-    "LOCK=TOKEN: only if nobody wrote here with a larger token of that lock; also as the header "
-    "Quorate-Fence."};
+    "LOCK=TOKEN: refuse the write if a newer holder of the lock has written here. Also as the "
+    "header Quorate-Fence."};
 constexpr Parameter kDomainParameter = {"fence_domain", In::kQuery, "integer",
                                         "The domain of the fence's lock (0)."};
 constexpr Parameter kConsistencyParameter = {

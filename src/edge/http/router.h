@@ -52,11 +52,18 @@ struct RouteText {
   bool waits = false;  // for something to happen: how long it takes says nothing about the server
   bool reads = false;  // and changes nothing, though it is a POST
   bool administers = false;  // an object of a service, so that the audit log records it
+  // The response is server-sent events. If its example is JSON, it may also be lines of JSON.
+  bool streams = false;
 };
 [[nodiscard]] constexpr RouteText waiting(RouteText text) {
   text.waits = true;
   return text;
 }
+[[nodiscard]] constexpr RouteText streaming(RouteText text) {
+  text.streams = true;
+  return waiting(text);
+}
+
 [[nodiscard]] constexpr RouteText reading(RouteText text) {
   text.reads = true;
   return text;

@@ -75,7 +75,8 @@ constexpr http::RouteText kLiveText = {
         "What the console shows, as server-sent events: a snapshot with the history of the "
         "last day, then each second the values that have changed.",
     .parameters = kLiveParameters,
-    .answer_example = "event: changes"};
+    .answer_example = "event: changes",
+    .streams = true};
 constexpr http::RouteText kEventsText = {
     .method = http::Method::kGet,
     .pattern = "/cluster/events",

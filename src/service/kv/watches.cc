@@ -29,7 +29,7 @@ Status compacted(GroupId group, Revision begin) {
   return Status(Code::kPreconditionFailed,
                 "compacted: the history of group " + std::to_string(group.value()) +
                     " begins after revision " + std::to_string(begin.value()) +
-                    "; read the keys anew and watch from there");
+                    "; read the keys again and watch from there");
 }
 
 Status no_cursor() {
@@ -60,7 +60,7 @@ Result<Watches::Positions> Watches::parse_cursor(std::string_view text, Keyspace
     if (KeyspaceId(named) != keyspace) {
       return Status(Code::kPreconditionFailed,
                     "compacted: the cursor is one of a keyspace that was dropped, or of another "
-                    "one; read the keys anew and watch from there");
+                    "one; read the keys again and watch from there");
     }
     text.remove_prefix(slash + 1);
   }

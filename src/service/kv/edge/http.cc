@@ -39,8 +39,8 @@ constexpr Parameter kPrevious = {"return_previous", In::kQuery, "boolean",
                                  "Answer what was there before."};
 constexpr Parameter kFence = {
     "fence", In::kQuery, "string",
-    "LOCK=TOKEN: only if no holder with a greater token has written here; or the header "
-    "Quorate-Fence."};
+    "LOCK=TOKEN: refuse the write if a newer holder of the lock has written here. Also as the "
+    "header Quorate-Fence."};
 constexpr Parameter kFenceDomain = {"fence_domain", In::kQuery, "integer",
                                     "The domain of that lock (0)."};
 constexpr Parameter kConsistency = {"consistency", In::kQuery, "string",
@@ -140,7 +140,7 @@ constexpr KvRoute kKvRoutes[] = {
       kGet, Body::kNone, "", kItem, Access::kKnown, "", true},
      &KvRows::get},
     {{Method::kDelete, "/v1/kv/{key...}", "Keys and values",
-      "Delete. What is not there is not an error; count tells.", kDelete, Body::kNone, "",
+      "Delete a key. If there is no such key, count is 0.", kDelete, Body::kNone, "",
       R"({"count":1,"revision":8})"},
      &KvRows::remove},
     {{Method::kPost, "/v1/kv/{key...}/touch", "Keys and values",
@@ -201,7 +201,7 @@ constexpr KvRoute kKvRoutes[] = {
       R"({"value":1,"version":1,"revision":9}]})",
       Access::kKnown, R"({"fence":{"lock":"seats","lock_base64":"AP8=","token":7,"domain":0}})"},
      &KvRows::txn},
-    {waiting(
+    {streaming(
          {Method::kGet, "/v1/kv:watch", "Keys and values",
           "Changes as they happen, each once and in order per group, with the value before: JSON "
           "lines, or server-sent events. Every event has a cursor, with which any node goes on "
@@ -222,7 +222,7 @@ constexpr KvRoute kKvRoutes[] = {
          {Method::kPost, "/v1/kv:dump", "Keys and values",
           "A page of all that one group holds, of every keyspace, for backups: go on with the "
           "cursor until it says complete; then what came, later entries over earlier ones, is the "
-          "group as it was at that revision. precondition_failed: begin anew.",
+          "group as it was at that revision. After precondition_failed, start again.",
           kDump, Body::kJson, R"({"group":1})",
           R"({"complete":false,"revision":9,"at_ms":1700000000000,"cursor":"BQ==",)"
           R"("entries":[{"keyspace":0,"key":"a",)"

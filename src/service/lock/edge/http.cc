@@ -123,15 +123,16 @@ constexpr RouteRow<LockDoor> kRows[] = {
           R"({"owner":"worker-7","mode":"exclusive","wait":"5s","lease":"30s"})", kGranted,
           Access::kKnown, R"({"permits":2,"limit":10,"background":false,"ticket":18})"}),
      acquire_one},
-    {waiting({Method::kGet, "/v1/locks:watch", lock::State::kName.text,
-              "The state of a lock, or of all with a prefix, whenever it differs from the last one "
-              "sent: "
-              "JSON lines or server-sent events. lock: in use, and how; free: no more; ready: all "
-              "that was "
-              "there has been sent. A state that came and went between two looks is not sent.",
-              kOfWatch, Body::kNone, "",
-              R"({"type":"lock","name":"a","mode":"exclusive","holders":1,"waiters":0,)"
-              R"("owner":"worker-7","token":17})"}),
+    {streaming(
+         {Method::kGet, "/v1/locks:watch", lock::State::kName.text,
+          "The state of a lock, or of all with a prefix, whenever it differs from the last one "
+          "sent: "
+          "JSON lines or server-sent events. lock: in use, and how; free: no more; ready: all "
+          "that was "
+          "there has been sent. A state that came and went between two looks is not sent.",
+          kOfWatch, Body::kNone, "",
+          R"({"type":"lock","name":"a","mode":"exclusive","holders":1,"waiters":0,)"
+          R"("owner":"worker-7","token":17})"}),
      watch},
     {waiting(
          {Method::kPost, "/lock", lock::State::kName.text,

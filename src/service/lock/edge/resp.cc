@@ -248,7 +248,7 @@ constexpr Row kLockCommands[] = {
     {"lock.downgrade", -3, kChange, 1, 1, 1, kGroup, kSince,
      "From exclusive to shared; the token stays.", start_downgrade},
     {"lock.release", -3, kChange, 1, 1, 1, kGroup, kSince,
-     "Gives a lock back once, or COUNT permits (0: all); gives what is still held.", start_release},
+     "Releases a lock once, or COUNT permits (0: all). Returns what is still held.", start_release},
     {"lock.open", -2, kChange, 0, 0, 0, kGroup, kSince,
      "Opens an owner, or renews it with this LEASE; gives the milliseconds that it has left.",
      start_open},

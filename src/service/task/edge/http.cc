@@ -150,9 +150,10 @@ constexpr std::string_view kGroup = "Runs and workers";
 constexpr std::string_view kConfirmed = R"({"id":"worker-1","success":true})";
 
 constexpr RouteRow<const RunStreams> kRows[] = {
-    {waiting({Method::kGet, "/v1/runs/{run...}/follow", kGroup,
-              "Follow a run: each change of a task, as it happens, and at last the run itself.",
-              kFollow, Body::kNone, "", R"({"task":1,"name":"parser.strings","state":"running"})"}),
+    {streaming({Method::kGet, "/v1/runs/{run...}/follow", kGroup,
+                "Follow a run: each change of a task, as it happens, and at last the run itself.",
+                kFollow, Body::kNone, "",
+                R"({"task":1,"name":"parser.strings","state":"running"})"}),
      follow_run},
     {{Method::kPost, "/api/workers/register", kGroup,
       "Register a worker, as older test coordinators have it.", kOld, Body::kRaw,

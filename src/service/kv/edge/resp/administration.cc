@@ -116,7 +116,7 @@ constexpr Row kLatencyRows[] = {
 
 constexpr Row kConfigRows[] = {
     {"get", -3, kAnyTime | kBehindMulti, 0, 0, 0, "server", "2.0.0",
-     "Gives settings that match patterns.", start_config_get},
+     "Returns settings that match patterns.", start_config_get},
     {"set", -4, kAnyTime, 0, 0, 0, "server", "2.0.0", "Changes settings.", start_config_set},
     {"resetstat", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.0.0",
      "Forgets what INFO has counted.", run_config_resetstat},
@@ -132,7 +132,7 @@ constexpr Row kCommandRows[] = {
      run_command_docs},
     {"list", -2, kAnyTime, 0, 0, 0, "server", "7.0.0", "Lists the names of commands.",
      run_command_list},
-    {"getkeys", -3, kAnyTime, 0, 0, 0, "server", "2.8.13", "Gives the keys of a whole command.",
+    {"getkeys", -3, kAnyTime, 0, 0, 0, "server", "2.8.13", "Returns the keys of a whole command.",
      run_command_getkeys},
     {"getkeysandflags", -3, kAnyTime, 0, 0, 0, "server", "7.0.0",
      "Its keys, and what it does to them.", run_command_getkeysandflags},
@@ -142,7 +142,8 @@ constexpr Row kCommandRows[] = {
 constexpr Row kAdministrationCommands[] = {
     {"info", -1, kLoading | kStale | kBehindMulti, 0, 0, 0, "server", "1.0.0",
      "Says how the node is.", start_info},
-    {"time", 1, kFast | kLoading | kStale, 0, 0, 0, "server", "2.6.0", "Gives the time.", run_time},
+    {"time", 1, kFast | kLoading | kStale, 0, 0, 0, "server", "2.6.0", "Returns the time.",
+     run_time},
     {"role", 1, kFast | kAnyTime, 0, 0, 0, "server", "2.8.12", "Any node takes any command.",
      run_role},
     {"wait", 3, kNoScript, 0, 0, 0, "generic", "3.0.0",

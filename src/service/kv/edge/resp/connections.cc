@@ -303,7 +303,7 @@ constexpr Row kClientRows[] = {
 constexpr Row kConnectionCommands[] = {
     {"ping", -1, kFast | kAnyTime | kWhileWatching, 0, 0, 0, "connection", "1.0.0",
      "Answers PONG, or what it is given.", run_ping},
-    {"echo", 2, kFast | kAnyTime, 0, 0, 0, "connection", "1.0.0", "Gives back what it is given.",
+    {"echo", 2, kFast | kAnyTime, 0, 0, 0, "connection", "1.0.0", "Returns its argument.",
      run_echo},
     {"select", 2, kFast | kAnyTime, 0, 0, 0, "connection", "1.0.0",
      "Chooses a database, from 0 to 15.", run_select},

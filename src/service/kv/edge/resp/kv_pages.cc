@@ -157,9 +157,9 @@ constexpr std::string_view kPagesSince = "0.1.0";
 
 constexpr Row kKvPageCommands[] = {
     {"kv.scan", -1, kReadOnly, 0, 0, 0, kPagesGroup, kPagesSince,
-     "Gives keys in order: PREFIX, FROM, BELOW, AFTER, COUNT, REV, NOVALUE.", scan},
+     "Returns keys in order: PREFIX, FROM, BELOW, AFTER, COUNT, REV, NOVALUE.", scan},
     {"kv.find", -2, kReadOnly, 0, 0, 0, kPagesGroup, kPagesSince,
-     "Gives keys by an index: EQUALS, FROM ABOVE TO BELOW, AFTER, COUNT, REV, NOVALUE.", find},
+     "Returns keys by an index: EQUALS, FROM ABOVE TO BELOW, AFTER, COUNT, REV, NOVALUE.", find},
     {"kv.createindex", -3, kWrite, 0, 0, 0, kPagesGroup, kPagesSince,
      "Declares an index over a field of values that are JSON: UNIQUE.", create_index},
     {"kv.dropindex", 2, kWrite, 0, 0, 0, kPagesGroup, kPagesSince, "Drops an index.", drop_index},

@@ -282,7 +282,7 @@ constexpr Row kWalkCommands[] = {
      "Lists the keys that match a pattern.", start_keys},
     {"dbsize", 1, kReadOnly | kFast | kBehindMulti, 0, 0, 0, "server", "1.0.0", "Counts the keys.",
      start_dbsize},
-    {"randomkey", 1, kReadOnly | kBehindMulti, 0, 0, 0, "generic", "1.0.0", "Gives some key.",
+    {"randomkey", 1, kReadOnly | kBehindMulti, 0, 0, 0, "generic", "1.0.0", "Returns a random key.",
      start_randomkey},
     {"flushall", -1, kWrite, 0, 0, 0, "server", "1.0.0", "Deletes the keys of all databases.",
      start_flush},

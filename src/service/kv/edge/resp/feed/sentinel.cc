@@ -133,7 +133,7 @@ void run_replicas(Client&, Arguments, Reply& reply) { reply.array(0); }
 
 constexpr Row kSentinelRows[] = {
     {"get-master-addr-by-name", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
-     "Gives the address of a living node.", run_master_address},
+     "Returns the address of a living node.", run_master_address},
     {"master", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.4", "Describes that node.", run_master},
     {"masters", 2, kAnyTime, 0, 0, 0, "sentinel", "2.8.4", "Lists that node as mymaster.",
      run_masters},
