@@ -52,6 +52,9 @@ template <class T>
 size_t fields_of() {
   CountFields counter;
   T value = {};
+  if constexpr (requires { value.is_tried; }) {  // which adds a field
+    value.is_tried = true;
+  }
   T::fields(value, counter);
   if constexpr (requires { value.kind; }) {  // which may decide about the other fields
     for (size_t kind = 0; kind < kNamesOf<decltype(value.kind)>.size(); ++kind) {

@@ -206,6 +206,8 @@ TEST_F(KvRedis, a_trial_undoes_whatever_a_script_does) {
                                "'xadd', a, '*', 'f', n",
                                "'rpush', a, string.byte(string.rep('x', n + 1), 1, -1)"};
   Prng prng(testing::seed(5));
+  int done = 0;
+  int refused = 0;
   for (int round = 0; round < 300; ++round) {
     std::string script = "local a, b, n ";
     for (int step = 0; step < 6; ++step) {
@@ -213,9 +215,13 @@ TEST_F(KvRedis, a_trial_undoes_whatever_a_script_does) {
                 std::to_string(prng.next() % 4) + "', " + std::to_string(prng.next() % 50) +
                 " redis.pcall(" + steps[prng.next() % std::size(steps)] + ") ";
     }
-    ASSERT_EQ(rig_.run({"eval", script + "return 1", "0"}), ":1\r\n");
+    const std::string reply = rig_.run({"eval", script + "return 1", "0"});
+    ASSERT_TRUE(reply == ":1\r\n" || reply.starts_with("-OOM") || reply.starts_with("-EXISTS"));
+    ++(reply == ":1\r\n" ? done : refused);
     rig_.now = rig_.now + Duration::millis(5);
   }
+  EXPECT_GT(done, 100);
+  EXPECT_GT(refused, 0);
   EXPECT_EQ(restored_digest(), state().digest());
 }
 
