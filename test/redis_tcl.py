@@ -21,7 +21,7 @@ UNITS = """type/string type/incr type/list type/list-2 type/list-3 type/set type
     pubsub pubsubshard tracking scripting functions quit""".split()
 # These need DEBUG, a replica, or files that Redis saves.
 LEFT_OUT = "-needs:debug -needs:repl -needs:save -needs:pfdebug -large-memory"
-SECONDS_WITHOUT_PROGRESS = 1200
+SECONDS_WITHOUT_PROGRESS = 300
 
 
 def fetch_tests():

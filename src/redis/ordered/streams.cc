@@ -354,8 +354,9 @@ void xinfo_stream(Call& call) {
   Reply& reply = call.reply;
   reply.map(is_full ? 9 : 10);
   reply.field("length", stream.count);
-  reply.field("radix-tree-keys", 0);  // there is no such tree, but clients expect its fields
-  reply.field("radix-tree-nodes", 0);
+  // There is no such tree, but clients expect its fields. Redis packs 100 entries into a key of it.
+  reply.field("radix-tree-keys", (stream.count + 99) / 100);
+  reply.field("radix-tree-nodes", (stream.count + 99) / 100 + 1);
   reply.field("last-generated-id", stream.last_id.text());
   reply.field("max-deleted-entry-id", stream.greatest_deleted_id.text());
   reply.field("entries-added", stream.added);
