@@ -62,6 +62,7 @@ class Node:
         self.log = self.directory / "log"
         self.http, self.raft, self.resp = free_port(), free_port(), free_port()
         self.environment = {}  # added to that of the test
+        self.wrapper = []  # a program that becomes the node, with its arguments
         self.process = None
         self.paused = False
 
@@ -90,8 +91,8 @@ class Node:
 
     def start(self):
         assert not self.running
-        # The kernel ends the node if the test dies. Both wrappers become the node: one process.
-        command = ["setpriv", "--pdeathsig", "KILL", BINARY, "server", "--config",
+        # The kernel ends the node if the test dies. All wrappers become the node: one process.
+        command = ["setpriv", "--pdeathsig", "KILL", *self.wrapper, BINARY, "server", "--config",
                    str(self.directory / "quorate.conf")]
         if self.namespace:
             command = ["ip", "netns", "exec", self.namespace] + command

@@ -51,6 +51,7 @@ PARTS = {
                     "./dev bench $name --quick --dir build/bench-data || "
                     '{ status=1; echo "FAILED bench $name"; }; done; exit $status',
                     r"^FAILED bench (\w+)", "./dev bench {} --quick"),
+    "cost": Part("no request may cost 5 % more than it did", "./dev bench cost"),
     "fuzzers": Part("each coverage-guided fuzzer, for a minute", "./dev fuzz",
                     r"^FAILED fuzzer (\w+)", "./dev fuzz {}"),
     "alone": Part("each source and each header compiled alone", "./dev build alone"),
