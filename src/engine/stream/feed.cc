@@ -117,21 +117,27 @@ Status Feed::push_skipped() {
 Status Feed::deliver(Batch& rows) {
   const std::vector<Time> watermarks = rows.times(columns_);
   const Time limit = goes_by_clock_ ? kernel::kEndOfTime : source_->limit();
+  const Time newest =
+      watermarks.empty() ? kernel::kBeginOfTime : std::min(std::ranges::max(watermarks), limit);
   if (follows_) {
-    for (const Time watermark : watermarks) {
-      reached_ = std::max(reached_, std::min(watermark, limit));
-    }
+    reached_ = std::max(reached_, newest);
     return push(rows);
+  }
+  const auto may_end = [this](Time from, Time to) {
+    return grain_ > 0 && to > from &&
+           (from == kernel::kBeginOfTime || grain_of(to, grain_) != grain_of(from, grain_));
+  };
+  // No window ends within most batches, and they save two divisions for each row.
+  if (!watermarks.empty() && !may_end(time_, newest)) {
+    const Time time = std::max(time_, newest);
+    RETURN_IF_ERROR(push(rows));
+    return advance(time);
   }
   Time time = time_;
   size_t begin = 0;
   for (size_t row = 0; row < watermarks.size(); ++row) {
     const Time next = std::max(time, std::min(watermarks[row], limit));
-    const bool may_end =
-        grain_ > 0 && next > time &&
-        (time == kernel::kBeginOfTime || grain_of(next, grain_) != grain_of(time, grain_));
-    time = next;
-    if (may_end || row + 1 == watermarks.size()) {
+    if (may_end(std::exchange(time, next), next) || row + 1 == watermarks.size()) {
       RETURN_IF_ERROR(push_part(rows, begin, row + 1, [this](Batch& part) { return push(part); }));
       RETURN_IF_ERROR(advance(time));
       begin = row + 1;
