@@ -54,9 +54,7 @@ struct GatherPart {
 // The share of one group in a request that was checked as a whole.
 template <class Verb>
 Checked<Verb> part_of(const Verb& part) {
-  const Result<Checked<Verb>> checked = Checked<Verb>::of(part);
-  ASSERT(checked.ok(), "a part is within the limits of the whole");
-  return *checked;
+  return Checked<Verb>::of(part).value();  // a part is within the limits of the whole
 }
 
 template <class Verb>

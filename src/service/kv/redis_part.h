@@ -41,6 +41,15 @@ class State::RedisPart {
   void end_trial(Breath* breath);
   [[nodiscard]] bool is_trying() const { return is_trying_; }
 
+  // The changes since begin() are kept by end(), or undone. These calls may be nested.
+  void begin();
+  void end();
+  // For a short command, which must not pause.
+  void undo_at_once() {
+    breath_ = nullptr;
+    undo();
+  }
+
   // ---- chores: redis_chores.cc ------------------------------------------------------------------
   // The head of a key, without its fields; that of a string has no rows.
   [[nodiscard]] static redis::Head head_of(const KeyRecord& record);
@@ -88,8 +97,6 @@ class State::RedisPart {
     History::Mark history;
   };
 
-  void begin();
-  void end();
   void undo();
   // Fails if an atomic Run has met a limit; the caller undoes it.
   [[nodiscard]] Result<Ran> perform(const Run& run, redis::Session& session);

@@ -8,6 +8,7 @@
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
+#include "service/kv/redis_part.h"
 #include "service/kv/state.h"
 
 namespace quorate::service::kv {
@@ -362,6 +363,11 @@ Answer State::run(const Txn& command, const Moment& moment) {
                           [&](const auto& it) { return holds(it, command.keyspace, moment.at); });
   const std::vector<Txn::Op>& ops = done.held ? command.then : command.otherwise;
   done.answers.reserve(ops.size());
+  // A client cannot foresee a quota. If only its put were refused, a move would lose the value.
+  const bool may_be_undone = has_quota_ && ops.size() > 1;
+  if (may_be_undone) {
+    redis_->begin();
+  }
   for (size_t at = 0; at < ops.size();) {
     if (const size_t growing = count_growing({ops.data() + at, ops.size() - at}); growing > 1) {
       run_as_one_change({ops.data() + at, growing}, moment, done.answers);
@@ -370,6 +376,16 @@ Answer State::run(const Txn& command, const Moment& moment) {
       done.answers.push_back(
           narrow(std::visit([&](const auto& fields) { return run(fields, moment); }, ops[at++])));
     }
+  }
+  if (may_be_undone) {
+    for (const OpAnswer& each : done.answers) {
+      const Status* const error = std::get_if<Status>(&each);
+      if (error != nullptr && error->code() == Code::kQuotaExceeded) {
+        redis_->undo_at_once();
+        return Status(error->code(), error->message() + "; the transaction was undone");
+      }
+    }
+    redis_->end();
   }
   done.revision = revision_;
   return done;

@@ -190,8 +190,9 @@ constexpr KvRoute kKvRoutes[] = {
       "Compare keys, then do one list of operations or the other, with nothing in between. All "
       "keys must live in one group: give them one {tag}. A compare names version, created, "
       "modified, value or exists; operations are get, put, delete, touch, increment, append, "
-      "set_range. An operation that is refused answers its error; the others stand. The fence may "
-      "stand in the body: \"fence\":{\"lock\":\"seats\",\"token\":7}.",
+      "set_range. An operation that is refused returns its error, and the others count; but at a "
+      "quota, nothing is done. The fence may stand in the body: "
+      "\"fence\":{\"lock\":\"seats\",\"token\":7}.",
       kWriteMany, Body::kJson,
       R"({"compare":[{"key":"{u7}:seat","exists":false}],)"
       R"("then":[{"op":"put","key":"{u7}:seat","value":"12A"},)"
