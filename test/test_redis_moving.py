@@ -503,3 +503,14 @@ def test_a_transaction_does_not_delete_what_it_cannot_return(ours):
     replies = run_all(port, [line.encode().split() for line in (
         "MULTI", "LRANGE buffer 0 -1", "DEL buffer", "EXEC", "LLEN buffer")])
     assert replies[-2].startswith(b"-TOOLARGE") and replies[-1] == b":16\r\n", replies
+
+
+def test_a_restore_goes_on_behind_a_key_that_is_refused(ours, directory, tmp_path):
+    send(ours.nodes[1].resp, ("RPUSH", "large", "x" * 10_000), "SELECT 1", "RPUSH small x")
+    assert run(ours, "backup", str(tmp_path / "all.qb")).returncode == 0
+    with Cluster(directory, count=1, settings=ONE_GROUP) as target:
+        port = target.start().nodes[1].resp
+        assert run(target, "keyspace", "change", "default", "--bytes-max", "1000").returncode == 0
+        said = run(target, "restore", str(tmp_path / "all.qb"), "--force")
+        assert said.returncode == 1 and b"but 1 key(s); the first is large" in said.stderr, said
+        assert send(port, "SELECT 1", "LLEN small")[1] == 1
