@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <numeric>
+#include <utility>
 
 #include "base/codec.h"
 #include "engine/stream/edges/clock.h"
