@@ -2,8 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """./dev bench cost: the instructions and allocations that one node needs for a request.
 
-The node runs under callgrind, which counts what is executed in user space, so the figures do not
-depend on the load of the machine. One client sends each request after the response to the last.
+The node runs under callgrind, which counts what is executed in user space, so other load changes
+the figures only a little. One client sends each request after the response to the last.
 The run fails if a figure is more than 5 % above its value in bench/cost.json.
 """
 import argparse
@@ -29,6 +29,9 @@ VALUE = "v" * 100
 BULK_KEYS = 500
 PIPELINE = 16
 ALLOCATORS = {"malloc", "calloc", "realloc", "aligned_alloc", "posix_memalign"}
+# These run by the clock, so a slower machine would count more of them for each request.
+PERIODIC = ["quorate::server::Console::publish*", "quorate::server::Console::sample*",
+            "quorate::server::Assembly::watch*", "quorate::node::Node::tick*"]
 SETTINGS = {**STEADY, "loop.spin": "0us", "storage.engine": "plain"}
 
 
@@ -75,15 +78,16 @@ class Requests:
     def message(self, _):
         self.call("POST", "/v1/queues/jobs/produce", {"messages": [{"body": VALUE}]})
         (message,) = self.call("POST", "/v1/queues/jobs/consume", {})["messages"]
-        assert self.call("POST", "/v1/queues/jobs/ack", {"receipts": [message["receipt"]]})["count"]
+        assert self.call("POST", "/v1/queues/jobs/ack", {"receipts": [message["receipt"]]})["done"]
 
     def task(self, number):
         if number == 0:
             self.call("PUT", "/v1/workers/one", {"cpu": 1, "lease": "10m"})
-        self.call("POST", "/v1/runs/run/tasks", {"tasks": [{"name": f"t{number}", "spec": "true"}]})
+        self.call("POST", "/v1/runs/run/tasks", {"tasks": [{"name": f"t{number}"}]})
         (task,) = self.call("POST", "/v1/workers/one/take", {"number": number + 1})["tasks"]
-        self.call("POST", "/v1/attempts/report",
-                  {"results": [{"attempt": task["attempt"], "verdict": "passed"}]})
+        results = [{"attempt": task["attempt"], "verdict": "passed"}]
+        said = self.call("POST", "/v1/attempts/report", {"results": results})
+        assert said["fates"] == ["counted"]
 
 
 # `parts`: a figure is divided by it.
@@ -132,7 +136,8 @@ def measure_all(names, folder):
     with Cluster(folder / "cluster", 1, SETTINGS) as cluster:
         node = cluster.nodes[1]
         node.wrapper = ["valgrind", "--tool=callgrind", "--compress-strings=no",
-                        f"--callgrind-out-file={folder}/profile"]
+                        *(f"--toggle-collect={name}" for name in PERIODIC),
+                        "--collect-atstart=yes", f"--callgrind-out-file={folder}/profile"]
         cluster.start()
         requests = Requests(node)
         return {name: measure(node, requests, name, folder) for name in names}
@@ -171,7 +176,7 @@ def main():
         machines.setdefault(platform.machine(), {}).update(figures)
         COMMITTED.write_text(json.dumps(machines, indent=1) + "\n")
     elif platform.machine() not in machines:
-        sys.exit(f"bench cost: bench/cost.json has no figures for {platform.machine()}; use --write")
+        sys.exit(f"bench cost: bench/cost.json has nothing for {platform.machine()}; use --write")
     elif grown:
         sys.exit("bench cost: more than 5 % above bench/cost.json:\n  " + "\n  ".join(grown))
 
