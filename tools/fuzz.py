@@ -17,14 +17,20 @@ PROGRAM = BUILD / "quorate-fuzz"
 # One input may take so long under the sanitizers, on a busy machine.
 SECONDS_FOR_INPUT = 30
 
+Run = collections.namedtuple("Run", "ok output processor_seconds")
+
 
 def start(target, *arguments, profile=os.devnull):
     environment = {**os.environ, "LLVM_PROFILE_FILE": str(profile),
                    "ASAN_SYMBOLIZER_PATH": "/usr/lib/llvm-16/bin/llvm-symbolizer",
                    "UBSAN_OPTIONS": "print_stacktrace=1",
                    **({"QUORATE_FUZZ": target} if target else {})}
-    return subprocess.run([PROGRAM, *arguments], cwd=ROOT, env=environment, text=True,
-                          errors="replace", capture_output=True, check=False)
+    with subprocess.Popen([PROGRAM, *arguments], cwd=ROOT, env=environment, text=True,
+                          errors="replace", stdout=subprocess.PIPE,
+                          stderr=subprocess.STDOUT) as process:
+        output = process.stdout.read()
+        _, status, usage = os.wait4(process.pid, 0)
+    return Run(status == 0, output, usage.ru_utime + usage.ru_stime)
 
 
 def corpus_of(target):
@@ -40,11 +46,13 @@ def fuzz(target, seconds):
     done = start(target, corpus_of(target), f"-max_total_time={seconds}", "-max_len=1500",
                  f"-timeout={SECONDS_FOR_INPUT}", "-rss_limit_mb=4096", "-print_final_stats=1",
                  f"-exact_artifact_path={found}", f"-report_slow_units={SECONDS_FOR_INPUT}")
-    lines = [line for line in done.stderr.splitlines() if not re.match(r"#\d+\t|INFO:", line)]
-    if done.returncode == 0:
-        runs = re.search(r"number_of_executed_units: (\d+)", done.stderr)[1]
-        print(f"ok     {target}: {int(runs):,} inputs in {seconds} s", flush=True)
+    if done.ok:
+        runs = re.search(r"number_of_executed_units: (\d+)", done.output)[1]
+        print(f"ok     {target}: {int(runs):,} inputs in {seconds} s, "
+              f"with {done.processor_seconds:.0f} s of processor time", flush=True)
         return True
+    progress = re.compile(r"#\d+\t|INFO:|\s*NEW_FUNC")
+    lines = [line for line in done.output.splitlines() if not progress.match(line)]
     report = [f"FAILED fuzzer {target}", *(line[:200] for line in lines[:40])]
     if found.exists():
         report += [f"Repeat it by: QUORATE_FUZZ={target} {PROGRAM.relative_to(ROOT)} "
@@ -81,7 +89,7 @@ def main():
     parser.add_argument("--coverage", action="store_true")
     parser.add_argument("--jobs", type=int, default=1)
     options = parser.parse_args()
-    known = start(None).stdout.split()
+    known = start(None).output.split()
     if not known:
         sys.exit(f"{PROGRAM} does not start")
     if unknown := set(options.targets) - set(known):
