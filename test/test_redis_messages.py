@@ -280,8 +280,9 @@ def test_channels_have_the_rights_of_keys(directory, tmp_path, keep):
         keep(cluster)
 
 
-def test_clients_of_sentinel_leave_a_dead_node(directory, keep):
-    with Cluster(directory, settings=ONE_PARTITION) as cluster:
+@pytest.mark.parametrize("the_last_leads", [True, False])
+def test_clients_of_sentinel_leave_a_dead_node(directory, keep, the_last_leads):
+    with Cluster(directory, settings={**ONE_PARTITION, "consensus.quiet_after": "1s"}) as cluster:
         leader, others = home_leader(cluster.start().wait_settled())
         watcher = Link(others[0], "subscribe +switch-master")
         sentinel = redis.sentinel.Sentinel(
@@ -293,6 +294,10 @@ def test_clients_of_sentinel_leave_a_dead_node(directory, keep):
         _, _, old, _, new = watcher.read()[2].split()
         assert int(old) == leader.resp and int(new) in [node.resp for node in others]
         assert client.get("kept") == b"1"
-        others[1].kill()
-        until(cluster, Link(others[0]), "sentinel get-master-addr-by-name mymaster", None)
+        # Without a majority a node names nobody, even if it has led a quiet group.
+        leader, (follower,) = home_leader(cluster)
+        last, victim = (leader, follower) if the_last_leads else (follower, leader)
+        time.sleep(2 if the_last_leads else 0)
+        victim.kill()
+        until(cluster, Link(last), "sentinel get-master-addr-by-name mymaster", None)
         keep(cluster)

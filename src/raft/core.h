@@ -81,6 +81,7 @@ struct Leader {
   Instant check_at;            // a quorum was heard too lately to step down before this
   Index first;                 // its first entry, of its own term
   uint64_t settled_round = 0;  // the newest that a quorum has answered
+  uint64_t waking_round = 0;   // the one with which it last woke from quiet
   Transfer transfer;           // target zero: none
 };
 

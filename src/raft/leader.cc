@@ -227,6 +227,10 @@ bool Node::Core::may_go_quiet() const {
       configs.newest().joint() || !leader.transfer.target.none() || !leader.reads.empty()) {
     return false;
   }
+  // Waking counts all peers as heard. Without this, a leader could sleep on without a majority.
+  if (leader.settled_round < leader.waking_round) {
+    return false;
+  }
   // A node that has failed may stay away for long. Its return wakes the group (on_link).
   const Duration recently = timeout_min * patience();
   return now - quorum_heard() < recently &&

@@ -252,6 +252,7 @@ void Node::Core::wake() {
         peer.heard = now;
       }
       begin_round();
+      leader->waking_round = leader->rounds.newest();
     }
   } else if (is_quiet()) {
     std::get<Follower>(role).quiet = false;
