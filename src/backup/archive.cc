@@ -43,6 +43,34 @@ std::string path_of(const std::string& directory, std::string_view begin, uint64
   return directory + "/" + std::string(begin) + digits.data() + std::string(end);
 }
 
+// Returns the body if it has the shape on which all readers rely. A checksum only shows that the
+// block is what somebody has written.
+std::optional<json::object> checked_body(const Block& block) {
+  json::value parsed = parse_json(block.body);
+  if (!parsed.is_object()) {
+    return std::nullopt;
+  }
+  json::object& body = parsed.get_object();
+  for (const char* const name : {"entries", "changes", "messages", "ids", "groups"}) {
+    if (!std::ranges::all_of(get_list(body, name), &json::value::is_object)) {
+      return std::nullopt;
+    }
+  }
+  // The cluster checks settings when they are restored.
+  constexpr BlockKind kSettings[] = {BlockKind::kKeyspace, BlockKind::kIndex, BlockKind::kQueue,
+                                     BlockKind::kAccess,   BlockKind::kCache, BlockKind::kJob};
+  if (std::ranges::count(kSettings, block.kind) != 0) {
+    return std::move(body);
+  }
+  for (const char* const name : {"group", "revision", "after", "through", "at_ms", "to_ms"}) {
+    const json::value* const number = body.if_contains(name);
+    if (number != nullptr && *number != json::value(get_number(body, name))) {
+      return std::nullopt;
+    }
+  }
+  return std::move(body);
+}
+
 void take_block(const Block& block, size_t number, const json::object& body, Contents& contents) {
   const uint64_t group = get_number(body, "group");
   switch (block.kind) {
@@ -93,12 +121,12 @@ Result<Contents> read_contents(const std::string& path) {
     if (!block->has_value()) {
       break;
     }
-    const json::value body = parse_json((*block)->body);
-    if (!body.is_object() || ended) {
+    const std::optional<json::object> body = checked_body(**block);
+    if (!body.has_value() || ended) {
       return Status(Code::kCorrupted, path + " is damaged");
     }
     ended = (*block)->kind == BlockKind::kEnd;
-    take_block(**block, number, body.get_object(), contents);
+    take_block(**block, number, *body, contents);
   }
   if (!ended || file->is_of_changes() || contents.complete.size() != contents.begins.size()) {
     return Status(Code::kCorrupted, path + " does not come to its end");
@@ -212,16 +240,13 @@ std::optional<json::object> read_header(const std::string& path) {
   if (!block.ok() || !block->has_value() || (*block)->kind != BlockKind::kHeader) {
     return std::nullopt;
   }
-  json::value body = parse_json((*block)->body);
-  return body.is_object() ? std::optional(std::move(body.get_object())) : std::nullopt;
+  return checked_body(**block);
 }
 
 Revisions revisions_of(const json::object& header) {
   Revisions revisions;
   for (const json::value& each : get_list(header, "groups")) {
-    if (each.is_object()) {
-      revisions[get_number(each.get_object(), "group")] = get_number(each.get_object(), "revision");
-    }
+    revisions[get_number(each.get_object(), "group")] = get_number(each.get_object(), "revision");
   }
   return revisions;
 }
@@ -235,11 +260,11 @@ Status read_changes(const std::string& path, const SeeBlock& see) {
     if (!block->has_value()) {
       return Status::success();
     }
-    const json::value body = parse_json((*block)->body);
-    if (!body.is_object()) {
-      return Status(Code::kCorrupted, path + " has a block that is no JSON object");
+    const std::optional<json::object> body = checked_body(**block);
+    if (!body.has_value()) {
+      return Status(Code::kCorrupted, path + " has a block of an unknown shape");
     }
-    RETURN_IF_ERROR(see((*block)->kind, body.get_object()));
+    RETURN_IF_ERROR(see((*block)->kind, *body));
   }
 }
 
@@ -251,12 +276,10 @@ Stretch stretch_of(const json::object& body) {
 std::vector<Stretch> stretches_of(const json::object& body) {
   std::vector<Stretch> stretches;
   for (const json::value& each : get_list(body, "groups")) {
-    if (each.is_object()) {
-      const json::object& group = each.get_object();
-      const uint64_t revision = get_number(group, "revision");
-      stretches.push_back(
-          {get_number(group, "group"), revision, revision, get_number(group, "to_ms")});
-    }
+    const json::object& group = each.get_object();
+    const uint64_t revision = get_number(group, "revision");
+    stretches.push_back(
+        {get_number(group, "group"), revision, revision, get_number(group, "to_ms")});
   }
   return stretches;
 }

@@ -187,6 +187,20 @@ TEST_F(PlanOfArchive, a_hole_leaves_what_is_before_it) {
   EXPECT_EQ(part->shortfall().code(), Code::kCorrupted);
 }
 
+TEST_F(PlanOfArchive, a_block_of_another_shape_is_refused_whatever_its_checksum) {
+  const auto code_with = [&](const std::string& page) {
+    fs::remove(path("odd.qb"));
+    base("odd.qb", {R"(H {"format":1,"cluster":"c","groups":1})", R"(G {"group":1})", "P " + page,
+                    R"(C {"group":1,"revision":1,"at_ms":1})", R"(E {"entries":0,"at_ms":1})"});
+    return read_contents(path("odd.qb")).status().code();
+  };
+  EXPECT_EQ(code_with(R"({"group":1,"entries":[]})"), Code::kOk);
+  for (const char* const page : {R"({"group":-1})", R"({"group":1.5})", R"({"group":"1"})",
+                                 R"({"group":1,"entries":[7]})", "[]"}) {
+    EXPECT_EQ(code_with(page), Code::kCorrupted) << page;
+  }
+}
+
 TEST_F(PlanOfArchive, a_moment_outside_is_refused) {
   write_archive();
   EXPECT_EQ(text("@0.999"), "precondition_failed") << "before the base";

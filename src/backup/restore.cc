@@ -368,8 +368,9 @@ Exit restore(Session& session) {
   Status status = carry_out(session, *plan, wishes->moment, restored);
   if (status.ok() && restored.failed != 0) {
     status = Status(Code::kPreconditionFailed,
-                    "all was restored but " + std::to_string(restored.failed) +
-                        " key(s); the first is " + restored.first_failure);
+                    std::to_string(restored.failed) +
+                        " key(s) could not be restored, all others were; the first is " +
+                        restored.first_failure);
   }
   if (!status.ok()) {
     session.tell_done("stored", restored.keys);

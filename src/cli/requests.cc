@@ -44,8 +44,9 @@ Target& pass_read_flags(const Session& session, Target& target) {
 
 uint64_t get_number(const json::object& object, std::string_view name) {
   const json::value* value = object.if_contains({name.data(), name.size()});
-  const bool number = value != nullptr && (value->is_int64() || value->is_uint64());
-  return number ? value->to_number<uint64_t>() : 0;
+  const bool is_count =
+      value != nullptr && (value->is_uint64() || (value->is_int64() && value->get_int64() >= 0));
+  return is_count ? value->to_number<uint64_t>() : 0;
 }
 
 bool get_flag(const json::object& object, std::string_view name) {

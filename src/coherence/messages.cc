@@ -43,6 +43,7 @@ Duration read_duration(Reader& reader) {
   const uint64_t micros = reader.varint();
   if (micros > static_cast<uint64_t>(Keepable::kForever.micros())) {
     reader.fail();
+    return {};
   }
   return Duration::micros(static_cast<int64_t>(micros));
 }

@@ -103,10 +103,28 @@ void expect_valid(const http::Response& response) {
   }
 }
 
+// Clients that wait for their responses, until they disconnect.
+class Callers {
+ public:
+  ~Callers() {
+    for (const std::shared_ptr<http::CaughtExchange>& exchange : exchanges_) {
+      exchange->leave();
+      expect_valid(exchange->answer);
+    }
+  }
+  void add(std::shared_ptr<http::CaughtExchange> exchange) {
+    exchanges_.push_back(std::move(exchange));
+  }
+
+ private:
+  std::vector<std::shared_ptr<http::CaughtExchange>> exchanges_;
+};
+
 // Requests for the routes that exist, with changed examples as their bodies.
 void run_json(Input& input) {
   resp::Rig rig;
   http::Router& router = rig.router();
+  Callers callers;
   for (int steps = 0; steps < 30 && !input.empty(); ++steps) {
     const http::Router::Route& route = input.one_of(router.routes());
     const std::string target = any_target(route, input);
@@ -115,7 +133,7 @@ void run_json(Input& input) {
       example.back() = ',';
       example += route.text.body_more.substr(1);
     }
-    expect_valid(http::ask(router, route.text.method, target, input.changed(example)));
+    callers.add(http::begin(router, route.text.method, target, input.changed(example)));
     rig.clock.advance(Duration::millis(input.below(4) == 3 ? 100'000 : 1));
   }
 }
@@ -132,6 +150,7 @@ void run_http(Input& input) {
   (void)http::unpack(coding, input.bytes(200), 100'000);
   resp::Rig rig;
   http::Router& router = rig.router();
+  Callers callers;
   for (int steps = 0; steps < 10 && !input.empty(); ++steps) {
     const http::Router::Route& route = input.one_of(router.routes());
     const std::string target = input.changed(any_target(route, input));
@@ -139,7 +158,7 @@ void run_http(Input& input) {
     const http::TestHeaders headers = {{input.one_of(kHeaders), values[0]},
                                        {input.one_of(kHeaders), values[1]}};
     const std::string body(input.bytes(255));
-    expect_valid(http::ask(router, route.text.method, target, body, headers));
+    callers.add(http::begin(router, route.text.method, target, body, headers));
   }
 }
 

@@ -49,7 +49,9 @@ class CaughtExchange final : public Exchange {
   void leave() {
     UniqueFunction<void()> gone = std::move(gone_);
     gone_ = nullptr;
-    gone();
+    if (gone) {
+      gone();
+    }
   }
   [[nodiscard]] std::shared_ptr<BodyStream> stream(Response head, UniqueFunction<void()>) override {
     send(std::move(head));
