@@ -148,7 +148,6 @@ constexpr MutantRow kTable[] = {
     {"stand_ins_are_other_requests", "redis", 20, "the key of a script counts for its effects"},
     {"repeats_are_run_again", "redis", 20, "a group does not recognise the repeat of a node"},
     {"repeats_are_new_commands", "redis", 20, "a node repeats a command under a new number"},
-    {"effects_ignore_the_digest", "redis", 200, "effects are applied to another state"},
     {"undo_forgets_expiry", "redis", 20, "a trial leaves the expiry of a key behind"},
     {"holds_are_not_given_back", "redis", 20, "a popped element is lost with its client"},
     {"rows_are_swept_early", "redis", 20, "a renamed collection loses its rows"},

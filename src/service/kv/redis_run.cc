@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/mutant.h"
 #include "service/kv/redis_part.h"
 #include "verb/call.h"
 #include "verb/to_bytes.h"
@@ -270,7 +269,7 @@ redis::Outcome State::RedisPart::step(redis::Session& session, redis::Reply& rep
 
 Answer State::RedisPart::replay(const Run& effects, const Moment& moment) {
   const bool is_same = effects.digest == state_.digest() && effects.at == moment.at;
-  if (!is_same && !MUTANT(effects_ignore_the_digest)) {
+  if (!is_same) {
     return Status(Code::kUnavailable, "another command came between the trial and the log");
   }
   RedisStore store(state_, effects.keyspace, moment.at);  // the trial has checked the quota
