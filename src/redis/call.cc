@@ -26,8 +26,11 @@ constexpr char kWasStopped[] =
     "ERR the command was stopped, or ran for more than 5 seconds; it has changed nothing";
 
 constexpr std::string_view kEmptyKey = "ERR a key must not be empty";
+constexpr std::string_view kSeveralPartitions =
+    "ERR this keyspace has several partitions, and a script only sees one of them";
 
-// The error as a status if it is one of Session::limit; otherwise ok.
+// The error as a status if it is one of Session::limit; otherwise ok. A command that refuses what
+// Redis accepts must begin its error with one of these words.
 Status limit_in(std::string_view error) {
   const size_t end = error.find(' ');
   for (const Code code : {Code::kTooLarge, Code::kQuotaExceeded, Code::kAlreadyExists}) {
@@ -35,8 +38,9 @@ Status limit_in(std::string_view error) {
       return Status(code, std::string(error.substr(end + 1)));
     }
   }
-  return error == kEmptyKey ? Status(Code::kInvalidArgument, std::string(error.substr(end + 1)))
-                            : Status();
+  return error == kEmptyKey || error == kSeveralPartitions
+             ? Status(Code::kInvalidArgument, std::string(error.substr(end + 1)))
+             : Status();
 }
 
 void check(const Status& status) {
@@ -117,7 +121,7 @@ std::string_view fault_of_access(const Access& access, const Command& command,
       return kNoRight;
     }
     if (!access.has_all_slots()) {
-      return "ERR this keyspace has several partitions, and a script only sees one of them";
+      return kSeveralPartitions;
     }
   }
   KeyUses uses;
@@ -153,6 +157,9 @@ Outcome Call::run(Arguments words, Reply& out) noexcept {
     error = fault_of_access(session.access, *inner, words);
   }
   if (!error.empty()) {
+    if (session.limit.ok()) {
+      session.limit = limit_in(error);
+    }
     out.error(error);
     return Outcome::kDone;
   }

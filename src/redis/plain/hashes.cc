@@ -47,9 +47,7 @@ void hincrby(Call& call) {
 }
 
 void hincrbyfloat(Call& call) {
-  service::Decimal delta;
-  Call::require(!is_infinite(call[3]), "ERR value is NaN or Infinity");
-  Call::require(service::Decimal::parse(call[3], delta), kNotAFloat);
+  Call::require(decimal_of(call[3], kNotAFloat).has_value(), "ERR value is NaN or Infinity");
   Hash hash(call, call[1]);
   const std::string sum = add_decimal(hash.find(call[2]), call[3], "ERR hash value is not a float");
   hash.put(call[2], sum);

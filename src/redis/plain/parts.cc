@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/limits.h"
+#include "redis/number/score.h"
 #include "state/decimal.h"
 
 namespace quorate::redis::plain {
@@ -11,6 +12,14 @@ namespace {
 
 // The last second of the year 9999, as for the keys of the other protocols.
 constexpr int64_t kExpiryMillisMax = 253'402'300'799'000;
+
+constexpr char kFloatTooLarge[] =
+    "TOOLARGE a float has at most 21 digits before the point, and at most 64 characters";
+
+bool is_infinite(std::string_view text) {
+  text.remove_prefix(text.starts_with('+') || text.starts_with('-') ? 1 : 0);
+  return is_word(text, "inf") || is_word(text, "infinity");
+}
 
 }  // namespace
 
@@ -28,9 +37,11 @@ Stamp expiry_at(const Call& call, size_t at, Time form, bool must_be_positive) {
   const Stamp base = is_absolute(form) ? Stamp() : call.now();
   int64_t millis = 0;
   if (__builtin_mul_overflow(number, millis_of(form), &millis) ||
-      millis > kExpiryMillisMax - base.millis() || (must_be_positive && number <= 0)) {
+      millis > INT64_MAX - base.millis() || (must_be_positive && number <= 0)) {
     Call::fail("ERR invalid expire time in '" + std::string(call.command.name) + "' command");
   }
+  Call::require(millis <= kExpiryMillisMax - base.millis(),
+                "TOOLARGE a key expires in the year 9999 at the latest");
   return millis < 0 ? Stamp() : Stamp::from_micros(base.micros() + millis * 1'000);
 }
 
@@ -51,20 +62,24 @@ int64_t add_integer(Value value, int64_t delta, std::string_view error) {
   return sum;
 }
 
-std::string add_decimal(Value value, std::string_view delta, std::string_view error) {
-  const std::string_view text = value.value_or("0");
-  service::Decimal sum;
-  service::Decimal added;
-  Call::require(service::Decimal::parse(text, sum) || is_infinite(text), error);
-  Call::require(service::Decimal::parse(delta, added) || is_infinite(delta), kNotAFloat);
-  Call::require(!is_infinite(text) && !is_infinite(delta) && sum.add(added),
-                "ERR increment would produce NaN or Infinity");
-  return sum.text();
+// Redis has a wider range, so a number beyond ours is a limit.
+std::optional<service::Decimal> decimal_of(std::string_view text, std::string_view error) {
+  if (service::Decimal number; service::Decimal::parse(text, number)) {
+    return number;
+  }
+  const bool is_number = !text.empty() && text.front() > ' ' && text.find('\0') == text.npos &&
+                         Score::parse(text, Score::kBound).has_value();
+  Call::require(is_infinite(text), is_number ? kFloatTooLarge : error);
+  return std::nullopt;
 }
 
-bool is_infinite(std::string_view text) {
-  text.remove_prefix(text.starts_with('+') || text.starts_with('-') ? 1 : 0);
-  return is_word(text, "inf") || is_word(text, "infinity");
+std::string add_decimal(Value value, std::string_view delta, std::string_view error) {
+  std::optional<service::Decimal> sum = decimal_of(value.value_or("0"), error);
+  const std::optional<service::Decimal> added = decimal_of(delta, kNotAFloat);
+  Call::require(sum.has_value() && added.has_value(),
+                "ERR increment would produce NaN or Infinity");
+  Call::require(sum->add(*added), kFloatTooLarge);
+  return sum->text();
 }
 
 void tell_value(Reply& reply, Value value) {

@@ -8,6 +8,7 @@
 #include <string_view>
 
 #include "redis/collection.h"
+#include "state/decimal.h"
 
 namespace quorate::redis::plain {
 
@@ -50,7 +51,9 @@ struct Span {
 using Value = std::optional<std::string_view>;
 [[nodiscard]] int64_t add_integer(Value value, int64_t delta, std::string_view error);
 [[nodiscard]] std::string add_decimal(Value value, std::string_view delta, std::string_view error);
-[[nodiscard]] bool is_infinite(std::string_view text);
+// Returns nothing for an infinity, and fails with the error for what is no number.
+[[nodiscard]] std::optional<service::Decimal> decimal_of(std::string_view text,
+                                                         std::string_view error);
 
 // ---- changes and replies ------------------------------------------------------------------------
 [[nodiscard]] inline Value value_of(const Key& key) {

@@ -74,7 +74,8 @@ TEST(plain, what_exceeds_a_limit_is_refused) {
   EXPECT_EQ(rig("setbit k 4294967295 1"), "-TOOLARGE a string has at most 8 MiB");
   EXPECT_EQ(rig("bitfield k set i64 67108801 1"), "-TOOLARGE a string has at most 8 MiB");
   EXPECT_EQ(rig("set k v exat 253402300799"), "+OK");
-  EXPECT_EQ(rig("expireat k 253402300800"), "-ERR invalid expire time in 'expireat' command");
+  EXPECT_TRUE(rig("expireat k 253402300800").starts_with("-TOOLARGE"));
+  EXPECT_EQ(rig("pexpire k 9223372036854775807"), "-ERR invalid expire time in 'pexpire' command");
   EXPECT_EQ(rig("mset a 1  2"), "-ERR a key must not be empty");
   EXPECT_EQ(rig("setrange k 20000 x"), ":20001");
   EXPECT_TRUE(rig("lcs k k").starts_with("-ERR Insufficient memory"));

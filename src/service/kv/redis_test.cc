@@ -88,6 +88,9 @@ TEST_F(KvRedis, a_script_that_meets_a_limit_of_ours_is_undone_even_if_it_catches
       {"'rpush', 'waiting', string.rep('x', 9e6)", "-TOOLARGE"},
       {"'rpush', string.rep('k', 5000), job", "-TOOLARGE"},
       {"'setrange', 'text', 9e6, job", "-TOOLARGE"},
+      {"'set', 'text', job, 'exat', '253402300800'", "-TOOLARGE"},
+      {"'incrbyfloat', 'sum', '1e30'", "-TOOLARGE"},
+      {"'hincrbyfloat', 'sums', 'a', '-1e400'", "-TOOLARGE"},
       {"'rpush', '', job", "-ERR a key must not be empty"}};
   for (const auto& [words, error] : cases) {
     const std::string script = "local job = redis.call('lpop', 'waiting') redis.pcall(" + words;
