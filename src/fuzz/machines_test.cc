@@ -85,7 +85,9 @@ class Replicas final : private service::AnswerSink {
   void damage(Input& input) {
     const std::string image = input.changed(image_of(first_));
     GroupMachine machine(all_machines(), group_);
-    if (restore(machine, image, 1 + input.below(2'000)).ok()) {
+    // A large image in pieces of one byte would take longer than an input may.
+    const size_t piece = 1 + input.below(2'000) + image.size() / 20'000;
+    if (restore(machine, image, piece).ok()) {
       ASSERT(machine.digest() == first_.digest());
     }
     machine.check_invariants();
