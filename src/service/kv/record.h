@@ -8,7 +8,7 @@
 //               (service/kv/packed.h). The flags from 4 on are its type; the value of a collection
 //               is its head
 //   row       = see redis/store.h; like chores, the rows of all keyspaces are in keyspace 0
-//   chore     = see service/kv/redis_part.h
+//   chore     = see service/kv/rows.h
 //   bucket    = end stamp, filled at stamp, micro-tokens varint, remainder varint
 //   space     = fate u8 (0 lives, 1 is being removed, 2 removed; 4 more if the last two are there),
 //               revision varint, greatest keys varint, greatest bytes varint, [revision of the
@@ -24,14 +24,18 @@
 
 #include <cstdint>
 #include <cstring>
+#include <optional>
 #include <string>
 #include <string_view>
 
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/limits.h"
+#include "base/mutant.h"
 #include "service/kv/answers.h"
 #include "service/kv/commands.h"
+#include "service/kv/packed.h"
+#include "state/table.h"
 
 namespace quorate::service::kv {
 
@@ -207,6 +211,41 @@ struct KeyRecord {
   const bool is_record = parse_key_record(bytes, record);
   ASSERT(is_record);
   return record;
+}
+
+[[nodiscard]] inline bool has_expired(const Item& item, Stamp now) {
+  return item.expires <= now && !MUTANT(ended_keys_are_found);
+}
+
+// Returns an empty record if the key does not exist or has expired.
+[[nodiscard]] inline KeyRecord live_record(const Table& table, const TableKey& key, Stamp now) {
+  const std::optional<std::string_view> bytes = table.find(key.view());
+  KeyRecord record = bytes.has_value() ? key_record_of(*bytes) : KeyRecord();
+  if (has_expired(record.item, now)) {
+    record = {};
+  }
+  return record;
+}
+
+// The item with its value. A compressed value is decompressed into `unpacked`.
+[[nodiscard]] inline Item opened(const KeyRecord& record, std::string& unpacked) {
+  Item item = record.item;
+  if (record.is_packed) {
+    unpacked.clear();
+    const bool is_whole = unpack(record.stored, static_cast<size_t>(item.value_bytes), unpacked);
+    ASSERT(is_whole, "the machine has packed it");
+    item.value = unpacked;
+  }
+  return item;
+}
+
+// The head of a key, without its fields; that of a string has no rows.
+[[nodiscard]] inline redis::Head head_of(const KeyRecord& record) {
+  redis::Head head;
+  const bool is_valid = !record.item.is_collection() || redis::parse_head(record.stored, head);
+  ASSERT(is_valid);
+  head.fields = {};
+  return head;
 }
 
 struct Bucket {

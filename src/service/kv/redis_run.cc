@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/mutant.h"
+#include "service/kv/key_commands.h"
 #include "service/kv/redis_part.h"
 #include "verb/call.h"
 #include "verb/to_bytes.h"
@@ -17,7 +18,6 @@ constexpr size_t kPipelineReplyBytes = 1024 * 1024;
 constexpr size_t kTriedBytesMax = limits::kRequestBytesMax - 256 * 1024;
 // A buffer that has grown beyond this is not kept for the next command.
 constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
-constexpr size_t kUndoneBetweenBreaths = 256;
 // A few bytes may copy a large key, and a transaction or a script may do that again and again.
 constexpr uint64_t kGrowthBytesMax = limits::kRedisUndoBytesMax;
 // A pipeline goes on in another Run after so much work, so that its node can refuse it.
@@ -66,9 +66,7 @@ class TrialBreath final : public Breath {
 
 }  // namespace
 
-// ---- the machine's side -------------------------------------------------------------------------
-
-Effort State::effort_of(std::string_view command) {
+Effort RedisPart::effort_of(std::string_view command) {
   const size_t position =
       command.size() < 2 ? 0 : static_cast<uint8_t>(command.front()) & verb_tag::kPositionMask;
   if (position == position_of<Run, Command>()) {
@@ -83,26 +81,9 @@ Effort State::effort_of(std::string_view command) {
   return position == position_of<Release, Command>() ? Effort::kLong : Effort::kShort;
 }
 
-void State::begin_trial() { redis_->begin_trial(); }
-
-void State::try_out(std::string_view command, const Moment& moment, Tried& tried) {
-  redis_->try_out(command, moment, tried);
-}
-
-void State::end_trial(Breath* breath) { redis_->end_trial(breath); }
-
-Answer State::run(const Run& command, const Moment& moment) {
-  const uint64_t work = table_.work();
-  Answer answer = redis_->run(command, moment);
-  paused_work_ += table_.work() - work;
-  return answer;
-}
-
-Answer State::answer(const Run& query, Stamp now) const { return redis_->look(query, now); }
-
-redis::Outcome State::read(const Run& run, redis::Arguments words, Stamp now,
-                           redis::Reply& reply) const {
-  const RedisStore view(const_cast<State&>(*this), run.keyspace, now);
+redis::Outcome RedisPart::read(const Run& run, redis::Arguments words, Stamp now,
+                               redis::Reply& reply) {
+  const RedisStore view(*this, run.keyspace, now);
   redis::Session session{.view = view,
                          .access = run.access,
                          .now = now,
@@ -114,28 +95,25 @@ redis::Outcome State::read(const Run& run, redis::Arguments words, Stamp now,
 
 // ---- runs ---------------------------------------------------------------------------------------
 
-Answer State::RedisPart::look(const Run& query, Stamp now) {
+Answer RedisPart::look(const Run& query, Stamp now) {
   if (query.kind == Run::Kind::kEffects) {
     return Status(Code::kInvalidArgument, "effects are no query");
   }
-  const RedisStore view(state_, query.keyspace, now);
+  const RedisStore view(*this, query.keyspace, now);
   redis::Session session{
       .view = view, .access = query.access, .now = now, .steps_max = limits::kRedisReadStepsMax};
   return answer_of(perform(query, session));
 }
 
-Answer State::RedisPart::run(const Run& command, const Moment& moment) {
+Answer RedisPart::run(const Run& command, const Moment& moment) {
   breath_ = moment.breath;
   if (command.kind == Run::Kind::kEffects) {
     return replay(command, moment);
   }
-  const bool is_tried = is_trying_ && command.is_tried;
-  digest_ = state_.digest();
-  const auto space = state_.spaces_.find(command.keyspace);
-  if (space != state_.spaces_.end() && space->second.record.fate != SpaceRecord::Fate::kLives) {
-    return Status(Code::kNotFound, kDropped);
-  }
-  RedisStore store(state_, command.keyspace, moment.at, &command);
+  const bool is_tried = log_.is_trying() && command.is_tried;
+  digest_ = keys_.digest();
+  RETURN_IF_ERROR(keys_.spaces().check_lives(command.keyspace));
+  RedisStore store(*this, command.keyspace, moment.at, &command);
   redis::Session session{.view = store,
                          .store = &store,
                          .access = command.access,
@@ -145,7 +123,7 @@ Answer State::RedisPart::run(const Run& command, const Moment& moment) {
   if (!is_tried && !is_atomic) {
     return answer_of(perform(command, session));
   }
-  TrialBreath breath(moment.breath, state_.table_, journal_, effects_);
+  TrialBreath breath(moment.breath, keys_.table(), undo_.journal(), effects_);
   if (is_tried) {
     if (interpreter_ == nullptr && make_interpreter_ != nullptr) {
       interpreter_ = make_interpreter_();
@@ -155,16 +133,16 @@ Answer State::RedisPart::run(const Run& command, const Moment& moment) {
     session.effects = &effects_;
   }
   // A transaction is one change for the quota, and each command of a pipeline is one.
-  is_atomic ? store.begin() : begin();
+  is_atomic ? store.begin() : undo_.begin();
   Result<Ran> ran = perform(command, session);
   Status refusal = ran.status();
   if (ran.ok() && ran->end == Ran::End::kDone) {
-    is_atomic ? void(refusal = store.commit()) : end();
+    is_atomic ? void(refusal = store.commit()) : undo_.end();
     if (refusal.ok()) {
       return std::move(*ran);
     }
   }
-  undo();
+  undo_.undo(breath_);
   effects_.clear();
   if (!refusal.ok()) {
     return Status(refusal.code(), refusal.message() + "; the transaction was undone");
@@ -176,22 +154,23 @@ Answer State::RedisPart::run(const Run& command, const Moment& moment) {
                    "the transaction was stopped, took too long or changed too much; it was undone");
 }
 
-bool State::RedisPart::conditions_hold(const Run& run, Stamp now) const {
+bool RedisPart::conditions_hold(const Run& run, Stamp now) const {
   const auto is_unchanged = [&](const Run::Watched& watched) {
-    const Item item = state_
-                          .find_key(keyspace_of(run.keyspace, run.keyspace.none() ? watched.db : 0),
-                                    watched.key, now)
-                          .item;
+    const Item item =
+        keys_
+            .read(keyspace_of(run.keyspace, run.keyspace.none() ? watched.db : 0), watched.key, now)
+            .item;
     return item.modified == watched.modified && item.ends() == watched.ends;
   };
   const auto holds = [&](const Compare& compare) {
-    return state_.holds(compare, keyspace_of(run.keyspace, run.keyspace.none() ? run.db : 0), now);
+    return kv::holds(keys_, compare, keyspace_of(run.keyspace, run.keyspace.none() ? run.db : 0),
+                     now);
   };
   return std::all_of(run.watched.begin(), run.watched.end(), is_unchanged) &&
          std::all_of(run.compares.begin(), run.compares.end(), holds);
 }
 
-Result<Ran> State::RedisPart::perform(const Run& run, redis::Session& session) {
+Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   reuse(replies_);
   redis::Reply reply(replies_, run.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
   session.db = std::min<redis::Db>(run.db, session.view.databases() - 1);
@@ -201,12 +180,12 @@ Result<Ran> State::RedisPart::perform(const Run& run, redis::Session& session) {
   Ran ran{.held = conditions_hold(run, session.now)};
   const bool is_atomic = run.kind == Run::Kind::kAtomic;
   const uint64_t work_max =
-      state_.work_ + (is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes);
+      keys_.work() + (is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes);
   const uint64_t bytes_max =
-      state_.table_.bytes() + (is_atomic ? kGrowthBytesMax : kPipelineWorkBytes);
+      keys_.table().bytes() + (is_atomic ? kGrowthBytesMax : kPipelineWorkBytes);
   for (Reader reader(ran.held ? run.commands : run.otherwise);
        redis::read_command(reader, words_);) {
-    if (state_.work_ > work_max || state_.table_.bytes() > bytes_max) {
+    if (keys_.work() > work_max || keys_.table().bytes() > bytes_max) {
       ran.end = is_atomic ? Ran::End::kTooLong : ran.end;
       break;
     }
@@ -240,27 +219,27 @@ Result<Ran> State::RedisPart::perform(const Run& run, redis::Session& session) {
     ran.again = again_;
   }
   ran.db = session.db;
-  ran.revision = state_.revision_;
+  ran.revision = log_.revision();
   ran.replies = replies_;
   ran.is_holding = is_holding_;
   return ran;
 }
 
 // Only when a tried command has ended is it known whether its effects and its reply fit.
-redis::Outcome State::RedisPart::step(redis::Session& session, redis::Reply& reply) {
+redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
   if (session.effects == nullptr) {
     return redis::execute(session, words_, reply);
   }
   const redis::Reply::Mark mark = reply.mark();
   const size_t effects = effects_.size();
   const redis::Db effects_db = session.effects_db;
-  begin();
+  undo_.begin();
   const redis::Outcome outcome = redis::execute(session, words_, reply);
   if (effects_.size() + replies_.size() <= kTriedBytesMax) {
-    end();
+    undo_.end();
     return outcome;
   }
-  undo();
+  undo_.undo(breath_);
   effects_.resize(effects);
   session.effects_db = effects_db;
   reply.return_to(mark);
@@ -268,12 +247,12 @@ redis::Outcome State::RedisPart::step(redis::Session& session, redis::Reply& rep
   return redis::Outcome::kStopped;
 }
 
-Answer State::RedisPart::replay(const Run& effects, const Moment& moment) {
-  const bool is_same = effects.digest == state_.digest() && effects.at == moment.at;
+Answer RedisPart::replay(const Run& effects, const Moment& moment) {
+  const bool is_same = effects.digest == keys_.digest() && effects.at == moment.at;
   if (!is_same && !MUTANT(effects_ignore_the_digest)) {
     return Status(Code::kUnavailable, "another command came between the trial and the log");
   }
-  RedisStore store(state_, effects.keyspace, moment.at);  // the trial has checked the quota
+  RedisStore store(*this, effects.keyspace, moment.at);  // the trial has checked the quota
   redis::Session session{.view = store,
                          .store = &store,
                          .access = effects.access,
@@ -283,7 +262,7 @@ Answer State::RedisPart::replay(const Run& effects, const Moment& moment) {
   return kv::decode_answer(effects.answer);
 }
 
-void State::RedisPart::run_quietly(redis::Session& session, std::string_view commands) {
+void RedisPart::run_quietly(redis::Session& session, std::string_view commands) {
   redis::Outcome outcome = redis::Outcome::kDone;
   for (Reader reader(commands);
        outcome == redis::Outcome::kDone && redis::read_command(reader, words_);) {
@@ -296,24 +275,25 @@ void State::RedisPart::run_quietly(redis::Session& session, std::string_view com
 
 // ---- trials -------------------------------------------------------------------------------------
 
-void State::RedisPart::begin_trial() {
-  ASSERT(marks_.empty());
-  begin();
-  is_trying_ = true;
+void RedisPart::begin_trial() {
+  ASSERT(undo_.is_idle());
+  undo_.begin();
+  log_.set_trying(true);
 }
 
-void State::RedisPart::try_out(std::string_view bytes, const Moment& moment, Tried& tried) {
+void RedisPart::try_out(std::string_view bytes, const Moment& moment, Tried& tried,
+                        const std::function<Answer(const Command&)>& apply) {
   const Result<Command> command = decode_command(bytes);
   if (effort_of(bytes) != Effort::kTried) {
     if (command.ok() && can_be_undone(*command)) {
-      (void)state_.apply(*command, moment);
+      (void)apply(*command);
     }
     return;
   }
-  const uint64_t before = digest_ = state_.digest();
+  const uint64_t before = digest_ = keys_.digest();
   reuse(effects_);
-  const Answer answer = command.ok() ? state_.apply(*command, moment) : Answer(command.status());
-  tried = {.changes = state_.digest() != before};
+  const Answer answer = command.ok() ? apply(*command) : Answer(command.status());
+  tried = {.changes = keys_.digest() != before};
   kv::encode(answer, tried.answer);
   Run effects{.kind = Run::Kind::kEffects,
               .commands = effects_,
@@ -331,60 +311,23 @@ void State::RedisPart::try_out(std::string_view bytes, const Moment& moment, Tri
   kv::encode(effects, tried.command);
 }
 
-void State::RedisPart::end_trial(Breath* breath) {
+void RedisPart::end_trial(Breath* breath) {
   breath_ = breath;
-  undo();
-  is_trying_ = false;
-  state_.entry_ = {};  // so that the work of the trial does not count for the entry
-}
-
-// ---- undoing ------------------------------------------------------------------------------------
-
-void State::RedisPart::begin() {
-  state_.table_.set_journal(&journal_);
-  marks_.push_back({journal_.size(), state_.revision_, state_.history_.mark()});
-}
-
-void State::RedisPart::end() {
-  marks_.pop_back();
-  if (marks_.empty()) {
-    state_.table_.set_journal(nullptr);
-    journal_.clear();
-  }
-}
-
-void State::RedisPart::undo() {
-  const Mark mark = marks_.back();
-  Table& table = state_.table_;
-  table.set_journal(nullptr);
-  for (; journal_.size() > mark.journal; journal_.remove_last()) {
-    const Journal::Old old = journal_.last();
-    const Table::Place place = table.locate(old.key);
-    const bool is_derived = (!place.found() || state_.derive(old.key, table.record(place), -1)) &&
-                            (!old.record.has_value() || state_.derive(old.key, *old.record, 1));
-    ASSERT(is_derived, "the machine has written both records");
-    old.record.has_value() ? table.put(place, {*old.record, {}}) : table.erase(place);
-    if (breath_ != nullptr &&
-        journal_.size() % kUndoneBetweenBreaths == kUndoneBetweenBreaths - 1) {
-      (void)breath_->breathe();
-    }
-  }
-  table.set_journal(&journal_);
-  state_.revision_ = mark.revision;
-  state_.history_.return_to(mark.history);
-  end();
+  undo_.undo(breath_);
+  log_.set_trying(false);
+  keys_.end_entry();  // so that the work of the trial does not count for the entry
 }
 
 // ---- the store ----------------------------------------------------------------------------------
 
-State::RedisStore::OwnSpot::OwnSpot(RedisStore& store, redis::Address at)
+RedisStore::OwnSpot::OwnSpot(RedisStore& store, redis::Address at)
     : Spot(keyspace_of(store.home_, at.db), at.key) {
   name = key.view().substr(key.prefix().size());
-  store.state_.find(*this, store.now_);
+  store.keys_.find(*this, store.now_);
 }
 
-redis::Key State::RedisStore::find(redis::Address at, bool with_value) const {
-  const KeyRecord record = state_.find_key(keyspace_of(home_, at.db), at.key, now_);
+redis::Key RedisStore::find(redis::Address at, bool with_value) const {
+  const KeyRecord record = keys_.read(keyspace_of(home_, at.db), at.key, now_);
   const bool opens = record.is_packed && with_value;
   return {record.item.found(), record.item.type,
           opens              ? opened(record, part_.unpacked_).value
@@ -393,85 +336,85 @@ redis::Key State::RedisStore::find(redis::Address at, bool with_value) const {
           record.item.expires};
 }
 
-std::string State::RedisStore::keys_prefix(redis::Db db) const {
+std::string RedisStore::keys_prefix(redis::Db db) const {
   return std::string(TableKey(keyspace_of(home_, db), RecordKind::kKey, {}).view());
 }
 
-Status State::RedisStore::put(redis::Address at, const redis::Key& key) {
+Status RedisStore::put(redis::Address at, const redis::Key& key) {
   part_.copied_.assign(key.value);
   OwnSpot spot(*this, at);
-  if (key.type == redis::Type::kString && state_.has_indexes_) {
-    RETURN_IF_ERROR(state_.check_unique(spot, part_.copied_, now_));
+  if (key.type == redis::Type::kString && !keys_.indexes().empty()) {
+    RETURN_IF_ERROR(keys_.indexes().check_unique(spot.keyspace, spot.name, part_.copied_, now_));
   }
-  state_.write(spot, part_.copied_, key.expires, key.type);
+  keys_.write(spot, part_.copied_, key.expires, key.type);
   return Status::success();
 }
 
-void State::RedisStore::remove(redis::Address at, bool keeps_rows) {
+void RedisStore::remove(redis::Address at, bool keeps_rows) {
   OwnSpot spot(*this, at);
-  state_.remove(spot, Change::Kind::kDelete, keeps_rows);
+  keys_.remove(spot, Change::Kind::kDelete, keeps_rows);
 }
 
-void State::RedisStore::expire(redis::Address at, Stamp expires) {
+void RedisStore::expire(redis::Address at, Stamp expires) {
   OwnSpot spot(*this, at);
-  (void)state_.touch(spot, expires, Touch::When::kAlways);
+  (void)keys_.touch(spot, expires, Touch::When::kAlways);
 }
 
-void State::RedisStore::put_row(const Table::Place& place, std::string_view value) {
-  state_.note(home_, {.kind = Change::Kind::kRow, .key = place.key(), .value = value});
-  part_.put(place, part_.copied_.assign(value));
+void RedisStore::put_row(const Table::Place& place, std::string_view value) {
+  part_.log_.note(home_, {.kind = Change::Kind::kRow, .key = place.key(), .value = value});
+  part_.rows_.put(place, part_.copied_.assign(value));
 }
 
-void State::RedisStore::erase_row(const Table::Place& place) {
-  state_.note(home_, {.kind = Change::Kind::kUnrow, .key = place.key()});
-  part_.erase(place);
+void RedisStore::erase_row(const Table::Place& place) {
+  part_.log_.note(home_, {.kind = Change::Kind::kUnrow, .key = place.key()});
+  part_.rows_.erase(place);
 }
 
-void State::RedisStore::emit(std::string_view channel, std::string_view message, bool is_sharded) {
-  ++state_.news_;
-  state_.note(home_, {.kind = is_sharded ? Change::Kind::kShardMessage : Change::Kind::kMessage,
-                      .key = channel,
-                      .value = message});
+void RedisStore::emit(std::string_view channel, std::string_view message, bool is_sharded) {
+  part_.log_.add_news();
+  part_.log_.note(home_, {.kind = is_sharded ? Change::Kind::kShardMessage : Change::Kind::kMessage,
+                          .key = channel,
+                          .value = message});
 }
 
-void State::RedisStore::hold(redis::Db db, std::string_view command) {
+void RedisStore::hold(redis::Db db, std::string_view command) {
   if (run_ != nullptr && !run_->holder.empty()) {
     part_.hold(*run_, db, command);
   }
 }
 
-void State::RedisStore::begin() {
+void RedisStore::begin() {
   if (depth_++ == 0) {
-    used_before_ = has_quota() ? state_.against_quota(home_) : Amount();
-    table_bytes_before_ = state_.table_.bytes();
+    used_before_ = has_quota() ? keys_.spaces().against_quota(home_) : Amount();
+    table_bytes_before_ = keys_.table().bytes();
   }
-  part_.begin();
+  part_.undo_.begin();
 }
 
 // Only the sum of a script or a transaction counts. If one of its commands were refused, a job
 // could be popped from one list and not pushed to the other.
-Status State::RedisStore::commit() {
+Status RedisStore::commit() {
   if (depth_ == 1 && run_ != nullptr) {
     RETURN_IF_ERROR(check_growth());
   }
   --depth_;
-  part_.end();
+  part_.undo_.end();
   return Status::success();
 }
 
-Status State::RedisStore::check_growth() const {
-  const Amount used = has_quota() ? state_.against_quota(home_) : Amount();
+Status RedisStore::check_growth() const {
+  const Amount used = has_quota() ? keys_.spaces().against_quota(home_) : Amount();
   const int64_t bytes = used.bytes - used_before_.bytes;
   if (bytes > 0 && run_->must_not_grow) {
     return Status(Code::kQuotaExceeded, short_of_memory().message());
   }
   if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
-    RETURN_IF_ERROR(state_.check_room(home_, has_more_keys ? 1 : 0, bytes, true));
+    RETURN_IF_ERROR(keys_.spaces().check_room(home_, has_more_keys ? 1 : 0, bytes, true));
   }
   // A pop makes the table larger by its hold, and must be possible in a full group.
   if (!part_.is_holding_ &&
-      state_.table_.bytes() > std::max(table_bytes_before_, limits::kKvBytesMax)) {
-    return Status(Code::kQuotaExceeded, "the group has reached its limit of bytes");
+      keys_.table().bytes() > std::max(table_bytes_before_, limits::kKvBytesMax)) {
+    return group_is_full();
   }
   return Status::success();
 }

@@ -8,8 +8,7 @@
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
-#include "service/kv/redis_part.h"
-#include "service/kv/state.h"
+#include "service/kv/key_commands.h"
 
 namespace quorate::service::kv {
 namespace {
@@ -81,20 +80,18 @@ std::string mark_key(KeyspaceId keyspace, const Fence& fence) {
   return std::string(TableKey(keyspace, RecordKind::kSpace, kMark + mark_name(fence)).view());
 }
 
-}  // namespace
-
 // ---- the work of a command ----------------------------------------------------------------------
 
 // An upper limit for the work of a command's operations. It uses the present sizes of their keys
-// and tracks how the operations change them. The result is never less than the work that write(),
-// remove(), open() and plan_entries() will count.
-class State::Plan {
+// and tracks how the operations change them. The result is never less than the work that Keys
+// will count.
+class Plan {
  public:
-  Plan(const State& state, KeyspaceId keyspace, Stamp now)
-      : state_(state), keyspace_(keyspace), now_(now) {
-    const Space* const space = state.indexed_space(keyspace);
-    parses_ = space == nullptr ? 0 : kIndexingWork * space->indexes.size();
-  }
+  Plan(const Keys& keys, KeyspaceId keyspace, Stamp now)
+      : keys_(keys),
+        keyspace_(keyspace),
+        now_(now),
+        parses_(kIndexingWork * keys.indexes().of(keyspace).size()) {}
 
   void add(const Compare& compare) {
     if (compare.what == Compare::What::kValue) {
@@ -195,7 +192,7 @@ class State::Plan {
   uint64_t& size_of(std::string_view key) {
     const auto [size, is_new] = sizes_.try_emplace(key);
     if (is_new) {
-      const KeyRecord record = state_.find_key(keyspace_, key, now_);
+      const KeyRecord record = keys_.read(keyspace_, key, now_);
       size->second = record.item.is_collection() ? record.stored.size() : record.item.value_bytes;
     }
     return size->second;
@@ -234,19 +231,19 @@ class State::Plan {
     grown_ = {};
   }
 
-  const State& state_;
+  const Keys& keys_;
   const KeyspaceId keyspace_;
   const Stamp now_;
-  uint64_t parses_ = 0;  // per byte, for all indexes
+  const uint64_t parses_;  // per byte, for all indexes
   uint64_t work_ = 0;
   std::map<std::string_view, uint64_t> sizes_;
   std::string_view grown_;  // the key of the operation before, if that was an append or set_range
 };
 
-uint64_t State::plan_work(const Command& command, Stamp at) const {
+uint64_t plan_work(const Keys& keys, const Command& command, Stamp at) {
   const auto reckon = [&](const auto& fields) -> uint64_t {
     if constexpr (requires(Plan any) { any.add(fields); }) {
-      Plan plan(*this, fields.keyspace, at);
+      Plan plan(keys, fields.keyspace, at);
       plan.add(fields);
       return plan.work();
     }
@@ -256,44 +253,47 @@ uint64_t State::plan_work(const Command& command, Stamp at) const {
   return fenced != nullptr ? std::visit(reckon, fenced->op) : std::visit(reckon, command);
 }
 
+}  // namespace
+
 // The size of nearly all commands shows that they cannot exceed the limit. The same holds for
 // commands that replace or remove values if the whole group is small.
-Status State::check_work(const Command& command, Stamp at) const {
-  const bool is_small = table_.bytes() / kRemovedPerWork <= limits::kKvWorkBytesMax / 2;
+Status check_work(const Keys& keys, const Command& command, Stamp at) {
+  const bool has_indexes = !keys.indexes().empty();
+  const bool is_small = keys.table().bytes() / kRemovedPerWork <= limits::kKvWorkBytesMax / 2;
   const auto is_little = [&](const auto& fields) {
     using T = std::decay_t<decltype(fields)>;
     size_t values = 0;
     if constexpr (std::is_same_v<T, Txn>) {
       values = fields.compares.size() + fields.then.size() + fields.otherwise.size();
     } else if constexpr (std::is_same_v<T, PutMany>) {
-      values = has_indexes_ || !is_small ? fields.items.size() : 0;
+      values = has_indexes || !is_small ? fields.items.size() : 0;
     } else if constexpr (std::is_same_v<T, DeleteMany>) {
-      values = has_indexes_ || !is_small ? fields.keys.size() : 0;
+      values = has_indexes || !is_small ? fields.keys.size() : 0;
     } else if constexpr (std::is_same_v<T, TouchMany>) {
       values = fields.keys.size();
     } else {
       return true;
     }
-    return values <= 1 || (!has_indexes_ && Plan::most_of(fields) <= limits::kKvWorkBytesMax);
+    return values <= 1 || (!has_indexes && Plan::most_of(fields) <= limits::kKvWorkBytesMax);
   };
   const auto* const fenced = std::get_if<Fenced>(&command);
   if (fenced != nullptr ? std::visit(is_little, fenced->op) : std::visit(is_little, command)) {
     return Status::success();
   }
-  const uint64_t work = plan_work(command, at);
+  const uint64_t work = plan_work(keys, command, at);
   if (work > limits::kKvWorkBytesMax) {
     return Status(Code::kTooLarge,
                   "the command would write or copy too much at once; do it in "
                   "several steps");
   }
-  return work_ + work > limits::kKvEntryWorkBytesMax ? Status(Code::kResourceExhausted, kBusy)
-                                                     : Status::success();
+  return keys.work() + work > limits::kKvEntryWorkBytesMax ? Status(Code::kResourceExhausted, kBusy)
+                                                           : Status::success();
 }
 
 // ---- transactions -------------------------------------------------------------------------------
 
-bool State::holds(const Compare& compare, KeyspaceId keyspace, Stamp at) const {
-  const KeyRecord record = find_key(keyspace, compare.key, at);
+bool holds(const Keys& keys, const Compare& compare, KeyspaceId keyspace, Stamp at) {
+  const KeyRecord record = keys.read(keyspace, compare.key, at);
   const Item& item = record.item;
   switch (compare.what) {
     case Compare::What::kVersion: return relates(compare.relation, item.version, compare.number);
@@ -311,32 +311,32 @@ bool State::holds(const Compare& compare, KeyspaceId keyspace, Stamp at) const {
 }
 
 template <class Op>
-Answer State::run_growing(const Op& command, const Moment& moment) {
+Answer KeyCommands::run_growing(const Op& command, const Moment& moment) {
   Spot spot(command.keyspace, command.key);
-  RETURN_IF_ERROR(look_for_string(spot, moment.at));
-  scratch_.assign(spot.item.value);
-  RETURN_IF_ERROR(grow(command, scratch_));
+  RETURN_IF_ERROR(find_string(spot, moment.at));
+  grown_.assign(spot.item.value);
+  RETURN_IF_ERROR(grow(command, grown_));
   return write_grown(spot, moment.at);
 }
-template Answer State::run_growing(const Append& command, const Moment& moment);
-template Answer State::run_growing(const SetRange& command, const Moment& moment);
+template Answer KeyCommands::run_growing(const Append& command, const Moment& moment);
+template Answer KeyCommands::run_growing(const SetRange& command, const Moment& moment);
 
 // A large value is copied only once, however many small pieces a transaction adds to it:
 // consecutive operations are one change with one revision, and succeed or fail together if a quota
 // or an index refuses it.
-void State::run_as_one_change(std::span<const Txn::Op> ops, const Moment& moment,
-                              std::vector<OpAnswer>& answers) {
+void KeyCommands::run_as_one_change(std::span<const Txn::Op> ops, const Moment& moment,
+                                    std::vector<OpAnswer>& answers) {
   const auto [keyspace, key] =
       std::visit([](const auto& op) { return std::pair(op.keyspace, op.key); }, ops.front());
   Spot spot(keyspace, key);
-  const Status refusal = look_for_string(spot, moment.at);
-  scratch_.assign(refusal.ok() ? spot.item.value : std::string_view());
+  const Status refusal = find_string(spot, moment.at);
+  grown_.assign(refusal.ok() ? spot.item.value : std::string_view());
   const size_t first = answers.size();
   bool has_changed = false;
   for (const Txn::Op& op : ops) {
-    const Status status = refusal.ok() ? grow(op, scratch_) : refusal;
+    const Status status = refusal.ok() ? grow(op, grown_) : refusal;
     has_changed = has_changed || status.ok();
-    answers.push_back(status.ok() ? OpAnswer(Written{.value_bytes = scratch_.size()})
+    answers.push_back(status.ok() ? OpAnswer(Written{.value_bytes = grown_.size()})
                                   : OpAnswer(status));
   }
   if (!has_changed) {
@@ -357,16 +357,17 @@ void State::run_as_one_change(std::span<const Txn::Op> ops, const Moment& moment
   }
 }
 
-Answer State::run(const Txn& command, const Moment& moment) {
+Answer KeyCommands::run(const Txn& command, const Moment& moment) {
   TxnDone done;
-  done.held = std::all_of(command.compares.begin(), command.compares.end(),
-                          [&](const auto& it) { return holds(it, command.keyspace, moment.at); });
+  done.held = std::all_of(command.compares.begin(), command.compares.end(), [&](const auto& it) {
+    return holds(keys_, it, command.keyspace, moment.at);
+  });
   const std::vector<Txn::Op>& ops = done.held ? command.then : command.otherwise;
   done.answers.reserve(ops.size());
   // A client cannot foresee a quota. If only its put were refused, a move would lose the value.
-  const bool may_be_undone = has_quota_ && ops.size() > 1;
+  const bool may_be_undone = keys_.spaces().has_any_quota() && ops.size() > 1;
   if (may_be_undone) {
-    redis_->begin();
+    undo_.begin();
   }
   for (size_t at = 0; at < ops.size();) {
     if (const size_t growing = count_growing({ops.data() + at, ops.size() - at}); growing > 1) {
@@ -381,19 +382,19 @@ Answer State::run(const Txn& command, const Moment& moment) {
     for (const OpAnswer& each : done.answers) {
       const Status* const error = std::get_if<Status>(&each);
       if (error != nullptr && error->code() == Code::kQuotaExceeded) {
-        redis_->undo_at_once();
+        undo_.undo(nullptr);  // a short command must not pause
         return Status(error->code(), error->message() + "; the transaction was undone");
       }
     }
-    redis_->end();
+    undo_.end();
   }
-  done.revision = revision_;
+  done.revision = revision();
   return done;
 }
 
 // This read may come between the writes of a transaction.
-Answer State::run(const Get& query, const Moment& moment) {
-  const KeyRecord record = find_key(query.keyspace, query.key, moment.at);
+Answer KeyCommands::run(const Get& query, const Moment& moment) {
+  const KeyRecord record = keys_.read(query.keyspace, query.key, moment.at);
   if (!record.item.found()) {
     return Status(Code::kNotFound, "no such key");
   }
@@ -412,33 +413,21 @@ Answer State::run(const Get& query, const Moment& moment) {
 
 // ---- fences -------------------------------------------------------------------------------------
 
-// The token is recorded before the command runs: its holder is the newest, whatever the result of
-// the command.
-Answer State::run(const Fenced& command, const Moment& moment) {
-  const KeyspaceId keyspace =
-      std::visit([](const auto& fields) { return fields.keyspace; }, command.op);
-  RETURN_IF_ERROR(pass_fence(keyspace, command.fence, moment.at));
-  return std::visit([&](const auto& fields) { return run(fields, moment); }, command.op);
-}
-
-Status State::pass_fence(KeyspaceId keyspace, const Fence& fence, Stamp at) {
-  const auto space = spaces_.find(keyspace);
-  if (space != spaces_.end() && space->second.record.fate != SpaceRecord::Fate::kLives) {
-    return Status(Code::kNotFound, kDropped);
-  }
+Status pass_fence(Keys& keys, KeyspaceId keyspace, const Fence& fence, Stamp at) {
+  RETURN_IF_ERROR(keys.spaces().check_lives(keyspace));
   const std::string key = mark_key(keyspace, fence);
-  const Table::Place place = table_.locate(key);
-  const FenceMark before = place.found() ? mark_of(table_.record(place)) : FenceMark{};
+  const Table::Place place = keys.table().locate(key);
+  const FenceMark before = place.found() ? mark_of(keys.table().record(place)) : FenceMark{};
   const Result<FenceMark> after = pass(fence, before, at);
   RETURN_IF_ERROR(after);
   if (*after == before) {
     return Status::success();
   }
-  if (!place.found() && table_.bytes() + key.size() > limits::kKvBytesMax) {
-    return Status(Code::kQuotaExceeded, "the group has reached its limit of bytes");
+  if (!place.found() && keys.table().bytes() + key.size() > limits::kKvBytesMax) {
+    return group_is_full();
   }
-  set_due(key, place.found() ? before.end : Stamp::never(), after->end);
-  table_.put(place, {encode_mark(*after), {}});
+  keys.put_expiring(place, encode_mark(*after), place.found() ? before.end : Stamp::never(),
+                    after->end);
   return Status::success();
 }
 

@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// Queries. A scan reads no more records than a page may hold, including expired ones.
+#include "service/kv/key_queries.h"
+
 #include <algorithm>
+#include <optional>
 #include <set>
 #include <tuple>
-#include <utility>
 
-#include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
-#include "service/kv/redis_part.h"
-#include "service/kv/state.h"
+#include "service/kv/ordered.h"
 
 namespace quorate::service::kv {
 namespace {
@@ -17,15 +16,15 @@ namespace {
 constexpr size_t kItemOverheadBytes = 32;  // numbers of an item in an answer
 constexpr size_t kUnpackedMax = 1;         // that get() leaves for who still reads the last
 
-bool has_ended(const Item& item, Stamp now) {
-  return item.expires <= now && !MUTANT(ended_keys_are_found);
+bool is_of_row(const Change& change) {
+  return change.kind == Change::Kind::kRow || change.kind == Change::Kind::kUnrow;
 }
 
 // Takes from a change what the reader of a trail does not need; returns false if that is all. An
 // archive gets an empty message in place of messages and subscriptions, so that it sees no gap.
 bool trim_for(const Trail& query, History::Entry& entry) {
   Change& change = entry.change;
-  const bool is_row = change.kind == Change::Kind::kRow || change.kind == Change::Kind::kUnrow;
+  const bool is_row = is_of_row(change);
   const bool is_message = change.kind >= Change::Kind::kMessage;
   if (query.is_news && !is_message) {
     change.value = {};
@@ -44,21 +43,7 @@ Dumped::Entry dumped_row(std::string_view key, std::optional<std::string_view> v
 
 }  // namespace
 
-KeyRecord State::find_key(KeyspaceId keyspace, std::string_view key, Stamp now) const {
-  if (key.size() > limits::kKeyBytesMax) {
-    return {};  // no key has such a name, so a lookup is harmless for any input
-  }
-  const TableKey table_key(keyspace, RecordKind::kKey, key);
-  const std::optional<std::string_view> bytes = table_.find(table_key.view());
-  if (!bytes.has_value()) {
-    return {};
-  }
-  const KeyRecord record = key_record_of(*bytes);
-  redis_->note_use(table_key.view(), now);
-  return has_ended(record.item, now) ? KeyRecord() : record;
-}
-
-Item State::shown(const KeyRecord& record, bool with_value) const {
+Item KeyQueries::shown(const KeyRecord& record, bool with_value) const {
   if (!with_value) {
     Item item = record.item;
     item.value = {};
@@ -67,42 +52,37 @@ Item State::shown(const KeyRecord& record, bool with_value) const {
   return record.is_packed ? opened(record, unpacked_.emplace_back()) : record.item;
 }
 
-Item State::dumped_item(const KeyRecord& record) const {
+Item KeyQueries::dumped_item(const KeyRecord& record) const {
   Item item = shown(record, true);
   item.value = item.is_collection() ? record.stored : item.value;
   return item;
 }
 
-Item State::get(KeyspaceId keyspace, std::string_view key, Stamp now) const {
+Item KeyQueries::get(KeyspaceId keyspace, std::string_view key, Stamp now) const {
   while (unpacked_.size() > kUnpackedMax) {
     unpacked_.pop_front();
   }
-  return shown(find_key(keyspace, key, now), true);
+  return shown(keys_.read(keyspace, key, now), true);
 }
 
-Item State::get_more(const Get& query, Stamp now) const {
-  return shown(find_key(query.keyspace, query.key, now), query.with_value);
+Item KeyQueries::get_more(const Get& query, Stamp now) const {
+  return shown(keys_.read(query.keyspace, query.key, now), query.with_value);
 }
 
-Answer State::query(const Query& query, Stamp now) const {
-  unpacked_.clear();
-  return std::visit([&](const auto& fields) { return answer(fields, now); }, query);
-}
-
-Answer State::answer(const Get& query, Stamp now) const {
-  const Item item = shown(find_key(query.keyspace, query.key, now), query.with_value);
+Answer KeyQueries::answer(const Get& query, Stamp now) const {
+  const Item item = get_more(query, now);
   if (query.with_value && item.is_collection()) {
     return wrong_kind();
   }
   return item.found() ? Answer(Found{item}) : Status(Code::kNotFound, "no such key");
 }
 
-Answer State::answer(const GetMany& query, Stamp now) const {
+Answer KeyQueries::answer(const GetMany& query, Stamp now) const {
   Items answer;
   answer.items.reserve(query.keys.size());
   size_t bytes = 0;
   for (const std::string_view key : query.keys) {
-    const KeyRecord record = find_key(query.keyspace, key, now);
+    const KeyRecord record = keys_.read(query.keyspace, key, now);
     bytes += (query.with_values && !record.item.is_collection() ? record.item.value_bytes : 0) +
              kItemOverheadBytes;
     if (bytes > limits::kRequestBytesMax) {
@@ -113,7 +93,7 @@ Answer State::answer(const GetMany& query, Stamp now) const {
   return answer;
 }
 
-Answer State::answer(const Scan& scan, Stamp now) const {
+Answer KeyQueries::answer(const Scan& scan, Stamp now) const {
   const TableKey begin(scan.keyspace, RecordKind::kKey, scan.range.begin);
   const TableKey end(scan.keyspace, RecordKind::kKey, scan.range.end);
   const std::string behind = scan.range.end.empty() ? prefix_end(begin.prefix()) : "";
@@ -121,13 +101,14 @@ Answer State::answer(const Scan& scan, Stamp now) const {
   const uint64_t items_max = bounded(scan.limit, limits::kScanItemsMax);
   const uint64_t bytes_max = bounded(scan.bytes_max, limits::kScanBytesMax);
   Page page;
-  page.revision = revision_;
+  page.revision = revision();
   // The random key may have expired. Those are few, because they are removed soon.
   constexpr uint64_t kTries = 16;
   for (uint64_t tried = 0; scan.chance != 0 && tried < kTries; ++tried) {
-    const Table::Cursor any = table_.any_between(begin.view(), limit_key, scan.chance + tried);
+    const Table::Cursor any =
+        keys_.table().any_between(begin.view(), limit_key, scan.chance + tried);
     const KeyRecord record = any.valid() ? key_record_of(any.record()) : KeyRecord();
-    if (record.item.found() && !has_ended(record.item, now)) {
+    if (record.item.found() && !has_expired(record.item, now)) {
       page.items.push_back(shown(record, scan.with_values));
       page.items.back().key = any.key().substr(begin.prefix().size());
       return page;
@@ -135,7 +116,8 @@ Answer State::answer(const Scan& scan, Stamp now) const {
   }
   size_t bytes = 0;
   size_t looked_at = 0;
-  Table::Cursor at = scan.backwards ? table_.before(limit_key) : table_.at_or_after(begin.view());
+  Table::Cursor at =
+      scan.backwards ? keys_.table().before(limit_key) : keys_.table().at_or_after(begin.view());
   while (at.valid() && at.key() >= begin.view() && at.key() < limit_key) {
     if (page.items.size() == items_max || bytes >= bytes_max ||
         looked_at == limits::kScanItemsMax) {
@@ -144,7 +126,7 @@ Answer State::answer(const Scan& scan, Stamp now) const {
     ++looked_at;
     page.resume = at.key().substr(begin.prefix().size());
     const KeyRecord record = key_record_of(at.record());
-    if (!has_ended(record.item, now)) {
+    if (!has_expired(record.item, now)) {
       Item item = shown(record, scan.with_values);
       item.key = page.resume;
       bytes += item.key.size() + item.value.size() + kItemOverheadBytes;
@@ -156,34 +138,34 @@ Answer State::answer(const Scan& scan, Stamp now) const {
   return page;
 }
 
-Answer State::answer(const Changes& query, Stamp) const {
-  if (query.after < history_.begin() && !MUTANT(watch_ignores_compaction)) {
+// Checks that the history has all changes after a revision.
+Status KeyQueries::check_position(Revision after) const {
+  if (after < history().begin()) {
     return Status(Code::kPreconditionFailed, "compacted: the history begins after revision " +
-                                                 std::to_string(history_.begin().value()));
+                                                 std::to_string(history().begin().value()));
   }
-  if (query.after > revision_) {
-    return Status(Code::kInvalidArgument, "the group has not reached that revision");
-  }
+  return after > revision()
+             ? Status(Code::kInvalidArgument, "the group has not reached that revision")
+             : Status::success();
+}
+
+Answer KeyQueries::answer(const Changes& query, Stamp) const {
+  RETURN_IF_ERROR(check_position(
+      MUTANT(watch_ignores_compaction) ? std::max(query.after, history().begin()) : query.after));
   ChangeList list;
-  history_.read(query, list, unpacked_);
-  list.through = MUTANT(watch_skips_what_is_left) ? revision_ : list.through;
-  list.revision = revision_;
-  list.is_dropped = list.through == revision_ && is_removed(query.keyspace);
+  history().read(query, list, unpacked_);
+  list.through = MUTANT(watch_skips_what_is_left) ? revision() : list.through;
+  list.revision = revision();
+  list.is_dropped = list.through == revision() && is_removed(query.keyspace);
   return list;
 }
 
-Answer State::answer(const Trail& query, Stamp now) const {
-  if (query.after < history_.begin()) {
-    return Status(Code::kPreconditionFailed, "compacted: the history begins after revision " +
-                                                 std::to_string(history_.begin().value()));
-  }
-  if (query.after > revision_) {
-    return Status(Code::kInvalidArgument, "the group has not reached that revision");
-  }
+Answer KeyQueries::answer(const Trail& query, Stamp now) const {
+  RETURN_IF_ERROR(check_position(query.after));
   const uint64_t most = bounded(query.limit, limits::kScanItemsMax);
-  Trailed trailed{.through = query.after, .revision = revision_, .at = now};
+  Trailed trailed{.through = query.after, .revision = revision(), .at = now};
   PageRoom room(query.bytes_max);
-  history_.visit(query.after, [&](History::Entry& entry) {
+  history().visit(query.after, [&](History::Entry& entry) {
     if (!trailed.entries.empty()) {
       trailed.entries.back().has_more = !entry.begins;
     }
@@ -209,20 +191,20 @@ Answer State::answer(const Trail& query, Stamp now) const {
 
 // Adds the changes after dumped.since, with the present values. Returns false if not all of them
 // fitted.
-bool State::dump_changes(Stamp now, uint64_t bytes_max, Dumped& dumped) const {
+bool KeyQueries::dump_changes(Stamp now, uint64_t bytes_max, Dumped& dumped) const {
   std::set<std::tuple<bool, KeyspaceId, std::string_view>> seen;
   PageRoom room(bytes_max);
   bool fitted = true;
-  history_.visit(dumped.since, [&](const History::Entry& entry) {
+  history().visit(dumped.since, [&](const History::Entry& entry) {
     const Change& change = entry.change;
-    const bool is_row = change.kind == Change::Kind::kRow || change.kind == Change::Kind::kUnrow;
+    const bool is_row = is_of_row(change);
     const bool is_wanted =
         is_row ? !is_subscription(change.key) : change.kind <= Change::Kind::kTouch;
     if (is_wanted && seen.emplace(is_row, entry.keyspace, change.key).second) {
       const Dumped::Entry present =
-          is_row ? dumped_row(change.key, table_.find(change.key))
+          is_row ? dumped_row(change.key, keys_.table().find(change.key))
                  : Dumped::Entry{entry.keyspace, change.key,
-                                 dumped_item(find_key(entry.keyspace, change.key, now))};
+                                 dumped_item(keys_.read(entry.keyspace, change.key, now))};
       fitted = room.take(change.key.size() + present.item.value.size() + kItemOverheadBytes);
       if (!fitted) {
         return false;
@@ -235,14 +217,16 @@ bool State::dump_changes(Stamp now, uint64_t bytes_max, Dumped& dumped) const {
   return fitted;
 }
 
-Answer State::answer(const Dump& query, Stamp now) const {
+// A page has the changes since the page before, and then the next keys. So all pages together give
+// the state at the revision of the last one, although the table changes between them.
+Answer KeyQueries::answer(const Dump& query, Stamp now) const {
   Dumped dumped;
   dumped.after = query.after;
   dumped.is_done = query.is_done;
-  dumped.revision = revision_;
-  dumped.since = query.is_behind ? query.since : revision_;
+  dumped.revision = revision();
+  dumped.since = query.is_behind ? query.since : revision();
   dumped.at = now;
-  if (dumped.since < history_.begin() || dumped.since > revision_) {
+  if (dumped.since < history().begin() || dumped.since > revision()) {
     return Status(Code::kPreconditionFailed, "compacted: more was changed than the history holds");
   }
   if (!dump_changes(now, query.bytes_max, dumped) || query.is_done) {
@@ -250,7 +234,8 @@ Answer State::answer(const Dump& query, Stamp now) const {
   }
   PageRoom room(query.bytes_max);  // of its own, so that many changes do not hold up the keys
   size_t looked_at = 0;
-  Table::Cursor at = query.is_behind ? table_.at_or_after(query.after) : table_.first();
+  Table::Cursor at =
+      query.is_behind ? keys_.table().at_or_after(query.after) : keys_.table().first();
   if (query.is_behind && at.valid() && at.key() == query.after) {
     at.next();
   }
@@ -260,7 +245,7 @@ Answer State::answer(const Dump& query, Stamp now) const {
     const KeyRecord record =
         parts.kind == RecordKind::kKey ? key_record_of(at.record()) : KeyRecord();
     const bool is_row = parts.kind == RecordKind::kRow && !is_subscription(at.key());
-    if (is_row || (record.item.found() && !has_ended(record.item, now))) {
+    if (is_row || (record.item.found() && !has_expired(record.item, now))) {
       const Dumped::Entry entry =
           is_row ? dumped_row(at.key(), at.record())
                  : Dumped::Entry{parts.keyspace, parts.name, dumped_item(record)};
@@ -275,66 +260,69 @@ Answer State::answer(const Dump& query, Stamp now) const {
   return dumped;
 }
 
-Usage State::usage(KeyspaceId keyspace) const {
-  Usage usage;
-  const auto found = spaces_.find(keyspace);
-  if (found != spaces_.end()) {
-    usage.keys = found->second.keys;
-    usage.bytes = found->second.bytes;
-    usage.saved_bytes = found->second.saved;
-    usage.expiring = found->second.expiring;
-    usage.keys_max = found->second.record.keys_max;
-    usage.bytes_max = found->second.record.bytes_max;
-  }
+bool KeyQueries::is_removed(KeyspaceId keyspace) const {
+  return !keyspace.none() && keys_.spaces().record(keyspace).fate == SpaceRecord::Fate::kRemoved;
+}
+
+Answer KeyQueries::answer(const Stats& query, Stamp) const {
+  Usage usage = keys_.spaces().usage(query.keyspace);
+  usage.revision = revision();
+  usage.history_begin = history().begin();
   return usage;
 }
 
-Usage State::usage() const {
-  Usage sum;
-  for (const auto& [keyspace, space] : spaces_) {
-    sum.keys += space.keys;
-    sum.bytes += space.bytes;
-    sum.saved_bytes += space.saved;
-    sum.expiring += space.expiring;
+// ---- indexes ------------------------------------------------------------------------------------
+
+Answer KeyQueries::answer(const Indexes& query, Stamp) const {
+  IndexList list;
+  for (const SecondaryIndexes::Index& index : keys_.indexes().of(query.keyspace)) {
+    list.indexes.push_back({.name = index.name,
+                            .path = index.record.path,
+                            .unique = index.record.unique,
+                            .stage = index.record.stage,
+                            .entries = index.entries,
+                            .cursor = index.record.cursor});
   }
-  return sum;
+  return list;
 }
 
-bool State::is_removed(KeyspaceId keyspace) const {
-  const auto found = keyspace.none() ? spaces_.end() : spaces_.find(keyspace);
-  return found != spaces_.end() && found->second.record.fate == SpaceRecord::Fate::kRemoved;
-}
-
-Answer State::answer(const Stats& query, Stamp) const {
-  Usage usage = this->usage(query.keyspace);
-  usage.revision = revision_;
-  usage.history_begin = history_.begin();
-  return usage;
-}
-
-// ---- ahead of apply() ---------------------------------------------------------------------------
-
-void State::prefetch_self(int step) const {
-  if (step == 0) {
-    fetch_whole(*this);
-  } else if (step == 1) {
-    table_.prefetch_roots();
-    history_.prefetch_block();
-    if (!spaces_.empty()) {
-      fetch_ahead(&*spaces_.begin());
+Answer KeyQueries::answer(const Find& query, Stamp now) const {
+  const auto index = keys_.indexes().find_ready(query.keyspace, query.index);
+  RETURN_IF_ERROR(index);
+  const std::string prefix = entry_prefix(query.keyspace, (*index)->record.number);
+  std::string begin = prefix + std::string(query.begin);
+  std::string end = query.end.empty() ? prefix_end(prefix) : prefix + std::string(query.end);
+  if (!query.after.empty()) {
+    (query.backwards ? end : begin) = prefix + std::string(query.after);
+  }
+  const uint64_t items_max = bounded(query.limit, limits::kScanItemsMax);
+  const uint64_t bytes_max = bounded(query.bytes_max, limits::kScanBytesMax);
+  Hits hits;
+  hits.revision = revision();
+  size_t bytes = 0;
+  size_t looked_at = 0;
+  Table::Cursor at = query.backwards ? keys_.table().before(end) : keys_.table().at_or_after(begin);
+  if (!query.after.empty() && !query.backwards && at.valid() && at.key() == begin) {
+    at.next();
+  }
+  while (at.valid() && at.key() >= begin && at.key() < end) {
+    if (hits.hits.size() == items_max || bytes >= bytes_max || looked_at == limits::kScanItemsMax) {
+      return hits;
     }
-  } else {
-    table_.prefetch_ends();
-    history_.prefetch_end();
+    ++looked_at;
+    hits.resume = at.key().substr(prefix.size());
+    Hit hit{.place = hits.resume, .item = {}};
+    const std::string_view key = hit.place.substr(ordered_size(hit.place));
+    const KeyRecord record = keys_.read(query.keyspace, key, now);
+    if (record.item.found()) {
+      hit.item = shown(record, query.with_values);
+      bytes += hit.place.size() + hit.item.value.size();
+      hits.hits.push_back(hit);
+    }
+    query.backwards ? at.previous() : at.next();
   }
-}
-
-uint64_t State::prefetch(std::string_view bytes) const {
-  KeyspaceId keyspace;
-  std::string_view key;
-  return decode_key(bytes, keyspace, key)
-             ? table_.prefetch(TableKey(keyspace, RecordKind::kKey, key).view())
-             : 0;
+  hits.resume = {};
+  return hits;
 }
 
 }  // namespace quorate::service::kv
