@@ -1,19 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
-// The derived state of the task machine: the waiting tasks and the tasks of each worker. It is
-// computed from the records in the table, and rebuilt from them when a snapshot is restored.
+// Book: the pools, runs and workers of the task machine in memory, with the waiting tasks of each
+// run and the tasks of each worker. All of it follows from the records in the table, and is rebuilt
+// from them when a snapshot is restored.
+//
+// The record of a run or a worker changes in the book. Its owner calls touch(), and save() writes
+// it to the table once, at the end of the command.
+//
 // Containers that influence a decision are ordered by contents, never by addresses.
 #pragma once
 
 #include <algorithm>
 #include <cstdint>
 #include <map>
+#include <optional>
 #include <set>
 #include <string>
 #include <string_view>
 #include <utility>
 #include <vector>
 
+#include "base/status.h"
 #include "service/task/record.h"
+#include "state/machine.h"
+#include "state/table.h"
 #include "verb/bytes.h"
 
 namespace quorate::service::task {
@@ -44,6 +53,13 @@ struct Needs {
   return encoded(
       Needs{task.family, task.cpu, task.memory, task.slots, task.locks, task.labels, task.alone});
 }
+
+// A task as the table has it: views are valid until the table changes.
+struct Task {
+  TaskNumber number = {};
+  Submit::Task spec = {};
+  Course course = {};
+};
 
 // The tasks of a pool with the same needs. It exists while one of them has not ended.
 struct Shape {
@@ -99,7 +115,35 @@ struct Run {
   bool has_work = false;
   bool stands = false;  // in Pool::order
   bool is_touched = false;
+
+  // None of these changes the table, so views of it stay valid.
+  void stand_in_line(const Task& task, Shape& shape);
+  void leave_line(const Task& task, Shape& shape);
+  // The run takes or leaves its place in Pool::order. It must not stand while its priority or its
+  // served work changes.
+  void stand();
+  void stand_down();
+  // A worker has worked so long for the run, instead of as long as was charged before.
+  void charge(const Submit::Task& task, Duration worked, Duration before);
+  // The attempt takes or frees the room of its worker, and its locks.
+  void occupy(TaskNumber task, const Try& attempt, const Shape& shape);
+  void vacate(TaskNumber task, const Try& attempt);
+  // Sets the outcome, unless there is one; Runs::work() then cancels the rest of the tasks.
+  // `reason`: as a client gave it.
+  void stop(RunOutcome outcome, std::string_view reason = {});
+  // Returns a new token or number of an event.
+  [[nodiscard]] Sequence next_sequence(const Moment& moment);
+  // A task that ends without having run, if there is one.
+  [[nodiscard]] std::optional<TaskNumber> next_to_end() const;
+  // The larger the priority, the smaller the rank.
+  [[nodiscard]] uint64_t rank() const { return Plan::kPriority.max - record->settings.priority; }
 };
+
+// The duration of one task counts for at most two hours in the remaining time and in the work done
+// for a run, so that the sums over all tasks do not overflow.
+[[nodiscard]] inline Duration counted(Duration time) {
+  return std::min(time, Duration::seconds(7'200));
+}
 
 [[nodiscard]] inline bool has_task(const Run& run, TaskNumber task) {
   return !run.record->dropped && !task.none() && task.value() <= run.record->tasks;
@@ -121,6 +165,7 @@ struct Room {
 
 struct Worker {
   std::string_view name = {};
+  Pool* pool = nullptr;
   OwnedVerb<WorkerRecord> record{WorkerRecord()};
   std::map<std::pair<RunNumber, Sequence>, Batch> batches = {};
   uint64_t cpu_used = 0;
@@ -150,6 +195,8 @@ struct Worker {
 
   [[nodiscard]] uint64_t cpu_free() const { return record->cpu - std::min(record->cpu, cpu_used); }
   [[nodiscard]] Room room() const { return {~cpu_free(), name}; }
+  // These include the attempts that are to stop.
+  [[nodiscard]] std::vector<Attempt> attempts() const;
   [[nodiscard]] uint64_t running() const {
     uint64_t count = 0;
     for (const auto& [key, batch] : batches) {
@@ -179,6 +226,9 @@ struct Pool {
   uint64_t runs = 0;     // with those that were dropped
   uint64_t cpu = 0;      // of all workers
 
+  // Finds or adds the shape of a task. release() takes one from Shape::tasks.
+  [[nodiscard]] Shape& shape_of(const Submit::Task& task);
+  void release(Shape& shape);
   // Sets how many processors the tasks of a worker use.
   void use(Worker& worker, uint64_t cpu_used) {
     rooms.erase(worker.room());
@@ -187,6 +237,92 @@ struct Pool {
       rooms.insert(worker.room());
     }
   }
+};
+
+[[nodiscard]] Status no_such_run();
+[[nodiscard]] Status no_such_worker();
+// The refusal for a limit of the group.
+[[nodiscard]] Status full_of(std::string_view what);
+
+// Pointers are null if there is no such thing.
+class Book {
+ public:
+  using Pools = std::map<std::string, Pool, std::less<>>;
+
+  // `bytes_max` limits the table; it must be the same at all replicas.
+  Book(Table& table, uint64_t bytes_max) : table_(table), bytes_max_(bytes_max) {}
+
+  [[nodiscard]] Result<Run*> find_or_make(std::string_view pool, std::string_view name,
+                                          const Moment& moment);
+  // A new worker has an empty record.
+  [[nodiscard]] Worker& find_or_make_worker(std::string_view pool, std::string_view name);
+  // Both erase the record, and the pool if nothing else is in it. Before: it has no tasks.
+  void forget(Run& run);
+  void forget(Worker& worker);
+  void touch(Run& run);
+  void touch(Worker& worker);
+  [[nodiscard]] Totals& touch_totals() {
+    totals_touched_ = true;
+    return totals_;
+  }
+  // Writes the records that were touched. `hand` is that of Suites, which is kept with the totals.
+  void save(std::string_view hand);
+  void add_news() { ++news_; }
+
+  void clear();
+  void restore(const Totals& totals);
+  // Takes a kRun, kShared or kUnfit record of an image; returns false if it is damaged.
+  [[nodiscard]] bool restore(const KeyParts& parts, std::string_view record);
+
+  [[nodiscard]] Run* find_run(RunNumber number);
+  [[nodiscard]] Run* find_run(std::string_view pool, std::string_view name);
+  [[nodiscard]] const Run* find_run(std::string_view pool, std::string_view name) const;
+  // Workers name attempts by the number of their run, which may belong to another pool: one whose
+  // workers have the same names, and that the client has no right to.
+  [[nodiscard]] bool has_run(std::string_view pool, RunNumber number) const;
+  [[nodiscard]] Worker* find_worker(std::string_view pool, std::string_view name);
+  [[nodiscard]] const Worker* find_worker(std::string_view pool, std::string_view name) const;
+  // Refuses an instance that another process has replaced; none stands for any.
+  [[nodiscard]] Result<const Worker*> find_instance(std::string_view pool, std::string_view name,
+                                                    Sequence instance) const;
+  [[nodiscard]] const Pool* find_pool(std::string_view name) const;
+  // Before: the run has the task.
+  [[nodiscard]] Task task_of(const Run& run, TaskNumber number) const;
+  [[nodiscard]] Course course_of(RunNumber run, TaskNumber number) const;
+  // Before: the run exists.
+  [[nodiscard]] bool is_stopping(const Attempt& attempt) const {
+    return runs_.at(attempt.run).stopping.contains({attempt.task, attempt.token});
+  }
+  // True if the table may grow by so many bytes.
+  [[nodiscard]] bool has_room(uint64_t bytes) const { return table_.bytes() + bytes <= bytes_max_; }
+
+  [[nodiscard]] const Table& table() const { return table_; }
+  [[nodiscard]] const Pools& pools() const { return pools_; }
+  [[nodiscard]] const std::map<RunNumber, Run>& runs() const { return runs_; }
+  [[nodiscard]] const Totals& totals() const { return totals_; }
+  [[nodiscard]] size_t workers() const { return workers_; }
+  [[nodiscard]] uint64_t news() const { return news_; }
+  // All that follows from the table, as text, to compare two books.
+  [[nodiscard]] std::string describe() const;
+  void check_invariants() const;
+  [[nodiscard]] size_t memory_bytes() const;
+
+ private:
+  [[nodiscard]] Pool& pool_of(std::string_view name);
+  void forget_if_unused(Pool& pool);
+  [[nodiscard]] Run& add_run(RunNumber number, const RunRecord& record);
+  [[nodiscard]] bool restore_run(RunNumber number, std::string_view record);
+
+  Table& table_;
+  const uint64_t bytes_max_;
+  Pools pools_;
+  std::map<RunNumber, Run> runs_;
+  Totals totals_;  // without the hand
+  size_t workers_ = 0;
+  uint64_t news_ = 0;
+  bool totals_touched_ = false;  // by the current command, as the following
+  std::vector<Run*> touched_runs_;
+  std::vector<Worker*> touched_workers_;
 };
 
 }  // namespace quorate::service::task

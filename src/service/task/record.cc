@@ -71,6 +71,13 @@ std::string test_key(std::string_view pool, std::string_view suite, std::string_
   return key;
 }
 
+void erase_all(Table& table, const std::string& prefix) {
+  for (Table::Cursor at = table.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
+       at = table.at_or_after(prefix)) {
+    table.erase(std::string(at.key()));
+  }
+}
+
 bool parse_key(std::string_view key, KeyParts& parts) {
   Reader reader(key);
   const uint8_t kind = reader.u8();

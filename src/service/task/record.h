@@ -22,6 +22,7 @@
 
 #include "service/task/answers.h"
 #include "service/task/run_verbs.h"
+#include "state/table.h"
 #include "verb/bytes.h"
 
 namespace quorate::service::task {
@@ -60,6 +61,9 @@ struct KeyParts {
 // Without a name, this is the common prefix of the suite's keys.
 [[nodiscard]] std::string test_key(std::string_view pool, std::string_view suite,
                                    std::string_view name = {});
+
+// Erases the records whose keys begin with the prefix.
+void erase_all(Table& table, const std::string& prefix);
 
 struct Totals {
   RunNumber last_run = {};

@@ -1,20 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// The queries of the task machine.
+// The queries of the task machine. They only read the book and the table, and have no state.
 #include <algorithm>
-#include <map>
 #include <set>
+#include <type_traits>
 #include <utility>
 
-#include "base/assert.h"
 #include "base/codec.h"
 #include "base/limits.h"
+#include "service/task/choice.h"
 #include "service/task/fit.h"
 #include "service/task/state.h"
 
 namespace quorate::service::task {
 namespace {
-
-Status run_not_found() { return Status(Code::kNotFound, "there is no such run"); }
 
 // The records hold no sentences of ours: what they say follows from their numbers.
 std::string_view reason_of(const RunRecord& run) {
@@ -73,54 +71,9 @@ bool is_wanted(const RunRecord& run, List::Which which) {
   return false;
 }
 
-}  // namespace
-
-Answer State::query(const Query& query, Stamp) const {
-  return std::visit([this](const auto& fields) { return answer(fields); }, query);
-}
-
-// If a client waits for something that does not exist any more, it is ready, too, so that it is
-// notified.
-uint64_t State::ready(std::string_view subject) const {
-  Reader reader(subject);
-  const auto kind = static_cast<char>(reader.u8());
-  const std::string_view pool = reader.bytes();
-  const std::string_view name = reader.bytes();
-  const Sequence after = reader.id<Sequence>();
-  if (!reader.done()) {
-    return 0;
-  }
-  if (kind == kTakes || kind == kLeases) {
-    const Worker* const worker = find_worker(pool, name);
-    const bool has_gone = worker == nullptr;
-    const bool has_task =
-        !has_gone && (kind == kTakes ? has_work(pools_.find(pool)->second, *worker)
-                                     : !leased_after(*worker, after).tasks.empty());
-    return has_gone || has_task ? 1 : 0;
-  }
-  const Run* const run = find_run(pool, name);
-  if (run == nullptr || run->record->state == RunState::kEnded) {
-    return 1;
-  }
-  const bool has_ends = kind != kWaitsForEnd && run->ended.upper_bound(after) != run->ended.end();
-  const bool has_changes =
-      kind == kFollows && run->changed.upper_bound(after) != run->changed.end();
-  return has_ends || has_changes ? 1 : 0;
-}
-
-// Thousands of idle workers may ask after each entry of the log.
-bool State::has_work(const Pool& pool, const Worker& worker) const {
-  if (worker.idle_at == pool.changes) {
-    return false;
-  }
-  const bool has_work = choose(pool, worker).has_value();
-  worker.idle_at = has_work ? 0 : pool.changes;
-  return has_work;
-}
-
 // ---- runs ---------------------------------------------------------------------------------------
 
-RunView State::view_of(const Run& run, Holdups& holdups) const {
+RunView view_of(const Book& book, const Run& run, Holdups& holdups) {
   const RunRecord& record = *run.record;
   RunView view = {.name = record.name,
                   .pool = record.pool,
@@ -137,21 +90,22 @@ RunView State::view_of(const Run& run, Holdups& holdups) const {
                   .ended_at = record.ended_at,
                   .waits = holdups.of(run)};
   for (const auto& [worker, instance] : run.unfit) {
-    view.unfit.push_back(parsed<UnfitRecord>(*table_.find(unfit_key(run.number, worker))).text);
+    view.unfit.push_back(
+        parsed<UnfitRecord>(*book.table().find(unfit_key(run.number, worker))).text);
   }
   return view;
 }
 
-Answer State::answer(const Info& query) const {
-  const Run* const run = find_run(query.pool, query.run);
+Answer answer(const Book& book, const Info& query) {
+  const Run* const run = book.find_run(query.pool, query.run);
   Holdups holdups;
-  return run == nullptr ? Answer(run_not_found()) : Answer(view_of(*run, holdups));
+  return run == nullptr ? Answer(no_such_run()) : Answer(view_of(book, *run, holdups));
 }
 
-Answer State::answer(const Wait& query) const {
-  const Run* const run = find_run(query.pool, query.run);
+Answer answer(const Book& book, const Wait& query) {
+  const Run* const run = book.find_run(query.pool, query.run);
   if (run == nullptr) {
-    return run_not_found();
+    return no_such_run();
   }
   const RunRecord& record = *run->record;
   return record.state == RunState::kEnded ? Ended{true, record.outcome, record.counts} : Ended();
@@ -159,10 +113,10 @@ Answer State::answer(const Wait& query) const {
 
 // A page does not end between runs of the same millisecond, because the next page begins before
 // that time.
-Answer State::answer(const List& query) const {
+Answer answer(const Book& book, const List& query) {
   RunPage page;
   Holdups holdups;
-  for (auto at = runs_.rbegin(); at != runs_.rend(); ++at) {
+  for (auto at = book.runs().rbegin(); at != book.runs().rend(); ++at) {
     const RunRecord& record = *at->second.record;
     const auto created = static_cast<uint64_t>(record.created_at.millis());
     if (record.dropped || !record.name.starts_with(query.prefix) ||
@@ -175,14 +129,14 @@ Answer State::answer(const List& query) const {
       page.more = true;
       break;
     }
-    page.runs.push_back(view_of(at->second, holdups));
+    page.runs.push_back(view_of(book, at->second, holdups));
   }
   return page;
 }
 
 // ---- tasks --------------------------------------------------------------------------------------
 
-TaskView State::view_of(const Run& run, const Task& task, bool details) const {
+TaskView view_of(const Book& book, const Run& run, const Task& task, bool details) {
   const Course& course = task.course;
   const Try& last = course.last;
   const bool is_blocked = run.blocked.contains(task.number) || run.doomed.contains(task.number);
@@ -197,7 +151,7 @@ TaskView State::view_of(const Run& run, const Task& task, bool details) const {
                    .result = result_of({run.number, task.number, last.token}, last, details),
                    .arguments = task.spec.arguments,
                    .retry_at = course.state == TaskState::kDelayed ? course.until : Stamp()};
-  if (const Worker* const worker = find_worker(run.pool->name, last.worker)) {
+  if (const Worker* const worker = book.find_worker(run.pool->name, last.worker)) {
     view.address = worker->record->address;
   }
   if (!details) {
@@ -205,8 +159,8 @@ TaskView State::view_of(const Run& run, const Task& task, bool details) const {
   }
   view.result.value = last.value;
   const std::string tries = task_key(run.number, task.number, Part::kTry);
-  for (Table::Cursor at = table_.at_or_after(tries); at.valid() && at.key().starts_with(tries);
-       at.next()) {
+  for (Table::Cursor at = book.table().at_or_after(tries);
+       at.valid() && at.key().starts_with(tries); at.next()) {
     const Try other = parsed<Try>(at.record());
     view.others.push_back({result_of({run.number, task.number, other.token}, other, true),
                            other.superseded, other.worker, other.started_at});
@@ -214,7 +168,8 @@ TaskView State::view_of(const Run& run, const Task& task, bool details) const {
   return view;
 }
 
-Sentence State::why_of(const Run& run, const Task& task, Holdups& holdups) const {
+// The reason is empty if the task does not wait.
+Sentence why_of(const Book& book, const Run& run, const Task& task, Holdups& holdups) {
   constexpr size_t kNamedMax = 8;  // each of them is looked up
   if (task.course.state == TaskState::kDelayed) {
     return {std::string(kWhyDelayed)};
@@ -235,17 +190,28 @@ Sentence State::why_of(const Run& run, const Task& task, Holdups& holdups) const
   others.insert(task.spec.after_success.begin(), task.spec.after_success.end());
   std::string numbers;
   for (const TaskNumber other : others) {
-    if (course_of(run.number, other).state != TaskState::kEnded) {
+    if (book.course_of(run.number, other).state != TaskState::kEnded) {
       numbers += (numbers.empty() ? "" : ", ") + std::to_string(other.value());
     }
   }
   return {(is_one ? "task " : "tasks ") + numbers + " must end first"};
 }
 
-Answer State::answer(const Results& query) const {
-  const Run* const run = find_run(query.pool, query.run);
+// The size of the texts of a task, which can be long.
+size_t size_of(const TaskView& task) {
+  size_t bytes = task.name.size() + task.arguments.size() + task.payload.size() +
+                 task.why.text.size() + task.result.message.size() + task.result.output.size() +
+                 task.result.value.size();
+  for (const AttemptView& other : task.others) {
+    bytes += other.result.message.size() + other.result.output.size();
+  }
+  return bytes;
+}
+
+Answer answer(const Book& book, const Results& query) {
+  const Run* const run = book.find_run(query.pool, query.run);
   if (run == nullptr) {
-    return run_not_found();
+    return no_such_run();
   }
   TaskPage page;
   Holdups holdups;
@@ -258,10 +224,10 @@ Answer State::answer(const Results& query) const {
       page.next = at - 1;
       break;
     }
-    const Task task = task_of(*run, TaskNumber(static_cast<uint32_t>(at)));
-    TaskView view = view_of(*run, task, query.details);
+    const Task task = book.task_of(*run, TaskNumber(static_cast<uint32_t>(at)));
+    TaskView view = view_of(book, *run, task, query.details);
     if (is_wanted(view, query.which)) {
-      view.why = why_of(*run, task, holdups);
+      view.why = why_of(book, *run, task, holdups);
       view.payload = query.payloads ? task.spec.payload : std::string_view();
       bytes += size_of(view);
       page.tasks.push_back(std::move(view));
@@ -270,20 +236,10 @@ Answer State::answer(const Results& query) const {
   return page;
 }
 
-size_t State::size_of(const TaskView& task) {
-  size_t bytes = task.name.size() + task.arguments.size() + task.payload.size() +
-                 task.why.text.size() + task.result.message.size() + task.result.output.size() +
-                 task.result.value.size();
-  for (const AttemptView& other : task.others) {
-    bytes += other.result.message.size() + other.result.output.size();
-  }
-  return bytes;
-}
-
-Answer State::answer(const Events& query) const {
-  const Run* const run = find_run(query.pool, query.run);
+Answer answer(const Book& book, const Events& query) {
+  const Run* const run = book.find_run(query.pool, query.run);
   if (run == nullptr) {
-    return run_not_found();
+    return no_such_run();
   }
   EventPage page;
   size_t bytes = 0;
@@ -294,8 +250,8 @@ Answer State::answer(const Events& query) const {
     const bool is_end = changed == run->changed.end() ||
                         (ended != run->ended.end() && ended->first < changed->first);
     const TaskNumber number = is_end ? (ended++)->second : (changed++)->second;
-    const Task task = task_of(*run, number);
-    TaskView& view = page.tasks.emplace_back(view_of(*run, task, false));
+    const Task task = book.task_of(*run, number);
+    TaskView& view = page.tasks.emplace_back(view_of(book, *run, task, false));
     view.result.value = query.values ? task.course.last.value : std::string_view();
     bytes += size_of(view);
   }
@@ -304,10 +260,10 @@ Answer State::answer(const Events& query) const {
 }
 
 // This only uses the records of the tasks, not the counters of the run.
-Answer State::answer(const Audit& query) const {
-  const Run* const run = find_run(query.pool, query.run);
+Answer answer(const Book& book, const Audit& query) {
+  const Run* const run = book.find_run(query.pool, query.run);
   if (run == nullptr) {
-    return run_not_found();
+    return no_such_run();
   }
   ProofPage page = {.state = run->record->state,
                     .submitted = run->record->tasks,
@@ -318,7 +274,7 @@ Answer State::answer(const Audit& query) const {
       break;
     }
     const TaskNumber number(static_cast<uint32_t>(at));
-    const Course course = course_of(run->number, number);
+    const Course course = book.course_of(run->number, number);
     const bool has_ended = course.state == TaskState::kEnded;
     Proof proof = {.task = number, .tries = course.tries};
     if (has_ended) {
@@ -327,8 +283,8 @@ Answer State::answer(const Audit& query) const {
       proof.counted = course.changed;
     }
     const std::string tries = task_key(run->number, number, Part::kTry);
-    for (Table::Cursor one = table_.at_or_after(tries); one.valid() && one.key().starts_with(tries);
-         one.next()) {
+    for (Table::Cursor one = book.table().at_or_after(tries);
+         one.valid() && one.key().starts_with(tries); one.next()) {
       proof.superseded += parsed<Try>(one.record()).superseded ? 1 : 0;
     }
     page.tasks.push_back(proof);
@@ -336,54 +292,30 @@ Answer State::answer(const Audit& query) const {
   return page;
 }
 
-Answer State::answer(const History& query) const {
-  HistoryPage page;
-  const std::string suite = test_key(query.pool, query.suite);
-  uint64_t looked_at = 0;
-  for (Table::Cursor at = table_.at_or_after(suite + std::string(query.after));
-       at.valid() && at.key().starts_with(suite); at.next()) {
-    const std::string_view name = at.key().substr(suite.size());
-    if (name == query.after) {
-      continue;
-    }
-    if (page.tests.size() == page_of(query.limit) || looked_at++ == limits::kTaskLookedAtMax) {
-      page.more = true;
-      break;
-    }
-    page.next = name;
-    const TestRecord test = parsed<TestRecord>(at.record());
-    if (!query.flaky || test.last.find('f') != std::string_view::npos) {
-      page.tests.push_back({name, test.expected, test.runs, test.failures, test.flakes, test.last});
-    }
-  }
-  page.next = page.more ? page.next : std::string_view();
-  return page;
-}
-
 // ---- workers ------------------------------------------------------------------------------------
 
-Answer State::answer(const Workers& query) const {
-  std::vector<std::pair<const Worker*, const Pool*>> all;
-  for (const auto& [pool_name, pool] : pools_) {
+Answer answer(const Book& book, const Workers& query) {
+  std::vector<const Worker*> all;
+  for (const auto& [pool_name, pool] : book.pools()) {
     if (!query.pool.empty() && pool_name != query.pool) {
       continue;
     }
     for (auto at = pool.workers.upper_bound(query.after); at != pool.workers.end(); ++at) {
-      all.emplace_back(&at->second, &pool);
+      all.push_back(&at->second);
     }
   }
   std::sort(all.begin(), all.end(), [](const auto& a, const auto& b) {
-    return std::pair(a.first->name, a.second->name) < std::pair(b.first->name, b.second->name);
+    return std::pair(a->name, a->pool->name) < std::pair(b->name, b->pool->name);
   });
   WorkerPage page;
-  for (const auto& [worker, pool] : all) {
+  for (const Worker* const worker : all) {
     if (page.workers.size() == page_of(query.limit)) {
       page.more = true;
       break;
     }
     const WorkerRecord& record = *worker->record;
     page.workers.push_back({.name = worker->name,
-                            .pool = pool->name,
+                            .pool = worker->pool->name,
                             .instance = record.instance,
                             .cpu = record.cpu,
                             .cpu_used = worker->cpu_used,
@@ -403,76 +335,85 @@ Answer State::answer(const Workers& query) const {
 
 // The worker must also stop what it has not received yet: until it reports such an attempt, this
 // keeps its room and its locks.
-Answer State::answer(const Beat& query) const {
-  const Result<const Worker*> found = find_instance(query.pool, query.worker, query.instance);
+Answer answer(const Book& book, const Beat& query) {
+  const Result<const Worker*> found = book.find_instance(query.pool, query.worker, query.instance);
   RETURN_IF_ERROR(found);
   const Worker& worker = **found;
   Beaten beaten = {.draining = worker.record->draining};
-  const auto counts = [this](const Attempt& attempt) {
-    return !runs_.at(attempt.run).stopping.contains({attempt.task, attempt.token});
-  };
   for (const Attempt& attempt : query.held) {
     const auto batch = worker.batches.find({attempt.run, attempt.token});
     if (batch == worker.batches.end() || !batch->second.tasks.contains(attempt.task) ||
-        !counts(attempt)) {
+        book.is_stopping(attempt)) {
       beaten.stop.push_back(attempt);
     }
   }
-  for (const auto& [key, batch] : worker.batches) {
-    for (const TaskNumber task : batch.tasks) {
-      const Attempt attempt = {key.first, task, key.second};
-      if (!counts(attempt) &&
-          std::find(query.held.begin(), query.held.end(), attempt) == query.held.end()) {
-        beaten.stop.push_back(attempt);
-      }
+  for (const Attempt& attempt : worker.attempts()) {
+    if (book.is_stopping(attempt) &&
+        std::find(query.held.begin(), query.held.end(), attempt) == query.held.end()) {
+      beaten.stop.push_back(attempt);
     }
   }
   return beaten;
 }
 
-// The attempts of a worker behind its lease `after` that still count, as many as one response can
-// carry.
-State::NewLeases State::leased_after(const Worker& worker, Sequence after) const {
-  std::map<uint64_t, std::pair<RunNumber, Sequence>> fresh;
-  for (const auto& [key, batch] : worker.batches) {
-    if (batch.lease > after.value()) {
-      fresh.emplace(batch.lease, key);
-    }
-  }
-  NewLeases leased = {.last = after.value()};
-  std::set<RunNumber> runs;
-  size_t bytes = 0;
-  for (const auto& [lease, key] : fresh) {
-    if (bytes > limits::kScanBytesMax) {
-      break;
-    }
-    leased.last = lease;
-    for (const TaskNumber task : worker.batches.at(key).tasks) {
-      if (!runs_.at(key.first).stopping.contains({task, key.second})) {
-        leased.tasks.push_back({key.first, task, key.second});
-        bytes += leased_bytes(leased.tasks.back(), runs);
-      }
-    }
-  }
-  return leased;
-}
-
-Answer State::answer(const Next& query) const {
-  const Result<const Worker*> found = find_instance(query.pool, query.worker, query.instance);
+Answer answer(const Book& book, const Next& query) {
+  const Result<const Worker*> found = book.find_instance(query.pool, query.worker, query.instance);
   RETURN_IF_ERROR(found);
-  const NewLeases leased = leased_after(**found, query.after);
-  return taken_of(leased.tasks, leased.last);
+  return taken_of(book, leased_after(book, **found, query.after));
 }
 
-Answer State::answer(const Stats&) const {
-  Usage usage = {.runs = runs_.size(), .workers = workers_, .bytes = table_.bytes()};
-  for (const auto& [number, run] : runs_) {
+Answer answer(const Book& book, const Stats&) {
+  Usage usage = {
+      .runs = book.runs().size(), .workers = book.workers(), .bytes = book.table().bytes()};
+  for (const auto& [number, run] : book.runs()) {
     add_up(run.record->counts, usage.counts);
   }
-  usage.counts.attempts = totals_.attempts;
-  usage.counts.attempts_lost = totals_.attempts_lost;
-  usage.counts.superseded = totals_.superseded;
+  usage.counts.attempts = book.totals().attempts;
+  usage.counts.attempts_lost = book.totals().attempts_lost;
+  usage.counts.superseded = book.totals().superseded;
   return usage;
+}
+
+}  // namespace
+
+Answer State::query(const Query& query, Stamp) const {
+  const auto answer_one = [this]<class V>(const V& fields) -> Answer {
+    if constexpr (std::is_same_v<V, History>) {
+      return suites_.page(fields);
+    } else {
+      return answer(book_, fields);
+    }
+  };
+  return std::visit(answer_one, query);
+}
+
+// If a client waits for something that does not exist any more, it is ready, too, so that it is
+// notified.
+uint64_t State::ready(std::string_view subject) const {
+  Reader reader(subject);
+  const auto kind = static_cast<char>(reader.u8());
+  const std::string_view pool = reader.bytes();
+  const std::string_view name = reader.bytes();
+  const Sequence after = reader.id<Sequence>();
+  if (!reader.done()) {
+    return 0;
+  }
+  if (kind == kTakes || kind == kLeases) {
+    const Worker* const worker = book_.find_worker(pool, name);
+    const bool has_gone = worker == nullptr;
+    const bool has_task =
+        !has_gone && (kind == kTakes ? has_work(book_, *worker)
+                                     : !leased_after(book_, *worker, after).tasks.empty());
+    return has_gone || has_task ? 1 : 0;
+  }
+  const Run* const run = book_.find_run(pool, name);
+  if (run == nullptr || run->record->state == RunState::kEnded) {
+    return 1;
+  }
+  const bool has_ends = kind != kWaitsForEnd && run->ended.upper_bound(after) != run->ended.end();
+  const bool has_changes =
+      kind == kFollows && run->changed.upper_bound(after) != run->changed.end();
+  return has_ends || has_changes ? 1 : 0;
 }
 
 }  // namespace quorate::service::task

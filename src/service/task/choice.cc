@@ -1,0 +1,183 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/task/choice.h"
+
+#include <algorithm>
+#include <iterator>
+#include <map>
+
+#include "base/limits.h"
+#include "base/prng.h"
+#include "service/task/fit.h"
+
+namespace quorate::service::task {
+namespace {
+
+// The longest duration of a batch, so that the end of a run does not have to wait long for one
+// worker.
+constexpr Duration kBatchMost = Duration::seconds(1);
+// A shorter batch would take less time than the start of its process.
+constexpr Duration kBatchLeast = Duration::millis(20);
+// The rest of a run is divided into so many batches per processor.
+constexpr uint64_t kShares = 4;
+// Tasks without a recorded duration may be slow, so few of them share a batch.
+constexpr uint64_t kUnknownMost = 64;
+// One lease in sixteen goes to any run, regardless of priority, so that none waits forever.
+constexpr uint64_t kChanceOfAny = UINT64_MAX / 16;
+// The largest distance in the run between the first task of a batch and the others.
+constexpr uint64_t kNeighboursMax = 256;
+// The most data of the tasks of a batch. An answer ends with the batch that exceeds kScanBytesMax,
+// and must fit into a frame between two nodes.
+constexpr size_t kBatchBytesMax = limits::kScanBytesMax / 2;
+
+bool others_could_run(const Pool& pool, const Run& run, const Worker& worker, const Needs& needs) {
+  size_t left = limits::kTaskOthersSeenMax;
+  return std::any_of(pool.workers.begin(), pool.workers.end(), [&](const auto& entry) {
+    if (left == 0) {
+      return false;
+    }
+    --left;
+    const Worker& other = entry.second;
+    return &other != &worker && !other.record->draining && !is_unfit(run, other) &&
+           could_fit(other, needs);
+  });
+}
+
+}  // namespace
+
+std::optional<Choice> choose(const Book& book, const Worker& worker) {
+  const Pool& pool = *worker.pool;
+  if (worker.record->draining || pool.order.empty()) {
+    return std::nullopt;
+  }
+  std::vector<const Shape*> fitting;
+  for (const auto& [key, shape] : pool.shapes) {
+    if (shape.waiting > 0 && could_fit(worker, shape.needs) &&
+        fits_now(pool, worker, shape.needs)) {
+      fitting.push_back(&shape);
+    }
+  }
+  const auto choose_in = [&](const Run& run) {
+    std::optional<Turn> first;
+    Choice choice = {.run = run.number};
+    for (const Shape* const shape : fitting) {
+      const auto line = run.lines.find(shape->key);
+      if (line == run.lines.end() || is_unfit(run, worker)) {
+        continue;
+      }
+      for (const auto& [avoided, turns] : line->second) {
+        // A task does not return to the worker on which it failed while another one could run it.
+        const bool may_try =
+            avoided != worker.name || !others_could_run(pool, run, worker, shape->needs);
+        if (may_try && (!first.has_value() || *turns.begin() < *first)) {
+          first = *turns.begin();
+          choice = {run.number, first->task, shape, avoided.empty()};
+        }
+      }
+    }
+    return first.has_value() ? std::optional(choice) : std::nullopt;
+  };
+  // The hashed number of leases is as good as a random number, and the same on each replica.
+  const uint64_t chance = mix64(book.totals().attempts);
+  const uint64_t skipped = chance < kChanceOfAny ? chance % pool.order.size() : 0;
+  auto turn = std::next(pool.order.begin(), static_cast<ptrdiff_t>(skipped));
+  for (size_t left = fitting.empty() ? 0 : pool.order.size(); left > 0; --left) {
+    if (const std::optional<Choice> choice = choose_in(book.runs().at(turn->run))) {
+      return choice;
+    }
+    turn = std::next(turn) == pool.order.end() ? pool.order.begin() : std::next(turn);
+  }
+  return std::nullopt;
+}
+
+// Thousands of idle workers may ask after each entry of the log.
+bool has_work(const Book& book, const Worker& worker) {
+  if (worker.idle_at == worker.pool->changes) {
+    return false;
+  }
+  const bool has_any = choose(book, worker).has_value();
+  worker.idle_at = has_any ? 0 : worker.pool->changes;
+  return has_any;
+}
+
+// A batch has neighbours in the run, because these share expensive preparations.
+std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t most) {
+  std::vector<TaskNumber> batch = {choice.task};
+  if (choice.shape->needs.family.empty() || !choice.is_fresh) {
+    return batch;
+  }
+  const Run& run = book.runs().at(choice.run);
+  const std::set<Turn>& line = run.lines.find(choice.shape->key)->second.find("")->second;
+  const uint64_t shares = kShares * std::max<uint64_t>(run.pool->cpu, 1);
+  const Duration longest =
+      std::clamp(run.record->expected_left / static_cast<int64_t>(shares), kBatchLeast, kBatchMost);
+  const uint64_t unknown_most = std::clamp<uint64_t>(run.waiting / shares, 1, kUnknownMost);
+  const Submit::Task first = book.task_of(run, choice.task).spec;
+  Duration length = first.expected;
+  size_t bytes = first.name.size() + first.payload.size();
+  uint64_t unknown = length == Duration() ? 1 : 0;
+  const uint64_t end = std::min(run.record->tasks, choice.task.value() + kNeighboursMax);
+  for (TaskNumber next = choice.task.next(); next.value() <= end && batch.size() < most; ++next) {
+    const Submit::Task task = book.task_of(run, next).spec;
+    length = length + task.expected;
+    bytes += task.name.size() + task.payload.size();
+    unknown += task.expected == Duration() ? 1 : 0;
+    if (task.family != choice.shape->needs.family || length > longest || bytes > kBatchBytesMax ||
+        unknown > unknown_most) {
+      break;
+    }
+    if (line.contains(Turn::of(next, task.expected))) {
+      batch.push_back(next);
+    }
+  }
+  return batch;
+}
+
+size_t leased_bytes(const Book& book, const Attempt& attempt, std::set<RunNumber>& runs) {
+  const size_t bytes = book.table().find(task_key(attempt.run, attempt.task, Part::kSpec))->size();
+  return runs.insert(attempt.run).second
+             ? bytes + book.table().find(run_key(Kind::kShared, attempt.run)).value_or("").size()
+             : bytes;
+}
+
+NewLeases leased_after(const Book& book, const Worker& worker, Sequence after) {
+  std::map<uint64_t, std::pair<RunNumber, Sequence>> fresh;
+  for (const auto& [key, batch] : worker.batches) {
+    if (batch.lease > after.value()) {
+      fresh.emplace(batch.lease, key);
+    }
+  }
+  NewLeases leased = {.last = after.value()};
+  std::set<RunNumber> runs;
+  size_t bytes = 0;
+  for (const auto& [lease, key] : fresh) {
+    if (bytes > limits::kScanBytesMax) {
+      break;
+    }
+    leased.last = lease;
+    for (const TaskNumber task : worker.batches.at(key).tasks) {
+      if (!book.is_stopping({key.first, task, key.second})) {
+        leased.tasks.push_back({key.first, task, key.second});
+        bytes += leased_bytes(book, leased.tasks.back(), runs);
+      }
+    }
+  }
+  return leased;
+}
+
+Taken taken_of(const Book& book, const NewLeases& leases) {
+  Taken taken{.last = Sequence(leases.last)};
+  std::set<RunNumber> seen;
+  for (const Attempt& attempt : leases.tasks) {
+    const Run& run = book.runs().at(attempt.run);
+    const Task task = book.task_of(run, attempt.task);
+    taken.tasks.push_back(
+        {attempt, task.spec.name, task.spec.payload, task.course.tries - 1, task.spec.time_limit});
+    if (seen.insert(attempt.run).second) {
+      const auto shared = book.table().find(run_key(Kind::kShared, attempt.run));
+      taken.runs.push_back({attempt.run, run.record->name, shared.value_or(std::string_view())});
+    }
+  }
+  return taken;
+}
+
+}  // namespace quorate::service::task

@@ -1,0 +1,280 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/task/dispatcher.h"
+
+#include <algorithm>
+#include <set>
+
+#include "base/limits.h"
+#include "base/mutant.h"
+
+namespace quorate::service::task {
+
+// A process that registers under a known name keeps the attempts of that name, until its first take
+// shows which of them it has.
+Answer Dispatcher::run(const Register& command, const Moment& moment) {
+  const Worker* const before = book_.find_worker(command.pool, command.worker);
+  if (before == nullptr && book_.workers() >= limits::kTaskWorkersMax) {
+    return Status(Code::kQuotaExceeded, "the group has as many workers as it may");
+  }
+  Worker& worker = book_.find_or_make_worker(command.pool, command.worker);
+  Pool& pool = *worker.pool;
+  const WorkerRecord old = *worker.record;
+  pool.rooms.erase(worker.room());
+  worker.record = OwnedVerb<WorkerRecord>({.instance = Sequence(moment.index.value()),
+                                           .cpu = command.cpu,
+                                           .memory = command.memory,
+                                           .slots = command.slots,
+                                           .labels = command.labels,
+                                           .address = command.address,
+                                           .lease = command.lease,
+                                           .lease_end = old.lease_end,
+                                           .draining = old.draining,
+                                           .leases = std::max<uint64_t>(old.leases, 1),
+                                           .done = old.done,
+                                           .failed = old.failed,
+                                           .registered_at = moment.at});
+  pool.cpu += command.cpu - old.cpu;
+  extend(worker, moment.at + command.lease);
+  ++pool.changes;
+  book_.add_news();
+  return Registered{worker.record->instance};
+}
+
+void Dispatcher::extend(Worker& worker, Stamp lease_end) {
+  const std::string key = worker_key(worker.pool->name, worker.name);
+  if (worker.record->lease_end != Stamp()) {
+    due_.remove(worker.record->lease_end, key);
+  }
+  worker.record->lease_end = lease_end;
+  due_.add(lease_end, key);
+  book_.touch(worker);
+}
+
+// ---- taking -------------------------------------------------------------------------------------
+
+Result<NewLeases> Dispatcher::take(const Take& command, const Moment& moment) {
+  RETURN_IF_ERROR(book_.find_instance(command.pool, command.worker, command.instance));
+  Worker* const worker = book_.find_worker(command.pool, command.worker);
+  Pool& pool = *worker->pool;
+  extend(*worker, moment.at + worker->record->lease);
+  if (command.number < worker->record->last_take) {
+    return NewLeases{};  // a later take has been answered: nobody listens to this one
+  }
+  worker->record->last_take = command.number;
+  pool.rooms.erase(worker->room());
+  worker->record->push = command.push;
+  pool.use(*worker, worker->cpu_used);
+  compare_held(command, *worker, moment);
+  std::vector<Attempt> given;
+  std::set<RunNumber> runs;
+  size_t bytes = 0;
+  for (uint64_t seen = 0; given.size() < command.limit && bytes < limits::kScanBytesMax &&
+                          seen < limits::kTaskShapesSeenMax;
+       seen += pool.shapes.size()) {
+    const std::optional<Choice> choice = choose(book_, *worker);
+    if (!choice.has_value()) {
+      break;
+    }
+    for (const Attempt& attempt :
+         lease_batch(*choice, *worker, command.limit - given.size(), moment)) {
+      bytes += leased_bytes(book_, attempt, runs);
+      given.push_back(attempt);
+    }
+  }
+  const uint64_t last = command.push ? worker->record->leases : 0;
+  push(command.pool, moment);
+  return NewLeases{std::move(given), last};
+}
+
+std::vector<Attempt> Dispatcher::lease_batch(const Choice& choice, Worker& worker, size_t most,
+                                             const Moment& moment) {
+  Run& run = *book_.find_run(choice.run);
+  const Sequence token = run.next_sequence(moment);
+  ++worker.record->leases;
+  std::vector<Attempt> given;
+  for (const TaskNumber task : batch_of(book_, choice, most)) {
+    tasks_.lease(run, task, worker, token, moment);
+    given.push_back({run.number, task, token});
+  }
+  book_.touch(run);
+  book_.touch(worker);
+  book_.add_news();
+  return given;
+}
+
+// The workers with the most free processors come first. One that gets nothing now gets nothing
+// later in the same entry either, because each lease only leaves less.
+void Dispatcher::push(std::string_view pool_name, const Moment& moment) {
+  const Pool* const found = book_.find_pool(pool_name);
+  if (found == nullptr || found->order.empty() || found->rooms.empty()) {
+    return;
+  }
+  const Pool& pool = *found;
+  const bool has_light = std::any_of(pool.shapes.begin(), pool.shapes.end(), [](const auto& each) {
+    return each.second.waiting > 0 && each.second.needs.cpu == 0;
+  });
+  uint64_t left = limits::kTaskPushMax;
+  uint64_t seen = 0;
+  for (auto at = pool.rooms.begin(); at != pool.rooms.end() && left > 0 &&
+                                     seen < limits::kTaskShapesSeenMax && !pool.order.empty();
+       seen += pool.shapes.size()) {
+    const Room room = *at;
+    Worker& worker = *book_.find_worker(pool_name, room.worker);
+    if (worker.cpu_free() == 0 && !has_light) {
+      return;  // nor have those behind it
+    }
+    const std::optional<Choice> choice =
+        worker.batches.size() < limits::kTaskHeldMax ? choose(book_, worker) : std::nullopt;
+    if (!choice.has_value()) {
+      ++at;
+      continue;
+    }
+    (void)lease_batch(*choice, worker, limits::kTaskHeldMax, moment);
+    --left;
+    at = pool.rooms.lower_bound(room);  // the lease has moved the worker in this order
+  }
+}
+
+// `held` has all attempts that the worker knows. The response with any other one was lost.
+void Dispatcher::compare_held(const Take& command, Worker& worker, const Moment& moment) {
+  const std::set<Attempt> held(command.held.begin(), command.held.end());
+  for (const Attempt& attempt : worker.attempts()) {
+    if (held.contains(attempt) || MUTANT(task_forgets_held)) {
+      continue;
+    }
+    end_stopping(attempt, moment);
+    if (tasks_.give_back(attempt, moment)) {
+      runs_.work(*book_.find_run(attempt.run), moment);
+    }
+  }
+  for (const Attempt& attempt : held) {
+    if (book_.has_run(command.pool, attempt.run) &&
+        tasks_.resume(*book_.find_run(attempt.run), attempt, worker, moment)) {
+      runs_.work(*book_.find_run(attempt.run), moment);
+    }
+  }
+}
+
+// ---- giving back, reporting, leaving ------------------------------------------------------------
+
+Answer Dispatcher::run(const Return& command, const Moment& moment) {
+  Returned returned;
+  std::set<RunNumber> runs;
+  for (const Attempt& attempt : command.attempts) {
+    if (!book_.has_run(command.pool, attempt.run)) {
+      continue;
+    }
+    end_stopping(attempt, moment);
+    const std::string worker(book_.course_of(attempt.run, attempt.task).last.worker);
+    if (!tasks_.give_back(attempt, moment)) {
+      continue;
+    }
+    ++returned.count;
+    Run& run = *book_.find_run(attempt.run);
+    if (command.unfit && runs.insert(attempt.run).second) {
+      const Sequence instance = run.pool->workers.find(worker)->second.record->instance;
+      run.unfit[worker] = instance;
+      table_.put(unfit_key(run.number, worker),
+                 encoded(UnfitRecord{instance, worker + ": " + std::string(command.reason)}));
+    }
+    runs_.work(run, moment);
+  }
+  return returned;
+}
+
+Answer Dispatcher::run(const Report& command, const Moment& moment) {
+  Reported reported;
+  reported.fates.reserve(command.results.size());
+  for (const TaskResult& result : command.results) {
+    reported.fates.push_back(report(command.pool, result, moment));
+  }
+  return reported;
+}
+
+Fate Dispatcher::report(std::string_view pool, const TaskResult& result, const Moment& moment) {
+  if (!book_.has_run(pool, result.attempt.run)) {
+    return Fate::kUnknown;
+  }
+  end_stopping(result.attempt, moment);
+  Run* const run = book_.find_run(result.attempt.run);
+  if (run == nullptr || !has_task(*run, result.attempt.task)) {
+    return Fate::kUnknown;
+  }
+  const Fate fate = tasks_.report(*run, result, moment);
+  if (fate == Fate::kCounted || fate == Fate::kRepeated) {
+    runs_.work(*run, moment);
+  }
+  return fate;
+}
+
+void Dispatcher::end_stopping(const Attempt& attempt, const Moment& moment) {
+  Run* const run = book_.find_run(attempt.run);
+  if (run != nullptr && tasks_.end_stopping(*run, attempt)) {
+    runs_.work(*run, moment);
+  }
+}
+
+Answer Dispatcher::run(const Drain& command, const Moment&) {
+  Worker* const worker = book_.find_worker(command.pool, command.worker);
+  if (worker == nullptr) {
+    return no_such_worker();
+  }
+  worker->record->draining = !command.undo;
+  ++worker->pool->changes;
+  book_.touch(*worker);
+  book_.add_news();
+  return Drained{worker->running()};
+}
+
+Answer Dispatcher::run(const Leave& command, const Moment& moment) {
+  Worker* const worker = book_.find_worker(command.pool, command.worker);
+  if (worker == nullptr) {
+    return no_such_worker();
+  }
+  return Left{remove(*worker, moment)};
+}
+
+void Dispatcher::run_due(Worker& worker, const RenewedLeases& renewed, const Moment& moment) {
+  const std::string key = worker_key(worker.pool->name, worker.name);
+  const auto lease_end = renewed.end_of(key, worker.record->lease, moment.at);
+  if (lease_end.has_value() && !MUTANT(task_ignores_heartbeats)) {
+    extend(worker, *lease_end);
+    return;
+  }
+  lost_workers_ = {lost_workers_.count + 1, std::string(worker.name),
+                   std::string(worker.pool->name)};
+  remove(worker, moment);
+}
+
+// Other workers run its tasks; returns the number of these tasks. One loss may stop a run, which
+// turns the next attempts into ones that are to stop.
+uint64_t Dispatcher::remove(Worker& worker, const Moment& moment) {
+  const std::vector<Attempt> lost = worker.attempts();
+  for (const Attempt& attempt : lost) {
+    Run& run = *book_.find_run(attempt.run);
+    if (!tasks_.end_stopping(run, attempt)) {
+      tasks_.lose(run, attempt.task, moment);
+    }
+    runs_.work(run, moment);
+  }
+  runs_.spend(lost.size());
+  due_.remove(worker.record->lease_end, worker_key(worker.pool->name, worker.name));
+  book_.forget(worker);
+  book_.add_news();
+  return lost.size();
+}
+
+bool Dispatcher::restore(const KeyParts& parts, std::string_view record) {
+  WorkerRecord stored;
+  if (!read_value(record, stored) || stored.lease_end == Stamp::never()) {
+    return false;
+  }
+  Worker& worker = book_.find_or_make_worker(parts.pool, parts.name);
+  worker.record = OwnedVerb<WorkerRecord>(stored);
+  worker.pool->cpu += stored.cpu;
+  worker.pool->use(worker, 0);
+  due_.add(stored.lease_end, worker_key(parts.pool, parts.name));
+  return true;
+}
+
+}  // namespace quorate::service::task

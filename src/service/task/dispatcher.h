@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+// Dispatcher: the commands of workers. It registers them, leases tasks to them, accepts their
+// results, and takes the tasks from a worker that is lost.
+//
+//   1. Due has the end of each worker's lease.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "service/task/book.h"
+#include "service/task/choice.h"
+#include "service/task/runs.h"
+#include "service/task/tasks.h"
+#include "service/task/verbs.h"
+#include "state/due.h"
+#include "state/table.h"
+
+namespace quorate::service::task {
+
+// Workers whose leases have expired since this process began. They are not part of the state.
+struct LostWorkers {
+  uint64_t count = 0;
+  std::string last_name;
+  std::string last_pool;
+};
+
+class Dispatcher {
+ public:
+  Dispatcher(Table& table, Due& due, Book& book, Tasks& tasks, Runs& runs)
+      : table_(table), due_(due), book_(book), tasks_(tasks), runs_(runs) {}
+
+  Answer run(const Register& command, const Moment& moment);
+  Answer run(const Return& command, const Moment& moment);
+  Answer run(const Report& command, const Moment& moment);
+  Answer run(const Drain& command, const Moment& moment);
+  Answer run(const Leave& command, const Moment& moment);
+  // Returns the attempts for taken_of(). It pushes, too.
+  [[nodiscard]] Result<NewLeases> take(const Take& command, const Moment& moment);
+  // Leases waiting tasks to the workers that want them without asking.
+  void push(std::string_view pool_name, const Moment& moment);
+  // The lease of a worker has run out: it is lost, unless the leader has heard of it.
+  void run_due(Worker& worker, const RenewedLeases& renewed, const Moment& moment);
+  // Takes a kWorker record of an image; returns false if it is damaged.
+  [[nodiscard]] bool restore(const KeyParts& parts, std::string_view record);
+
+  [[nodiscard]] const LostWorkers& lost_workers() const { return lost_workers_; }
+
+ private:
+  // The worker is there at least until then.
+  void extend(Worker& worker, Stamp lease_end);
+  // Leases at most `most` tasks that share a process, and returns their attempts.
+  std::vector<Attempt> lease_batch(const Choice& choice, Worker& worker, size_t most,
+                                   const Moment& moment);
+  void compare_held(const Take& command, Worker& worker, const Moment& moment);
+  [[nodiscard]] Fate report(std::string_view pool, const TaskResult& result, const Moment& moment);
+  // The process of the attempt is gone, if it had one. After: a dropped run may be gone.
+  void end_stopping(const Attempt& attempt, const Moment& moment);
+  uint64_t remove(Worker& worker, const Moment& moment);
+
+  Table& table_;
+  Due& due_;
+  Book& book_;
+  Tasks& tasks_;
+  Runs& runs_;
+  LostWorkers lost_workers_;
+};
+
+}  // namespace quorate::service::task

@@ -1,0 +1,432 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/task/runs.h"
+
+#include <map>
+#include <set>
+#include <utility>
+
+#include "base/limits.h"
+
+namespace quorate::service::task {
+namespace {
+
+template <class T>
+void set_if(const std::optional<T>& from, T& to) {
+  to = from.value_or(to);
+}
+
+bool has_same_needs(const Submit::Task& a, const Submit::Task& b) {
+  return a.family == b.family && a.cpu == b.cpu && a.memory == b.memory && a.slots == b.slots &&
+         a.locks == b.locks && a.labels == b.labels && a.alone == b.alone;
+}
+
+// The tasks that wait for this one, with those that were cancelled meanwhile.
+size_t followers_of(const Run& run, TaskNumber number) {
+  const auto found = run.followers.find(number);
+  return found == run.followers.end() ? 0 : found->second.size();
+}
+
+size_t size_of_task(const Submit::Task& task) {
+  constexpr size_t kRest = 64;  // the key, and fields that are short
+  return kRest + task.name.size() + task.payload.size() + task.arguments.size();
+}
+
+// The item of Due under which the work of a run is due at once. No other item is like it.
+std::string work_item(RunNumber run) { return run_key(Kind::kShared, run); }
+
+Stamp end_of_time(const RunRecord& run) {
+  const Duration limit = run.settings.time_limit;
+  return limit == Duration() ? Stamp::never() : run.created_at + limit;
+}
+
+Stamp end_of_idleness(const RunRecord& run) {
+  const Duration limit = run.settings.seal_after;
+  return limit == Duration() || run.counts.living() != 0 ? Stamp::never() : run.changed_at + limit;
+}
+
+Stamp deadline_of(const RunRecord& run) {
+  if (run.dropped) {
+    return Stamp::never();
+  }
+  if (run.state == RunState::kEnded) {
+    return run.ended_at + run.settings.keep;
+  }
+  return run.outcome != RunOutcome::kNone ? Stamp::never()
+                                          : std::min(end_of_time(run), end_of_idleness(run));
+}
+
+RunOutcome outcome_of(const Counts& counts) {
+  return counts.failed + counts.lost + counts.not_run > 0 ? RunOutcome::kFailed
+         : counts.cancelled > 0                           ? RunOutcome::kCancelled
+                                                          : RunOutcome::kPassed;
+}
+
+void finish_if_done(Run& run, const Moment& moment) {
+  RunRecord& record = *run.record;
+  const bool is_whole = record.state == RunState::kSealed ||
+                        (record.state == RunState::kOpen && record.outcome != RunOutcome::kNone);
+  if (is_whole && record.counts.living() == 0) {
+    record.state = RunState::kEnded;
+    record.outcome =
+        record.outcome == RunOutcome::kNone ? outcome_of(record.counts) : record.outcome;
+    record.ended_at = moment.at;
+  }
+}
+
+}  // namespace
+
+// ---- submitting ---------------------------------------------------------------------------------
+
+// A client may repeat a submission: the tasks whose places are taken are `known`, and are skipped.
+Answer Runs::run(const Submit& command, const Moment& moment) {
+  const Run* const before = book_.find_run(command.pool, command.run);
+  const uint64_t there = before == nullptr ? 0 : before->record->tasks;
+  const uint64_t first = command.first == 0 ? there + 1 : command.first;
+  if (first > there + 1) {
+    return Status(Code::kPreconditionFailed, "tasks are missing before place " +
+                                                 std::to_string(first) + ": the run has " +
+                                                 std::to_string(there));
+  }
+  const size_t known = std::min<uint64_t>(command.tasks.size(), there + 1 - first);
+  RETURN_IF_ERROR(check_tasks(before, command, first, known));
+  RETURN_IF_ERROR(check_shared(before, command.plan));
+  const Result<Run*> made = book_.find_or_make(command.pool, command.run, moment);
+  RETURN_IF_ERROR(made);
+  Run& run = **made;
+  configure(run, command.plan);
+  if (!run.stands) {
+    // The run had no waiting tasks until now, so it has no claim to be preferred: it begins level
+    // with the others.
+    const uint64_t rank = run.rank();
+    const auto turn = run.pool->order.lower_bound({.rank = rank});
+    if (turn != run.pool->order.end() && turn->rank == rank) {
+      run.record->served = std::max(run.record->served, turn->served);
+    }
+  }
+  for (size_t at = known; at < command.tasks.size(); ++at) {
+    tasks_.add(run, TaskNumber(static_cast<uint32_t>(first + at)), command.tasks[at]);
+  }
+  if (command.last && run.record->state == RunState::kOpen) {
+    run.record->state = RunState::kSealed;
+  }
+  work(run, moment);
+  return Submitted{first, command.tasks.size() - known, known};
+}
+
+// Checks that all tasks from `known` on can be added.
+Status Runs::check_tasks(const Run* run, const Submit& command, uint64_t first,
+                         size_t known) const {
+  const uint64_t added = command.tasks.size() - known;
+  if (added == 0) {
+    return Status::success();
+  }
+  if (run != nullptr &&
+      (run->record->state != RunState::kOpen || run->record->outcome != RunOutcome::kNone)) {
+    return Status(Code::kPreconditionFailed,
+                  "no more tasks may come: the run was sealed, or has ended. Choose another name, "
+                  "or drop the old run first");
+  }
+  if (first + command.tasks.size() - 1 > limits::kTasksOfRunMax) {
+    return Status(Code::kQuotaExceeded, "the run has as many tasks as it may");
+  }
+  size_t bytes = 0;
+  std::set<std::string> needs;
+  std::map<TaskNumber, size_t> followers;
+  for (size_t at = known; at < command.tasks.size(); ++at) {
+    const Submit::Task& task = command.tasks[at];
+    bytes += size_of_task(task);
+    if (at == known || !has_same_needs(task, command.tasks[at - 1])) {
+      needs.insert(needs_key(task));
+    }
+    for (const auto* const list : {&task.after, &task.after_success}) {
+      for (const TaskNumber other : *list) {
+        if (other.value() >= first + at) {
+          return Status(Code::kInvalidArgument,
+                        "task " + std::to_string(first + at) + " waits for task " +
+                            std::to_string(other.value()) + ", which must come before it");
+        }
+        ++followers[other];
+      }
+    }
+  }
+  for (const auto& [number, count] : followers) {
+    if (count + (run == nullptr ? 0 : followers_of(*run, number)) > limits::kTaskFollowersMax) {
+      return Status(Code::kQuotaExceeded, "too many tasks wait for task " +
+                                              std::to_string(number.value()) +
+                                              ": put one in between");
+    }
+  }
+  const Pool* const pool = book_.find_pool(command.pool);
+  const size_t shapes = pool == nullptr ? 0 : pool->shapes.size();
+  if (shapes + needs.size() > limits::kTaskShapesMax) {
+    return Status(Code::kQuotaExceeded, "the tasks of the pool have too many different needs");
+  }
+  return book_.has_room(bytes) ? Status::success() : full_of("bytes of tasks");
+}
+
+// Checks that there is room for what the tasks of the run share. The same text again takes none.
+Status Runs::check_shared(const Run* run, const Plan& plan) const {
+  const size_t size = plan.shared.value_or("").size();
+  const auto before =
+      run == nullptr ? std::nullopt : table_.find(run_key(Kind::kShared, run->number));
+  const size_t old = before.value_or("").size();
+  return size <= old || book_.has_room(size - old)
+             ? Status::success()
+             : Status(Code::kQuotaExceeded,
+                      "the group has no room for 'shared': drop runs that have ended");
+}
+
+void Runs::configure(Run& run, const Plan& plan) {
+  book_.touch(run);
+  if (plan == Plan()) {
+    schedule(run);
+    return;
+  }
+  run.stand_down();
+  RunRecord record = *run.record;
+  Settings& settings = record.settings;
+  set_if(plan.priority, settings.priority);
+  set_if(plan.weight, settings.weight);
+  set_if(plan.failures_max, settings.failures_max);
+  set_if(plan.time_limit, settings.time_limit);
+  set_if(plan.retries, settings.retries);
+  set_if(plan.backoff, settings.backoff);
+  set_if(plan.keep, settings.keep);
+  set_if(plan.suite, settings.suite);
+  set_if(plan.seal_after, settings.seal_after);
+  run.record = OwnedVerb<RunRecord>(record);
+  run.stand();
+  schedule(run);
+  if (plan.shared.has_value()) {
+    table_.put(run_key(Kind::kShared, run.number), *plan.shared);
+  }
+}
+
+Answer Runs::run(const Configure& command, const Moment& moment) {
+  const Run* const before = book_.find_run(command.pool, command.run);
+  const bool is_new = before == nullptr;
+  RETURN_IF_ERROR(check_shared(before, command.plan));
+  const Result<Run*> made = book_.find_or_make(command.pool, command.run, moment);
+  RETURN_IF_ERROR(made);
+  configure(**made, command.plan);
+  book_.add_news();
+  return Configured{is_new};
+}
+
+// ---- retrying -----------------------------------------------------------------------------------
+
+// The tasks go to a new run with the settings of the old one, which keeps its results.
+Answer Runs::run(const Rerun& command, const Moment& moment) {
+  const Run* const old = book_.find_run(command.pool, command.run);
+  if (old == nullptr) {
+    return no_such_run();
+  }
+  const std::string name =
+      std::string(command.run) + "-retry-" + std::to_string(book_.totals().last_run.next().value());
+  if (name.size() > limits::kNameBytesMax) {
+    return Status(Code::kTooLarge, "the name of the run is too long to name a retry after it");
+  }
+  if (book_.find_run(command.pool, name) != nullptr) {
+    return Status(Code::kAlreadyExists, "the name for the retry is taken: drop the run " + name);
+  }
+  const Settings& settings = old->record->settings;
+  Submit submit = {.run = name,
+                   .pool = command.pool,
+                   .last = true,
+                   .plan = {.priority = settings.priority,
+                            .weight = settings.weight,
+                            .failures_max = settings.failures_max,
+                            .time_limit = settings.time_limit,
+                            .retries = settings.retries,
+                            .backoff = settings.backoff,
+                            .keep = settings.keep,
+                            .suite = settings.suite,
+                            .shared = table_.find(run_key(Kind::kShared, old->number))}};
+  size_t others = 0;
+  for (const TaskNumber number : std::set(command.tasks.begin(), command.tasks.end())) {
+    Result<Submit::Task> task = task_to_retry(*old, number);
+    RETURN_IF_ERROR(task);
+    others += task->after.size() + task->after_success.size();
+    if (others > limits::kTaskAfterOfBatchMax) {
+      return Status(Code::kTooLarge, "these tasks wait for too many others: retry fewer at a time");
+    }
+    task->after = task->after_success = {};
+    submit.tasks.push_back(std::move(*task));
+  }
+  if (const Fault fault = submit.error(); fault.code != Code::kOk) {
+    return Status(fault.code, std::string(fault.text));
+  }
+  // The tasks view the table, which is about to change.
+  const Answer answer = run(*OwnedVerb<Submit>(submit), moment);
+  return std::holds_alternative<Status>(answer)
+             ? answer
+             : Answer(Retried{book_.find_run(command.pool, name)->record->name});
+}
+
+Result<Submit::Task> Runs::task_to_retry(const Run& run, TaskNumber number) const {
+  if (!has_task(run, number)) {
+    return Status(Code::kNotFound, "the run has no such task");
+  }
+  Task task = book_.task_of(run, number);
+  const std::string title = "task " + std::to_string(number.value());
+  if (task.course.state != TaskState::kEnded) {
+    return Status(Code::kPreconditionFailed, title + " has not ended");
+  }
+  for (const auto* const list : {&task.spec.after_success, &task.spec.after}) {
+    for (const TaskNumber other : *list) {
+      const Course course = book_.course_of(run.number, other);
+      const bool has_ended = course.state == TaskState::kEnded;
+      if (!has_ended || (list == &task.spec.after_success && !is_success(course.last.verdict))) {
+        return Status(Code::kPreconditionFailed,
+                      title + " needs task " + std::to_string(other.value()) + ", which has not " +
+                          (has_ended ? "succeeded" : "ended"));
+      }
+    }
+  }
+  return std::move(task.spec);
+}
+
+// ---- cancelling ---------------------------------------------------------------------------------
+
+Answer Runs::run(const Cancel& command, const Moment& moment) {
+  Run* const run = book_.find_run(command.pool, command.run);
+  if (run == nullptr) {
+    return no_such_run();
+  }
+  const uint64_t before = run->record->counts.living();
+  if (command.tasks.empty()) {
+    if (run->record->state != RunState::kEnded) {
+      run->stop(RunOutcome::kCancelled, command.reason);
+    }
+    work(*run, moment);
+    return Cancelled{before};
+  }
+  if (!std::all_of(command.tasks.begin(), command.tasks.end(),
+                   [run](TaskNumber task) { return has_task(*run, task); })) {
+    return Status(Code::kNotFound, "the run has no such task");
+  }
+  uint64_t count = 0;
+  for (const TaskNumber task : command.tasks) {
+    const Course course = book_.course_of(run->number, task);
+    if (course.state != TaskState::kEnded && (!command.unstarted || course.tries == 0)) {
+      spend(tasks_.end_unrun(*run, task, Verdict::kCancelled, moment));
+      ++count;
+    }
+  }
+  work(*run, moment);
+  return Cancelled{count};
+}
+
+Answer Runs::run(const Drop& command, const Moment& moment) {
+  Run* const run = book_.find_run(command.pool, command.run);
+  if (run == nullptr) {
+    return no_such_run();
+  }
+  if (run->record->state != RunState::kEnded) {
+    return Status(Code::kPreconditionFailed, "the run has not ended; cancel it first");
+  }
+  drop(*run, moment);
+  return Dropped{};
+}
+
+void Runs::drop(Run& run, const Moment& moment) {
+  run.record->dropped = true;
+  run.pool->names.erase(run.pool->names.find(run.record->name));
+  book_.touch(run);
+  work(run, moment);
+}
+
+// ---- work in steps -----------------------------------------------------------------------------
+
+// A dropped run stays while a worker may still run one of its tasks, because that holds locks.
+void Runs::work(Run& run, const Moment& moment) {
+  book_.add_news();
+  ++run.pool->changes;
+  book_.touch(run);
+  run.record->changed_at = moment.at;
+  if (run.record->dropped) {
+    if (!run.stopping.empty() || !purge(run)) {
+      schedule(run);
+    }
+    return;
+  }
+  const bool is_over = run.record->outcome != RunOutcome::kNone;
+  while (steps_left_ > 0) {
+    const std::optional<TaskNumber> next = run.next_to_end();
+    if (!next.has_value()) {
+      break;
+    }
+    --steps_left_;
+    spend(tasks_.end_unrun(run, *next, is_over ? Verdict::kCancelled : Verdict::kNotRun, moment));
+  }
+  finish_if_done(run, moment);
+  schedule(run);
+}
+
+bool Runs::purge(Run& run) {
+  const std::string tasks = run_key(Kind::kTask, run.number);
+  for (;; --steps_left_) {
+    KeyParts parts;
+    const Table::Cursor first = table_.at_or_after(tasks);
+    if (!first.valid() || !first.key().starts_with(tasks)) {
+      break;
+    }
+    if (steps_left_ == 0) {
+      return false;
+    }
+    (void)parse_key(first.key(), parts);
+    tasks_.erase(run, parts.task);
+  }
+  erase_all(table_, run_key(Kind::kUnfit, run.number));
+  if (run.has_work) {
+    due_.remove(Stamp(), work_item(run.number));
+  }
+  if (run.deadline != Stamp::never()) {
+    due_.remove(run.deadline, run_key(Kind::kRun, run.number));
+  }
+  table_.erase(run_key(Kind::kShared, run.number));
+  book_.forget(run);
+  return true;
+}
+
+// Tells Due when to come back to a run.
+void Runs::schedule(Run& run) {
+  const std::string key = run_key(Kind::kRun, run.number);
+  const Stamp deadline = deadline_of(*run.record);
+  if (deadline != run.deadline) {
+    if (run.deadline != Stamp::never()) {
+      due_.remove(run.deadline, key);
+    }
+    if (deadline != Stamp::never()) {
+      due_.add(deadline, key);
+    }
+    run.deadline = deadline;
+  }
+  const bool has_work = run.record->dropped ? run.stopping.empty() : run.next_to_end().has_value();
+  if (has_work != run.has_work) {
+    has_work ? due_.add(Stamp(), work_item(run.number))
+             : due_.remove(Stamp(), work_item(run.number));
+    run.has_work = has_work;
+  }
+}
+
+void Runs::schedule_all() {
+  for (const auto& [number, run] : book_.runs()) {
+    schedule(*book_.find_run(number));
+  }
+}
+
+void Runs::pass_deadline(Run& run, const Moment& moment) {
+  if (run.record->state == RunState::kEnded) {
+    drop(run, moment);
+    return;
+  }
+  if (run.deadline < end_of_time(*run.record)) {
+    run.record->state = RunState::kSealed;  // it was idle for too long
+  } else {
+    run.stop(RunOutcome::kTimedOut);
+  }
+  work(run, moment);
+}
+
+}  // namespace quorate::service::task

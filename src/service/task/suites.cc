@@ -1,0 +1,105 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/task/suites.h"
+
+#include <algorithm>
+
+namespace quorate::service::task {
+namespace {
+
+// The weight of the old mean when a test's duration is updated.
+constexpr int64_t kOldShare = 3;
+// The number of tests that are compared to find one to drop.
+constexpr int kForgetAmong = 16;
+
+}  // namespace
+
+// A failure may have stopped the test early, so its duration does not change a known mean.
+void Suites::remember(const std::string& key, const Outcome& outcome, Stamp at) {
+  const auto before = table_.find(key);
+  TestRecord test = before.has_value() ? parsed<TestRecord>(*before) : TestRecord();
+  if (test.runs == 0) {
+    test.expected = outcome.duration;
+  } else if (!outcome.has_failed) {
+    // No sum of whole durations: the longest ones would overflow.
+    test.expected = test.expected + (outcome.duration - test.expected) / (kOldShare + 1);
+  }
+  ++test.runs;
+  test.failures += outcome.has_failed ? 1 : 0;
+  test.flakes += outcome.is_flaky ? 1 : 0;
+  std::string last(1, outcome.has_failed ? 'F' : outcome.is_flaky ? 'f' : 'p');
+  last.append(test.last.substr(0, TestRecord::kResultsMax - 1));
+  test.last = last;
+  test.at = at;
+  const std::string bytes = encoded(test);
+  if (!before.has_value()) {
+    ++tests_;
+    forget_a_test();
+  }
+  table_.put(key, bytes);
+}
+
+// If there are too many tests, compares a few after the last one that was dropped, and drops the
+// one that ran longest ago.
+void Suites::forget_a_test() {
+  if (tests_ <= tests_max_) {
+    return;
+  }
+  std::string oldest;
+  Stamp oldest_at = Stamp::never();
+  const std::string first(1, static_cast<char>(Kind::kTest));
+  Table::Cursor at = table_.at_or_after(std::max(hand_, first));
+  for (int looked_at = 0; looked_at < kForgetAmong; ++looked_at, at.next()) {
+    if (!at.valid()) {
+      at = table_.at_or_after(first);  // tests are the last records of the table
+    }
+    if (const Stamp stamp = parsed<TestRecord>(at.record()).at; stamp < oldest_at) {
+      oldest_at = stamp;
+      oldest = at.key();
+    }
+  }
+  hand_ = at.valid() ? std::string(at.key()) : first;
+  table_.erase(oldest);
+  --tests_;
+}
+
+void Suites::clear() {
+  tests_ = 0;
+  hand_.clear();
+}
+
+bool Suites::restore(std::string_view record) {
+  TestRecord test;
+  ++tests_;
+  return read_value(record, test);
+}
+
+Duration Suites::expected(std::string_view key) const {
+  const auto test = table_.find(key);
+  return test.has_value() ? parsed<TestRecord>(*test).expected : Duration();
+}
+
+HistoryPage Suites::page(const History& query) const {
+  HistoryPage page;
+  const std::string suite = test_key(query.pool, query.suite);
+  uint64_t looked_at = 0;
+  for (Table::Cursor at = table_.at_or_after(suite + std::string(query.after));
+       at.valid() && at.key().starts_with(suite); at.next()) {
+    const std::string_view name = at.key().substr(suite.size());
+    if (name == query.after) {
+      continue;
+    }
+    if (page.tests.size() == page_of(query.limit) || looked_at++ == limits::kTaskLookedAtMax) {
+      page.more = true;
+      break;
+    }
+    page.next = name;
+    const TestRecord test = parsed<TestRecord>(at.record());
+    if (!query.flaky || test.last.find('f') != std::string_view::npos) {
+      page.tests.push_back({name, test.expected, test.runs, test.failures, test.flakes, test.last});
+    }
+  }
+  page.next = page.more ? page.next : std::string_view();
+  return page;
+}
+
+}  // namespace quorate::service::task

@@ -1,0 +1,535 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/task/tasks.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "base/mutant.h"
+#include "service/task/fit.h"
+
+namespace quorate::service::task {
+namespace {
+
+// The assumed duration of a task if it is unknown.
+constexpr Duration kUnknownTime = Duration::millis(100);
+// The pause before a repetition is never longer than this.
+constexpr Duration kPauseMost = Duration::seconds(3'600);
+// A task that waits for so many others takes twice as long to end as one that waits for none.
+constexpr size_t kOthersPerStep = 50;
+
+Duration time_of(const Submit::Task& task) {
+  return task.expected == Duration() ? kUnknownTime : task.expected;
+}
+
+Duration pause_after(uint64_t failures, Duration first) {
+  Duration pause = first;
+  for (; failures > 1 && pause < kPauseMost && pause > Duration(); --failures) {
+    pause = pause * 2;
+  }
+  return pause;
+}
+
+// The counter of tasks that ended with this verdict.
+uint64_t& place_of(Counts& counts, Verdict verdict) {
+  switch (verdict) {
+    case Verdict::kSkipped: return counts.skipped;
+    case Verdict::kFailed:
+    case Verdict::kCrashed:
+    case Verdict::kTimedOut: return counts.failed;
+    case Verdict::kLost: return counts.lost;
+    case Verdict::kCancelled: return counts.cancelled;
+    case Verdict::kNotRun: return counts.not_run;
+    default: return counts.passed;
+  }
+}
+
+// When the cluster ends an attempt that began then, or zero. A worker ends a task at its time
+// limit. If there is no result so long after that, the worker may be alive but unable to do it.
+Stamp end_of_patience(const Submit::Task& task, Stamp started_at) {
+  constexpr Duration kPatience = Duration::seconds(60);
+  return task.time_limit == Duration() ? Stamp() : started_at + task.time_limit + kPatience;
+}
+
+void enter_stopping(Run& run, const Task& task, const Try& attempt) {
+  Shape& shape = run.pool->shape_of(task.spec);
+  ++shape.tasks;
+  run.stopping.emplace(task.number, attempt.token);
+  run.occupy(task.number, attempt, shape);
+}
+
+}  // namespace
+
+// ---- places ------------------------------------------------------------------------------------
+
+// Puts a task into the place of the book that its course names. leave() is the exact opposite.
+void Tasks::enter(Run& run, const Task& task) {
+  const Course& course = task.course;
+  RunRecord& record = *run.record;
+  if (!course.changed.none()) {
+    auto& events = course.state == TaskState::kEnded ? run.ended : run.changed;
+    events.emplace_hint(events.end(), course.changed, task.number);
+  }
+  if (course.state == TaskState::kEnded) {
+    ++place_of(record.counts, course.last.verdict);
+    record.counts.flaky += course.flaky ? 1 : 0;
+    return;
+  }
+  record.expected_left = record.expected_left + counted(task.spec.expected);
+  Shape& shape = run.pool->shape_of(task.spec);
+  ++shape.tasks;
+  if (course.until != Stamp()) {
+    due_.add(course.until, task_key(run.number, task.number, Part::kCourse));
+  }
+  if (course.state == TaskState::kRunning) {
+    ++record.counts.running;
+    run.running.insert(task.number);
+    run.occupy(task.number, course.last, shape);
+  } else if (course.state == TaskState::kDelayed) {
+    ++record.counts.waiting;
+    run.delayed.insert(task.number);
+  } else {
+    wait_or_block(run, task, shape);
+  }
+}
+
+void Tasks::leave(Run& run, const Task& task) {
+  const Course& course = task.course;
+  RunRecord& record = *run.record;
+  if (!course.changed.none()) {
+    (course.state == TaskState::kEnded ? run.ended : run.changed).erase(course.changed);
+  }
+  if (course.state == TaskState::kEnded) {
+    --place_of(record.counts, course.last.verdict);
+    record.counts.flaky -= course.flaky ? 1 : 0;
+    return;
+  }
+  record.expected_left = record.expected_left - counted(task.spec.expected);
+  Shape& shape = run.pool->shape_of(task.spec);
+  if (course.until != Stamp()) {
+    due_.remove(course.until, task_key(run.number, task.number, Part::kCourse));
+  }
+  if (course.state == TaskState::kRunning) {
+    --record.counts.running;
+    run.running.erase(task.number);
+    run.vacate(task.number, course.last);
+  } else if (course.state == TaskState::kDelayed) {
+    --record.counts.waiting;
+    run.delayed.erase(task.number);
+  } else if (run.blocked.erase(task.number) + run.doomed.erase(task.number) > 0) {
+    --record.counts.blocked;
+  } else {
+    run.leave_line(task, shape);
+  }
+  run.pool->release(shape);
+}
+
+// A task that has had an attempt has waited for its predecessors already.
+void Tasks::wait_or_block(Run& run, const Task& task, Shape& shape) {
+  std::map<TaskNumber, bool> others;  // true: it must succeed
+  if (task.course.tries == 0 && !MUTANT(task_forgets_the_order)) {
+    for (const TaskNumber other : task.spec.after) {
+      others[other] = false;
+    }
+    for (const TaskNumber other : task.spec.after_success) {
+      others[other] = true;
+    }
+  }
+  bool is_doomed = false;
+  std::erase_if(others, [&](const auto& other) {
+    const Course course = book_.course_of(run.number, other.first);
+    const bool has_ended = course.state == TaskState::kEnded;
+    is_doomed = is_doomed || (has_ended && !is_success(course.last.verdict) && other.second);
+    return has_ended;
+  });
+  if (others.empty() && !is_doomed) {
+    run.stand_in_line(task, shape);
+    return;
+  }
+  ++run.record->counts.blocked;
+  // Also if it is doomed: the number of followers has a limit, and must not depend on whether the
+  // task that it needs had failed when it was submitted, or when a snapshot was restored.
+  for (const auto& [other, needs_success] : others) {
+    run.followers[other].push_back({task.number, needs_success});
+  }
+  if (is_doomed) {
+    run.doomed.insert(task.number);
+  } else {
+    run.blocked.emplace(task.number, others.size());
+  }
+}
+
+// Updates the tasks that wait for a task that has ended.
+void Tasks::release_followers(Run& run, TaskNumber ended, bool is_success) {
+  const auto found = run.followers.find(ended);
+  if (found == run.followers.end()) {
+    return;
+  }
+  const std::vector<Follower> followers = std::move(found->second);
+  run.followers.erase(found);
+  for (const auto& [number, needs_success] : followers) {
+    const auto blocked = run.blocked.find(number);
+    if (blocked == run.blocked.end()) {
+      continue;  // it was cancelled, or is doomed already
+    }
+    if (!is_success && needs_success) {
+      run.blocked.erase(blocked);
+      run.doomed.insert(number);
+    } else if (--blocked->second == 0) {
+      run.blocked.erase(blocked);
+      --run.record->counts.blocked;
+      const Task task = book_.task_of(run, number);
+      run.stand_in_line(task, run.pool->shape_of(task.spec));
+    }
+  }
+}
+
+// After: the views of `task` and `next` are invalid.
+void Tasks::change(Run& run, const Task& task, const Course& next) {
+  Shape& shape = run.pool->shape_of(task.spec);
+  ++shape.tasks;  // it stays while the task is in no place
+  leave(run, task);
+  enter(run, {task.number, task.spec, next});
+  run.pool->release(shape);
+  table_.put(task_key(run.number, task.number, Part::kCourse), encoded(next));
+}
+
+void Tasks::add(Run& run, TaskNumber number, const Submit::Task& given) {
+  Task task = {.number = number, .spec = given};
+  const std::string_view suite = run.record->settings.suite;
+  if (given.expected == Duration() && !suite.empty()) {
+    // The expected duration is stored with the task, since the history of the suite continues to
+    // change.
+    task.spec.expected = suites_.expected(test_key(run.pool->name, suite, given.name));
+  }
+  run.record->tasks = number.value();
+  enter(run, task);
+  table_.put(task_key(run.number, number, Part::kSpec), encoded(task.spec));
+}
+
+void Tasks::erase(Run& run, TaskNumber number) {
+  leave(run, book_.task_of(run, number));
+  std::string prefix = task_key(run.number, number, Part::kSpec);
+  prefix.pop_back();
+  erase_all(table_, prefix);
+}
+
+// ---- attempts ----------------------------------------------------------------------------------
+
+// The attempt before gets a record of its own, so that its late result can be kept.
+void Tasks::keep_last_try(const Run& run, TaskNumber number, const Course& course) {
+  if (!course.last.token.none()) {
+    table_.put(try_key({run.number, number, course.last.token}), encoded(course.last));
+  }
+}
+
+void Tasks::lease(Run& run, TaskNumber number, const Worker& worker, Sequence token,
+                  const Moment& moment) {
+  keep_last_try(run, number, book_.course_of(run.number, number));
+  const Task task = book_.task_of(run, number);
+  run.charge(task.spec, time_of(task.spec), {});
+  ++run.record->counts.attempts;
+  ++book_.touch_totals().attempts;
+  Course next = task.course;
+  next.state = TaskState::kRunning;
+  ++next.tries;
+  // The tasks of a batch share their token, but each event needs a number of its own.
+  next.changed = run.changed.contains(token) ? run.next_sequence(moment) : token;
+  next.until = end_of_patience(task.spec, moment.at);
+  next.last = {.token = token,
+               .worker = worker.name,
+               .lease = worker.record->leases,
+               .started_at = moment.at};
+  change(run, task, next);
+}
+
+// The newest attempt of a task has ended. So has the task, unless it is repeated.
+Fate Tasks::settle(Run& run, const Task& task, const Try& result, const Moment& moment,
+                   bool is_final) {
+  const Settings& settings = run.record->settings;
+  const bool is_lost = result.verdict == Verdict::kLost;
+  const bool has_failed = is_failure(result.verdict);
+  run.charge(task.spec, result.duration, time_of(task.spec));
+  Course next = task.course;
+  next.last = result;
+  next.changed = run.next_sequence(moment);
+  next.until = {};
+  next.losses += is_lost ? 1 : 0;
+  next.failures += has_failed ? 1 : 0;
+  run.record->counts.attempts_lost += is_lost ? 1 : 0;
+  book_.touch_totals().attempts_lost += is_lost ? 1 : 0;  // also saves the hand of the suites
+  const TaskNumber number = task.number;
+  const uint64_t retries = task.spec.retries.value_or(settings.retries);
+  const bool runs_again = is_lost ? next.losses < limits::kTaskLossesMax
+                                  : has_failed && !is_final && next.failures <= retries;
+  if (runs_again && run.record->outcome == RunOutcome::kNone) {
+    const Duration pause = MUTANT(task_loses_tasks_of_lost_workers) && is_lost
+                               ? Duration::seconds(86'400)
+                           : is_lost ? Duration()
+                                     : pause_after(next.failures, settings.backoff);
+    next.state = pause == Duration() ? TaskState::kWaiting : TaskState::kDelayed;
+    next.until = pause == Duration() ? Stamp() : moment.at + pause;
+    change(run, task, next);
+    if (next.last.stopping) {
+      begin_stopping(run, number);
+    }
+    return Fate::kRepeated;
+  }
+  next.state = TaskState::kEnded;
+  next.flaky = is_success(result.verdict) && next.failures > 0;
+  const bool has_run =
+      has_failed || (is_success(result.verdict) && result.verdict != Verdict::kSkipped);
+  // The key is made before change(), which invalidates the name of the task.
+  const std::string test = settings.suite.empty() || !has_run
+                               ? std::string()
+                               : test_key(run.pool->name, settings.suite, task.spec.name);
+  const Suites::Outcome outcome = {result.duration, has_failed, next.flaky};
+  const bool is_good = is_success(result.verdict);
+  change(run, task, next);
+  if (next.last.stopping) {
+    begin_stopping(run, number);
+  }
+  release_followers(run, number, is_good);
+  if (!test.empty()) {
+    suites_.remember(test, outcome, moment.at);
+  }
+  const uint64_t failed = run.record->counts.failed + run.record->counts.lost;
+  if (settings.failures_max != 0 && failed >= settings.failures_max) {
+    run.stop(RunOutcome::kFailed);
+  }
+  return Fate::kCounted;
+}
+
+void Tasks::lose(Run& run, TaskNumber number, const Moment& moment) {
+  const Task task = book_.task_of(run, number);
+  Try result = task.course.last;
+  result.verdict = Verdict::kLost;
+  settle(run, task, result, moment);
+}
+
+void Tasks::run_due(Run& run, TaskNumber number, const Moment& moment) {
+  const Task task = book_.task_of(run, number);
+  if (task.course.state == TaskState::kDelayed) {
+    Course next = task.course;
+    next.state = TaskState::kWaiting;
+    next.until = {};
+    change(run, task, next);
+  } else {
+    Try result = task.course.last;
+    result.verdict = Verdict::kTimedOut;
+    result.stopping = true;
+    settle(run, task, result, moment);
+  }
+}
+
+uint64_t Tasks::end_unrun(Run& run, TaskNumber number, Verdict verdict, const Moment& moment) {
+  const Course before = book_.course_of(run.number, number);
+  const bool was_running = before.state == TaskState::kRunning;
+  if (!was_running) {
+    keep_last_try(run, number, before);
+  }
+  const Task task = book_.task_of(run, number);
+  const size_t others = task.spec.after.size() + task.spec.after_success.size();
+  Course next = task.course;
+  next.state = TaskState::kEnded;
+  next.changed = run.next_sequence(moment);
+  next.until = {};
+  next.last = was_running ? next.last : Try();
+  next.last.verdict = verdict;
+  next.last.stopping = was_running && !MUTANT(task_frees_what_still_runs);
+  change(run, task, next);
+  if (next.last.stopping) {
+    begin_stopping(run, number);
+  }
+  release_followers(run, number, false);
+  return others / kOthersPerStep;
+}
+
+// The attempt before, if there is one, becomes the newest again.
+bool Tasks::give_back(const Attempt& attempt, const Moment& moment) {
+  Run* const run = book_.find_run(attempt.run);
+  if (run == nullptr || !run->running.contains(attempt.task)) {
+    return false;
+  }
+  Course next = book_.course_of(attempt.run, attempt.task);
+  if (next.last.token != attempt.token) {
+    return false;
+  }
+  --next.tries;
+  next.state = TaskState::kWaiting;
+  next.changed = run->next_sequence(moment);
+  next.until = {};
+  next.last = {};
+  const std::string key = try_key(attempt);
+  const Table::Cursor before = table_.before(key);
+  std::string old_key;
+  std::string old;
+  if (before.valid() && before.key().starts_with(task_key(attempt.run, attempt.task, Part::kTry))) {
+    old_key = before.key();
+    old = before.record();
+    next.last = parsed<Try>(old);
+  }
+  const Task task = book_.task_of(*run, attempt.task);
+  run->charge(task.spec, {}, time_of(task.spec));
+  change(*run, task, next);
+  if (!old_key.empty()) {
+    table_.erase(old_key);
+  }
+  return true;
+}
+
+bool Tasks::resume(Run& run, const Attempt& attempt, const Worker& worker, const Moment& moment) {
+  if (!has_task(run, attempt.task)) {
+    return false;
+  }
+  const Task task = book_.task_of(run, attempt.task);
+  const Course& course = task.course;
+  if (course.state == TaskState::kEnded || course.last.token != attempt.token ||
+      course.last.verdict != Verdict::kLost || course.last.worker != worker.name ||
+      !fits_now(*run.pool, worker, parsed<Needs>(needs_key(task.spec)))) {
+    return false;
+  }
+  Course next = course;
+  next.state = TaskState::kRunning;
+  next.changed = run.next_sequence(moment);
+  next.until = end_of_patience(task.spec, next.last.started_at);
+  next.last.verdict = Verdict::kNone;
+  // The leases of a worker that was lost are counted from 1 again. Its next ones could have smaller
+  // numbers than this one, and the verb next would leave them out.
+  next.last.lease = worker.record->leases;
+  change(run, task, next);
+  return true;
+}
+
+// The result of a lost attempt still counts while no other attempt has begun. Any other late result
+// is kept beside the task.
+Fate Tasks::report(Run& run, const TaskResult& result, const Moment& moment) {
+  const Attempt& attempt = result.attempt;
+  const Task task = book_.task_of(run, attempt.task);
+  const bool is_newest = task.course.last.token == attempt.token;
+  const std::string key = try_key(attempt);
+  const auto older = table_.find(key);
+  if (!is_newest && !older.has_value()) {
+    return Fate::kUnknown;
+  }
+  Try now = older.has_value() ? parsed<Try>(*older) : task.course.last;
+  const bool is_open = now.verdict == Verdict::kNone || now.verdict == Verdict::kLost;
+  const bool counts =
+      is_newest && !older.has_value() && is_open && task.course.state != TaskState::kEnded;
+  const bool is_loss = result.verdict == Verdict::kLost;
+  if ((!is_open && now.verdict != Verdict::kCancelled) ||
+      (is_loss && now.verdict == Verdict::kLost)) {
+    return Fate::kKnown;
+  }
+  if (is_loss && !counts) {
+    return Fate::kSuperseded;  // a late result is kept; this is none
+  }
+  now.verdict = result.verdict;
+  now.duration = result.duration;
+  now.code = result.code;
+  now.message = fitting(result.message);
+  now.output = fitting(result.output);
+  now.output_size = result.output_size;
+  if (counts || MUTANT(task_counts_late_results)) {
+    now.value = fitting(result.value);
+    if (Worker* const worker = book_.find_worker(run.pool->name, now.worker)) {
+      ++worker->record->done;
+      worker->record->failed += is_failure(result.verdict) ? 1 : 0;
+      book_.touch(*worker);
+    }
+    return settle(run, task, now, moment, result.is_final);
+  }
+  now.superseded = true;
+  ++run.record->counts.superseded;
+  ++book_.touch_totals().superseded;
+  book_.touch(run);
+  table_.put(key, encoded(now));
+  return Fate::kSuperseded;
+}
+
+// Returns nothing if there is no room for the text.
+std::string_view Tasks::fitting(std::string_view text) const {
+  return book_.has_room(text.size()) ? text : std::string_view();
+}
+
+// ---- processes that are to stop ----------------------------------------------------------------
+
+void Tasks::begin_stopping(Run& run, TaskNumber number) {
+  const Task task = book_.task_of(run, number);
+  enter_stopping(run, task, task.course.last);
+}
+
+// The record of the attempt is in the course of the task, or beside it if another one has begun.
+bool Tasks::end_stopping(Run& run, const Attempt& attempt) {
+  if (run.stopping.erase({attempt.task, attempt.token}) == 0) {
+    return false;
+  }
+  Task task = book_.task_of(run, attempt.task);
+  std::string key = task_key(attempt.run, attempt.task, Part::kCourse);
+  std::string record;
+  if (Try& last = task.course.last; last.token == attempt.token) {
+    run.vacate(attempt.task, last);
+    last.stopping = false;
+    record = encoded(task.course);
+  } else {
+    key = try_key(attempt);
+    Try other = parsed<Try>(*table_.find(key));
+    run.vacate(attempt.task, other);
+    other.stopping = false;
+    record = encoded(other);
+  }
+  run.pool->release(run.pool->shape_of(task.spec));
+  table_.put(key, record);
+  return true;
+}
+
+// ---- restoring ---------------------------------------------------------------------------------
+
+// A task first enters as a waiting one, and moves when its course follows.
+bool Tasks::restore(const KeyParts& parts, std::string_view record) {
+  Run* const run = book_.find_run(parts.run);
+  if (run == nullptr || parts.task.value() > run->record->tasks) {
+    return false;
+  }
+  Task task = {.number = parts.task};
+  if (parts.part == Part::kTry) {
+    Try other;
+    if (!read_value(record, other)) {
+      return false;
+    }
+    return !other.stopping || restore_stopping(*run, parts.task, other);
+  }
+  if (parts.part == Part::kSpec) {
+    if (!read_value(record, task.spec)) {
+      return false;
+    }
+    enter(*run, task);
+    return true;
+  }
+  const auto spec = table_.find(task_key(parts.run, parts.task, Part::kSpec));
+  if (!spec.has_value() || !read_value(record, task.course)) {
+    return false;
+  }
+  task.spec = parsed<Submit::Task>(*spec);
+  const Course& course = task.course;
+  if (course.until == Stamp::never() || course.state == TaskState::kBlocked ||
+      (course.state == TaskState::kRunning &&
+       book_.find_worker(run->pool->name, course.last.worker) == nullptr)) {
+    return false;
+  }
+  leave(*run, {task.number, task.spec, {}});
+  enter(*run, task);
+  return !course.last.stopping || restore_stopping(*run, parts.task, course.last);
+}
+
+bool Tasks::restore_stopping(Run& run, TaskNumber number, const Try& attempt) {
+  const auto spec = table_.find(task_key(run.number, number, Part::kSpec));
+  if (!spec.has_value() || book_.find_worker(run.pool->name, attempt.worker) == nullptr) {
+    return false;
+  }
+  enter_stopping(run, {.number = number, .spec = parsed<Submit::Task>(*spec)}, attempt);
+  return true;
+}
+
+}  // namespace quorate::service::task
