@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/task/book.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+
+namespace quorate::service::task {
+namespace {
+
+class TaskBook : public ::testing::Test {
+ protected:
+  task::Run& make(std::string_view name) { return **book.find_or_make("p", name, {}); }
+
+  Table table;
+  Book book{table, 1'000};
+};
+
+TEST_F(TaskBook, records_reach_the_table_only_when_they_are_saved) {
+  task::Run& run = make("r");
+  book.touch(run);
+  run.record->served = 7;
+  EXPECT_EQ(table.size(), 0u);
+  book.save("hand");
+  book.check_invariants();
+  EXPECT_EQ(parsed<RunRecord>(*table.find(run_key(Kind::kRun, run.number))).served, 7u);
+  EXPECT_EQ(parsed<Totals>(*table.find(totals_key())),
+            (Totals{.last_run = run.number, .hand = "hand"}));
+  EXPECT_TRUE(book.has_room(1'000 - table.bytes()));
+  EXPECT_FALSE(book.has_room(1'001 - table.bytes()));
+}
+
+TEST_F(TaskBook, a_pool_goes_with_the_last_of_its_runs_and_workers) {
+  task::Run& run = make("r");
+  Worker& worker = book.find_or_make_worker("p", "w");
+  book.touch(run);
+  book.touch(worker);
+  EXPECT_FALSE(book.has_run("other", run.number));
+  book.forget(run);
+  EXPECT_NE(book.find_pool("p"), nullptr);
+  book.forget(worker);
+  EXPECT_EQ(book.find_pool("p"), nullptr);
+  book.save("");
+  EXPECT_EQ(table.size(), 1u) << "only the totals";
+}
+
+TEST_F(TaskBook, an_instance_that_was_replaced_is_refused) {
+  book.find_or_make_worker("p", "w").record->instance = Sequence(5);
+  EXPECT_TRUE(book.find_instance("p", "w", {}).ok());
+  EXPECT_TRUE(book.find_instance("p", "w", Sequence(5)).ok());
+  EXPECT_EQ(book.find_instance("p", "w", Sequence(4)).status().code(), Code::kLeaseLost);
+  EXPECT_EQ(book.find_instance("p", "v", {}).status().code(), Code::kNotFound);
+}
+
+TEST_F(TaskBook, the_run_that_was_served_least_for_its_weight_stands_first) {
+  task::Run& light = make("light");
+  task::Run& heavy = make("heavy");
+  heavy.record->settings.weight = 30;
+  const Task task = {.number = TaskNumber(1)};
+  Pool& pool = *light.pool;
+  light.stand_in_line(task, pool.shape_of(task.spec));
+  heavy.stand_in_line(task, pool.shape_of(task.spec));
+  light.charge(task.spec, Duration::seconds(1), {});
+  heavy.charge(task.spec, Duration::seconds(2), {});
+  EXPECT_EQ(pool.order.begin()->run, heavy.number);
+  heavy.charge(task.spec, Duration::seconds(4), Duration::seconds(2));
+  EXPECT_EQ(pool.order.begin()->run, light.number);
+  light.stop(RunOutcome::kCancelled, "enough");
+  light.stop(RunOutcome::kTimedOut);
+  EXPECT_EQ(light.record->reason, "enough");
+  EXPECT_EQ(pool.order.size(), 1u);
+}
+
+TEST_F(TaskBook, records_that_no_machine_wrote_are_refused) {
+  const auto restores = [this](uint64_t number, const RunRecord& record) {
+    return book.restore({.kind = Kind::kRun, .run = RunNumber(number)}, encoded(record));
+  };
+  EXPECT_FALSE(book.restore({.kind = Kind::kShared, .run = RunNumber(1)}, ""));
+  EXPECT_FALSE(restores(1, {.name = "r"}));
+  EXPECT_FALSE(restores(1, {.pool = "p", .name = "r", .settings = {.priority = 10}}));
+  EXPECT_FALSE(restores(1, {.pool = "p", .name = "r", .settings = {.weight = 0}}));
+  EXPECT_TRUE(restores(1, {.pool = "p", .name = "r"}));
+  EXPECT_TRUE(restores(2, {.pool = "p", .name = "r", .dropped = true}));
+  EXPECT_FALSE(restores(3, {.pool = "p", .name = "r"})) << "the name is taken";
+  EXPECT_FALSE(book.restore({.kind = Kind::kUnfit, .name = "w", .run = RunNumber(1)}, "\xff"));
+}
+
+}  // namespace
+}  // namespace quorate::service::task

@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/task/choice.h"
+
+#include <gtest/gtest.h>
+
+#include "service/task/parts_test.h"
+
+namespace quorate::service::task {
+namespace {
+
+class TaskChoice : public TaskParts {
+ protected:
+  TaskNumber chosen_for(const Worker& one) const {
+    return choose(book, one).value_or(Choice()).task;
+  }
+};
+
+TEST_F(TaskChoice, unknown_durations_go_first_and_then_the_longest_that_fits) {
+  add(run, {.expected = Duration::seconds(1)});
+  const TaskNumber longer = add(run, {.expected = Duration::seconds(2)});
+  add(run, {.cpu = 3, .expected = Duration::seconds(3)});
+  const TaskNumber unknown = add(run);
+  EXPECT_EQ(chosen_for(worker), unknown);
+  lease(run, unknown, worker);
+  EXPECT_EQ(chosen_for(worker), longer);
+  lease(run, longer, worker);
+  EXPECT_FALSE(choose(book, worker).has_value());
+}
+
+TEST_F(TaskChoice, a_task_returns_to_the_worker_on_which_it_failed_only_if_no_other_could_run_it) {
+  const TaskNumber task = add(run, {.retries = 1});
+  EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Fate::kRepeated);
+  EXPECT_EQ(chosen_for(worker), task);
+  Worker& other = make_worker("v", 1);
+  EXPECT_EQ(chosen_for(worker), TaskNumber());
+  EXPECT_EQ(chosen_for(other), task);
+  other.record->draining = true;
+  EXPECT_EQ(chosen_for(worker), task);
+}
+
+TEST_F(TaskChoice, an_idle_worker_notices_each_new_task) {
+  EXPECT_FALSE(has_work(book, worker));
+  add(run, {.labels = {"gpu"}});
+  EXPECT_FALSE(has_work(book, worker));
+  EXPECT_FALSE(has_work(book, worker));
+  add(run);
+  EXPECT_TRUE(has_work(book, worker));
+}
+
+TEST_F(TaskChoice, a_batch_ends_at_another_family) {
+  for (const std::string_view family : {"a", "a", "a", "b", "a"}) {
+    add(run, {.family = family, .expected = Duration::millis(1)});
+  }
+  const Choice choice = *choose(book, worker);
+  EXPECT_EQ(batch_of(book, choice, 10).size(), 3u);
+  EXPECT_EQ(batch_of(book, choice, 2).size(), 2u);
+}
+
+TEST_F(TaskChoice, new_leases_leave_out_known_attempts_and_those_that_are_to_stop) {
+  Worker& large = make_worker("v", 3);
+  lease(run, add(run), large);
+  const Sequence known(large.record->leases);
+  const Attempt fresh = lease(run, add(run, {.name = "fresh"}), large);
+  const Attempt cancelled = lease(run, add(run), large);
+  (void)tasks.end_unrun(run, cancelled.task, Verdict::kCancelled, next());
+  const Taken taken = taken_of(book, leased_after(book, large, known));
+  ASSERT_EQ(taken.tasks.size(), 1u);
+  EXPECT_EQ(taken.tasks[0].attempt, fresh);
+  EXPECT_EQ(taken.last, Sequence(large.record->leases));
+}
+
+}  // namespace
+}  // namespace quorate::service::task

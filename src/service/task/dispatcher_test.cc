@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/task/dispatcher.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+#include <vector>
+
+#include "service/task/parts_test.h"
+
+namespace quorate::service::task {
+namespace {
+
+class TaskDispatcher : public TaskParts {
+ protected:
+  TaskDispatcher() {
+    runs.begin();
+    dispatcher.run(Register{.worker = "w", .cpu = 2}, next());
+  }
+  std::vector<Attempt> take(const Take& command) { return dispatcher.take(command, next())->tasks; }
+
+  Runs runs{table, due, book, tasks};
+  Dispatcher dispatcher{table, due, book, tasks, runs};
+};
+
+TEST_F(TaskDispatcher, a_task_whose_response_was_lost_is_leased_again) {
+  const TaskNumber task = add(run);
+  const std::vector<Attempt> lost = take({.worker = "w", .number = 1});
+  const std::vector<Attempt> again = take({.worker = "w", .number = 2});
+  ASSERT_EQ(again.size(), 1u);
+  EXPECT_NE(again, lost);
+  EXPECT_EQ(book.course_of(run.number, task).tries, 1u);
+  EXPECT_TRUE(take({.worker = "w", .number = 1}).empty()) << "a late take changes nothing";
+  EXPECT_TRUE(take({.worker = "w", .number = 3, .held = again}).empty());
+  EXPECT_EQ(worker.attempts(), again);
+}
+
+TEST_F(TaskDispatcher, a_push_goes_to_the_worker_with_the_most_free_processors) {
+  dispatcher.run(Register{.worker = "v", .cpu = 4}, next());
+  take({.worker = "v", .push = true});
+  take({.worker = "w", .push = true});
+  for (int count = 0; count < 4; ++count) {
+    add(run);
+  }
+  dispatcher.push(kDefaultPool, next());
+  EXPECT_EQ(book.find_worker(kDefaultPool, "v")->running(), 3u);
+  EXPECT_EQ(worker.running(), 1u);
+}
+
+TEST_F(TaskDispatcher, a_worker_is_lost_only_without_a_heartbeat) {
+  const TaskNumber task = add(run);
+  take({.worker = "w"});
+  const std::string key = worker_key(kDefaultPool, "w");
+  moment.at = due.next();
+  dispatcher.run_due(worker, RenewedLeases({{key, Duration::seconds(1)}}), next());
+  EXPECT_EQ(due.next(), moment.at + Duration::seconds(9));
+  moment.at = due.next();
+  dispatcher.run_due(worker, RenewedLeases({}), next());
+  EXPECT_EQ(book.workers(), 0u);
+  EXPECT_EQ(dispatcher.lost_workers().last_name, "w");
+  EXPECT_EQ(state_of(task), TaskState::kWaiting);
+  EXPECT_TRUE(due.empty());
+}
+
+TEST_F(TaskDispatcher, the_report_of_its_last_process_ends_a_dropped_run) {
+  add(run);
+  const Attempt attempt = take({.worker = "w"}).at(0);
+  runs.run(Cancel{.run = "r"}, next());
+  runs.run(Drop{.run = "r"}, next());
+  EXPECT_EQ(book.runs().size(), 1u);
+  const Answer answer = dispatcher.run(
+      Report{.results = {{.attempt = attempt, .verdict = Verdict::kPassed}}}, next());
+  EXPECT_EQ(std::get<Reported>(answer).fates, std::vector{Fate::kUnknown});
+  EXPECT_TRUE(book.runs().empty());
+  EXPECT_EQ(worker.cpu_free(), 2u);
+}
+
+TEST_F(TaskDispatcher, a_group_has_only_so_many_workers) {
+  while (book.workers() < limits::kTaskWorkersMax) {
+    make_worker(std::to_string(book.workers()), 1);
+  }
+  EXPECT_EQ(refusal_of(dispatcher.run(Register{.worker = "new"}, next())), Code::kQuotaExceeded);
+  EXPECT_EQ(refusal_of(dispatcher.run(Register{.worker = "w"}, next())), Code::kOk);
+}
+
+}  // namespace
+}  // namespace quorate::service::task

@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+// TaskParts: Tasks with the parts below it, for the tests of the parts of the task machine. It has
+// a run "r" and a worker "w" with two processors.
+#pragma once
+
+#include <gtest/gtest.h>
+
+#include <string_view>
+
+#include "service/task/tasks.h"
+
+namespace quorate::service::task {
+
+class TaskParts : public ::testing::Test {
+ protected:
+  // The moment of another entry.
+  const Moment& next() {
+    ++moment.index;
+    return moment;
+  }
+  task::Run& make_run(std::string_view name) {
+    return **book.find_or_make(kDefaultPool, name, moment);
+  }
+  Worker& make_worker(std::string_view name, uint64_t cpu) {
+    Worker& made = book.find_or_make_worker(kDefaultPool, name);
+    made.record->cpu = cpu;
+    made.pool->cpu += cpu;
+    return made;
+  }
+  TaskNumber add(task::Run& to, const Submit::Task& task = {}) {
+    const TaskNumber number(static_cast<uint32_t>(to.record->tasks + 1));
+    tasks.add(to, number, task);
+    return number;
+  }
+  Attempt lease(task::Run& of, TaskNumber task, Worker& to) {
+    const Sequence token = of.next_sequence(next());
+    ++to.record->leases;
+    tasks.lease(of, task, to, token, moment);
+    return {of.number, task, token};
+  }
+  Fate report(const Attempt& attempt, Verdict verdict) {
+    return tasks.report(*book.find_run(attempt.run), {.attempt = attempt, .verdict = verdict},
+                        next());
+  }
+  TaskState state_of(TaskNumber task) const { return book.course_of(run.number, task).state; }
+  static Code refusal_of(const Answer& answer) {
+    const Status* const status = std::get_if<Status>(&answer);
+    return status == nullptr ? Code::kOk : status->code();
+  }
+
+  Moment moment{Stamp() + Duration::seconds(100), {}};
+  Table table;
+  Due due;
+  Book book{table, limits::kTaskBytesMax};
+  Suites suites{table};
+  Tasks tasks{table, due, book, suites};
+  task::Run& run = make_run("r");
+  Worker& worker = make_worker("w", 2);
+};
+
+}  // namespace quorate::service::task

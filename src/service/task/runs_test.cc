@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/task/runs.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+#include <vector>
+
+#include "service/task/parts_test.h"
+
+namespace quorate::service::task {
+namespace {
+
+class TaskRuns : public TaskParts {
+ protected:
+  template <class V>
+  Answer apply(const V& command, uint64_t steps = limits::kTaskStepMax) {
+    runs.begin(steps);
+    return runs.run(command, next());
+  }
+  void work(uint64_t steps) {
+    runs.begin(steps);
+    runs.work(run, next());
+  }
+
+  const std::vector<Submit::Task> three{3};
+  Runs runs{table, due, book, tasks};
+};
+
+TEST_F(TaskRuns, a_submission_may_be_repeated_but_must_leave_no_gap) {
+  EXPECT_EQ(std::get<Submitted>(apply(Submit{.run = "r", .tasks = three})), (Submitted{1, 3, 0}));
+  EXPECT_EQ(std::get<Submitted>(apply(Submit{.run = "r", .first = 3, .tasks = three})),
+            (Submitted{3, 2, 1}));
+  EXPECT_EQ(refusal_of(apply(Submit{.run = "r", .first = 7, .tasks = three})),
+            Code::kPreconditionFailed);
+  EXPECT_EQ(refusal_of(apply(Submit{.run = "new", .tasks = {{.after = {TaskNumber(1)}}}})),
+            Code::kInvalidArgument);
+  EXPECT_EQ(book.runs().size(), 1u) << "a refusal makes no run";
+}
+
+TEST_F(TaskRuns, a_cancelled_run_is_due_until_its_last_task_has_ended) {
+  apply(Submit{.run = "r", .tasks = three});
+  apply(Cancel{.run = "r"}, 2);
+  EXPECT_EQ(run.record->counts.cancelled, 2u);
+  EXPECT_EQ(due.next(), Stamp());
+  EXPECT_TRUE(run.pool->order.empty());
+  EXPECT_EQ(refusal_of(apply(Drop{.run = "r"})), Code::kPreconditionFailed);
+  work(2);
+  EXPECT_EQ(run.record->state, RunState::kEnded);
+  EXPECT_EQ(due.next(), moment.at + run.record->settings.keep);
+}
+
+TEST_F(TaskRuns, a_dropped_run_frees_its_name_at_once_and_its_records_in_steps) {
+  apply(Submit{.run = "r", .tasks = three, .plan = {.shared = "text"}});
+  apply(Cancel{.run = "r"});
+  apply(Drop{.run = "r"}, 2);
+  EXPECT_EQ(book.find_run(kDefaultPool, "r"), nullptr);
+  EXPECT_EQ(book.runs().size(), 1u);
+  work(2);
+  EXPECT_TRUE(book.runs().empty());
+  EXPECT_TRUE(due.empty());
+  EXPECT_EQ(table.size(), 0u);
+}
+
+TEST_F(TaskRuns, an_idle_run_passes_and_a_late_one_times_out) {
+  apply(
+      Configure{.run = "r",
+                .plan = {.time_limit = Duration::seconds(9), .seal_after = Duration::seconds(1)}});
+  runs.pass_deadline(run, next());
+  EXPECT_EQ(run.record->outcome, RunOutcome::kPassed);
+  apply(Submit{.run = "late", .tasks = three, .plan = {.time_limit = Duration::seconds(9)}});
+  task::Run& late = make_run("late");
+  runs.pass_deadline(late, next());
+  EXPECT_EQ(late.record->outcome, RunOutcome::kTimedOut);
+  EXPECT_EQ(late.record->counts.cancelled, 3u);
+}
+
+TEST_F(TaskRuns, a_retry_is_refused_unless_its_name_is_free_and_short_enough) {
+  apply(Submit{.run = "r", .tasks = three});
+  apply(Cancel{.run = "r"});
+  const Rerun rerun{.run = "r", .tasks = {TaskNumber(2)}};
+  make_run("r-retry-3");
+  EXPECT_EQ(refusal_of(apply(rerun)), Code::kAlreadyExists);
+  const std::string longest(limits::kNameBytesMax, 'x');
+  make_run(longest);
+  EXPECT_EQ(refusal_of(apply(Rerun{.run = longest})), Code::kTooLarge);
+  EXPECT_EQ(std::get<Retried>(apply(rerun)), Retried{"r-retry-4"});
+}
+
+TEST_F(TaskRuns, a_pool_has_only_so_many_different_needs) {
+  for (uint64_t memory = 0; memory < limits::kTaskShapesMax; ++memory) {
+    add(run, {.memory = memory});
+  }
+  EXPECT_EQ(refusal_of(apply(Submit{.run = "r", .tasks = {{.cpu = 2}}})), Code::kQuotaExceeded);
+}
+
+}  // namespace
+}  // namespace quorate::service::task
