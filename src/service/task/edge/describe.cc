@@ -17,7 +17,7 @@ ServiceInfo describe_task() {
             typed<task::State>(&machine)->lost_workers().count};
   };
   info.incidents = [](const Hosted& machine, Stamp) -> std::vector<Incident> {
-    const task::State::LostWorkers& lost = typed<task::State>(&machine)->lost_workers();
+    const task::LostWorkers& lost = typed<task::State>(&machine)->lost_workers();
     return {{.count = lost.count,
              .detail = task::readable(lost.last_name) + " of the pool " +
                        task::readable(lost.last_pool) + " sent no heartbeat within its lease"}};
