@@ -57,7 +57,7 @@ void read_property(std::string_view name, const json::value& value, Test& test, 
       {"FIXTURES_SETUP", &links.setup},
       {"FIXTURES_REQUIRED", &links.required},
       {"FIXTURES_CLEANUP", &links.cleanup},
-      {"RESOURCE_LOCK", &test.item.locks},
+      {"RESOURCE_LOCK", &test.locks},
       {"ENVIRONMENT", &command.environment},
       {"ENVIRONMENT_MODIFICATION", &command.modifications},
       {"REQUIRED_FILES", &command.required_files},
@@ -75,17 +75,17 @@ void read_property(std::string_view name, const json::value& value, Test& test, 
   } else if (name == "TIMEOUT") {
     command.time_limit = seconds_of(value);  // zero means none, whatever the project's default is
   } else if (name == "COST") {
-    test.item.expected = seconds_of(value);
+    test.expected = seconds_of(value);
   } else if (name == "WILL_FAIL") {
     command.rules.will_fail = is_true(value);
   } else if (name == "SKIP_RETURN_CODE") {
     command.rules.skip_code = whole_of(value);
   } else if (name == "RUN_SERIAL") {
-    test.item.is_serial = is_true(value);
+    test.is_serial = is_true(value);
   } else if (name == "PROCESSORS") {
-    test.item.slots = static_cast<uint32_t>(std::max(1, whole_of(value)));
+    test.slots = static_cast<uint32_t>(std::max(1, whole_of(value)));
   } else if (name == "RESOURCE_GROUPS") {
-    test.item.groups = groups_of(value);
+    test.groups = groups_of(value);
   } else if (name == "DISABLED" && is_true(value)) {
     test.is_disabled = true;
     test.refusal = "disabled";
@@ -116,20 +116,20 @@ void read_test(const json::object& object, Duration time_limit, Test& test, Link
 
 // Only a failed setup of a fixture prevents other tests from running; DEPENDS merely orders them.
 void link_tests(const std::vector<Links>& links, std::vector<Test>& tests) {
-  std::map<std::string, ItemId> numbers;
-  std::map<std::string, std::vector<ItemId>> setups;
-  for (ItemId id = 0; id < tests.size(); ++id) {
+  std::map<std::string, TestId> numbers;
+  std::map<std::string, std::vector<TestId>> setups;
+  for (TestId id = 0; id < tests.size(); ++id) {
     numbers[tests[id].name] = id;
     for (const std::string& fixture : links[id].setup) {
       setups[fixture].push_back(id);
     }
   }
-  for (ItemId id = 0; id < tests.size(); ++id) {
-    std::set<ItemId> needs;
+  for (TestId id = 0; id < tests.size(); ++id) {
+    std::set<TestId> needs;
     for (const std::string& fixture : links[id].required) {
       needs.insert(setups[fixture].begin(), setups[fixture].end());
     }
-    tests[id].item.needs.assign(needs.begin(), needs.end());
+    tests[id].needs.assign(needs.begin(), needs.end());
     for (const std::string& fixture : links[id].cleanup) {
       tests[id].cleans_up.insert(tests[id].cleans_up.end(), setups[fixture].begin(),
                                  setups[fixture].end());
@@ -137,7 +137,7 @@ void link_tests(const std::vector<Links>& links, std::vector<Test>& tests) {
     for (const std::string& name : links[id].depends) {
       const auto found = numbers.find(name);
       if (found != numbers.end() && !needs.contains(found->second)) {
-        tests[id].item.after.push_back(found->second);
+        tests[id].after.push_back(found->second);
       }
     }
   }
@@ -167,27 +167,26 @@ constexpr std::string_view kSkipped = "\\[  SKIPPED \\]";
 bool is_gtest_case(const Test& test) {
   const Command& command = test.command;
   const Rules& rules = command.rules;
-  const Item& item = test.item;
   const bool has_plain_rules =
       !rules.will_fail && rules.skip_code < 0 && rules.pass.empty() && rules.fail.empty() &&
       rules.limit_starts.empty() &&
       (rules.skip.empty() || rules.skip == std::vector<std::string>{std::string(kSkipped)});
   return command.words.size() >= 3 && command.words[1].starts_with(kFilter) &&
          command.words[1].find_first_of("*?:-", kFilter.size()) == std::string::npos &&
-         command.words[2] == kDisabledToo && has_plain_rules && item.locks.empty() &&
-         item.groups.empty() && !item.is_serial && item.slots == 1 && item.after.empty() &&
-         item.needs.empty() && command.required_files.empty() && test.refusal.empty();
+         command.words[2] == kDisabledToo && has_plain_rules && test.locks.empty() &&
+         test.groups.empty() && !test.is_serial && test.slots == 1 && test.after.empty() &&
+         test.needs.empty() && command.required_files.empty() && test.refusal.empty();
 }
 
 // Tests that only differ by the filter can share a process.
 void group_cases(Found& found) {
-  std::set<ItemId> needed;
+  std::set<TestId> needed;
   for (const Test& test : found.tests) {
-    needed.insert(test.item.after.begin(), test.item.after.end());
-    needed.insert(test.item.needs.begin(), test.item.needs.end());
+    needed.insert(test.after.begin(), test.after.end());
+    needed.insert(test.needs.begin(), test.needs.end());
   }
   std::vector<std::pair<Command, std::string>> families;
-  for (ItemId id = 0; id < found.tests.size(); ++id) {
+  for (TestId id = 0; id < found.tests.size(); ++id) {
     Test& test = found.tests[id];
     if (needed.contains(id) || !is_gtest_case(test)) {
       continue;
@@ -199,8 +198,8 @@ void group_cases(Found& found) {
     if (families.empty() || families.back().first != program) {
       families.emplace_back(program, std::to_string(families.size()) + " " + program.words[0]);
     }
-    test.item.family = families.back().second;
-    found.programs.emplace(test.item.family, std::move(program));
+    test.family = families.back().second;
+    found.programs.emplace(test.family, std::move(program));
   }
 }
 
@@ -232,8 +231,8 @@ void read_costs(const std::string& text, std::vector<Test>& tests) {
   }
   for (Test& test : tests) {
     const auto found = costs.find(test.name);
-    if (found != costs.end() && test.item.expected == Duration()) {
-      test.item.expected = found->second;
+    if (found != costs.end() && test.expected == Duration()) {
+      test.expected = found->second;
     }
   }
 }

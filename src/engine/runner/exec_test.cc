@@ -78,16 +78,16 @@ TEST(gtest_report, tells_outcomes_and_survives_anything) {
   }
 }
 
-Work shell(const std::string& script, Duration limit = Duration::seconds(60)) {
-  Work work;
-  work.id = 1;
-  work.names = {""};
-  work.command.words = {"sh", "-c", script};
-  work.command.time_limit = limit;
-  return work;
+Process shell(const std::string& script, Duration limit = Duration::seconds(60)) {
+  Process process;
+  process.id = 1;
+  process.names = {""};
+  process.command.words = {"sh", "-c", script};
+  process.command.time_limit = limit;
+  return process;
 }
 
-Report run(const Work& work) {
+Report run(const Process& process) {
   const Signals signals;
   Report report;
   bool ended = false;
@@ -100,7 +100,7 @@ Report run(const Work& work) {
     }
     ended = ended || event.type == Event::Type::kEnded;
   });
-  machine.start(work);
+  machine.start(process);
   while (!ended) {
     machine.turn(Instant::never());
   }
@@ -119,9 +119,9 @@ TEST(machine, takes_in_all_output_and_the_exit_code) {
 }
 
 TEST(machine, a_command_gets_its_input) {
-  Work work = shell("wc -c");
-  work.command.input = std::string(100'000, 'x');
-  EXPECT_EQ(run(std::move(work)).output, "100000\n");
+  Process process = shell("wc -c");
+  process.command.input = std::string(100'000, 'x');
+  EXPECT_EQ(run(std::move(process)).output, "100000\n");
   EXPECT_EQ(run_shell("wc -c").output, "0\n");
 }
 
@@ -130,14 +130,14 @@ TEST(machine, finds_a_program_by_the_path_that_the_program_gets) {
   std::filesystem::create_directories(folder);
   std::ofstream(folder + "/only-there") << "#!/bin/sh\necho \"$0 found\"\n";
   std::filesystem::permissions(folder + "/only-there", std::filesystem::perms::owner_all);
-  Work work = shell("");
-  work.command.words = {"only-there"};
-  EXPECT_EQ(run(work).message, "cannot run only-there: No such file or directory");
-  work.command.environment = {"PATH=/nowhere::" + folder + ":/bin"};
-  EXPECT_EQ(run(work).output, folder + "/only-there found\n");
-  work.command.words = {"sh"};
-  work.command.environment = {"PATH=" + folder};
-  EXPECT_EQ(run(work).message, "cannot run sh: No such file or directory");
+  Process process = shell("");
+  process.command.words = {"only-there"};
+  EXPECT_EQ(run(process).message, "cannot run only-there: No such file or directory");
+  process.command.environment = {"PATH=/nowhere::" + folder + ":/bin"};
+  EXPECT_EQ(run(process).output, folder + "/only-there found\n");
+  process.command.words = {"sh"};
+  process.command.environment = {"PATH=" + folder};
+  EXPECT_EQ(run(process).message, "cannot run sh: No such file or directory");
   std::filesystem::remove_all(folder);
 }
 
@@ -180,15 +180,15 @@ TEST(machine, ends_processes_in_sessions_of_their_own_at_the_time_limit) {
   EXPECT_EQ(report.outcome, Outcome::kTimedOut);
   std::istringstream lines(report.output);
   size_t processes = 0;
-  for (std::string process; std::getline(lines, process); ++processes) {
-    EXPECT_EQ(run_shell("grep -s 'State:.[RSD]' /proc/" + process + "/status").outcome,
+  for (std::string pid; std::getline(lines, pid); ++processes) {
+    EXPECT_EQ(run_shell("grep -s 'State:.[RSD]' /proc/" + pid + "/status").outcome,
               Outcome::kFailed);
-    kill(std::stoi(process), SIGKILL);
+    kill(std::stoi(pid), SIGKILL);
   }
   EXPECT_EQ(processes, 2u) << report.output;
 }
 
-// A pytest process that gives up its test at the time limit, and ends without any work.
+// A pytest process that gives up its test at the time limit, and ends without any file.
 constexpr std::string_view kLatePytest = R"(
 channel=${QUORATE_PYTEST#*'"write":'}
 say() { echo "{\"type\":\"$1\",\"name\":\"a\",\"outcome\":\"failed\"}" >/dev/fd/${channel%%,*}; }
@@ -204,17 +204,17 @@ TEST(machine, a_pytest_process_may_end_after_its_late_test) {
   options.signals = &signals;
   std::vector<Event> events;
   Machine machine(options, [&](const Event& event) { events.push_back(event); });
-  Work work = shell(std::string(kLatePytest), Duration::millis(100));
-  work.kind = Kind::kPytest;
-  machine.start(work);
+  Process process = shell(std::string(kLatePytest), Duration::millis(100));
+  process.kind = Kind::kPytest;
+  machine.start(process);
   while (!machine.is_idle()) {
     machine.turn(Instant::never());
   }
   ASSERT_GE(events.size(), 2U);
   EXPECT_EQ(events[events.size() - 2].type, Event::Type::kComplete);
   EXPECT_EQ(events.back().type, Event::Type::kEnded);
-  EXPECT_EQ(events.back().work, 0U);
-  EXPECT_EQ(events.back().report.message, "") << "the limit of a work that is gone";
+  EXPECT_EQ(events.back().process, 0U);
+  EXPECT_EQ(events.back().report.message, "") << "the limit of a file that is gone";
 }
 
 }  // namespace

@@ -10,9 +10,8 @@
 #include <utility>
 #include <vector>
 
-#include "engine/runner/command_task.h"
-#include "engine/runner/program_task.h"
-#include "engine/runner/suite_task.h"
+#include "engine/runner/gtest_monitor.h"
+#include "engine/runner/suite_monitor.h"
 
 namespace quorate::runner {
 namespace {
@@ -47,8 +46,8 @@ Instant Machine::now() {
   return Instant::from_nanos(time.tv_sec * 1'000'000'000 + time.tv_nsec);
 }
 
-void Machine::fail(uint32_t work, const std::string& why) const {
-  Event ended = {Event::Type::kEnded, work, now()};
+void Machine::fail(uint32_t process, const std::string& why) const {
+  Event ended = {Event::Type::kEnded, process, now()};
   ended.report.outcome = Outcome::kFailed;
   ended.report.message = why;
   ended.report.code = kNotStartedCode;
@@ -56,36 +55,36 @@ void Machine::fail(uint32_t work, const std::string& why) const {
   on_event_(std::move(ended));
 }
 
-void Machine::start(const Work& work) {
-  if (work.kind == Kind::kPytest) {
-    if (!slots_.contains(work.slot)) {
-      open_pytest(work.slot, work.command);
+void Machine::start(const Process& process) {
+  if (process.kind == Kind::kPytest) {
+    if (!slots_.contains(process.slot)) {
+      open_pytest(process.slot, process.command);
     }
-    const auto slot = slots_.find(work.slot);
+    const auto slot = slots_.find(process.slot);
     if (slot != slots_.end()) {
-      slot->second.pytest->give(work);
+      slot->second.pytest->give(process);
     } else {
-      fail(work.id, "pytest cannot be started");
+      fail(process.id, "pytest cannot be started");
     }
     return;
   }
-  const std::string obstacle = find_obstacle(work.command);
-  Result<std::unique_ptr<Task>> task =
-      obstacle.empty() ? start_task(work)
-                       : Result<std::unique_ptr<Task>>(Status(Code::kNotFound, obstacle));
-  if (!task.ok()) {
-    fail(work.id, task.status().message());
+  const std::string obstacle = find_obstacle(process.command);
+  Result<std::unique_ptr<Monitor>> monitor =
+      obstacle.empty() ? start_monitored(process)
+                       : Result<std::unique_ptr<Monitor>>(Status(Code::kNotFound, obstacle));
+  if (!monitor.ok()) {
+    fail(process.id, monitor.status().message());
     return;
   }
   if (options_.on_output) {
-    (*task)->copy_output_to([this, id = work.id](Stream stream, std::string_view bytes) {
+    (*monitor)->copy_output_to([this, id = process.id](Stream stream, std::string_view bytes) {
       options_.on_output(id, stream, bytes);
     });
   }
-  Slot& slot = slots_[work.slot];
-  slot.task = std::move(*task);
-  slot.work = work.id;
-  slot.keeps_processes = work.keeps_processes;
+  Slot& slot = slots_[process.slot];
+  slot.monitor = std::move(*monitor);
+  slot.process = process.id;
+  slot.keeps_descendants = process.keeps_descendants;
 }
 
 ChildOptions Machine::child_options(const Command& command) const {
@@ -98,42 +97,43 @@ ChildOptions Machine::child_options(const Command& command) const {
   return options;
 }
 
-Result<std::unique_ptr<Task>> Machine::start_task(const Work& work) const {
-  ChildOptions options = child_options(work.command);
-  const std::string report_path = options_.folder + "/" + std::to_string(work.id) + ".json";
-  if (work.kind == Kind::kSuite) {
-    return SuiteTask::start(std::move(options), work, report_path, on_event_, now());
+Result<std::unique_ptr<Monitor>> Machine::start_monitored(const Process& process) const {
+  ChildOptions options = child_options(process.command);
+  const std::string report_path = options_.folder + "/" + std::to_string(process.id) + ".json";
+  if (process.kind == Kind::kSuite) {
+    return SuiteMonitor::start(std::move(options), process, report_path, on_event_, now());
   }
-  if (work.kind == Kind::kGtest) {
-    options.words = ProgramTask::words_of(work, report_path);
+  if (process.kind == Kind::kGtest) {
+    options.words = GtestMonitor::words_of(process, report_path);
   }
-  options.errors = work.separates_errors ? Errors::kSeparate : Errors::kWithOutput;
+  options.errors = process.separates_errors ? Errors::kSeparate : Errors::kWithOutput;
   Result<Child> child = Child::start(options);
   RETURN_IF_ERROR(child);
-  std::unique_ptr<Task> task;
-  if (work.kind == Kind::kGtest) {
-    task = std::make_unique<ProgramTask>(std::move(*child), on_event_, work, report_path, now());
+  std::unique_ptr<Monitor> monitor;
+  if (process.kind == Kind::kGtest) {
+    monitor =
+        std::make_unique<GtestMonitor>(std::move(*child), on_event_, process, report_path, now());
   } else {
-    task = std::make_unique<CommandTask>(std::move(*child), on_event_, work, now());
+    monitor = std::make_unique<CommandMonitor>(std::move(*child), on_event_, process, now());
   }
-  return task;
+  return monitor;
 }
 
 void Machine::open_pytest(uint32_t slot, const Command& command, PytestOptions options) {
   options.slot = slot;
-  Result<std::unique_ptr<PytestTask>> task =
-      PytestTask::start(child_options(command), options, on_event_);
-  if (!task.ok()) {
-    fail(0, task.status().message());
+  Result<std::unique_ptr<PytestMonitor>> monitor =
+      PytestMonitor::start(child_options(command), options, on_event_);
+  if (!monitor.ok()) {
+    fail(0, monitor.status().message());
     return;
   }
   if (options_.on_output) {
-    (*task)->copy_output_to(
+    (*monitor)->copy_output_to(
         [this](Stream stream, std::string_view bytes) { options_.on_output(0, stream, bytes); });
   }
   Slot& opened = slots_[slot];
-  opened.pytest = task->get();
-  opened.task = std::move(*task);
+  opened.pytest = monitor->get();
+  opened.monitor = std::move(*monitor);
 }
 
 void Machine::settle(Fixtures which) const {
@@ -163,12 +163,12 @@ void Machine::quit(uint32_t slot) const {
 
 void Machine::turn(Instant until) {
   for (const auto& [id, slot] : slots_) {
-    until = std::min(until, slot.ending ? slot.reads_until : slot.task->limit());
+    until = std::min(until, slot.ending ? slot.reads_until : slot.monitor->limit());
   }
   wait(until);
   const Instant time = now();
-  for (auto& [work, task] : kept_) {
-    (void)task->read(time);
+  for (auto& [process, monitor] : kept_) {
+    (void)monitor->read(time);
   }
   for (auto at = slots_.begin(); at != slots_.end();) {
     Slot& slot = at->second;
@@ -176,12 +176,12 @@ void Machine::turn(Instant until) {
       ++at;
       continue;
     }
-    slot.task->end(*slot.ending, time);
+    slot.monitor->end(*slot.ending, time);
     if (options_.ends_daemons && slot.pytest != nullptr) {
-      slot.task->child().signal(SIGKILL);
+      slot.monitor->child().signal(SIGKILL);
     }
-    if (slot.keeps_processes) {
-      kept_[slot.work] = std::move(slot.task);
+    if (slot.keeps_descendants) {
+      kept_[slot.process] = std::move(slot.monitor);
     }
     at = slots_.erase(at);
   }
@@ -192,19 +192,19 @@ void Machine::wait(Instant until) const {
   std::vector<pollfd> waits = {{options_.signals->requests(), POLLIN, 0},
                                {options_.signals->ends(), POLLIN, 0},
                                {options_.wake, POLLIN, 0}};
-  const auto add = [&waits](Task& task) {
-    for (const int each : {task.child().output(Stream::kOutput),
-                           task.child().output(Stream::kErrors), task.messages()}) {
+  const auto add = [&waits](Monitor& monitor) {
+    for (const int each : {monitor.child().output(Stream::kOutput),
+                           monitor.child().output(Stream::kErrors), monitor.messages()}) {
       if (each >= 0) {
         waits.push_back({each, POLLIN, 0});
       }
     }
   };
   for (const auto& [id, slot] : slots_) {
-    add(*slot.task);
+    add(*slot.monitor);
   }
-  for (const auto& [id, task] : kept_) {
-    add(*task);
+  for (const auto& [id, monitor] : kept_) {
+    add(*monitor);
   }
   const int64_t nanos = std::max<int64_t>(0, until.nanos() - now().nanos());
   const timespec most = {nanos / 1'000'000'000, nanos % 1'000'000'000};
@@ -216,15 +216,15 @@ bool Machine::look_after(Slot& slot, Instant now) const {
   if (!slot.ending) {
     // This comes before the read below, so that the read gets everything that the process wrote
     // before its end.
-    slot.ending = slot.task->child().ending();
+    slot.ending = slot.monitor->child().ending();
     slot.reads_until = slot.ending ? now + kReadAfterEnd : slot.reads_until;
   }
-  const bool may_have_more = slot.task->read(now);
-  if (!slot.ending && now >= slot.task->limit()) {
-    slot.task->pass_limit(now);
+  const bool may_have_more = slot.monitor->read(now);
+  if (!slot.ending && now >= slot.monitor->limit()) {
+    slot.monitor->pass_limit(now);
   }
   if (may_have_more && slot.ending && now >= slot.reads_until) {
-    slot.task->set_left_behind();
+    slot.monitor->set_left_behind();
     return true;
   }
   return slot.ending && !may_have_more;
@@ -232,14 +232,14 @@ bool Machine::look_after(Slot& slot, Instant now) const {
 
 void Machine::signal(int number) const {
   for (const auto& [id, slot] : slots_) {
-    slot.task->child().signal(number);
+    slot.monitor->child().signal(number);
   }
 }
 
 void Machine::signal(uint32_t slot, int number) const {
   const auto found = slots_.find(slot);
   if (found != slots_.end()) {
-    found->second.task->child().signal(number);
+    found->second.monitor->child().signal(number);
   }
 }
 

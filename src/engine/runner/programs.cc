@@ -30,18 +30,18 @@ Status wrong_line(size_t number, const std::string& text) {
 std::vector<std::string> shell(const std::string& text) { return {"sh", "-c", text}; }
 
 // "needs": {"slots": 2, "lock": "port 80"} or {"lock": ["a", "b"]}
-Status read_needs(const json::value& value, size_t line, Item& item) {
+Status read_needs(const json::value& value, size_t line, Test& test) {
   if (!value.is_object()) {
     return wrong_line(line, "needs must be an object");
   }
   for (const auto& [name, need] : value.get_object()) {
     if (name == "slots" && need.is_int64() && need.get_int64() > 0) {
-      item.slots = static_cast<uint32_t>(need.get_int64());
+      test.slots = static_cast<uint32_t>(need.get_int64());
     } else if (name == "lock" && need.is_string()) {
-      item.locks.emplace_back(need.get_string());
+      test.locks.emplace_back(need.get_string());
     } else if (name == "lock" && need.is_array()) {
       for (const json::value& each : need.get_array()) {
-        item.locks.push_back(each.is_string() ? std::string(each.get_string()) : "");
+        test.locks.push_back(each.is_string() ? std::string(each.get_string()) : "");
       }
     } else {
       return wrong_line(line,
@@ -69,7 +69,7 @@ Status read_field(std::string_view name, const json::value& value, size_t line, 
     return read_command(value, line, test);
   }
   if (name == "needs") {
-    return read_needs(value, line, test.item);
+    return read_needs(value, line, test);
   }
   if ((name == "name" || name == "cwd") && value.is_string()) {
     (name == "name" ? test.name : test.command.folder) = value.get_string();
@@ -173,8 +173,8 @@ Result<Found> find_gtest(const ProgramOptions& options) {
       test.case_name = each.name;
       test.is_disabled = is_disabled_case(each.name);
       test.refusal = test.is_disabled ? "disabled" : "";
-      test.item.family = path + (options.alone ? " " + std::to_string(at) : "");
-      found.programs.emplace(test.item.family, program);
+      test.family = path + (options.alone ? " " + std::to_string(at) : "");
+      found.programs.emplace(test.family, program);
       found.tests.push_back(std::move(test));
     }
   }

@@ -20,8 +20,8 @@ void Display::open() {
   terminal_.draw(screen_.opening() + (look_.is_terminal ? "\n" : ""), "");
 }
 
-void Display::show(Instant now, const std::vector<runner::TestId>& tests, std::string text) {
-  for (const runner::TestId test : tests) {
+void Display::show(Instant now, const std::vector<runner::RecordId>& tests, std::string text) {
+  for (const runner::RecordId test : tests) {
     text += screen_.news(test);
   }
   if (!look_.is_terminal) {

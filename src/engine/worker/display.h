@@ -21,7 +21,7 @@ class Display {
   void print(const std::string& text) { terminal_.draw(text, ""); }
   // Prints `text` and the tests that failed or are flaky. Without news, it redraws the area at most
   // ten times per second.
-  void show(Instant now, const std::vector<runner::TestId>& tests, std::string text = "");
+  void show(Instant now, const std::vector<runner::RecordId>& tests, std::string text = "");
   void close(Instant now);
 
   // When to call show() again.

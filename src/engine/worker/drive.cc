@@ -122,11 +122,11 @@ class Drive {
   }
 
   void start_all() {
-    while (auto work = run_.take()) {
+    while (auto process = run_.take()) {
       if (controller_) {
-        work->command.environment.push_back(controller_->variable());
+        process->command.environment.push_back(controller_->variable());
       }
-      machine_.start(*work);
+      machine_.start(*process);
     }
     machine_.settle();
   }
@@ -134,8 +134,8 @@ class Drive {
   void step() {
     show(Machine::now());
     machine_.turn(std::min({display_.next(), deadline_, kill_at_}));
-    for (const uint32_t work : run_.take_released()) {
-      machine_.release(work);
+    for (const uint32_t process : run_.take_released()) {
+      machine_.release(process);
     }
     if (run_.is_stopped() && !std::exchange(has_stopped_, true)) {
       machine_.stop();
@@ -146,7 +146,7 @@ class Drive {
   }
 
   void take(const Event& event) {
-    if (event.work != 0) {
+    if (event.process != 0) {
       run_.handle(event);
     } else if (event.type == Event::Type::kFiles && !has_files_) {
       has_files_ = true;
@@ -162,7 +162,7 @@ class Drive {
     }
   }
 
-  // A pytest process has ended without work.
+  // A pytest process has ended without a file.
   void take_end_of_pytest(const Event& event) {
     if (!has_files_ && exit_ == TestExit::kPassed) {
       display_.print(event.report.message + event.report.output + "\nquorate: pytest ended with " +

@@ -76,7 +76,6 @@ struct Remote {
   std::optional<Duration> wait;  // for a worker
 };
 
-// Writes to a standard stream of this process. Returns false if the reader has gone.
 // Waits for signals beside the conversation about the command. The first one cancels the command;
 // the second one ends this process at once.
 class Watcher {
@@ -314,7 +313,7 @@ class Conversation {
       case runner::Outcome::kLost: return fail(report.message + where);
       default: break;
     }
-    if (report.message.starts_with("cannot run ") || report.code == 0) {
+    if (report.message.starts_with(runner::kCannotRun) || report.code == 0) {
       const bool has_failed = is_failure(report.outcome);
       if (has_failed) {
         say(report.message + where);

@@ -12,8 +12,8 @@ namespace quorate::cli {
 namespace {
 
 using runner::Found;
-using runner::ItemId;
 using runner::Test;
+using runner::TestId;
 
 // Bytes of a name that the cluster accepts, as a family or a lock.
 constexpr size_t kNameBytesMost = 255;
@@ -23,29 +23,29 @@ std::string short_name(const std::string& name) {
 }
 
 // The tests that share fixtures, directly or through others: each list is one task.
-std::vector<std::vector<ItemId>> group_by_fixtures(const std::vector<Test>& tests) {
-  std::vector<ItemId> parents(tests.size());
+std::vector<std::vector<TestId>> group_by_fixtures(const std::vector<Test>& tests) {
+  std::vector<TestId> parents(tests.size());
   std::iota(parents.begin(), parents.end(), 0);
-  const auto first_of = [&parents](ItemId id) {
+  const auto first_of = [&parents](TestId id) {
     while (parents[id] != id) {
       id = parents[id] = parents[parents[id]];
     }
     return id;
   };
-  for (ItemId id = 0; id < tests.size(); ++id) {
-    for (const auto* others : {&tests[id].item.needs, &tests[id].cleans_up}) {
-      for (const ItemId other : *others) {
-        const ItemId a = first_of(id);
-        const ItemId b = first_of(other);
+  for (TestId id = 0; id < tests.size(); ++id) {
+    for (const auto* others : {&tests[id].needs, &tests[id].cleans_up}) {
+      for (const TestId other : *others) {
+        const TestId a = first_of(id);
+        const TestId b = first_of(other);
         parents[std::max(a, b)] = std::min(a, b);
       }
     }
   }
-  std::map<ItemId, std::vector<ItemId>> groups;
-  for (ItemId id = 0; id < tests.size(); ++id) {
+  std::map<TestId, std::vector<TestId>> groups;
+  for (TestId id = 0; id < tests.size(); ++id) {
     groups[first_of(id)].push_back(id);
   }
-  std::vector<std::vector<ItemId>> all;
+  std::vector<std::vector<TestId>> all;
   for (auto& [first, group] : groups) {
     all.push_back(std::move(group));
   }
@@ -61,7 +61,7 @@ class Planner {
         groups_(group_by_fixtures(found.tests)),
         group_of_(found.tests.size()) {
     for (size_t group = 0; group < groups_.size(); ++group) {
-      for (const ItemId id : groups_[group]) {
+      for (const TestId id : groups_[group]) {
         group_of_[id] = group;
       }
     }
@@ -96,8 +96,8 @@ class Planner {
  private:
   [[nodiscard]] std::set<size_t> others_before(size_t group) const {
     std::set<size_t> others;
-    for (const ItemId id : groups_[group]) {
-      for (const ItemId other : found_.tests[id].item.after) {
+    for (const TestId id : groups_[group]) {
+      for (const TestId other : found_.tests[id].after) {
         others.insert(group_of_[other]);
       }
     }
@@ -135,9 +135,9 @@ class Planner {
   }
 
   void add_needs(const Test& test, tasks::NewTask& task) const {
-    task.cpu = std::max<uint64_t>(task.cpu, std::min(test.item.slots, cpu_most_));
-    task.is_alone = task.is_alone || test.item.is_serial;
-    for (const std::string& lock : test.item.locks) {
+    task.cpu = std::max<uint64_t>(task.cpu, std::min(test.slots, cpu_most_));
+    task.is_alone = task.is_alone || test.is_serial;
+    for (const std::string& lock : test.locks) {
       const std::string name = short_name(lock);
       if (std::find(task.locks.begin(), task.locks.end(), name) == task.locks.end()) {
         task.locks.push_back(name);
@@ -156,7 +156,7 @@ class Planner {
 
   // Without a resource file, tests run as if they had asked for nothing.
   [[nodiscard]] std::vector<runner::ResourceGroup> resources_of(const Test& test) const {
-    return found_.resources.known() ? test.item.groups : std::vector<runner::ResourceGroup>();
+    return found_.resources.known() ? test.groups : std::vector<runner::ResourceGroup>();
   }
 
   [[nodiscard]] FleetTask suite(const Test& test) const {
@@ -165,7 +165,7 @@ class Planner {
     payload.retries = options_.retries;
     FleetTask task;
     task.task.name = test.name;
-    task.task.expected = test.item.expected;
+    task.task.expected = test.expected;
     task.task.retries = 0;  // the worker repeats it, and so can tell which tests are flaky
     add_needs(test, task.task);
     task.task.payload = to_json(payload);
@@ -183,13 +183,12 @@ class Planner {
     payload.resources = resources_of(test);
     FleetTask task;
     task.task.name = test.name;
-    task.task.expected = test.item.expected;
+    task.task.expected = test.expected;
     task.task.time_limit = test.command.time_limit;
-    if (const auto program = found_.programs.find(test.item.family);
-        program != found_.programs.end()) {
+    if (const auto program = found_.programs.find(test.family); program != found_.programs.end()) {
       payload.program = program->second;
       payload.case_name = test.case_name;
-      task.task.family = short_name(test.item.family);
+      task.task.family = short_name(test.family);
       task.task.time_limit =
           test.command.words.empty() ? program->second.time_limit : test.command.time_limit;
       payload.program.time_limit = {};
@@ -201,26 +200,26 @@ class Planner {
   }
 
   // Several tests may run at the same time on the machine, but they leave room for other tasks.
-  [[nodiscard]] FleetTask together(const std::vector<ItemId>& ids) const {
+  [[nodiscard]] FleetTask together(const std::vector<TestId>& ids) const {
     FleetTask task;
     tasks::Payload payload;
-    std::map<ItemId, ItemId> numbers;
-    for (const ItemId id : ids) {
-      numbers.emplace(id, static_cast<ItemId>(numbers.size()));
+    std::map<TestId, TestId> numbers;
+    for (const TestId id : ids) {
+      numbers.emplace(id, static_cast<TestId>(numbers.size()));
     }
     Duration expected;
     task.task.cpu = std::min<uint64_t>((cpu_most_ + 1) / 2, ids.size());
-    for (const ItemId id : ids) {
+    for (const TestId id : ids) {
       Test test = found_.tests[id];
       add_needs(test, task.task);
-      expected = expected + test.item.expected;
+      expected = expected + test.expected;
       const std::vector<runner::ResourceGroup> resources = resources_of(test);
       payload.resources = std::max(payload.resources, resources, [](const auto& a, const auto& b) {
         return a.size() < b.size();
       });
-      for (auto* list : {&test.item.after, &test.item.needs, &test.cleans_up}) {
-        std::erase_if(*list, [&](ItemId other) { return !numbers.contains(other); });
-        for (ItemId& other : *list) {
+      for (auto* list : {&test.after, &test.needs, &test.cleans_up}) {
+        std::erase_if(*list, [&](TestId other) { return !numbers.contains(other); });
+        for (TestId& other : *list) {
           other = numbers[other];
         }
       }
@@ -240,7 +239,7 @@ class Planner {
   const Found& found_;
   const TestOptions& options_;
   const uint32_t cpu_most_;
-  const std::vector<std::vector<ItemId>> groups_;
+  const std::vector<std::vector<TestId>> groups_;
   std::vector<size_t> group_of_;
 };
 

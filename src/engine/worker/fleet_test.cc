@@ -31,7 +31,7 @@ std::string described(const FleetPlan& plan) {
 TEST(fleet_plan, tests_come_after_those_that_they_depend_on) {
   runner::Found found;
   found.tests = {test_of("a"), test_of("b"), test_of("c"), test_of("off")};
-  found.tests[0].item.after = {2, 3};
+  found.tests[0].after = {2, 3};
   found.tests[3].refusal = "disabled";
   found.tests[3].is_disabled = true;
   const FleetPlan plan = plan_tasks(found, {}, 4);
@@ -43,10 +43,10 @@ TEST(fleet_plan, tests_come_after_those_that_they_depend_on) {
 TEST(fleet_plan, tests_that_share_a_fixture_are_one_task) {
   runner::Found found;
   found.tests = {test_of("setup"), test_of("alone"), test_of("uses"), test_of("cleanup")};
-  found.tests[2].item.needs = {0};
-  found.tests[2].item.locks = {"db"};
+  found.tests[2].needs = {0};
+  found.tests[2].locks = {"db"};
   found.tests[3].cleans_up = {0};
-  found.tests[3].item.after = {1, 2};
+  found.tests[3].after = {1, 2};
   TestOptions options;
   options.retries = 2;
   const FleetPlan plan = plan_tasks(found, options, 4);
@@ -58,13 +58,13 @@ TEST(fleet_plan, tests_that_share_a_fixture_are_one_task) {
   const Result<tasks::Payload> payload = tasks::read_payload(group.task.payload);
   ASSERT_TRUE(payload.ok());
   EXPECT_EQ(payload->retries, 2U);
-  EXPECT_EQ(payload->group[2].item.after, std::vector<runner::ItemId>{1});
+  EXPECT_EQ(payload->group[2].after, std::vector<runner::TestId>{1});
 }
 
 TEST(fleet_plan, no_test_needs_more_than_the_largest_worker_has) {
   runner::Found found;
   found.tests = {test_of("a")};
-  found.tests[0].item.slots = 64;
+  found.tests[0].slots = 64;
   EXPECT_EQ(plan_tasks(found, {}, 8).tasks[0].task.cpu, 8U);
 }
 

@@ -8,7 +8,7 @@
 #include <string_view>
 
 #include "base/status.h"
-#include "engine/runner/task.h"
+#include "engine/runner/monitor.h"
 
 namespace quorate::tasks {
 

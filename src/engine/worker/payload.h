@@ -16,7 +16,8 @@
 #include <vector>
 
 #include "base/status.h"
-#include "engine/runner/plan/run.h"
+#include "engine/runner/plan/ledger.h"
+#include "engine/runner/plan/test.h"
 
 namespace quorate::tasks {
 

@@ -82,7 +82,7 @@ std::vector<std::string> PytestController::find_unconfirmed(const runner::Ledger
   if (stopped_ || ended_) {
     return {};
   }
-  runner::Work question;
+  runner::Process question;
   question.id = 1;
   question.kind = runner::Kind::kPytest;
   question.only_lists = true;

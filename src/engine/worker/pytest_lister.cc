@@ -22,7 +22,7 @@ void PytestLister::take(const Event& event) {
   switch (event.type) {
     case Event::Type::kFiles: take_files(event.names); break;
     case Event::Type::kResult:
-      (event.work == 0 ? results_ : problems_).emplace_back(event.name, event.report);
+      (event.process == 0 ? results_ : problems_).emplace_back(event.name, event.report);
       break;
     case Event::Type::kFound: take_tests(event); break;
     case Event::Type::kComplete: ask(); break;
@@ -57,19 +57,19 @@ void PytestLister::ask() {
     machine_.quit();
     return;
   }
-  runner::Work work;
-  work.kind = runner::Kind::kPytest;
-  work.command = command_;
-  work.command.time_limit = {};
-  work.file = files_[next_++];
-  work.id = static_cast<uint32_t>(next_);
-  work.only_lists = true;
+  runner::Process process;
+  process.kind = runner::Kind::kPytest;
+  process.command = command_;
+  process.command.time_limit = {};
+  process.file = files_[next_++];
+  process.id = static_cast<uint32_t>(next_);
+  process.only_lists = true;
   is_listing_ = true;
-  machine_.start(work);
+  machine_.start(process);
 }
 
 void PytestLister::take_tests(const Event& event) {
-  const std::string& file = files_[event.work - 1];
+  const std::string& file = files_[event.process - 1];
   is_listing_ = false;
   if (event.names.empty() && !problems_.empty()) {
     // The file could not be imported, or skips itself. A worker tries it, so that this result has

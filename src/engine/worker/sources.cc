@@ -245,13 +245,13 @@ void prepare(Found& found, const TestOptions& options, const runner::Store& stor
   found.tests = runner::select(std::move(found.tests), std::move(wanted));
   for (runner::Test& test : found.tests) {
     const History* const history = store.find(suite, test.name);
-    test.item.expected = history == nullptr ? test.item.expected : history->mean;
+    test.expected = history == nullptr ? test.expected : history->mean;
     const auto& known = store.tests_of(suite);
     for (auto inner = known.lower_bound(test.name + "::");
          !test.command.adapter.empty() && inner != known.end() &&
          inner->first.starts_with(test.name + "::");
          ++inner) {
-      test.item.expected = test.item.expected + inner->second.mean;
+      test.expected = test.expected + inner->second.mean;
     }
   }
 }

@@ -7,7 +7,7 @@
 
 #include "engine/runner/found.h"
 #include "engine/runner/plan/run.h"
-#include "engine/runner/pytest_task.h"
+#include "engine/runner/pytest_monitor.h"
 #include "engine/runner/store.h"
 #include "engine/worker/options.h"
 

@@ -54,19 +54,19 @@ TEST(payload, survives_the_way_to_the_worker) {
   runner::Test test;
   test.name = "a";
   test.command = full_command();
-  test.item.slots = 2;
-  test.item.is_serial = true;
-  test.item.locks = {"l"};
-  test.item.needs = {1};
+  test.slots = 2;
+  test.is_serial = true;
+  test.locks = {"l"};
+  test.needs = {1};
   payload.group = {test, test};
-  payload.group[1].item.needs = {};
+  payload.group[1].needs = {};
   payload.group[1].cleans_up = {0};
   const Result<Payload> read = read_payload(to_json(payload));
   ASSERT_TRUE(read.ok()) << read.status().message();
   EXPECT_EQ(read->command, payload.command);
   EXPECT_EQ(read->program, payload.program);
   EXPECT_EQ(read->group[0].command, test.command);
-  EXPECT_EQ(read->group[0].item.needs, test.item.needs);
+  EXPECT_EQ(read->group[0].needs, test.needs);
   EXPECT_EQ(read->group[1].cleans_up, payload.group[1].cleans_up);
   EXPECT_EQ(to_json(*read), to_json(payload));
 }
@@ -83,7 +83,7 @@ TEST(payload, a_person_can_write_one) {
   const Result<Payload> group =
       read_payload(R"({"group": [{"name": "a", "command": ["a"], "needs": [0, 1, -1, "x"]}]})");
   ASSERT_TRUE(group.ok());
-  EXPECT_EQ(group->group[0].item.needs, (std::vector<uint32_t>{0}));
+  EXPECT_EQ(group->group[0].needs, (std::vector<uint32_t>{0}));
 }
 
 TEST(packed, everything_fits_and_short_texts_stay_readable) {

@@ -29,11 +29,11 @@ namespace fs = std::filesystem;
 using runner::Event;
 using runner::Fixtures;
 using runner::Machine;
-using runner::Work;
+using runner::Process;
 
 // Processes that the cluster wants to stop get SIGINT, and after this SIGKILL.
 constexpr Duration kGrace = Duration::seconds(3);
-// A pytest process without work ends after this. Until then it keeps the fixtures of its session.
+// A pytest process without a file ends after this. Until then it keeps the fixtures of its session.
 constexpr Duration kPytestIdleMost = Duration::seconds(10);
 constexpr Duration kPytestEndMost = Duration::seconds(25);
 constexpr Duration kLookMost = Duration::seconds(1);
@@ -41,7 +41,6 @@ constexpr Duration kLookMost = Duration::seconds(1);
 constexpr Duration kSilenceMost = Duration::seconds(60);
 constexpr Duration kLookForFiles = Duration::millis(50);
 constexpr std::string_view kRunOfPytest = "quorate-";  // and its number
-constexpr std::string_view kOfSetup = "the set-up ";
 constexpr std::string_view kMark = "QUORATE_WORKER_MARK=";
 
 // Tasks whose client has yet to send the files, or that wait for the set-up.
@@ -59,17 +58,17 @@ struct ActiveJob {
 
 // The set-up of a run, while tasks wait for it.
 struct ActiveSetup {
-  uint32_t work = 0;
+  uint32_t process = 0;
   uint32_t slot = 0;
   std::optional<runner::Report> report = {};  // when it has ended
 };
 
-// The slot of a work, and its number in the plan of its job.
-struct ActiveWork {
+// The slot of a process, and its number in its job.
+struct ProcessOfJob {
   std::string batch;
   uint32_t number = 0;
   uint32_t slot = 0;
-  bool is_running = true;  // afterwards its slot may belong to another work
+  bool is_running = true;  // afterwards its slot may belong to another process
 };
 
 // A pytest process stays alive between jobs of the same run.
@@ -142,9 +141,9 @@ class Worker {
     machine.pytest.workers = static_cast<uint32_t>(options_.offer.cpu);
     machine.ends_daemons = true;  // they would gather on a machine that runs tests for months
     machine.wake = wake_.get();
-    machine.on_output = [this](uint32_t work, runner::Stream stream, std::string_view bytes) {
-      const auto found = works_.find(work);
-      if (found != works_.end()) {
+    machine.on_output = [this](uint32_t process, runner::Stream stream, std::string_view bytes) {
+      const auto found = processes_.find(process);
+      if (found != processes_.end()) {
         outputs_.write(found->second.batch, stream, bytes);
       }
     };
@@ -213,7 +212,7 @@ class Worker {
       if (is_ready && (files.is_set_up || each.shared.setup.command.empty())) {
         start_job(each.shared, std::move(each.leases), std::move(files));
       } else if (is_ready) {
-        if (const runner::Report* const failure = set_up(run, each.shared, files)) {
+        if (const std::optional<runner::Report> failure = set_up(run, each.shared, files)) {
           leave_run(each.shared, attempts_of(each.leases), *failure);
         } else {
           still.push_back(std::move(each));
@@ -231,25 +230,27 @@ class Worker {
   }
 
   // Starts the set-up unless it runs. Returns its report if it has failed.
-  const runner::Report* set_up(const std::string& run, const tasks::Shared& shared,
-                               const Inputs::Found& files) {
-    const auto [setup, is_new] = setups_.try_emplace(run, ActiveSetup{last_work_ + 1, free_slot()});
+  std::optional<runner::Report> set_up(const std::string& run, const tasks::Shared& shared,
+                                       const Inputs::Found& files) {
+    const auto [setup, is_new] =
+        setups_.try_emplace(run, ActiveSetup{last_process_ + 1, free_slot()});
     if (is_new) {
-      Work work;
-      work.id = ++last_work_;
-      work.slot = setup->second.slot;
-      work.names = {"set-up"};
-      work.command = setup_command(shared, files, options_.folder + "/setups");
-      machine_.start(work);
+      Process process;
+      process.id = ++last_process_;
+      process.slot = setup->second.slot;
+      process.names = {"set-up"};
+      process.command = setup_command(shared, files, options_.folder + "/setups");
+      machine_.start(process);
     }
-    std::optional<runner::Report>& report = setup->second.report;
-    if (report && !is_failure(report->outcome)) {
+    std::optional<runner::Report> report = setup->second.report;
+    if (report && is_failure(report->outcome)) {
+      report->message = "the set-up '" + shared.setup.command + "' has failed: " + report->message;
+      return report;
+    }
+    if (report) {
       inputs_.confirm_setup(run);
-    } else if (report && !report->message.starts_with(kOfSetup)) {
-      report->message =
-          std::string(kOfSetup) + "'" + shared.setup.command + "' has failed: " + report->message;
     }
-    return report && is_failure(report->outcome) ? &*report : nullptr;
+    return std::nullopt;
   }
 
   void end_setups() {
@@ -304,17 +305,17 @@ class Worker {
       }
       active.resources = taken.value_or(std::vector<runner::GroupAllocation>());
     }
-    while (std::optional<Work> work = job.take()) {
-      const std::vector<std::string> lines = runner::resource_environment(active.resources);
+    while (std::optional<Process> process = job.take()) {
       if (!active.resources.empty()) {
-        work->command.environment.insert(work->command.environment.end(), lines.begin(),
-                                         lines.end());
+        const std::vector<std::string> lines = runner::resource_environment(active.resources);
+        process->command.environment.insert(process->command.environment.end(), lines.begin(),
+                                            lines.end());
       }
       if (!active.files.words.empty()) {
-        enter_view(active.files.words, work->command);
-        work->own_folder = own_path(active.files.places, work->folder);
+        enter_view(active.files.words, process->command);
+        process->own_folder = own_path(active.files.places, process->folder);
       }
-      start(job, std::move(*work));
+      start(job, std::move(*process));
     }
     for (const uint32_t number : job.take_released()) {
       release(job.batch(), number);
@@ -341,22 +342,22 @@ class Worker {
     command.required_files.clear();
   }
 
-  void start(const Job& job, Work work) {
-    const uint32_t number = std::exchange(work.id, ++last_work_);
-    const bool is_pytest = work.kind == runner::Kind::kPytest;
-    work.slot = is_pytest ? pytest_slot(job.run_number()) : free_slot();
-    work.command.environment.push_back("QUORATE_SLOT=" + std::to_string(work.slot));
-    if (is_pytest && !machine_.has_process(work.slot)) {
+  void start(const Job& job, Process process) {
+    const uint32_t number = std::exchange(process.id, ++last_process_);
+    const bool is_pytest = process.kind == runner::Kind::kPytest;
+    process.slot = is_pytest ? pytest_slot(job.run_number()) : free_slot();
+    process.command.environment.push_back("QUORATE_SLOT=" + std::to_string(process.slot));
+    if (is_pytest && !machine_.has_process(process.slot)) {
       sessions_.begin(job.run_number(), job.shared().key, wake_.get());
       runner::PytestOptions pytest;
       pytest.workers = static_cast<uint32_t>(options_.offer.cpu);
       pytest.run = std::string(kRunOfPytest) + job.run_number();
       pytest.folder = options_.folder;
       pytest.whole = job.shared().pytest_whole;
-      machine_.open_pytest(work.slot, work.command, pytest);
+      machine_.open_pytest(process.slot, process.command, pytest);
     }
-    works_[work.id] = {job.batch(), number, work.slot, true};
-    machine_.start(work);
+    processes_[process.id] = {job.batch(), number, process.slot, true};
+    machine_.start(process);
   }
 
   // A number that no process on this machine has, so that tests can choose ports by it.
@@ -383,20 +384,20 @@ class Worker {
   void take_event(Event event) {
     for (auto& [run, setup] : setups_) {  // the first report is that of the command, if it started
       const bool is_end = event.type == Event::Type::kResult || event.type == Event::Type::kEnded;
-      if (setup.work == event.work && is_end && !setup.report) {
+      if (setup.process == event.process && is_end && !setup.report) {
         setup.report = event.report;
       }
     }
-    const auto found = works_.find(event.work);
-    const auto job = found == works_.end() ? jobs_.end() : jobs_.find(found->second.batch);
-    if (job == jobs_.end()) {  // of a pytest process without work
+    const auto found = processes_.find(event.process);
+    const auto job = found == processes_.end() ? jobs_.end() : jobs_.find(found->second.batch);
+    if (job == jobs_.end()) {  // of a pytest process without a file
       if (event.report.group.starts_with(kRunOfPytest)) {
         take_event_of_session(event.report.group.substr(kRunOfPytest.size()), event);
       }
       return;
     }
     const uint32_t slot = found->second.slot;
-    event.work = found->second.number;
+    event.process = found->second.number;
     const bool is_over = event.type == Event::Type::kEnded ||
                          event.type == Event::Type::kComplete ||
                          event.type == Event::Type::kReturned;
@@ -422,8 +423,8 @@ class Worker {
   }
 
   void release(const std::string& batch, uint32_t number) {
-    for (const auto& [id, work] : works_) {
-      if (work.batch == batch && work.number == number) {
+    for (const auto& [id, process] : processes_) {
+      if (process.batch == batch && process.number == number) {
         machine_.release(id);
       }
     }
@@ -437,7 +438,7 @@ class Worker {
       }
       outputs_.close(at->first);
       resources_.release(at->second.resources);
-      std::erase_if(works_, [&](const auto& each) {
+      std::erase_if(processes_, [&](const auto& each) {
         if (each.second.batch == at->first) {
           machine_.release(each.first);
           return true;
@@ -501,9 +502,9 @@ class Worker {
   }
 
   void signal(const std::string& batch, int number) {
-    for (const auto& [id, work] : works_) {
-      if (work.batch == batch && work.is_running) {
-        machine_.signal(work.slot, number);
+    for (const auto& [id, process] : processes_) {
+      if (process.batch == batch && process.is_running) {
+        machine_.signal(process.slot, number);
       }
     }
   }
@@ -540,9 +541,9 @@ class Worker {
   std::vector<WaitingJob> waiting_;
   std::map<std::string, ActiveJob> jobs_;      // by batch
   std::map<std::string, ActiveSetup> setups_;  // by run
-  std::map<uint32_t, ActiveWork> works_;
+  std::map<uint32_t, ProcessOfJob> processes_;
   std::map<uint32_t, PytestSlot> pytests_;  // by slot
-  uint32_t last_work_ = 0;
+  uint32_t last_process_ = 0;
   bool drains_ = false;
   Machine machine_;
   Link link_;

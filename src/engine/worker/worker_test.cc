@@ -7,6 +7,7 @@
 #include <csignal>
 #include <filesystem>
 #include <fstream>
+#include <tuple>
 
 #include "engine/worker/bundle.h"
 #include "engine/worker/inputs.h"
@@ -21,7 +22,7 @@ namespace {
 using runner::Event;
 using runner::Kind;
 using runner::Outcome;
-using runner::Work;
+using runner::Process;
 using tasks::Lease;
 using tasks::TaskResult;
 
@@ -35,17 +36,17 @@ Lease gtest_case(int task) {
 }
 
 // Ends a process after it has reported these tests.
-void finish(Job& job, const Work& work, const std::vector<std::string>& passed,
+void finish(Job& job, const Process& process, const std::vector<std::string>& passed,
             const std::string& crashed = "") {
   const Instant now = Instant() + Duration::seconds(5);
-  job.handle({Event::Type::kBegun, work.id, now});
+  job.handle({Event::Type::kBegun, process.id, now});
   for (const std::string& name : passed) {
-    job.handle({Event::Type::kStarted, work.id, now, name});
-    job.handle({Event::Type::kResult, work.id, now, name});
+    job.handle({Event::Type::kStarted, process.id, now, name});
+    job.handle({Event::Type::kResult, process.id, now, name});
   }
-  Event end = {Event::Type::kEnded, work.id, now};
+  Event end = {Event::Type::kEnded, process.id, now};
   if (!crashed.empty()) {
-    job.handle({Event::Type::kStarted, work.id, now, crashed});
+    job.handle({Event::Type::kStarted, process.id, now, crashed});
     end.ending.signal = 11;
   }
   job.handle(end);
@@ -61,14 +62,14 @@ std::string outcomes(const std::vector<TaskResult>& results) {
 
 TEST(job, a_crash_in_a_batch_marks_one_test_and_the_rest_runs_again) {
   Job job({}, {gtest_case(1), gtest_case(2), gtest_case(3)}, {});
-  const std::optional<Work> first = job.take();
+  const std::optional<Process> first = job.take();
   ASSERT_TRUE(first && first->kind == Kind::kGtest);
   EXPECT_EQ(first->names, (std::vector<std::string>{"s.t1", "s.t2", "s.t3"}));
   EXPECT_FALSE(job.take());
   finish(job, *first, {"s.t1"}, "s.t2");
   EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-1-50 passed; 3-2-50 crashed; ");
   EXPECT_FALSE(job.is_over());
-  const std::optional<Work> rest = job.take();
+  const std::optional<Process> rest = job.take();
   ASSERT_TRUE(rest);
   EXPECT_EQ(rest->names, std::vector<std::string>{"s.t3"});
   finish(job, *rest, {"s.t3"});
@@ -79,13 +80,75 @@ TEST(job, a_crash_in_a_batch_marks_one_test_and_the_rest_runs_again) {
 
 TEST(job, a_payload_that_makes_no_sense_fails_its_task_alone) {
   Job job({}, {lease(1, "make"), lease(2, R"({"command": ["true"]})")}, {});
-  const std::optional<Work> work = job.take();
-  ASSERT_TRUE(work && work->kind == Kind::kCommand);
-  finish(job, *work, {""});
+  const std::optional<Process> process = job.take();
+  ASSERT_TRUE(process && process->kind == Kind::kCommand);
+  finish(job, *process, {""});
   const std::vector<TaskResult> results = job.take_results({}, 7);
   EXPECT_EQ(outcomes(results), "3-1-50 failed; 3-2-50 passed; ");
   EXPECT_EQ(results[0].message, "the payload of the task is not a JSON object");
   EXPECT_EQ(results[1].output_size, 7U);
+}
+
+// One way in which the process of a command ends.
+struct End {
+  std::optional<Outcome> result;    // nothing: the process reports none
+  Outcome said = Outcome::kPassed;  // with its end
+  runner::Ending ending = {};
+};
+
+TaskResult result_of_first(Job job, const End& end) {
+  const Instant now = Instant() + Duration::seconds(5);
+  const uint32_t id = job.take().value().id;
+  if (end.result) {
+    Event result = {Event::Type::kResult, id, now};
+    result.report.outcome = *end.result;
+    result.report.duration = Duration::seconds(2);
+    result.report.output = "a.cc:3: error: no\n";
+    result.report.code = 3;
+    job.handle(result);
+  }
+  EXPECT_TRUE(job.take_results(now, 0).empty()) << "the process has not ended";
+  EXPECT_FALSE(job.take() || job.is_over());
+  Event ended = {Event::Type::kEnded, id, now};
+  ended.report.outcome = end.said;
+  ended.ending = end.ending;
+  job.handle(ended);
+  return job.take_results(now, 0).at(0);
+}
+
+TEST(job, one_command_has_the_result_that_the_planner_would_give_it) {
+  std::vector<End> ends = {{}, {{}, Outcome::kFailed}, {{}, Outcome::kSkipped}};
+  ends.push_back({.result = {}, .ending = {.signal = 9}});
+  ends.push_back({.result = {}, .ending = {.timed_out = true}});
+  for (size_t outcome = 0; outcome < runner::kOutcomes; ++outcome) {
+    ends.push_back({static_cast<Outcome>(outcome)});
+  }
+  const std::string command = R"({"command": ["a"]})";
+  tasks::Shared shared;
+  for (const bool drops : {false, true}) {
+    shared.drops_output_of_successes = drops;
+    for (const End& end : ends) {
+      const TaskResult one = result_of_first(Job(shared, {lease(1, command)}, {}), end);
+      const TaskResult planned =
+          result_of_first(Job(shared, {lease(1, command), lease(2, command)}, {}), end);
+      EXPECT_EQ(std::tie(one.outcome, one.duration, one.code, one.message, one.output),
+                std::tie(planned.outcome, planned.duration, planned.code, planned.message,
+                         planned.output));
+      EXPECT_EQ(is_failure(one.outcome), !end.result || is_failure(*end.result));
+    }
+  }
+}
+
+TEST(job, one_command_that_is_refused_or_stopped_does_not_start) {
+  Job refused({}, {lease(1, R"({"command": ["a"]})")}, {});
+  refused.refuse("no room");
+  Job stopped({}, {lease(1, R"({"command": ["a"]})")}, {});
+  stopped.interrupt();
+  for (Job* const job : {&refused, &stopped}) {
+    EXPECT_FALSE(job->take());
+    EXPECT_TRUE(job->is_over());
+    EXPECT_EQ(outcomes(job->take_results({}, 0)), "3-1-50 failed; ");
+  }
 }
 
 TEST(job, a_task_without_a_program_to_run_fails) {
@@ -102,10 +165,10 @@ TEST(job, a_process_gets_what_the_run_shares_and_what_its_task_adds) {
   shared.environment = {"A=run", "B=run"};
   Job job(shared, {lease(1, R"({"command": ["a"], "folder": "sub", "environment": {"A": "own"}})")},
           {"W=1"});
-  const std::optional<Work> work = job.take();
-  ASSERT_TRUE(work);
-  EXPECT_EQ(work->command.folder, "/src/sub");
-  const runner::Environment environment = environment_of(work->command, {{"B", "worker"}});
+  const std::optional<Process> process = job.take();
+  ASSERT_TRUE(process);
+  EXPECT_EQ(process->command.folder, "/src/sub");
+  const runner::Environment environment = environment_of(process->command, {{"B", "worker"}});
   EXPECT_EQ(environment.at("A"), "own");
   EXPECT_EQ(environment.at("B"), "run");
   EXPECT_EQ(environment.at("W"), "1");
@@ -117,13 +180,13 @@ TEST(job, a_group_has_one_verdict_and_the_results_of_all_its_tests) {
       {"name": "a", "command": ["a"], "needs": [0]},
       {"name": "b", "command": ["b"], "needs": [0]}]})")},
           {});
-  std::optional<Work> setup = job.take();
+  std::optional<Process> setup = job.take();
   ASSERT_TRUE(setup);
   EXPECT_FALSE(job.take()) << "the others need the setup";
-  EXPECT_TRUE(setup->keeps_processes);
+  EXPECT_TRUE(setup->keeps_descendants);
   finish(job, *setup, {""});
-  const std::optional<Work> a = job.take();
-  const std::optional<Work> b = job.take();
+  const std::optional<Process> a = job.take();
+  const std::optional<Process> b = job.take();
   ASSERT_TRUE(a && b);
   finish(job, *a, {""});
   finish(job, *b, {}, "");
@@ -142,24 +205,24 @@ TEST(job, tests_of_pytest_are_reported_one_by_one) {
           {lease(1, R"({"file": "t.py", "test": "t.py::a"})"),
            lease(2, R"({"file": "t.py", "test": "t.py::gone"})")},
           {});
-  const std::optional<Work> work = job.take();
-  ASSERT_TRUE(work && work->kind == Kind::kPytest);
-  EXPECT_EQ(work->names, (std::vector<std::string>{"t.py::a", "t.py::gone"}));
-  job.handle({Event::Type::kBegun, work->id, {}});
-  job.handle({Event::Type::kFound, work->id, {}, {}, {"t.py::a"}});
-  job.handle({Event::Type::kResult, work->id, {}, "t.py::a"});
+  const std::optional<Process> process = job.take();
+  ASSERT_TRUE(process && process->kind == Kind::kPytest);
+  EXPECT_EQ(process->names, (std::vector<std::string>{"t.py::a", "t.py::gone"}));
+  job.handle({Event::Type::kBegun, process->id, {}});
+  job.handle({Event::Type::kFound, process->id, {}, {}, {"t.py::a"}});
+  job.handle({Event::Type::kResult, process->id, {}, "t.py::a"});
   EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-1-50 passed; ");
-  job.handle({Event::Type::kComplete, work->id, {}});
+  job.handle({Event::Type::kComplete, process->id, {}});
   EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-2-50 failed; ");
 }
 
 TEST(job, a_result_that_nobody_wants_is_not_reported) {
   Job job({}, {gtest_case(1), gtest_case(2)}, {});
-  const std::optional<Work> work = job.take();
+  const std::optional<Process> process = job.take();
   EXPECT_FALSE(job.forget("3-1-50")) << "the other test still counts";
   EXPECT_TRUE(job.forget("3-2-50"));
   job.interrupt();
-  finish(job, *work, {}, "s.t1");
+  finish(job, *process, {}, "s.t1");
   EXPECT_TRUE(job.is_over());
   EXPECT_TRUE(job.take_results({}, 0).empty());
   EXPECT_EQ(job.forgotten().size(), 2U);

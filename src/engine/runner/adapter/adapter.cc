@@ -25,7 +25,7 @@ Test make_suite(const Adapter& adapter, std::string name, const SuiteRequest& re
                 std::vector<std::string> words) {
   Test suite;
   suite.name = std::move(name);
-  suite.item.is_serial = true;
+  suite.is_serial = true;
   suite.command.words = std::move(words);
   suite.command.folder = request.folder;
   suite.command.adapter = adapter.name;

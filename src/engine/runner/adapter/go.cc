@@ -117,7 +117,7 @@ Result<Found> plan_go(const SuiteRequest& request) {
   for (const std::string& package : packages) {
     if (package.starts_with("+")) {
       found.tests.push_back(suite_for(package.substr(1), {package.substr(1)}));
-      found.tests.back().item.is_serial = false;  // go runs packages at the same time, too
+      found.tests.back().is_serial = false;  // go runs packages at the same time, too
     } else {
       untested.push_back(package);
     }

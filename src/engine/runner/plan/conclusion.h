@@ -11,8 +11,8 @@
 #include <string>
 #include <string_view>
 
+#include "engine/runner/plan/process.h"
 #include "engine/runner/plan/progress.h"
-#include "engine/runner/plan/work.h"
 
 namespace quorate::runner {
 
@@ -33,7 +33,7 @@ inline constexpr int kRepetitionsMost = 10;
 [[nodiscard]] std::string repetition_in_words(size_t tests);
 // Makes the failure for tests whose session still has no known end after that.
 [[nodiscard]] Report loss_of_session(size_t tests);
-// Returns the failure that the end of a pytest process without work stands for, if any.
+// Returns the failure that the end of a pytest process without a file stands for, if any.
 [[nodiscard]] std::optional<Report> failure_of_session(const Event& ended);
 
 }  // namespace quorate::runner

@@ -27,32 +27,32 @@ class RandomPytest {
   RandomPytest(runner::Run& run, Prng& prng)
       : run_(run), prng_(prng), rarity_(2 + prng.below(30)) {}
 
-  void play(const Work& work) {
+  void play(const Process& process) {
     if (happens()) {
-      run_.handle({Event::Type::kReturned, work.id, {}});
+      run_.handle({Event::Type::kReturned, process.id, {}});
       return;
     }
-    run_.handle({Event::Type::kBegun, work.id, {}});
+    run_.handle({Event::Type::kBegun, process.id, {}});
     if (happens()) {
-      has_passed_[work.file] = false;
-      crash(work);
+      has_passed_[process.file] = false;
+      crash(process);
       return;
     }
-    const std::vector<std::string> names = collect(work);
-    run_.handle({Event::Type::kFound, work.id, {}, {}, names});
+    const std::vector<std::string> names = collect(process);
+    run_.handle({Event::Type::kFound, process.id, {}, {}, names});
     for (const std::string& name : names) {
-      run_.handle({Event::Type::kStarted, work.id, {}, name});
+      run_.handle({Event::Type::kStarted, process.id, {}, name});
       if (happens()) {
-        crash(work);
+        crash(process);
         return;
       }
       if (!happens()) {
         has_passed_[name] = !happens();
         const Outcome outcome = has_passed_[name] ? Outcome::kPassed : Outcome::kFailed;
-        run_.handle({Event::Type::kResult, work.id, {}, name, {}, report_with(outcome)});
+        run_.handle({Event::Type::kResult, process.id, {}, name, {}, report_with(outcome)});
       }
     }
-    run_.handle({Event::Type::kComplete, work.id, {}});
+    run_.handle({Event::Type::kComplete, process.id, {}});
   }
 
   [[nodiscard]] bool have_all_passed() const {
@@ -63,11 +63,13 @@ class RandomPytest {
  private:
   bool happens() { return prng_.below(rarity_) == 0; }
 
-  std::vector<std::string> collect(const Work& work) {
+  std::vector<std::string> collect(const Process& process) {
     std::vector<std::string> names;
     for (const std::string function : {"::a", "::b", "::c"}) {
-      const std::string name = work.file + function + (happens() ? std::to_string(work.id) : "");
-      if (work.names.empty() || std::count(work.names.begin(), work.names.end(), name) > 0) {
+      const std::string name =
+          process.file + function + (happens() ? std::to_string(process.id) : "");
+      if (process.names.empty() ||
+          std::count(process.names.begin(), process.names.end(), name) > 0) {
         names.push_back(name);
         has_passed_.try_emplace(name, false);
       }
@@ -75,11 +77,11 @@ class RandomPytest {
     return names;
   }
 
-  void crash(const Work& work) {
+  void crash(const Process& process) {
     constexpr int kSignals[] = {0, 9, 11};
     Ending ending;
     ending.signal = kSignals[prng_.below(3)];
-    run_.handle({Event::Type::kEnded, work.id, {}, {}, {}, {}, ending});
+    run_.handle({Event::Type::kEnded, process.id, {}, {}, {}, {}, ending});
   }
 
   runner::Run& run_;
@@ -98,8 +100,8 @@ TEST(conclusion, a_run_has_passed_exactly_if_each_test_and_each_check_has_passed
       run.add_file({name, {}, false, {}, 0, {}});
     }
     RandomPytest pytest(run, prng);
-    while (const auto work = run.take()) {
-      pytest.play(*work);
+    while (const auto process = run.take()) {
+      pytest.play(*process);
     }
     const bool check_fails = below(10) == 0;
     if (check_fails) {
@@ -115,14 +117,14 @@ TEST(conclusion, a_run_has_passed_exactly_if_each_test_and_each_check_has_passed
 
 // Plays one run of a suite, and takes the tests that it reports out of `missing`. Returns the
 // failed ones, and "" if the command itself has failed.
-std::set<std::string> play_suite(runner::Run& run, const Work& work, Prng& prng,
+std::set<std::string> play_suite(runner::Run& run, const Process& process, Prng& prng,
                                  std::set<std::string>& missing) {
   std::set<std::string> failed;
   for (const std::string name : {"p::a", "p::b", "p"}) {
     const uint64_t fate = prng.below(6);  // 0: it is missing; 1: it fails
     if (fate == 1 || (fate > 1 && name != "p")) {
       const Report report = report_with(fate == 1 ? Outcome::kFailed : Outcome::kPassed);
-      run.handle({Event::Type::kResult, work.id, {}, name, {}, report});
+      run.handle({Event::Type::kResult, process.id, {}, name, {}, report});
       missing.erase(name);
     }
     if (fate == 1) {
@@ -130,7 +132,7 @@ std::set<std::string> play_suite(runner::Run& run, const Work& work, Prng& prng,
     }
   }
   const Outcome outcome = prng.below(4) == 0 ? Outcome::kFailed : Outcome::kPassed;
-  run.handle({Event::Type::kEnded, work.id, {}, {}, {}, report_with(outcome)});
+  run.handle({Event::Type::kEnded, process.id, {}, {}, {}, report_with(outcome)});
   if (is_failure(outcome)) {
     failed.insert("");
   }
@@ -149,9 +151,9 @@ TEST(conclusion, a_suite_has_passed_exactly_if_its_last_run_has_and_no_failed_te
     std::set<std::string> failed;
     std::set<std::string> ever_failed;
     std::set<std::string> missing;  // in the last run
-    while (const auto work = run.take()) {
+    while (const auto process = run.take()) {
       missing = {"p::a", "p::b"};
-      failed = play_suite(run, *work, prng, missing);
+      failed = play_suite(run, *process, prng, missing);
       ever_failed.insert(failed.begin(), failed.end());
     }
     const bool is_bad = !failed.empty() ||
@@ -169,10 +171,10 @@ TEST(conclusion, a_run_without_tests_or_without_a_result_has_not_passed) {
   runner::Run run({1, 0, 0, {}}, {});
   EXPECT_EQ(conclude(run), Conclusion::kEmpty);
   run.add_file({"f", {}, false, {}, 0, {}});
-  const auto work = run.take();
-  run.handle({Event::Type::kFound, work->id, {}, {}, {"f::a"}});
+  const auto process = run.take();
+  run.handle({Event::Type::kFound, process->id, {}, {}, {"f::a"}});
   run.stop();
-  run.handle({Event::Type::kComplete, work->id, {}});
+  run.handle({Event::Type::kComplete, process->id, {}});
   EXPECT_EQ(conclude(run), Conclusion::kIncomplete);
 }
 

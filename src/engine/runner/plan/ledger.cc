@@ -12,12 +12,12 @@ constexpr size_t kOutputBytesMax = 64 * 1024 * 1024;
 
 }  // namespace
 
-TestId Ledger::add(std::string name) {
+RecordId Ledger::add(std::string name) {
   records_.push_back({std::move(name), {}, false});
-  return static_cast<TestId>(records_.size() - 1);
+  return static_cast<RecordId>(records_.size() - 1);
 }
 
-bool Ledger::close(TestId test, Attempt attempt, bool may_retry) {
+bool Ledger::close(RecordId test, Attempt attempt, bool may_retry) {
   Record& record = records_[test];
   const Outcome outcome = attempt.report.outcome;
   if (is_failure(outcome)) {

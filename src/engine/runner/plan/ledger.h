@@ -14,7 +14,8 @@
 
 namespace quorate::runner {
 
-using TestId = uint32_t;
+// The position of a record in the ledger. A suite or a file of pytest has many records.
+using RecordId = uint32_t;
 
 struct Attempt {
   Report report;
@@ -44,10 +45,10 @@ class Ledger {
   explicit Ledger(uint32_t retries, bool keeps_output = false)
       : retries_(retries), keeps_output_(keeps_output) {}
 
-  TestId add(std::string name);
+  RecordId add(std::string name);
   // Records an attempt. Returns whether the test is done; otherwise it must run again, which
   // `may_retry` allows.
-  bool close(TestId test, Attempt attempt, bool may_retry = true);
+  bool close(RecordId test, Attempt attempt, bool may_retry = true);
 
   [[nodiscard]] const std::vector<Record>& records() const { return records_; }
   [[nodiscard]] size_t done() const { return done_; }
@@ -57,13 +58,13 @@ class Ledger {
   [[nodiscard]] size_t failures() const { return failures_; }
 
   // Tests that failed or turned out to be flaky since the last call, in the order of events.
-  [[nodiscard]] std::vector<TestId> take_news() { return std::exchange(news_, {}); }
+  [[nodiscard]] std::vector<RecordId> take_news() { return std::exchange(news_, {}); }
 
  private:
   const uint32_t retries_;
   const bool keeps_output_;
   std::vector<Record> records_;
-  std::vector<TestId> news_;
+  std::vector<RecordId> news_;
   std::array<size_t, kOutcomes> counts_ = {};
   size_t done_ = 0;
   size_t failures_ = 0;

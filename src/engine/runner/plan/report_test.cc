@@ -43,24 +43,24 @@ struct Story {
     runner::Test test;
     test.name = name;
     test.command.words = {name};
-    test.item.expected = Duration::millis(expected_millis);
+    test.expected = Duration::millis(expected_millis);
     run.add_test(test);
   }
 
   uint32_t start() {
-    const auto work = run.take();
-    run.handle({Event::Type::kBegun, work->id, now});
-    run.handle({Event::Type::kStarted, work->id, now, ""});
-    return work->id;
+    const auto process = run.take();
+    run.handle({Event::Type::kBegun, process->id, now});
+    run.handle({Event::Type::kStarted, process->id, now, ""});
+    return process->id;
   }
 
-  void end(uint32_t work, Outcome outcome, const std::string& output = "") {
-    Event result = {Event::Type::kResult, work, now, ""};
+  void end(uint32_t process, Outcome outcome, const std::string& output = "") {
+    Event result = {Event::Type::kResult, process, now, ""};
     result.report.outcome = outcome;
     result.report.duration = Duration::millis(1'500);
     result.report.output = output;
     run.handle(result);
-    run.handle({Event::Type::kEnded, work, now});
+    run.handle({Event::Type::kEnded, process, now});
   }
 };
 
@@ -92,7 +92,7 @@ TEST(screen, a_failure_tells_its_reason_and_the_next_command) {
   story.end(story.start(), Outcome::kFailed, "x.cc:7: Failure\nexpected 1\n");
   story.end(story.start(), Outcome::kFailed, "x.cc:7: Failure\nexpected 1\n");
   const Screen screen(story.run, terminal(60), began);
-  ASSERT_EQ(story.run.take_news(), (std::vector<TestId>{0}));
+  ASSERT_EQ(story.run.take_news(), (std::vector<RecordId>{0}));
   EXPECT_EQ(screen.news(0),
             "FAIL     a                                             1.5 s\n"
             "         x.cc:7: expected 1\n");

@@ -21,26 +21,11 @@ Report failure(std::string message) {
   return report;
 }
 
-// Makes the report of the test that was running when its process ended.
-Report crash(const Event& event, Duration duration) {
-  Report report = event.report;
-  if (event.ending.timed_out) {
-    report.outcome = Outcome::kTimedOut;
-  } else if (report.outcome == Outcome::kPassed) {  // otherwise it never started
-    report.outcome = Outcome::kCrashed;
-  }
-  report.duration = duration;
-  if (report.message.empty()) {
-    report.message = "its process ended with " + describe(event.ending);
-  }
-  return report;
-}
-
 }  // namespace
 
 Run::Run(RunOptions options, Resources resources)
     : options_(std::move(options)),
-      schedule_(options_.slots, std::move(resources)),
+      schedule_(options_.slots, std::move(resources), options_.families),
       ledger_(options_.retries, options_.keeps_output) {}
 
 void Run::add_program(const std::string& family, Command program) {
@@ -48,45 +33,45 @@ void Run::add_program(const std::string& family, Command program) {
 }
 
 void Run::add_test(Test test) {
-  if (!schedule_.can_hold(test.item.groups)) {
+  if (!schedule_.can_hold(test.groups)) {
     test.refusal = "the machine has not enough resources for RESOURCE_GROUPS";
-    test.item.groups.clear();
+    test.groups.clear();
   }
   if (!test.refusal.empty()) {
-    test.item.family.clear();  // it must not run in a batch with others of its program
+    test.family.clear();  // it must not share a process with others of its program
   }
-  Unit unit;
+  TestState entry;
   if (test.command.adapter.empty()) {
-    unit.id = ledger_.add(test.name);
+    entry.record = ledger_.add(test.name);
   } else {
-    unit.part.file = test.name;
+    entry.part.file = test.name;
     has_suites_ = has_new_files_ = true;
     ++files_;
   }
-  unit.test = std::move(test);
-  add_unit(std::move(unit));
+  entry.test = std::move(test);
+  add_planned(std::move(entry));
 }
 
 void Run::add_file(FilePart part) {
-  Unit unit;
-  unit.test.item.expected = part.expected;
-  unit.test.item.locks = part.locks;
+  TestState entry;
+  entry.test.expected = part.expected;
+  entry.test.locks = part.locks;
   planned_in_files_ += part.tests;
   has_new_files_ = has_new_files_ || part.tests == 0;
-  unit.part = std::move(part);
-  add_unit(std::move(unit));
+  entry.part = std::move(part);
+  add_planned(std::move(entry));
   ++files_;
 }
 
 void Run::repeat_tests(const std::vector<std::string>& names) {
-  std::map<ItemId, std::vector<std::string>> by_item;
+  std::map<TestId, std::vector<std::string>> by_test;
   for (const std::string& name : names) {
     if (const auto found = ran_in_.find(name); found != ran_in_.end()) {
-      by_item[found->second].push_back(name);
+      by_test[found->second].push_back(name);
     }
   }
-  for (auto& [item, tests] : by_item) {
-    repeat_in_file(item, std::move(tests), false);
+  for (auto& [id, tests] : by_test) {
+    repeat_in_file(id, std::move(tests), false);
   }
 }
 
@@ -98,136 +83,138 @@ void Run::add_result(const std::string& name, Report report) {
   }
 }
 
-void Run::add_unit(Unit unit) {
-  const Duration expected = unit.test.item.expected;
+void Run::add_planned(TestState entry) {
+  const Duration expected = entry.test.expected;
   expected_ = expected_ + expected;
-  items_without_time_ += expected == Duration() && !unit.is_repeated ? 1 : 0;
-  schedule_.add(unit.test.item);
-  units_.push_back(std::move(unit));
+  tests_without_time_ += expected == Duration() && !entry.is_repeated ? 1 : 0;
+  schedule_.add(entry.test);
+  tests_.push_back(std::move(entry));
 }
 
 Status Run::begin() {
   if (const auto stuck = schedule_.find_cycle()) {
     return Status(
         Code::kInvalidArgument,
-        "the tests depend on each other in a circle; one of them is " + units_[*stuck].test.name);
+        "the tests depend on each other in a circle; one of them is " + tests_[*stuck].test.name);
   }
-  for (const Unit& unit : units_) {
-    for (const auto* others : {&unit.test.item.after, &unit.test.item.needs}) {
-      for (const ItemId other : *others) {
-        ++units_[other].followers;
+  for (const TestState& entry : tests_) {
+    for (const auto* others : {&entry.test.after, &entry.test.needs}) {
+      for (const TestId other : *others) {
+        ++tests_[other].followers;
       }
     }
   }
   return Status::success();
 }
 
-std::optional<Work> Run::take() {
+std::optional<Process> Run::take() {
   while (!is_stopped_) {
-    const std::optional<Batch> batch = schedule_.take();
-    if (!batch) {
+    std::optional<Process> next = schedule_.take();
+    if (!next) {
       return std::nullopt;
     }
-    const Test& first = units_[batch->items.front()].test;
+    const Test& first = tests_[next->tests.front()].test;
     if (!first.refusal.empty()) {
       Report report = failure(first.refusal);
       report.outcome = first.is_disabled ? Outcome::kSkipped : Outcome::kFailed;
-      refuse(batch->items.front(), std::move(report));
+      refuse(next->tests.front(), std::move(report));
       continue;
     }
-    Active active = activate(*batch);
-    return works_.emplace(active.work.id, std::move(active)).first->second.work;
+    ProcessState state = describe_process(std::move(*next));
+    return processes_.emplace(state.process.id, std::move(state)).first->second.process;
   }
   return std::nullopt;
 }
 
 uint32_t Run::free_slot() const {
-  std::vector<bool> used(options_.slots + works_.size() + 1);
-  for (const auto& [id, active] : works_) {
-    if (active.holds_slot) {
-      used[active.work.slot] = true;
+  std::vector<bool> used(options_.slots + processes_.size() + 1);
+  for (const auto& [id, state] : processes_) {
+    if (state.holds_slot) {
+      used[state.process.slot] = true;
     }
   }
   return static_cast<uint32_t>(std::find(used.begin(), used.end(), false) - used.begin());
 }
 
-// Describes completely what a batch has to do.
-Run::Active Run::activate(const Batch& batch) {
-  Active active;
-  active.items = batch.items;
-  Work& work = active.work;
-  work.id = ++last_work_;
-  work.slot = free_slot();
-  Unit& first = units_[batch.items.front()];
-  const bool is_alone = batch.items.size() == 1;
+// The schedule has only chosen the tests. This adds everything that the machine needs to run them.
+Run::ProcessState Run::describe_process(Process chosen) {
+  ProcessState state;
+  state.process = std::move(chosen);
+  Process& process = state.process;
+  process.id = ++last_process_;
+  process.slot = free_slot();
+  TestState& first = tests_[process.tests.front()];
+  const bool is_alone = process.tests.size() == 1;
   if (!first.test.command.adapter.empty()) {
-    work.kind = Kind::kSuite;
-    work.command = first.test.command;
-    work.file = first.test.name;
-    work.folder = work.own_folder = work.command.folder;
+    process.kind = Kind::kSuite;
+    process.command = first.test.command;
+    process.file = first.test.name;
+    process.folder = process.own_folder = process.command.folder;
   } else if (!first.part.file.empty()) {
-    work.kind = Kind::kPytest;
-    work.command = options_.pytest;
-    work.file = first.part.file;
-    work.names = first.part.names;
-    work.without_names = first.part.without_names;
+    process.kind = Kind::kPytest;
+    process.command = options_.pytest;
+    process.file = first.part.file;
+    process.names = first.part.names;
+    process.without_names = first.part.without_names;
   } else if (is_alone && !first.test.command.words.empty()) {
-    work.command = first.test.command;
+    process.command = first.test.command;
   } else {
-    work.kind = Kind::kGtest;
-    work.command = programs_.at(first.test.item.family);
+    process.kind = Kind::kGtest;
+    process.command = programs_.at(first.test.family);
   }
-  for (const ItemId item : batch.items) {
-    Unit& unit = units_[item];
-    unit.work = work.id;
-    active.expected = active.expected + unit.test.item.expected;
-    work.keeps_processes = work.keeps_processes || unit.followers > 0;
-    if (unit.part.file.empty()) {
-      work.names.push_back(unit.test.case_name);
-      active.tests.push_back(unit.id);
-      active.by_name.emplace(unit.test.case_name, unit.id);
+  for (const TestId test : process.tests) {
+    TestState& entry = tests_[test];
+    entry.process = process.id;
+    state.expected = state.expected + entry.test.expected;
+    process.keeps_descendants = process.keeps_descendants || entry.followers > 0;
+    if (entry.part.file.empty()) {
+      process.names.push_back(entry.test.case_name);
+      state.records.push_back(entry.record);
+      state.by_name.emplace(entry.test.case_name, entry.record);
     }
   }
-  if (!batch.resources.empty()) {
-    const std::vector<std::string> lines = resource_environment(batch.resources);
-    work.command.environment.insert(work.command.environment.end(), lines.begin(), lines.end());
+  if (!process.resources.empty()) {
+    const std::vector<std::string> lines = resource_environment(process.resources);
+    process.command.environment.insert(process.command.environment.end(), lines.begin(),
+                                       lines.end());
   }
-  return active;
+  return state;
 }
 
 void Run::handle(const Event& event) {
-  const auto found = works_.find(event.work);
-  if (found == works_.end()) {
+  const auto found = processes_.find(event.process);
+  if (found == processes_.end()) {
     return;
   }
-  Active& active = found->second;
+  ProcessState& state = found->second;
   switch (event.type) {
-    case Event::Type::kBegun: active.began = event.at; return;
-    case Event::Type::kFound: find_tests(active, event.names); return;
+    case Event::Type::kBegun: state.began = event.at; return;
+    case Event::Type::kFound: find_tests(state, event.names); return;
     case Event::Type::kStarted:
-      find_tests(active, {event.name});
-      active.current = active.by_name.find(event.name)->second;
-      active.current_began = event.at;
+      find_tests(state, {event.name});
+      state.current = state.by_name.find(event.name)->second;
+      state.current_began = event.at;
       return;
-    case Event::Type::kResult: report(active, event); return;
+    case Event::Type::kResult: report(state, event); return;
     case Event::Type::kReady:
-      schedule_.free_slots(active.items.front());
-      active.holds_slot = false;
+      schedule_.free_slots(state.process.tests.front());
+      state.holds_slot = false;
       return;
     case Event::Type::kReturned:
-      for (const ItemId item : active.items) {
-        schedule_.repeat(item, false);
+      for (const TestId test : state.process.tests) {
+        schedule_.repeat(test, false);
       }
-      works_.erase(found);
+      processes_.erase(found);
       return;
     case Event::Type::kFiles:
     case Event::Type::kLog: return;
     case Event::Type::kComplete:
     case Event::Type::kEnded: break;
   }
-  Active ended = std::move(active);
-  works_.erase(found);
-  switch (ended.work.kind) {
+  ProcessState ended = std::move(state);
+  ended.began = ended.began == Instant() ? event.at : ended.began;  // if it could not start
+  processes_.erase(found);
+  switch (ended.process.kind) {
     case Kind::kCommand: end_command(ended, event); break;
     case Kind::kGtest: end_program(ended, event); break;
     case Kind::kPytest: end_file(ended, event); break;
@@ -243,206 +230,211 @@ void Run::stop_after_failures() {
 
 // Tests of a file are known when pytest has imported it. After a crash the rest of the file runs
 // again, and its tests have their numbers already.
-void Run::find_tests(Active& active, const std::vector<std::string>& names) {
+void Run::find_tests(ProcessState& state, const std::vector<std::string>& names) {
   for (const std::string& name : names) {
-    if (active.by_name.contains(name)) {
+    if (state.by_name.contains(name)) {
       continue;
     }
     const auto [known, is_new] = in_files_.try_emplace(name, 0);
     if (is_new) {
       known->second = ledger_.add(name);
     }
-    active.by_name.emplace(name, known->second);
-    active.tests.push_back(known->second);
+    state.by_name.emplace(name, known->second);
+    state.records.push_back(known->second);
   }
 }
 
 // The results of pytest count at once. Those of other processes count when the process has ended,
 // because its exit code may contradict them.
-void Run::report(Active& active, const Event& event) {
-  if (active.work.kind == Kind::kSuite) {
-    report_in_suite(active, event.name, event);
+void Run::report(ProcessState& state, const Event& event) {
+  if (state.process.kind == Kind::kSuite) {
+    report_in_suite(state, event.name, event);
     return;
   }
-  find_tests(active, {event.name});
-  const TestId test = active.by_name.find(event.name)->second;
-  if (!active.reports.emplace(test, event.report).second) {
+  find_tests(state, {event.name});
+  const RecordId record_id = state.by_name.find(event.name)->second;
+  if (!state.reports.emplace(record_id, event.report).second) {
     return;
   }
-  active.current = active.current == test ? std::nullopt : active.current;
-  if (active.work.kind == Kind::kPytest) {
-    close_in_file(active, test, event.report, event.at);
+  state.current = state.current == record_id ? std::nullopt : state.current;
+  if (state.process.kind == Kind::kPytest) {
+    close_in_file(state, record_id, event.report, event.at);
     stop_after_failures();
   }
 }
 
-void Run::end_command(const Active& active, const Event& event) {
-  const auto report = active.reports.find(active.tests.front());
-  close_item(
-      active, active.items.front(),
-      report == active.reports.end() ? crash(event, event.at - active.began) : report->second,
-      event.at);
+void Run::end_command(const ProcessState& state, const Event& event) {
+  const auto report = state.reports.find(state.records.front());
+  close_test(state, state.process.tests.front(),
+             report == state.reports.end()
+                 ? report_of_crash(event.report, event.ending, event.at - state.began)
+                 : report->second,
+             event.at);
 }
 
-void Run::end_program(const Active& active, const Event& event) {
-  const bool is_whole = active.reports.size() == active.tests.size();
+void Run::end_program(const ProcessState& state, const Event& event) {
+  const bool is_whole = state.reports.size() == state.records.size();
   const bool any_failed =
-      std::any_of(active.reports.begin(), active.reports.end(),
+      std::any_of(state.reports.begin(), state.reports.end(),
                   [](const auto& each) { return is_failure(each.second.outcome); });
   // All tests have passed, but the process has not: a leak check at its end, for example.
   const bool is_contradiction = is_whole && !any_failed && !ended_well(event.ending);
-  for (size_t at = 0; at < active.items.size(); ++at) {
-    const ItemId item = active.items[at];
-    const auto found = active.reports.find(active.tests[at]);
-    if (found == active.reports.end()) {
+  for (size_t at = 0; at < state.process.tests.size(); ++at) {
+    const TestId test = state.process.tests[at];
+    const auto found = state.reports.find(state.records[at]);
+    if (found == state.reports.end()) {
       continue;
     }
     Report report = found->second;
-    const bool runs_alone_in_ctest = !units_[item].test.command.words.empty();
-    if ((is_contradiction && active.items.size() > 1) ||
+    const bool runs_alone_in_ctest = !tests_[test].test.command.words.empty();
+    if ((is_contradiction && state.process.tests.size() > 1) ||
         (runs_alone_in_ctest && is_failure(report.outcome))) {
-      schedule_.repeat(item, true);
+      schedule_.repeat(test, true);
       continue;
     }
     if (is_contradiction) {
       report = failure("the test passed, but its process ended with " + describe(event.ending));
       report.output = event.report.output;
     }
-    close_item(active, item, std::move(report), event.at);
+    close_test(state, test, std::move(report), event.at);
   }
   if (!is_whole) {
-    lose_program_tests(active, event);
+    lose_program_tests(state, event);
   }
 }
 
 // Some tests have no report. The one that was running is to blame. If none was, the process crashed
 // between two tests, and the next one shows by itself whether it is the reason.
-void Run::lose_program_tests(const Active& active, const Event& event) {
-  std::optional<TestId> suspect = active.current;
-  for (size_t at = 0; at < active.items.size(); ++at) {
-    const ItemId item = active.items[at];
-    const TestId test = active.tests[at];
-    if (active.reports.contains(test)) {
+void Run::lose_program_tests(const ProcessState& state, const Event& event) {
+  std::optional<RecordId> suspect = state.current;
+  for (size_t at = 0; at < state.process.tests.size(); ++at) {
+    const TestId test = state.process.tests[at];
+    const RecordId record_id = state.records[at];
+    if (state.reports.contains(record_id)) {
       continue;
     }
-    suspect = suspect.value_or(test);
-    if (suspect != test || is_interrupted_) {
-      schedule_.repeat(item, false);
-    } else if (deserves_another_run(active, item, event)) {
-      schedule_.repeat(item, true);
-    } else if (active.current == test) {
-      close_item(active, item, crash(event, event.at - active.current_began), event.at);
+    suspect = suspect.value_or(record_id);
+    if (suspect != record_id || is_interrupted_) {
+      schedule_.repeat(test, false);
+    } else if (deserves_another_run(state, test, event)) {
+      schedule_.repeat(test, true);
+    } else if (state.current == record_id) {
+      close_test(state, test,
+                 report_of_crash(event.report, event.ending, event.at - state.current_began),
+                 event.at);
     } else {
-      Report report = crash(event, event.at - active.began);
+      Report report = report_of_crash(event.report, event.ending, event.at - state.began);
       report.message = "the program did not run the test; it ended with " + describe(event.ending);
-      close_item(active, item, std::move(report), event.at);
+      close_test(state, test, std::move(report), event.at);
     }
   }
 }
 
-bool Run::deserves_another_run(const Active& active, ItemId id, const Event& event) {
-  Unit& unit = units_[id];
-  if (event.ending.signal == kKillSignal && !event.ending.timed_out && !unit.was_killed) {
-    unit.was_killed = true;
+bool Run::deserves_another_run(const ProcessState& state, TestId id, const Event& event) {
+  TestState& entry = tests_[id];
+  if (event.ending.signal == kKillSignal && !event.ending.timed_out && !entry.was_killed) {
+    entry.was_killed = true;
     return true;
   }
-  const bool was_running = active.current == unit.id;
-  const bool runs_alone_in_ctest = !unit.test.command.words.empty() && !event.ending.timed_out;
-  return active.items.size() > 1 && (!was_running || runs_alone_in_ctest);
+  const bool was_running = state.current == entry.record;
+  const bool runs_alone_in_ctest = !entry.test.command.words.empty() && !event.ending.timed_out;
+  return state.process.tests.size() > 1 && (!was_running || runs_alone_in_ctest);
 }
 
-void Run::end_file(Active& active, const Event& event) {
-  const ItemId item = active.items.front();
+void Run::end_file(ProcessState& state, const Event& event) {
+  const TestId test = state.process.tests.front();
   if (event.type == Event::Type::kEnded) {
-    lose_file_tests(active, event);
+    lose_file_tests(state, event);
   } else if (!is_stopped_) {  // otherwise the worker has left out the rest of the file
-    for (const TestId test : active.tests) {
-      if (!active.reports.contains(test)) {
-        close_in_file(active, test, failure("pytest ended the file without a result of this test"),
-                      event.at);
+    for (const RecordId record_id : state.records) {
+      if (!state.reports.contains(record_id)) {
+        close_in_file(state, record_id,
+                      failure("pytest ended the file without a result of this test"), event.at);
       }
     }
   }
-  if (units_[item].is_repeated && !is_stopped_) {
-    give_up_missing(active, event.at);
+  if (tests_[test].is_repeated && !is_stopped_) {
+    give_up_missing(state, event.at);
   }
-  files_done_ += units_[item].is_repeated ? 0 : 1;
-  units_[item].is_over = !is_interrupted_ || !active.tests.empty();
-  finish(item, true);
+  files_done_ += tests_[test].is_repeated ? 0 : 1;
+  tests_[test].is_over = !is_interrupted_ || !state.records.empty();
+  finish(test, true);
 }
 
 // A test should run again, but this process does not have it: its id may contain a random value or
 // the time. An earlier failure then remains its result.
-void Run::give_up_missing(const Active& active, Instant now) {
-  for (const std::string& name : active.work.names) {
-    const TestId test = in_files_.find(name)->second;
-    const Record& record = ledger_.records()[test];
-    if (active.by_name.contains(name) || record.is_done) {
+void Run::give_up_missing(const ProcessState& state, Instant now) {
+  for (const std::string& name : state.process.names) {
+    const RecordId record_id = in_files_.find(name)->second;
+    const Record& record = ledger_.records()[record_id];
+    if (state.by_name.contains(name) || record.is_done) {
       continue;
     }
     Report report = record.attempts.empty() ? failure("") : record.attempts.back().report;
     report.message += report.message.empty() ? "" : "; ";
     report.message += "it could not run again, because another pytest process has no such test";
-    ledger_.close(test, {std::move(report), active.work.slot, now}, false);
+    ledger_.close(record_id, {std::move(report), state.process.slot, now}, false);
   }
 }
 
 // The pytest process has died. What is left of the file goes to a new one.
-void Run::lose_file_tests(Active& active, const Event& event) {
+void Run::lose_file_tests(ProcessState& state, const Event& event) {
   if (is_interrupted_) {
     return;
   }
-  if (active.tests.empty()) {  // it died while it imported the file
-    find_tests(active, {active.work.file});
-    active.current = active.tests.front();
-    active.current_began = active.began;
+  if (state.records.empty()) {  // it died while it imported the file
+    find_tests(state, {state.process.file});
+    state.current = state.records.front();
+    state.current_began = state.began;
   }
   std::vector<std::string> left;
-  for (const TestId test : active.tests) {
-    const std::string& name = ledger_.records()[test].name;
-    if (active.reports.contains(test)) {
+  for (const RecordId record_id : state.records) {
+    const std::string& name = ledger_.records()[record_id].name;
+    if (state.reports.contains(record_id)) {
       continue;
     }
-    if (active.current != test) {
+    if (state.current != record_id) {
       left.push_back(name);
-    } else if (deserves_another_run(active, active.items.front(), event)) {
-      repeat_in_file(active.items.front(), {name}, true);
+    } else if (deserves_another_run(state, state.process.tests.front(), event)) {
+      repeat_in_file(state.process.tests.front(), {name}, true);
     } else {
-      close_in_file(active, test, crash(event, event.at - active.current_began), event.at);
+      close_in_file(state, record_id,
+                    report_of_crash(event.report, event.ending, event.at - state.current_began),
+                    event.at);
     }
   }
   if (!left.empty()) {
-    repeat_in_file(active.items.front(), std::move(left), false);
+    repeat_in_file(state.process.tests.front(), std::move(left), false);
   }
 }
 
-void Run::repeat_in_file(ItemId item, std::vector<std::string> names, bool was_killed) {
-  Unit unit;
-  unit.part.file = units_[item].part.file;
-  unit.part.names = std::move(names);
-  unit.part.locks = units_[item].part.locks;
-  unit.test.item.locks = unit.part.locks;
-  unit.is_repeated = true;
-  unit.was_killed = was_killed;
-  add_unit(std::move(unit));
+void Run::repeat_in_file(TestId test, std::vector<std::string> names, bool was_killed) {
+  TestState entry;
+  entry.part.file = tests_[test].part.file;
+  entry.part.names = std::move(names);
+  entry.part.locks = tests_[test].part.locks;
+  entry.test.locks = entry.part.locks;
+  entry.is_repeated = true;
+  entry.was_killed = was_killed;
+  add_planned(std::move(entry));
 }
 
-void Run::report_in_suite(Active& active, const std::string& name, const Event& event) {
+void Run::report_in_suite(ProcessState& state, const std::string& name, const Event& event) {
   if (is_failure(event.report.outcome) && is_interrupted_) {
     return;
   }
-  active.has_failure = active.has_failure || is_failure(event.report.outcome);
-  const Instant started = std::max(active.began, event.at - event.report.duration);
-  active.results.emplace_back(name, Attempt{event.report, active.work.slot, started});
-  if (units_[active.items.front()].retries == options_.retries) {
-    close_in_suite(active);
+  state.has_failure = state.has_failure || is_failure(event.report.outcome);
+  const Instant started = std::max(state.began, event.at - event.report.duration);
+  state.results.emplace_back(name, Attempt{event.report, state.process.slot, started});
+  if (tests_[state.process.tests.front()].retries == options_.retries) {
+    close_in_suite(state);
     stop_after_failures();
   }
 }
 
-void Run::close_in_suite(Active& active) {
-  auto& failed_before = units_[active.items.front()].failed_before;
-  for (auto& [name, attempt] : std::exchange(active.results, {})) {
+void Run::close_in_suite(ProcessState& state) {
+  auto& failed_before = tests_[state.process.tests.front()].failed_before;
+  for (auto& [name, attempt] : std::exchange(state.results, {})) {
     const auto known = failed_before.extract(name);
     ledger_.close(known ? known.mapped() : ledger_.add(name), std::move(attempt), false);
   }
@@ -450,82 +442,82 @@ void Run::close_in_suite(Active& active) {
 
 // The report of the event is that of the command. It is a result of its own, unless it says no more
 // than the results of the tests.
-void Run::end_suite(Active& active, const Event& event) {
-  const ItemId item = active.items.front();
-  Unit& unit = units_[item];
+void Run::end_suite(ProcessState& state, const Event& event) {
+  const TestId test = state.process.tests.front();
+  TestState& entry = tests_[test];
   const Outcome outcome = event.report.outcome;
-  if (outcome != Outcome::kPassed && (outcome != Outcome::kFailed || !active.has_failure)) {
-    report_in_suite(active, active.work.file, event);
+  if (outcome != Outcome::kPassed && (outcome != Outcome::kFailed || !state.has_failure)) {
+    report_in_suite(state, state.process.file, event);
   }
-  if (active.has_failure && unit.retries < options_.retries && !is_stopped_) {
-    ++unit.retries;
-    for (auto& [name, attempt] : active.results) {
+  if (state.has_failure && entry.retries < options_.retries && !is_stopped_) {
+    ++entry.retries;
+    for (auto& [name, attempt] : state.results) {
       if (is_failure(attempt.report.outcome)) {
-        const auto [known, is_new] = unit.failed_before.try_emplace(name, 0);
+        const auto [known, is_new] = entry.failed_before.try_emplace(name, 0);
         known->second = is_new ? ledger_.add(name) : known->second;
         ledger_.close(known->second, std::move(attempt));
       }
     }
-    schedule_.repeat(item, true);
+    schedule_.repeat(test, true);
     return;
   }
-  close_in_suite(active);
+  close_in_suite(state);
   // A group has no result when all is well. A test that is missing now keeps its failure.
-  for (const auto& [name, test] : std::exchange(unit.failed_before, {})) {
-    const bool is_group = name == active.work.file || name.find("::") == std::string::npos;
-    const bool has_passed = is_group && !active.has_failure && !is_interrupted_;
-    Report report = has_passed ? Report() : ledger_.records()[test].attempts.back().report;
-    ledger_.close(test, {std::move(report), active.work.slot, event.at}, false);
+  for (const auto& [name, record_id] : std::exchange(entry.failed_before, {})) {
+    const bool is_group = name == state.process.file || name.find("::") == std::string::npos;
+    const bool has_passed = is_group && !state.has_failure && !is_interrupted_;
+    Report report = has_passed ? Report() : ledger_.records()[record_id].attempts.back().report;
+    ledger_.close(record_id, {std::move(report), state.process.slot, event.at}, false);
   }
   ++files_done_;
-  unit.is_over = !is_interrupted_;
-  finish(item, true);
+  entry.is_over = !is_interrupted_;
+  finish(test, true);
 }
 
-void Run::close_item(const Active& active, ItemId id, Report report, Instant now) {
+void Run::close_test(const ProcessState& state, TestId id, Report report, Instant now) {
   const bool failed = is_failure(report.outcome);
   if (failed && is_interrupted_) {
     schedule_.repeat(id, true);
     return;
   }
   const Instant started = now - report.duration;
-  if (ledger_.close(units_[id].id, {std::move(report), active.work.slot, started})) {
+  if (ledger_.close(tests_[id].record, {std::move(report), state.process.slot, started})) {
     finish(id, !failed);
   } else {
     schedule_.repeat(id, true);
   }
 }
 
-void Run::close_in_file(const Active& active, TestId test, Report report, Instant now) {
+void Run::close_in_file(const ProcessState& state, RecordId record_id, Report report, Instant now) {
   const bool failed = is_failure(report.outcome);
   // Several processes may report the same error of a file. A final failure is never replaced.
-  const Record& record = ledger_.records()[test];
+  const Record& record = ledger_.records()[record_id];
   const bool was_done = record.is_done;
-  ran_in_[record.name] = active.items.front();
+  ran_in_[record.name] = state.process.tests.front();
   if ((failed && is_interrupted_) || (was_done && (!failed || record.has_failed()))) {
     return;
   }
   // The tests of a file that could not be imported are unknown, so a retry would not run them.
-  const bool may_retry = !was_done && record.name != active.work.file;
+  const bool may_retry = !was_done && record.name != state.process.file;
   const Instant started = now - report.duration;
-  if (!ledger_.close(test, {std::move(report), active.work.slot, started}, may_retry)) {
-    repeat_in_file(active.items.front(), {ledger_.records()[test].name}, false);
+  if (!ledger_.close(record_id, {std::move(report), state.process.slot, started}, may_retry)) {
+    repeat_in_file(state.process.tests.front(), {ledger_.records()[record_id].name}, false);
   }
 }
 
-void Run::refuse(ItemId id, Report report) {
+void Run::refuse(TestId id, Report report) {
   const bool failed = is_failure(report.outcome);
-  ledger_.close(units_[id].id, {std::move(report), 0, Instant()}, false);
+  ledger_.close(tests_[id].record, {std::move(report), 0, Instant()}, false);
   finish(id, !failed);
 }
 
-void Run::finish(ItemId id, bool succeeded) {
+void Run::finish(TestId id, bool succeeded) {
   schedule_.finish(id, succeeded);
-  const Item& item = units_[id].test.item;
-  for (const auto* others : {&item.after, &item.needs}) {
-    for (const ItemId other : *others) {
-      if (--units_[other].followers == 0 && units_[other].work != 0) {
-        released_.push_back(units_[other].work);
+  const Test& ended = tests_[id].test;
+  for (const auto* others : {&ended.after, &ended.needs}) {
+    for (const TestId other : *others) {
+      if (--tests_[other].followers == 0 && tests_[other].process != 0) {
+        released_.push_back(tests_[other].process);
       }
     }
   }
@@ -540,13 +532,13 @@ size_t Run::planned() const {
 }
 
 void Run::record_rest() {
-  for (const Unit& unit : units_) {
-    if (unit.part.file.empty() || unit.is_over) {
+  for (const TestState& entry : tests_) {
+    if (entry.part.file.empty() || entry.is_over) {
       continue;
     }
-    const bool is_whole = unit.part.names.empty() || unit.part.without_names;
+    const bool is_whole = entry.part.names.empty() || entry.part.without_names;
     for (const std::string& name :
-         is_whole ? std::vector<std::string>{unit.part.file} : unit.part.names) {
+         is_whole ? std::vector<std::string>{entry.part.file} : entry.part.names) {
       if (in_files_.try_emplace(name, 0).second) {
         in_files_[name] = ledger_.add(name);
       }
@@ -555,28 +547,28 @@ void Run::record_rest() {
 }
 
 Duration Run::expected() const {
-  return items_without_time_ * 2 > units_.size() ? Duration() : expected_;
+  return tests_without_time_ * 2 > tests_.size() ? Duration() : expected_;
 }
 
 Duration Run::expected_left(Instant now) const {
   Duration left = schedule_.expected_left();
-  for (const auto& [id, active] : works_) {
-    const Duration passed = active.began == Instant() ? Duration() : now - active.began;
-    left = left + std::max(Duration(), active.expected - passed);
+  for (const auto& [id, state] : processes_) {
+    const Duration passed = state.began == Instant() ? Duration() : now - state.began;
+    left = left + std::max(Duration(), state.expected - passed);
   }
   return left;
 }
 
 std::vector<Running> Run::running() const {
   std::vector<Running> all;
-  for (const auto& [id, active] : works_) {
-    if (active.current) {
+  for (const auto& [id, state] : processes_) {
+    if (state.current) {
       all.push_back(
-          {ledger_.records()[*active.current].name, active.work.slot, active.current_began});
-    } else if (active.began != Instant()) {
-      all.push_back({active.work.file.empty() ? ledger_.records()[active.tests.front()].name
-                                              : active.work.file,
-                     active.work.slot, active.began});
+          {ledger_.records()[*state.current].name, state.process.slot, state.current_began});
+    } else if (state.began != Instant()) {
+      all.push_back({state.process.file.empty() ? ledger_.records()[state.records.front()].name
+                                                : state.process.file,
+                     state.process.slot, state.began});
     }
   }
   std::sort(all.begin(), all.end(),

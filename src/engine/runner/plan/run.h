@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Run: all tests of one call of `quorate test`, from the plan to the final verdicts.
 //
-// A state machine without input and output: take() names the next work, handle() takes in what
+// A state machine without input and output: take() names the next process, handle() takes in what
 // happened to it. The rules that matter:
 //   1. A test has passed only if there is a report that says so. A process that ends with code 0
 //      and leaves tests without a report has failed.
@@ -23,22 +23,11 @@
 #include <vector>
 
 #include "engine/runner/plan/ledger.h"
+#include "engine/runner/plan/process.h"
 #include "engine/runner/plan/progress.h"
 #include "engine/runner/plan/schedule.h"
-#include "engine/runner/plan/work.h"
 
 namespace quorate::runner {
-
-// The data of a test that is known before it runs.
-struct Test {
-  std::string name;
-  Item item;              // item.family names the program that can run several tests in one process
-  Command command;        // how it runs alone; without words: through the program of its family
-  std::string case_name;  // its name within that program
-  std::string refusal;    // why it cannot run: it has failed, or is skipped if is_disabled
-  bool is_disabled = false;
-  std::vector<ItemId> cleans_up;  // setup tests of the fixtures that this test cleans up
-};
 
 // A file of pytest, or some of its tests.
 struct FilePart {
@@ -56,13 +45,14 @@ struct RunOptions {
   size_t failures_max = 0;    // stop after so many; zero: never
   Command pytest;             // how a pytest worker starts
   bool keeps_output = false;  // also of tests that succeed
+  Families families = Families::kDivided;
 };
 
 class Run final : public Progress {
  public:
   Run(RunOptions options, Resources resources);
 
-  // The plan. `program` runs the tests of a family; the n-th call of add_test makes item n.
+  // The plan. `program` runs the tests of a family; the n-th call of add_test has the TestId n.
   void add_program(const std::string& family, Command program);
   void add_test(Test test);
   // A file for pytest. Files may also be added while the run goes on.
@@ -71,30 +61,30 @@ class Run final : public Progress {
   void repeat_tests(const std::vector<std::string>& names);
   // While tests are still being looked for, the run is not over.
   void expect_files(bool expects) { expects_files_ = expects; }
-  // A result that belongs to no item: of a folder that pytest could not read, for example.
+  // A result that belongs to no planned test: of a folder that pytest could not read, for example.
   void add_result(const std::string& name, Report report);
   // Fails if tests wait for each other in a circle.
   [[nodiscard]] Status begin();
 
-  // Nothing if no work can start now.
-  [[nodiscard]] std::optional<Work> take();
+  // Returns nothing if no process can start now.
+  [[nodiscard]] std::optional<Process> take();
   void handle(const Event& event);
-  // No new work.
+  // No further process starts.
   void stop() { is_stopped_ = true; }
   // The running tests are being ended too: their failures do not count.
   void interrupt() { is_stopped_ = is_interrupted_ = true; }
 
   [[nodiscard]] bool is_over() const {
-    return works_.empty() && (is_stopped_ || (schedule_.waiting() == 0 && !expects_files_));
+    return processes_.empty() && (is_stopped_ || (schedule_.waiting() == 0 && !expects_files_));
   }
   [[nodiscard]] bool is_stopped() const { return is_stopped_; }
   [[nodiscard]] bool is_complete() const override {
-    return works_.empty() && schedule_.waiting() == 0;
+    return processes_.empty() && schedule_.waiting() == 0;
   }
   [[nodiscard]] uint32_t slots() const override { return schedule_.slots(); }
   [[nodiscard]] size_t failures_max() const { return options_.failures_max; }
   [[nodiscard]] bool has_retries() const { return options_.retries > 0; }
-  [[nodiscard]] std::vector<TestId> take_news() { return ledger_.take_news(); }
+  [[nodiscard]] std::vector<RecordId> take_news() { return ledger_.take_news(); }
   [[nodiscard]] const Ledger& ledger() const override { return ledger_; }
   [[nodiscard]] std::vector<Running> running() const override;
   // Zero if some files of pytest are new.
@@ -109,31 +99,31 @@ class Run final : public Progress {
   // run".
   void record_rest();
 
-  // Returns the works whose left-over processes no test needs any more.
+  // Returns the ended processes whose descendants no test needs any more.
   [[nodiscard]] std::vector<uint32_t> take_released() { return std::exchange(released_, {}); }
 
  private:
-  // An item of the schedule: one test, a suite, or a file with the tests that pytest finds in it.
-  struct Unit {
+  // A test of the schedule, and what has happened to it so far.
+  struct TestState {
     Test test;
-    TestId id = 0;  // not of a file
-    FilePart part;  // not of a test with its own item
+    RecordId record = 0;  // unused for a suite or a file, which have many
+    FilePart part;        // only of a suite or a file
     bool is_over = false;
     bool is_repeated = false;  // these tests of a file ran before, or should have
     bool was_killed = false;   // by SIGKILL, perhaps from outside: it gets a second chance
-    uint32_t followers = 0;    // items that come after it and have not ended
-    uint32_t work = 0;         // the last one; zero: none yet
+    uint32_t followers = 0;    // tests that come after it and have not ended
+    uint32_t process = 0;      // the last one; zero: none yet
     uint32_t retries = 0;      // of a suite, so far
-    std::map<std::string, TestId> failed_before;  // in those runs of the suite
+    std::map<std::string, RecordId> failed_before;  // in those runs of the suite
   };
-  // Work that runs, with the tests that it consists of.
-  struct Active {
-    Work work;
-    std::vector<ItemId> items;
-    std::vector<TestId> tests;  // in the order in which they run; of items[i], except in a file
-    std::map<std::string, TestId, std::less<>> by_name;
-    std::map<TestId, Report> reports;
-    std::optional<TestId> current;
+  // A process that has not ended, and what it has reported so far.
+  struct ProcessState {
+    Process process;
+    // In the order in which they run. Except in a file, records[i] is that of process.tests[i].
+    std::vector<RecordId> records;
+    std::map<std::string, RecordId, std::less<>> by_name;
+    std::map<RecordId, Report> reports;
+    std::optional<RecordId> current;
     Instant began;
     Instant current_began;
     Duration expected;
@@ -143,48 +133,48 @@ class Run final : public Progress {
     bool has_failure = false;
   };
 
-  void add_unit(Unit unit);
+  void add_planned(TestState entry);
   [[nodiscard]] uint32_t free_slot() const;
-  [[nodiscard]] Active activate(const Batch& batch);
-  void find_tests(Active& active, const std::vector<std::string>& names);
-  void report(Active& active, const Event& event);
+  [[nodiscard]] ProcessState describe_process(Process chosen);
+  void find_tests(ProcessState& state, const std::vector<std::string>& names);
+  void report(ProcessState& state, const Event& event);
   void stop_after_failures();
 
-  // One per kind of work, when its process has ended.
-  void end_command(const Active& active, const Event& event);
-  void end_program(const Active& active, const Event& event);
-  void end_file(Active& active, const Event& event);
-  void end_suite(Active& active, const Event& event);
-  void lose_program_tests(const Active& active, const Event& event);
-  void lose_file_tests(Active& active, const Event& event);
-  void give_up_missing(const Active& active, Instant now);
+  // One per kind of process, when it has ended.
+  void end_command(const ProcessState& state, const Event& event);
+  void end_program(const ProcessState& state, const Event& event);
+  void end_file(ProcessState& state, const Event& event);
+  void end_suite(ProcessState& state, const Event& event);
+  void lose_program_tests(const ProcessState& state, const Event& event);
+  void lose_file_tests(ProcessState& state, const Event& event);
+  void give_up_missing(const ProcessState& state, Instant now);
 
-  void report_in_suite(Active& active, const std::string& name, const Event& event);
-  void close_in_suite(Active& active);
-  void repeat_in_file(ItemId item, std::vector<std::string> names, bool was_killed);
-  [[nodiscard]] bool deserves_another_run(const Active& active, ItemId id, const Event& event);
-  void close_item(const Active& active, ItemId id, Report report, Instant now);
-  void close_in_file(const Active& active, TestId test, Report report, Instant now);
-  void finish(ItemId id, bool succeeded);
-  void refuse(ItemId id, Report report);
+  void report_in_suite(ProcessState& state, const std::string& name, const Event& event);
+  void close_in_suite(ProcessState& state);
+  void repeat_in_file(TestId test, std::vector<std::string> names, bool was_killed);
+  [[nodiscard]] bool deserves_another_run(const ProcessState& state, TestId id, const Event& event);
+  void close_test(const ProcessState& state, TestId id, Report report, Instant now);
+  void close_in_file(const ProcessState& state, RecordId record_id, Report report, Instant now);
+  void finish(TestId id, bool succeeded);
+  void refuse(TestId id, Report report);
 
   const RunOptions options_;
   Schedule schedule_;
   Ledger ledger_;
   std::map<std::string, Command> programs_;
-  std::vector<Unit> units_;                              // by item
-  std::map<std::string, TestId, std::less<>> in_files_;  // tests of pytest by name
-  std::map<std::string, ItemId> ran_in_;                 // the items of those that have a result
-  std::map<uint32_t, Active> works_;
+  std::vector<TestState> tests_;                           // by TestId
+  std::map<std::string, RecordId, std::less<>> in_files_;  // tests of pytest by name
+  std::map<std::string, TestId> ran_in_;                   // the files of those that have a result
+  std::map<uint32_t, ProcessState> processes_;
   std::vector<uint32_t> released_;
-  uint32_t last_work_ = 0;
+  uint32_t last_process_ = 0;
   size_t files_ = 0;
   size_t files_done_ = 0;
   size_t planned_in_files_ = 0;
   bool has_new_files_ = false;
   bool has_suites_ = false;
   Duration expected_;
-  size_t items_without_time_ = 0;
+  size_t tests_without_time_ = 0;
   bool is_stopped_ = false;
   bool is_interrupted_ = false;
   bool expects_files_ = false;

@@ -38,36 +38,36 @@ class Player {
   std::vector<std::string> log;  // the tests of each process
 
   void run_all() {
-    while (const auto work = run_.take()) {
-      run(*work);
+    while (const auto process = run_.take()) {
+      run(*process);
     }
   }
 
  private:
-  void run(const Work& work) {
+  void run(const Process& process) {
     std::string line;
-    for (const std::string& name : work.names) {
+    for (const std::string& name : process.names) {
       line += (line.empty() ? "" : " ") + name;
     }
     log.push_back(line);
     now_ = now_ + Duration::seconds(1);
-    run_.handle({Event::Type::kBegun, work.id, now_});
-    for (const std::string& name : work.names) {
-      run_.handle({Event::Type::kStarted, work.id, now_, name});
+    run_.handle({Event::Type::kBegun, process.id, now_});
+    for (const std::string& name : process.names) {
+      run_.handle({Event::Type::kStarted, process.id, now_, name});
       const auto crash = crashes.find(name);
       if (crash != crashes.end()) {
         const Ending ending = crash->second;
         if (ending.signal == 9) {
           crashes.erase(crash);  // a person or the kernel killed it, and does not do it again
         }
-        run_.handle({Event::Type::kEnded, work.id, now_, {}, {}, {}, ending});
+        run_.handle({Event::Type::kEnded, process.id, now_, {}, {}, {}, ending});
         return;
       }
       const Outcome outcome =
           tests.contains(name) ? tests[name](++attempts_[name]) : Outcome::kPassed;
-      run_.handle({Event::Type::kResult, work.id, now_, name, {}, report(outcome)});
+      run_.handle({Event::Type::kResult, process.id, now_, name, {}, report(outcome)});
     }
-    run_.handle({Event::Type::kEnded, work.id, now_, {}, {}, {}, end});
+    run_.handle({Event::Type::kEnded, process.id, now_, {}, {}, {}, end});
   }
 
   runner::Run& run_;
@@ -83,8 +83,8 @@ void add_program(runner::Run& run, const std::vector<std::string>& names, bool f
   for (const std::string& name : names) {
     runner::Test test;
     test.name = test.case_name = name;
-    test.item.family = "family";
-    test.item.expected = Duration::millis(1);
+    test.family = "family";
+    test.expected = Duration::millis(1);
     test.is_disabled = name.starts_with("DISABLED_");
     test.refusal = test.is_disabled ? "disabled" : "";
     if (from_ctest) {
@@ -195,8 +195,8 @@ TEST(run, a_failed_setup_fails_what_needs_it) {
   runner::Run run({1, 0, 0, {}}, {});
   std::vector<runner::Test> tests(4);
   tests[0].refusal = "not built";
-  tests[1].item.needs = {0};
-  tests[2].item.after = {0, 1};
+  tests[1].needs = {0};
+  tests[2].after = {0, 1};
   tests[3].refusal = "disabled";
   tests[3].is_disabled = true;
   for (size_t at = 0; at < tests.size(); ++at) {
@@ -225,11 +225,11 @@ TEST(run, an_interrupt_leaves_no_failures) {
   test.name = "a";
   test.command.words = {"a"};
   run.add_test(test);
-  const auto work = run.take();
-  ASSERT_TRUE(work);
+  const auto process = run.take();
+  ASSERT_TRUE(process);
   run.interrupt();
-  run.handle({Event::Type::kResult, work->id, {}, "", {}, report(Outcome::kCrashed)});
-  run.handle({Event::Type::kEnded, work->id, {}, {}, {}, {}, exited(0, 2)});
+  run.handle({Event::Type::kResult, process->id, {}, "", {}, report(Outcome::kCrashed)});
+  run.handle({Event::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 2)});
   EXPECT_EQ(verdicts(run), "a not run");
   EXPECT_TRUE(run.is_over());
 }
@@ -241,34 +241,34 @@ FilePart file(const std::string& name) { return {name, {}, false, {}, 0, {}}; }
 TEST(run, the_rest_of_a_file_runs_again_after_a_crash) {
   runner::Run run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
-  auto work = run.take();
-  ASSERT_TRUE(work);
-  run.handle({Event::Type::kFound, work->id, {}, {}, {"f::a", "f::b", "f::c", "f::d"}});
-  run.handle({Event::Type::kStarted, work->id, {}, "f::a"});
-  run.handle({Event::Type::kResult, work->id, {}, "f::a", {}, report(Outcome::kPassed)});
-  run.handle({Event::Type::kStarted, work->id, {}, "f::b"});
-  run.handle({Event::Type::kEnded, work->id, {}, {}, {}, {}, exited(0, 11)});
-  work = run.take();
-  ASSERT_TRUE(work);
-  EXPECT_EQ(work->names, (std::vector<std::string>{"f::c", "f::d"}));
+  auto process = run.take();
+  ASSERT_TRUE(process);
+  run.handle({Event::Type::kFound, process->id, {}, {}, {"f::a", "f::b", "f::c", "f::d"}});
+  run.handle({Event::Type::kStarted, process->id, {}, "f::a"});
+  run.handle({Event::Type::kResult, process->id, {}, "f::a", {}, report(Outcome::kPassed)});
+  run.handle({Event::Type::kStarted, process->id, {}, "f::b"});
+  run.handle({Event::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 11)});
+  process = run.take();
+  ASSERT_TRUE(process);
+  EXPECT_EQ(process->names, (std::vector<std::string>{"f::c", "f::d"}));
   EXPECT_EQ(verdicts(run), "f::a passed, f::b crashed, f::c not run, f::d not run");
 }
 
 TEST(run, a_file_that_ends_without_a_result_of_a_test_is_not_green) {
   runner::Run run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
-  const auto work = run.take();
-  run.handle({Event::Type::kFound, work->id, {}, {}, {"f::a"}});
-  run.handle({Event::Type::kComplete, work->id, {}});
+  const auto process = run.take();
+  run.handle({Event::Type::kFound, process->id, {}, {}, {"f::a"}});
+  run.handle({Event::Type::kComplete, process->id, {}});
   EXPECT_EQ(verdicts(run), "f::a failed");
 }
 
 TEST(run, a_crash_while_a_file_is_imported_is_the_files_failure) {
   runner::Run run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
-  const auto work = run.take();
-  run.handle({Event::Type::kBegun, work->id, {}});
-  run.handle({Event::Type::kEnded, work->id, {}, {}, {}, {}, exited(0, 11)});
+  const auto process = run.take();
+  run.handle({Event::Type::kBegun, process->id, {}});
+  run.handle({Event::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 11)});
   EXPECT_EQ(verdicts(run), "f crashed");
   EXPECT_TRUE(run.is_over());
 }

@@ -106,7 +106,7 @@ std::string Screen::lost(const std::string& worker, size_t tests) const {
   return look_.is_terminal ? label("LOST", Colour::kYellow) + text : "LOST " + text;
 }
 
-std::string Screen::news(TestId test) const {
+std::string Screen::news(RecordId test) const {
   const Record& record = run_.ledger().records()[test];
   const Report& report =
       record.is_flaky() ? record.attempts.front().report : record.attempts.back().report;

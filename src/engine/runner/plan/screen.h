@@ -31,7 +31,7 @@ class Screen {
   // The first line of the run.
   [[nodiscard]] std::string opening() const;
   // Reports a test that failed or turned out to be flaky.
-  [[nodiscard]] std::string news(TestId test) const;
+  [[nodiscard]] std::string news(RecordId test) const;
   // Reports a worker of the cluster that does not respond any more.
   [[nodiscard]] std::string lost(const std::string& worker, size_t tests) const;
   // The area below the failures; several lines, each at most as wide as the terminal.

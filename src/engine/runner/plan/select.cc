@@ -11,12 +11,12 @@ namespace {
 // Follows `needs` until nothing is added. Cleanups follow what they clean up.
 void add_needed(const std::vector<Test>& tests, std::vector<bool>& wanted) {
   for (bool grows = true; std::exchange(grows, false);) {
-    for (ItemId id = 0; id < tests.size(); ++id) {
-      for (const ItemId setup : tests[id].cleans_up) {
+    for (TestId id = 0; id < tests.size(); ++id) {
+      for (const TestId setup : tests[id].cleans_up) {
         grows = grows || (wanted[setup] && !wanted[id]);
         wanted[id] = wanted[id] || wanted[setup];
       }
-      for (const ItemId needed : tests[id].item.needs) {
+      for (const TestId needed : tests[id].needs) {
         grows = grows || (wanted[id] && !wanted[needed]);
         wanted[needed] = wanted[needed] || wanted[id];
       }
@@ -28,21 +28,21 @@ void add_needed(const std::vector<Test>& tests, std::vector<bool>& wanted) {
 
 std::vector<Test> select(std::vector<Test> tests, std::vector<bool> wanted) {
   add_needed(tests, wanted);
-  std::vector<ItemId> numbers(tests.size());
-  ItemId count = 0;
-  for (ItemId id = 0; id < tests.size(); ++id) {
+  std::vector<TestId> numbers(tests.size());
+  TestId count = 0;
+  for (TestId id = 0; id < tests.size(); ++id) {
     numbers[id] = count;
     count += wanted[id] ? 1 : 0;
   }
   std::vector<Test> selected;
-  for (ItemId id = 0; id < tests.size(); ++id) {
+  for (TestId id = 0; id < tests.size(); ++id) {
     if (!wanted[id]) {
       continue;
     }
     Test& test = selected.emplace_back(std::move(tests[id]));
-    for (auto* list : {&test.item.after, &test.item.needs, &test.cleans_up}) {
-      std::erase_if(*list, [&wanted](ItemId other) { return !wanted[other]; });
-      for (ItemId& other : *list) {
+    for (auto* list : {&test.after, &test.needs, &test.cleans_up}) {
+      std::erase_if(*list, [&wanted](TestId other) { return !wanted[other]; });
+      for (TestId& other : *list) {
         other = numbers[other];
       }
     }
@@ -52,33 +52,33 @@ std::vector<Test> select(std::vector<Test> tests, std::vector<bool> wanted) {
 
 std::vector<bool> shard_of(const std::vector<Test>& tests, uint32_t index, uint32_t count) {
   // Each test points to another one of its group, and the first one of a group to itself.
-  std::vector<ItemId> parents(tests.size());
+  std::vector<TestId> parents(tests.size());
   std::iota(parents.begin(), parents.end(), 0);
-  const auto first_of = [&parents](ItemId id) {
+  const auto first_of = [&parents](TestId id) {
     while (parents[id] != id) {
       id = parents[id] = parents[parents[id]];
     }
     return id;
   };
-  for (ItemId id = 0; id < tests.size(); ++id) {
-    for (const auto* list : {&tests[id].item.after, &tests[id].item.needs}) {
-      for (const ItemId other : *list) {
-        const ItemId a = first_of(id);
-        const ItemId b = first_of(other);
+  for (TestId id = 0; id < tests.size(); ++id) {
+    for (const auto* list : {&tests[id].after, &tests[id].needs}) {
+      for (const TestId other : *list) {
+        const TestId a = first_of(id);
+        const TestId b = first_of(other);
         parents[std::max(a, b)] = std::min(a, b);
       }
     }
   }
   std::vector<size_t> sizes(tests.size());
-  for (ItemId id = 0; id < tests.size(); ++id) {
+  for (TestId id = 0; id < tests.size(); ++id) {
     ++sizes[first_of(id)];
   }
   // Each group goes to the part that has the fewest tests so far.
   std::vector<size_t> loads(count);
   std::vector<size_t> parts(tests.size());
   std::vector<bool> chosen(tests.size());
-  for (ItemId id = 0; id < tests.size(); ++id) {
-    const ItemId first = first_of(id);
+  for (TestId id = 0; id < tests.size(); ++id) {
+    const TestId first = first_of(id);
     if (first == id) {
       parts[id] = static_cast<size_t>(std::min_element(loads.begin(), loads.end()) - loads.begin());
       loads[parts[id]] += sizes[id];

@@ -5,11 +5,11 @@
 #include <cstdint>
 #include <vector>
 
-#include "engine/runner/plan/run.h"
+#include "engine/runner/plan/test.h"
 
 namespace quorate::runner {
 
-// The wanted tests, what sets up their fixtures, and what cleans them up. The items refer to the
+// The wanted tests, what sets up their fixtures, and what cleans them up. The tests refer to the
 // new numbers; a test that only came after one that is gone does not wait for it.
 [[nodiscard]] std::vector<Test> select(std::vector<Test> tests, std::vector<bool> wanted);
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test: one test as the planner sees it, and the report of one attempt to run it.
+// Test: what should run, and the report of one attempt to run it. Process (process.h) is what runs.
 //
 // The planner, the part that runs tests and the reports share these types. Nothing here knows how a
 // process is started or where a result is shown.
@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "base/time.h"
+#include "engine/runner/plan/resources.h"
 
 namespace quorate::runner {
 
@@ -43,7 +44,7 @@ struct Rules {
   bool operator==(const Rules&) const = default;
 };
 
-// A process that a test consists of.
+// How a process is started and judged.
 struct Command {
   std::vector<std::string> words;          // empty: the program does not exist
   std::string folder;                      // where it runs; empty: here
@@ -58,6 +59,30 @@ struct Command {
   std::string reports;  // a glob for the files in which a suite leaves its results
 
   bool operator==(const Command&) const = default;
+};
+
+// The position of a test in its plan, from 0.
+using TestId = uint32_t;
+
+// Everything that is known about a test before it runs. A suite or a file of pytest counts as one
+// test here, because only its process can name the tests that it contains.
+struct Test {
+  std::string name;
+  Command command;        // how it runs alone; without words: through the program of its family
+  std::string family;     // tests of the same family may share a process; empty: it runs alone
+  std::string case_name;  // its name within the program of its family
+  std::string refusal;    // why it cannot run: it has failed, or is skipped if is_disabled
+  bool is_disabled = false;
+
+  // These decide when it may start.
+  Duration expected;  // zero: unknown
+  uint32_t slots = 1;
+  bool is_serial = false;  // nothing else runs meanwhile
+  std::vector<std::string> locks;
+  std::vector<ResourceGroup> groups;
+  std::vector<TestId> after;      // it starts when these have ended
+  std::vector<TestId> needs;      // the same, and they must have succeeded
+  std::vector<TestId> cleans_up;  // setup tests of the fixtures that this test cleans up
 };
 
 // A report is the result of one attempt to run a test.

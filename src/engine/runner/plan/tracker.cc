@@ -110,7 +110,7 @@ uint32_t Tracker::free_slot(const std::string& worker) const {
   return static_cast<uint32_t>(std::find(used.begin(), used.end(), false) - used.begin());
 }
 
-TestId Tracker::test_named(const std::string& name) {
+RecordId Tracker::test_named(const std::string& name) {
   const auto [known, is_new] = names_.try_emplace(name, 0);
   if (is_new) {
     known->second = ledger_.add(name);
@@ -144,7 +144,7 @@ void Tracker::end(Task& task, const TaskNews& news, Instant now) {
   if (task.tests.empty()) {  // nobody could tell which tests it has
     task.tests.push_back(test_named(news.name));
   }
-  for (const TestId test : task.tests) {
+  for (const RecordId test : task.tests) {
     for (Attempt failure : news.failures) {
       failure.started = batch.next + (failure.started - Instant());
       ledger_.close(test, std::move(failure));
@@ -169,20 +169,20 @@ void Tracker::end_repetition(const TaskNews& news) {
 
 // Returns the test of each record. The parameters in the id of a pytest test may differ between
 // processes, if they contain the time. Such tests of one function are matched in their order.
-std::vector<TestId> Tracker::match(const Task& task, const std::vector<Record>& records) {
+std::vector<RecordId> Tracker::match(const Task& task, const std::vector<Record>& records) {
   const auto function_of = [](const std::string& name) { return name.substr(0, name.find('[')); };
   std::set<std::string_view> reported;
   for (const Record& record : records) {
     reported.insert(record.name);
   }
-  std::multimap<std::string, TestId> missing;
-  for (const TestId test : task.tests) {
+  std::multimap<std::string, RecordId> missing;
+  for (const RecordId test : task.tests) {
     const std::string& name = ledger_.records()[test].name;
     if (!reported.contains(name)) {
       missing.emplace(function_of(name), test);
     }
   }
-  std::vector<TestId> tests;
+  std::vector<RecordId> tests;
   for (const Record& record : records) {
     const auto [first, end] = missing.equal_range(function_of(record.name));
     const bool is_renamed = first != end && !names_.contains(record.name);
@@ -196,10 +196,10 @@ std::vector<TestId> Tracker::match(const Task& task, const std::vector<Record>& 
 
 // The worker recorded when each test began, counted from the begin of the task.
 void Tracker::close_records(const Task& task, const TaskNews& news, const Batch& batch) {
-  const std::vector<TestId> tests = match(task, news.records);
+  const std::vector<RecordId> tests = match(task, news.records);
   for (size_t number = 0; number < tests.size(); ++number) {
     const Record& record = news.records[number];
-    const TestId test = tests[number];
+    const RecordId test = tests[number];
     if (ledger_.records()[test].is_done || !record.is_done) {
       continue;
     }
@@ -215,10 +215,10 @@ void Tracker::close_records(const Task& task, const TaskNews& news, const Batch&
   // The task has failed, but the records that fit into its result may not show that.
   if (news.report && is_failure(news.report->outcome) &&
       std::none_of(tests.begin(), tests.end(),
-                   [this](TestId test) { return ledger_.records()[test].has_failed(); })) {
+                   [this](RecordId test) { return ledger_.records()[test].has_failed(); })) {
     add_result(news.name + " (task)", *news.report);
   }
-  for (const TestId test : task.tests) {
+  for (const RecordId test : task.tests) {
     if (!ledger_.records()[test].is_done) {
       Report report;
       report.outcome = Outcome::kFailed;

@@ -74,7 +74,7 @@ class Tracker final : public Progress {
   // and the number of these tests.
   std::vector<std::pair<std::string, size_t>> take_workers(std::vector<WorkerState> workers,
                                                            Instant now);
-  [[nodiscard]] std::vector<TestId> take_news() { return ledger_.take_news(); }
+  [[nodiscard]] std::vector<RecordId> take_news() { return ledger_.take_news(); }
 
   [[nodiscard]] bool has_open_tasks() const { return ended_ < tasks_.size(); }
   [[nodiscard]] const Ledger& ledger() const override { return ledger_; }
@@ -96,7 +96,7 @@ class Tracker final : public Progress {
 
  private:
   struct Task {
-    std::vector<TestId> tests;
+    std::vector<RecordId> tests;
     Duration expected;
     std::string file;  // empty if the tests are known
     bool has_ended = false;
@@ -116,16 +116,16 @@ class Tracker final : public Progress {
   void end(Task& task, const TaskNews& news, Instant now);
   void end_repetition(const TaskNews& news);
   void close_records(const Task& task, const TaskNews& news, const Batch& batch);
-  [[nodiscard]] std::vector<TestId> match(const Task& task, const std::vector<Record>& records);
-  [[nodiscard]] TestId test_named(const std::string& name);
+  [[nodiscard]] std::vector<RecordId> match(const Task& task, const std::vector<Record>& records);
+  [[nodiscard]] RecordId test_named(const std::string& name);
   [[nodiscard]] uint32_t free_slot(const std::string& worker) const;
 
   Ledger ledger_;
   std::vector<Task> tasks_;  // by position, from 1 on
   size_t ended_ = 0;
-  std::map<std::string, Batch> batches_;  // by token; only those with running tasks
-  std::map<std::string, TestId> names_;   // of tests that the worker named
-  std::vector<WorkerState> workers_;      // by name
+  std::map<std::string, Batch> batches_;   // by token; only those with running tasks
+  std::map<std::string, RecordId> names_;  // of tests that the worker named
+  std::vector<WorkerState> workers_;       // by name
   // Tests that a worker began and did not end, since the last list of workers. If it was lost, they
   // may run elsewhere before the list shows that.
   std::map<std::string, size_t> left_;

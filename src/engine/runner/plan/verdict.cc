@@ -120,6 +120,19 @@ void judge(const Rules& rules, const Ending& ending, Report& report) {
   report.message = failed ? why : "it passed, but WILL_FAIL expects a failure";
 }
 
+Report report_of_crash(Report said, const Ending& ending, Duration duration) {
+  if (ending.timed_out) {
+    said.outcome = Outcome::kTimedOut;
+  } else if (!is_failure(said.outcome)) {  // otherwise it never started
+    said.outcome = Outcome::kCrashed;
+  }
+  said.duration = duration;
+  if (said.message.empty()) {
+    said.message = "its process ended with " + describe(ending);
+  }
+  return said;
+}
+
 Environment environment_of(const Command& command, const Environment& inherited) {
   Environment environment = inherited;
   for (const std::string& each : command.environment) {

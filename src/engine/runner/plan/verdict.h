@@ -16,7 +16,8 @@ struct Ending {
   int exit_code = 0;
   int signal = 0;  // zero: it ended by itself
   bool timed_out = false;
-  bool found_pass = false;  // one of Rules::pass matched
+  bool could_not_start = false;  // its program could not be executed
+  bool found_pass = false;       // one of Rules::pass matched
   bool found_fail = false;
   bool found_skip = false;
 };
@@ -24,6 +25,14 @@ struct Ending {
 // Fills outcome and message. The order of the rules is CTest's: a signal is a failure even if the
 // test is expected to fail, and a pass expression makes the exit code irrelevant.
 void judge(const Rules& rules, const Ending& ending, Report& report);
+
+// Returns the report of a test whose process ended before the test had a result. It is always a
+// failure. `said` is what is known about the process, such as why it could not start.
+[[nodiscard]] Report report_of_crash(Report said, const Ending& ending, Duration duration);
+
+// The message of a program that cannot be executed begins with this. A client of a cluster has only
+// the message to tell that from a failure of the program.
+inline constexpr std::string_view kCannotRun = "cannot run ";
 
 // "exit code 3", "signal 11 (SIGSEGV)".
 [[nodiscard]] std::string describe(const Ending& ending);

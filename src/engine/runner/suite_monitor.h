@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// SuiteTask: a command of another tool that runs many tests. The reader of its adapter finds their
-// results; the end of the process is reported as it is.
+// SuiteMonitor: a command of another tool that runs many tests. The reader of its adapter finds
+// their results; the end of the process is reported as it is.
 #pragma once
 
 #include <array>
@@ -10,17 +10,18 @@
 #include <string>
 
 #include "engine/runner/adapter/adapter.h"
-#include "engine/runner/task.h"
+#include "engine/runner/monitor.h"
 
 namespace quorate::runner {
 
-class SuiteTask : public Task {
+class SuiteMonitor : public Monitor {
  public:
   // `report_path` is a file that does not exist, for a command that asks for one.
-  [[nodiscard]] static Result<std::unique_ptr<Task>> start(ChildOptions child, const Work& work,
-                                                           const std::string& report_path,
-                                                           OnEvent on_event, Instant now);
-  ~SuiteTask() override;
+  [[nodiscard]] static Result<std::unique_ptr<Monitor>> start(ChildOptions child,
+                                                              const Process& process,
+                                                              const std::string& report_path,
+                                                              OnEvent on_event, Instant now);
+  ~SuiteMonitor() override;
 
   void end(Ending ending, Instant now) override;
 
@@ -34,16 +35,16 @@ class SuiteTask : public Task {
   };
   using Files = std::map<std::string, Stamp>;  // by path
 
-  SuiteTask(Child child, OnEvent on_event, Work work, Instant now);
+  SuiteMonitor(Child child, OnEvent on_event, Process process, Instant now);
 
-  [[nodiscard]] static Files find_reports(const Work& work, const std::string& report_path);
+  [[nodiscard]] static Files find_reports(const Process& process, const std::string& report_path);
   void take_output(std::string_view bytes, Instant now) override;
   void take_errors(std::string_view bytes, Instant now) override;
   void take_line();
   void take_result(std::string name, Report report);
   [[nodiscard]] Status read_reports();
 
-  const Work work_;
+  const Process process_;
   const Instant began_;
   Instant now_;
   bool is_tool_ = false;  // the adapter has made the command, not the user

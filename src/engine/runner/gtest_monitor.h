@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// ProgramTask: a GoogleTest program that runs several tests in one process.
+// GtestMonitor: a GoogleTest program that runs several tests in one process.
 #pragma once
 
 #include <map>
@@ -7,27 +7,27 @@
 #include <vector>
 
 #include "engine/runner/gtest_output.h"
-#include "engine/runner/task.h"
+#include "engine/runner/monitor.h"
 
 namespace quorate::runner {
 
-class ProgramTask : public Task {
+class GtestMonitor : public Monitor {
  public:
-  // The flags that select the tests of `work` and make the program write its report to
+  // The flags that select the tests of `process` and make the program write its report to
   // `report_path`.
-  [[nodiscard]] static std::vector<std::string> words_of(const Work& work,
+  [[nodiscard]] static std::vector<std::string> words_of(const Process& process,
                                                          const std::string& report_path);
 
-  ProgramTask(Child child, OnEvent on_event, const Work& work, std::string report_path,
-              Instant now);
-  ~ProgramTask() override;
+  GtestMonitor(Child child, OnEvent on_event, const Process& process, std::string report_path,
+               Instant now);
+  ~GtestMonitor() override;
 
   void end(Ending ending, Instant now) override;
 
  private:
   void take_output(std::string_view bytes, Instant now) override;
 
-  const Work work_;
+  const Process process_;
   const std::string report_path_;
   GtestOutput lines_;
   std::map<std::string, Report> reports_;

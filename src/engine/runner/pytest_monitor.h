@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// PytestTask: a pytest process that stays alive and receives one test file after the other.
+// PytestMonitor: a pytest process that stays alive and receives one test file after the other.
 //
 // The other side of the conversation is quorate_pytest.py. The worker reads only after it
 // has said "ready", so a message to it is held back until then; otherwise both sides could wait for
@@ -11,7 +11,7 @@
 #include <memory>
 #include <string>
 
-#include "engine/runner/task.h"
+#include "engine/runner/monitor.h"
 
 namespace quorate::runner {
 
@@ -24,24 +24,24 @@ struct PytestOptions {
   std::string folder;       // for the plugin's file
 };
 
-// The fixtures that a pytest process ends when it has to wait for work.
+// The fixtures that a pytest process ends when it has to wait for a file.
 enum class Fixtures : uint8_t {
   kAll,
-  kNotOfSession,  // more work may come soon, and the session's fixtures may be expensive
+  kNotOfSession,  // more files may come soon, and the session's fixtures may be expensive
 };
 
 // While this file exists, workers begin no test.
 [[nodiscard]] std::string stop_path(const std::string& folder);
 
-class PytestTask : public Task {
+class PytestMonitor : public Monitor {
  public:
   // Adds the plugin and the pipes to the options of the process, and starts it.
-  [[nodiscard]] static Result<std::unique_ptr<PytestTask>> start(ChildOptions child,
-                                                                 const PytestOptions& options,
-                                                                 OnEvent on_event);
+  [[nodiscard]] static Result<std::unique_ptr<PytestMonitor>> start(ChildOptions child,
+                                                                    const PytestOptions& options,
+                                                                    OnEvent on_event);
 
   // The worker runs the file as soon as it is ready.
-  void give(const Work& work);
+  void give(const Process& process);
   // The worker waits, and there is nothing to do: it ends its fixtures.
   void settle(Fixtures which);
   // The worker ends when it has nothing to do.
@@ -52,7 +52,7 @@ class PytestTask : public Task {
   void end(Ending ending, Instant now) override;
 
  private:
-  PytestTask(Child child, OnEvent on_event, Descriptor to_worker, Descriptor from_worker);
+  PytestMonitor(Child child, OnEvent on_event, Descriptor to_worker, Descriptor from_worker);
 
   void take_output(std::string_view bytes, Instant now) override;
   bool read_messages(Instant now) override;
@@ -62,11 +62,11 @@ class PytestTask : public Task {
 
   Descriptor to_worker_;
   Descriptor from_worker_;
-  std::string run_;         // Report::group of the events that belong to no work
-  std::string line_;        // the beginning of a message
-  std::deque<Work> works_;  // the first one runs, if has_begun_
-  std::string name_;        // of the test that runs
-  Output output_;           // since the last test began; pytest captures the rest
+  std::string run_;            // Report::group of the events that belong to no file
+  std::string line_;           // the beginning of a message
+  std::deque<Process> files_;  // as give() got them; the first one runs, if has_begun_
+  std::string name_;           // of the test that runs
+  Output output_;              // since the last test began; pytest captures the rest
   bool has_begun_ = false;
   bool was_ready_ = false;  // ever: the worker has found its files
   bool is_waiting_ = false;

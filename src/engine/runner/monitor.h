@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Task: a process that runs tests, and how its output becomes events. One subclass per kind of
-// work.
+// Monitor: reads the output of a process and turns it into events. Each kind of process has a
+// subclass.
 //
-// The machine calls a task when something has arrived, with the time. A task never waits.
+// The machine calls a monitor when something has arrived, with the time. A monitor never waits.
 #pragma once
 
 #include <functional>
@@ -12,7 +12,8 @@
 
 #include "engine/runner/child.h"
 #include "engine/runner/output.h"
-#include "engine/runner/plan/work.h"
+#include "engine/runner/plan/pattern.h"
+#include "engine/runner/plan/process.h"
 
 namespace quorate::runner {
 
@@ -20,10 +21,11 @@ using OnEvent = std::function<void(Event)>;
 // Receives everything that a process writes, when it arrives.
 using OnOutput = std::function<void(Stream stream, std::string_view bytes)>;
 
-class Task {
+class Monitor {
  public:
-  Task(Child child, OnEvent on_event) : child_(std::move(child)), on_event_(std::move(on_event)) {}
-  virtual ~Task() = default;
+  Monitor(Child child, OnEvent on_event)
+      : child_(std::move(child)), on_event_(std::move(on_event)) {}
+  virtual ~Monitor() = default;
 
   [[nodiscard]] Child& child() { return child_; }
   void copy_output_to(OnOutput on_output) { on_output_ = std::move(on_output); }
@@ -64,7 +66,27 @@ class Task {
   OnOutput on_output_;
 };
 
-// "no result after 5 s"
+// One test that is one process, judged by CTest's rules.
+class CommandMonitor : public Monitor {
+ public:
+  CommandMonitor(Child child, OnEvent on_event, const Process& process, Instant now);
+
+  void end(Ending ending, Instant now) override;
+
+ private:
+  void take_output(std::string_view bytes, Instant now) override;
+
+  const Process process_;
+  const Instant began_;
+  Duration limit_length_;
+  Output output_;
+  std::vector<Scanner> pass_;
+  std::vector<Scanner> fail_;
+  std::vector<Scanner> skip_;
+  std::vector<Scanner> limit_starts_;
+};
+
+// "it did not end within 5 s"
 [[nodiscard]] std::string time_limit_message(Duration limit);
 
 }  // namespace quorate::runner

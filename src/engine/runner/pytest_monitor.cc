@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/pytest_task.h"
+#include "engine/runner/pytest_monitor.h"
 
 #include <fcntl.h>
 #include <unistd.h>
@@ -69,9 +69,9 @@ std::string settings_of(const PytestOptions& options, const Environment& environ
 
 std::string stop_path(const std::string& folder) { return folder + "/stop"; }
 
-Result<std::unique_ptr<PytestTask>> PytestTask::start(ChildOptions child,
-                                                      const PytestOptions& options,
-                                                      OnEvent on_event) {
+Result<std::unique_ptr<PytestMonitor>> PytestMonitor::start(ChildOptions child,
+                                                            const PytestOptions& options,
+                                                            OnEvent on_event) {
   Result<Pipe> to_worker = make_pipe();
   RETURN_IF_ERROR(to_worker);
   Result<Pipe> from_worker = make_pipe();
@@ -90,19 +90,20 @@ Result<std::unique_ptr<PytestTask>> PytestTask::start(ChildOptions child,
   Result<Child> started = Child::start(child);
   RETURN_IF_ERROR(started);
   fcntl(from_worker->read.get(), F_SETFL, O_NONBLOCK);
-  std::unique_ptr<PytestTask> task(new PytestTask(std::move(*started), std::move(on_event),
-                                                  std::move(to_worker->write),
-                                                  std::move(from_worker->read)));
-  task->run_ = options.run;
-  return task;
+  std::unique_ptr<PytestMonitor> monitor(new PytestMonitor(std::move(*started), std::move(on_event),
+                                                           std::move(to_worker->write),
+                                                           std::move(from_worker->read)));
+  monitor->run_ = options.run;
+  return monitor;
 }
 
-PytestTask::PytestTask(Child child, OnEvent on_event, Descriptor to_worker, Descriptor from_worker)
-    : Task(std::move(child), std::move(on_event)),
+PytestMonitor::PytestMonitor(Child child, OnEvent on_event, Descriptor to_worker,
+                             Descriptor from_worker)
+    : Monitor(std::move(child), std::move(on_event)),
       to_worker_(std::move(to_worker)),
       from_worker_(std::move(from_worker)) {}
 
-void PytestTask::send(const json::object& message) const {
+void PytestMonitor::send(const json::object& message) const {
   const std::string line = json::serialize(message) + "\n";
   std::string_view rest = line;
   while (!rest.empty()) {
@@ -114,40 +115,40 @@ void PytestTask::send(const json::object& message) const {
   }
 }
 
-void PytestTask::give(const Work& work) {
-  works_.push_back(work);
+void PytestMonitor::give(const Process& process) {
+  files_.push_back(process);
   send_next();
 }
 
-// Sends the last of the works, the only one that the worker does not know, if it reads.
-void PytestTask::send_next() {
-  if (!is_waiting_ || works_.size() == (has_begun_ ? 1 : 0)) {
+// Sends the last of the files, the only one that the worker does not know, if it reads.
+void PytestMonitor::send_next() {
+  if (!is_waiting_ || files_.size() == (has_begun_ ? 1 : 0)) {
     return;
   }
   is_waiting_ = false;
   asks_for_next_ = false;
   json::array names;
-  for (const std::string& name : works_.back().names) {
+  for (const std::string& name : files_.back().names) {
     names.emplace_back(name);
   }
-  send({{"type", works_.back().only_lists ? "list" : "run"},
-        {"file", works_.back().file},
+  send({{"type", files_.back().only_lists ? "list" : "run"},
+        {"file", files_.back().file},
         {"names", std::move(names)},
-        {"without", works_.back().without_names}});
+        {"without", files_.back().without_names}});
 }
 
-void PytestTask::settle(Fixtures which) {
+void PytestMonitor::settle(Fixtures which) {
   if (asks_for_next_) {
     asks_for_next_ = false;  // it still waits for a message, but no fixture waits with it
     send({{"type", which == Fixtures::kAll ? "idle" : "hold"}});
   }
 }
 
-void PytestTask::quit() { to_worker_.close(); }
+void PytestMonitor::quit() { to_worker_.close(); }
 
-void PytestTask::take_output(std::string_view bytes, Instant /*now*/) { output_.add(bytes); }
+void PytestMonitor::take_output(std::string_view bytes, Instant /*now*/) { output_.add(bytes); }
 
-bool PytestTask::read_messages(Instant now) {
+bool PytestMonitor::read_messages(Instant now) {
   while (from_worker_.is_open()) {
     const auto bytes = Child::read(from_worker_.get());
     if (!bytes) {
@@ -172,10 +173,10 @@ bool PytestTask::read_messages(Instant now) {
   return false;
 }
 
-void PytestTask::take_message(const json::object& message, Instant now) {
+void PytestMonitor::take_message(const json::object& message, Instant now) {
   const std::string type = text_of(message, "type");
-  const uint32_t work = works_.empty() ? 0 : works_.front().id;
-  const Duration limit = works_.empty() ? Duration() : works_.front().command.time_limit;
+  const uint32_t process = files_.empty() ? 0 : files_.front().id;
+  const Duration limit = files_.empty() ? Duration() : files_.front().command.time_limit;
   if (type == "files") {
     emit({Event::Type::kFiles, 0, now, {}, texts_of(array_of(message, "files"))});
     for (const json::value& each : array_of(message, "lost")) {
@@ -191,58 +192,59 @@ void PytestTask::take_message(const json::object& message, Instant now) {
     is_waiting_ = true;
     asks_for_next_ = has_begun_;
     if (has_begun_) {
-      emit({Event::Type::kReady, work, now});
+      emit({Event::Type::kReady, process, now});
     }
     send_next();
   } else if (type == "begun") {
     has_begun_ = true;
     limit_ = limit_from(now, limit);
-    emit({Event::Type::kBegun, work, now});
+    emit({Event::Type::kBegun, process, now});
   } else if (type == "found") {
-    Event found = {Event::Type::kFound, work, now, {}, texts_of(array_of(message, "names"))};
+    Event found = {Event::Type::kFound, process, now, {}, texts_of(array_of(message, "names"))};
     found.groups = texts_of(array_of(message, "groups"));
     emit(std::move(found));
   } else if (type == "started") {
     output_.clear();
     limit_ = limit_from(now, limit);
-    emit({Event::Type::kStarted, work, now, text_of(message, "name")});
+    emit({Event::Type::kStarted, process, now, text_of(message, "name")});
   } else if (type == "result") {
     limit_ = Instant::never();
-    emit({Event::Type::kResult, work, now, text_of(message, "name"), {}, report_from(message)});
+    emit({Event::Type::kResult, process, now, text_of(message, "name"), {}, report_from(message)});
   } else if (type == "ended") {
     limit_ = Instant::never();
     has_begun_ = false;
-    works_.pop_front();
-    emit({Event::Type::kComplete, work, now});
+    files_.pop_front();
+    emit({Event::Type::kComplete, process, now});
   }
 }
 
-void PytestTask::pass_limit(Instant now) {
+void PytestMonitor::pass_limit(Instant now) {
   timed_out_ = true;
   child_.signal(was_aborted_ ? SIGKILL : SIGABRT);
   limit_ = was_aborted_ ? Instant::never() : now + kForStacks;
   was_aborted_ = true;
 }
 
-void PytestTask::end(Ending ending, Instant now) {
+void PytestMonitor::end(Ending ending, Instant now) {
   ending.timed_out = timed_out_;
   Event ended = {Event::Type::kEnded, 0, now, {}, {}, {}, ending};
   ended.report.output = output_.text();
   const std::string error = child_.start_error();
+  ended.ending.could_not_start = !error.empty();
   if (!error.empty()) {
-    ended.report.message = "cannot run pytest: " + error;
-  } else if (timed_out_ && !works_.empty()) {
-    ended.report.message = time_limit_message(works_.front().command.time_limit);
+    ended.report.message = std::string(kCannotRun) + "pytest: " + error;
+  } else if (timed_out_ && !files_.empty()) {
+    ended.report.message = time_limit_message(files_.front().command.time_limit);
   }
   // A file that the worker never began is not to blame, unless no worker gets that far.
   const bool is_to_blame = has_begun_ || !was_ready_;
   ended.blames_machine = !was_ready_;
-  for (size_t at = 0; at < works_.size(); ++at) {
-    ended.work = works_[at].id;
+  for (size_t at = 0; at < files_.size(); ++at) {
+    ended.process = files_[at].id;
     ended.type = at == 0 && is_to_blame ? Event::Type::kEnded : Event::Type::kReturned;
     emit(ended);
   }
-  if (works_.empty()) {
+  if (files_.empty()) {
     ended.report.group = run_;
     emit(std::move(ended));
   }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/program_task.h"
+#include "engine/runner/gtest_monitor.h"
 
 #include <algorithm>
 #include <cstdio>
@@ -25,10 +25,11 @@ std::string read_whole_file(const std::string& path) {
 
 }  // namespace
 
-std::vector<std::string> ProgramTask::words_of(const Work& work, const std::string& report_path) {
-  std::vector<std::string> words = work.command.words;
+std::vector<std::string> GtestMonitor::words_of(const Process& process,
+                                                const std::string& report_path) {
+  std::vector<std::string> words = process.command.words;
   std::string filter = "--gtest_filter=";
-  for (const std::string& name : work.names) {
+  for (const std::string& name : process.names) {
     filter += name + ":";
   }
   filter.pop_back();
@@ -41,34 +42,34 @@ std::vector<std::string> ProgramTask::words_of(const Work& work, const std::stri
   return words;
 }
 
-ProgramTask::ProgramTask(Child child, OnEvent on_event, const Work& work, std::string report_path,
-                         Instant now)
-    : Task(std::move(child), std::move(on_event)),
-      work_(work),
+GtestMonitor::GtestMonitor(Child child, OnEvent on_event, const Process& process,
+                           std::string report_path, Instant now)
+    : Monitor(std::move(child), std::move(on_event)),
+      process_(process),
       report_path_(std::move(report_path)),
       lines_(
-          work.names,
+          process.names,
           [this](const std::string& name) {
-            limit_ = limit_from(now_, work_.command.time_limit);
-            emit({Event::Type::kStarted, work_.id, now_, name});
+            limit_ = limit_from(now_, process_.command.time_limit);
+            emit({Event::Type::kStarted, process_.id, now_, name});
           },
           [this](const std::string& name, Report report) { reports_[name] = std::move(report); }),
       now_(now) {
-  limit_ = limit_from(now, work_.command.time_limit);
-  emit({Event::Type::kBegun, work_.id, now});
+  limit_ = limit_from(now, process_.command.time_limit);
+  emit({Event::Type::kBegun, process_.id, now});
 }
 
-ProgramTask::~ProgramTask() {
+GtestMonitor::~GtestMonitor() {
   (void)std::remove(report_path_.c_str());
   (void)std::remove(flags_path(report_path_).c_str());
 }
 
-void ProgramTask::take_output(std::string_view bytes, Instant now) {
+void GtestMonitor::take_output(std::string_view bytes, Instant now) {
   now_ = now;
   lines_.add(bytes);
 }
 
-void ProgramTask::end(Ending ending, Instant now) {
+void GtestMonitor::end(Ending ending, Instant now) {
   // The report decides; the lines have the whole output of each test, and the reason of a skip.
   for (auto& [name, report] : read_gtest_report(read_whole_file(report_path_))) {
     const auto line = reports_.find(name);
@@ -79,21 +80,22 @@ void ProgramTask::end(Ending ending, Instant now) {
       line->second.duration = report.duration;
     }
   }
-  for (const std::string& name : work_.names) {
+  for (const std::string& name : process_.names) {
     const auto found = reports_.find(name);
     if (found != reports_.end()) {
       found->second.duration = std::max(found->second.duration, kShortest);
-      emit({Event::Type::kResult, work_.id, now, name, {}, found->second});
+      emit({Event::Type::kResult, process_.id, now, name, {}, found->second});
     }
   }
   ending.timed_out = timed_out_;
-  Event ended = {Event::Type::kEnded, work_.id, now, {}, {}, {}, ending};
+  Event ended = {Event::Type::kEnded, process_.id, now, {}, {}, {}, ending};
   const std::string error = child_.start_error();
+  ended.ending.could_not_start = !error.empty();
   ended.report.output = lines_.rest();
   if (!error.empty()) {
-    ended.report.message = "cannot run " + work_.command.words.front() + ": " + error;
+    ended.report.message = std::string(kCannotRun) + process_.command.words.front() + ": " + error;
   } else if (timed_out_) {
-    ended.report.message = time_limit_message(work_.command.time_limit);
+    ended.report.message = time_limit_message(process_.command.time_limit);
   }
   emit(std::move(ended));
 }

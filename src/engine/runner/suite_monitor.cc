@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "engine/runner/suite_task.h"
+#include "engine/runner/suite_monitor.h"
 
 #include <fcntl.h>
 #include <sys/stat.h>
@@ -19,54 +19,60 @@ constexpr uint32_t kNotFoundCode = 127;  // as shells say it
 
 }  // namespace
 
-Result<std::unique_ptr<Task>> SuiteTask::start(ChildOptions child, const Work& work,
-                                               const std::string& report_path, OnEvent on_event,
-                                               Instant now) {
-  const Adapter* const adapter = find_adapter(work.command.adapter);
+Result<std::unique_ptr<Monitor>> SuiteMonitor::start(ChildOptions child, const Process& process,
+                                                     const std::string& report_path,
+                                                     OnEvent on_event, Instant now) {
+  const Adapter* const adapter = find_adapter(process.command.adapter);
   if (adapter == nullptr) {
     return Status(Code::kInvalidArgument,
-                  "this version of Quorate has no adapter " + work.command.adapter);
+                  "this version of Quorate has no adapter " + process.command.adapter);
   }
   for (std::string& word : child.words) {
-    if (work.command.reports == kReportFile && word.ends_with(kReportFile)) {
+    if (process.command.reports == kReportFile && word.ends_with(kReportFile)) {
       word.replace(word.size() - kReportFile.size(), kReportFile.size(), report_path);
     }
   }
   (void)std::remove(report_path.c_str());  // a worker that was killed may have left it
-  Files old_reports = find_reports(work, report_path);
+  Files old_reports = find_reports(process, report_path);
   child.errors = adapter->reads_errors ? Errors::kWithOutput : Errors::kSeparate;
   Result<Child> started = Child::start(child);
   RETURN_IF_ERROR(started);
-  std::unique_ptr<SuiteTask> task(
-      new SuiteTask(std::move(*started), std::move(on_event), work, now));
-  task->is_tool_ = adapter->plan != nullptr;
-  task->report_path_ = report_path;
-  task->old_reports_ = std::move(old_reports);
-  task->reader_ = adapter->make_reader({work.file, work.folder, child.words, child.environment,
-                                        [self = task.get()](std::string name, Report report) {
-                                          self->take_result(std::move(name), std::move(report));
-                                        }});
-  return std::unique_ptr<Task>(std::move(task));
+  std::unique_ptr<SuiteMonitor> monitor(
+      new SuiteMonitor(std::move(*started), std::move(on_event), process, now));
+  monitor->is_tool_ = adapter->plan != nullptr;
+  monitor->report_path_ = report_path;
+  monitor->old_reports_ = std::move(old_reports);
+  monitor->reader_ =
+      adapter->make_reader({process.file, process.folder, child.words, child.environment,
+                            [self = monitor.get()](std::string name, Report report) {
+                              self->take_result(std::move(name), std::move(report));
+                            }});
+  return std::unique_ptr<Monitor>(std::move(monitor));
 }
 
-SuiteTask::SuiteTask(Child child, OnEvent on_event, Work work, Instant now)
-    : Task(std::move(child), std::move(on_event)), work_(std::move(work)), began_(now), now_(now) {
-  limit_ = limit_from(now, work_.command.time_limit);
-  emit({Event::Type::kBegun, work_.id, now});
+SuiteMonitor::SuiteMonitor(Child child, OnEvent on_event, Process process, Instant now)
+    : Monitor(std::move(child), std::move(on_event)),
+      process_(std::move(process)),
+      began_(now),
+      now_(now) {
+  limit_ = limit_from(now, process_.command.time_limit);
+  emit({Event::Type::kBegun, process_.id, now});
 }
 
-SuiteTask::~SuiteTask() { (void)std::remove(report_path_.c_str()); }
+SuiteMonitor::~SuiteMonitor() { (void)std::remove(report_path_.c_str()); }
 
-SuiteTask::Files SuiteTask::find_reports(const Work& work, const std::string& report_path) {
+SuiteMonitor::Files SuiteMonitor::find_reports(const Process& process,
+                                               const std::string& report_path) {
   namespace fs = std::filesystem;
-  const std::string& pattern = work.command.reports;
+  const std::string& pattern = process.command.reports;
   const std::vector<std::string> paths = pattern == kReportFile ? std::vector{report_path}
-                                         : pattern.empty()      ? std::vector<std::string>()
-                                                           : expand_glob(work.own_folder, pattern);
+                                         : pattern.empty()
+                                             ? std::vector<std::string>()
+                                             : expand_glob(process.own_folder, pattern);
   Files files;
   for (const std::string& each : paths) {
     const fs::path path =
-        pattern == kReportFile ? fs::path(each) : fs::path(work.own_folder) / each;
+        pattern == kReportFile ? fs::path(each) : fs::path(process.own_folder) / each;
     struct statx facts = {};
     if (statx(AT_FDCWD, path.c_str(), 0, STATX_INO | STATX_BTIME | STATX_CTIME, &facts) == 0) {
       const Result<std::string> text = read_text(path);
@@ -79,7 +85,7 @@ SuiteTask::Files SuiteTask::find_reports(const Work& work, const std::string& re
   return files;
 }
 
-void SuiteTask::take_output(std::string_view bytes, Instant now) {
+void SuiteMonitor::take_output(std::string_view bytes, Instant now) {
   now_ = now;
   while (!bytes.empty()) {
     const size_t end = std::min(bytes.find('\n'), bytes.size());
@@ -91,9 +97,9 @@ void SuiteTask::take_output(std::string_view bytes, Instant now) {
   }
 }
 
-void SuiteTask::take_errors(std::string_view bytes, Instant /*now*/) { output_.add(bytes); }
+void SuiteMonitor::take_errors(std::string_view bytes, Instant /*now*/) { output_.add(bytes); }
 
-void SuiteTask::take_line() {
+void SuiteMonitor::take_line() {
   if (!reader_->take_line(line_, now_)) {
     output_.add(line_ + "\n");
   }
@@ -101,18 +107,18 @@ void SuiteTask::take_line() {
 }
 
 // The second result with one name would be taken for a repetition of the first.
-void SuiteTask::take_result(std::string name, Report report) {
+void SuiteMonitor::take_result(std::string name, Report report) {
   for (const std::string given = name; counts_.contains(name);) {
     name = given + " #" + std::to_string(++counts_[given]);
   }
   counts_[name] = 1;
-  emit({Event::Type::kResult, work_.id, now_, std::move(name), {}, std::move(report)});
+  emit({Event::Type::kResult, process_.id, now_, std::move(name), {}, std::move(report)});
 }
 
 // The reports of an earlier run may still be there, and must not count.
-Status SuiteTask::read_reports() {
-  bool has_any = work_.command.reports.empty();
-  for (const auto& [path, stamp] : find_reports(work_, report_path_)) {
+Status SuiteMonitor::read_reports() {
+  bool has_any = process_.command.reports.empty();
+  for (const auto& [path, stamp] : find_reports(process_, report_path_)) {
     const std::string report = "the report " + std::filesystem::path(path).filename().string();
     const auto old = old_reports_.find(path);
     if (old != old_reports_.end() && old->second.identity == stamp.identity &&
@@ -134,7 +140,7 @@ Status SuiteTask::read_reports() {
   return has_any ? Status() : Status(Code::kNotFound, "the command has written no new report");
 }
 
-void SuiteTask::end(Ending ending, Instant now) {
+void SuiteMonitor::end(Ending ending, Instant now) {
   now_ = now;
   if (!line_.empty()) {
     take_line();
@@ -142,23 +148,24 @@ void SuiteTask::end(Ending ending, Instant now) {
   Status status = read_reports();
   status = status.ok() ? reader_->finish(now) : status;
   ending.timed_out = timed_out_;
-  Event ended = {Event::Type::kEnded, work_.id, now, {}, {}, {}, ending};
+  Event ended = {Event::Type::kEnded, process_.id, now, {}, {}, {}, ending};
   Report& report = ended.report;
-  judge(work_.command.rules, ending, report);
+  judge(process_.command.rules, ending, report);
   report.duration = now - began_;
   report.code = code_of(ending);
   report.output = output_.text();
   const std::string error = child_.start_error();
+  ended.ending.could_not_start = !error.empty();
   if (!error.empty()) {
-    report.message = "cannot run " + work_.command.words.front() + ": " + error;
+    report.message = std::string(kCannotRun) + process_.command.words.front() + ": " + error;
   } else if (timed_out_) {
-    report.message = time_limit_message(work_.command.time_limit);
+    report.message = time_limit_message(process_.command.time_limit);
   } else if (!status.ok() && (report.outcome == Outcome::kPassed ||
                               (report.outcome == Outcome::kFailed && !counts_.empty()))) {
     Report missing = report;
     missing.outcome = Outcome::kFailed;
     missing.message = status.message();
-    take_result(work_.file, std::move(missing));
+    take_result(process_.file, std::move(missing));
   }
   ended.blames_machine = is_tool_ && counts_.empty() && report.code == kNotFoundCode;
   emit(std::move(ended));
