@@ -27,6 +27,9 @@ namespace quorate::client {
 
 class OtherNodes;
 
+// The message of a failure contains this if no connection to the node could be opened.
+inline constexpr std::string_view kCannotConnect = "cannot connect: ";
+
 struct Options {
   std::vector<std::string> nodes = {"127.0.0.1:8001"};  // host:port of HTTP
   Duration timeout = Duration::seconds(10);             // of a call with all its tries

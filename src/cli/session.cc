@@ -146,7 +146,7 @@ constexpr std::pair<std::string_view, std::string_view> kSynonyms[] = {
 std::function<void(const Status&, Duration)> notice_of(const client::Options& options, Io& io) {
   return [&io, said = false, refused = size_t{0}, nodes = options.nodes.size(),
           most = options.timeout](const Status& last, Duration since) mutable {
-    refused += last.message().find("cannot connect:") != std::string::npos ? 1 : 0;
+    refused += last.message().find(client::kCannotConnect) != std::string::npos ? 1 : 0;
     if (!said && (since >= kSilence || refused >= nodes)) {
       io.error("waiting for up to " + shown_span(static_cast<uint64_t>(most.millis())) + ": " +
                last.message() + "\n");
@@ -207,7 +207,7 @@ std::string_view hint_for(std::string_view message) {
   constexpr std::string_view kOtherHost =
       "\nThe node's certificate does not name this host: create it again with --hosts.";
   constexpr std::pair<std::string_view, std::string_view> kHints[] = {
-      {"cannot connect:",
+      {client::kCannotConnect,
        "\nIs a node running there? 'quorate dev' starts a cluster; --node names the address of "
        "one."},
       {"not for HTTP", "\nBy default, a node serves HTTP on port 8001."},
