@@ -115,7 +115,7 @@ def complaint(schema, value, place="answer"):
 
 
 def test_the_committed_description_is_that_of_the_program(directory):
-    """So a review shows each change of the API. `QUORATE_REWRITE=1 ./dev pytest` takes it over."""
+    """A review then shows each change of the API. `QUORATE_REWRITE=1 ./dev pytest` updates it."""
     with Cluster(directory, count=1) as cluster:
         cluster.start()
         document = httpx.get(f"http://127.0.0.1:{cluster.nodes[1].http}/openapi.json", timeout=30)
