@@ -338,7 +338,7 @@ std::string Assembly::resp_address() const {
 }
 
 Status Assembly::open_resp() {
-  edge::resp::Face::Options options;
+  edge::resp::Frontend::Options options;
   // A command that names a client of another process must not find one here.
   options.server.id_base = config_.processes > 1 ? edge::resp::kIdsPerNode * config_.node : 0;
   options.server.connections_max = config_.resp_connections_max;
@@ -354,9 +354,10 @@ Status Assembly::open_resp() {
   options.gate = gate_.get();
   resp_topology_ =
       std::make_unique<RespTopology>(*node_, *placement_, resp_address(), siblings_of(config_));
-  resp_ = std::make_unique<edge::resp::Face>(
-      edge::resp::Face::Parts{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
-                              services_->apis(), *resp_topology_, edge::all_commands(), &metrics_},
+  resp_ = std::make_unique<edge::resp::Frontend>(
+      edge::resp::Frontend::Parts{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
+                                  services_->apis(), *resp_topology_, edge::all_commands(),
+                                  &metrics_},
       std::move(options));
   console_->set_redis([this](std::string_view question) { return answer_for(*resp_, question); });
   edge::ListenOptions listen;

@@ -32,7 +32,7 @@
 #include "server/log.h"
 #include "server/services.h"
 #include "service/kv/api.h"
-#include "service/kv/edge/resp/face.h"
+#include "service/kv/edge/resp/frontend.h"
 #include "service/kv/keyspaces.h"
 #include "state/registry.h"
 
@@ -152,7 +152,7 @@ class Assembly {
   std::unique_ptr<edge::http::Server> http_;
   uint16_t http_port_ = 0;
   std::unique_ptr<RespTopology> resp_topology_;
-  std::unique_ptr<edge::resp::Face> resp_;
+  std::unique_ptr<edge::resp::Frontend> resp_;
   uint16_t resp_port_ = 0;
   Chronicle chronicle_{log_};
   bool ready_ = false;       // as told last

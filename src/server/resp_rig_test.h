@@ -18,7 +18,7 @@
 #include "service/cache/caches.h"
 #include "service/kv/edge/http.h"
 #include "service/kv/edge/http_keyspaces.h"
-#include "service/kv/edge/resp/face.h"
+#include "service/kv/edge/resp/frontend.h"
 #include "service/kv/founded_test.h"
 #include "service/kv/state.h"
 #include "service/lock/api.h"
@@ -145,7 +145,7 @@ class TwoGroups final : public service::Proposer, public Topology {
   return bytes;
 }
 
-// A face, and peers of it.
+// A frontend, and its peers.
 struct Rig {
   TestPeer& peer(const std::string& name) {
     std::unique_ptr<TestPeer>& made = peers[name];
@@ -179,7 +179,7 @@ struct Rig {
                                                    service::AnyApi(tasks), service::AnyApi(caches),
                                                    service::describe_stream().make_api(groups)};
   Metrics metrics;
-  Face face{
+  Frontend face{
       {loop, clock, timer, kv, keyspaces, services, groups, all_commands(), &metrics},
       {.server = {}, .version = "1.2.3", .process = 77, .process_figures = [] {
          return ProcessFigures{uint64_t{3} << 19, Duration::millis(1'500), Duration::micros(20)};

@@ -114,7 +114,7 @@ void RespTopology::ask_for_cursor(uint64_t cursor, UniqueFunction<void(std::stri
   }
 }
 
-std::string answer_for(resp::Face& face, std::string_view question) {
+std::string answer_for(resp::Frontend& face, std::string_view question) {
   Reader reader(question);
   return reader.u8() == kAsksForClients ? face.list_clients() : face.find_cursor(reader.u64());
 }

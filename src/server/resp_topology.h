@@ -8,7 +8,7 @@
 
 #include "node/node.h"
 #include "node/placement.h"
-#include "service/kv/edge/resp/face.h"
+#include "service/kv/edge/resp/frontend.h"
 #include "service/kv/edge/resp/topology.h"
 
 namespace quorate::server {
@@ -38,6 +38,6 @@ class RespTopology final : public edge::resp::Topology {
 };
 
 // Answers the questions that the RespTopology of another node asks.
-[[nodiscard]] std::string answer_for(edge::resp::Face& face, std::string_view question);
+[[nodiscard]] std::string answer_for(edge::resp::Frontend& face, std::string_view question);
 
 }  // namespace quorate::server

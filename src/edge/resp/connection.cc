@@ -92,7 +92,7 @@ void Connection::offer(Arguments arguments) {
     skip_ = Skip::kThis;
   }
   const Ticket first = next_;
-  held_ = session_->take(arguments) == Session::Taken::kLater;
+  held_ = session_->take_command(arguments) == Session::Taken::kLater;
   ASSERT(!held_ || in_flight() > 0, "who waits, waits for something");
   if (held_) {
     return;

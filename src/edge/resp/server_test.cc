@@ -21,7 +21,7 @@ class EchoSession final : public Session {
   EchoSession(Connection& connection, Held& held, int& gone)
       : connection_(connection), held_(held), gone_(gone) {}
 
-  Taken take(Arguments arguments) override {
+  Taken take_command(Arguments arguments) override {
     const std::string_view verb = arguments[0];
     if (verb == "later" || verb == "much") {
       const size_t expected = verb == "much" ? limits::kRespOutputBytesMax : 0;

@@ -22,7 +22,7 @@ class Session {
   virtual ~Session() = default;
   // `arguments` are views that are good during the call only. Before kLater: something is in
   // flight.
-  [[nodiscard]] virtual Taken take(Arguments arguments) = 0;
+  [[nodiscard]] virtual Taken take_command(Arguments arguments) = 0;
   // No more commands can be taken for now, so the gathered ones are sent. Returns true if there
   // were any, and another may be taken.
   [[nodiscard]] virtual bool send_gathered() { return false; }

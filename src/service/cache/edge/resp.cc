@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// CACHE commands on keys. They flow in a pipeline as those of Redis do, so they name their keys to
+// CACHE commands on keys. They are pipelined like those of Redis, so they name their keys to
 // the session; the generic commands of verb_rows.h would hold it.
 #include "service/cache/edge/resp.h"
 
@@ -98,7 +98,7 @@ Taken write(Client& client, const V& verb, const std::vector<std::string_view>& 
       [place = place_of(client, *ticket)](const Result<typename V::Answer>& answer, const Origin&) {
         place.finish([&](Reply& reply) {
           answer.ok() ? ReplySink::write(service::Printable(*answer), V::kVerb.reply, reply)
-                      : tell_failure(answer.status(), reply);
+                      : write_failure(answer.status(), reply);
         });
       });
   return Taken::kYes;

@@ -38,7 +38,7 @@ void take_lock(const Place& place, const V& verb) {
                      } else if (is_busy(acquired.status())) {
                        reply.null();
                      } else {
-                       tell_failure(acquired.status(), reply);
+                       write_failure(acquired.status(), reply);
                      }
                    });
                  });
@@ -61,15 +61,15 @@ bool reads(const Place& place, Arguments arguments, Options& options) {
   return status.ok();
 }
 
-// Calls a verb, and lets `tell` write the reply to its answer.
-template <class V, class Tell>
-void ask(const Place& place, const V& verb, Tell tell) {
+// Calls a verb, and lets `write_reply` write its reply.
+template <class V, class Write>
+void ask(const Place& place, const V& verb, Write write_reply) {
   constexpr bool kIsQuery = lock::Api::kIsQuery<V>;
   place.client().context().of<lock::State>().call(
       verb, call_options(place.client()),
-      [place, tell](const Result<typename V::Answer>& answer, const service::Origin&) {
+      [place, write_reply](const Result<typename V::Answer>& answer, const service::Origin&) {
         if (answer.ok()) {
-          place.finish([&](Reply& reply) { tell(*answer, reply); });
+          place.finish([&](Reply& reply) { write_reply(*answer, reply); });
         } else if (kIsQuery && answer.status().code() == Code::kNotFound) {
           place.finish([](Reply& reply) { reply.null(); });
         } else {
@@ -162,7 +162,7 @@ void start_release(Client& client, Arguments arguments, Ticket ticket) {
   }
 }
 
-void tell_owned(const lock::Owned& owned, const Place& place, Reply& reply) {
+void write_owned(const lock::Owned& owned, const Place& place, Reply& reply) {
   const Stamp now = place.client().context().clock.wall();
   reply.integer(owned.lease_end > now ? (owned.lease_end - now).millis() : 0);
 }
@@ -173,7 +173,7 @@ void start_open(Client& client, Arguments arguments, Ticket ticket) {
   lock::Open open;
   if (reads(place, arguments.subspan(1), open)) {
     ask(place, open,
-        [place](const lock::Owned& owned, Reply& reply) { tell_owned(owned, place, reply); });
+        [place](const lock::Owned& owned, Reply& reply) { write_owned(owned, place, reply); });
   }
 }
 
@@ -197,7 +197,7 @@ void start_renew(Client& client, Arguments arguments, Ticket ticket) {
         if (with_broken) {
           reply.array(2);
         }
-        tell_owned(owned, place, reply);
+        write_owned(owned, place, reply);
         if (with_broken) {
           reply.integer(static_cast<int64_t>(owned.broken));
         }
@@ -222,7 +222,7 @@ void start_owner(Client& client, Arguments arguments, Ticket ticket) {
   const Place place = place_of(client, ticket);
   lock::OwnerOf owner;
   if (reads(place, arguments.subspan(1), owner)) {
-    ask(place, owner, tell_owner);
+    ask(place, owner, write_owner);
   }
 }
 

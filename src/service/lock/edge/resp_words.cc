@@ -9,7 +9,7 @@ namespace lock = service::lock;
 
 namespace {
 
-void tell_wait(const lock::WaitStatus& wait, Reply& reply) {
+void write_wait(const lock::WaitStatus& wait, Reply& reply) {
   const bool is_deadlock = wait.state == lock::WaitState::kDeadlock;
   reply.map(is_deadlock ? 5 : 4);
   reply.field("state", lock::name_of(wait.state));
@@ -57,7 +57,7 @@ bool take_item(Arguments& words, lock::Acquire::Item& item) {
   return take_number(words, "limit", item.limit);
 }
 
-void tell_owner(const lock::OwnerDetails& details, Reply& reply) {
+void write_owner(const lock::OwnerDetails& details, Reply& reply) {
   reply.map(6);
   reply.field("lease_ms", details.lease.millis());
   reply.field("lease_end_ms", details.wait.lease_end.millis());
@@ -73,7 +73,7 @@ void tell_owner(const lock::OwnerDetails& details, Reply& reply) {
     reply.field("token", held.token.value());
   }
   reply.bulk("wait");
-  tell_wait(details.wait, reply);
+  write_wait(details.wait, reply);
 }
 
 }  // namespace quorate::edge::resp

@@ -57,6 +57,6 @@ struct AcquireOptions : OwnerOptions {
 // and removes its words from the front. Returns false for anything else.
 [[nodiscard]] bool take_item(Arguments& words, service::lock::Acquire::Item& item);
 
-void tell_owner(const service::lock::OwnerDetails& details, Reply& reply);
+void write_owner(const service::lock::OwnerDetails& details, Reply& reply);
 
 }  // namespace quorate::edge::resp

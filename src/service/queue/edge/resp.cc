@@ -17,18 +17,18 @@ namespace {
 namespace queue = service::queue;
 using Taken = Session::Taken;
 
-template <class Tell>
-Taken produce(Client& client, const queue::Produce& produce, Tell tell) {
+template <class Write>
+Taken produce(Client& client, const queue::Produce& produce, Write write_reply) {
   const std::optional<Ticket> ticket = begin_write_of(client, produce.queue);
   if (!ticket.has_value()) {
     return Taken::kLater;
   }
   client.context().of<queue::State>().call(
       produce, call_options(client),
-      [place = place_of(client, *ticket), tell](const Result<queue::Produced>& produced,
-                                                const service::Origin&) {
+      [place = place_of(client, *ticket), write_reply](const Result<queue::Produced>& produced,
+                                                       const service::Origin&) {
         place.finish([&](Reply& reply) {
-          produced.ok() ? tell(*produced, reply) : tell_refusal(produced.status(), reply);
+          produced.ok() ? write_reply(*produced, reply) : write_refusal(produced.status(), reply);
         });
       });
   return Taken::kYes;

@@ -67,14 +67,14 @@ struct RegisterWords {
 };
 
 // Sends a verb; `tell` writes its answer.
-template <class Verb, class Tell>
-void call(Client& client, Ticket ticket, const Verb& verb, Tell tell) {
+template <class Verb, class Write>
+void call(Client& client, Ticket ticket, const Verb& verb, Write write_reply) {
   client.context().of<task::State>().call(
       verb, call_options(client),
-      [place = place_of(client, ticket), tell](const Result<typename Verb::Answer>& answer,
-                                               const service::Origin&) {
+      [place = place_of(client, ticket), write_reply](const Result<typename Verb::Answer>& answer,
+                                                      const service::Origin&) {
         place.finish([&](Reply& reply) {
-          answer.ok() ? tell(*answer, reply) : tell_refusal(answer.status(), reply);
+          answer.ok() ? write_reply(*answer, reply) : write_refusal(answer.status(), reply);
         });
       });
 }

@@ -35,7 +35,7 @@ bool is_in_machine(const Table::Entry& entry) {
 
 bool is_on_keys(const Table::Entry& entry) {
   const Action& action = entry.row->action;
-  return is_in_machine(entry) || action.build != nullptr || action.flow != nullptr;
+  return is_in_machine(entry) || action.build != nullptr || action.pipelined != nullptr;
 }
 
 // With a fence, even a read writes, because it updates the fence. Locks support no fences.
@@ -47,11 +47,11 @@ bool may_be_once(const Table::Entry& entry, bool is_fenced) {
 
 bool may_be_fenced(const Table::Entry& entry, bool in_multi) {
   const Row& row = *entry.row;
-  const bool writes =
-      (row.action.flow != nullptr && (row.flags & kWrite) != 0) || (row.flags & kFencedToo) != 0;
-  return in_multi
-             ? row.name == "exec"
-             : is_in_machine(entry) || row.action.build != nullptr || writes || row.name == "once";
+  const bool writes = (row.action.pipelined != nullptr && (row.flags & kWrite) != 0) ||
+                      (row.flags & kFencedToo) != 0;
+  return in_multi ? row.name == "exec"
+                  : is_in_machine(entry) || row.action.build != nullptr || writes ||
+                        row.action.prefix == &Client::once;
 }
 
 bool may_have_level(const Table::Entry& entry) {
@@ -87,12 +87,12 @@ Table::Entry* Client::find(Arguments arguments, std::string& error) {
   return entry;
 }
 
-Session::Taken Client::take(Arguments arguments) {
+Session::Taken Client::take_command(Arguments arguments) {
   if (context_.gate != nullptr && must_wait_for_rights()) {
     return Taken::kLater;
   }
   if (speaks_http(arguments[0])) {
-    answer([](Reply& reply) { reply.error(kNoHttp); });
+    write_in_order([](Reply& reply) { reply.error(kNoHttp); });
     connection_.end();
     return Taken::kYes;
   }
@@ -100,7 +100,7 @@ Session::Taken Client::take(Arguments arguments) {
   Table::Entry* const entry = find(arguments, error);
   latest_ = entry;
   if (context_.gate != nullptr && entry != nullptr) {
-    error = turned_away(*entry);
+    error = access_error(*entry);
     if (!error.empty()) {
       return refuse(error);
     }
@@ -130,18 +130,16 @@ Session::Taken Client::take(Arguments arguments) {
     queue(*entry, arguments);
     return Taken::kYes;
   }
-  if ((entry->row->flags & kPrefix) != 0) {
-    return entry->row->name == "fence"  ? fence(arguments)
-           : entry->row->name == "read" ? at_level(arguments)
-                                        : once(arguments);
+  const Action& action = entry->row->action;
+  if (action.prefix != nullptr) {  // only the command behind it is counted
+    return (this->*action.prefix)(arguments);
   }
   context_.table.measure(*entry);
   taken_ = entry;
-  const Action& action = entry->row->action;
-  const Taken taken = action.is_none()          ? run_on_keys(*entry, arguments)
-                      : action.flow != nullptr  ? action.flow(*this, arguments)
-                      : action.build != nullptr ? run_typed(*entry, arguments)
-                                                : alone(*entry, arguments);
+  const Taken taken = action.is_none()              ? run_on_keys(*entry, arguments)
+                      : action.pipelined != nullptr ? action.pipelined(*this, arguments)
+                      : action.build != nullptr     ? run_typed(*entry, arguments)
+                                                    : run_or_start(*entry, arguments);
   taken_ = nullptr;
   if (taken == Taken::kYes) {
     ++context_.commands;
@@ -187,7 +185,7 @@ Session::Taken Client::once(Arguments arguments) {
     const auto since = static_cast<int64_t>(std::min(age, kOnceAgeMillisMax));
     once_ = service::repeated(once_, Duration::millis(since) + service::Command().timeout);
   }
-  const Taken taken = take(command);
+  const Taken taken = take_command(command);
   once_ = {};
   return taken;
 }
@@ -219,14 +217,14 @@ Session::Taken Client::fence(Arguments arguments) {
     return refuse(error);
   }
   fence_ = fence;
-  const Taken taken = take(command);
+  const Taken taken = take_command(command);
   fence_ = {};
   return taken;
 }
 
 // READ LINEARIZABLE | FOLLOWER | BOUNDED ms | EVENTUAL command: chooses the replicas that may
 // answer.
-Session::Taken Client::at_level(Arguments arguments) {
+Session::Taken Client::read_at_level(Arguments arguments) {
   static constexpr std::string_view kLevels[] = {"linearizable", "follower", "bounded", "eventual"};
   const auto* const level =
       std::find_if(std::begin(kLevels), std::end(kLevels),
@@ -253,7 +251,7 @@ Session::Taken Client::at_level(Arguments arguments) {
     return refuse(error);
   }
   mode_ = mode;
-  const Taken taken = take(command);
+  const Taken taken = take_command(command);
   mode_ = {};
   return taken;
 }
@@ -290,7 +288,7 @@ void Client::on_gone() {
 }
 
 // Redis's error for a client that is not logged in, or lacks the right.
-std::string_view Client::turned_away(const Table::Entry& entry) {
+std::string_view Client::access_error(const Table::Entry& entry) {
   if ((entry.row->flags & kNoAuth) != 0) {
     return {};
   }
@@ -304,9 +302,10 @@ std::string_view Client::turned_away(const Table::Entry& entry) {
   return {};
 }
 
-void Client::note_deed(std::string_view deed, std::string_view outcome) const {
+void Client::audit(std::string_view action, std::string_view outcome) const {
   if (context_.gate != nullptr && !is_nobody()) {
-    context_.gate->note(caller_->name(), connection_.peer(), "resp " + std::string(deed), outcome);
+    context_.gate->note(caller_->name(), connection_.peer(), "resp " + std::string(action),
+                        outcome);
   }
 }
 
@@ -425,13 +424,13 @@ void Client::find_keyspace_again() {
       });
 }
 
-Session::Taken Client::alone(Table::Entry& entry, Arguments arguments) {
+Session::Taken Client::run_or_start(Table::Entry& entry, Arguments arguments) {
   if (connection_.in_flight() > 0) {
     return Taken::kLater;
   }
   running_ = Running::kAlone;
   if (entry.row->action.run != nullptr) {
-    answer([&](Reply& reply) { entry.row->action.run(*this, arguments, reply); });
+    write_in_order([&](Reply& reply) { entry.row->action.run(*this, arguments, reply); });
   } else {
     entry.row->action.start(*this, arguments, connection_.begin(&entry.figures));
   }
@@ -451,7 +450,7 @@ Session::Taken Client::refuse(std::string_view error) {
   if (multi_ != nullptr) {
     multi_->broken = true;
   }
-  answer([error](Reply& reply) { reply.error(error); });
+  write_in_order([error](Reply& reply) { reply.error(error); });
   return Taken::kYes;
 }
 
@@ -498,7 +497,7 @@ void Client::queue(Table::Entry& entry, Arguments arguments) {
     queued.arguments.emplace_back(multi_->bytes.emplace_back(argument));
   }
   multi_->commands.push_back(std::move(queued));
-  answer([](Reply& reply) { reply.simple("QUEUED"); });
+  write_in_order([](Reply& reply) { reply.simple("QUEUED"); });
 }
 
 void Client::end_watch() {

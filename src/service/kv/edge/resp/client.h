@@ -39,7 +39,7 @@ class Client final : public Session {
 
   Client(Context& context, Connection& connection);
 
-  [[nodiscard]] Taken take(Arguments arguments) override;
+  [[nodiscard]] Taken take_command(Arguments arguments) override;
   [[nodiscard]] bool send_gathered() override;
   void on_gone() override;
 
@@ -47,6 +47,9 @@ class Client final : public Session {
   [[nodiscard]] Context& context() { return context_; }
   [[nodiscard]] Connection& connection() { return connection_; }
 
+  [[nodiscard]] Taken once(Arguments arguments);
+  [[nodiscard]] Taken fence(Arguments arguments);
+  [[nodiscard]] Taken read_at_level(Arguments arguments);
   void multi(Reply& reply);
   void discard(Reply& reply);
   void exec(Ticket ticket);
@@ -61,8 +64,8 @@ class Client final : public Session {
   void admit(const Credentials& credentials, UniqueFunction<void(const Status&)> done);
   [[nodiscard]] const Caller* caller() const { return caller_.get(); }
   // For the audit log: the present command was refused for lack of rights.
-  void note_refusal() const { note_deed(last_command(), "403"); }
-  void note_deed(std::string_view deed, std::string_view outcome) const;
+  void note_refusal() const { audit(last_command(), "403"); }
+  void audit(std::string_view action, std::string_view outcome) const;
   // Checks the credentials again once per second. A changed password takes some time to check.
   void admit_again(Instant now);
   // Calls `then` as soon as the rights are up to date, which is usually at once.
@@ -113,7 +116,7 @@ class Client final : public Session {
   bool is_tracking = false;
   size_t subscriptions = 0;
 
-  // ---- for rows that send by themselves (Flow) ------------------------------------------------
+  // ---- for rows that send by themselves (Pipelined) -------------------------------------------
   // The assumed size of an answer if nothing is known about it.
   static constexpr size_t kUnknownBytes = 64 * 1024;
   // Returns the place of the answer, or nothing if earlier commands have to end first.
@@ -181,14 +184,14 @@ class Client final : public Session {
   };
   struct Exec;  // one MULTI on its way
 
-  [[nodiscard]] std::string_view turned_away(const Table::Entry& entry);
+  [[nodiscard]] std::string_view access_error(const Table::Entry& entry);
   void set_caller(CallerRef caller);  // null: none
   [[nodiscard]] bool must_wait_for_rights();
   void find_keyspace_again();
   [[nodiscard]] Table::Entry* find(Arguments arguments, std::string& error);
-  // Writes an answer in the order of replies, whatever is in flight before it.
+  // Writes a reply behind those of the commands that are still in flight.
   template <class Write>
-  void answer(Write&& write) {
+  void write_in_order(Write&& write) {
     const auto counted = [&](Reply& reply) {
       const size_t begin = reply.out().size();
       write(reply);
@@ -205,10 +208,7 @@ class Client final : public Session {
     }
   }
   void queue(Table::Entry& entry, Arguments arguments);
-  [[nodiscard]] Taken once(Arguments arguments);
-  [[nodiscard]] Taken fence(Arguments arguments);
-  [[nodiscard]] Taken at_level(Arguments arguments);
-  [[nodiscard]] Taken alone(Table::Entry& entry, Arguments arguments);
+  [[nodiscard]] Taken run_or_start(Table::Entry& entry, Arguments arguments);
 
   [[nodiscard]] static std::string dropped_error();
 
@@ -226,7 +226,7 @@ class Client final : public Session {
   void add_watches(std::span<const std::string> names, const service::kv::Items& items,
                    Reply& reply);
   [[nodiscard]] std::string plan_exec(Exec& exec, Batch& batch, Route& route);
-  void tell_exec(const Exec& exec, const service::kv::Ran& ran);
+  void write_exec(const Exec& exec, const service::kv::Ran& ran);
 
   Context& context_;
   Connection& connection_;
@@ -239,11 +239,11 @@ class Client final : public Session {
   std::string last_name_;
   uint64_t commands_ = 0;
   Running running_ = Running::kAlone;
-  redis::KeyUses uses_;  // of the command at hand; kept for its capacity
+  redis::KeyUses uses_;  // of the current command; kept for its capacity
   std::vector<std::unique_ptr<Lane>> lanes_;
   std::shared_ptr<Blocked> blocked_;
   std::set<uint16_t> forwarded_;  // slots with a write on its way to another node
-  service::CommandKey once_;      // of the command at hand; none unless ONCE stands before it
+  service::CommandKey once_;      // of the current command; none unless ONCE stands before it
   service::Fence fence_;          // likewise, of FENCE
   service::ReadMode mode_;        // likewise, of READ
   CallerRef caller_;

@@ -73,7 +73,7 @@ std::vector<NodeId> rest_of(const ClusterView& view, const SlotsView& slots) {
 
 // ---- SLOTS --------------------------------------------------------------------------------------
 
-void tell_node(const ClusterView& view, NodeId id, Reply& reply) {
+void write_node(const ClusterView& view, NodeId id, Reply& reply) {
   const NodeView& node = *view.node(id);
   reply.array(4);
   reply.bulk(node.host);
@@ -90,16 +90,16 @@ void run_slots(Client& client, Arguments, Reply& reply) {
     reply.array(3 + rest.size());
     reply.integer(slots.first);
     reply.integer(slots.last);
-    tell_node(view, first_of(view, slots), reply);
+    write_node(view, first_of(view, slots), reply);
     for (const NodeId id : rest) {
-      tell_node(view, id, reply);
+      write_node(view, id, reply);
     }
   }
 }
 
 // ---- SHARDS -------------------------------------------------------------------------------------
 
-void tell_shard_node(const ClusterView& view, NodeId id, bool leads, Reply& reply) {
+void write_shard_node(const ClusterView& view, NodeId id, bool leads, Reply& reply) {
   const NodeView& node = *view.node(id);
   reply.map(7);
   reply.field("id", node_name(view.cluster_id, id));
@@ -139,7 +139,7 @@ void run_shards(Client& client, Arguments, Reply& reply) {
     }
     reply.bulk("nodes");
     reply.array(1);
-    tell_shard_node(view, leader, true, reply);
+    write_shard_node(view, leader, true, reply);
   }
 }
 
@@ -225,7 +225,7 @@ struct InSlot {
     return static_cast<uint64_t>(count) < most;
   }
 
-  void tell(Reply& reply) const {
+  void write_reply(Reply& reply) const {
     if (!names) {
       reply.integer(count);
       return;
@@ -248,8 +248,9 @@ void look_in_slot(Client& client, InSlot wanted, Ticket ticket) {
   Walk::start(
       kv, std::move(plan), [found](GroupId, const kv::Page& page) { return found->on_page(page); },
       [found, place = place_of(client, ticket)](const Status& status) {
-        place.finish(
-            [&](Reply& reply) { status.ok() ? found->tell(reply) : tell_failure(status, reply); });
+        place.finish([&](Reply& reply) {
+          status.ok() ? found->write_reply(reply) : write_failure(status, reply);
+        });
       });
 }
 

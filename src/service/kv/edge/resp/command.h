@@ -3,8 +3,8 @@
 // generated from it.
 //
 // Redis's commands on keys run in the machine (redis/command.h), and the table makes their rows.
-// The rows here run at once (run), use the cluster themselves (start, flow), or build typed
-// operations on keys and name the function that writes their answer (build), as KV.PUT does.
+// Every other row has one function, of one of the kinds below: Run, Start, Pipelined, Build or
+// Prefix.
 #pragma once
 
 #include <cstdint>
@@ -29,32 +29,38 @@ class Client;
 
 using Ops = std::vector<service::kv::Txn::Op>;
 
-// The input of a function that writes an answer. It is small, because the callback of each command
-// in flight contains it.
-struct Form;
-struct Told {
-  const Form& form;
+struct ReplyWriter;
+// The results of the operations of one command.
+struct ReplyInput {
+  const ReplyWriter& writer;
   std::span<const service::kv::OpAnswer> answers;  // one per operation that was built
   Duration staleness = {};                         // of what was read
 };
-struct Form {
-  using Tell = void (*)(const Told& told, Reply& reply);
-  Tell tell = nullptr;
-  int64_t first = 0;  // whatever the builder left for the teller
+// Writes the reply of a command. It is small, because the callback of each command in flight
+// contains it.
+struct ReplyWriter {
+  using Write = void (*)(const ReplyInput& input, Reply& reply);
+  Write write = nullptr;
+  int64_t argument = 0;  // for `write`, which defines its meaning
 };
 
-struct Task {
+// The parsed form of a command such as KV.PUT.
+struct Operations {
   Ops& ops;  // empty at first; views of the arguments
-  Form form = {};
+  ReplyWriter writer = {};
 };
 
-// Returns the text of an error, or nothing.
-using Build = std::string (*)(Arguments arguments, Task& task);
+// Parses the arguments into typed operations on keys. Returns the text of an error, or nothing.
+using Build = std::string (*)(Arguments arguments, Operations& operations);
+// Replies at once, when all earlier commands have ended.
 using Run = void (*)(Client& client, Arguments arguments, Reply& reply);
+// Like Run, but replies later with the ticket. The next command waits until then.
 using Start = void (*)(Client& client, Arguments arguments, Ticket ticket);
 // Like Start, but runs in parallel with similar commands: it begins when Client::begin_read() or
 // begin_write() allows it.
-using Flow = Session::Taken (*)(Client& client, Arguments arguments);
+using Pipelined = Session::Taken (*)(Client& client, Arguments arguments);
+// ONCE, FENCE and READ: sets an option, and runs the command that follows in the arguments.
+using Prefix = Session::Taken (Client::*)(Arguments arguments);
 
 using enum redis::Flag;
 using redis::kLookFast;
@@ -62,24 +68,23 @@ using redis::kStore;
 using redis::kStoreFast;
 // The flags that only a connection knows.
 constexpr uint32_t kOwnInMulti = kFirstEdgeFlag;   // done at once in a MULTI: EXEC, WATCH, QUIT
-constexpr uint32_t kPrefix = kFirstEdgeFlag << 1;  // stands before a command: ONCE, FENCE, READ
-constexpr uint32_t kSpread = kFirstEdgeFlag << 2;  // its keys may live in several groups
-constexpr uint32_t kWhileWatching = kFirstEdgeFlag << 3;  // over RESP2, beside a watch
-constexpr uint32_t kOnceToo = kFirstEdgeFlag << 4;        // ONCE may stand before it, without keys
-constexpr uint32_t kFencedToo = kFirstEdgeFlag << 5;      // likewise FENCE
+constexpr uint32_t kSpread = kFirstEdgeFlag << 1;  // its keys may live in several groups
+constexpr uint32_t kWhileWatching = kFirstEdgeFlag << 2;  // over RESP2, beside a watch
+constexpr uint32_t kOnceToo = kFirstEdgeFlag << 3;        // ONCE may stand before it, without keys
+constexpr uint32_t kFencedToo = kFirstEdgeFlag << 4;      // likewise FENCE
 // It looks at the whole cluster, behind the writes of a MULTI.
-constexpr uint32_t kBehindMulti = kFirstEdgeFlag << 6;
+constexpr uint32_t kBehindMulti = kFirstEdgeFlag << 5;
 constexpr uint32_t kAnyTime = kLoading | kStale | kNoScript;
 
-// The function of a command, which is one of four kinds, or its subcommands. A prefix such as ONCE
-// has none: the client itself does it.
+// The function of a command, or its subcommands.
 struct Row;
 struct Action {
   constexpr Action() = default;
   constexpr Action(Build function) : build(function) {}  // NOLINT: a row just names its function
   constexpr Action(Run function) : run(function) {}      // NOLINT
   constexpr Action(Start function) : start(function) {}  // NOLINT
-  constexpr Action(Flow function) : flow(function) {}    // NOLINT
+  constexpr Action(Pipelined function) : pipelined(function) {}  // NOLINT
+  constexpr Action(Prefix function) : prefix(function) {}        // NOLINT
   template <size_t kCount>
   constexpr Action(const Row (&rows)[kCount]) : subcommands(rows) {}  // NOLINT
   // COMMAND, which also runs without a subcommand.
@@ -87,13 +92,15 @@ struct Action {
   constexpr Action(Run function, const Row (&rows)[kCount]) : run(function), subcommands(rows) {}
 
   [[nodiscard]] bool is_none() const {
-    return build == nullptr && run == nullptr && start == nullptr && flow == nullptr;
+    return build == nullptr && run == nullptr && start == nullptr && pipelined == nullptr &&
+           prefix == nullptr;
   }
 
   Build build = nullptr;
   Run run = nullptr;
   Start start = nullptr;
-  Flow flow = nullptr;
+  Pipelined pipelined = nullptr;
+  Prefix prefix = nullptr;
   std::span<const Row> subcommands = {};
 };
 
@@ -126,9 +133,9 @@ inline constexpr char kTransactionsBusy[] =
 
 // Writes a refusal or an environment error. If Redis has no text for it, that of the code table is
 // used.
-void tell_failure(const Status& status, Reply& reply);
+void write_failure(const Status& status, Reply& reply);
 // Writes the refusal of a whole transaction. Its conditions are no numbers, and a refusal by a
 // fence has a code of its own.
-void tell_refusal(const Status& status, Reply& reply);
+void write_refusal(const Status& status, Reply& reply);
 
 }  // namespace quorate::edge::resp

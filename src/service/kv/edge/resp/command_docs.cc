@@ -48,7 +48,7 @@ std::vector<std::string_view> uses_of(const Row& row) {
                                    : std::vector<std::string_view>{"RO", "access"};
 }
 
-void tell_uses(const Row& row, Reply& reply) {
+void write_uses(const Row& row, Reply& reply) {
   const std::vector<std::string_view> uses = uses_of(row);
   reply.set(uses.size());
   for (const std::string_view use : uses) {
@@ -108,7 +108,7 @@ struct SpecField {
   int value;
 };
 
-void tell_spec(std::string_view type, std::initializer_list<SpecField> fields, Reply& reply) {
+void write_spec(std::string_view type, std::initializer_list<SpecField> fields, Reply& reply) {
   reply.map(2);
   reply.field("type", type);
   reply.bulk("spec");
@@ -119,7 +119,7 @@ void tell_spec(std::string_view type, std::initializer_list<SpecField> fields, R
   }
 }
 
-void tell_key_specs(const Row& row, Reply& reply) {
+void write_key_specs(const Row& row, Reply& reply) {
   if (row.first_key == 0) {
     reply.array(0);
     return;
@@ -127,15 +127,15 @@ void tell_key_specs(const Row& row, Reply& reply) {
   reply.array(1);
   reply.map(3);
   reply.bulk("flags");
-  tell_uses(row, reply);
+  write_uses(row, reply);
   reply.bulk("begin_search");
-  tell_spec("index", {{"index", row.first_key}}, reply);
+  write_spec("index", {{"index", row.first_key}}, reply);
   reply.bulk("find_keys");
   const int last = row.last_key < 0 ? row.last_key : row.last_key - row.first_key;
-  tell_spec("range", {{"lastkey", last}, {"keystep", row.key_step}, {"limit", 0}}, reply);
+  write_spec("range", {{"lastkey", last}, {"keystep", row.key_step}, {"limit", 0}}, reply);
 }
 
-void tell_info(const Table::Entry& entry, Reply& reply) {
+void write_info(const Table::Entry& entry, Reply& reply) {
   const Row& row = *entry.row;
   reply.array(10);
   reply.bulk(entry.name);
@@ -154,14 +154,14 @@ void tell_info(const Table::Entry& entry, Reply& reply) {
     reply.simple(category);
   }
   reply.array(0);  // tips
-  tell_key_specs(row, reply);
+  write_key_specs(row, reply);
   reply.array(entry.subcommands.size());
   for (const Table::Entry* subcommand : entry.subcommands) {
-    tell_info(*subcommand, reply);
+    write_info(*subcommand, reply);
   }
 }
 
-void tell_docs(const Table::Entry& entry, Reply& reply) {
+void write_docs(const Table::Entry& entry, Reply& reply) {
   reply.bulk(entry.name);
   const bool has_parts = !entry.subcommands.empty();
   reply.map(has_parts ? 4 : 3);
@@ -172,7 +172,7 @@ void tell_docs(const Table::Entry& entry, Reply& reply) {
     reply.bulk("subcommands");
     reply.map(entry.subcommands.size());
     for (const Table::Entry* subcommand : entry.subcommands) {
-      tell_docs(*subcommand, reply);
+      write_docs(*subcommand, reply);
     }
   }
 }
@@ -198,7 +198,7 @@ void run_command(Client& client, Arguments, Reply& reply) {
   const std::vector<Table::Entry*>& commands = client.context().table.commands();
   reply.array(commands.size());
   for (const Table::Entry* entry : commands) {
-    tell_info(*entry, reply);
+    write_info(*entry, reply);
   }
 }
 
@@ -214,7 +214,7 @@ void run_command_info(Client& client, Arguments arguments, Reply& reply) {
   reply.array(arguments.size() - 2);
   for (const std::string_view name : arguments.subspan(2)) {
     const Table::Entry* const entry = named(client.context().table, name);
-    entry == nullptr ? reply.null() : tell_info(*entry, reply);
+    entry == nullptr ? reply.null() : write_info(*entry, reply);
   }
 }
 
@@ -231,7 +231,7 @@ void run_command_docs(Client& client, Arguments arguments, Reply& reply) {
   }
   reply.map(wanted.size());
   for (const Table::Entry* entry : wanted) {
-    tell_docs(*entry, reply);
+    write_docs(*entry, reply);
   }
 }
 
@@ -276,7 +276,7 @@ std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Row
   std::string error;
   const Table::Entry* const entry = client.context().table.find(whole, error);
   if (entry == nullptr) {
-    reply.error(error.starts_with("ERR wrong")
+    reply.error(client.context().table.named_by(whole) != nullptr
                     ? "ERR Invalid number of arguments specified for command"
                     : "ERR Invalid command specified");
     return {};
@@ -327,7 +327,7 @@ void run_command_getkeysandflags(Client& client, Arguments arguments, Reply& rep
   for (const std::string_view key : keys) {
     reply.array(2);
     reply.bulk(key);
-    tell_uses(*row, reply);
+    write_uses(*row, reply);
   }
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// COMMAND and its subcommands: the table of commands, told to clients that route by it and to tools
+// COMMAND and its subcommands: the table of commands, for clients that route by it and for tools
 // that help people type.
 #pragma once
 

@@ -55,13 +55,13 @@ Credentials credentials_of(std::string_view user, std::string_view secret) {
   return {user == "default" ? "" : std::string(user), std::string(secret)};
 }
 
-void tell_admitted(const Status& status, Reply& reply) {
+void write_auth_result(const Status& status, Reply& reply) {
   if (status.ok()) {
     reply.ok();
   } else if (status.code() == Code::kUnauthenticated) {
     reply.error(kWrongPass);
   } else {
-    tell_failure(status, reply);
+    write_failure(status, reply);
   }
 }
 
@@ -73,7 +73,7 @@ void start_auth(Client& client, Arguments arguments, Ticket ticket) {
     place.fail(kSyntaxError);
   } else if (client.context().gate != nullptr) {
     client.admit(credentials_of(user, arguments.back()), [place](const Status& status) {
-      place.finish([&](Reply& reply) { tell_admitted(status, reply); });
+      place.finish([&](Reply& reply) { write_auth_result(status, reply); });
     });
   } else if (user != "default") {
     place.fail(kWrongPass);
@@ -134,7 +134,7 @@ std::string parse_hello(Arguments arguments, Hello& hello) {
   return {};
 }
 
-void tell_hello(Client& client, Reply& reply) {
+void write_hello(Client& client, Reply& reply) {
   reply.map(7);
   reply.field("server", "redis");
   reply.field("version", kRedisVersion);
@@ -153,7 +153,7 @@ void greet(Client& client, const Hello& hello, Ticket ticket) {
     client.name = *hello.name;
   }
   connection.set_protocol(static_cast<int>(hello.protocol));
-  connection.finish(ticket, [&](Reply& reply) { tell_hello(client, reply); });
+  connection.finish(ticket, [&](Reply& reply) { write_hello(client, reply); });
 }
 
 constexpr char kHelloNoAuth[] =
@@ -184,7 +184,7 @@ void start_hello(Client& client, Arguments arguments, Ticket ticket) {
                  if (status.ok()) {
                    greet(place.client(), hello, place.ticket);
                  } else {
-                   place.finish([&](Reply& reply) { tell_admitted(status, reply); });
+                   place.finish([&](Reply& reply) { write_auth_result(status, reply); });
                  }
                });
 }

@@ -188,13 +188,13 @@ Session::Taken Client::run_alone(Table::Entry& entry, Arguments arguments, Route
   const redis::Command& command = *entry.command;
   const Ticket ticket = connection_.begin(&entry.figures);
   const bool is_plain = once_.none() && fence_.none();
-  auto tell = [this, ticket, is_plain](const Status& status, std::string_view bytes) {
+  auto write_reply = [this, ticket, is_plain](const Status& status, std::string_view bytes) {
     finish(ticket, status, is_plain, [&](Reply& reply) { reply.out().append(bytes); });
   };
   if (entry.parent != nullptr && command.name == "kill") {
     stop_trials(ticket);
   } else if ((command.flags & kEveryGroup) != 0) {
-    run_everywhere(arguments, tell);
+    run_everywhere(arguments, write_reply);
   } else if ((command.flags & kBlocking) != 0 && is_plain &&
              mode_.consistency == service::Consistency::kLinearizable) {
     blocked_ = std::make_shared<Blocked>(*this, command, arguments, route, ticket);
@@ -209,8 +209,9 @@ Session::Taken Client::run_alone(Table::Entry& entry, Arguments arguments, Route
     std::vector<std::string_view> words(arguments.begin(), arguments.end());
     words.front() = entry.parent == nullptr ? command.name : entry.parent->name;
     batch.add(command, words);
-    start(route.group, std::move(batch),
-          [tell](const Status& status, const kv::Ran& ran) { tell(status, ran.replies); });
+    start(route.group, std::move(batch), [write_reply](const Status& status, const kv::Ran& ran) {
+      write_reply(status, ran.replies);
+    });
   }
   return Taken::kYes;
 }
@@ -234,7 +235,7 @@ void Client::finish(Ticket ticket, const Status& status, bool is_plain,
     note_refusal();
   }
   connection_.finish(
-      ticket, [&](Reply& reply) { status.ok() ? write(reply) : tell_refusal(status, reply); });
+      ticket, [&](Reply& reply) { status.ok() ? write(reply) : write_refusal(status, reply); });
 }
 
 // ---- several groups -----------------------------------------------------------------------------

@@ -245,7 +245,7 @@ void collect_latencies(const Table::Entry& entry, std::vector<const Table::Entry
 
 // Writes pairs of microseconds and the number of calls that took no longer, for each step at which
 // that number grows.
-void tell_latencies(const Histogram& seconds, Reply& reply) {
+void write_latencies(const Histogram& seconds, Reply& reply) {
   constexpr int kFirstBits = 10;  // about a microsecond, in nanoseconds
   std::vector<std::pair<uint64_t, uint64_t>> steps;
   for (int bits = kFirstBits; bits <= Histogram::kValueBits; ++bits) {
@@ -283,7 +283,7 @@ void run_latency_histogram(Client& client, Arguments arguments, Reply& reply) {
   reply.map(found.size());
   for (const Table::Entry* entry : found) {
     reply.bulk(entry->name);
-    tell_latencies(*entry->figures.seconds, reply);
+    write_latencies(*entry->figures.seconds, reply);
   }
 }
 

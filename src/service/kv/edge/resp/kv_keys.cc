@@ -11,46 +11,46 @@ namespace {
 
 namespace kv = service::kv;
 
-// ---- tellers ------------------------------------------------------------------------------------
+// ---- replies ------------------------------------------------------------------------------------
 
-// Null if it was refused, which was then told.
+// Returns null if the operation was refused, after writing the error.
 template <class T>
-const T* answer_of(const Told& told, Reply& reply) {
-  const auto* const fields = std::get_if<T>(&told.answers[0]);
+const T* answer_of(const ReplyInput& input, Reply& reply) {
+  const auto* const fields = std::get_if<T>(&input.answers[0]);
   if (fields == nullptr) {
-    tell_refusal(std::get<Status>(told.answers[0]), reply);
+    write_refusal(std::get<Status>(input.answers[0]), reply);
   }
   return fields;
 }
 
-// form.first: what was there before is wanted too.
-void tell_previous_item(const Told& told, const kv::Item& previous, Reply& reply) {
-  if (told.form.first != 0) {
+// writer.argument is 1 if the client wants the previous value.
+void write_previous_item(const ReplyInput& input, const kv::Item& previous, Reply& reply) {
+  if (input.writer.argument != 0) {
     reply.bulk("previous");
     previous.found() ? reply.bulk(previous.value) : reply.null();
   }
 }
 
-void tell_written(const Told& told, Reply& reply) {
-  if (const auto* const written = answer_of<kv::Written>(told, reply)) {
-    reply.map(told.form.first != 0 ? 3 : 2);
+void write_put_result(const ReplyInput& input, Reply& reply) {
+  if (const auto* const written = answer_of<kv::Written>(input, reply)) {
+    reply.map(input.writer.argument != 0 ? 3 : 2);
     reply.field("version", written->version);
     reply.field("revision", written->revision.value());
-    tell_previous_item(told, written->previous, reply);
+    write_previous_item(input, written->previous, reply);
   }
 }
 
-void tell_removed(const Told& told, Reply& reply) {
-  if (const auto* const removed = answer_of<kv::Removed>(told, reply)) {
-    reply.map(told.form.first != 0 ? 3 : 2);
+void write_delete_result(const ReplyInput& input, Reply& reply) {
+  if (const auto* const removed = answer_of<kv::Removed>(input, reply)) {
+    reply.map(input.writer.argument != 0 ? 3 : 2);
     reply.field("count", removed->count);
     reply.field("revision", removed->revision.value());
-    tell_previous_item(told, removed->previous, reply);
+    write_previous_item(input, removed->previous, reply);
   }
 }
 
-void tell_counted(const Told& told, Reply& reply) {
-  if (const auto* const counted = answer_of<kv::Counted>(told, reply)) {
+void write_increment_result(const ReplyInput& input, Reply& reply) {
+  if (const auto* const counted = answer_of<kv::Counted>(input, reply)) {
     reply.map(3);
     reply.field("value", counted->value);
     reply.field("version", counted->version);
@@ -58,42 +58,46 @@ void tell_counted(const Told& told, Reply& reply) {
   }
 }
 
-// form.first: with its value.
-void tell_op_answer(const kv::OpAnswer& answer, const Told& told, Reply& reply) {
+// writer.argument is 1 if the client wants the value.
+void write_op_answer(const kv::OpAnswer& answer, const ReplyInput& input, Reply& reply) {
   const auto* const found = std::get_if<kv::Found>(&answer);
   if (found != nullptr) {
     kv::Item item = found->item;
     item.key = {};  // the question named it
-    tell_item(item, told.form.first != 0, reply, 1);
+    write_item(item, input.writer.argument != 0, reply, 1);
     reply.bulk("staleness_ms");
-    tell_staleness(told.staleness, reply);
+    write_staleness(input.staleness, reply);
   } else if (const Status& status = std::get<Status>(answer); kv::is_of_condition(status)) {
     reply.null();
   } else {
-    tell_refusal(status, reply);
+    write_refusal(status, reply);
   }
 }
 
-void tell_found(const Told& told, Reply& reply) { tell_op_answer(told.answers[0], told, reply); }
+void write_get_result(const ReplyInput& input, Reply& reply) {
+  write_op_answer(input.answers[0], input, reply);
+}
 
-void tell_all_found(const Told& told, Reply& reply) {
-  reply.array(told.answers.size());
-  for (const kv::OpAnswer& answer : told.answers) {
-    tell_op_answer(answer, told, reply);
+void write_get_many_result(const ReplyInput& input, Reply& reply) {
+  reply.array(input.answers.size());
+  for (const kv::OpAnswer& answer : input.answers) {
+    write_op_answer(answer, input, reply);
   }
 }
 
-// form.first: how many were to be put; all of them were.
-void tell_stored(const Told& told, Reply& reply) { reply.integer(told.form.first); }
+// writer.argument is the number of keys in the command. Without an error, all were stored.
+void write_put_count(const ReplyInput& input, Reply& reply) {
+  reply.integer(input.writer.argument);
+}
 
-void tell_how_many_removed(const Told& told, Reply& reply) {
-  if (const auto* const removed = answer_of<kv::Removed>(told, reply)) {
+void write_removed_count(const ReplyInput& input, Reply& reply) {
+  if (const auto* const removed = answer_of<kv::Removed>(input, reply)) {
     reply.integer(static_cast<int64_t>(removed->count));
   }
 }
 
-void tell_how_many_touched(const Told& told, Reply& reply) {
-  if (const auto* const touched = answer_of<kv::Touched>(told, reply)) {
+void write_touched_count(const ReplyInput& input, Reply& reply) {
+  if (const auto* const touched = answer_of<kv::Touched>(input, reply)) {
     reply.integer(static_cast<int64_t>(touched->count));
   }
 }
@@ -103,40 +107,40 @@ void tell_how_many_touched(const Told& told, Reply& reply) {
 constexpr uint32_t kAnyCondition = KvWords::kAbsent | KvWords::kCondition;
 
 // KV.PUT key value [options]
-std::string build_kv_put(Arguments arguments, Task& task) {
+std::string build_kv_put(Arguments arguments, Operations& operations) {
   KvWords words;
   std::string error =
       words.read(arguments, 3, KvWords::kLifetime | kAnyCondition | KvWords::kPrevious);
-  task.ops.emplace_back(kv::Put{.key = arguments[1],
-                                .value = arguments[2],
-                                .lifetime = words.lifetime,
-                                .condition = words.condition,
-                                .with_previous = words.with_previous});
-  task.form = {tell_written, words.with_previous ? 1 : 0};
+  operations.ops.emplace_back(kv::Put{.key = arguments[1],
+                                      .value = arguments[2],
+                                      .lifetime = words.lifetime,
+                                      .condition = words.condition,
+                                      .with_previous = words.with_previous});
+  operations.writer = {write_put_result, words.with_previous ? 1 : 0};
   return error;
 }
 
 // KV.GET key [NOVALUE]
-std::string build_kv_get(Arguments arguments, Task& task) {
+std::string build_kv_get(Arguments arguments, Operations& operations) {
   KvWords words;
   std::string error = words.read(arguments, 2, KvWords::kBare);
-  task.ops.emplace_back(kv::Get{.key = arguments[1], .with_value = !words.is_bare});
-  task.form = {tell_found, words.is_bare ? 0 : 1};
+  operations.ops.emplace_back(kv::Get{.key = arguments[1], .with_value = !words.is_bare});
+  operations.writer = {write_get_result, words.is_bare ? 0 : 1};
   return error;
 }
 
 // KV.DEL key [options]
-std::string build_kv_delete(Arguments arguments, Task& task) {
+std::string build_kv_delete(Arguments arguments, Operations& operations) {
   KvWords words;
   std::string error = words.read(arguments, 2, KvWords::kCondition | KvWords::kPrevious);
-  task.ops.emplace_back(kv::Delete{
+  operations.ops.emplace_back(kv::Delete{
       .key = arguments[1], .condition = words.condition, .with_previous = words.with_previous});
-  task.form = {tell_removed, words.with_previous ? 1 : 0};
+  operations.writer = {write_delete_result, words.with_previous ? 1 : 0};
   return error;
 }
 
 // KV.INCR key number [options]
-std::string build_kv_increment(Arguments arguments, Task& task) {
+std::string build_kv_increment(Arguments arguments, Operations& operations) {
   kv::Increment command{.key = arguments[1]};
   if (!parse_integer(arguments[2], command.delta)) {
     return kNotAnInteger;
@@ -146,15 +150,15 @@ std::string build_kv_increment(Arguments arguments, Task& task) {
   if (arguments.size() > 3) {
     command.lifetime = words.lifetime;
   }
-  task.ops.emplace_back(command);
-  task.form.tell = tell_counted;
+  operations.ops.emplace_back(command);
+  operations.writer.write = write_increment_result;
   return error;
 }
 
 // ---- many keys ----------------------------------------------------------------------------------
 
 // KV.MPUT count key value [key value ...] [options]
-std::string build_put_many(Arguments arguments, Task& task) {
+std::string build_put_many(Arguments arguments, Operations& operations) {
   uint64_t count = 0;
   if (!read_whole(arguments[1], count) || count == 0) {
     return kNotAnInteger;
@@ -166,35 +170,35 @@ std::string build_put_many(Arguments arguments, Task& task) {
   KvWords words;
   std::string error = words.read(arguments, end, KvWords::kLifetime | KvWords::kAbsent);
   for (size_t at = 2; at < end; at += 2) {
-    task.ops.emplace_back(kv::Put{.key = arguments[at],
-                                  .value = arguments[at + 1],
-                                  .lifetime = words.lifetime,
-                                  .condition = words.condition});
+    operations.ops.emplace_back(kv::Put{.key = arguments[at],
+                                        .value = arguments[at + 1],
+                                        .lifetime = words.lifetime,
+                                        .condition = words.condition});
   }
-  task.form = {tell_stored, static_cast<int64_t>(count)};
+  operations.writer = {write_put_count, static_cast<int64_t>(count)};
   return error;
 }
 
 // KV.MGET key [key ...]
-std::string build_get_many(Arguments arguments, Task& task) {
+std::string build_get_many(Arguments arguments, Operations& operations) {
   for (const std::string_view key : arguments.subspan(1)) {
-    task.ops.emplace_back(kv::Get{.key = key});
+    operations.ops.emplace_back(kv::Get{.key = key});
   }
-  task.form = {tell_all_found, 1};
+  operations.writer = {write_get_many_result, 1};
   return {};
 }
 
 // KV.MDEL key [key ...]
-std::string build_delete_many(Arguments arguments, Task& task) {
+std::string build_delete_many(Arguments arguments, Operations& operations) {
   for (const std::string_view key : arguments.subspan(1)) {
-    task.ops.emplace_back(kv::Delete{.key = key});
+    operations.ops.emplace_back(kv::Delete{.key = key});
   }
-  task.form.tell = tell_how_many_removed;
+  operations.writer.write = write_removed_count;
   return {};
 }
 
 // KV.MTOUCH milliseconds|PERSIST key [key ...]
-std::string build_touch_many(Arguments arguments, Task& task) {
+std::string build_touch_many(Arguments arguments, Operations& operations) {
   kv::Lifetime lifetime;
   uint64_t millis = 0;
   if (!is_word(arguments[1], "persist")) {
@@ -204,9 +208,9 @@ std::string build_touch_many(Arguments arguments, Task& task) {
     lifetime = kv::Lifetime::lasting(Duration::millis(static_cast<int64_t>(millis)));
   }
   for (const std::string_view key : arguments.subspan(2)) {
-    task.ops.emplace_back(kv::Touch{.key = key, .lifetime = lifetime});
+    operations.ops.emplace_back(kv::Touch{.key = key, .lifetime = lifetime});
   }
-  task.form.tell = tell_how_many_touched;
+  operations.writer.write = write_touched_count;
   return {};
 }
 
@@ -215,7 +219,7 @@ std::string build_touch_many(Arguments arguments, Task& task) {
 // KV.USE keyspace
 void start_use(Client& client, Arguments arguments, Ticket ticket) {
   client.use(std::string(arguments[1]), [place = place_of(client, ticket)](const Status& status) {
-    place.finish([&](Reply& reply) { status.ok() ? reply.ok() : tell_refusal(status, reply); });
+    place.finish([&](Reply& reply) { status.ok() ? reply.ok() : write_refusal(status, reply); });
   });
 }
 

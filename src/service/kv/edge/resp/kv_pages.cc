@@ -45,14 +45,14 @@ Taken scan(Client& client, Arguments arguments) {
   }
   client.context().kv.scan(
       query, client.read_options(),
-      told_at(client, *ticket,
-              [bare = words.is_bare](const kv::Page& page, const service::Origin& origin,
-                                     Reply& reply) {
-                tell_page(
-                    page.resume, page.items, !bare, [](const kv::Item& item) { return item; },
-                    reply);
-                tell_staleness(origin.staleness, reply);
-              }));
+      finish_with(client, *ticket,
+                  [bare = words.is_bare](const kv::Page& page, const service::Origin& origin,
+                                         Reply& reply) {
+                    write_item_page(
+                        page.resume, page.items, !bare, [](const kv::Item& item) { return item; },
+                        reply);
+                    write_staleness(origin.staleness, reply);
+                  }));
   return Taken::kYes;
 }
 
@@ -82,23 +82,23 @@ Taken find(Client& client, Arguments arguments) {
        .with_values = !words.is_bare,
        .limit = words.count == 0 ? kCountDefault : words.count},
       client.read_options(),
-      told_at(client, *ticket,
-              [bare = words.is_bare](const kv::Hits& hits, const service::Origin& origin,
-                                     Reply& reply) {
-                const auto item_of = [](const kv::Hit& hit) {
-                  kv::Item item = hit.item;
-                  item.key = hit.key();
-                  return item;
-                };
-                tell_page(hits.resume, hits.hits, !bare, item_of, reply);
-                tell_staleness(origin.staleness, reply);
-              }));
+      finish_with(client, *ticket,
+                  [bare = words.is_bare](const kv::Hits& hits, const service::Origin& origin,
+                                         Reply& reply) {
+                    const auto item_of = [](const kv::Hit& hit) {
+                      kv::Item item = hit.item;
+                      item.key = hit.key();
+                      return item;
+                    };
+                    write_item_page(hits.resume, hits.hits, !bare, item_of, reply);
+                    write_staleness(origin.staleness, reply);
+                  }));
   return Taken::kYes;
 }
 
 // ---- indexes ------------------------------------------------------------------------------------
 
-constexpr auto tell_changed = [](const kv::Settled& settled, Reply& reply) {
+constexpr auto write_changed = [](const kv::Settled& settled, Reply& reply) {
   reply.integer(settled.steps > 0 ? 1 : 0);
 };
 
@@ -116,7 +116,8 @@ Taken create_index(Client& client, Arguments arguments) {
                                     .index = arguments[1],
                                     .path = arguments[2],
                                     .unique = is_unique},
-                                   client.write_options(), told_at(client, *ticket, tell_changed));
+                                   client.write_options(),
+                                   finish_with(client, *ticket, write_changed));
   return Taken::kYes;
 }
 
@@ -127,7 +128,8 @@ Taken drop_index(Client& client, Arguments arguments) {
     return Taken::kLater;
   }
   client.context().kv.drop_index({.keyspace = client.database(), .index = arguments[1]},
-                                 client.write_options(), told_at(client, *ticket, tell_changed));
+                                 client.write_options(),
+                                 finish_with(client, *ticket, write_changed));
   return Taken::kYes;
 }
 
@@ -137,18 +139,19 @@ Taken indexes(Client& client, Arguments) {
   if (!ticket.has_value()) {
     return Taken::kLater;
   }
-  client.context().kv.indexes({.keyspace = client.database()}, client.read_options(),
-                              told_at(client, *ticket, [](const kv::IndexList& list, Reply& reply) {
-                                reply.array(list.indexes.size());
-                                for (const kv::IndexList::Index& index : list.indexes) {
-                                  reply.map(5);
-                                  reply.field("index", index.name);
-                                  reply.field("field", index.path);
-                                  reply.field("unique", index.unique ? 1 : 0);
-                                  reply.field("state", kv::name_of(index.stage));
-                                  reply.field("entries", index.entries);
-                                }
-                              }));
+  client.context().kv.indexes(
+      {.keyspace = client.database()}, client.read_options(),
+      finish_with(client, *ticket, [](const kv::IndexList& list, Reply& reply) {
+        reply.array(list.indexes.size());
+        for (const kv::IndexList::Index& index : list.indexes) {
+          reply.map(5);
+          reply.field("index", index.name);
+          reply.field("field", index.path);
+          reply.field("unique", index.unique ? 1 : 0);
+          reply.field("state", kv::name_of(index.stage));
+          reply.field("entries", index.entries);
+        }
+      }));
   return Taken::kYes;
 }
 

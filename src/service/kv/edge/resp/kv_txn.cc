@@ -40,14 +40,14 @@ Taken txn(Client& client, Arguments arguments) {
        .has_tried = run.is_tried,
        .run = run},
       [&client, ticket = *client.begin_alone(), words](const Status& status, const kv::Ran& ran) {
-        client.finish(ticket, status, false, [&](Reply& reply) { TxnWords::tell(ran, reply); });
+        client.finish(ticket, status, false, [&](Reply& reply) { TxnWords::write(ran, reply); });
       });
   return Taken::kYes;
 }
 
 // ---- KV.LIMIT -----------------------------------------------------------------------------------
 
-void tell_rated(const kv::Rated& rated, Reply& reply) {
+void write_limit_result(const kv::Rated& rated, Reply& reply) {
   reply.map(4);
   reply.field("allowed", rated.allowed ? 1 : 0);
   reply.field("tokens_left", rated.tokens_left);
@@ -78,7 +78,8 @@ Taken limit(Client& client, Arguments arguments) {
   if (!ticket.has_value()) {
     return Taken::kLater;
   }
-  client.context().kv.write(command, client.write_options(), told_at(client, *ticket, tell_rated));
+  client.context().kv.write(command, client.write_options(),
+                            finish_with(client, *ticket, write_limit_result));
   return Taken::kYes;
 }
 

@@ -75,7 +75,7 @@ class WatchSink final : public kv::Watches::Sink {
       return;
     }
     if (!is_begun_) {
-      connection->finish(ticket_, [&](Reply& reply) { tell_refusal(status, reply); });
+      connection->finish(ticket_, [&](Reply& reply) { write_refusal(status, reply); });
     } else {
       connection->push([&](Reply& reply) { tell_end(status, reply); });
     }
@@ -153,7 +153,7 @@ class WatchSink final : public kv::Watches::Sink {
       reply.push(2);
       reply.bulk("error");
     }
-    tell_refusal(status, reply);
+    write_refusal(status, reply);
   }
 
   const std::weak_ptr<Connection> connection_;
@@ -235,7 +235,7 @@ void start_kv_watch(Client& client, Arguments arguments, Ticket ticket) {
       client.watch_id = *id;
       return;
     }
-    client.connection().finish(ticket, [&](Reply& reply) { tell_refusal(id.status(), reply); });
+    client.connection().finish(ticket, [&](Reply& reply) { write_refusal(id.status(), reply); });
     return;
   }
   client.connection().finish(ticket, [&](Reply& reply) { reply.error(error); });

@@ -113,11 +113,11 @@ std::string KvWords::read(Arguments arguments, size_t at, uint32_t known) {
   return error;
 }
 
-void tell_staleness(Duration staleness, Reply& reply) {
+void write_staleness(Duration staleness, Reply& reply) {
   reply.integer(staleness < Duration::nanos(INT64_MAX) ? staleness.millis() : -1);
 }
 
-void tell_item(const kv::Item& item, bool with_value, Reply& reply, size_t more) {
+void write_item(const kv::Item& item, bool with_value, Reply& reply, size_t more) {
   const bool with_type = with_value || item.is_collection();
   reply.map((item.key.empty() ? 0 : 1) + (with_type ? 2 : 0) + 4 + more);
   if (!item.key.empty()) {

@@ -53,34 +53,34 @@ struct KvWords {
 };
 
 // Writes the maximum staleness of a read; -1 if it is unknown.
-void tell_staleness(Duration staleness, Reply& reply);
+void write_staleness(Duration staleness, Reply& reply);
 // Writes the pairs of a map, with the key, if there is one. The caller adds `more` pairs.
-void tell_item(const service::kv::Item& item, bool with_value, Reply& reply, size_t more = 0);
+void write_item(const service::kv::Item& item, bool with_value, Reply& reply, size_t more = 0);
 // Writes the cursor of the next page (empty after the last one) and the items. The caller adds the
 // staleness.
 template <class Items, class ItemOf>
-void tell_page(std::string_view resume, const Items& items, bool with_values, ItemOf item_of,
-               Reply& reply) {
+void write_item_page(std::string_view resume, const Items& items, bool with_values, ItemOf item_of,
+                     Reply& reply) {
   reply.array(3);
   reply.bulk(resume);
   reply.array(items.size());
   for (const auto& each : items) {
-    tell_item(item_of(each), with_values, reply);
+    write_item(item_of(each), with_values, reply);
   }
 }
 
-// Ends a flow of a command: writes its answer, perhaps with its origin, or the error.
-template <class Tell>
-auto told_at(Client& client, Ticket ticket, Tell tell) {
-  return [place = place_of(client, ticket), tell](const Status& status, const auto& answer,
-                                                  const service::Origin& origin) {
+// Returns the callback that ends a pipelined command: it writes the reply or the error.
+template <class Write>
+auto finish_with(Client& client, Ticket ticket, Write write_reply) {
+  return [place = place_of(client, ticket), write_reply](const Status& status, const auto& answer,
+                                                         const service::Origin& origin) {
     place.finish([&](Reply& reply) {
       if (!status.ok()) {
-        tell_refusal(status, reply);
-      } else if constexpr (requires { tell(answer, origin, reply); }) {
-        tell(answer, origin, reply);
+        write_refusal(status, reply);
+      } else if constexpr (requires { write_reply(answer, origin, reply); }) {
+        write_reply(answer, origin, reply);
       } else {
-        tell(answer, reply);
+        write_reply(answer, reply);
       }
     });
   };

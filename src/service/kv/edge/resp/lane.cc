@@ -22,10 +22,7 @@ constexpr Duration kRetryPauseMax = Duration::millis(50);
 // A client that does not read its replies is looked at again after this time.
 constexpr Duration kCongestionPause = Duration::millis(5);
 
-bool is_short_of_memory(const Status& status) {
-  return status.code() == Code::kResourceExhausted &&
-         status.message() == service::short_of_memory().message();
-}
+bool is_short_of_memory(const Status& status) { return status == service::short_of_memory(); }
 
 }  // namespace
 
@@ -206,7 +203,7 @@ void Lane::on_failure(const Status& status) {
     next_ = {};  // these must not pass what may still be on its way
   }
   for (const Ticket ticket : sent_.tickets) {
-    client_.connection().finish(ticket, [&](Reply& reply) { tell_failure(status, reply); });
+    client_.connection().finish(ticket, [&](Reply& reply) { write_failure(status, reply); });
   }
   end(status, {});
 }

@@ -22,7 +22,7 @@ struct Place {
     finish([error](Reply& reply) { reply.error(error); });
   }
   void fail(const Status& status) const {
-    finish([&status](Reply& reply) { tell_failure(status, reply); });
+    finish([&status](Reply& reply) { write_failure(status, reply); });
   }
   [[nodiscard]] Client& client() const { return *static_cast<Client*>(connection->session()); }
 };

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "service/kv/edge/resp/table.h"
-#include "verb/call.h"
 
 #include <algorithm>
 #include <utility>
+
+#include "verb/call.h"
 
 namespace quorate::edge::resp {
 namespace {
@@ -12,11 +13,12 @@ constexpr size_t kNameBytesMax = 32;
 
 }  // namespace
 
-void tell_failure(const Status& status, Reply& reply) {
-  if (status.message() == service::kv::kWrongKind) {
+void write_failure(const Status& status, Reply& reply) {
+  if (status == service::kv::wrong_kind()) {
     reply.error(kWrongType);
     return;
   }
+  // The Api and the machine give this refusal different codes, so only its text identifies it.
   if (status.message() == service::short_of_memory().message()) {
     reply.error("OOM " + status.message());
     return;
@@ -27,11 +29,11 @@ void tell_failure(const Status& status, Reply& reply) {
   reply.error(std::string(word) + " " + status.message());
 }
 
-void tell_refusal(const Status& status, Reply& reply) {
+void write_refusal(const Status& status, Reply& reply) {
   if (status.code() == Code::kPreconditionFailed) {
     reply.error(std::string(row_of(status.code()).resp) + " " + status.message());
   } else {
-    tell_failure(status, reply);
+    write_failure(status, reply);
   }
 }
 
@@ -104,25 +106,26 @@ Table::Entry* Table::find(std::string_view name) {
   return found == by_name_.end() ? nullptr : found->second;
 }
 
+Table::Entry* Table::named_by(Arguments arguments) {
+  Entry* const entry = find(arguments[0]);
+  // COMMAND without a subcommand is a command of its own; so are others that have both forms.
+  if (entry == nullptr || entry->subcommands.empty() || arguments.size() == 1) {
+    return entry;
+  }
+  const auto named =
+      std::find_if(entry->subcommands.begin(), entry->subcommands.end(),
+                   [&](const Entry* each) { return is_word(arguments[1], each->row->name); });
+  return named == entry->subcommands.end() ? nullptr : *named;
+}
+
 Table::Entry* Table::find(Arguments arguments, std::string& error) {
-  Entry* entry = find(arguments[0]);
+  Entry* const entry = named_by(arguments);
   if (entry == nullptr) {
-    error = redis::unknown_command(arguments);
+    error = find(arguments[0]) == nullptr ? redis::unknown_command(arguments)
+                                          : redis::unknown_subcommand(arguments);
     return nullptr;
   }
-  if (!entry->subcommands.empty() && arguments.size() > 1) {
-    const auto named =
-        std::find_if(entry->subcommands.begin(), entry->subcommands.end(),
-                     [&](const Entry* each) { return is_word(arguments[1], each->row->name); });
-    // COMMAND without a subcommand is a command of its own; so are others that have both forms.
-    if (named == entry->subcommands.end()) {
-      error = redis::unknown_subcommand(arguments);
-      return nullptr;
-    }
-    entry = *named;
-  }
-  const bool is_container = entry->row->action.is_none() && entry->command == nullptr &&
-                            (entry->row->flags & kPrefix) == 0;
+  const bool is_container = entry->row->action.is_none() && entry->command == nullptr;
   if (is_container || !redis::has_arity(entry->row->arity, arguments)) {
     ++entry->rejected;
     error = redis::wrong_arity(entry->name);

@@ -38,7 +38,9 @@ class Table {
 
   // In any case. Null: there is no such command.
   [[nodiscard]] Entry* find(std::string_view name);
-  // Returns the row of the command or subcommand; otherwise null, and Redis's error text.
+  // Returns the command or subcommand that the arguments begin with, or null.
+  [[nodiscard]] Entry* named_by(Arguments arguments);
+  // The same, but also checks the number of arguments. With null, it sets Redis's error text.
   [[nodiscard]] Entry* find(Arguments arguments, std::string& error);
   // Creates the metrics of a command before its first call. Those of unused commands would
   // otherwise be most of a node's metrics.

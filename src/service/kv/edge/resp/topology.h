@@ -51,11 +51,11 @@ class Topology {
   [[nodiscard]] virtual ClusterView view() = 0;
   // Commands of the group that this node is given take effect in the order in which they come.
   [[nodiscard]] virtual bool leads(GroupId group) = 0;
-  // Asks another node for the lines of its clients (Face::list_clients).
+  // Asks another node for the lines of its clients (Frontend::list_clients).
   virtual void ask_for_clients(NodeId, UniqueFunction<void(std::string_view lines)> done) {
     done("");
   }
-  // Asks the other processes of this machine for a cursor of SCAN (Face::find_cursor).
+  // Asks the other processes of this machine for a cursor of SCAN (Frontend::find_cursor).
   virtual void ask_for_cursor(uint64_t, UniqueFunction<void(std::string_view position)> done) {
     done("");
   }

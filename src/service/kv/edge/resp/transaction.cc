@@ -15,7 +15,7 @@ namespace {
 
 // Writes the answer at the first place; the others stay empty.
 template <class Write>
-void tell_instead(Connection& connection, std::span<const Ticket> places, Write&& write) {
+void reply_once_for_all(Connection& connection, std::span<const Ticket> places, Write&& write) {
   connection.finish(places.front(), std::forward<Write>(write));
   for (const Ticket place : places.subspan(1)) {
     connection.finish(place, [](Reply&) {});
@@ -116,18 +116,18 @@ void Client::exec(Ticket ticket) {
     }
   }
   if (route.group.none()) {
-    return tell_exec(*exec, {.db = db_});
+    return write_exec(*exec, {.db = db_});
   }
   start(route.group, std::move(batch),
         [this, exec, is_plain = fence_.none()](const Status& status, const kv::Ran& ran) {
           if (status.ok() && ran.held) {
-            return tell_exec(*exec, ran);
+            return write_exec(*exec, ran);
           }
           if (is_plain && is_unanswered(status)) {
             return connection_.close();
           }
-          tell_instead(connection_, exec->places, [&](Reply& reply) {
-            status.ok() ? reply.null_array() : tell_refusal(status, reply);
+          reply_once_for_all(connection_, exec->places, [&](Reply& reply) {
+            status.ok() ? reply.null_array() : write_refusal(status, reply);
           });
         });
 }
@@ -136,16 +136,16 @@ void Client::exec(Ticket ticket) {
 //
 // A closed connection never calls the writers that finish() is given, so they must not advance this
 // loop.
-void Client::tell_exec(const Exec& exec, const kv::Ran& ran) {
+void Client::write_exec(const Exec& exec, const kv::Ran& ran) {
   db_ = ran.db;
   std::string_view replies = ran.replies;
-  size_t told = 0;
-  const auto tell = [&](const Queued& queued, Reply& reply) {
+  size_t input = 0;
+  const auto write_reply = [&](const Queued& queued, Reply& reply) {
     if (!queued.is_in_machine) {
       return queued.entry->row->action.run(*this, queued.arguments, reply);
     }
     const std::string_view bytes =
-        replies.substr(0, told < ran.sizes.size() ? ran.sizes[told++] : 0);
+        replies.substr(0, input < ran.sizes.size() ? ran.sizes[input++] : 0);
     replies.remove_prefix(bytes.size());
     reply.out().append(bytes);
   };
@@ -157,7 +157,7 @@ void Client::tell_exec(const Exec& exec, const kv::Ran& ran) {
       if (begin == all.begin()) {
         reply.array(all.size());
       }
-      std::for_each(begin, end, [&](const Queued& queued) { tell(queued, reply); });
+      std::for_each(begin, end, [&](const Queued& queued) { write_reply(queued, reply); });
     });
     if (end == all.end()) {
       return;
@@ -248,15 +248,18 @@ void start_watch(Client& client, Arguments arguments, Ticket ticket) {
 constexpr uint32_t kHere = kFast | kNoScript | kLoading | kStale | kAllowBusy;
 
 constexpr Row kTransactionCommands[] = {
-    {"once", -3, kWrite | kNoMulti | kPrefix, 0, 0, 0, "generic", "0.1.0",
+    {"once", -3, kWrite | kNoMulti, 0, 0, 0, "generic", "0.1.0",
      "Does the command behind it once, however often it is sent with the same id: ONCE id [AGE "
-     "milliseconds since it was sent first] command."},
-    {"fence", -4, kWrite | kNoMulti | kPrefix | kOwnInMulti, 0, 0, 0, "generic", "0.1.0",
+     "milliseconds since it was sent first] command.",
+     &Client::once},
+    {"fence", -4, kWrite | kNoMulti | kOwnInMulti, 0, 0, 0, "generic", "0.1.0",
      "Does the command behind it unless a later holder of the lock has written: FENCE lock token "
-     "[DOMAIN n] command. In a MULTI it stands before EXEC."},
-    {"read", -3, kReadOnly | kNoMulti | kPrefix, 0, 0, 0, "generic", "0.1.0",
+     "[DOMAIN n] command. In a MULTI it stands before EXEC.",
+     &Client::fence},
+    {"read", -3, kReadOnly | kNoMulti, 0, 0, 0, "generic", "0.1.0",
      "Lets another copy than the leader's answer the command behind it: LINEARIZABLE, FOLLOWER, "
-     "BOUNDED milliseconds or EVENTUAL."},
+     "BOUNDED milliseconds or EVENTUAL.",
+     &Client::read_at_level},
     {"multi", 1, kHere | kOwnInMulti, 0, 0, 0, "transactions", "1.2.0", "Begins a transaction.",
      run_multi},
     {"exec", 1, kNoScript | kLoading | kStale | kOwnInMulti, 0, 0, 0, "transactions", "1.2.0",

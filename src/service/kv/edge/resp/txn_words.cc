@@ -110,7 +110,7 @@ kv::Run TxnWords::run() const {
           .otherwise = otherwise_};
 }
 
-void TxnWords::tell(const kv::Ran& ran, Reply& reply) {
+void TxnWords::write(const kv::Ran& ran, Reply& reply) {
   reply.array(3);
   reply.integer(ran.held ? 1 : 0);
   reply.integer(static_cast<int64_t>(ran.revision.value()));

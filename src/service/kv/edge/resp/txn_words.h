@@ -29,7 +29,7 @@ class TxnWords {
   [[nodiscard]] const std::vector<Step>& steps() const { return steps_; }
   // Its views are valid as long as this object.
   [[nodiscard]] service::kv::Run run() const;
-  static void tell(const service::kv::Ran& ran, Reply& reply);
+  static void write(const service::kv::Ran& ran, Reply& reply);
 
  private:
   [[nodiscard]] std::string read_command(Arguments words, size_t& at);

@@ -18,7 +18,7 @@ constexpr size_t kPacedBytes = 1'000'000;
 struct Finish {
   std::shared_ptr<Connection> connection;
   Ticket ticket;
-  Form form;
+  ReplyWriter writer;
 
   template <class T>
   void operator()(const Status& status, const T& answer, const service::Origin& origin) {
@@ -26,17 +26,17 @@ struct Finish {
       static_cast<Client*>(connection->session())->note_refusal();
     }
     connection->finish(ticket,
-                       [&](Reply& reply) { tell(status, answer, origin.staleness, reply); });
+                       [&](Reply& reply) { write_reply(status, answer, origin.staleness, reply); });
   }
 
  private:
   template <class T>
-  void tell(const Status& status, const T& answer, Duration staleness, Reply& reply) {
+  void write_reply(const Status& status, const T& answer, Duration staleness, Reply& reply) {
     std::vector<kv::OpAnswer> answers;
     if constexpr (std::is_constructible_v<kv::OpAnswer, T>) {
       answers.push_back(status.ok() ? kv::OpAnswer(answer) : kv::OpAnswer(status));
     } else if (!status.ok()) {
-      return tell_refusal(status, reply);
+      return write_refusal(status, reply);
     }
     if constexpr (std::is_same_v<T, kv::TxnDone>) {
       answers = answer.answers;
@@ -46,7 +46,7 @@ struct Finish {
                                        : Status(Code::kNotFound, "no such key"));
       }
     }
-    form.tell({form, answers, staleness}, reply);
+    writer.write({writer, answers, staleness}, reply);
   }
 };
 
@@ -97,8 +97,8 @@ void write_spread(kv::Api& kv, const Ops& ops, const kv::WriteOptions& options, 
 
 Session::Taken Client::run_typed(Table::Entry& entry, Arguments arguments) {
   Ops ops;
-  Task task{ops};
-  std::string error = entry.row->action.build(arguments, task);
+  Operations operations{ops};
+  std::string error = entry.row->action.build(arguments, operations);
   error = !error.empty() ? error : is_dropped_ ? dropped_error() : fault_of_keys(ops);
   if (!error.empty()) {
     return refuse(error);
@@ -114,7 +114,7 @@ Session::Taken Client::run_typed(Table::Entry& entry, Arguments arguments) {
   if (!ticket.has_value()) {
     return Taken::kLater;
   }
-  Finish finish{connection_.shared_from_this(), *ticket, task.form};
+  Finish finish{connection_.shared_from_this(), *ticket, operations.writer};
   if (reads) {
     is_spread ? kv.get_many({database(), keys_in(ops)}, read_options(), std::move(finish))
               : kv.get(*get, read_options(), std::move(finish));

@@ -77,14 +77,14 @@ void answer(const Place& place, const VerbInfo& verb, const Result<service::Prin
   } else if (verb.is_query && answer.status().code() == Code::kNotFound) {
     place.finish([](Reply& reply) { reply.null(); });
   } else {
-    place.finish([&](Reply& reply) { tell_refusal(answer.status(), reply); });
+    place.finish([&](Reply& reply) { write_refusal(answer.status(), reply); });
   }
 }
 
 // The line is written before the call, whose outcome may never be known.
 void audit_verb(Client& client, const VerbCommand& command, Arguments arguments) {
   if (command.verb->administers()) {
-    client.note_deed(
+    client.audit(
         command.name + " " +
             std::string(arguments.size() > 1 ? arguments[1].substr(0, limits::kNameBytesMax) : ""),
         "asked");
@@ -151,8 +151,8 @@ Row row_of(const VerbCommand& command) {
   if ((verb.may_wait || verb.administers()) && verb.can_be_fenced) {
     flags |= kFencedToo;
   }
-  // Writes flow by the slots of the names that they are about. Where the scope decides who leads
-  // them, that would not keep them in order, so they are done one by one. So are changes of
+  // Writes are pipelined by the slots of the names that they are about. Where the scope decides who
+  // leads them, that would not keep them in order, so they are done one by one. So are changes of
   // settings: they take several steps, and decide where the next command goes.
   const bool is_slow_write = !verb.is_query && (verb.is_ordered_by_scope || verb.administers());
   const bool is_alone = verb.is_query || verb.may_wait || is_slow_write;

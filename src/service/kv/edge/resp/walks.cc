@@ -107,7 +107,7 @@ struct Scanning {
     const uint64_t cursor = position.empty() ? 0 : cursors.remember(position);
     place.finish([&](Reply& reply) {
       if (!status.ok()) {
-        tell_failure(status, reply);
+        write_failure(status, reply);
         return;
       }
       reply.array(2);
@@ -191,7 +191,7 @@ void start_keys(Client& client, Arguments arguments, Ticket ticket) {
       [listing, place = place_of(client, ticket)](const Status& status) {
         place.finish([&](Reply& reply) {
           if (!status.ok()) {
-            tell_failure(status, reply);
+            write_failure(status, reply);
             return;
           }
           if (listing->is_over) {
@@ -216,7 +216,7 @@ void start_dbsize(Client& client, Arguments, Ticket ticket) {
                                          const service::Origin&) {
         place.finish([&](Reply& reply) {
           status.ok() ? reply.integer(static_cast<int64_t>(usage.keys))
-                      : tell_failure(status, reply);
+                      : write_failure(status, reply);
         });
       });
 }
@@ -231,10 +231,10 @@ void start_randomkey(Client& client, Arguments, Ticket ticket) {
     }
     return page.items.empty();
   };
-  const auto tell = [found, place = place_of(client, ticket)](const Status& status) {
+  const auto write_reply = [found, place = place_of(client, ticket)](const Status& status) {
     place.finish([&](Reply& reply) {
       if (!status.ok()) {
-        tell_failure(status, reply);
+        write_failure(status, reply);
       } else {
         found->empty() ? reply.null() : reply.bulk(*found);
       }
@@ -245,7 +245,7 @@ void start_randomkey(Client& client, Arguments, Ticket ticket) {
   plan.chance = client.context().chance() | 1;
   const auto first = static_cast<std::ptrdiff_t>((plan.chance >> 32) % plan.groups.size());
   std::rotate(plan.groups.begin(), plan.groups.begin() + first, plan.groups.end());
-  Walk::start(client.context().kv, std::move(plan), take, tell);
+  Walk::start(client.context().kv, std::move(plan), take, write_reply);
 }
 
 // Deletes the keys that exist when it begins, in batches; keys that are added meanwhile may be
@@ -259,7 +259,8 @@ void flush(const Place& place, redis::Db db, redis::Db end, const Caller* caller
           flush(place, next, end, nullptr);  // who began may go on
           return;
         }
-        place.finish([&](Reply& reply) { status.ok() ? reply.ok() : tell_failure(status, reply); });
+        place.finish(
+            [&](Reply& reply) { status.ok() ? reply.ok() : write_failure(status, reply); });
       });
 }
 

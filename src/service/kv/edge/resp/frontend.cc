@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/kv/edge/resp/face.h"
+#include "service/kv/edge/resp/frontend.h"
 
 #include "base/prng.h"
 
@@ -8,7 +8,7 @@
 
 namespace quorate::edge::resp {
 
-Face::Face(const Parts& parts, Options options)
+Frontend::Frontend(const Parts& parts, Options options)
     : table_(parts.commands, parts.metrics),
       server_(parts.loop, parts.clock, std::move(options.server), parts.metrics),
       context_({parts.kv, parts.keyspaces, parts.services, parts.clock, parts.timer, parts.topology,
@@ -31,20 +31,20 @@ Face::Face(const Parts& parts, Options options)
 }
 
 // A client uses the context when its connection is closed.
-Face::~Face() {
+Frontend::~Frontend() {
   for (const std::shared_ptr<Connection>& connection : server_.all()) {
     connection->close();
   }
 }
 
-void Face::drain(UniqueFunction<void()> done) {
+void Frontend::drain(UniqueFunction<void()> done) {
   server_.drain(context_.lifetime.guard(
       [this, done = std::move(done)]() mutable { context_.subscribers.stop(std::move(done)); }));
 }
 
-std::string Face::list_clients() { return clients_for_peer(context_); }
+std::string Frontend::list_clients() { return clients_for_peer(context_); }
 
-Result<uint16_t> Face::listen(const ListenOptions& options) {
+Result<uint16_t> Frontend::listen(const ListenOptions& options) {
   context_.host = options.address;
   return server_.listen(options);
 }

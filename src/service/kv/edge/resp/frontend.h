@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Face: the interface for Redis clients, on one loop of one node.
+// Frontend: the interface for Redis clients, on one loop of one node.
 #pragma once
 
 #include <cstdint>
@@ -13,7 +13,7 @@
 
 namespace quorate::edge::resp {
 
-class Face {
+class Frontend {
  public:
   // The parts that it uses; all must outlive it. `metrics` may be null.
   struct Parts {
@@ -34,10 +34,10 @@ class Face {
     uint64_t process = 0;
     std::function<ProcessFigures()> process_figures = {};  // empty: INFO does not show them
   };
-  Face(const Parts& parts, Options options);
-  ~Face();
-  Face(const Face&) = delete;
-  Face& operator=(const Face&) = delete;
+  Frontend(const Parts& parts, Options options);
+  ~Frontend();
+  Frontend(const Frontend&) = delete;
+  Frontend& operator=(const Frontend&) = delete;
 
   [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
   void drain(UniqueFunction<void()> done);
