@@ -95,6 +95,8 @@ Status check_members(const Members& members) {
 
 }  // namespace
 
+// A command that changes nothing succeeds and leaves the generation as it is. So its sender can
+// repeat it after a lost response.
 Answer Topology::apply(const Bootstrap& command, Stamp at) {
   RETURN_IF_ERROR(check_bootstrap(command));
   if (bootstrapped()) {
@@ -112,6 +114,7 @@ Answer Topology::apply(const Bootstrap& command, Stamp at) {
   make_groups(command.groups);
   const Placed placed = replan();
   for (Group& group : map_.groups) {
+    // The first placement is the configuration with which each replica begins its log.
     group.birth = group.wanted;
   }
   return Success(Done{placed.generation});
@@ -120,6 +123,7 @@ Answer Topology::apply(const Bootstrap& command, Stamp at) {
 Answer Topology::apply(const AddNode& command, Stamp at) {
   const NodeSpec& spec = command.node;
   RETURN_IF_ERROR(check_spec(spec));
+  // A repeated request gets the id that the first one has assigned.
   if (const Node* known = joining_at(spec.addresses.raft);
       known != nullptr && (spec.id.none() || spec.id == known->id)) {
     return Success(Added{known->id, map_.settings.cluster_id, map_.generation});
@@ -128,6 +132,7 @@ Answer Topology::apply(const AddNode& command, Stamp at) {
   RETURN_IF_ERROR(check_new(spec));
   Node node = make_node(spec, NodeState::kJoining, at);
   if (node.id.none()) {
+    // An id is never used twice. `ids_spent` covers the removed nodes that the map has forgotten.
     node.id = std::max(map_.nodes.back().id, map_.ids_spent).next();
   }
   if (!command.replaces.none()) {
@@ -152,6 +157,7 @@ Answer Topology::apply(const ActivateNode& command, Stamp at) {
   }
   set_state(node, NodeState::kActive, at);
   node.dead = false;
+  // A replacement takes over only when it is active, because data groups want only active nodes.
   Node* source = map_.node(node.replaces);
   if (source != nullptr && source->state != NodeState::kRemoved) {
     hand_share(*source, node, at);
@@ -199,6 +205,8 @@ Answer Topology::apply(const DrainNode& command, Stamp at) {
   RETURN_IF_ERROR(found);
   Node& node = **found;
   RETURN_IF_ERROR(may_lose(node));
+  // An evicted node is draining too, but would become active again if it returned. This command
+  // makes the drain permanent.
   if (node.state == NodeState::kDraining && !node.evicted &&
       (node.leaving || !command.then_remove)) {
     return Success(Placed{0, 0, map_.generation});
@@ -225,6 +233,7 @@ Answer Topology::apply(const ResumeNode& command, Stamp at) {
 }
 
 Answer Topology::apply(const RemoveNode& command, Stamp at) {
+  // This does not use find(), because removing a node twice must succeed.
   Node* node = map_.node(command.node);
   if (node == nullptr) {
     return refuse(Code::kNotFound, text(command.node) + " is not known");
@@ -251,6 +260,7 @@ Answer Topology::apply(const ReplaceNode& command, Stamp at) {
   RETURN_IF_ERROR(found);
   RETURN_IF_ERROR(may_replace(command.source, command.target));
   Node& target = **found;
+  // ActivateNode hands over the replicas later.
   if (target.state == NodeState::kJoining) {
     target.replaces = command.source;
     target.changed_at = at;
@@ -272,6 +282,7 @@ Answer Topology::apply(const SetNodeDead& command, Stamp at) {
   }
   node.dead = command.dead;
   node.changed_at = at;
+  // Only a dead node is evicted, so this one has returned.
   if (node.evicted) {
     set_state(node, NodeState::kActive, at);
   }
@@ -287,6 +298,7 @@ Answer Topology::apply(const SetReplication& command, Stamp) {
   return Success(replan());
 }
 
+// All reports are checked before any is merged, because a refused command must change nothing.
 Answer Topology::apply(const ReportGroups& command, Stamp at) {
   if (command.reports.size() > limits::kBatchItemsMax) {
     return refuse(Code::kTooLarge, "too many reports at once");
@@ -316,6 +328,7 @@ Answer Topology::apply(const Rebalance&, Stamp) {
   const Map before = map_;
   const Placed placed = replan();
   if (placed.replicas_moved == 0 && placed.leaders_moved == 0) {
+    // replan() always raises the generation, which may only grow with a change.
     map_.generation = before.generation;
     ASSERT(map_ == before, "an even placement stays as it is");
     return Success(Placed{0, 0, map_.generation});
@@ -361,6 +374,7 @@ Answer Topology::apply(const EvictNode& command, Stamp at) {
   RETURN_IF_ERROR(found);
   RETURN_IF_ERROR(may_evict(map_, command.node));
   set_state(**found, NodeState::kDraining, at);
+  // set_state() clears this flag, so it is set afterwards.
   (*found)->evicted = true;
   return Success(replan());
 }

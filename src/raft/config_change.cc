@@ -43,6 +43,7 @@ bool sorted_distinct(const std::vector<NodeId>& nodes) {
          (nodes.empty() || !nodes.front().none());
 }
 
+// Voters that were demoted become learners only now, and witnesses of the old half are dropped.
 Result<Config> leave_joint(const Config& config) {
   if (!config.joint()) {
     return Status(Code::kPreconditionFailed, "the configuration is not joint");
@@ -109,6 +110,8 @@ Status apply_one(Config& next, const Change& change) {
   return Status(Code::kInvalidArgument, "unknown kind of change");
 }
 
+// Replacing all replicas takes one addition and one removal for each, hence the limit. A node may
+// appear only once, so that the order of the changes does not matter.
 Status check_changes(const ConfigChange& change) {
   if (change.changes.size() > 2 * limits::kReplicasMax) {
     return Status(Code::kTooLarge, "too many changes at once");
@@ -169,6 +172,7 @@ std::vector<NodeId> decode_nodes(Reader& in) {
 ConfigChange read_change(Reader& in) {
   ConfigChange change;
   change.joint = in.boolean();
+  // A change takes at least two bytes.
   const uint64_t count = in.count(2);
   if (count > 2 * limits::kReplicasMax) {
     in.fail();
@@ -225,6 +229,7 @@ bool well_formed(const Config& config) {
 }
 
 Result<Config> apply_change(const Config& config, const ConfigChange& change) {
+  // An empty change is the second step of a joint change.
   if (change.changes.empty()) {
     return leave_joint(config);
   }
@@ -236,6 +241,8 @@ Result<Config> apply_change(const Config& config, const ConfigChange& change) {
   for (const Change& one : change.changes) {
     RETURN_IF_ERROR(apply_one(next, one));
   }
+  // If the voters differ by one node, every old majority overlaps every new one. Otherwise the
+  // group must pass through a configuration that needs both majorities.
   const bool joint = change.joint || difference(config.voters, next.voters) > 1;
   const Status status = check_result(next);
   if (!status.ok()) {
@@ -293,6 +300,7 @@ Result<ConfigChange> decode_config_change(std::string_view bytes) {
   Reader in(bytes);
   const ConfigChange change = read_change(in);
   if (in.left() > 0) {
+    // The result is only checked here. decode_config_result() returns it.
     (void)decode_config(in);
   }
   if (!in.done()) {
@@ -318,6 +326,7 @@ void Configs::reset(Index base, Config config) {
   all_.push_back(Step{base, {}, std::move(config), true});
 }
 
+// A step that cannot be applied keeps the configuration before it.
 void Configs::replay(size_t first) {
   ASSERT(first > 0 && first <= all_.size());
   for (size_t i = first; i < all_.size(); ++i) {
@@ -337,6 +346,7 @@ void Configs::add(const Entry& entry) {
   }
   const auto at = std::find_if(all_.begin(), all_.end(),
                                [&](const Step& step) { return step.index >= entry.index; });
+  // A lost entry that was recovered may be known already.
   if (at != all_.end() && at->index == entry.index) {
     return;
   }
@@ -356,6 +366,7 @@ bool Configs::truncate(Index last) {
 }
 
 void Configs::compact(Index base) {
+  // The newest step at or before `base` stays, because it is the configuration of the snapshot.
   size_t kept = 0;
   while (kept + 1 < all_.size() && all_[kept + 1].index <= base) {
     ++kept;

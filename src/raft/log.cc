@@ -29,6 +29,7 @@ Restored mended(Restored restored) {
   restored.last = std::max(restored.last, base);
   std::vector<TermRun>& runs = restored.terms;
   std::erase_if(runs, [&](const TermRun& run) { return run.first > restored.last; });
+  // The first run that is kept is that of the entry after the snapshot.
   while (runs.size() > 1 && runs[1].first <= base.next()) {
     runs.erase(runs.begin());
   }
@@ -43,6 +44,7 @@ Restored mended(Restored restored) {
     restored.configs.clear();
     restored.holes.clear();
   }
+  // A commit index beyond the last entry proves that the log was longer.
   restored.tail_suspect |= restored.hard_state.commit > restored.last;
   restored.hard_state.commit = std::clamp(restored.hard_state.commit, base, restored.last);
   return restored;
@@ -59,6 +61,8 @@ Log::Log(const Restored& restored)
   }
 }
 
+// Terms are stored as runs, because they change rarely, and must be known for entries that are no
+// longer in memory.
 void Log::note_term(Index index, Term term) {
   while (runs_.size() > 1 && runs_.back().first >= index) {
     runs_.pop_back();
@@ -80,6 +84,8 @@ Term Log::term_at(Index index) const {
   return runs_[i].term;
 }
 
+// This skips a whole term in each step. A leader and a follower use it to find where their logs
+// agree without trying each index.
 Index Log::last_with_term_at_most(Index upto, Term term) const {
   Index end = std::min(upto, last_);
   for (size_t i = runs_.size(); i-- > 0;) {
@@ -113,6 +119,7 @@ Entries Log::copy(Index first, size_t bytes_max) const {
   auto end = begin;
   size_t bytes = 0;
   size_t count = 0;
+  // The first entry is copied whatever its size. Otherwise a large one could never be sent.
   do {
     bytes += cost_of(*end);
     ++end;
@@ -143,6 +150,7 @@ void Log::truncate(Index keep) {
     runs_.pop_back();
   }
   last_ = keep;
+  // A write that is still under way must not make the entries that replace these look durable.
   taken_ = std::min(taken_, keep);
   persisted_ = std::min(persisted_, keep);
   for (Point& point : points_) {
@@ -189,6 +197,7 @@ void Log::drop_front(size_t count) {
   ASSERT(count <= cached());
   for (size_t i = 0; i < count; ++i) {
     cached_bytes_ -= cost_of(entries_[head_ + i]);
+    // This frees the payload now. The slot itself may stay for a while.
     entries_[head_ + i] = Entry();
   }
   head_ += count;
@@ -200,6 +209,7 @@ void Log::drop_front(size_t count) {
 }
 
 void Log::evict(Index applied, size_t bytes_max) {
+  // An entry may leave memory only when it can be read back from the disk.
   const Index upto = std::min({applied, persisted_, taken_});
   size_t count = 0;
   size_t bytes = cached_bytes_;
@@ -218,6 +228,8 @@ void Log::evict(Index applied, size_t bytes_max) {
 
 void Log::take(uint64_t number, Entries& entries) {
   entries.clear();
+  // Recovered entries go first, and in a Ready of their own, because the entries of a Ready must be
+  // contiguous.
   if (!fills_.empty()) {
     return take_fills(number, entries);
   }
@@ -243,6 +255,7 @@ void Log::note_taken(uint64_t number) {
   }
 }
 
+// Takes the first contiguous range. The others wait for the next Ready.
 void Log::take_fills(uint64_t number, Entries& entries) {
   size_t count = 1;
   while (count < fills_.size() && fills_[count].index == fills_[count - 1].index.next()) {
@@ -272,6 +285,8 @@ void Log::on_persisted(uint64_t number) {
 
 Index Log::durable() const { return std::min(persisted_, whole()); }
 
+// A recovered entry counts as readable once the owner has taken it, even if it is not durable yet.
+// whole() is stricter: it waits for the sync.
 Index Log::readable_after(Index applied) const {
   Index end = last_;
   for (const Hole& hole : holes_) {
@@ -305,6 +320,7 @@ bool Log::end_lost() const {
 }
 
 void Log::lose(Hole hole) {
+  // The snapshot replaces earlier entries, and those that are not durable yet are still in memory.
   hole.first = std::max(hole.first, base_.next());
   hole.last = std::min(hole.last, persisted_);
   if (hole.first > hole.last) {
@@ -328,9 +344,12 @@ bool Log::fill(const Entry& entry) {
   const auto at = std::find_if(holes_.begin(), holes_.end(), [&](const Hole& hole) {
     return overlaps(hole, entry.index, entry.index);
   });
+  // Entries with the same index and term are the same entry (Log Matching, section 5.3 of the Raft
+  // paper).
   if (at == holes_.end() || term_at(entry.index) != entry.term) {
     return false;
   }
+  // The entry splits its hole into at most two.
   const Hole hole = *at;
   const auto next = holes_.erase(at);
   if (hole.last > entry.index) {

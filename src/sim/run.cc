@@ -31,6 +31,7 @@ class Simulation {
  public:
   Simulation(const Plan& plan, uint64_t seed, const RunOptions& options)
       : plan_(plan),
+        // The same seed gives other random choices in each plan.
         world_(mix64(seed ^ hash64_of(plan.name))),
         tracing_(world_, options),
         cluster_(world_, plan_, simulated_services()),
@@ -54,6 +55,8 @@ class Simulation {
     cluster_.end_all();
   }
 
+  // A run has three phases: load with faults, healing without either, and the last reads. The
+  // histories are checked only if all three succeed. Returns the first failure, or nothing.
   [[nodiscard]] std::string run() {
     for (const NodeId id : cluster_.ids()) {
       world_.after(world_.between(Duration(), Duration::millis(200)),
@@ -102,6 +105,7 @@ class Simulation {
     Workload& workload;
     std::string_view when_left;  // what a healed cluster does if the workload is not idle
   };
+  // This is a member so that tracing is set before the constructors of the later members run.
   struct Tracing {
     Tracing(World& world, const RunOptions& options) {
       world.set_tracing(options.print_timeline, options.keep_lines);
@@ -119,6 +123,7 @@ class Simulation {
   void after_event(LifeId life) {
     const NodeId id = cluster_.node_of(life);
     if (!id.none()) {
+      // A node whose disk is frozen has already crashed, so its state is not checked.
       if (cluster_.speaks(id)) {
         observer_.look(id);
         for (const Load& load : loads_) {
@@ -228,6 +233,7 @@ Report run(const Plan& plan, uint64_t seed, const RunOptions& options) {
   return report;
 }
 
+// The failure may contain spaces and line breaks, so it comes last, after its length.
 std::string encode(const Report& report) {
   std::ostringstream out;
   out << report.plan << ' ' << report.seed << ' ' << report.hash << ' ' << report.events << ' '

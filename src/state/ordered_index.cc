@@ -23,6 +23,7 @@ size_t common_prefix(std::string_view a, std::string_view b) {
   for (; at + sizeof(uint64_t) <= size; at += sizeof(uint64_t)) {
     const uint64_t differing = word_at(a, at) ^ word_at(b, at);
     if (differing != 0) {
+      // On a little-endian machine, the lowest bits of a word belong to its first byte.
       return at + static_cast<size_t>(std::countr_zero(differing)) / 8;
     }
   }
@@ -42,6 +43,7 @@ uint32_t OrderedIndex::head_of(std::string_view key, size_t prefix) {
   } else if (key.size() > prefix) {
     std::memcpy(&word, key.data() + prefix, key.size() - prefix);
   }
+  // In big-endian order, numbers compare as their bytes do.
   return __builtin_bswap32(word);
 }
 
@@ -82,6 +84,7 @@ void OrderedIndex::fit_prefix(Node& node, std::string_view key) {
 }
 
 size_t OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
+  // Fences guarantee that the key has the prefix of the node. Without them, that must be checked.
   if (node.is_open && node.prefix > 0 && node.count > 0) {
     const std::string_view common = entries_.key(node.refs[0]).substr(0, node.prefix);
     if (const int order = key.substr(0, node.prefix).compare(common); order != 0) {
@@ -90,6 +93,8 @@ size_t OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
   }
   const uint32_t head = head_of(key, node.prefix);
   size_t low = 0;
+  // This finds the first head that is not less. It reads no key, and needs no branch on the result
+  // of a comparison.
   for (size_t left = node.count; left > 0;) {
     const size_t half = left / 2;
     const bool less = node.heads[low + half] < head;
@@ -107,6 +112,7 @@ size_t OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
     const uint32_t* const end = node.heads + node.count;
     high = static_cast<size_t>(std::upper_bound(node.heads + high, end, head) - node.heads);
   }
+  // Only keys with an equal head are read, because each is probably a cache miss.
   while (low < high) {
     const size_t middle = (low + high) / 2;
     if (entries_.key(node.refs[middle]) < key) {
@@ -164,6 +170,7 @@ void OrderedIndex::close_slot(Node& node, size_t at) {
   --node.count;
 }
 
+// All keys are prefetched first, so that their cache misses overlap.
 void OrderedIndex::set_prefix(Node& node, size_t prefix) {
   node.prefix = static_cast<uint32_t>(prefix);
   for (size_t at = 0; at < node.count; ++at) {
@@ -263,6 +270,7 @@ OrderedIndex::Split OrderedIndex::split_leaf(Leaf& left, bool at_end, const Fenc
 }
 
 OrderedIndex::Split OrderedIndex::split_inner(Inner& left, bool at_end, const Fences& fences) {
+  // The separator at `middle` moves up to the parent, and the right node keeps at least one.
   const size_t middle = at_end ? kSlots - 2 : kSlots / 2;
   auto* const right = new Inner;
   ++inner_count_;
@@ -284,6 +292,7 @@ Ref OrderedIndex::erase(std::string_view key) {
   ASSERT(root_ != nullptr && size_ > 0);
   const Ref ref = erase_from(*root_, key, Fences{});
   --size_;
+  // An inner node without a separator has one child, which becomes the root.
   while (!root_->is_leaf && root_->count == 0) {
     Inner* const top = inner(root_);
     root_ = top->children[0];
@@ -316,8 +325,10 @@ void OrderedIndex::merge_child(Inner& parent, size_t child, const Fences& fences
   const size_t first = child == parent.count ? child - 1 : child;
   Node* const left = parent.children[first];
   Node* const right = parent.children[first + 1];
+  // Inner nodes also take the separator between them from their parent.
   const size_t sum = left->count + right->count + (left->is_leaf ? 0u : 1u);
   const bool has_empty = left->count == 0 || right->count == 0;
+  // Keys are never moved between neighbours, so a node may stay small, or even empty.
   if (sum > kMergedMax && !(has_empty && sum < kSlots)) {
     return;
   }
@@ -334,6 +345,8 @@ void OrderedIndex::merge_child(Inner& parent, size_t child, const Fences& fences
   parent.sizes[first] += parent.sizes[first + 1];
   std::memmove(parent.sizes + first + 1, parent.sizes + first + 2,
                (parent.count - first) * sizeof(uint32_t));
+  // The merged node has wider fences and perhaps a shorter prefix. The heads of the keys that came
+  // from the right were not copied, so all are computed again.
   const Fences around = fences_of(parent, first, fences);
   left->is_open = is_open(around);
   set_prefix(*left, prefix_of(*left, around));
@@ -394,6 +407,7 @@ void OrderedIndex::free_node(Node* node) {
   delete here;
 }
 
+// This is a loop because a leaf may be empty.
 void OrderedIndex::Cursor::skip_forward() {
   while (leaf_ != nullptr && at_ >= leaf_->count) {
     leaf_ = leaf_->next;

@@ -19,6 +19,7 @@ class PlainFile final : public env::File {
   explicit PlainFile(const std::string& path) : in_(path, std::ios::binary) {}
   [[nodiscard]] bool good() const { return in_.good(); }
 
+  // A short read leaves the stream in a failed state, so each call clears that first.
   Result<uint64_t> size() override {
     in_.clear();
     in_.seekg(0, std::ios::end);
@@ -235,6 +236,7 @@ Dump dump_snapshot(const std::string& name, env::File& file, const DumpOptions& 
   Dump dump;
   Row out(options.json, 0, "snapshot");
   out.word("name", name);
+  // If the head is damaged, the group is unknown, so the file is shown despite a filter.
   const auto head = read_snapshot_head(file);
   if (head.ok() && options.group && *options.group != head->group) {
     return dump;
@@ -245,6 +247,7 @@ Dump dump_snapshot(const std::string& name, env::File& file, const DumpOptions& 
         .number("term", head->term.value())
         .number("header_bytes", head->header.size());
   }
+  // A snapshot that is still being received has no foot. That is no damage.
   if (head.ok() && name.ends_with(".part")) {
     const auto good = read_good_part(file, *head);
     out.number("received", good.ok() ? good->bytes : 0);

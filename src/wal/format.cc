@@ -14,6 +14,7 @@ constexpr std::string_view kHeadMagic = "qWh\x01";
 constexpr std::string_view kTailMagic = "qWt\x01";
 constexpr uint8_t kFlagSuspect = 1;
 
+// Maps 0, -1, 1, -2 to 0, 1, 2, 3, so that a small negative difference is a short varint too.
 uint64_t zigzag(int64_t value) {
   return (static_cast<uint64_t>(value) << 1) ^ static_cast<uint64_t>(value >> 63);
 }
@@ -29,6 +30,7 @@ void write_records(const Item& item, Fields& out, std::string& directory) {
   out.id(item.first);
   out.id(item.before_term);
   out.varint(item.records.size());
+  // The payloads of an item follow each other, so only the first offset is stored.
   out.varint(item.records.empty() ? 0 : item.records.front().offset);
   int64_t at = 0;
   for (const ItemRecord& record : item.records) {
@@ -47,6 +49,7 @@ void write_records(const Item& item, Fields& out, std::string& directory) {
 void read_records(Reader& in, Item& item) {
   item.first = in.id<Index>();
   item.before_term = in.id<Term>();
+  // A record takes at least 8 bytes: four fields of one byte, and its checksum.
   const uint64_t count = in.count(8);
   uint64_t offset = in.varint();
   int64_t at = 0;
@@ -122,6 +125,7 @@ void read_item_body(Reader& in, Item& item) {
 
 std::string_view magic_of(Edge edge) { return edge == Edge::kHead ? kHeadMagic : kTailMagic; }
 
+// The checksum stands behind the magic and covers the rest, so it is filled in last.
 std::string encode_header(const BatchHeader& header, Edge edge) {
   std::string bytes(magic_of(edge));
   Writer out(bytes);
@@ -163,6 +167,7 @@ std::optional<BatchHeader> decode_header(std::string_view bytes, Edge edge) {
   header.payload_bytes = in.u32();
   header.items = in.u32();
   header.depth = in.u32();
+  // No writer produces such a header, although its checksum is right.
   if (header.number == 0 || header.segment == 0 || header.durable >= header.number ||
       header.depth > header.number) {
     return std::nullopt;
@@ -182,6 +187,7 @@ std::string_view name_of(ItemKind kind) {
   return "?";
 }
 
+// With this seed, an item that is left over from an older batch or another log fails its checksum.
 uint32_t seed_of(uint64_t log, uint64_t number) {
   char bytes[16];
   std::memcpy(bytes, &log, 8);
@@ -191,6 +197,7 @@ uint32_t seed_of(uint64_t log, uint64_t number) {
 
 void encode_item(const Item& item, uint32_t seed, std::string& directory) {
   const size_t begin = directory.size();
+  // The checksum and the size are filled in below, when the body is known.
   Fields out;
   out.u32(0);
   out.u16(0);
@@ -243,6 +250,8 @@ size_t decode_item(std::string_view bytes, uint32_t seed, Item& item) {
   return body.done() ? kItemPrefixBytes + size : 0;
 }
 
+// Each item is taken from either copy, so a directory is readable even if both copies are damaged
+// in different items.
 size_t decode_item(std::span<const std::string_view> copies, size_t offset, uint32_t seed,
                    Item& item) {
   for (const std::string_view copy : copies) {

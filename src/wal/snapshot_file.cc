@@ -23,6 +23,7 @@ Status damaged(const char* what) {
   return {Code::kCorrupted, std::string("a snapshot's ") + what + " cannot be read"};
 }
 
+// With its number in the checksum, an intact block is still refused at the wrong place.
 uint32_t block_seed(uint64_t block, uint32_t seed) {
   char bytes[8];
   std::memcpy(bytes, &block, sizeof(bytes));
@@ -50,6 +51,7 @@ Result<uint32_t> read_foot(env::File& file, SnapshotInfo& info) {
   info.bytes = in.u64();
   const uint32_t body_crc = in.u32();
   const SnapshotLayout layout{info.header.size()};
+  // `info.bytes` is compared with the size first, so that foot_at() cannot overflow.
   if (bytes.substr(0, 4) != kFootMagic ||
       crc != crc32c(std::string_view(bytes).substr(8), seed_of(info)) || info.bytes > *size ||
       layout.foot_at(info.bytes) + kSnapshotFootBytes != *size) {
@@ -58,6 +60,7 @@ Result<uint32_t> read_foot(env::File& file, SnapshotInfo& info) {
   return body_crc;
 }
 
+// Small syncs on the way keep the last one short, so that it does not delay those of the log.
 constexpr uint64_t kSyncEachBytes = 512 * 1024;
 constexpr size_t kFileBlockBytes = env::File::kBlockBytes;
 
@@ -125,6 +128,7 @@ Result<SnapshotInfo> read_snapshot_head(env::File& file) {
   (void)in.u32();
   info.index = Index(in.u64());
   info.term = Term(in.u64());
+  // The checksum covers the header, so this length must be bounded before it can be verified.
   if (bytes.substr(0, 4) != kSnapshotMagic || header_bytes > limits::kSnapshotHeaderBytesMax) {
     return damaged("head");
   }
@@ -134,6 +138,7 @@ Result<SnapshotInfo> read_snapshot_head(env::File& file) {
   if (crc != crc32c(info.header, first)) {
     return damaged("head");
   }
+  // This comes after the checksum, so that damage is not reported as an unknown version.
   if (version != kSnapshotVersion) {
     return Status{Code::kInvalidArgument, "a snapshot of an unknown version"};
   }
@@ -147,6 +152,7 @@ Result<GoodPart> read_good_part(env::File& file, const SnapshotInfo& info) {
   const uint32_t seed = seed_of(info);
   GoodPart good;
   std::string framed(kBlockHeadBytes + kBlockBytes, '\0');
+  // Only full blocks count: a shorter one may be the last, or may have been cut by the crash.
   for (uint64_t block = 0; layout.block_at(block + 1) <= *size; ++block) {
     const Status status = read_exactly(file, layout.block_at(block), framed, "block");
     if (!status.ok() || !block_good(framed, block, seed)) {
@@ -200,6 +206,8 @@ Result<std::string> read_body(env::File& file, const SnapshotInfo& info, uint64_
       if (!block_good(whole, block, seed)) {
         return damaged("body");
       }
+      // A block is verified as a whole, but the caller may want only a part of the first and the
+      // last.
       const uint64_t begin = std::max(offset, block * kBlockBytes) - block * kBlockBytes;
       const uint64_t stop = std::min(end - block * kBlockBytes, uint64_t{kBlockBytes});
       out.append(whole.substr(kBlockHeadBytes + begin, stop - begin));
@@ -217,6 +225,8 @@ Status GrowingSnapshot::resume(const GoodPart& good) {
   unsynced_ = good.bytes;
   const uint64_t end = SnapshotLayout{info_.header.size()}.block_at(block_);
   RETURN_IF_ERROR(file_->truncate(end));
+  // write_aside() takes only whole blocks of the disk. So the bytes of the last, partial one are
+  // read back, and written again with those that follow.
   at_ = end - end % kFileBlockBytes;
   pending_.assign(end - at_, '\0');
   const Result<size_t> read = file_->read(at_, pending_);
@@ -244,6 +254,7 @@ void GrowingSnapshot::end_block() {
 
 void GrowingSnapshot::add(std::string_view body, Done done) {
   frame(body);
+  // Whole blocks of the disk are written now, and the rest stays pending.
   std::string blocks = std::move(pending_);
   pending_ = blocks.substr(blocks.size() - blocks.size() % kFileBlockBytes);
   blocks.resize(blocks.size() - pending_.size());
@@ -262,6 +273,7 @@ void GrowingSnapshot::finish(Done done) {
   }
   info_.bytes = bytes_;
   info_.crc = crc_;
+  // The end of the file is no whole block of the disk, so write_aside() only syncs it.
   pending_.append(encode_snapshot_foot(info_, crc_));
   if (failed_.ok()) {
     failed_ = file_->write_now(at_, pending_);

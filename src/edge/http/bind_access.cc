@@ -25,6 +25,7 @@ constexpr RightName kRights[] = {
 
 // ---- reading -----------------------------------------------------------------------------------
 
+// kNode stands for all services in a grant.
 Result<service::ServiceId> read_service(const std::string& name) {
   if (name.empty()) {
     return service::ServiceId::kNode;
@@ -32,6 +33,7 @@ Result<service::ServiceId> read_service(const std::string& name) {
   std::string known;
   for (const std::string_view& each : service::kClientServices) {
     if (each == name) {
+      // kClientServices is a view of the table of names, in which the position is the ServiceId.
       return static_cast<service::ServiceId>(&each - service::kNamesOf<service::ServiceId>.data());
     }
     known.append(known.empty() ? "" : ", ").append(each);
@@ -207,6 +209,7 @@ Status restore(AccessAdmin& access, const Request& request, const Responder& res
   principal.hash = read(text_field(body, "hash")).value_or("");
   principal.grants = read(read_grants(body));
   if (const auto end = read(number_field(body, "expires_at_ms"))) {
+    // A Stamp counts microseconds, which must not overflow.
     constexpr uint64_t kMillisMax = INT64_MAX / 1'000;
     principal.expires_at = Stamp::from_millis(static_cast<int64_t>(std::min(*end, kMillisMax)));
   }
@@ -239,6 +242,7 @@ void write_rights(const Request& request, service::ServiceId id, JsonWriter& jso
   json.end_array();
 }
 
+// A request has no caller if access is not controlled.
 Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder) {
   const std::string asked(request.query_value("service").value_or(""));
   const Result<service::ServiceId> id = read_service(asked);

@@ -58,6 +58,7 @@ void write_group(const GroupStatus& group, JsonWriter& json) {
   json.field("leader", group.leader.value()).field("term", group.term.value());
   write_ids("voters", group.voters, json);
   write_ids("learners", group.learners, json);
+  // Only a replica on this node has a role, and these details.
   if (!group.role.empty()) {
     json.field("role", group.role).field("commit", group.commit.value());
     json.field("applied", group.applied.value()).field("first", group.first.value());
@@ -244,6 +245,7 @@ Status read_node(const Request& request, NodeRequest& node) {
   }
   node.id = NodeId(static_cast<uint32_t>(id));
   node.raft_address = *raft;
+  // A plain cast could turn a huge weight into a valid one. The meta group checks the range.
   node.weight = static_cast<uint32_t>(std::min<uint64_t>(weight, UINT32_MAX));
   return check_addresses(node);
 }
@@ -277,6 +279,7 @@ Status replace_node(Admin& admin, const Request& request, const Responder& respo
 Status transfer(Admin& admin, const Request& request, const Responder& responder) {
   Reading read;
   const boost::json::object body = read(read_body(request, {"group", "to"}));
+  // The default is out of range, so a missing field gets the same error.
   const uint64_t number = read(number_field(body, "group")).value_or(limits::kGroupsMax);
   RETURN_IF_ERROR(read.status());
   if (number >= limits::kGroupsMax) {

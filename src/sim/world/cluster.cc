@@ -94,6 +94,7 @@ node::Options Cluster::options_of(NodeId id, uint64_t start) const {
   options.raft.lease_reads = plan_.lease_reads != 0;
   options.raft.lease = options.raft.election_timeout_min = plan_.lease;
   options.raft.election_timeout_max = plan_.lease * 2;
+  // A third of the starts use longer timeouts, so that the nodes of one cluster differ.
   if (plan_.mixed_presets != 0 && (start + id.value()) % 3 == 0) {
     options.raft.election_timeout_min = options.raft.election_timeout_min * 2;
     options.raft.election_timeout_max = options.raft.election_timeout_max * 2;
@@ -128,6 +129,8 @@ bool Cluster::start(NodeId id) {
   if (m.process != nullptr || m.retired) {
     return m.process != nullptr;
   }
+  // A power cut restarts the clock of the machine. A process that was only killed finds the same
+  // one.
   if (std::exchange(m.is_off, false)) {
     m.clock.boot(prng_);
     ++m.boots;
@@ -246,6 +249,7 @@ void Cluster::end(NodeId id, End how) {
   }
   world_.end_life(m.process->life);
   lives_[m.process->life.value()] = NodeId();
+  // A killed process sends nothing more, not even from its destructors.
   m.process->net->silence();
   m.process.reset();
   if (how == End::kPowerCut || m.image.frozen()) {
@@ -259,6 +263,8 @@ void Cluster::end(NodeId id, End how) {
   }
 }
 
+// Plans without node::Placement use this instead: it creates the replicas that a configuration
+// names.
 void Cluster::place() {
   for (const NodeId id : ids_) {
     for (uint32_t g = 0; running(id) && g <= plan_.groups; ++g) {
@@ -299,6 +305,7 @@ void Cluster::invite(GroupId group, const raft::Config& config) {
   }
 }
 
+// The count grows when a replica appears and when it disappears, so it is odd while one exists.
 void Cluster::count_births(Machine& machine) {
   for (uint32_t g = 0; g < machine.births.size(); ++g) {
     const bool here = machine.process->node->group(GroupId(g)) != nullptr;
@@ -387,6 +394,7 @@ std::string Cluster::unsettled(NodeId id, const meta::Map& map) {
   return "";
 }
 
+// Adds the counters of a process to those of the run. They are lost when the process ends.
 void Cluster::harvest(const node::Node& node) {
   const node::Counters& counters = node.counters();
   world_.count("snapshot_taken", counters.snapshots_taken);
@@ -501,6 +509,7 @@ bool Cluster::is_paused(NodeId id) const { return running(id) && world_.paused(l
 
 bool Cluster::speaks(NodeId id) const { return running(id) && !machine(id).image.frozen(); }
 
+// A deposed leader may not know it yet, so the one with the highest term counts.
 NodeId Cluster::leader_of(GroupId group) {
   NodeId leader;
   Term newest;
@@ -529,6 +538,8 @@ void Cluster::after_event(LifeId life) {
     count_births(m);
   }
   if (m.image.frozen()) {
+    // The disk freezes at a crash in the middle of an event. The process can only end after that
+    // event.
     restart_after(id, End::kPowerCut, Duration::millis(prng_.between(10, 2000)));
   } else if (!m.process->node->failure().ok()) {
     world_.count("node_failed");

@@ -77,6 +77,8 @@ struct FoundOperator {
   FoundState state;
 };
 
+// The time and the values of the last state replace earlier ones. The pieces of a section add up,
+// and a section that a later state does not name was dropped.
 Result<std::vector<FoundOperator>> read_states(const std::vector<std::string_view>& states,
                                                size_t operators) {
   std::vector<FoundOperator> found(operators);
@@ -103,11 +105,13 @@ Result<std::vector<FoundOperator>> read_states(const std::vector<std::string_vie
 }  // namespace
 
 Graph::Graph(const kernel::Plan& plan, Operator& sink) {
+  // The greatest common divisor of all slides. Lookups use it (join.h).
   Time grain = 0;
   for (const kernel::Node& node : plan.nodes) {
     grain = node.windows.empty() ? grain : std::gcd(grain, node.windows.front().slide);
   }
   for (const kernel::Node& node : plan.nodes) {
+    // The plan lists each node after its inputs, so their operators exist already.
     operators_.push_back(make_operator(node, grain));
     for (size_t i = 0; i < node.inputs.size(); ++i) {
       operators_[node.inputs[i]]->connect(*operators_.back(), i);
@@ -120,6 +124,7 @@ Graph::Graph(const kernel::Plan& plan, Operator& sink) {
   }
   operators_.back()->connect(sink, 0);
   last_ = operators_.size() - 1;
+  // is_done() asks the operator in front of the final maps, such as a LIMIT.
   while (plan.nodes[last_].kind == kernel::Node::Kind::kMap) {
     last_ = plan.nodes[last_].inputs[0];
   }
@@ -212,6 +217,8 @@ std::vector<Work> Graph::take_work() const {
   return work;
 }
 
+// The operators only capture their state here. The returned function makes the bytes later, while
+// the graph goes on.
 Result<kernel::Snapshot> Graph::snapshot(Scope scope) const {
   std::vector<SavedOperator> saved;
   for (const auto& one : operators_) {
@@ -264,6 +271,8 @@ Result<std::string> Graph::join_states(const std::vector<std::string_view>& stat
     result.time = one.time;
     result.state.values = one.state.values;
     for (const auto& [section, pieces] : one.state.sections) {
+      // These pointers lead into `found`. They are valid because to_bytes() calls the function
+      // below.
       result.state.sections[section] = [this, i, key = &section, of_section = &pieces] {
         return operators_[i]->join_pieces(*key, *of_section);
       };
