@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Status and Result: the result of every function that may fail. No exception crosses a folder.
 //
-// Three kinds of failure, never mixed: a refusal (deterministic, replicated as an answer), weather
-// (I/O, network, time: retried or reported by node), a broken invariant (ASSERT). Status carries
-// the first two. "May I retry?" is answered per code by one table, from which the HTTP and RESP
-// faces and the docs take their columns.
+// Three kinds of failure, never mixed: an error of a command (deterministic, and replicated), an
+// error of the environment (disk, network, time: retried or reported by node), a broken invariant
+// (ASSERT). Status carries the first two. One table says for each code whether a retry is safe;
+// HTTP, the Redis protocol and the docs take their columns from it.
 #pragma once
 
 #include <cstdint>

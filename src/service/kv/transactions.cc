@@ -365,7 +365,9 @@ Answer KeyCommands::run(const Txn& command, const Moment& moment) {
   const std::vector<Txn::Op>& ops = done.held ? command.then : command.otherwise;
   done.answers.reserve(ops.size());
   // A client cannot foresee a quota. If only its put were refused, a move would lose the value.
-  const bool may_be_undone = keys_.spaces().has_any_quota() && ops.size() > 1;
+  // The size of the group is such a quota; one command cannot add more than a few times its work.
+  const bool may_fill = keys_.table().bytes() + 8 * limits::kKvWorkBytesMax > limits::kKvBytesMax;
+  const bool may_be_undone = (keys_.spaces().has_any_quota() || may_fill) && ops.size() > 1;
   if (may_be_undone) {
     undo_.begin();
   }
