@@ -231,7 +231,17 @@ bool Connection::is_stuck(Instant now) const {
          write_deadline_ - all_->limits().write_timeout + kStuckTime <= now;
 }
 
+void Connection::note_progress() {
+  for (UniqueFunction<void()>& wake : std::exchange(wakes_, {})) {
+    wake();
+  }
+}
+
+// Each completed response and each ended write leads here.
 void Connection::flush() {
+  if (!wakes_.empty()) {
+    note_progress();
+  }
   if (writing_ || phase_ == Phase::kClosed) {
     return;
   }
@@ -322,6 +332,7 @@ void Connection::close() {
   phase_ = Phase::kClosed;
   stream_->close();
   on_closed();
+  note_progress();
   output_.drop();
   output_share_.drop();
   all_->forget(*this);

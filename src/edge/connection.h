@@ -19,7 +19,9 @@
 #include <memory>
 #include <string>
 #include <string_view>
+#include <vector>
 
+#include "base/function.h"
 #include "base/time.h"
 #include "edge/byte_budget.h"
 #include "edge/output.h"
@@ -45,6 +47,12 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void on_sweep(Instant now);
   void drain();
   void close();
+
+  // ---- for writers that wait ------------------------------------------------------------------
+  // Calls `wake` once: when a response was completed or a write has ended, or when the connection
+  // closes. It may be called for no reason. It runs inside the connection, so it must only schedule
+  // work. Before: the connection is not closed.
+  void notify_on_progress(UniqueFunction<void()> wake) { wakes_.push_back(std::move(wake)); }
 
   // ---- views ----------------------------------------------------------------------------------
   [[nodiscard]] uint64_t id() const { return origin_.id; }
@@ -154,6 +162,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void write();
   void on_written(const IoError& error, size_t size);
   void linger();
+  void note_progress();
 
   const std::shared_ptr<Connections> all_;
   const std::unique_ptr<Stream> stream_;
@@ -181,6 +190,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   uint64_t written_ = 0;
   uint64_t delivered_ = 0;  // of those, when the stream was last asked
   size_t lingered_bytes_ = 0;
+  std::vector<UniqueFunction<void()>> wakes_;
 };
 
 }  // namespace quorate::edge

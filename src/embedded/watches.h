@@ -5,38 +5,32 @@
 
 #include <memory>
 #include <string>
-#include <vector>
 
+#include "edge/wait_timer.h"
 #include "os/loop.h"
 #include "quorate/watch.h"
 #include "service/kv/watches.h"
 
 namespace quorate {
 
-class LocalWatch;
-
 class LocalWatches {
  public:
   using Done = UniqueFunction<void(Result<std::unique_ptr<Watch>>)>;
 
-  LocalWatches(service::kv::Api& api, os::Loop& loop) : api_(api), watches_(api), loop_(loop) {}
-  // Notifies the watchers that the node has stopped. Before: the loop has stopped.
-  ~LocalWatches();
-  LocalWatches(const LocalWatches&) = delete;
-  LocalWatches& operator=(const LocalWatches&) = delete;
+  // The loop must have stopped before this is destroyed. The watches then end as unavailable.
+  LocalWatches(service::kv::Api& api, os::Loop& loop)
+      : loop_(loop),
+        watches_(api),
+        timer_(watches_.loop(), loop.clock(), loop, edge::WaitTimer::Pace::kYielding) {}
 
   // Nothing to begin after: from now on.
   void start(service::kv::KeyspaceId keyspace, const std::string& prefix, const std::string& after,
              Done done);
 
  private:
-  void pump();
-
-  service::kv::Api& api_;
-  service::kv::Watches watches_;
   os::Loop& loop_;
-  std::vector<std::weak_ptr<LocalWatch>> started_;
-  bool pumping_ = false;
+  service::kv::Watches watches_;
+  edge::WaitTimer timer_;
 };
 
 }  // namespace quorate

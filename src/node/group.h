@@ -119,6 +119,7 @@ class Group {
   bool dirty = false;     // in the node's list for this turn; the node's to set
   bool waits = false;     // in the node's list of groups whose proposals wait; the node's to set
   bool tick_due = false;  // behind the work of the coming turn; the node's to set
+  Index announced;        // to the listeners; the node's to set
   // The position in the node's list of groups that need ticks. Only the node sets it.
   static constexpr size_t kNoPlace = SIZE_MAX;
   size_t place = kNoPlace;

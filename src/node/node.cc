@@ -282,6 +282,7 @@ void Node::destroy_group(GroupId id) {
   std::replace(settling_.begin(), settling_.end(), gone, static_cast<Group*>(nullptr));
   std::replace(again_.begin(), again_.end(), gone, static_cast<Group*>(nullptr));
   slot.group.reset();
+  applied_.push_back(id);  // the listeners must ask the leader from now on
   leaderless_.erase(id);
   halted_groups_.erase(id);
   for (WaitingRead& read : reads) {

@@ -23,7 +23,7 @@ class Followed final : public service::AppliedListener {
   Followed& operator=(const Followed&) = delete;
 
   void on_applied(GroupId group) override {
-    if (node_.group(group)->leads()) {
+    if (node_.group(group) == nullptr || node_.group(group)->leads()) {
       return;
     }
     ++in_all;

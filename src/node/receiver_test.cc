@@ -88,6 +88,25 @@ TEST_F(Receiver, a_snapshot_begun_by_one_leader_and_ended_by_the_next_is_sent_ag
   EXPECT_EQ(node_->group(kGroup)->machine().digest(), machine_.digest());
 }
 
+TEST_F(Receiver, listeners_are_notified_when_a_replica_is_removed_or_replaced_by_a_snapshot) {
+  struct Counter final : service::AppliedListener {
+    void on_applied(GroupId group) override { calls += group == kGroup ? 1 : 0; }
+    size_t calls = 0;
+  } counter;
+  replace(kGroup);
+  run_for(Duration::millis(50));
+  node_->add_listener(counter);
+  const std::string bytes = image(machine_, 1'000);
+  send(kGroup, bytes, 0, bytes.size(), kEntries);
+  run_for(Duration::millis(50));
+  EXPECT_EQ(node_->counters().snapshots_installed, 1u);
+  EXPECT_EQ(counter.calls, 1u);
+  node_->destroy_group(kGroup);
+  run_for(Duration::millis(50));
+  EXPECT_EQ(counter.calls, 2u);
+  node_->remove_listener(counter);
+}
+
 TEST_F(Receiver, what_was_received_before_a_restart_need_not_be_sent_again) {
   replace(kGroup);
   const std::string bytes = image(machine_, 1'000);

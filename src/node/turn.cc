@@ -184,13 +184,14 @@ void Node::settle() {
       continue;
     }
     followed -= group->leads() ? 0 : 1;
-    const Index applied = group->applied();
     if (group->settle(now_)) {
       mark_dirty(*group);
     } else if (settling_[i] != nullptr) {
       await_tick(*group);
     }
-    if (!listeners_.empty() && settling_[i] != nullptr && group->applied() != applied) {
+    // A snapshot changes the index, too, and does so between two turns.
+    if (!listeners_.empty() && settling_[i] != nullptr && group->applied() != group->announced) {
+      group->announced = group->applied();
       applied_.push_back(group->id());
     }
   }

@@ -102,6 +102,7 @@ class RespScript final : public testing::Script {
     } else if (line.verb == "tend") {
       service::kv::tend(rig_.groups);
     } else if (line.verb == "tick") {
+      groups.notify();
       rig_.timer.fire();
       return heard();
     } else if (line.verb == "leave") {

@@ -26,11 +26,12 @@
 #include "service/queue/state.h"
 #include "service/stream/edge/describe.h"
 #include "service/task/state.h"
+#include "state/listeners_test.h"
 
 namespace quorate::edge::resp {
 
 // Applies what is proposed at once, or when the test says so.
-class TwoGroups final : public service::Proposer, public Topology {
+class TwoGroups final : public service::NotifyingProposer, public Topology {
  public:
   explicit TwoGroups(const TestClock& clock)
       : clock_(clock), machines_(registry(), service::kv::kTestGroups) {

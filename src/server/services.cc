@@ -74,9 +74,9 @@ Services::Services(node::Node& node, service::Proposer& proposer, const env::Clo
       continue;
     }
     apis_.push_back(service.make_api(proposer));
-    timers_.push_back(std::make_unique<WaitTimer>(apis_.back().calls(), clock, timer));
+    timers_.push_back(std::make_unique<edge::WaitTimer>(apis_.back().calls(), clock, timer));
     if (std::unique_ptr<service::Companion> companion = service.make_companion(node)) {
-      timers_.push_back(std::make_unique<WaitTimer>(*companion, clock, timer));
+      timers_.push_back(std::make_unique<edge::WaitTimer>(*companion, clock, timer));
       companions_.emplace(service.id, std::move(companion));
     }
   }

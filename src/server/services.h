@@ -9,10 +9,10 @@
 #include <vector>
 
 #include "base/metrics.h"
+#include "edge/wait_timer.h"
 #include "env/clock.h"
 #include "env/timer.h"
 #include "node/node.h"
-#include "server/wait_timer.h"
 #include "verb/service_info.h"
 
 namespace quorate::server {
@@ -20,7 +20,7 @@ namespace quorate::server {
 // Must be used on the loop, like all of its parts.
 class Services {
  public:
-  // All must outlive it, and no timer fires once it is gone: the loop does not turn any more.
+  // All must outlive it.
   Services(node::Node& node, service::Proposer& proposer, const env::Clock& clock,
            env::Timer& timer);
 
@@ -40,7 +40,7 @@ class Services {
   node::Node& node_;
   std::vector<service::AnyApi> apis_;
   std::map<service::ServiceId, std::unique_ptr<service::Companion>> companions_;
-  std::vector<std::unique_ptr<WaitTimer>> timers_;  // of all these
+  std::vector<std::unique_ptr<edge::WaitTimer>> timers_;  // of all these
 };
 
 }  // namespace quorate::server

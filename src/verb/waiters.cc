@@ -272,6 +272,9 @@ void Waiters::on_applied(GroupId id) {
     group->second.passes = 0;
     group->second.unseen = group->second.lines.size();
     look(id);
+    if (group->second.is_remote) {
+      wake();  // the replica may have been removed, and then the leader must be asked
+    }
   }
 }
 

@@ -51,6 +51,14 @@ class LiveStream final : public BodyStream {
     return connection->has_room_for(limits::kRequestBytesMax) ? connection->output_bytes()
                                                               : limits::kHttpStreamBytesMax;
   }
+  [[nodiscard]] bool notify_on_progress(UniqueFunction<void()> wake) override {
+    const std::shared_ptr<Connection> connection = live();
+    if (!connection || connection->output_bytes() == 0) {
+      return false;
+    }
+    connection->notify_on_progress(std::move(wake));
+    return true;
+  }
 
  private:
   // The connection, while it still carries this stream. After finish() it may carry another one, so

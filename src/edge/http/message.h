@@ -63,6 +63,9 @@ class BodyStream {
   virtual void finish() = 0;
   [[nodiscard]] virtual bool open() const = 0;
   [[nodiscard]] virtual size_t queued_bytes() const = 0;
+  // Calls `wake` once, when the client may have read something or has gone. It must only schedule
+  // work. Returns false, and never calls it, if nothing waits for the client.
+  [[nodiscard]] virtual bool notify_on_progress(UniqueFunction<void()> wake) = 0;
 };
 
 // One event of text/event-stream; `id` and `event` may be empty, and hold no line feeds.

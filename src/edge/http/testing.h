@@ -6,6 +6,7 @@
 #include <map>
 #include <memory>
 #include <string>
+#include <utility>
 
 #include "base/limits.h"
 #include "edge/http/exchange.h"
@@ -24,10 +25,24 @@ class CaughtStream final : public BodyStream {
   void finish() override { is_open = false; }
   [[nodiscard]] bool open() const override { return is_open; }
   [[nodiscard]] size_t queued_bytes() const override { return queued + bytes.size(); }
+  [[nodiscard]] bool notify_on_progress(UniqueFunction<void()> wake) override {
+    wake_ = std::move(wake);
+    return true;
+  }
+  // Returns what was written since the last call, as a client that reads it.
+  std::string read() {
+    if (wake_) {
+      std::exchange(wake_, nullptr)();
+    }
+    return std::exchange(bytes, {});
+  }
 
   std::string bytes;
   size_t queued = 0;
   bool is_open = true;
+
+ private:
+  UniqueFunction<void()> wake_;
 };
 
 class CaughtExchange final : public Exchange {

@@ -97,6 +97,8 @@ class Connection final : public edge::Connection {
   void set_known(bool known);
 
   [[nodiscard]] size_t in_flight() const { return static_cast<size_t>(next_ - head_); }
+  // The tickets from the first up to the second are in flight.
+  [[nodiscard]] std::pair<Ticket, Ticket> open_tickets() const { return {head_, next_}; }
   // True if the peer must read before this reply, or a later one, may be produced.
   [[nodiscard]] bool is_congested(Ticket ticket) const;
   using edge::Connection::is_closed;

@@ -13,14 +13,14 @@
 #include "service/kv/founded_test.h"
 #include "service/kv/state.h"
 #include "state/group_machine.h"
-#include "state/proposer.h"
+#include "state/listeners_test.h"
 #include "state/registry.h"
 
 namespace quorate::service::kv {
 
 inline constexpr uint32_t kGroups = 4;
 
-class Cluster final : public Proposer, public AnswerSink {
+class Cluster final : public NotifyingProposer, public AnswerSink {
  public:
   // `registry` has further services.
   explicit Cluster(const State::Options& options = {}, Registry registry = Registry()) {

@@ -2,6 +2,7 @@
 #include "service/kv/watches.h"
 
 #include <algorithm>
+#include <deque>
 #include <utility>
 
 #include "base/assert.h"
@@ -16,14 +17,11 @@ namespace {
 // be six times as long, where each byte has to be escaped, and must be below what ends a stream.
 constexpr uint64_t kPageItems = 256;
 constexpr uint64_t kPageBytes = limits::kHttpStreamBytesMax / 8;
-// All pages of one poll: one change of the largest size, or a page for each of some. What it costs
-// to write them for clients is some milliseconds.
-constexpr size_t kPollBytes = 4 * kPageBytes;
 constexpr size_t kChangeBytes = 100;  // besides its strings
 // With more places than this a page has fewer changes: each comes with a cursor that names all.
 constexpr uint64_t kPlacesOfFullPage = 64;
-// A group without a replica here is asked over the network, which is not for every poll.
-constexpr uint64_t kPollsBetweenQuestions = 20;
+// A group without a replica on this node announces nothing here, so its leader is asked.
+constexpr Duration kLeaderAskInterval = Duration::millis(100);
 
 Status compacted(GroupId group, Revision begin) {
   return Status(Code::kPreconditionFailed,
@@ -38,20 +36,9 @@ Status no_cursor() {
                 "prefix live in one group");
 }
 
-}  // namespace
-
-std::string Watches::cursor_of(KeyspaceId keyspace, const Positions& positions) {
-  std::string text = keyspace.none() ? "" : std::to_string(keyspace.value()) + "/";
-  for (size_t number = 0; number < positions.size(); ++number) {
-    const Position& at = positions[number];
-    text += number == 0 ? "" : ",";
-    text += std::to_string(at.group.value()) + ":" + std::to_string(at.after.value());
-  }
-  return text;
-}
-
-Result<Watches::Positions> Watches::parse_cursor(std::string_view text, KeyspaceId keyspace,
-                                                 const std::vector<GroupId>& covered) {
+Result<Watches::Positions> parse_cursor(std::string_view text, KeyspaceId keyspace,
+                                        const std::vector<GroupId>& covered) {
+  using Positions = Watches::Positions;
   if (const size_t slash = text.find('/'); slash != text.npos) {
     uint32_t named = 0;
     if (!read_whole(text.substr(0, slash), named)) {
@@ -86,212 +73,230 @@ Result<Watches::Positions> Watches::parse_cursor(std::string_view text, Keyspace
   return positions;
 }
 
+}  // namespace
+
+class Watches::PrefixWatch final : public Watch {
+ public:
+  PrefixWatch(Watches& owner, Spec spec, const std::vector<GroupId>& groups,
+              const std::shared_ptr<Sink>& sink)
+      : Watch(groups, sink),
+        api_(owner.api_),
+        loop_(owner.loop_),
+        spec_(std::move(spec)),
+        sink_(*sink),
+        sources_(groups.size()),
+        starting_(groups.size()) {}
+
+  void ask_where(size_t place);
+
+  [[nodiscard]] Status permit(const Caller* caller) const override {
+    return kv::permit(caller, Changes{.keyspace = spec_.keyspace, .prefix = spec_.prefix});
+  }
+  [[nodiscard]] bool has_news(size_t place, const LocalRead& here) const override;
+  [[nodiscard]] Instant advance(size_t place, const LocalRead& here, Instant now) override;
+
+ private:
+  struct Source {
+    bool is_asked = false;  // a question to the leader is under way
+    bool is_dropped = false;
+    Instant ask_at = {};
+  };
+
+  [[nodiscard]] Status take_where(Position& at, const Usage& usage) const;
+  [[nodiscard]] Changes next_page(size_t place) const;
+  void ask_leader(size_t place);
+  void take_page(size_t place, const Status& status, const ChangeList& list);
+  void hand_over(size_t place, const ChangeList& list);
+  void note_dropped(size_t place);
+
+  Api& api_;
+  WatchLoop& loop_;
+  const Spec spec_;
+  Sink& sink_;  // the base class owns it
+  std::vector<Source> sources_;
+  size_t starting_;  // groups that have not said yet where they are
+  Status failure_;   // of the start
+};
+
+std::string Watches::Sink::cursor() const {
+  std::string text = keyspace_.none() ? "" : std::to_string(keyspace_.value()) + "/";
+  for (size_t number = 0; number < positions_.size(); ++number) {
+    const Position& at = positions_[number];
+    text += number == 0 ? "" : ",";
+    text += std::to_string(at.group.value()) + ":" + std::to_string(at.after.value());
+  }
+  return text;
+}
+
+Result<Watches::Spec> Watches::admit(const Caller* caller, KeyspaceId keyspace,
+                                     std::string_view prefix,
+                                     std::optional<std::string_view> cursor) const {
+  const Changes changes{.keyspace = keyspace, .prefix = prefix};
+  RETURN_IF_ERROR(service::check(changes));
+  RETURN_IF_ERROR(kv::permit(caller, changes));
+  RETURN_IF_ERROR(loop_.admit());
+  Spec spec{.keyspace = keyspace, .prefix = std::string(prefix)};
+  if (cursor.has_value()) {
+    const std::string end = prefix_end(prefix);
+    Result<Positions> after =
+        parse_cursor(*cursor, keyspace, api_.groups_of(keyspace, {prefix, end}));
+    RETURN_IF_ERROR(after);
+    spec.after = std::move(*after);
+  }
+  return spec;
+}
+
 uint64_t Watches::start(Spec spec, std::shared_ptr<Sink> sink) {
-  const auto watch = std::make_shared<Watch>();
-  watch->id = ++last_id_;
-  watch->sink = std::move(sink);
   const std::string end = prefix_end(spec.prefix);
   const std::vector<GroupId> groups = api_.groups_of(spec.keyspace, {spec.prefix, end});
+  sink->keyspace_ = spec.keyspace;
   for (const GroupId group : groups) {
-    watch->places.push_back({.at = {group, {}}});
+    sink->positions_.push_back({group, {}});
   }
-  watch->spec = std::move(spec);
-  watch->starting = groups.size();
-  watches_.emplace(watch->id, watch);
-  for (size_t number = 0; number < groups.size(); ++number) {
-    ask_where(watch, number);
+  const auto watch = std::make_shared<PrefixWatch>(*this, std::move(spec), groups, sink);
+  const uint64_t id = loop_.add(watch);
+  for (size_t place = 0; place < groups.size(); ++place) {
+    watch->ask_where(place);
   }
-  return watch->id;
+  return id;
 }
 
 // The read is linearizable, so that a client that starts a watch and then writes will see that
 // write.
-void Watches::ask_where(const Held& watch, size_t number) {
-  api_.stats_of(watch->places[number].at.group, {.keyspace = watch->spec.keyspace}, {},
-                [this, weak = std::weak_ptr(watch), number](const Status& status,
-                                                            const Usage& usage, const Origin&) {
-                  const Held held = weak.lock();
-                  if (held == nullptr || held->gone) {
+void Watches::PrefixWatch::ask_where(size_t place) {
+  api_.stats_of(sink_.positions_[place].group, {.keyspace = spec_.keyspace}, {},
+                [this, weak = weak_from_this(), place](const Status& status, const Usage& usage,
+                                                       const Origin&) {
+                  const std::shared_ptr<Watch> held = weak.lock();
+                  if (held == nullptr) {
                     return;
                   }
-                  if (status.ok()) {
-                    take_where(held, number, usage);
-                  } else if (held->failure.ok()) {
-                    held->failure = status;
+                  // A wrong cursor counts more than an error of the environment.
+                  const Status taken =
+                      status.ok() ? take_where(sink_.positions_[place], usage) : status;
+                  if (!taken.ok() && (status.ok() || failure_.ok())) {
+                    failure_ = taken;
                   }
-                  if (--held->starting == 0) {
-                    finish_start(held);
+                  if (--starting_ > 0) {
+                    return;
                   }
+                  if (!failure_.ok()) {
+                    return loop_.end(*this, failure_);
+                  }
+                  loop_.begin(*this);
+                  sink_.on_start();
                 });
 }
 
-void Watches::take_where(const Held& watch, size_t number, const Usage& usage) {
-  Position& at = watch->places[number].at;
-  if (watch->spec.after.empty() || MUTANT(watch_begins_anew)) {
+Status Watches::PrefixWatch::take_where(Position& at, const Usage& usage) const {
+  if (spec_.after.empty() || MUTANT(watch_begins_anew)) {
     at.after = usage.revision;
-    return;
+    return Status::success();
   }
-  const auto told = std::find_if(watch->spec.after.begin(), watch->spec.after.end(),
+  const auto told = std::find_if(spec_.after.begin(), spec_.after.end(),
                                  [&](const Position& it) { return it.group == at.group; });
-  if (told == watch->spec.after.end()) {
-    watch->failure = Status(Code::kInvalidArgument, "the cursor belongs to another watch");
-    return;
+  if (told == spec_.after.end()) {
+    return Status(Code::kInvalidArgument, "the cursor belongs to another watch");
   }
   if (told->after > usage.revision) {
-    watch->failure = Status(Code::kInvalidArgument, "group " + std::to_string(at.group.value()) +
-                                                        " has not reached that revision");
-    return;
+    return Status(Code::kInvalidArgument,
+                  "group " + std::to_string(at.group.value()) + " has not reached that revision");
   }
   at.after = told->after;
-  const State* const here = replica(at.group);
+  const State* const here = typed<State>(
+      api_.proposer().read_here(at.group, ServiceId::kKv, {Consistency::kEventual, {}}).machine);
   const bool is_here = here != nullptr && here->history().begin() <= at.after;
-  if (at.after < usage.history_begin && !is_here) {
-    watch->failure = compacted(at.group, usage.history_begin);
-  }
+  return at.after < usage.history_begin && !is_here ? compacted(at.group, usage.history_begin)
+                                                    : Status::success();
 }
 
-void Watches::finish_start(const Held& watch) {
-  if (!watch->failure.ok()) {
-    end(watch, watch->failure);
-    return;
-  }
-  watch->started = true;
-  watch->spec.after.clear();
-  std::vector<Position> positions;
-  for (const Place& place : watch->places) {
-    positions.push_back(place.at);
-  }
-  watch->sink->on_start(positions);
+// The replica may lag behind the position, if the watch has come from another node.
+bool Watches::PrefixWatch::has_news(size_t place, const LocalRead& here) const {
+  const State* const state = typed<State>(here.machine);
+  const Revision after = sink_.positions_[place].after;
+  return !sources_[place].is_asked && !sources_[place].is_dropped &&
+         (state == nullptr || state->revision() > after ||
+          (state->revision() == after && state->is_removed(spec_.keyspace)));
 }
 
-void Watches::stop(uint64_t id) {
-  const auto found = watches_.find(id);
-  if (found != watches_.end()) {
-    found->second->gone = true;  // poll() may stand on it, and takes it out
+Instant Watches::PrefixWatch::advance(size_t place, const LocalRead& here, Instant now) {
+  const State* const state = typed<State>(here.machine);
+  const Revision after = sink_.positions_[place].after;
+  if (state != nullptr && state->revision() == after) {
+    note_dropped(place);
+    return Instant::never();
   }
-}
-
-void Watches::end(const Held& watch, const Status& status) {
-  if (!std::exchange(watch->gone, true)) {
-    watch->sink->on_end(status);
-  }
-}
-
-void Watches::poll() {
-  ++polls_;
-  replicas_.clear();
-  poll_bytes_ = kPollBytes;
-  auto at = watches_.upper_bound(polled_);
-  for (size_t left = watches_.size(); left > 0 && poll_bytes_ > 0; --left) {
-    at = at == watches_.end() ? watches_.begin() : at;
-    const Held watch = at->second;
-    polled_ = watch->id;
-    if (polls_ % kPollsBetweenQuestions == 0 && watch->started && watch->sink->has_left()) {
-      watch->gone = true;
+  if (state == nullptr || state->history().begin() > after) {
+    if (now < sources_[place].ask_at) {
+      return sources_[place].ask_at;
     }
-    for (size_t number = 0; number < watch->places.size() && watch->started; ++number) {
-      poll_place(watch, number);
-    }
-    at = watch->gone ? watches_.erase(at) : std::next(at);
-  }
-}
-
-void Watches::poll_place(const Held& watch, size_t number) {
-  Place& place = watch->places[number];
-  if (watch->gone || place.asked || place.is_dropped) {
-    return;
-  }
-  auto known = replicas_.find(place.at.group);
-  if (known == replicas_.end()) {
-    known = replicas_.emplace(place.at.group, replica(place.at.group)).first;
-  }
-  const State* const here = known->second;
-  if (here != nullptr && here->revision() <= place.at.after) {
-    // Nothing new, or this replica lags behind where the watch was before.
-    if (here->revision() == place.at.after && here->is_removed(watch->spec.keyspace)) {
-      note_dropped(watch, number);
-    }
-    return;
-  }
-  if (!watch->sink->has_room()) {
-    return;
-  }
-  if (here == nullptr || here->history().begin() > place.at.after) {
-    if (polls_ >= place.ask_again) {
-      ask_leader(watch, number);
-    }
-    return;
+    sources_[place].ask_at = now + kLeaderAskInterval;
+    ask_leader(place);
+    return Instant::never();
   }
   ChangeList list;
   std::deque<std::string> unpacked;
-  here->history().read(next_page(*watch, number), list, unpacked);
-  list.revision = here->revision();
-  list.is_dropped = list.through == list.revision && here->is_removed(watch->spec.keyspace);
-  hand_over(watch, number, list);
+  state->history().read(next_page(place), list, unpacked);
+  list.revision = state->revision();
+  list.is_dropped = list.through == list.revision && state->is_removed(spec_.keyspace);
+  hand_over(place, list);
+  return list.through < list.revision ? now : Instant::never();
 }
 
-Changes Watches::next_page(const Watch& watch, size_t number) {
-  const uint64_t places = std::max<uint64_t>(watch.places.size(), kPlacesOfFullPage);
-  return {.keyspace = watch.spec.keyspace,
-          .prefix = watch.spec.prefix,
-          .after = watch.places[number].at.after,
+Changes Watches::PrefixWatch::next_page(size_t place) const {
+  const uint64_t places = std::max<uint64_t>(sources_.size(), kPlacesOfFullPage);
+  return {.keyspace = spec_.keyspace,
+          .prefix = spec_.prefix,
+          .after = sink_.positions_[place].after,
           .limit = std::max<uint64_t>(kPageItems * kPlacesOfFullPage / places, 1),
           .bytes_max = kPageBytes};
 }
 
-void Watches::ask_leader(const Held& watch, size_t number) {
-  Place& place = watch->places[number];
-  place.asked = true;
-  place.ask_again = polls_ + kPollsBetweenQuestions;
-  api_.changes(place.at.group, next_page(*watch, number), {},
-               [this, weak = std::weak_ptr(watch), number](const Status& status,
-                                                           const ChangeList& list, const Origin&) {
-                 const Held held = weak.lock();
-                 if (held == nullptr || held->gone) {
-                   return;
-                 }
-                 held->places[number].asked = false;
-                 if (status.ok()) {
-                   // Other groups may have answered first; then this one is asked again.
-                   if (held->sink->has_room()) {
-                     hand_over(held, number, list);
-                   }
-                 } else if (row_of(status.code()).retry == Retry::kNo) {
-                   end(held, status);
+void Watches::PrefixWatch::ask_leader(size_t place) {
+  sources_[place].is_asked = true;
+  api_.changes(sink_.positions_[place].group, next_page(place), {},
+               [this, weak = weak_from_this(), place](const Status& status, const ChangeList& list,
+                                                      const Origin&) {
+                 if (const std::shared_ptr<Watch> held = weak.lock()) {
+                   take_page(place, status, list);
                  }
                });
 }
 
-void Watches::hand_over(const Held& watch, size_t number, const ChangeList& list) {
-  Position& at = watch->places[number].at;
+void Watches::PrefixWatch::take_page(size_t place, const Status& status, const ChangeList& list) {
+  sources_[place].is_asked = false;
+  loop_.resume(*this, place);
+  if (!status.ok() && row_of(status.code()).retry == Retry::kNo) {
+    loop_.end(*this, status);
+  } else if (status.ok() && loop_.may_send(*this) && sink_.has_room()) {
+    hand_over(place, list);
+  }  // else other groups have filled the room, or there is no leader: the group is asked again
+}
+
+void Watches::PrefixWatch::hand_over(size_t place, const ChangeList& list) {
+  Position& at = sink_.positions_[place];
   ASSERT(list.through >= at.after);
   if (list.through != at.after) {
-    at.after = list.through;
-    size_t bytes = 0;
     for (const Change& change : list.changes) {
-      bytes += kChangeBytes + change.key.size() + change.value.size() + change.previous.size();
+      loop_.charge(kChangeBytes + change.key.size() + change.value.size() + change.previous.size());
+      at.after = change.revision;
+      sink_.on_change(at.group, change);
     }
-    poll_bytes_ -= std::min(poll_bytes_, bytes);
-    watch->sink->on_changes(at.group, list);
+    at.after = list.through;
+    sink_.on_page(list.changes.size());
   }
   if (list.is_dropped) {
-    note_dropped(watch, number);
+    note_dropped(place);
   }
 }
 
 // Each group removes its keys in steps, and the watch receives the removals.
-void Watches::note_dropped(const Held& watch, size_t number) {
-  watch->places[number].is_dropped = true;
-  if (std::all_of(watch->places.begin(), watch->places.end(),
-                  [](const Place& place) { return place.is_dropped; })) {
-    end(watch, Status(Code::kNotFound, kDropped));
+void Watches::PrefixWatch::note_dropped(size_t place) {
+  sources_[place].is_dropped = true;
+  if (std::all_of(sources_.begin(), sources_.end(),
+                  [](const Source& source) { return source.is_dropped; })) {
+    loop_.end(*this, Status(Code::kNotFound, kDropped));
   }
-}
-
-const State* Watches::replica(GroupId group) const {
-  const LocalRead here =
-      api_.proposer().read_here(group, ServiceId::kKv, {Consistency::kEventual, {}});
-  return typed<State>(here.machine);
 }
 
 }  // namespace quorate::service::kv

@@ -9,26 +9,23 @@
 //
 //   1. The changes of one group are handed over in the order of their revisions, each once.
 //   2. A position never goes back, and never beyond what was looked at.
-//   3. What is handed over at once is small, or one change: a reader who is slow, or resumes far
-//      behind, is never given more than it can have taken by the next time.
-//      Nor does one poll() hand over much more than that to all of them: the next goes on with
-//      those that it has not reached.
-//   4. A watch ends by stop(), has_left() or on_end(), and hears nothing afterwards.
-//   5. It ends when its keyspace was dropped. One of the same name is another: no cursor leads
-//   there.
+//   3. A page of changes is small, or has one change: a reader that is slow, or resumes far
+//      behind, is never given more than it can buffer.
+//   4. A watch ends when its keyspace was dropped. A new keyspace of the same name is another one,
+//      and no cursor leads there.
 //
-// Nothing here waits or runs by itself: an owner with a timer must call poll() often. A poll costs
-// one comparison per watch and group without changes. Everything runs on one loop, like Api.
+// A WatchLoop (verb/watch_loop.h) decides when a watch continues. The owner must poll loop().
 #pragma once
 
 #include <cstdint>
-#include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "service/kv/api.h"
+#include "verb/watch_loop.h"
 
 namespace quorate::service::kv {
 
@@ -46,78 +43,45 @@ class Watches {
     Positions after = {};  // of every group that it covers; empty: from now on
   };
 
-  class Sink {
+  // on_end() gets precondition_failed if the history no longer reaches back ("compacted"),
+  // not_found if the keyspace was dropped, invalid_argument if the positions do not belong to this
+  // watch, an error of rights, or an environment error at the start.
+  class Sink : public WatchClient {
    public:
-    virtual ~Sink() = default;
-    // False while what was handed over before still waits for its reader.
-    [[nodiscard]] virtual bool has_room() const = 0;
-    // The reader has gone: the watch ends without another word.
-    [[nodiscard]] virtual bool has_left() const = 0;
-    // Everything after these positions will be handed over.
-    virtual void on_start(const std::vector<Position>& positions) = 0;
-    // May be empty: then only the position is new. Views are good during the call.
-    virtual void on_changes(GroupId group, const ChangeList& list) = 0;
-    // precondition_failed if the history no longer reaches back ("compacted"), not_found if the
-    // keyspace was dropped, invalid_argument if the positions do not belong to this watch;
-    // otherwise an environment error at its start.
-    virtual void on_end(const Status& status) = 0;
+    // Everything after the cursor will be handed over.
+    virtual void on_start() = 0;
+    // The cursor is at this change. Views are valid during the call.
+    virtual void on_change(GroupId group, const Change& change) = 0;
+    // The cursor has moved to the end of a page, which had this many matching changes.
+    virtual void on_page(size_t /*changes*/) {}
+
+    [[nodiscard]] const Positions& positions() const { return positions_; }
+    // The positions as text: "1:204,2:77"; in another keyspace than the default one "7/1:204,2:77".
+    [[nodiscard]] std::string cursor() const;
+
+   private:
+    friend class Watches;
+    KeyspaceId keyspace_ = {};
+    Positions positions_;
   };
 
-  // Positions as text: "1:204,2:77"; in another keyspace than the default one "7/1:204,2:77".
-  [[nodiscard]] static std::string cursor_of(KeyspaceId keyspace, const Positions& positions);
-  // Also accepts a revision without a group if there is only one group.
-  [[nodiscard]] static Result<Positions> parse_cursor(std::string_view text, KeyspaceId keyspace,
-                                                      const std::vector<GroupId>& covered);
+  explicit Watches(Api& api, Duration heartbeat_interval = Duration::seconds(1))
+      : api_(api), loop_(api.proposer(), ServiceId::kKv, heartbeat_interval) {}
 
-  explicit Watches(Api& api) : api_(api) {}
-  Watches(const Watches&) = delete;
-  Watches& operator=(const Watches&) = delete;
-
+  // Checks a client's request: the prefix, the rights, the number of watches and the cursor. A
+  // revision without a group is a cursor, too, if the prefix lies in one group.
+  [[nodiscard]] Result<Spec> admit(const Caller* caller, KeyspaceId keyspace,
+                                   std::string_view prefix,
+                                   std::optional<std::string_view> cursor) const;
   // The sink may be called before this returns.
   uint64_t start(Spec spec, std::shared_ptr<Sink> sink);
-  void stop(uint64_t id);
-  void poll();
-
-  [[nodiscard]] bool empty() const { return watches_.empty(); }
-  [[nodiscard]] size_t size() const { return watches_.size(); }
+  [[nodiscard]] WatchLoop& loop() { return loop_; }
 
  private:
-  struct Place {
-    Position at;
-    bool asked = false;      // an answer of another node is under way
-    uint64_t ask_again = 0;  // the poll in which
-    bool is_dropped = false;
-  };
-  struct Watch {
-    uint64_t id = 0;
-    Spec spec;
-    std::shared_ptr<Sink> sink;
-    std::vector<Place> places;
-    size_t starting = 0;  // groups that have not said yet where they are
-    Status failure;       // of the start
-    bool started = false;
-    bool gone = false;
-  };
-  using Held = std::shared_ptr<Watch>;
-
-  void ask_where(const Held& watch, size_t number);
-  void take_where(const Held& watch, size_t number, const Usage& usage);
-  void finish_start(const Held& watch);
-  void poll_place(const Held& watch, size_t number);
-  [[nodiscard]] static Changes next_page(const Watch& watch, size_t number);
-  void ask_leader(const Held& watch, size_t number);
-  void hand_over(const Held& watch, size_t number, const ChangeList& list);
-  void note_dropped(const Held& watch, size_t number);
-  void end(const Held& watch, const Status& status);
-  [[nodiscard]] const State* replica(GroupId group) const;
+  class PrefixWatch;
 
   Api& api_;
-  std::map<uint64_t, Held> watches_;
-  std::map<GroupId, const State*> replicas_;  // as found in the poll at hand
-  uint64_t last_id_ = 0;
-  uint64_t polls_ = 0;
-  uint64_t polled_ = 0;    // the last watch that was looked at
-  size_t poll_bytes_ = 0;  // that the poll at hand may still hand over
+  WatchLoop loop_;
 };
 
 }  // namespace quorate::service::kv

@@ -19,23 +19,38 @@ class Notes final : public Watches::Sink {
  public:
   [[nodiscard]] bool has_room() const override { return room; }
   [[nodiscard]] bool has_left() const override { return left; }
-  void on_start(const Positions& started) override { positions = started; }
-  void on_changes(GroupId group, const ChangeList& list) override {
-    most_at_once = std::max(most_at_once, list.changes.size());
-    for (const Change& change : list.changes) {
-      std::string text(change.key);
-      text += change.kind == Change::Kind::kPut      ? "=" + std::string(change.value)
-              : change.kind == Change::Kind::kDelete ? " deleted"
-                                                     : " expired";
-      text += change.had_previous ? " was " + std::string(change.previous) : "";
-      said.push_back(text);
-    }
-    for (Watches::Position& at : positions) {
-      at.after = at.group == group ? list.through : at.after;
-    }
+  [[nodiscard]] bool notify_on_room(UniqueFunction<void()> callback) override {
+    wake = std::move(callback);
+    return announces_room;
   }
+  [[nodiscard]] Result<const Caller*> caller(Instant) override { return identity; }
+  void on_start() override { positions = Sink::positions(); }
+  void on_change(GroupId, const Change& change) override {
+    std::string text(change.key);
+    text += change.kind == Change::Kind::kPut      ? "=" + std::string(change.value)
+            : change.kind == Change::Kind::kDelete ? " deleted"
+                                                   : " expired";
+    text += change.had_previous ? " was " + std::string(change.previous) : "";
+    said.push_back(text);
+  }
+  void on_page(size_t changes) override {
+    most_at_once = std::max(most_at_once, changes);
+    positions = Sink::positions();
+  }
+  void on_heartbeat() override { ++heartbeats; }
   void on_end(const Status& status) override { end = status; }
 
+  void make_room() {
+    room = true;
+    if (wake) {
+      std::exchange(wake, nullptr)();
+    }
+  }
+
+  UniqueFunction<void()> wake;
+  bool announces_room = true;
+  const Caller* identity = nullptr;
+  size_t heartbeats = 0;
   bool room = true;
   bool left = false;
   Positions positions;
@@ -45,6 +60,18 @@ class Notes final : public Watches::Sink {
 };
 
 using Lines = std::vector<std::string>;
+
+// Lets the time pass, and polls only when a timer would. Returns the number of polls.
+size_t run(Watches& watches, Instant& now, Duration time) {
+  const Instant end = now + time;
+  size_t polls = 0;
+  for (; watches.loop().next_poll() <= end; ++polls) {
+    now = std::max(now, watches.loop().next_poll());
+    watches.loop().poll(now);
+  }
+  now = end;
+  return polls;
+}
 
 class WatchesTest : public ::testing::TestWithParam<bool> {
  protected:
@@ -66,17 +93,17 @@ class WatchesTest : public ::testing::TestWithParam<bool> {
     last = watches.start({.prefix = std::move(prefix), .after = std::move(after)}, notes);
     return notes;
   }
-  // Polls as often as is necessary for a group on another node.
+  // No time passes for a replica on this node, so only a wake-up brings changes from there.
   void poll() {
-    for (int times = 0; times < 100; ++times) {
-      watches.poll();
-    }
+    cluster.notify();
+    run(watches, now, GetParam() ? Duration() : Duration::millis(500));
   }
 
   Cluster cluster{{.history_bytes_max = 4'096}};
   Api api{cluster};
   Watches watches{api};
   uint64_t last = 0;
+  Instant now;
 };
 
 TEST_P(WatchesTest, changes_come_in_order_with_what_was_before) {
@@ -108,12 +135,12 @@ TEST_P(WatchesTest, a_watch_goes_on_from_the_positions_of_another_one) {
   const auto first = watch("k");
   put("k1", "1");
   poll();
-  watches.stop(last);
+  watches.loop().stop(last);
   put("k2", "2");
   put("k3", "3");
   poll();
   EXPECT_EQ(first->said, Lines{"k1=1"}) << "a stopped watch hears nothing";
-  EXPECT_TRUE(watches.empty());
+  EXPECT_TRUE(watches.loop().empty());
   const auto second = watch("k", first->positions);
   poll();
   std::sort(second->said.begin(), second->said.end());
@@ -127,16 +154,17 @@ TEST_P(WatchesTest, a_reader_without_room_loses_nothing) {
   put("{a}1", "2");
   poll();
   EXPECT_EQ(notes->said, Lines{});
-  notes->room = true;
-  poll();
+  notes->make_room();
+  run(watches, now, {});
   EXPECT_EQ(notes->said, (Lines{"{a}1=1", "{a}1=2 was 1"}));
 }
 
 TEST_P(WatchesTest, a_reader_that_has_left_is_forgotten) {
   const auto notes = watch("{a}");
   notes->left = true;
-  poll();
-  EXPECT_TRUE(watches.empty());
+  run(watches, now, Duration::seconds(1));
+  EXPECT_EQ(watches.loop().next_poll(), Instant::never());
+  EXPECT_TRUE(watches.loop().empty());
   put("{a}1", "1");
   EXPECT_EQ(notes->said, Lines{});
 }
@@ -173,10 +201,9 @@ TEST_P(WatchesTest, no_write_ends_a_watch_that_is_up_to_date) {
   door.write(Put{.key = "{a}1", .value = value}, {}, ignore);
   const std::string_view shorter = std::string_view(value).substr(1'000);
   door.put_many({.items = {{"{a}2", value}, {"{a}3", shorter}}}, {}, ignore);
-  const auto read_all = [&looking] {
-    for (int times = 0; times < 200; ++times) {
-      looking.poll();
-    }
+  const auto read_all = [&] {
+    roomy.notify();
+    run(looking, now, Duration::seconds(1));
   };
   read_all();
   EXPECT_EQ(notes->said.size(), 4u);
@@ -202,12 +229,11 @@ TEST(watches, one_poll_serves_some_of_a_crowd_and_the_next_the_others) {
     return std::count_if(crowd.begin(), crowd.end(),
                          [](const auto& notes) { return notes->said.size() == 1; });
   };
-  looking.poll();
+  Instant now;
+  looking.loop().poll(now);
   EXPECT_GT(served(), 0);
   EXPECT_LT(served(), 10);
-  for (int times = 0; times < 50; ++times) {
-    looking.poll();
-  }
+  run(looking, now, {});
   EXPECT_EQ(served(), 50);
 }
 
@@ -230,6 +256,85 @@ TEST_P(WatchesTest, weather_delays_a_watch_and_ends_only_its_start) {
   cluster.weather.clear();
   poll();
   EXPECT_EQ(notes->said, Lines{"{a}1=1"});
+}
+
+TEST_P(WatchesTest, a_reader_that_cannot_announce_its_room_is_tried_again_soon) {
+  const auto notes = watch("{a}");
+  notes->room = notes->announces_room = false;
+  put("{a}1", "1");
+  poll();
+  notes->room = true;
+  run(watches, now, Duration::millis(20));
+  EXPECT_EQ(notes->said, Lines{"{a}1=1"});
+}
+
+TEST_P(WatchesTest, revoked_rights_end_a_busy_watch_at_once_and_a_quiet_one_within_a_second) {
+  const Caller nobody("nobody", {});
+  const auto busy = watch("{a}");
+  const auto quiet = watch("{b}");
+  poll();
+  busy->identity = &nobody;
+  put("{a}1", "1");
+  poll();
+  EXPECT_EQ(busy->end.code(), Code::kPermissionDenied);
+  EXPECT_EQ(busy->said, Lines{});
+  quiet->identity = &nobody;
+  run(watches, now, Duration::seconds(1));
+  EXPECT_EQ(quiet->end.code(), Code::kPermissionDenied);
+  EXPECT_TRUE(watches.loop().empty());
+}
+
+TEST_P(WatchesTest, a_watch_follows_its_replica_away_and_back) {
+  const auto notes = watch("{a}");
+  poll();
+  Lines expected;
+  for (const char* key : {"{a}1", "{a}2", "{a}3"}) {
+    cluster.reads_here = !cluster.reads_here;
+    cluster.notify();
+    run(watches, now, {});
+    put(key, "1");
+    expected.push_back(std::string(key) + "=1");
+    if (cluster.reads_here) {
+      cluster.notify();
+    }
+    run(watches, now, cluster.reads_here ? Duration() : Duration::millis(100));
+    EXPECT_EQ(notes->said, expected);
+  }
+}
+
+// The replica cannot be read meanwhile, and nothing announces that.
+TEST_P(WatchesTest, the_leader_is_asked_while_a_snapshot_replaces_the_replica) {
+  const auto notes = watch("{a}");
+  poll();
+  cluster.reads_here = false;
+  put("{a}1", "1");
+  run(watches, now, Duration::seconds(1));
+  EXPECT_EQ(notes->said, Lines{"{a}1=1"});
+}
+
+TEST(watches, quiet_and_stalled_watches_cost_one_poll_a_second) {
+  Cluster cluster;
+  Api api{cluster};
+  Watches watches{api};
+  size_t wakes = 0;
+  watches.loop().on_wait([&wakes] { ++wakes; });
+  const auto quiet = std::make_shared<Notes>();
+  const auto stalled = std::make_shared<Notes>();
+  stalled->room = false;
+  watches.start({.prefix = "quiet"}, quiet);
+  watches.start({.prefix = "{a}"}, stalled);
+  api.write(Put{.key = "{a}1", .value = "1"}, {}, [](const auto&...) {});
+  Instant now;
+  run(watches, now, {});
+  EXPECT_EQ(run(watches, now, Duration::seconds(10)), 10u);
+  EXPECT_EQ(quiet->heartbeats, 10u);
+  wakes = 0;
+  cluster.notify();
+  EXPECT_GT(wakes, 0u);
+  run(watches, now, {});
+  wakes = 0;
+  stalled->make_room();
+  EXPECT_GT(wakes, 0u);
 }
 
 INSTANTIATE_TEST_SUITE_P(replica, WatchesTest, ::testing::Values(true, false),

@@ -11,13 +11,10 @@
 namespace quorate::service::lock {
 namespace {
 
-// The interval while clients wait. It is only needed for groups without a replica on this node;
-// other waits end without a poll.
-constexpr Duration kPollInterval = Duration::millis(5);
-// A group without a replica here is asked over the network, which is not for every poll.
-constexpr uint64_t kPollsBetweenQuestions = 4;
-// Now and then all waits are checked, because a replica may have been replaced.
-constexpr uint64_t kPollsBetweenLooks = 500;
+// A group without a replica on this node announces nothing here, so its leader is asked.
+constexpr Duration kWaitAskInterval = Duration::millis(20);
+// All waits are checked for their deadlines, and because a replica may have been replaced.
+constexpr Duration kWaitCheckInterval = Duration::seconds(1);
 // A heartbeat that is lost on the way blocks those behind it, and a lease may last only a second.
 constexpr Duration kHeartbeatTimeout = Duration::millis(300);
 // It travels to the leader, which may have to ask a quorum, and a packet may be late.
@@ -56,12 +53,6 @@ Api::Api(Proposer& proposer) : service::Api<State>(proposer) {
 Api::~Api() {
   *alive_ = false;
   proposer().remove_listener(*this);
-}
-
-Index Api::applied_here(DomainId domain) const {
-  const ReadMode mode = {.consistency = Consistency::kEventual, .bound = {}};
-  const LocalRead here = proposer().read_here(group_of(domain), ServiceId::kLock, mode);
-  return here.machine == nullptr ? Index() : here.origin.index;
 }
 
 // ---- waits --------------------------------------------------------------------------------------
@@ -124,7 +115,7 @@ void Api::begin(uint64_t id, const Result<Acquired>& answer, const Origin& origi
   if (wake_) {
     wake_();
   }
-  (void)look(group, false);  // it may be over, and nothing follow
+  look(group, false);  // it may be over, and nothing follow
 }
 
 void Api::give_up(uint64_t wait) {
@@ -228,36 +219,48 @@ Api::Kept Api::remove(uint64_t id) {
 // A `done` may begin or give up waits, so the walk is over numbers.
 void Api::poll(Instant now) {
   now_ = now;
-  ++polls_;
+  const bool is_check = now >= check_at_;
+  if (is_check) {
+    check_at_ = now + kWaitCheckInterval;
+  }
   std::vector<GroupId> groups;
   for (const auto& [group, waits] : groups_) {
     groups.push_back(group);
   }
   for (const GroupId group : groups) {
-    if (!look(group, polls_ % kPollsBetweenLooks == 0)) {
+    look(group, is_check);
+    if (groups_[group].is_remote) {
       ask_leaders(group);
     }
   }
 }
 
 Instant Api::next_poll() const {
-  const bool is_idle = std::all_of(groups_.begin(), groups_.end(),
-                                   [](const auto& group) { return group.second.ids.empty(); });
-  return is_idle ? Instant::never() : now_ + kPollInterval;
+  Instant next = Instant::never();
+  for (const auto& [group, waits] : groups_) {
+    if (!waits.ids.empty()) {
+      next = std::min(next, waits.is_remote ? now_ + kWaitAskInterval : check_at_);
+    }
+  }
+  return next;
 }
 
 // The end of a wait is final, so a replica that knows the wait need not be up to date.
-bool Api::look(GroupId group, bool at_all) {
+void Api::look(GroupId group, bool at_all) {
   const auto found = groups_.find(group);
   if (found == groups_.end() || found->second.ids.empty()) {
-    return true;
+    return;
   }
   GroupWaits& waits = found->second;
   const LocalRead here = proposer().read_here(group, ServiceId::kLock,
                                               {.consistency = Consistency::kEventual, .bound = {}});
   const State* const state = typed<State>(here.machine);
-  if (state == nullptr) {
-    return false;
+  waits.is_remote = state == nullptr;
+  if (waits.is_remote) {
+    if (wake_) {
+      wake_();
+    }
+    return;
   }
   std::vector<uint64_t> ids;
   std::vector<Ticket> tickets;
@@ -281,7 +284,6 @@ bool Api::look(GroupId group, bool at_all) {
   if (at_all) {
     end_overdue(waits, here.now);
   }
-  return true;
 }
 
 // Normally the leader ends a wait. Without a leader, the client must not wait for the next one.
@@ -332,11 +334,11 @@ void Api::ask_leaders(GroupId group) {
 }
 
 void Api::ask_leader(uint64_t id, Waiting& waiting) {
-  if (waiting.asked || polls_ < waiting.ask_again) {
+  if (waiting.asked || now_ < waiting.ask_again) {
     return;
   }
   waiting.asked = true;
-  waiting.ask_again = polls_ + kPollsBetweenQuestions;
+  waiting.ask_again = now_ + kWaitAskInterval;
   call(WaitOf{waiting.who()}, {},
        [this, id, alive = alive_](const Result<WaitStatus>& answer, const Origin& origin) {
          if (*alive && waits_.contains(id)) {

@@ -11,9 +11,9 @@
 // the group says nothing for longer than the wait and the time-out together.
 //
 // The wait itself is state of the group: an acquire that is queued has a ticket. When the replica
-// of this node has applied entries, the Api looks at those of its waits that have ended (decision
-// 043). poll() does the same for all groups, and asks the leaders of those that have no replica
-// here.
+// of this node has applied entries, the Api looks at those of its waits that have ended. poll() is
+// for what has no event: it asks the leaders of groups that have no replica here, and ends waits
+// that are overdue.
 #pragma once
 
 #include <concepts>
@@ -52,9 +52,7 @@ class Api final : public service::Api<State>, private AppliedListener {
   void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
   [[nodiscard]] size_t waiting() const override { return waits_.size(); }
 
-  // The last entry that the replica of this node has applied; none if there is no replica here.
-  // While it stays the same, no lock has changed here.
-  [[nodiscard]] Index applied_here(DomainId domain) const;
+  using service::Api<State>::proposer;
   // A domain lives where its number would, as a key.
   [[nodiscard]] GroupId group_of(DomainId domain) const {
     return service::Api<State>::group_of(std::to_string(domain.value()));
@@ -74,7 +72,7 @@ class Api final : public service::Api<State>, private AppliedListener {
     Duration patience = {};                              // with the wait and its command
     Stamp overdue = {};                                  // after that, since the first look of all
     bool asked = false;                                  // the leader, over the network
-    uint64_t ask_again = 0;                              // the poll in which
+    Instant ask_again = {};
     [[nodiscard]] OwnerRef who() const { return {domain, owner}; }
   };
   using Kept = std::shared_ptr<Waiting>;
@@ -84,6 +82,7 @@ class Api final : public service::Api<State>, private AppliedListener {
     std::multimap<Ticket, uint64_t> ids;  // a call that was repeated under its key has one ticket
     std::vector<uint64_t> unseen;         // no replica was looked at since they began
     uint64_t news = 0;                    // State::news(), as of the last look
+    bool is_remote = false;               // the last look found no replica here
   };
   struct Beat {
     DomainId domain = {};
@@ -101,15 +100,14 @@ class Api final : public service::Api<State>, private AppliedListener {
   template <class V>
   [[nodiscard]] uint64_t start(const V& verb, const CallOptions& options, const Kept& waiting);
 
-  void on_applied(GroupId group) override { (void)look(group, false); }
+  void on_applied(GroupId group) override { look(group, false); }
   void begin(uint64_t id, const Result<Acquired>& answer, const Origin& origin);
   void leave(const Kept& waiting, const Result<Acquired>& answer);
   void cancel(const Kept& waiting);
   void leave_ended(const Kept& waiting);
   // Works through the locks of the owner page by page: the next page is behind `after`.
   void give_back(const Kept& waiting, Token granted, std::string_view after = {});
-  // False if there is no replica here.
-  bool look(GroupId group, bool at_all);
+  void look(GroupId group, bool at_all);
   void look_at(uint64_t id, const State& state, const LocalRead& here);
   void ask_leaders(GroupId group);
   void ask_leader(uint64_t id, Waiting& waiting);
@@ -135,8 +133,8 @@ class Api final : public service::Api<State>, private AppliedListener {
   std::map<GroupId, Beats> beats_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
   uint64_t last_id_ = 0;
-  uint64_t polls_ = 0;
-  Instant now_ = {};  // of the last poll
+  Instant now_ = {};       // of the last poll
+  Instant check_at_ = {};  // when all waits are looked at next
 };
 
 template <class V>

@@ -46,13 +46,15 @@ class LockApiTest : public ::testing::Test {
   }
   void poll(int times = 1) {
     for (int time = 0; time < times; ++time) {
-      api.poll({});
+      api.poll(now);
+      now = now + Duration::millis(5);
     }
   }
   void release(std::string_view owner) { write(Release{.who = who(owner), .name = "x"}); }
 
   OneGroup group{ServiceId::kLock, make_locks};
   Api api{group};
+  Instant now;
   std::string a;
   std::string b;
 };
@@ -85,6 +87,22 @@ TEST_F(LockApiTest, there_is_nothing_to_poll_for_until_somebody_stands_in_a_queu
   group.tell();
   EXPECT_EQ(b, "token 2");
   EXPECT_EQ(api.next_poll(), Instant::never());
+}
+
+TEST_F(LockApiTest, a_wait_is_polled_once_a_second_until_its_replica_is_removed) {
+  (void)wait("a", a);
+  (void)wait("b", b);
+  api.poll(now);
+  EXPECT_EQ(api.next_poll(), now + Duration::seconds(1));
+  size_t woken = 0;
+  api.on_wait([&woken] { ++woken; });
+  group.reads_here = false;
+  group.tell();
+  EXPECT_EQ(woken, 1u);
+  EXPECT_EQ(api.next_poll(), now + Duration::millis(20));
+  release("a");
+  api.poll(api.next_poll());
+  EXPECT_EQ(b, "token 2");
 }
 
 TEST_F(LockApiTest, a_caller_is_asked_before_anything_is_proposed) {

@@ -19,6 +19,8 @@ constexpr size_t kAskedMax = limits::kLockGraphOwnersMax - kOriginsMax;
 // Rounds of questions without a poll in between: where this node leads all groups they are answered
 // at once, and a crowd that stands in line would take thousands of them.
 constexpr size_t kRoundsAtOnce = 4;
+// The least time between two polls. It is also the resolution of the deadlines of a search.
+constexpr Duration kDetectorStep = Duration::millis(5);
 
 }  // namespace
 
@@ -32,23 +34,50 @@ Detector::~Detector() {
   proposer_.remove_listener(*this);
 }
 
+// A new leader applies an entry of its own first, so it finds the waits of its predecessor here.
 void Detector::on_applied(GroupId group) {
-  if (is_busy_) {
+  if (has_news_) {
     return;
   }
   const LocalRead here = proposer_.read_if_leader(group, ServiceId::kLock);
   const State* const state = typed<State>(here.machine);
-  if (state != nullptr && state->has_waits()) {
-    is_busy_ = true;
-    if (wake_) {
-      wake_();
+  if (state == nullptr || !state->has_waits()) {
+    return;
+  }
+  const auto watched = watched_.find(group);
+  if (watched == watched_.end() || watched->second.news != state->news()) {
+    return note_news();
+  }
+  std::vector<Ticket> begun;
+  state->tickets_after(watched->second.seen, begun);
+  if (!begun.empty()) {
+    note_news();
+  }
+}
+
+void Detector::note_news() {
+  has_news_ = true;
+  if (wake_) {
+    wake_();
+  }
+}
+
+// Polls are the only clock here, so they go on while the time of an answer has to be measured.
+Instant Detector::next_poll() const {
+  Instant next = has_news_ || search_ != nullptr || questions_ > 0 ? now_ : Instant::never();
+  for (const auto& [group, watched] : watched_) {
+    next = watched.again.empty() ? next : now_;
+    for (const auto* const line : {&watched.young, &watched.old}) {
+      next = line->empty() ? next : std::min(next, line->front().first);
     }
   }
+  return std::max(next, now_ + kDetectorStep);
 }
 
 // The waits that a search begins with may be old, because it confirms them.
 void Detector::poll(Instant now) {
   now_ = now;
+  has_news_ = false;
   pass_over_the_slow();
   if (search_ != nullptr && now >= search_->give_up) {
     note_cut();
@@ -63,7 +92,6 @@ void Detector::poll(Instant now) {
   auto search = std::make_unique<Search>();
   search->enough = now + options_.asking + question_time() * 3;
   search->give_up = now + options_.patience + question_time() * 5;
-  is_busy_ = search_ != nullptr;
   for (uint32_t number = 1; number <= proposer_.groups(); ++number) {
     const GroupId group(number);
     const LocalRead here = proposer_.read_if_leader(group, ServiceId::kLock);
@@ -72,7 +100,6 @@ void Detector::poll(Instant now) {
       watched_.erase(group);
       continue;
     }
-    is_busy_ = true;
     watch(group, *state, now);
     if (search_ == nullptr) {
       pick(group, *state, now, *search);
@@ -183,6 +210,7 @@ void Detector::ask(const std::set<std::string>& names) {
   }
   for (const GroupId group : std::set(search_->awaited)) {
     paces_[group].asked = now_;
+    ++questions_;
     proposer_.query({.group = group,
                      .service = ServiceId::kLock,
                      .mode = {},
@@ -199,6 +227,7 @@ void Detector::ask(const std::set<std::string>& names) {
 
 void Detector::on_answer(uint64_t number, GroupId group, const Status& status,
                          std::string_view bytes) {
+  --questions_;
   if (!hear(number, group, status.ok())) {
     return;
   }
@@ -314,6 +343,7 @@ void Detector::look_again(const Begun& origin) {
   const auto watched = watched_.find(origin.group);
   if (watched != watched_.end()) {
     watched->second.again.push_back(origin.ticket);
+    note_news();
   }
 }
 

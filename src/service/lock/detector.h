@@ -30,8 +30,9 @@
 // others. A group that keeps a question for longer than is usual for it, because it has no leader
 // say, is passed over by all searches until that question comes back; then they look anew.
 //
-// It reads and proposes through the Proposer and owns no clock: while is_busy(), its owner polls it
-// every few milliseconds. All on one loop; the Proposer outlives it.
+// It reads and proposes through the Proposer and owns no clock. It asks for a poll when a wait has
+// begun or ended, when a wait is due for a search, and while a search is under way. All of it runs
+// on one loop; the Proposer outlives it.
 #pragma once
 
 #include <cstdint>
@@ -92,18 +93,12 @@ class Detector final : public Companion, private AppliedListener {
   Detector& operator=(const Detector&) = delete;
 
   void poll(Instant now) override;
-  [[nodiscard]] Instant next_poll() const override {
-    return is_busy_ ? now_ + kPollInterval : Instant::never();
-  }
+  [[nodiscard]] Instant next_poll() const override;
   void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
   void report(FieldSink& sink) const override { Printable(counts_).print(sink); }
-  // True if an owner waits in a group that this node leads.
-  [[nodiscard]] bool is_busy() const { return is_busy_; }
   [[nodiscard]] const Counts& counts() const { return counts_; }
 
  private:
-  static constexpr Duration kPollInterval = Duration::millis(5);
-
   // The waits of a group that is led here, in the order in which they are looked at.
   struct Watched {
     Ticket seen = {};
@@ -144,6 +139,7 @@ class Detector final : public Companion, private AppliedListener {
   // Distance delays a question by the way to the leader, its round, and some jitter.
   [[nodiscard]] Duration question_time() const { return proposer_.round_trip() * 3; }
   void on_applied(GroupId group) override;
+  void note_news();
   void watch(GroupId group, const State& state, Instant now);
   void pick(GroupId group, const State& state, Instant now, Search& search);
   void begin(std::unique_ptr<Search> search);
@@ -170,7 +166,8 @@ class Detector final : public Companion, private AppliedListener {
   std::map<GroupId, Pace> paces_;
   std::unique_ptr<Search> search_;
   uint64_t last_search_ = 0;
-  bool is_busy_ = false;
+  size_t questions_ = 0;   // that are under way
+  bool has_news_ = false;  // a wait has begun or ended since the last poll
   Counts counts_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };

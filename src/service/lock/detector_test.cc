@@ -5,6 +5,7 @@
 
 #include <gtest/gtest.h>
 
+#include <algorithm>
 #include <memory>
 #include <set>
 #include <string>
@@ -15,13 +16,14 @@
 #include "base/limits.h"
 #include "service/lock/knot.h"
 #include "state/group_machine.h"
+#include "state/listeners_test.h"
 #include "state/registry.h"
 
 namespace quorate::service::lock {
 namespace {
 
 // Groups 1 to 3; domain d lives in group d, and domain 4 beside domain 1.
-class Groups final : public Proposer, public AnswerSink {
+class Groups final : public NotifyingProposer, public AnswerSink {
  public:
   Groups() {
     Registry registry;
@@ -140,6 +142,17 @@ class DetectorTest : public ::testing::Test {
   void pass(Duration time) {
     now = now + time;
     detector.poll(now);
+  }
+  // Lets the time pass, and polls only when a timer would. Returns the number of polls.
+  size_t run(Duration time) {
+    const Instant end = now + time;
+    size_t polls = 0;
+    for (; detector.next_poll() <= end; ++polls) {
+      now = std::max(now, detector.next_poll());
+      detector.poll(now);
+    }
+    now = end;
+    return polls;
   }
   void answer_all() {
     while (!groups.held.empty()) {
@@ -427,13 +440,38 @@ TEST_F(DetectorTest, a_search_that_takes_long_decides_with_what_it_knows) {
 TEST_F(DetectorTest, is_not_busy_when_nobody_waits) {
   (void)acquire(1, "a", "x");
   pass({});
-  EXPECT_FALSE(detector.is_busy());
+  EXPECT_EQ(detector.next_poll(), Instant::never());
   (void)acquire(1, "b", "x");
   pass({});
-  EXPECT_TRUE(detector.is_busy());
+  EXPECT_LT(detector.next_poll(), Instant::never());
   (void)groups.apply(DomainId(1), Close{who(1, "b")});
   pass({});
-  EXPECT_FALSE(detector.is_busy());
+  EXPECT_EQ(detector.next_poll(), Instant::never());
+}
+
+TEST_F(DetectorTest, sleeps_between_its_searches_and_wakes_for_a_new_wait) {
+  (void)acquire(1, "a", "x");
+  (void)acquire(2, "b", "y");
+  (void)acquire(2, "a", "y");
+  groups.notify();
+  run(Duration::millis(100));
+  groups.notify();
+  EXPECT_EQ(run(Duration::millis(300)), 0u) << "no wait has begun or ended";
+  (void)acquire(1, "b", "x");
+  groups.notify();
+  run(Duration::millis(25));
+  EXPECT_EQ(detector.counts().resolved, 1u);
+}
+
+TEST_F(DetectorTest, a_new_leader_searches_the_waits_of_its_predecessor) {
+  groups.led_elsewhere = {GroupId(1), GroupId(2)};
+  tie();
+  groups.notify();
+  EXPECT_EQ(run(Duration::seconds(1)), 0u);
+  groups.led_elsewhere.erase(GroupId(2));
+  groups.notify();
+  run(Duration::millis(25));
+  EXPECT_EQ(detector.counts().resolved, 1u);
 }
 
 // ---- knots by themselves -----------------------------------------------------------------------

@@ -122,6 +122,18 @@ TEST_F(QueueApiTest, a_consumer_that_misses_twice_in_a_row_tries_again_soon) {
   EXPECT_EQ(a, "y");
 }
 
+TEST_F(QueueApiTest, the_leader_is_asked_once_the_replica_was_removed) {
+  (void)consume(a);
+  size_t woken = 0;
+  api.on_wait([&woken] { ++woken; });
+  group.reads_here = false;
+  group.tell();
+  EXPECT_EQ(woken, 1u);
+  send("x");
+  poll(api.waiters().next_poll());
+  EXPECT_EQ(a, "x");
+}
+
 TEST_F(QueueApiTest, as_many_are_served_as_there_are_messages) {
   (void)consume(a, 2);
   (void)consume(b, 2);

@@ -18,8 +18,8 @@ class LockDoor final : public Door {
   [[nodiscard]] service::kv::Api& kv() { return kv_; }
   [[nodiscard]] const service::lock::Detector& detector() const { return detector_; }
   void poll(Instant now) override {
-    api_.poll(now);
-    detector_.poll(now);
+    poll_if_due(api_, now);
+    poll_if_due(detector_, now);
   }
 
  private:

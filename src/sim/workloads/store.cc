@@ -36,16 +36,22 @@ class Store::Ear : public kv::Watches::Sink {
   void leave() { left_ = true; }
   [[nodiscard]] bool has_room() const override { return true; }
   [[nodiscard]] bool has_left() const override { return left_; }
-  void on_start(const std::vector<kv::Watches::Position>& positions) override {
+  void on_start() override {
     if (hears() && !watcher_.started) {
       watcher_.started = true;
-      watcher_.watched.begin = positions.front().after.value();
+      watcher_.watched.begin = positions().front().after.value();
       watcher_.watched.through = watcher_.watched.begin;
     }
   }
-  void on_changes(GroupId, const kv::ChangeList& list) override {
+  void on_change(GroupId, const kv::Change& change) override {
     if (hears()) {
-      store_.on_changes(watcher_, list);
+      watcher_.watched.changes.push_back({change.kind, change.revision.value(),
+                                          std::string(change.key), std::string(change.value)});
+    }
+  }
+  void on_page(size_t) override {
+    if (hears()) {
+      watcher_.watched.through = positions().front().after.value();
     }
   }
   void on_end(const Status& status) override {
@@ -469,14 +475,6 @@ void Store::open(Watcher& watcher) {
     }
     open->watches().start(std::move(spec), ear);
   });
-}
-
-void Store::on_changes(Watcher& watcher, const kv::ChangeList& list) {
-  for (const kv::Change& change : list.changes) {
-    watcher.watched.changes.push_back(
-        {change.kind, change.revision.value(), std::string(change.key), std::string(change.value)});
-  }
-  watcher.watched.through = list.through.value();
 }
 
 void Store::on_end(Watcher& watcher, const Status& status) {

@@ -83,7 +83,6 @@ class Store final : public Workload {
 
   void follow(Watcher& watcher);
   void open(Watcher& watcher);
-  void on_changes(Watcher& watcher, const service::kv::ChangeList& list);
   void on_end(Watcher& watcher, const Status& status);
 
   StoreJudge judge_;

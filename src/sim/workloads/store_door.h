@@ -19,7 +19,7 @@ class StoreDoor final : public Door {
 
   [[nodiscard]] service::kv::Api& api() { return api_; }
   [[nodiscard]] service::kv::Watches& watches() { return watches_; }
-  void poll(Instant) override { watches_.poll(); }
+  void poll(Instant now) override { poll_if_due(watches_.loop(), now); }
 
  private:
   service::kv::Api api_;

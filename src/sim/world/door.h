@@ -22,6 +22,14 @@ class Door {
   virtual ~Door() = default;
   [[nodiscard]] virtual bool needs_polls() const { return true; }
   virtual void poll(Instant now) = 0;
+
+ protected:
+  // Polls only when a server's timer would, so that a lost wake-up delays a client here, too.
+  static void poll_if_due(auto& polled, Instant now) {
+    if (polled.next_poll() <= now) {
+      polled.poll(now);
+    }
+  }
 };
 
 struct SimulatedService {

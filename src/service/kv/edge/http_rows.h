@@ -23,7 +23,7 @@ void add_item_headers(const service::kv::Item& item, Response& response);
 class KvRows {
  public:
   KvRows(service::kv::Api& api, const env::Clock& clock, env::Timer& timer)
-      : api_(api), clock_(clock), watches_(std::make_shared<WatchPump>(api, clock, timer)) {}
+      : api_(api), clock_(clock), watches_(std::make_shared<KeyWatches>(api, clock, timer)) {}
 
   // One key; http_single.cc.
   [[nodiscard]] Status put(const Asked& asked, const Responder& responder);
@@ -76,7 +76,7 @@ class KvRows {
 
   service::kv::Api& api_;
   const env::Clock& clock_;
-  std::shared_ptr<WatchPump> watches_;
+  std::shared_ptr<KeyWatches> watches_;
 };
 
 template <class T, class Write>

@@ -16,12 +16,13 @@
 #include "service/kv/edge/http_keyspaces.h"
 #include "service/kv/founded_test.h"
 #include "service/kv/state.h"
+#include "state/listeners_test.h"
 
 namespace quorate::edge::http {
 
 namespace kv = service::kv;
 
-class TwoGroups final : public service::Proposer {
+class TwoGroups final : public service::NotifyingProposer {
  public:
   TwoGroups() : machines_(registry(), kv::kTestGroups) { kv::found(machines_, now); }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// WatchPump: the watches of all HTTP clients of this node, and the timer that drives them.
+// KeyWatches: the watches of keys of all HTTP clients of this node.
 //
 // A watch is a stream of events, one JSON object each: lines (application/x-ndjson), or server-sent
 // events with the cursor as their id for clients that accept text/event-stream. The first event is
@@ -12,17 +12,12 @@
 #include <deque>
 #include <memory>
 #include <string>
-#include <string_view>
-#include <vector>
 
 #include "edge/http/message.h"
-#include "env/clock.h"
-#include "env/timer.h"
+#include "edge/wait_timer.h"
 #include "service/kv/watches.h"
 
 namespace quorate::edge::http {
-
-class WatchStream;
 
 // Large changes. Their JSON is made once for all who watch them: only the cursor behind it is
 // everybody's own. It leaves in pieces, as fast as each client reads, and is never copied whole.
@@ -32,12 +27,6 @@ class LargeChanges {
 
   // Open, without its end.
   [[nodiscard]] Text json_of(GroupId group, const service::kv::Change& change);
-  // The stream has pieces left to send.
-  void add(std::shared_ptr<WatchStream> stream) { sending_.push_back(std::move(stream)); }
-  [[nodiscard]] bool empty() const { return sending_.empty(); }
-  // Sends what a few milliseconds allow, to one after the other. Clients that do not read are
-  // disconnected if others need the memory.
-  void send_pieces(Instant now);
   // Beyond this no large change is looked up for anybody.
   [[nodiscard]] bool has_room() const { return *held_bytes_ < kHeldBytesMax; }
   void clear() { newest_.clear(); }
@@ -58,29 +47,21 @@ class LargeChanges {
   static constexpr size_t kHeldBytesMax = 256 * 1024 * 1024;
   const std::shared_ptr<size_t> held_bytes_ = std::make_shared<size_t>(0);
   std::deque<Entry> newest_;
-  std::deque<std::shared_ptr<WatchStream>> sending_;
 };
 
-class WatchPump : public std::enable_shared_from_this<WatchPump> {
+class KeyWatches {
  public:
-  WatchPump(service::kv::Api& api, const env::Clock& clock, env::Timer& timer)
-      : api_(api), watches_(api), clock_(clock), timer_(timer) {}
+  // All must outlive it.
+  KeyWatches(service::kv::Api& api, const env::Clock& clock, env::Timer& timer);
 
   // Answers now or later, also what is wrong with the request.
   [[nodiscard]] Status watch(service::kv::KeyspaceId keyspace, const Request& request,
                              const Responder& responder);
 
  private:
-  void pump();
-
-  service::kv::Api& api_;
+  LargeChanges large_;  // outlives the streams
   service::kv::Watches watches_;
-  const env::Clock& clock_;
-  env::Timer& timer_;
-  LargeChanges large_;
-  std::vector<std::weak_ptr<WatchStream>> streams_;  // for their progress
-  Instant beat_at_;
-  bool pumping_ = false;
+  WaitTimer timer_;
 };
 
 }  // namespace quorate::edge::http

@@ -14,10 +14,11 @@ class WatchOverHttp : public KvOverHttp {
   std::shared_ptr<CaughtExchange> watch(std::string query, TestHeaders headers = {}) {
     return begin(router_, Method::kGet, "/v1/kv:watch" + query, "", std::move(headers));
   }
-  // Polls as often as is necessary for a group on another node.
+  // This node has no replicas, so each call waits for the next question to the leaders.
   std::string seen(const CaughtExchange& exchange) {
-    timer_.fire(50);
-    return exchange.caught == nullptr ? "no stream" : std::exchange(exchange.caught->bytes, {});
+    clock_.monotonic = clock_.monotonic + Duration::millis(100);
+    timer_.fire(3);
+    return exchange.caught == nullptr ? "no stream" : exchange.caught->read();
   }
   void put(std::string key, std::string value) { say(Method::kPut, "/v1/kv/" + key, value); }
 };
@@ -62,9 +63,10 @@ TEST_F(WatchOverHttp, a_slow_reader_is_waited_for_and_one_that_left_is_forgotten
   put("{a}1", "1");
   EXPECT_EQ(seen(*lines), "");
   lines->caught->queued = 0;
+  (void)lines->caught->read();
   EXPECT_NE(seen(*lines).find("{a}1"), std::string::npos);
   lines->caught->finish();
-  timer_.fire(50);
+  (void)seen(*lines);
   EXPECT_TRUE(timer_.idle()) << "nobody watches, so nothing runs";
 }
 

@@ -98,8 +98,8 @@ constexpr Parameter kDomain = {"domain", In::kQuery, "integer", lock::kDomain.te
 constexpr Parameter kOfLock[] = {kName, kDomain, kKeyParameter, kTimeoutParameter};
 constexpr Parameter kOfOld[] = {kDomain, kKeyParameter, kTimeoutParameter};
 constexpr Parameter kOfWatch[] = {
-    {"name", In::kQuery, "string", "One lock, with its holders and waiters."},
-    {"prefix", In::kQuery, "string", "Or: every lock whose name begins so."},
+    {"name", In::kQuery, "string", "Watches one lock, with its holders and waiters."},
+    {"prefix", In::kQuery, "string", "Watches all locks whose names begin with this prefix."},
     {"format", In::kQuery, "string", "lines (default) or events."},
     kDomain,
     {"Accept", In::kHeader, "string", "text/event-stream: as format=events."}};
@@ -123,16 +123,14 @@ constexpr RouteRow<LockDoor> kRows[] = {
           R"({"owner":"worker-7","mode":"exclusive","wait":"5s","lease":"30s"})", kGranted,
           Access::kKnown, R"({"permits":2,"limit":10,"background":false,"ticket":18})"}),
      acquire_one},
-    {streaming(
-         {Method::kGet, "/v1/locks:watch", lock::State::kName.text,
-          "The state of a lock, or of all with a prefix, whenever it differs from the last one "
-          "sent: "
-          "JSON lines or server-sent events. lock: in use, and how; free: no more; ready: all "
-          "that was "
-          "there has been sent. A state that came and went between two looks is not sent.",
-          kOfWatch, Body::kNone, "",
-          R"({"type":"lock","name":"a","mode":"exclusive","holders":1,"waiters":0,)"
-          R"("owner":"worker-7","token":17})"}),
+    {streaming({Method::kGet, "/v1/locks:watch", lock::State::kName.text,
+                "Streams the state of one lock, or of all locks with a prefix, as JSON lines or "
+                "server-sent events. A lock event has the new state of a lock that is in use. A "
+                "free event names a lock that is no longer in use. The ready event follows the "
+                "initial states. A state that lasts only briefly may be skipped.",
+                kOfWatch, Body::kNone, "",
+                R"({"type":"lock","name":"a","mode":"exclusive","holders":1,"waiters":0,)"
+                R"("owner":"worker-7","token":17})"}),
      watch},
     {waiting(
          {Method::kPost, "/lock", lock::State::kName.text,

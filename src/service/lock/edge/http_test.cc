@@ -304,63 +304,89 @@ TEST_F(LocksOverHttp, a_caller_is_asked_for_each_name) {
 // ---- watching -----------------------------------------------------------------------------------
 
 TEST_F(LocksOverHttp, a_watch_ends_when_its_caller_may_look_no_more) {
-  const auto watch = begin(router_, Method::kGet, "/v1/locks:watch?prefix=w/");
-  timer_.fire();
+  const auto watch = begin_watch("/v1/locks:watch?prefix=w/");
   watch->caught->bytes.clear();
   watch->the_request.caller = std::make_shared<const Caller>("ada", std::vector<Caller::Grant>());
   post("/v1/locks/w/a/acquire", R"({"owner":"me"})");
-  timer_.fire();
+  let_watches_look();
   EXPECT_TRUE(watch->caught->bytes.starts_with(R"({"error":{"code":"permission_denied")"))
       << watch->caught->bytes;
   EXPECT_EQ(watch->caught->bytes.find("w/a"), std::string::npos);
   EXPECT_FALSE(watch->caught->open());
-  timer_.fire();
+  let_watches_look();
 }
 
 TEST_F(LocksOverHttp, a_watch_tells_each_new_state) {
   post("/v1/locks/w/a/acquire", R"({"owner":"me"})");
-  const auto watch = begin(router_, Method::kGet, "/v1/locks:watch?prefix=w/");
+  const auto watch = begin_watch("/v1/locks:watch?prefix=w/");
   const std::string first =
       R"({"type":"lock","name":"w/a","mode":"exclusive","holders":1,"waiters":0,"owner":"me",)"
       R"("token":1})"
       "\n{\"type\":\"ready\"}\n";
   EXPECT_EQ(watch->caught->bytes, first);
-  timer_.fire();
+  let_watches_look();
   post("/v1/locks/elsewhere/acquire", R"({"owner":"me"})");
-  timer_.fire();
+  let_watches_look();
   EXPECT_EQ(watch->caught->bytes, first) << "nothing that it watches has changed";
   watch->caught->bytes.clear();
   const auto waiting = begin_post("/v1/locks/w/a/acquire", R"({"owner":"you","wait":"5s"})");
   post("/v1/locks/w/a/release", R"({"owner":"me"})");
-  timer_.fire();
+  let_watches_look();
   EXPECT_EQ(watch->caught->bytes,
             R"({"type":"lock","name":"w/a","mode":"exclusive","holders":1,"waiters":0,)"
             R"("owner":"you","token":3})"
             "\n");
   watch->caught->bytes.clear();
   post("/v1/locks/w/a/release", R"({"owner":"you"})");
-  timer_.fire();
+  let_watches_look();
   EXPECT_EQ(watch->caught->bytes, "{\"type\":\"free\",\"name\":\"w/a\"}\n");
-  waiting->leave();  // its exchange and who waits for it hold each other
+  EXPECT_EQ(waiting->answer.status, 200);
   watch->caught->is_open = false;
-  timer_.fire();
+  clock_.monotonic = clock_.monotonic + Duration::seconds(1);
+  let_watches_look();
   EXPECT_TRUE(timer_.idle()) << "nobody looks on any more";
 }
 
+TEST_F(LocksOverHttp, a_watch_that_is_woken_in_its_pause_looks_when_that_is_over) {
+  const auto watch = begin_watch("/v1/locks:watch?prefix=");
+  (void)watch->caught->read();
+  post("/v1/locks/x/acquire", R"({"owner":"me"})");
+  group_.notify();
+  timer_.fire(3);
+  EXPECT_EQ(watch->caught->bytes, "");
+  clock_.monotonic = clock_.monotonic + Duration::millis(10);
+  timer_.fire();
+  EXPECT_NE(watch->caught->bytes.find(R"("name":"x")"), std::string::npos);
+}
+
+TEST_F(LocksOverHttp, a_watch_outlasts_a_time_without_replica_and_leader) {
+  const auto watch = begin_watch("/v1/locks:watch?prefix=");
+  (void)watch->caught->read();
+  post("/v1/locks/x/acquire", R"({"owner":"me"})");
+  group_.weather = Status(Code::kUnavailable, "no leader");
+  let_watches_look();
+  clock_.monotonic = clock_.monotonic + Duration::millis(250);
+  timer_.fire(3);
+  EXPECT_EQ(watch->caught->bytes, "");
+  group_.weather = {};
+  clock_.monotonic = clock_.monotonic + Duration::millis(250);
+  timer_.fire();
+  EXPECT_NE(watch->caught->bytes.find(R"("name":"x")"), std::string::npos);
+}
+
 TEST_F(LocksOverHttp, a_watch_of_one_lock_shows_who) {
-  const auto watch =
-      begin(router_, Method::kGet, "/v1/locks:watch?name=x", "", {{"Accept", "text/event-stream"}});
+  const auto watch = begin_watch("/v1/locks:watch?name=x", {{"Accept", "text/event-stream"}});
   EXPECT_EQ(watch->caught->bytes, "event: ready\ndata: {\"type\":\"ready\"}\n\n");
   watch->caught->bytes.clear();
   post("/v1/locks/x/acquire", R"({"owner":"me"})");
-  timer_.fire();
+  let_watches_look();
   EXPECT_NE(watch->caught->bytes.find(R"("holders":[{"owner":"me")"), std::string::npos);
   watch->caught->bytes.clear();
   group_.now = group_.now + Duration::millis(10);
-  timer_.fire();
+  let_watches_look();
   EXPECT_EQ(watch->caught->bytes, "");
   clock_.monotonic = clock_.monotonic + Duration::seconds(6);
-  timer_.fire();
+  let_watches_look();
   EXPECT_EQ(watch->caught->bytes, "") << "events have pings of their own";
 }
 
@@ -374,25 +400,26 @@ TEST_F(LocksOverHttp, a_watch_of_more_locks_than_the_node_remembers_ends) {
     post("/v1/locks/" + std::to_string(lock) + std::string(1'000, 'x') + "/acquire",
          R"({"owner":"me"})");
   }
-  const auto few = begin(router_, Method::kGet, "/watch?prefix=1");
-  const auto all = begin(router_, Method::kGet, "/watch");
+  const auto few = begin_watch("/watch?prefix=1");
+  const auto all = begin_watch("/watch");
   EXPECT_TRUE(few->caught->open());
   EXPECT_FALSE(all->caught->open());
   EXPECT_NE(all->caught->bytes.find(R"({"error":{"code":"resource_exhausted")"), std::string::npos);
 }
 
 TEST_F(LocksOverHttp, a_watch_shows_that_it_is_alive_and_does_not_outrun_its_reader) {
-  const auto watch = begin(router_, Method::kGet, "/v1/locks:watch?prefix=");
+  const auto watch = begin_watch("/v1/locks:watch?prefix=");
   watch->caught->bytes.clear();
   clock_.monotonic = clock_.monotonic + Duration::seconds(6);
-  timer_.fire();
+  let_watches_look();
   EXPECT_EQ(watch->caught->bytes, "{\"type\":\"progress\"}\n");
   watch->caught->bytes.clear();
   watch->caught->queued = 1'000'000;
   post("/v1/locks/x/acquire", R"({"owner":"me"})");
-  timer_.fire();
+  let_watches_look();
   EXPECT_EQ(watch->caught->bytes, "");
   watch->caught->queued = 0;
+  (void)watch->caught->read();
   timer_.fire();
   EXPECT_NE(watch->caught->bytes.find(R"("name":"x")"), std::string::npos);
   EXPECT_EQ(say(Method::kGet, "/v1/locks:watch?prefix=a&name=b").status, 400);

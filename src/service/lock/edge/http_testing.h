@@ -18,11 +18,12 @@
 #include "service/lock/api.h"
 #include "service/lock/edge/http.h"
 #include "service/lock/state.h"
+#include "state/listeners_test.h"
 #include "state/machines_test.h"
 
 namespace quorate::edge::http {
 
-class LockGroup final : public service::Proposer {
+class LockGroup final : public service::NotifyingProposer {
  public:
   LockGroup() : machines_(registry(), kGroup.value()) {}
 
@@ -105,6 +106,18 @@ class LocksOverHttp : public ::testing::Test {
   }
   Response post(std::string target, std::string body = {}) {
     return say(Method::kPost, std::move(target), std::move(body));
+  }
+  // Announces the entries so far, and runs the timers once the pause after the last look is over.
+  void let_watches_look() {
+    group_.notify();
+    clock_.monotonic = clock_.monotonic + Duration::millis(10);
+    timer_.fire();
+  }
+  [[nodiscard]] std::shared_ptr<CaughtExchange> begin_watch(std::string target,
+                                                            TestHeaders headers = {}) {
+    auto watch = begin(router_, Method::kGet, std::move(target), "", std::move(headers));
+    timer_.fire();
+    return watch;
   }
   [[nodiscard]] std::shared_ptr<CaughtExchange> begin_post(std::string target, std::string body) {
     return begin(router_, Method::kPost, std::move(target), std::move(body));

@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "service/lock/edge/http_watch.h"
 
+#include <algorithm>
 #include <map>
+#include <optional>
 #include <utility>
 
 #include "base/hash.h"
 #include "base/limits.h"
 #include "edge/http/arguments.h"
+#include "edge/http/event_stream.h"
 #include "edge/http/json_sink.h"
 #include "edge/http/json_source.h"
 #include "verb/permit.h"
@@ -17,24 +20,32 @@ namespace lock = service::lock;
 
 namespace {
 
-constexpr Duration kPollInterval = Duration::millis(10);
+// The least time between two pages, so that a busy lock does not cause an event for each entry.
+constexpr Duration kPagePause = Duration::millis(10);
 // If this node has no replica of the group, it has to ask another node.
 constexpr Duration kAskInterval = Duration::millis(250);
-constexpr Duration kBeatInterval = Duration::seconds(5);
 // A look at many locks takes long, so a pause that grows with their number follows it.
 constexpr Duration kRestPerPage = Duration::millis(50);
-// If more than this waits for a slow reader, nothing further is looked up for it.
-constexpr size_t kRoomBytes = 256 * 1024;
-
 // The memory of a lock that a watch knows, besides its name.
 constexpr size_t kKnownBytes = 96;
 
 constexpr service::ReadMode kHere = {.consistency = service::Consistency::kEventual, .bound = {}};
 
+class LockStream final : public EventStream<service::WatchClient> {
+ public:
+  using EventStream::EventStream;
+  // Server-sent events have pings of their own.
+  void on_heartbeat() override {
+    if (!events_) {
+      send("progress", R"({"type":"progress"})");
+    }
+  }
+};
+
 }  // namespace
 
-// One client that looks on.
-class LockWatch : public std::enable_shared_from_this<LockWatch> {
+// A look reads all locks of the scope, page by page, and sends those that differ from the last one.
+class LockWatches::LockWatch final : public service::Watch {
  public:
   struct Scope {
     lock::DomainId domain;
@@ -47,86 +58,61 @@ class LockWatch : public std::enable_shared_from_this<LockWatch> {
     }
   };
 
-  struct Parts {
-    service::lock::Api& api;
-    const env::Clock& clock;
-    const std::shared_ptr<ByteBudget>& memory;
-  };
-
-  LockWatch(const Parts& parts, Scope scope, Responder responder, bool events)
-      : api_(parts.api),
-        clock_(parts.clock),
-        memory_(parts.memory),
+  LockWatch(LockWatches& owner, Scope scope, const std::shared_ptr<LockStream>& stream)
+      : Watch({owner.api_.group_of(scope.domain)}, stream),
+        owner_(owner),
+        memory_(owner.memory_),
         scope_(std::move(scope)),
-        responder_(std::move(responder)),
-        events_(events),
-        caller_(responder_.request().caller) {}
+        stream_(*stream) {}
 
-  void start() {
-    stream_ = responder_.stream(head_of_events(events_), nullptr);
-    beat_at_ = clock_.now() + kBeatInterval;
-    poll();
+  [[nodiscard]] Status permit(const Caller* caller) const override {
+    return service::permit(caller, service::ServiceId::kLock, scope_.query());
   }
-  [[nodiscard]] bool has_left() const { return !stream_->open(); }
-
-  // Looks again if anything can have changed.
-  void poll() {
-    if (!is_still_allowed()) {
-      return;
+  [[nodiscard]] bool has_news(size_t, const service::LocalRead& here) const override {
+    return !is_asking_ &&
+           (!next_page_.empty() || here.machine == nullptr || here.origin.index != looked_at_);
+  }
+  [[nodiscard]] Instant advance(size_t, const service::LocalRead& here, Instant now) override {
+    const bool is_first_page = next_page_.empty();
+    const bool is_here = here.machine != nullptr;
+    const Instant due = is_first_page && !is_here ? std::max(rested_at_, ask_at_) : rested_at_;
+    if (now < due) {
+      return due;
     }
-    const Instant now = clock_.now();
-    if (!events_ && now >= beat_at_) {  // events have pings of their own
-      beat_at_ = now + kBeatInterval;
-      say("progress", R"({"type":"progress"})");
-    }
-    if (stream_->queued_bytes() > kRoomBytes) {
-      return;
-    }
-    if (!next_page_.empty()) {
-      look_at_page(std::exchange(next_page_, {}));
-      return;
-    }
-    if (asking_ || now < rested_at_) {
-      return;
-    }
-    const Index here = api_.applied_here(scope_.domain);
-    const bool may_differ = here.none() ? now >= ask_at_ : here != looked_at_;
-    if (may_differ) {
-      looked_at_ = here;
+    if (is_first_page) {
+      looked_at_ = is_here ? std::optional(here.origin.index) : std::nullopt;
       ask_at_ = now + kAskInterval;
-      asking_ = true;
       ++look_;
-      scope_.is_one ? look_at_one() : look_at_page("");
     }
+    const std::string after = std::exchange(next_page_, {});
+    if (scope_.is_one) {
+      ask(lock::Info{scope_.domain, scope_.name});
+    } else {
+      ask(lock::List{.domain = scope_.domain, .prefix = scope_.name, .after = after});
+    }
+    return Instant::never();
   }
 
  private:
-  // Ends the stream if not.
-  bool is_still_allowed() {
-    const CallerRef& now = responder_.request().caller;
-    if (now == caller_) {
-      return true;
-    }
-    caller_ = now;
-    const Status status = service::permit(now.get(), service::ServiceId::kLock, scope_.query());
-    if (!status.ok()) {
-      end(status);
-    }
-    return status.ok();
-  }
-  void end(const Status& status) {
-    std::string body = error_response(status).body;
-    body.pop_back();  // its line feed
-    say("error", body);
-    stream_->finish();
+  // The answer comes within this call if the node has a replica.
+  template <class V>
+  void ask(const V& query) {
+    is_asking_ = true;
+    owner_.api_.call(query, {.mode = kHere},
+                     [this, weak = weak_from_this()](const Result<typename V::Answer>& answer,
+                                                     const service::Origin&) {
+                       const std::shared_ptr<service::Watch> held = weak.lock();
+                       if (held == nullptr || !owner_.loop_.may_send(*this)) {
+                         return;
+                       }
+                       is_asking_ = false;
+                       rested_at_ = owner_.clock_.now() + kPagePause;
+                       owner_.loop_.resume(*this, 0);
+                       compare(answer);
+                     });
   }
 
-  void look_at_one() {
-    api_.call(lock::Info{scope_.domain, scope_.name}, {.mode = kHere},
-              [self = shared_from_this()](const Result<lock::LockDetails>& details,
-                                          const service::Origin&) { self->take_one(details); });
-  }
-  void take_one(const Result<lock::LockDetails>& details) {
+  void compare(const Result<lock::LockDetails>& details) {
     if (!details.ok() && details.status().code() != Code::kNotFound) {
       retry();
       return;
@@ -142,13 +128,7 @@ class LockWatch : public std::enable_shared_from_this<LockWatch> {
     finish();
   }
 
-  void look_at_page(const std::string& after) {
-    api_.call(lock::List{.domain = scope_.domain, .prefix = scope_.name, .after = after},
-              {.mode = kHere},
-              [self = shared_from_this()](const Result<lock::LockPage>& page,
-                                          const service::Origin&) { self->take_page(page); });
-  }
-  void take_page(const Result<lock::LockPage>& page) {
+  void compare(const Result<lock::LockPage>& page) {
     if (!page.ok()) {
       retry();
       return;
@@ -160,16 +140,18 @@ class LockWatch : public std::enable_shared_from_this<LockWatch> {
            [&](JsonWriter&, JsonSink& sink) { service::Printable(summary).print(sink); });
     }
     if (!memory_.hold(known_bytes_)) {
-      end(Status(Code::kResourceExhausted,
-                 "the watches of this node remember as many locks as they may; use a longer "
-                 "'prefix'"));
+      owner_.loop_.end(
+          *this, Status(Code::kResourceExhausted,
+                        "the watches of this node remember as many locks as they may; use a longer "
+                        "'prefix'"));
       return;
     }
+    owner_.loop_.charge(page->locks.size() * kKnownBytes);
     ++pages_;
     if (page->more) {
-      next_page_ = page->locks.back().name;  // at the next poll: a node has other things to do
+      next_page_ = page->locks.back().name;
     } else {
-      rested_at_ = clock_.now() + kRestPerPage * static_cast<int64_t>(std::exchange(pages_, 0) - 1);
+      rested_at_ = rested_at_ + kRestPerPage * static_cast<int64_t>(std::exchange(pages_, 0) - 1);
       finish();
     }
   }
@@ -191,7 +173,7 @@ class LockWatch : public std::enable_shared_from_this<LockWatch> {
     known->second.digest = digest;
     std::string body;
     JsonWriter json(body);
-    JsonSink sink(json, clock_.wall());
+    JsonSink sink(json, owner_.clock_.wall());
     json.begin_object().field("type", "lock");
     write(json, sink);
     json.end_object();
@@ -199,7 +181,6 @@ class LockWatch : public std::enable_shared_from_this<LockWatch> {
   }
 
   void finish() {
-    asking_ = false;
     std::erase_if(known_, [this](const auto& each) {
       const auto& [name, known] = each;
       if (known.look == look_) {
@@ -221,12 +202,12 @@ class LockWatch : public std::enable_shared_from_this<LockWatch> {
   // A group without a leader has no news either.
   void retry() {
     pages_ = 0;
-    asking_ = false;
-    looked_at_ = Index();
+    looked_at_.reset();
   }
 
   void say(std::string_view type, const std::string& body) {
-    (void)stream_->write(events_ ? sse_event(type, "", body) : body + "\n");
+    owner_.loop_.charge(body.size());
+    stream_.send(type, body);
   }
 
   struct Known {
@@ -234,26 +215,29 @@ class LockWatch : public std::enable_shared_from_this<LockWatch> {
     uint64_t look = 0;    // that saw the lock last
   };
 
-  service::lock::Api& api_;
-  const env::Clock& clock_;
+  LockWatches& owner_;
   ByteShare memory_;  // of known_
   const Scope scope_;
-  Responder responder_;
-  const bool events_;
-  CallerRef caller_;  // whose rights were looked at last
-  std::shared_ptr<BodyStream> stream_;
+  LockStream& stream_;                               // the base class owns it
   std::map<std::string, Known, std::less<>> known_;  // by the name of a lock
   size_t known_bytes_ = 0;
-  uint64_t look_ = 0;  // the number of the look under way, or of the last one
-  Index looked_at_;
+  uint64_t look_ = 0;               // the number of the look under way, or of the last one
+  std::optional<Index> looked_at_;  // of this node's replica, when that look began
   Instant ask_at_;
-  Instant beat_at_;
   Instant rested_at_;
   std::string next_page_;  // of the look under way, behind this name
   size_t pages_ = 0;       // of it so far
-  bool asking_ = false;
+  bool is_asking_ = false;
   bool ready_ = false;
 };
+
+LockWatches::LockWatches(lock::Api& api, const env::Clock& clock, env::Timer& timer,
+                         size_t bytes_max)
+    : api_(api),
+      clock_(clock),
+      memory_(std::make_shared<ByteBudget>(bytes_max)),
+      loop_(api.proposer(), service::ServiceId::kLock, kWatchHeartbeatInterval),
+      timer_(loop_, clock, timer, WaitTimer::Pace::kYielding) {}
 
 Status LockWatches::watch(const Request& request, const Responder& responder) {
   lock::DomainId domain;
@@ -272,35 +256,17 @@ Status LockWatches::watch(const Request& request, const Responder& responder) {
                             name.has_value()};
   RETURN_IF_ERROR(service::check(scope.query()));
   RETURN_IF_ERROR(service::permit(request.caller.get(), service::ServiceId::kLock, scope.query()));
-  if (watches_.size() >= limits::kWatchesMax) {
-    return Status(Code::kResourceExhausted, "too many watches at this node");
-  }
+  RETURN_IF_ERROR(loop_.admit());
   if (request.method == Method::kHead) {
     responder.send({.content_type = *events ? "text/event-stream" : "application/x-ndjson"});
     return Status::success();
   }
-  watches_.push_back(std::make_shared<LockWatch>(LockWatch::Parts{api_, clock_, memory_},
-                                                 std::move(scope), responder, *events));
-  watches_.back()->start();
-  if (!pumping_) {
-    pump();
-  }
+  const auto stream = std::make_shared<LockStream>(responder, *events);
+  const auto watch = std::make_shared<LockWatch>(*this, std::move(scope), stream);
+  stream->open();
+  loop_.add(watch);
+  loop_.begin(*watch);
   return Status::success();
-}
-
-void LockWatches::pump() {
-  std::erase_if(watches_, [](const auto& watch) { return watch->has_left(); });
-  for (const std::shared_ptr<LockWatch>& watch : watches_) {
-    watch->poll();
-  }
-  pumping_ = !watches_.empty();
-  if (pumping_) {
-    timer_.start(clock_.now() + kPollInterval, [weak = weak_from_this()] {
-      if (const std::shared_ptr<LockWatches> self = weak.lock()) {
-        self->pump();
-      }
-    });
-  }
 }
 
 }  // namespace quorate::edge::http

@@ -17,7 +17,7 @@ namespace {
 
 constexpr uint64_t kPage = 500;
 constexpr Duration kWait = Duration::seconds(20);
-// The pause after a failure, or while the client reads slowly.
+// The pause after a failure, or while the server has no memory for responses.
 constexpr Duration kPause = Duration::millis(50);
 // While this much waits for a reader, no further changes are looked up for it.
 constexpr size_t kRoomBytes = 256 * 1024;
@@ -62,7 +62,9 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
       return;
     }
     if (stream_->queued_bytes() > kRoomBytes) {
-      ask_after(kPause);
+      if (!stream_->notify_on_progress([self = shared_from_this()] { self->ask_after({}); })) {
+        ask_after(kPause);
+      }
       return;
     }
     const task::Events query{run_, pool_, after_, only_ends_, kPage};

@@ -124,6 +124,7 @@ void Blocked::wait(const kv::Ran& ran) {
   if (!is_waiting()) {
     at_timeout_ = ran.replies;
     ++blockers_.size_;
+    context.tracking.resume(connection_->id());
     if (ran.timeout_millis > 0 && ran.timeout_millis <= kTimeoutMillisMax) {
       timer_ = context.wake_at(
           connection_->used_at() + Duration::millis(static_cast<int64_t>(ran.timeout_millis)),

@@ -503,7 +503,7 @@ void Client::queue(Table::Entry& entry, Arguments arguments) {
 
 void Client::end_watch() {
   if (watch_id != 0) {
-    context_.watching->stop(std::exchange(watch_id, 0));
+    context_.key_watches.loop().stop(std::exchange(watch_id, 0));
   }
 }
 

@@ -10,6 +10,7 @@
 #include "base/prng.h"
 #include "edge/gate.h"
 #include "edge/resp/server.h"
+#include "edge/wait_timer.h"
 #include "env/clock.h"
 #include "env/timer.h"
 #include "service/kv/api.h"
@@ -22,8 +23,8 @@
 #include "service/kv/edge/resp/figures.h"
 #include "service/kv/edge/resp/table.h"
 #include "service/kv/edge/resp/topology.h"
-#include "service/kv/edge/resp/watching.h"
 #include "service/kv/keyspaces.h"
+#include "service/kv/watches.h"
 #include "verb/any_api.h"
 
 namespace quorate::edge::resp {
@@ -81,7 +82,8 @@ struct Context {
   std::map<std::string_view, int64_t> ignored_settings;  // as CONFIG SET has changed them
   Cursors cursors;
   Blockers blockers{*this};
-  Watching* watching = nullptr;
+  service::kv::Watches key_watches{kv};
+  WaitTimer watch_timer{key_watches.loop(), clock, timer, WaitTimer::Pace::kYielding};
   Gate* gate = nullptr;            // null: access is not controlled
   std::string version = "0";       // of this program
   std::string host = "127.0.0.1";  // where it listens

@@ -12,9 +12,7 @@ Face::Face(const Parts& parts, Options options)
     : table_(parts.commands, parts.metrics),
       server_(parts.loop, parts.clock, std::move(options.server), parts.metrics),
       context_({parts.kv, parts.keyspaces, parts.services, parts.clock, parts.timer, parts.topology,
-                server_, table_}),
-      watches_(std::make_shared<KvWatches>(parts.kv, parts.clock, parts.timer)) {
-  context_.watching = watches_.get();
+                server_, table_}) {
   context_.version = std::move(options.version);
   context_.process = options.process;
   context_.process_figures = std::move(options.process_figures);

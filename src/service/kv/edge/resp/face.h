@@ -9,7 +9,6 @@
 
 #include "edge/resp/server.h"
 #include "service/kv/edge/resp/context.h"
-#include "service/kv/edge/resp/kv_watch.h"
 
 namespace quorate::edge::resp {
 
@@ -54,7 +53,6 @@ class Face {
   Table table_;
   Server server_;
   Context context_;
-  std::shared_ptr<KvWatches> watches_;
 };
 
 }  // namespace quorate::edge::resp

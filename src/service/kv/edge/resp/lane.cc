@@ -19,8 +19,6 @@ constexpr size_t kRunBytesMax = 1024 * 1024;
 constexpr Duration kPatience = Duration::seconds(10);
 constexpr Duration kRetryPauseStep = Duration::millis(2);
 constexpr Duration kRetryPauseMax = Duration::millis(50);
-// A client that does not read its replies is looked at again after this time.
-constexpr Duration kCongestionPause = Duration::millis(5);
 
 bool is_short_of_memory(const Status& status) {
   return status.code() == Code::kResourceExhausted &&
@@ -86,7 +84,7 @@ void Lane::send() {
   Connection& connection = client_.connection();
   if (!sent_.tickets.empty() && !connection.is_closed() &&
       connection.is_congested(sent_.tickets.front())) {
-    return send_later(kCongestionPause);
+    return connection.notify_on_progress([this] { send_later({}); });
   }
   if (deadline_ == Instant::never()) {
     deadline_ = context.clock.now() + kPatience;

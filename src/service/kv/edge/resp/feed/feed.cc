@@ -17,7 +17,7 @@ constexpr uint64_t kPageBytes = 1024 * 1024;
 // The listeners get no more changes in this turn of the loop after so much time.
 constexpr Duration kTurnTime = Duration::millis(5);
 constexpr uint64_t kChangesPerClock = 16;
-// Nothing announces that a replica was removed from this node.
+// Nothing announces that a snapshot has begun to replace a replica.
 constexpr Duration kCheckInterval = Duration::seconds(1);
 constexpr Duration kPauseMin = Duration::millis(1);
 constexpr Duration kPauseMax = Duration::millis(50);

@@ -18,16 +18,6 @@ constexpr size_t kTrackedBytes = 96;
 constexpr size_t kInvalidBytesMax = 4 * 1024 * 1024;
 // A client that leaves more than this unread is disconnected, as a subscriber is.
 constexpr size_t kUntakenBytesMax = 32 * 1024 * 1024;
-// Nothing announces a reply, so an invalidation that waits for one looks again after this time.
-constexpr Duration kReplyPause = Duration::millis(1);
-
-// The first ticket that is not answered, and the first that is not begun.
-std::pair<Ticket, Ticket> open_tickets(Connection& connection) {
-  const size_t in_flight = connection.in_flight();
-  const Ticket probe = connection.begin(nullptr);
-  connection.finish(probe, [](Reply&) {});
-  return {probe - in_flight, probe};
-}
 
 // A null stands for all keys.
 void push_invalidation(Connection& target, const std::set<std::string>* keys) {
@@ -247,21 +237,32 @@ void Tracking::send_due() {
     }
     Tracker& tracker = found->second;
     const auto connection = tracker.client->connection().shared_from_this();
-    const auto [first, end] = open_tickets(*connection);
+    const auto [first, end] = connection->open_tickets();
     while (!tracker.waiting.empty() || !tracker.fresh.empty()) {
       if (tracker.waiting.empty()) {
         tracker.waiting = std::exchange(tracker.fresh, {});
         tracker.ticket = end;
       }
       if (first < tracker.ticket && !tracker.client->is_waiting()) {
-        due_.insert(id);
+        await_reply(tracker);
         break;
       }
       send(tracker);
     }
   }
-  if (!due_.empty()) {
-    context_.wake_at(context_.clock.now() + kReplyPause, [this] { send_due(); });
+}
+
+void Tracking::await_reply(Tracker& tracker) {
+  if (!std::exchange(tracker.awaits_reply, true)) {
+    Connection& connection = tracker.client->connection();
+    connection.notify_on_progress(lifetime_.guard([this, id = connection.id()] { resume(id); }));
+  }
+}
+
+void Tracking::resume(uint64_t connection) {
+  const auto found = trackers_.find(connection);
+  if (found != trackers_.end() && std::exchange(found->second.awaits_reply, false)) {
+    send_soon(found->second);
   }
 }
 

@@ -56,6 +56,7 @@ class Tracking final : private Feed::Listener {
     Invalid fresh = {};
     Invalid waiting = {};  // for the replies before `ticket`
     Ticket ticket = 0;
+    bool awaits_reply = false;  // resume() follows
   };
 
   explicit Tracking(Context& context) : context_(context) {}
@@ -64,6 +65,9 @@ class Tracking final : private Feed::Listener {
   void start(Client& client, Options options, Ticket ticket);
   // Before: the client is tracking, and the read gets its ticket in this turn of the loop.
   void before_read(Client& client, const redis::KeyUses& uses);
+  // Invalidations that wait for a reply to this connection may go on: the reply has come, or its
+  // command has begun to block.
+  void resume(uint64_t connection);
   // Turns tracking off.
   void on_closed(Client& client);
   // Invalidates keys until at most so many are tracked; 0: only their memory is limited.
@@ -86,6 +90,7 @@ class Tracking final : private Feed::Listener {
   void note_all(Tracker& tracker);
   void send_soon(const Tracker& tracker);
   void send_due();
+  void await_reply(Tracker& tracker);
   void send(Tracker& tracker);
   void beat();
 

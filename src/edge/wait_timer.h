@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+// WaitTimer: the timer for an object that is polled (verb/polled.h), such as the clients
+// that wait for a service. It only fires when there is something to do, so a node without waiting
+// clients is not woken at all.
+#pragma once
+
+#include <algorithm>
+
+#include "env/clock.h"
+#include "env/timer.h"
+#include "verb/polled.h"
+
+namespace quorate::edge {
+
+class WaitTimer {
+ public:
+  // With kYielding, a pause follows each poll. Watches need that, because each entry of a busy
+  // group may wake thousands of them.
+  enum class Pace : uint8_t { kPrompt, kYielding };
+
+  // All must outlive it.
+  WaitTimer(service::Polled& polled, const env::Clock& clock, env::Timer& timer,
+            Pace pace = Pace::kPrompt)
+      : polled_(polled), clock_(clock), timer_(timer), pace_(pace) {
+    polled_.on_wait([this] { arm(); });
+  }
+  ~WaitTimer() {
+    polled_.on_wait(nullptr);
+    timer_.cancel(id_);
+  }
+  WaitTimer(const WaitTimer&) = delete;
+  WaitTimer& operator=(const WaitTimer&) = delete;
+
+ private:
+  // Polls take a twentieth of the loop's time while that delays them by at most kPauseMax. Longer
+  // polls take at most half of it.
+  static constexpr int64_t kPausePerPoll = 19;
+  static constexpr Duration kPauseMax = Duration::millis(5);
+
+  void arm() {
+    if (is_polling_) {
+      return;
+    }
+    const Instant next = std::max(polled_.next_poll(), rested_at_);
+    if (next < at_) {
+      timer_.cancel(id_);
+      at_ = next;
+      id_ = timer_.start(next, [this] { fire(); });
+    }
+  }
+  void fire() {
+    const Instant begin = clock_.now();
+    at_ = Instant::never();
+    is_polling_ = true;
+    polled_.poll(begin);
+    is_polling_ = false;
+    if (pace_ == Pace::kYielding) {
+      const Duration took = clock_.now() - begin;
+      rested_at_ = begin + took + std::min(took * kPausePerPoll, std::max(kPauseMax, took));
+    }
+    arm();
+  }
+
+  service::Polled& polled_;
+  const env::Clock& clock_;
+  env::Timer& timer_;
+  const Pace pace_;
+  env::TimerId id_ = env::TimerId::kNone;
+  Instant at_ = Instant::never();  // when it fires
+  Instant rested_at_;
+  bool is_polling_ = false;
+};
+
+}  // namespace quorate::edge

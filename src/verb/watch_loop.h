@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: Apache-2.0
+// WatchLoop: runs watches, which send the changes of groups to clients. It is the same for all
+// services and protocols: a service says what is new (Watch), and a protocol writes events
+// (WatchClient). The loop has the wake-ups, the heartbeats, the rights and the back-pressure.
+//
+// A watch has a place in each of its groups. A place gets a turn when
+//
+//   - this node's replica has applied an entry, or was replaced or removed (AppliedListener),
+//   - a client that had no room has read something,
+//   - the time has come that the watch has asked for, such as for a question to a leader.
+//
+// A turn that finds nothing new is harmless, so a place does not remember why it waits. Once a
+// second, the loop checks rights, forgets clients that have left, and gives each place a turn.
+//
+//   1. No change is sent before the present rights of the client were checked.
+//   2. No change is looked up for a client that has no room.
+//   3. One poll() sends a bounded amount. The next one continues with the places not yet served.
+//   4. A watch ends by stop(), end() or has_left(). Its client gets no events afterwards.
+//
+// Everything runs on the loop of the Proposer, which must outlive this object.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <map>
+#include <memory>
+#include <set>
+#include <utility>
+#include <vector>
+
+#include "base/caller.h"
+#include "base/status.h"
+#include "state/proposer.h"
+#include "verb/polled.h"
+
+namespace quorate::service {
+
+// WatchClient: the protocol's side of a watch. The service adds the functions for its events.
+class WatchClient {
+ public:
+  // A client has no room while this much waits for it in its connection.
+  static constexpr size_t kRoomBytes = 256 * 1024;
+
+  virtual ~WatchClient() = default;
+  [[nodiscard]] virtual bool has_left() const = 0;
+  [[nodiscard]] virtual bool has_room() const = 0;
+  // Calls `wake` once, when there may be room again. Returns false if no event will announce that,
+  // because the memory of the server is short, for example. The loop then tries again later.
+  [[nodiscard]] virtual bool notify_on_room(UniqueFunction<void()> /*wake*/) { return false; }
+  // The present identity of the client. Null may do everything.
+  [[nodiscard]] virtual Result<const Caller*> caller(Instant /*now*/) {
+    return static_cast<const Caller*>(nullptr);
+  }
+  // A client may hold back a large event and send it in pieces. It gets no changes meanwhile.
+  [[nodiscard]] virtual bool has_backlog() const { return false; }
+  // Sends at most `bytes_max` bytes of the backlog, and returns how many it has sent.
+  virtual size_t send_backlog(size_t /*bytes_max*/, Instant /*now*/) { return 0; }
+  virtual void on_heartbeat() {}
+  virtual void on_end(const Status& status) = 0;
+};
+
+// Watch: the service's side of a watch. Its places are numbered in the order of its groups.
+class Watch : public std::enable_shared_from_this<Watch> {
+ public:
+  Watch(const std::vector<GroupId>& groups, std::shared_ptr<WatchClient> client);
+  virtual ~Watch() = default;
+
+  [[nodiscard]] virtual Status permit(const Caller* caller) const = 0;
+  // `here.machine` is null if this node cannot read a replica of the group.
+  [[nodiscard]] virtual bool has_news(size_t place, const LocalRead& here) const = 0;
+  // Sends some of the news, or asks the leader for them. Returns the time of the next turn, or
+  // never if an event will cause it.
+  [[nodiscard]] virtual Instant advance(size_t place, const LocalRead& here, Instant now) = 0;
+
+ private:
+  friend class WatchLoop;
+  enum class Phase : uint8_t { kStarting, kRunning, kOver };
+  struct Schedule {
+    GroupId group = {};
+    bool is_ready = false;          // it is in the queue for a turn
+    Instant at = Instant::never();  // the earliest turn that is planned
+  };
+
+  const std::shared_ptr<WatchClient> client_;
+  std::vector<Schedule> places_;
+  uint64_t id_ = 0;
+  Phase phase_ = Phase::kStarting;
+  bool awaits_room_ = false;  // the client has a `wake` that it has not called yet
+};
+
+class WatchLoop final : public Polled, private AppliedListener {
+ public:
+  // The heartbeat interval must be a multiple of a second.
+  WatchLoop(Proposer& proposer, ServiceId service, Duration heartbeat_interval);
+  ~WatchLoop() override;
+  WatchLoop(const WatchLoop&) = delete;
+  WatchLoop& operator=(const WatchLoop&) = delete;
+
+  // The loop must be the only lasting owner of the watch. Returns its id, which is never 0.
+  uint64_t add(std::shared_ptr<Watch> watch);
+  // From now on, the watch gets turns and its client gets heartbeats.
+  void begin(Watch& watch);
+  // Gives the place a turn in the next poll.
+  void resume(Watch& watch, size_t place);
+  // Ends the watch if its client has lost the rights for it. A watch must call this before it sends
+  // what came from another node.
+  [[nodiscard]] bool may_send(Watch& watch);
+  // Counts bytes that a watch has sent against the limit of this poll.
+  void charge(size_t bytes);
+  // Passes the status to the client.
+  void end(Watch& watch, const Status& status);
+  void stop(uint64_t id);
+
+  void poll(Instant now) override;
+  [[nodiscard]] Instant next_poll() const override;
+  void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
+
+  // Fails if there is no room for another watch.
+  [[nodiscard]] Status admit() const;
+  [[nodiscard]] bool empty() const { return watches_.empty(); }
+
+ private:
+  // Each list drops the places of a stopped watch when it next meets them.
+  struct Place {
+    std::weak_ptr<Watch> watch;
+    size_t number = 0;
+  };
+
+  void on_applied(GroupId group) override;
+  void check_all();
+  void resume_all(Watch& watch);
+  void resume_at(Watch& watch, size_t place, Instant when);
+  void take_turn(Watch& watch, size_t place);
+  void await_room(Watch& watch, size_t place);
+  [[nodiscard]] const LocalRead& replica_of(GroupId group);
+  void wake();
+
+  Proposer& proposer_;
+  const ServiceId service_;
+  const Duration heartbeat_interval_;
+  UniqueFunction<void()> wake_;
+  std::map<uint64_t, std::shared_ptr<Watch>> watches_;
+  std::map<GroupId, std::vector<Place>> followers_;
+  std::set<GroupId> changed_;  // since the last poll
+  std::deque<Place> ready_;
+  std::multimap<Instant, Place> planned_;
+  std::map<GroupId, LocalRead> replicas_;  // as found in the present poll
+  uint64_t last_id_ = 0;
+  size_t bytes_left_ = 0;  // that the present poll may still send
+  Instant now_ = {};       // of the last poll
+  // These are never while there is no watch.
+  Instant check_at_ = Instant::never();
+  Instant heartbeat_at_ = Instant::never();
+};
+
+}  // namespace quorate::service
