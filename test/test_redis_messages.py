@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Subscribers, client tracking and SENTINEL on three nodes; also while nodes are killed."""
 import json
+import re
 import socket
 import threading
 import time
@@ -153,6 +154,32 @@ def test_a_subscriber_that_does_not_read_is_disconnected(shared):
     slow.read_to_the_end()
 
 
+def test_watches_go_on_when_their_slow_readers_read_again(shared):
+    node = shared.nodes[2]
+    link = Link(node, "kv.watch prefix {slow}")
+    url = f"http://127.0.0.1:{node.http}/v1/kv:watch?prefix=%7Bslow%7D"
+    with urllib.request.urlopen(url, timeout=60) as lines:
+        writer = redis.Redis(port=node.resp, socket_timeout=60)
+        keys = [f"{{slow}}{number}" for number in range(30)]
+        for key in keys:  # more than the sockets can buffer
+            writer.set(key, "x" * 300_000)
+        pushes = (event[2] for event in iter(link.read, None) if event[0] == "put")
+        events = (event["key"] for event in map(json.loads, lines) if event["type"] == "put")
+        assert [(next(pushes), next(events)) for _ in keys] == list(zip(keys, keys))
+
+
+def test_a_congested_pipeline_goes_on_when_its_client_reads_again(shared):
+    node, megabyte = shared.nodes[1], 1 << 20
+    redis.Redis(port=node.resp, socket_timeout=60).set("congested", "x" * megabyte)
+    slow, other = Link(node), Link(node)
+    slow.send(*["getex congested ex 1000"] * 100)
+
+    def unread():
+        return max(map(int, re.findall(r"omem=(\d+)", other.ask("client list"))))
+    shared.wait(lambda: "" if unread() >= 64 * megabyte else "not congested")
+    assert [len(slow.read()) for _ in range(100)] == [megabyte] * 100
+
+
 def test_no_message_is_lost_or_doubled_when_the_leader_is_killed(directory, keep):
     with Cluster(directory, settings=ONE_PARTITION) as cluster:
         leader, others = home_leader(cluster.start().wait_settled())
@@ -221,6 +248,17 @@ def test_a_tracked_key_is_invalidated_by_a_write_at_any_node(shared):
     writer.ask("rpush t:{t} 1")
     assert reader.read() == ["invalidate", ["t:{t}"]]
     assert target.read() == ["message", "__redis__:invalidate", ["t:{t}"]]
+
+
+def test_an_invalidation_reaches_a_client_whose_command_begins_to_block(shared):
+    writer, reader = Link(shared.nodes[1]), Link(shared.nodes[2], "hello 3", "client tracking on")
+    for number in range(10):
+        reader.ask("get {b}key")
+        writer.send(f"set {{b}}key {number}")
+        reader.send("blpop {b}list 0")
+        assert reader.read() == ["invalidate", ["{b}key"]]
+        assert [writer.read(), writer.ask("rpush {b}list x")] == ["OK", 1]
+        assert reader.read() == ["{b}list", "x"]
 
 
 def test_a_cache_that_obeys_invalidations_is_never_left_stale(shared):

@@ -31,6 +31,8 @@ constexpr size_t kKnownBytes = 96;
 
 constexpr service::ReadMode kHere = {.consistency = service::Consistency::kEventual, .bound = {}};
 
+}  // namespace
+
 class LockStream final : public EventStream<service::WatchClient> {
  public:
   using EventStream::EventStream;
@@ -41,8 +43,6 @@ class LockStream final : public EventStream<service::WatchClient> {
     }
   }
 };
-
-}  // namespace
 
 // A look reads all locks of the scope, page by page, and sends those that differ from the last one.
 class LockWatches::LockWatch final : public service::Watch {
