@@ -134,7 +134,7 @@ inline constexpr size_t kScanItemsMax = 10'000;
 inline constexpr size_t kScanBytesMax = 8 * 1024 * 1024;
 // Changes of one group that a watcher may still resume from; memory, not state.
 inline constexpr size_t kKvHistoryBytesMax = 4 * 1024 * 1024;
-// Watches of one node's clients; each costs a few comparisons at every poll.
+// Watches of one node's clients; each costs a few comparisons when one of its groups has changed.
 inline constexpr size_t kWatchesMax = 10'000;
 // The memory in which all watches of locks at one node keep the names that they know: a million
 // short ones. A watch that needs more is ended; one with a longer prefix needs less.

@@ -67,7 +67,8 @@ struct LocalRead {
   Origin origin;
 };
 
-// Is notified when a replica of this node has applied an entry.
+// Is notified when a replica of this node has applied an entry, was replaced by a snapshot, or was
+// removed.
 class AppliedListener {
  public:
   virtual ~AppliedListener() = default;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Door: the lock verbs of one owner, wherever the cluster is: in this process, or in others.
-// session.cc uses it for both cases.
+// lock_session.cc uses it for both cases.
 #pragma once
 
 #include <cstdint>
