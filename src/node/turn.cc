@@ -151,6 +151,11 @@ void Node::work(size_t begin, size_t end) {
     if (turning_[i] == nullptr) {
       continue;
     }
+    // A snapshot changes the index between two turns, and may leave nothing to settle.
+    if (group->applied() != group->announced) {
+      group->announced = group->applied();
+      applied_.push_back(group->id());
+    }
     if (group->wants_settle(now_)) {
       settling_.push_back(group);
       if (turning_.size() >= kWorthFetching) {
@@ -189,8 +194,7 @@ void Node::settle() {
     } else if (settling_[i] != nullptr) {
       await_tick(*group);
     }
-    // A snapshot changes the index, too, and does so between two turns.
-    if (!listeners_.empty() && settling_[i] != nullptr && group->applied() != group->announced) {
+    if (settling_[i] != nullptr && group->applied() != group->announced) {
       group->announced = group->applied();
       applied_.push_back(group->id());
     }
