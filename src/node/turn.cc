@@ -151,6 +151,11 @@ void Node::work(size_t begin, size_t end) {
     if (turning_[i] == nullptr) {
       continue;
     }
+    // A snapshot changes the index between two turns, and may leave nothing to settle.
+    if (group->applied() != group->announced) {
+      group->announced = group->applied();
+      applied_.push_back(group->id());
+    }
     if (group->wants_settle(now_)) {
       settling_.push_back(group);
       if (turning_.size() >= kWorthFetching) {
@@ -184,13 +189,13 @@ void Node::settle() {
       continue;
     }
     followed -= group->leads() ? 0 : 1;
-    const Index applied = group->applied();
     if (group->settle(now_)) {
       mark_dirty(*group);
     } else if (settling_[i] != nullptr) {
       await_tick(*group);
     }
-    if (!listeners_.empty() && settling_[i] != nullptr && group->applied() != applied) {
+    if (settling_[i] != nullptr && group->applied() != group->announced) {
+      group->announced = group->applied();
       applied_.push_back(group->id());
     }
   }
