@@ -53,12 +53,6 @@ std::string_view name_of(const service::Verb& verb) {
   return found == std::end(kShellWords) ? name : found->second;
 }
 
-std::string flag_of(const FieldInfo& field) {
-  std::string name = "--" + std::string(field.name);
-  std::replace(name.begin(), name.end(), '_', '-');
-  return name;
-}
-
 std::string_view value_of(const FieldInfo& field) {
   switch (field.type) {
     case FieldType::kNumber: return "N";
@@ -118,8 +112,7 @@ void describe(VerbCommand& command) {
       command.usage += (command.usage.empty() ? "" : " ") + placeholder_of(field);
       command.help += " " + example_word(field);
     } else {
-      command.flags.push_back({command.texts.emplace_back(flag_of(field)), value_of(field),
-                               command.texts.emplace_back(without_stop(field.rule->text))});
+      command.flags.push_back(flag_for(field, command.texts));
     }
   }
   command.help += example_setting(command);
@@ -257,6 +250,21 @@ bool tell_undone(const service::Verb& verb, const json::object& answer, Session&
 
 }  // namespace
 
+std::string flag_of(const FieldInfo& field) {
+  std::string name = "--" + std::string(field.name);
+  std::replace(name.begin(), name.end(), '_', '-');
+  return name;
+}
+
+Flag flag_for(const FieldInfo& field, std::deque<std::string>& texts) {
+  return {texts.emplace_back(flag_of(field)), value_of(field),
+          texts.emplace_back(without_stop(field.rule->text))};
+}
+
+std::string said_of(const service::Verb& verb, const json::object& answer) {
+  return verb.said.empty() ? list_fields(answer) : fill(verb.said, answer);
+}
+
 Exit run_verb(const VerbCommand& command, Session& session) {
   client::Call call;
   if (const Status status = read_call(command, session, call); !status.ok()) {
@@ -265,9 +273,8 @@ Exit run_verb(const VerbCommand& command, Session& session) {
   const service::Verb& verb = command.verb->verb;
   const Result<client::Answer> answer =
       command.verb->is_query ? session.call(std::move(call)) : session.write(std::move(call));
-  const Exit exit = show(session, answer, [&verb](const json::object& said) {
-    return verb.said.empty() ? list_fields(said) : fill(verb.said, said);
-  });
+  const Exit exit =
+      show(session, answer, [&verb](const json::object& said) { return said_of(verb, said); });
   const bool has_undone = tell_undone(verb, object_of(answer), session);
   return exit == Exit::kDone && has_undone ? Exit::kRefused : exit;
 }

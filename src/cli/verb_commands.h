@@ -5,10 +5,14 @@
 // the service (service/queue/edge, say), which takes the place of the generic one.
 #pragma once
 
+#include <boost/json/object.hpp>
+#include <deque>
 #include <span>
+#include <string>
 #include <vector>
 
 #include "cli/session.h"
+#include "verb/schema.h"
 #include "verb/service_info.h"
 
 namespace quorate::cli {
@@ -18,5 +22,12 @@ namespace quorate::cli {
 [[nodiscard]] std::vector<Command> verb_commands(const service::ServiceInfo& service,
                                                  std::span<const Command> exceptions);
 [[nodiscard]] Exit run_verb(const VerbCommand& command, Session& session);
+
+// "--keep-ttl" for the field keep_ttl.
+[[nodiscard]] std::string flag_of(const service::FieldInfo& field);
+// That flag with its help; it views `texts`.
+[[nodiscard]] Flag flag_for(const service::FieldInfo& field, std::deque<std::string>& texts);
+// The text for an answer, as Verb::said has it.
+[[nodiscard]] std::string said_of(const service::Verb& verb, const boost::json::object& answer);
 
 }  // namespace quorate::cli

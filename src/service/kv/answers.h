@@ -80,7 +80,7 @@ struct Stored {  // put_many
   Revision revision = {};
   static void fields(auto& self, auto& io) {
     io("count", self.count);
-    io("revision", self.revision);
+    io("revision", self.revision, kNotForClients);
   }
   bool operator==(const Stored&) const = default;
 };

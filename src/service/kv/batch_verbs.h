@@ -14,13 +14,26 @@
 namespace quorate::service::kv {
 
 inline constexpr Rule kPutItems = {
-    .min = 1, .max = limits::kBatchItemsMax, .resource = Resource::kName};
+    .min = 1,
+    .max = limits::kBatchItemsMax,
+    .example = R"([{"key":"a","value":"1"},{"key":"b","value":"2","ttl":"30s"}])",
+    .resource = Resource::kName};
 inline constexpr Rule kTxnPart = {.max = limits::kBatchItemsMax};
 
 struct PutMany {
   using Answer = Stored;
-  static constexpr Verb kVerb = {"put_many", "Set several keys.", rights::kWrite};
+  static constexpr Verb kVerb = {
+      .name = "put_many",
+      .text = "Store many keys in one request.",
+      .rights = rights::kWrite,
+      .http = "POST /v1/kv:put_many",
+      .said = "ok, {count} stored",
+      .details =
+          "It takes one round of consensus in each group that has some of them. An item may have a "
+          "ttl or an expires_at_ms. Bytes that are not text go into key_base64 and value_base64."};
   static constexpr bool kMayGrow = true;
+  static constexpr Rule kIfAllAbsent = {.text =
+                                            "Only if none of the keys exists; all in one group."};
   struct Item {
     std::string_view key = {};
     std::string_view value = {};
@@ -28,7 +41,7 @@ struct PutMany {
     static void fields(auto& self, auto& io) {
       io("key", self.key, kKeyName);
       io("value", self.value, kNewValue);
-      io("lifetime", self.lifetime);
+      io("lifetime", self.lifetime, kTtlOrTime);
     }
     bool operator==(const Item&) const = default;
   };
@@ -37,7 +50,7 @@ struct PutMany {
   std::vector<Item> items = {};
   static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
-    io("if_all_absent", self.if_all_absent);
+    io("if_all_absent", self.if_all_absent, kIfAllAbsent);
     io("items", self.items, kPutItems);
   }
   bool operator==(const PutMany&) const = default;
@@ -45,7 +58,11 @@ struct PutMany {
 
 struct DeleteMany {
   using Answer = Removed;
-  static constexpr Verb kVerb = {"delete_many", "Delete several keys.", rights::kWrite};
+  static constexpr Verb kVerb = {.name = "delete_many",
+                                 .text = "Delete many keys.",
+                                 .rights = rights::kWrite,
+                                 .http = "POST /v1/kv:delete_many",
+                                 .said = "{count} deleted"};
   KeyspaceId keyspace = {};
   std::vector<std::string_view> keys = {};
   static constexpr void fields(auto& self, auto& io) {
@@ -57,13 +74,18 @@ struct DeleteMany {
 
 struct TouchMany {
   using Answer = Touched;
-  static constexpr Verb kVerb = {"touch_many", "Change when several keys expire.", rights::kWrite};
+  static constexpr Verb kVerb = {.name = "touch_many",
+                                 .text = "Change when many keys expire.",
+                                 .rights = rights::kWrite,
+                                 .http = "POST /v1/kv:touch_many",
+                                 .said = "{count} touched",
+                                 .details = "Give either ttl or persist."};
   KeyspaceId keyspace = {};
   Lifetime lifetime = {};
   std::vector<std::string_view> keys = {};
   static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
-    io("lifetime", self.lifetime);
+    io("lifetime", self.lifetime, kTtlOrPersist);
     io("keys", self.keys, kKeyNames);
   }
   bool operator==(const TouchMany&) const = default;
@@ -72,7 +94,15 @@ struct TouchMany {
 // Removes at most `limit` keys from the front of the range; the answer says if more are left.
 struct DeleteRange {
   using Answer = Removed;
-  static constexpr Verb kVerb = {"delete_range", "Delete the keys of a range.", rights::kWrite};
+  static constexpr Verb kVerb = {
+      .name = "delete_range",
+      .text = "Delete keys by prefix or range, in small steps.",
+      .rights = rights::kWrite,
+      .http = "POST /v1/kv:delete_range",
+      .said = "{count} deleted",
+      .details =
+          "One request deletes at most limit keys of each group, and says if more are left."};
+  static constexpr Rule kLimit = {.example = "1000"};
   KeyspaceId keyspace = {};
   Range range = {};
   uint64_t limit = 0;  // 0: the greatest batch
@@ -80,7 +110,7 @@ struct DeleteRange {
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("", self.range);
-    io("limit", self.limit);
+    io("limit", self.limit, kLimit);
   }
   bool operator==(const DeleteRange&) const = default;
 };
@@ -180,23 +210,34 @@ struct DropKeyspace {
   bool operator==(const DropKeyspace&) const = default;
 };
 
-// An index over the keys whose values are JSON texts with a scalar at `path` (names of fields with
-// dots between them). Already_exists if there is another one of that name.
+// An index over the keys whose values are JSON texts with a scalar at `path`. Already_exists if
+// there is another one of that name.
 struct CreateIndex {
   using Answer = Settled;
-  static constexpr Verb kVerb = {"create_index", "Create an index.", rights::kAdmin};
+  static constexpr Verb kVerb = {
+      .name = "create_index",
+      .text = "Create an index on a field of JSON values.",
+      .rights = rights::kAdmin,
+      .http = "POST /v1/kv:create_index",
+      .said = "{changed?ok:ok, it was there}",
+      .details =
+          "It is built in the background, and every write keeps it up to date. The field is a "
+          "name, or several names with dots between them. A unique index needs a keyspace of one "
+          "partition."};
   static constexpr bool kMayGrow = true;
+  static constexpr Rule kField = {.example = R"("user.age")"};
+  static constexpr Rule kUnique = {.text = "Refuse a second key with the same value."};
   KeyspaceId keyspace = {};
   std::string_view index = {};
   std::string_view path = {};
-  bool unique = false;  // a write that would give a value to a second key is refused
+  bool unique = false;
   [[nodiscard]] Fault error() const;
   void need(auto& needs) const { needs.range(rights::kAdmin, keyspace, "", ""); }
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("index", self.index, kIndexName);
-    io("path", self.path);
-    io("unique", self.unique);
+    io("field", self.path, kField);
+    io("unique", self.unique, kUnique);
   }
   bool operator==(const CreateIndex&) const = default;
 };
@@ -204,7 +245,12 @@ struct CreateIndex {
 // At once for who asks it, step by step in memory.
 struct DropIndex {
   using Answer = Settled;
-  static constexpr Verb kVerb = {"drop_index", "Remove an index.", rights::kAdmin};
+  static constexpr Verb kVerb = {.name = "drop_index",
+                                 .text = "Drop an index.",
+                                 .rights = rights::kAdmin,
+                                 .http = "POST /v1/kv:drop_index",
+                                 .said = "{changed?ok:there was no such index}",
+                                 .details = "Its memory is freed step by step."};
   KeyspaceId keyspace = {};
   std::string_view index = {};
   void need(auto& needs) const { needs.range(rights::kAdmin, keyspace, "", ""); }

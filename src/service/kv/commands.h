@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands of the key-value machine. Bytes, limits and rights follow from their declarations
-// (verb/rules.h says how); HTTP and Redis clients reach them by functions of their own.
+// (verb/rules.h says how), and so do their HTTP routes and their flags (form.h).
 //
 // The position in the variant below is in the bytes, so alternatives are only ever added at the
 // end. Everything decoded is a view of the bytes given. decode_... also checks the limits, so the

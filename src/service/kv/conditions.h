@@ -48,6 +48,11 @@ class Lifetime {
   int64_t micros_ = 0;
 };
 
+// Clients give a lifetime as "ttl". The rule of the field says what they may give instead (form.h).
+inline constexpr Rule kTtlOrKeep = {.text = "Keep the expiry as it is."};
+inline constexpr Rule kTtlOrPersist = {.text = "Remove the expiry."};
+inline constexpr Rule kTtlOrTime = {.text = "When the key expires, in milliseconds since 1970."};
+
 // A condition on a key before a write. If it does not hold, the write is refused.
 struct Condition {
   enum class Kind : uint8_t {
@@ -73,6 +78,9 @@ struct Condition {
   [[nodiscard]] uint8_t rights() const { return kind == Kind::kValue ? rights::kRead : 0; }
   bool operator==(const Condition&) const = default;
 };
+
+// The rule of a condition for which clients may also give "if_absent".
+inline constexpr Rule kMayBeAbsent = {.text = "Only if the key does not exist."};
 
 }  // namespace quorate::service::kv
 

@@ -18,6 +18,8 @@ namespace quorate::service::kv {
 
 using KeyspaceId = Strong<struct KeyspaceTag, uint32_t>;
 
+inline constexpr Rule kNotForClients = {.internal = true};
+
 // A key with its value and what is known about it.
 struct Item {
   std::string_view key = {};    // empty where the question named it
@@ -132,10 +134,10 @@ struct Usage {  // stats
     io("keys", self.keys, kKeys);
     io("bytes", self.bytes, kBytes);
     io("expiring", self.expiring);
-    io("revision", self.revision);
-    io("history_begin", self.history_begin);
-    io("keys_max", self.keys_max);
-    io("bytes_max", self.bytes_max);
+    io("revision", self.revision, kNotForClients);
+    io("history_begin", self.history_begin, kNotForClients);
+    io("keys_max", self.keys_max, kNotForClients);
+    io("bytes_max", self.bytes_max, kNotForClients);
     io("saved_bytes", self.saved_bytes);
   }
   bool operator==(const Usage&) const = default;

@@ -23,14 +23,24 @@ namespace quorate::service::kv {
 
 inline constexpr Rule kInKeyspace = {.max = limits::kKeyspacesMax, .resource = Resource::kScope};
 inline constexpr Rule kKeyName = {
-    .min = 1, .max = limits::kKeyBytesMax, .resource = Resource::kName};
-inline constexpr Rule kKeyNames = {
-    .min = 1, .max = limits::kBatchItemsMax, .resource = Resource::kName, .each = &kKeyName};
+    .min = 1,
+    .max = limits::kKeyBytesMax,
+    .text = "Any bytes, percent-encoded; slashes may stand as they are.",
+    .resource = Resource::kName};
+inline constexpr Rule kKeyNames = {.min = 1,
+                                   .max = limits::kBatchItemsMax,
+                                   .example = R"(["a","b"])",
+                                   .resource = Resource::kName,
+                                   .each = &kKeyName};
 inline constexpr Rule kKeyPrefix = {.max = limits::kKeyBytesMax};
 inline constexpr Rule kRangeBound = {.max = limits::kKeyBytesMax + 1};  // just behind a key
-inline constexpr Rule kIndexName = {.min = 1, .max = limits::kNameBytesMax};
-inline constexpr Rule kIndexPlace = {.max = limits::kKvIndexedBytesMax + limits::kKeyBytesMax + 1};
+inline constexpr Rule kIndexName = {.min = 1, .max = limits::kNameBytesMax, .example = R"("ages")"};
 inline constexpr Rule kTablePlace = {.max = limits::kRedisMemberBytesMax + 128};
+// Clients give the opposite of such a field, "keys_only" (form.h).
+inline constexpr Rule kUnlessKeysOnly = {.text = "No values."};
+inline constexpr Rule kReverse = {.text = "In descending order."};
+inline constexpr Rule kPageLimit = {
+    .text = "At most this many keys.", .example = "100", .preset = 100};
 
 // Keys k with begin <= k < end; an empty end means the end of the keyspace.
 struct Range {
@@ -53,28 +63,45 @@ struct Get {
   static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
-    io("with_value", self.with_value);
+    io("with_value", self.with_value, kUnlessKeysOnly);
   }
   bool operator==(const Get&) const = default;
 };
 
 struct GetMany {
   using Answer = Items;
-  static constexpr Verb kVerb = {"get_many", "Get several keys.", rights::kRead};
+  static constexpr Verb kVerb = {
+      .name = "get_many",
+      .text = "Get many keys in one request.",
+      .rights = rights::kRead,
+      .http = "POST /v1/kv:get_many",
+      .details = "The items are in the order of the request. A missing key is null."};
+  static constexpr Rule kKeys = {.min = 1,
+                                 .max = limits::kBatchItemsMax,
+                                 .example = R"(["a",{"key_base64":"AP8="}])",
+                                 .resource = Resource::kName,
+                                 .each = &kKeyName};
   KeyspaceId keyspace = {};
   std::vector<std::string_view> keys = {};
   bool with_values = true;
   static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
-    io("with_values", self.with_values);
-    io("keys", self.keys, kKeyNames);
+    io("with_values", self.with_values, kUnlessKeysOnly);
+    io("keys", self.keys, kKeys);
   }
   bool operator==(const GetMany&) const = default;
 };
 
 struct Scan {
   using Answer = Page;
-  static constexpr Verb kVerb = {"scan", "List the keys of a range.", rights::kRead};
+  static constexpr Verb kVerb = {
+      .name = "scan",
+      .text = "List keys in order, by prefix or from start to before end.",
+      .rights = rights::kRead,
+      .http = "POST /v1/kv:scan",
+      .details = "A response is one page; its field resume leads to the next one."};
+  // More JSON would block the loop, and so all other clients. A page has at least one item.
+  static constexpr Rule kPageBytes = {.preset = 1 << 20, .internal = true};
   KeyspaceId keyspace = {};
   Range range = {};
   bool backwards = false;
@@ -88,11 +115,11 @@ struct Scan {
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("", self.range);
-    io("backwards", self.backwards);
-    io("with_values", self.with_values);
-    io("limit", self.limit);
-    io("bytes_max", self.bytes_max);
-    io("chance", self.chance);
+    io("reverse", self.backwards, kReverse);
+    io("with_values", self.with_values, kUnlessKeysOnly);
+    io("limit", self.limit, kPageLimit);
+    io("bytes_max", self.bytes_max, kPageBytes);
+    io("chance", self.chance, kNotForClients);
   }
   bool operator==(const Scan&) const = default;
 };
@@ -122,7 +149,12 @@ struct Changes {
 
 struct Stats {
   using Answer = Usage;
-  static constexpr Verb kVerb = {"count", "Count keys and bytes.", rights::kRead};
+  static constexpr Verb kVerb = {
+      .name = "count",
+      .text = "Show how many keys and bytes there are.",
+      .rights = rights::kRead,
+      .http = "GET /v1/kv:stats",
+      .said = "{keys} keys, {bytes} bytes of keys and values, {expiring} that expire"};
   KeyspaceId keyspace = {};
   void need(auto& needs) const { needs.range(rights::kRead, keyspace, "", ""); }
   static void fields(auto& self, auto& io) { io("keyspace", self.keyspace, kInKeyspace); }
@@ -172,7 +204,17 @@ struct Trail {
 // Bounds are encoded by service/kv/ordered.h, and may be incremented by prefix_end().
 struct Find {
   using Answer = Hits;
-  static constexpr Verb kVerb = {"find", "Find keys by their values.", rights::kRead};
+  static constexpr Verb kVerb = {
+      .name = "find",
+      .text = "Find keys by a field of their JSON values; needs an index.",
+      .rights = rights::kRead,
+      .http = "POST /v1/kv:find",
+      .details =
+          "The keys are sorted by value, then by key. Give one value, a range of values, or "
+          "nothing for the whole index. A range only covers values of its type: numbers, text, or "
+          "true and false."};
+  static constexpr Rule kPlace = {.max = limits::kKvIndexedBytesMax + limits::kKeyBytesMax + 1};
+  static constexpr Rule kBound = {.max = kPlace.max, .internal = true};  // clients give ValueRange
   KeyspaceId keyspace = {};
   std::string_view index = {};
   std::string_view begin = {};
@@ -186,13 +228,13 @@ struct Find {
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("index", self.index, kIndexName);
-    io("begin", self.begin, kIndexPlace);
-    io("end", self.end, kIndexPlace);
-    io("after", self.after, kIndexPlace);
-    io("backwards", self.backwards);
-    io("with_values", self.with_values);
-    io("limit", self.limit);
-    io("bytes_max", self.bytes_max);
+    io("begin", self.begin, kBound);
+    io("end", self.end, kBound);
+    io("resume", self.after, kPlace);
+    io("reverse", self.backwards, kReverse);
+    io("with_values", self.with_values, kUnlessKeysOnly);
+    io("limit", self.limit, kPageLimit);
+    io("bytes_max", self.bytes_max, kNotForClients);
   }
   bool operator==(const Find&) const = default;
 };
@@ -200,11 +242,22 @@ struct Find {
 // The values that a Find looks for, as JSON scalars: one, or a range between two bounds. A single
 // bound only covers values of its type: numbers are not compared with text.
 struct ValueRange {
+  static constexpr Rule kFrom = {.text = "Values from this one on.", .example = "18"};
+  static constexpr Rule kAbove = {.text = "Values larger than this one."};
+  static constexpr Rule kTo = {.text = "Values up to this one."};
+  static constexpr Rule kBelow = {.text = "Values less than this one.", .example = "65"};
   std::optional<std::string_view> equals = {};
   std::optional<std::string_view> from = {};
   std::optional<std::string_view> above = {};
   std::optional<std::string_view> to = {};
   std::optional<std::string_view> below = {};
+  static void fields(auto& self, auto& io) {
+    io("equals", self.equals);
+    io("from", self.from, kFrom);
+    io("above", self.above, kAbove);
+    io("to", self.to, kTo);
+    io("below", self.below, kBelow);
+  }
 };
 struct FindBounds {
   std::string begin = {};
@@ -218,7 +271,14 @@ struct FindBounds {
 
 struct Indexes {
   using Answer = IndexList;
-  static constexpr Verb kVerb = {"indexes", "List the indexes of a keyspace.", rights::kRead};
+  static constexpr Verb kVerb = {
+      .name = "indexes",
+      .text = "List the indexes of a keyspace, and whether they are ready.",
+      .rights = rights::kRead,
+      .http = "GET /v1/kv:indexes",
+      .details =
+          "A unique index has failed if two keys have the same value. The response names one of "
+          "them; drop such an index."};
   KeyspaceId keyspace = {};
   void need(auto& needs) const { needs.range(rights::kRead, keyspace, "", ""); }
   static void fields(auto& self, auto& io) { io("keyspace", self.keyspace, kInKeyspace); }

@@ -5,12 +5,32 @@
 #include "cli/requests.h"
 #include "cli/session.h"
 
+namespace quorate::service {
+struct VerbInfo;
+}  // namespace quorate::service
+
 namespace quorate::cli {
 
 [[nodiscard]] std::span<const Command> kv_commands();
 [[nodiscard]] Exit kv_main(const std::vector<std::string>& words, Io& io);
 [[nodiscard]] std::span<const Command> keyspace_commands();
 [[nodiscard]] Exit keyspace_main(const std::vector<std::string>& words, Io& io);
+
+// ---- declared verbs; cli.cc ---------------------------------------------------------------------
+
+// Reads the required fields of a verb from the words, except its value, and the others from flags.
+[[nodiscard]] Result<boost::json::object> fields_given(const Session& session,
+                                                       const service::VerbInfo& verb);
+// Sends a verb with these fields, and with the keyspace, fence and consistency of the flags.
+[[nodiscard]] Result<client::Answer> send_verb(Session& session, const service::VerbInfo& verb,
+                                               const boost::json::object& fields,
+                                               std::string value = {});
+// Does both, and prints the response by `line`; without one, as Verb::said has it.
+using AnswerLine = std::string (*)(const boost::json::object& answer);
+[[nodiscard]] Exit run_declared(Session& session, const service::VerbInfo& verb,
+                                AnswerLine line = nullptr);
+
+// ---- commands that do more than that ------------------------------------------------------------
 
 // One key; cli_single.cc.
 [[nodiscard]] Exit kv_put(Session& session);
@@ -22,32 +42,19 @@ namespace quorate::cli {
 [[nodiscard]] Exit kv_persist(Session& session);
 [[nodiscard]] Exit kv_incr(Session& session);
 [[nodiscard]] Exit kv_decr(Session& session);
-[[nodiscard]] Exit kv_append(Session& session);
-[[nodiscard]] Exit kv_set_range(Session& session);
 [[nodiscard]] Exit kv_rate_limit(Session& session);
 
 // Many keys; cli_many.cc.
 [[nodiscard]] Exit kv_put_many(Session& session);
 [[nodiscard]] Exit kv_get_many(Session& session);
 [[nodiscard]] Exit kv_exists(Session& session);
-[[nodiscard]] Exit kv_touch_many(Session& session);
 [[nodiscard]] Exit kv_scan(Session& session);
+[[nodiscard]] Exit kv_find(Session& session);
 [[nodiscard]] Exit kv_delete_range(Session& session);
-[[nodiscard]] Exit kv_stats(Session& session);
+[[nodiscard]] Exit kv_indexes(Session& session);
 
 // The value of an item or an event; for a collection, its type and count: "(list of 3)".
 [[nodiscard]] std::string value_or_type(const boost::json::object& item);
-// --limit, or as many as there are.
-[[nodiscard]] Result<uint64_t> read_limit(const Session& session);
-// Asks `path` for the items of `query` and prints them page by page, until the limit or the end.
-[[nodiscard]] Exit print_pages(Session& session, const std::string& path, boost::json::object query,
-                               uint64_t limit);
-
-// Indexes; cli_index.cc.
-[[nodiscard]] Exit kv_create_index(Session& session);
-[[nodiscard]] Exit kv_drop_index(Session& session);
-[[nodiscard]] Exit kv_indexes(Session& session);
-[[nodiscard]] Exit kv_find(Session& session);
 
 // Whole keyspaces; cli_transfer.cc.
 [[nodiscard]] Exit kv_export(Session& session);

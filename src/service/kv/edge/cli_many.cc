@@ -9,13 +9,15 @@
 #include "cli/files.h"
 #include "cli/requests.h"
 #include "cli/table.h"
+#include "cli/verb_commands.h"
 #include "service/kv/edge/cli.h"
+#include "service/kv/form.h"
 
 namespace quorate::cli {
 
 namespace json = boost::json;
+namespace kv = service::kv;
 using client::Answer;
-using client::Call;
 
 namespace {
 
@@ -82,40 +84,30 @@ std::string line_of(Session& session, const json::object& item, bool keys_only) 
   return text(get_bytes(item, "key")) + (keys_only ? "" : "\t" + text(value_or_type(item))) + "\n";
 }
 
-Result<Answer> ask_for(Session& session, const std::vector<std::string>& keys, bool keys_only) {
-  const json::object body = {{"keys", key_list(keys)}, {"keys_only", keys_only}};
-  Target target = target_of(session, "/v1/kv:get_many");
-  return session.call({.method = "POST",
-                       .target = pass_read_flags(session, target).text(),
-                       .body = json::serialize(body),
-                       .reads = true});
+Result<Answer> ask_for(Session& session, bool keys_only) {
+  return send_verb(session, kv::kInfoOf<kv::GetMany>,
+                   {{"keys", key_list(session.arguments().words)}, {"keys_only", keys_only}});
 }
 
-// Reads PREFIX or --prefix, or --start and --end; returns false if several were given.
-bool put_range(const Arguments& arguments, json::object& query) {
-  const auto flag = arguments.value("--prefix");
-  const bool has_word = !arguments.words.empty();
+// As fields_given(), but the prefix may also be a word.
+Result<json::object> range_given(const Session& session, const service::VerbInfo& verb) {
+  const Arguments& arguments = session.arguments();
   const bool has_ends = arguments.has("--start") || arguments.has("--end");
-  if ((has_word ? 1 : 0) + (flag ? 1 : 0) + (has_ends ? 1 : 0) > 1) {
-    return false;
+  if (arguments.words.size() + (arguments.has("--prefix") ? 1 : 0) + (has_ends ? 1 : 0) > 1) {
+    return Status(Code::kInvalidArgument, "give a prefix, or --start and --end, not both");
   }
-  if (has_ends) {
-    put_bytes(query, "start", arguments.value("--start").value_or(""));
-    put_bytes(query, "end", arguments.value("--end").value_or(""));
-  } else if (has_word || flag) {
-    put_bytes(query, "prefix", flag ? *flag : arguments.words[0]);
+  Result<json::object> fields = fields_given(session, verb);
+  if (fields.ok() && !arguments.words.empty()) {
+    put_bytes(*fields, "prefix", arguments.words[0]);
   }
-  return true;
+  return fields;
 }
 
-constexpr std::string_view kRangeUsage = "give a prefix, or --start and --end, not both";
-
-// Prints the page that `target` answers to `query` and takes that on behind it; false at the end.
-Result<bool> print_page(Session& session, const Target& target, json::object& query,
+// Prints one page, and sets the query to the next one. Returns false at the end.
+Result<bool> print_page(Session& session, const service::VerbInfo& verb, json::object& query,
                         uint64_t& left) {
   query["limit"] = std::min<uint64_t>(left, limits::kBatchItemsMax);
-  const Result<Answer> answer = session.call(
-      {.method = "POST", .target = target.text(), .body = json::serialize(query), .reads = true});
+  const Result<Answer> answer = send_verb(session, verb, query);
   RETURN_IF_ERROR(answer);
   const json::object page = object_of(answer);
   if (!page.contains("items")) {
@@ -134,6 +126,37 @@ Result<bool> print_page(Session& session, const Target& target, json::object& qu
   query.erase("resume_base64");
   put_bytes(query, "resume", after);
   return !after.empty();
+}
+
+// The limit counts for all pages together; without one, all keys are printed.
+Exit print_pages(Session& session, const service::VerbInfo& verb, Result<json::object> query) {
+  if (!query.ok()) {
+    return session.usage_error(query.status().message());
+  }
+  uint64_t left = query->contains("limit") ? get_number(*query, "limit") : UINT64_MAX;
+  for (Result<bool> more = true; *more && left > 0;) {
+    more = print_page(session, verb, *query, left);
+    if (!more.ok()) {
+      return session.fail(more.status());
+    }
+  }
+  return Exit::kDone;
+}
+
+// Prints the sum over all requests of a command.
+Exit print_count(Session& session, const service::Verb& verb, uint64_t count) {
+  const json::object sum = {{"count", count}};
+  session.print(session.json() ? json::serialize(sum) + "\n" : said_of(verb, sum));
+  return Exit::kDone;
+}
+
+std::string index_line(const json::object& index) {
+  std::string line = get_bytes(index, "index") + " on " + get_bytes(index, "field");
+  line += get_flag(index, "unique") ? ", unique: " : ": ";
+  line +=
+      get_bytes(index, "state") + ", " + std::to_string(get_number(index, "entries")) + " entries";
+  const std::string conflict = get_bytes(index, "conflict");
+  return line + (conflict.empty() ? "" : "; not unique at " + conflict) + "\n";
 }
 
 }  // namespace
@@ -183,25 +206,22 @@ Exit kv_put_many(Session& session) {
     }
     count += get_number(object_of(answer), "count");
   }
-  session.print(session.json() ? "{\"count\":" + std::to_string(count) + "}\n"
-                               : "ok, " + std::to_string(count) + " stored\n");
-  return Exit::kDone;
+  return print_count(session, kv::PutMany::kVerb, count);
 }
 
 Exit kv_get_many(Session& session) {
-  return show(session, ask_for(session, session.arguments().words, false),
-              [&session](const json::object& answer) {
-                std::string lines;
-                for (const json::value& item : get_list(answer, "items")) {
-                  lines += item.is_object() ? line_of(session, item.get_object(), false) : "";
-                }
-                return lines;
-              });
+  return show(session, ask_for(session, false), [&session](const json::object& answer) {
+    std::string lines;
+    for (const json::value& item : get_list(answer, "items")) {
+      lines += item.is_object() ? line_of(session, item.get_object(), false) : "";
+    }
+    return lines;
+  });
 }
 
 Exit kv_exists(Session& session) {
   const std::vector<std::string>& keys = session.arguments().words;
-  const Result<Answer> answer = ask_for(session, keys, true);
+  const Result<Answer> answer = ask_for(session, true);
   const json::object found = object_of(answer);
   const json::array& items = get_list(found, "items");
   size_t absent = 0;
@@ -214,73 +234,27 @@ Exit kv_exists(Session& session) {
   return absent > 0 ? Exit::kRefused : shown;
 }
 
-Exit kv_touch_many(Session& session) {
-  const Arguments& arguments = session.arguments();
-  if (arguments.has("--ttl") == arguments.has("--persist")) {
-    return session.usage_error("give either --ttl or --persist");
-  }
-  json::object body = {{"keys", key_list(arguments.words)}};
-  if (const auto ttl = arguments.value("--ttl")) {
-    body["ttl"] = *ttl;
-  } else {
-    body["persist"] = true;
-  }
-  return show(session, post(session, target_of(session, "/v1/kv:touch_many").text(), body),
-              [](const json::object& answer) {
-                return std::to_string(get_number(answer, "count")) + " touched\n";
-              });
-}
-
-Exit print_pages(Session& session, const std::string& path, json::object query, uint64_t limit) {
-  Target target = target_of(session, path);
-  pass_read_flags(session, target);
-  query["keys_only"] = session.arguments().has("--keys-only");
-  query["reverse"] = session.arguments().has("--reverse");
-  while (limit > 0) {
-    const Result<bool> more = print_page(session, target, query, limit);
-    if (!more.ok()) {
-      return session.fail(more.status());
-    }
-    if (!*more) {
-      break;
-    }
-  }
-  return Exit::kDone;
-}
-
-Result<uint64_t> read_limit(const Session& session) {
-  const auto text = session.arguments().value("--limit");
-  return text ? parse_whole(*text, "--limit") : UINT64_MAX;
-}
-
 Exit kv_scan(Session& session) {
-  const Arguments& arguments = session.arguments();
-  const Result<uint64_t> limit = read_limit(session);
-  json::object query;
-  if (!limit.ok() || !put_range(arguments, query)) {
-    return session.usage_error(limit.ok() ? kRangeUsage : limit.status().message());
-  }
-  return print_pages(session, "/v1/kv:scan", std::move(query), *limit);
+  return print_pages(session, kv::kInfoOf<kv::Scan>, range_given(session, kv::kInfoOf<kv::Scan>));
+}
+
+Exit kv_find(Session& session) {
+  return print_pages(session, kv::kInfoOf<kv::Find>, fields_given(session, kv::kInfoOf<kv::Find>));
 }
 
 // Deletes in steps until nothing is left, so that no step blocks other requests.
 Exit kv_delete_range(Session& session) {
-  const Arguments& arguments = session.arguments();
-  json::object query;
-  if (!put_range(arguments, query)) {
-    return session.usage_error(kRangeUsage);
+  const service::VerbInfo& verb = kv::kInfoOf<kv::DeleteRange>;
+  const Result<json::object> fields = range_given(session, verb);
+  if (!fields.ok()) {
+    return session.usage_error(fields.status().message());
   }
-  if (query.empty() != arguments.has("--all")) {
+  if (fields->empty() || (fields->contains("all") && fields->size() > 1)) {
     return session.usage_error("give --prefix, --start, --end; or --all to delete every key");
   }
-  if (query.empty()) {
-    query["all"] = true;
-  }
   uint64_t count = 0;
-  bool more = true;
-  while (more) {
-    const Result<Answer> answer =
-        post(session, target_of(session, "/v1/kv:delete_range").text(), query);
+  for (bool more = true; more;) {
+    const Result<Answer> answer = send_verb(session, verb, *fields);
     if (!answer.ok()) {
       session.tell_done("deleted", count);
       return session.fail(answer.status());
@@ -289,19 +263,17 @@ Exit kv_delete_range(Session& session) {
     count += get_number(deleted, "count");
     more = get_flag(deleted, "more");
   }
-  session.print(session.json() ? "{\"count\":" + std::to_string(count) + "}\n"
-                               : std::to_string(count) + " deleted\n");
-  return Exit::kDone;
+  return print_count(session, verb.verb, count);
 }
 
-Exit kv_stats(Session& session) {
-  Target target = target_of(session, "/v1/kv:stats");
-  return show(session, session.call({.target = pass_read_flags(session, target).text()}),
-              [](const json::object& body) {
-                return std::to_string(get_number(body, "keys")) + " keys, " +
-                       std::to_string(get_number(body, "bytes")) + " bytes of keys and values, " +
-                       std::to_string(get_number(body, "expiring")) + " that expire\n";
-              });
+Exit kv_indexes(Session& session) {
+  return run_declared(session, kv::kInfoOf<kv::Indexes>, [](const json::object& answer) {
+    std::string lines;
+    for (const json::value& index : get_list(answer, "indexes")) {
+      lines += index.is_object() ? index_line(index.get_object()) : "";
+    }
+    return lines;
+  });
 }
 
 }  // namespace quorate::cli

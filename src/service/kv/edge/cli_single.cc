@@ -1,69 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate kv: commands on one key, and on one bucket.
-#include <boost/json/serialize.hpp>
-#include <charconv>
+#include <algorithm>
 
 #include "base/text.h"
 #include "cli/requests.h"
 #include "cli/table.h"
+#include "cli/verb_commands.h"
 #include "service/kv/edge/cli.h"
+#include "service/kv/form.h"
 
 namespace quorate::cli {
 
 namespace json = boost::json;
+namespace kv = service::kv;
 using client::Answer;
 using client::Call;
 
 namespace {
 
-struct ConditionRow {
-  std::string_view flag;
-  std::string_view name;
-};
-constexpr ConditionRow kConditions[] = {{"--if-absent", "if_absent"},
-                                        {"--if-present", "if_present"},
-                                        {"--if-version", "if_version"},
-                                        {"--if-modified", "if_modified"}};
-
-// A value may consist of any bytes, or be empty, so it is encoded.
-size_t pass_conditions(const Arguments& arguments, Target& target) {
-  size_t passed = 0;
-  for (const ConditionRow& row : kConditions) {
-    passed += arguments.has(row.flag) ? 1 : 0;
-    target.pass(arguments, row.flag, row.name);
-  }
-  if (const auto value = arguments.value("--if-value")) {
-    ++passed;
-    target.add("if_value_base64", base64_encode(*value));
-  }
-  return passed;
-}
-
-Exit write_raw(Session& session, std::string_view method, const Target& target, std::string value) {
-  return show(session,
-              session.write({.method = std::string(method),
-                             .target = target.text(),
-                             .body = std::move(value),
-                             .headers = {{"Content-Type", "application/octet-stream"}}}),
-              [](const json::object& body) {
-                return "ok, version " + std::to_string(get_number(body, "version")) + "\n";
-              });
-}
-
-Exit put_with(Session& session, size_t conditions_min) {
-  const Arguments& arguments = session.arguments();
-  Target target = target_of_key(session, arguments.words[0]);
-  target.pass(arguments, "--ttl", "ttl").pass(arguments, "--keep-ttl", "keep_ttl");
-  const size_t conditions = pass_conditions(arguments, target);
-  if (conditions < conditions_min || conditions > 1) {
-    return session.usage_error(conditions_min == 1 ? "give exactly one of the --if- flags"
-                                                   : "give at most one of the --if- flags");
-  }
-  Result<std::string> value = read_value(session, 1);
-  if (!value.ok()) {
-    return session.fail_input(value.status());
-  }
-  return write_raw(session, "PUT", target, std::move(*value));
+auto count_conditions(const Session& session) {
+  return std::ranges::count_if(session.arguments().flags,
+                               [](const auto& flag) { return flag.first.starts_with("--if-"); });
 }
 
 std::string describe_item(const json::object& body, const Answer& answer) {
@@ -115,33 +72,33 @@ Exit print_elements(Session& session, const Target& target, Result<Answer> answe
 
 Exit increment(Session& session, bool down) {
   const Arguments& arguments = session.arguments();
+  const service::VerbInfo& verb = kv::kInfoOf<kv::Increment>;
   const std::string text = arguments.words.size() > 1 ? arguments.words[1] : "1";
   int64_t by = 0;
-  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), by);
-  if (error != std::errc() || end != text.data() + text.size() || (down && by == INT64_MIN)) {
+  if (!read_whole(text, by) || (down && by == INT64_MIN)) {
     return session.usage_error("'" + text + "' is not a whole number");
   }
-  Target target = target_of_key(session, arguments.words[0], "/increment");
-  target.add("by", std::to_string(down ? -by : by)).pass(arguments, "--ttl", "ttl");
-  return show(session, session.write({.method = "POST", .target = target.text()}),
-              [](const json::object& body) {
-                const json::value* value = body.if_contains("value");
-                return (value == nullptr ? "?" : json::serialize(*value)) + "\n";
-              });
+  json::object fields = fields_given(session, verb).value();  // only the server checks --ttl
+  fields["by"] = down ? -by : by;
+  return show(session, send_verb(session, verb, fields),
+              [&verb](const json::object& answer) { return said_of(verb.verb, answer); });
 }
 
-Exit touch_with(Session& session, Target target) {
-  return show(session, session.write({.method = "POST", .target = target.text()}),
-              [](const json::object& body) {
-                return (get_number(body, "count") == 0 ? "unchanged, " : "ok, ") +
-                       describe_expiry(body) + "\n";
-              });
+std::string touched_line(const json::object& body) {
+  return (get_number(body, "count") == 0 ? "unchanged, " : "ok, ") + describe_expiry(body) + "\n";
 }
 
 }  // namespace
 
-Exit kv_put(Session& session) { return put_with(session, 0); }
-Exit kv_cas(Session& session) { return put_with(session, 1); }
+Exit kv_put(Session& session) {
+  return count_conditions(session) > 1 ? session.usage_error("give at most one of the --if- flags")
+                                       : run_declared(session, kv::kInfoOf<kv::Put>);
+}
+
+Exit kv_cas(Session& session) {
+  return count_conditions(session) != 1 ? session.usage_error("give exactly one of the --if- flags")
+                                        : run_declared(session, kv::kInfoOf<kv::Put>);
+}
 
 Exit kv_get(Session& session) {
   const Arguments& arguments = session.arguments();
@@ -173,80 +130,32 @@ Exit kv_ttl(Session& session) {
 }
 
 Exit kv_del(Session& session) {
-  const Arguments& arguments = session.arguments();
-  const auto line = [](const json::object& body) {
-    return std::to_string(get_number(body, "count")) + " deleted\n";
-  };
-  Target one = target_of_key(session, arguments.words[0]);
-  const size_t conditions = pass_conditions(arguments, one);
-  if (conditions > 1 || (conditions == 1 && arguments.words.size() > 1)) {
+  const bool is_one = session.arguments().words.size() == 1;
+  if (count_conditions(session) > (is_one ? 1 : 0)) {
     return session.usage_error("one condition, and that for one key");
   }
-  if (arguments.words.size() == 1) {
-    return show(session, session.write({.method = "DELETE", .target = one.text()}), line);
-  }
-  const json::object body = {{"keys", key_list(arguments.words)}};
-  return show(session, post(session, target_of(session, "/v1/kv:delete_many").text(), body), line);
+  return run_declared(session, is_one ? kv::kInfoOf<kv::Delete> : kv::kInfoOf<kv::DeleteMany>);
 }
 
 Exit kv_touch(Session& session) {
-  const Arguments& arguments = session.arguments();
-  if (arguments.has("--ttl") == arguments.has("--persist")) {
-    return session.usage_error("give either --ttl or --persist");
-  }
-  Target target = target_of_key(session, arguments.words[0], "/touch");
-  target.pass(arguments, "--ttl", "ttl").pass(arguments, "--persist", "persist");
-  return touch_with(session, target.pass(arguments, "--when", "when"));
+  return run_declared(session, kv::kInfoOf<kv::Touch>, touched_line);
 }
 
 Exit kv_persist(Session& session) {
-  Target target = target_of_key(session, session.arguments().words[0], "/touch");
-  return touch_with(session, target.add("persist", "true"));
+  const json::object fields = {{"key", session.arguments().words[0]}, {"persist", true}};
+  return show(session, send_verb(session, kv::kInfoOf<kv::Touch>, fields), touched_line);
 }
 
 Exit kv_incr(Session& session) { return increment(session, false); }
 Exit kv_decr(Session& session) { return increment(session, true); }
 
-Exit kv_append(Session& session) {
-  Result<std::string> value = read_value(session, 1);
-  if (!value.ok()) {
-    return session.fail_input(value.status());
-  }
-  return write_raw(session, "POST", target_of_key(session, session.arguments().words[0], "/append"),
-                   std::move(*value));
-}
-
-Exit kv_set_range(Session& session) {
-  const Arguments& arguments = session.arguments();
-  const Result<uint64_t> offset = parse_whole(arguments.words[1], "OFFSET");
-  if (!offset.ok()) {
-    return session.usage_error(offset.status().message());
-  }
-  Result<std::string> value = read_value(session, 2);
-  if (!value.ok()) {
-    return session.fail_input(value.status());
-  }
-  Target target = target_of_key(session, arguments.words[0], "/set_range");
-  return write_raw(session, "POST", target.add("offset", arguments.words[1]), std::move(*value));
-}
-
 // The exit code says whether the tokens were granted, so that a script needs no output.
 Exit kv_rate_limit(Session& session) {
-  const Arguments& arguments = session.arguments();
-  json::object body = {{"name", arguments.words[0]}};
-  for (const char* name : {"burst", "tokens", "cost"}) {
-    if (const auto text = arguments.value(std::string("--") + name)) {
-      const Result<uint64_t> number = parse_whole(*text, std::string("--") + name);
-      if (!number.ok()) {
-        return session.usage_error(number.status().message());
-      }
-      body[name] = *number;
-    }
+  const Result<json::object> fields = fields_given(session, kv::kInfoOf<kv::RateLimit>);
+  if (!fields.ok()) {
+    return session.usage_error(fields.status().message());
   }
-  if (const auto period = arguments.value("--period")) {
-    body["period"] = *period;
-  }
-  const Result<Answer> answer = post(session, target_of(session, "/v1/kv:rate_limit").text(), body);
+  const Result<Answer> answer = send_verb(session, kv::kInfoOf<kv::RateLimit>, *fields);
   const Exit shown = show(session, answer, [](const json::object& rated) {
     if (get_flag(rated, "allowed")) {
       return "allowed, " + std::to_string(get_number(rated, "tokens_left")) + " left\n";

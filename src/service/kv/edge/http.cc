@@ -1,42 +1,239 @@
 // SPDX-License-Identifier: Apache-2.0
+// The table of the routes of keys. A declared verb needs one row, with an example of its response;
+// its path, fields and documentation follow from the declaration (service/kv/form.h).
 #include "service/kv/edge/http.h"
 
+#include <algorithm>
+#include <deque>
 #include <memory>
 
-#include "edge/http/arguments.h"
+#include "base/text.h"
+#include "edge/http/bind_verbs.h"
+#include "edge/http/json_sink.h"
 #include "service/kv/edge/http_rows.h"
 
 namespace quorate::edge::http {
+
+namespace kv = service::kv;
+
 namespace {
+
+// ---- responses ----------------------------------------------------------------------------------
+// writer_of(verb) returns the function that writes the fields of the response. By default, they are
+// the declared fields of the answer. Verbs that share an answer, or return items, have their own.
+
+template <class V>
+auto writer_of(const V&) {
+  return [](const typename V::Answer& answer, JsonWriter& json, Stamp now) {
+    JsonSink sink(json, now);
+    service::Printable(answer).print(sink);
+  };
+}
+
+auto writer_of(const kv::Put&) {
+  return [](const kv::Written& written, JsonWriter& json, Stamp now) {
+    json.field("version", written.version).field("revision", written.revision.value());
+    write_previous(written.previous, now, json);
+  };
+}
+
+void write_grown(const kv::Written& written, JsonWriter& json, Stamp) {
+  json.field("version", written.version).field("bytes", written.value_bytes);
+  json.field("revision", written.revision.value());
+}
+auto writer_of(const kv::Append&) { return write_grown; }
+auto writer_of(const kv::SetRange&) { return write_grown; }
+
+auto writer_of(const kv::Delete&) {
+  return [](const kv::Removed& removed, JsonWriter& json, Stamp now) {
+    json.field("count", removed.count).field("revision", removed.revision.value());
+    write_previous(removed.previous, now, json);
+  };
+}
+
+auto writer_of(const kv::Touch&) { return write_touched; }
+auto writer_of(const kv::Increment&) { return write_counted; }
+
+constexpr auto write_count = [](const auto& answer, JsonWriter& json, Stamp) {
+  json.field("count", answer.count);
+};
+auto writer_of(const kv::DeleteMany&) { return write_count; }
+auto writer_of(const kv::TouchMany&) { return write_count; }
+
+auto writer_of(const kv::DeleteRange&) {
+  return [](const kv::Removed& removed, JsonWriter& json, Stamp) {
+    json.field("count", removed.count).field("more", removed.more);
+  };
+}
+
+void write_changed(const kv::Settled& settled, JsonWriter& json, Stamp) {
+  json.field("changed", settled.steps > 0);
+}
+auto writer_of(const kv::CreateIndex&) { return write_changed; }
+auto writer_of(const kv::DropIndex&) { return write_changed; }
+
+void write_with_key(std::string_view key, const kv::Item& item, bool with_value, Stamp now,
+                    JsonWriter& json) {
+  json.begin_object();
+  write_bytes("key", key, json);
+  write_item(item, with_value, now, json);
+  json.end_object();
+}
+
+// The items are in the order of the request and do not repeat its keys.
+auto writer_of(const kv::GetMany& query) {
+  using Keys = std::vector<std::string>;
+  return [keys = std::make_shared<const Keys>(query.keys.begin(), query.keys.end()),
+          with_values = query.with_values](const kv::Items& found, JsonWriter& json, Stamp now) {
+    json.key("items").begin_array();
+    for (size_t at = 0; at < found.items.size() && at < keys->size(); ++at) {
+      const kv::Item& item = found.items[at];
+      item.found() ? write_with_key((*keys)[at], item, with_values, now, json) : void(json.null());
+    }
+    json.end_array();
+  };
+}
+
+void end_page(std::string_view resume, JsonWriter& json) {
+  json.end_array();
+  if (!resume.empty()) {
+    write_bytes("resume", resume, json);
+  }
+}
+
+auto writer_of(const kv::Scan& query) {
+  return [with_values = query.with_values](const kv::Page& page, JsonWriter& json, Stamp now) {
+    json.key("items").begin_array();
+    for (const kv::Item& item : page.items) {
+      write_with_key(item.key, item, with_values, now, json);
+    }
+    end_page(page.resume, json);
+  };
+}
+
+auto writer_of(const kv::Find& query) {
+  return [with_values = query.with_values](const kv::Hits& page, JsonWriter& json, Stamp now) {
+    json.key("items").begin_array();
+    for (const kv::Hit& hit : page.hits) {
+      write_with_key(hit.key(), hit.item, with_values, now, json);
+    }
+    end_page(page.resume, json);
+  };
+}
+
+auto writer_of(const kv::Indexes&) {
+  return [](const kv::IndexList& list, JsonWriter& json, Stamp) {
+    json.key("indexes").begin_array();
+    for (const kv::IndexList::Index& index : list.indexes) {
+      json.begin_object().field("index", index.name).field("field", index.path);
+      json.field("unique", index.unique).field("state", name_of(index.stage));
+      json.field("entries", index.entries);
+      if (name_of(index.stage) == "failed") {
+        write_bytes("conflict", index.cursor, json);
+      }
+      json.end_object();
+    }
+    json.end_array();
+  };
+}
+
+// ---- requests -----------------------------------------------------------------------------------
+
+template <class V>
+auto read_options_of(const Request& request) {
+  if constexpr (kv::kInfoOf<V>.is_query) {
+    return read_read_options(request);
+  } else {
+    return read_write_options(request);
+  }
+}
+
+// The verb views the request, `body` and `texts`.
+template <class V>
+Status read_verb(const Asked& asked, boost::json::object& body, kv::Texts& texts, V& verb) {
+  const Request& request = asked.request;
+  if constexpr (kv::has_json_body(V::kVerb)) {
+    Result<boost::json::object> parsed = parse_object(request.body);
+    RETURN_IF_ERROR(parsed);
+    body = std::move(*parsed);
+    KvBody source(body, texts);
+    verb = kv::Form(source, asked.keyspace, texts).read<V>();
+    RETURN_IF_ERROR(source.finish());
+  } else {
+    KvQuery source(request, texts);
+    verb = kv::Form(source, asked.keyspace, texts).read<V>();
+    RETURN_IF_ERROR(source.finish());
+  }
+  if constexpr (requires { verb.condition; }) {
+    return read_tags(request, verb.condition);
+  } else {
+    return kv::kInfoOf<V>.can_be_fenced ? refuse_tags(request) : Status::success();
+  }
+}
+
+// True if the request has nothing but a key and a value. The names of all headers that a write
+// reads begin with "If-", "Idempotency-" or "Quorate-".
+bool is_plain(const Request& request) {
+  return request.query.empty() &&
+         std::none_of(request.headers.begin(), request.headers.end(), [](const auto& header) {
+           const char first = header.first.empty() ? ' ' : lower_case_of(header.first.front());
+           return first == 'i' || first == 'q';
+         });
+}
+
+}  // namespace
+
+template <class V, auto kCall>
+Status KvRows::declared(const Asked& asked, const Responder& responder) {
+  const auto options = read_options_of<V>(asked.request);
+  RETURN_IF_ERROR(options);
+  boost::json::object body;
+  kv::Texts texts;
+  V verb;
+  RETURN_IF_ERROR(read_verb(asked, body, texts, verb));
+  auto done = answer<typename V::Answer>(responder, writer_of(verb));
+  if constexpr (std::is_null_pointer_v<decltype(kCall)>) {
+    api_.write(verb, *options, std::move(done));
+  } else {
+    (api_.*kCall)(verb, *options, std::move(done));
+  }
+  return Status::success();
+}
+
+Status KvRows::put(const Asked& asked, const Responder& responder) {
+  const Request& request = asked.request;
+  if (!is_plain(request)) {
+    return declared<kv::Put>(asked, responder);
+  }
+  const kv::Put put{asked.keyspace, request.parameter("key"), request.body};
+  api_.write(put, {.caller = request.caller.get()}, answer<kv::Written>(responder, writer_of(put)));
+  return Status::success();
+}
+
+namespace {
+
+// ---- the table ----------------------------------------------------------------------------------
 
 // Responds now or later, or returns the error in the request.
 using KvRun = Status (KvRows::*)(const Asked&, const Responder&);
 
 struct KvRoute {
-  RouteText text;
+  RouteText text;  // of a declared verb: only the example of its response
   KvRun run;
+  const service::VerbInfo* verb = nullptr;
 };
 
-constexpr Parameter kKey = {"key", In::kPath, "string",
-                            "Any bytes, percent-encoded; slashes may stand as they are."};
-constexpr Parameter kTimeout = {"timeout", In::kQuery, "string",
-                                "How long to wait, such as 2s (10s)."};
-constexpr Parameter kIdempotency = {
-    "Idempotency-Key", In::kHeader, "string",
-    "Names this write: repeated with the same key it is done once and answered alike."};
+template <class V, auto kCall = nullptr>
+constexpr KvRoute declared(std::string_view answer, KvRun run = &KvRows::declared<V, kCall>) {
+  return {
+      {.method = Method::kOther, .pattern = {}, .answer_example = answer}, run, &kv::kInfoOf<V>};
+}
+
+constexpr std::string_view kKvGroup = "Keys and values";
+constexpr std::string_view kSameForBytes = "The same, for bytes that are not text.";
+
 constexpr Parameter kKeyspace = {"keyspace", In::kQuery, "string",
                                  "The keyspace (the default one); or the header Quorate-Keyspace."};
-constexpr Parameter kTtl = {"ttl", In::kQuery, "string", "1500ms, 30s, 10m, 2h, 7d, or seconds."};
-constexpr Parameter kIfVersion = {"if_version", In::kQuery, "integer",
-                                  "Only if the key has this version; a new one has 1."};
-constexpr Parameter kIfModified = {"if_modified", In::kQuery, "integer",
-                                   "Only if its last change had this revision."};
-constexpr Parameter kIfValue = {"if_value", In::kQuery, "string",
-                                "Only if the key has this value."};
-constexpr Parameter kIfValueCoded = {"if_value_base64", In::kQuery, "string",
-                                     "The same, for bytes that are not text."};
-constexpr Parameter kPrevious = {"return_previous", In::kQuery, "boolean",
-                                 "Answer what was there before."};
 constexpr Parameter kFence = {
     "fence", In::kQuery, "string",
     "LOCK=TOKEN: refuse the write if a newer holder of the lock has written here. Also as the "
@@ -48,24 +245,8 @@ constexpr Parameter kConsistency = {"consistency", In::kQuery, "string",
 constexpr Parameter kBound = {"bound", In::kQuery, "string",
                               "With consistency=bounded: how stale it may be, such as 100ms."};
 
-constexpr Parameter kPut[] = {
-    kKey,
-    kTtl,
-    {"keep_ttl", In::kQuery, "boolean", "Leave the expiry as it is."},
-    {"if_absent", In::kQuery, "boolean", "Only if there is no such key (or: If-None-Match: *)."},
-    {"if_present", In::kQuery, "boolean", "Only if there is such a key (or: If-Match: *)."},
-    kIfVersion,
-    kIfModified,
-    kIfValue,
-    kIfValueCoded,
-    kPrevious,
-    kFence,
-    kFenceDomain,
-    kKeyspace,
-    kIdempotency,
-    kTimeout};
 constexpr Parameter kGet[] = {
-    kKey,
+    {"key", In::kPath, "string", kv::kKeyName.text},
     kConsistency,
     kBound,
     {"meta", In::kQuery, "boolean", "JSON without the value."},
@@ -73,50 +254,20 @@ constexpr Parameter kGet[] = {
     {"limit", In::kQuery, "integer", "For a collection: about so many elements (100; up to 1000)."},
     {"Accept", In::kHeader, "string", "application/json: value and all that is known, as JSON."},
     kKeyspace,
-    kTimeout};
-constexpr Parameter kDelete[] = {
-    kKey,         {"if_present", In::kQuery, "boolean", "An absent key is an error."},
-    kIfVersion,   kIfModified,
-    kIfValue,     kIfValueCoded,
-    kPrevious,    kFence,
-    kFenceDomain, kKeyspace,
-    kIdempotency, kTimeout};
-constexpr Parameter kTouch[] = {
-    kKey,
-    kTtl,
-    {"persist", In::kQuery, "boolean", "Let it never expire."},
-    {"when", In::kQuery, "string",
-     "always (default), if_forever, if_ending, if_later, if_sooner: by when it ends now."},
-    kFence,
-    kFenceDomain,
-    kKeyspace,
-    kIdempotency,
-    kTimeout};
-constexpr Parameter kIncrement[] = {
-    kKey,         {"by", In::kQuery, "integer", "May be negative (1)."},
-    kTtl,         kFence,
-    kFenceDomain, kKeyspace,
-    kIdempotency, kTimeout};
-constexpr Parameter kAppend[] = {kKey, kFence, kFenceDomain, kKeyspace, kIdempotency, kTimeout};
-constexpr Parameter kSetRange[] = {
-    kKey,      {"offset", In::kQuery, "integer", "Where the body goes; a gap becomes zeros."},
-    kFence,    kFenceDomain,
-    kKeyspace, kIdempotency,
-    kTimeout};
+    kTimeoutParameter};
 constexpr Parameter kWatch[] = {
     {"prefix", In::kQuery, "string", "Keys that begin so; nothing: every key."},
-    {"prefix_base64", In::kQuery, "string", "The same, for bytes that are not text."},
+    {"prefix_base64", In::kQuery, "string", kSameForBytes},
     {"after", In::kQuery, "string",
      "A cursor of an earlier watch, or a revision where one group holds the prefix (now)."},
     {"format", In::kQuery, "string", "lines (default) or events."},
     kKeyspace,
     {"Accept", In::kHeader, "string", "text/event-stream: as format=events."},
     {"Last-Event-ID", In::kHeader, "string", "As after; browsers send it by themselves."}};
-constexpr Parameter kWriteMany[] = {kFence, kFenceDomain, kKeyspace, kIdempotency, kTimeout};
-constexpr Parameter kSettle[] = {kKeyspace, kIdempotency, kTimeout};
-constexpr Parameter kCommands[] = {kConsistency, kBound, kKeyspace, kIdempotency, kTimeout};
-constexpr Parameter kDump[] = {kConsistency, kBound, kTimeout};
-constexpr Parameter kReadMany[] = {kConsistency, kBound, kKeyspace, kTimeout};
+constexpr Parameter kTxn[] = {kFence, kFenceDomain, kKeyspace, kKeyParameter, kTimeoutParameter};
+constexpr Parameter kCommands[] = {kConsistency, kBound, kKeyspace, kKeyParameter,
+                                   kTimeoutParameter};
+constexpr Parameter kDump[] = {kConsistency, kBound, kTimeoutParameter};
 
 constexpr std::string_view kItem =
     R"({"key":"a","value":"1","version":1,"created":7,"modified":7,"bytes":1,)"
@@ -129,71 +280,31 @@ constexpr std::string_view kPage =
     R"("expires_at_ms":null,"ttl_ms":null}],"resume":"a"})";
 
 constexpr KvRoute kKvRoutes[] = {
-    {{Method::kPut, "/v1/kv/{key...}", "Keys and values",
-      "Store the body, byte for byte. Durable on a majority when answered.", kPut, Body::kRaw,
-      "hello", R"({"version":1,"revision":7})"},
-     &KvRows::put},
-    {{Method::kGet, "/v1/kv/{key...}", "Keys and values",
+    declared<kv::Put>(R"({"version":1,"revision":7})", &KvRows::put),
+    {{Method::kGet, "/v1/kv/{key...}", kKvGroup,
       "The value, byte for byte; with Accept: application/json all that is known. A list, set, "
       "zset, hash or stream is always JSON: type, count, a page of elements, and next if more may "
       "follow.",
       kGet, Body::kNone, "", kItem, Access::kKnown, "", true},
      &KvRows::get},
-    {{Method::kDelete, "/v1/kv/{key...}", "Keys and values",
-      "Delete a key. If there is no such key, count is 0.", kDelete, Body::kNone, "",
-      R"({"count":1,"revision":8})"},
-     &KvRows::remove},
-    {{Method::kPost, "/v1/kv/{key...}/touch", "Keys and values",
-      "Change when a key expires, and nothing else.", kTouch, Body::kNone, "",
-      R"({"count":1,"expires_at_ms":1700000000000,"ttl_ms":30000})"},
-     &KvRows::touch},
-    {{Method::kPost, "/v1/kv/{key...}/increment", "Keys and values",
-      "Add to a number kept as text, atomically; a missing key counts as 0.", kIncrement,
-      Body::kNone, "", R"({"value":5,"version":3,"revision":9})"},
-     &KvRows::increment},
-    {{Method::kPost, "/v1/kv/{key...}/append", "Keys and values", "Append the body to the value.",
-      kAppend, Body::kRaw, " world", R"({"version":2,"bytes":11,"revision":8})"},
-     &KvRows::append},
-    {{Method::kPost, "/v1/kv/{key...}/set_range", "Keys and values",
-      "Overwrite a part of the value with the body.", kSetRange, Body::kRaw, "W",
-      R"({"version":3,"bytes":11,"revision":9})"},
-     &KvRows::set_range},
-    {{Method::kPost, "/v1/kv:put_many", "Keys and values",
-      "Store many, one round of consensus per group touched; bytes that are not text go into "
-      "key_base64 and value_base64. An item may have a ttl or an expires_at_ms.",
-      kWriteMany, Body::kJson,
-      R"({"items":[{"key":"a","value":"1"},{"key":"b","value":"2","ttl":"30s"}]})",
-      R"({"count":2})", Access::kKnown, R"({"if_all_absent":false})"},
-     &KvRows::put_many},
-    {{Method::kPost, "/v1/kv:get_many", "Keys and values",
-      "Many values in the order asked; null for what is not there.", kReadMany, Body::kJson,
-      R"({"keys":["a",{"key_base64":"AP8="}]})", kItemsOrNone, Access::kKnown,
-      R"({"keys_only":false})"},
-     &KvRows::get_many},
-    {{Method::kPost, "/v1/kv:delete_many", "Keys and values", "Delete many.", kWriteMany,
-      Body::kJson, R"({"keys":["a","b"]})", R"({"count":2})"},
-     &KvRows::delete_many},
-    {{Method::kPost, "/v1/kv:touch_many", "Keys and values",
-      "Change when many keys expire: ttl or persist.", kWriteMany, Body::kJson,
-      R"({"keys":["a","b"],"ttl":"30m"})", R"({"count":2})", Access::kKnown,
-      R"({"persist":false})"},
-     &KvRows::touch_many},
-    {{Method::kPost, "/v1/kv:delete_range", "Keys and values",
-      "Delete by prefix, or from start to before end, or all; at most limit keys of each group. If "
-      "more are left, ask again.",
-      kWriteMany, Body::kJson, R"({"prefix":"user:","limit":1000})", R"({"count":2,"more":false})",
-      Access::kKnown,
-      R"({"prefix_base64":"AP8=","start":"a","start_base64":"AA==","end":"b","end_base64":"/w==",)"
-      R"("all":false})"},
-     &KvRows::delete_range},
-    {{Method::kPost, "/v1/kv:txn", "Keys and values",
+    declared<kv::Delete>(R"({"count":1,"revision":8})"),
+    declared<kv::Touch>(R"({"count":1,"expires_at_ms":1700000000000,"ttl_ms":30000})"),
+    declared<kv::Increment>(R"({"value":5,"version":3,"revision":9})"),
+    declared<kv::Append>(R"({"version":2,"bytes":11,"revision":8})"),
+    declared<kv::SetRange>(R"({"version":3,"bytes":11,"revision":9})"),
+    declared<kv::PutMany, &kv::Api::put_many>(R"({"count":2})"),
+    declared<kv::GetMany, &kv::Api::get_many>(kItemsOrNone),
+    declared<kv::DeleteMany, &kv::Api::delete_many>(R"({"count":2})"),
+    declared<kv::TouchMany, &kv::Api::touch_many>(R"({"count":2})"),
+    declared<kv::DeleteRange, &kv::Api::delete_range>(R"({"count":2,"more":false})"),
+    {{Method::kPost, "/v1/kv:txn", kKvGroup,
       "Compare keys, then do one list of operations or the other, with nothing in between. All "
       "keys must live in one group: give them one {tag}. A compare names version, created, "
       "modified, value or exists; operations are get, put, delete, touch, increment, append, "
       "set_range. An operation that is refused returns its error, and the others count; but at a "
       "quota, nothing is done. The fence may stand in the body: "
       "\"fence\":{\"lock\":\"seats\",\"token\":7}.",
-      kWriteMany, Body::kJson,
+      kTxn, Body::kJson,
       R"({"compare":[{"key":"{u7}:seat","exists":false}],)"
       R"("then":[{"op":"put","key":"{u7}:seat","value":"12A"},)"
       R"({"op":"increment","key":"{u7}:count","by":1}],)"
@@ -203,7 +314,7 @@ constexpr KvRoute kKvRoutes[] = {
       Access::kKnown, R"({"fence":{"lock":"seats","lock_base64":"AP8=","token":7,"domain":0}})"},
      &KvRows::txn},
     {streaming(
-         {Method::kGet, "/v1/kv:watch", "Keys and values",
+         {Method::kGet, "/v1/kv:watch", kKvGroup,
           "Changes as they happen, each once and in order per group, with the value before: JSON "
           "lines, or server-sent events. Every event has a cursor, with which any node goes on "
           "after it. If the history no longer reaches back: precondition_failed, with "
@@ -212,15 +323,9 @@ constexpr KvRoute kKvRoutes[] = {
           R"({"type":"put","key":"a","value":"2","version":2,"previous":"1","revision":8,)"
           R"("group":3,"cursor":"3:8"})"}),
      &KvRows::watch},
-    {{Method::kPost, "/v1/kv:scan", "Keys and values",
-      "One page of keys in order: by prefix, or from start to before end. To go on, pass resume.",
-      kReadMany, Body::kJson, R"({"prefix":"user:","limit":100,"reverse":false,"keys_only":false})",
-      kPage, Access::kKnown,
-      R"({"prefix_base64":"AP8=","start":"a","start_base64":"AA==","end":"b","end_base64":"/w==",)"
-      R"("resume":"user:7","resume_base64":"AP8="})"},
-     &KvRows::scan},
+    declared<kv::Scan, &kv::Api::scan>(kPage),
     {reading(
-         {Method::kPost, "/v1/kv:dump", "Keys and values",
+         {Method::kPost, "/v1/kv:dump", kKvGroup,
           "A page of all that one group holds, of every keyspace, for backups: go on with the "
           "cursor until it says complete; then what came, later entries over earlier ones, is the "
           "group as it was at that revision. After precondition_failed, start again.",
@@ -231,7 +336,7 @@ constexpr KvRoute kKvRoutes[] = {
           Access::kAdmin, R"({"cursor":"BQ=="})"}),
      &KvRows::dump},
     {reading(
-         {Method::kPost, "/v1/kv:trail", "Keys and values",
+         {Method::kPost, "/v1/kv:trail", kKvGroup,
           "What changed in one group after a revision, in every keyspace and in order, each with "
           "its time: puts, deletes, ends, touches, settings of keyspaces and indexes. For "
           "archives; go on after through. precondition_failed: the history begins later.",
@@ -241,49 +346,107 @@ constexpr KvRoute kKvRoutes[] = {
           R"("value":"2","version":2}]})",
           Access::kAdmin, R"({"limit":1000})"}),
      &KvRows::trail},
-    {{Method::kPost, "/v1/kv:commands", "Keys and values",
+    {{Method::kPost, "/v1/kv:commands", kKvGroup,
       "For import, export and restore: run the commands of Redis that read and rebuild keys. The "
       "body has commands in RESP, and the response a reply for each. Those on one key run in "
       "order. Send again those whose reply is the error NOTRUN.",
       kCommands, Body::kRaw, "*2\r\n$4\r\nTYPE\r\n$1\r\na\r\n", "", Access::kKnown, "", true},
      &KvRows::commands},
-    {{Method::kPost, "/v1/kv:find", "Keys and values",
-      "Keys by a field of their JSON values, in the order of the field and then of the key: "
-      "equals, or from or above, and to or below, or all of the index. Of values only those of the "
-      "kind "
-      "asked for: numbers, text, or true and false.",
-      kReadMany, Body::kJson, R"({"index":"ages","from":18,"below":65,"limit":100})", kPage,
-      Access::kKnown,
-      R"({"equals":null,"from":null,"above":null,"to":null,"below":null,"reverse":false,)"
-      R"("keys_only":false,"resume":"CQ","resume_base64":"AP8="})"},
-     &KvRows::find},
-    {{Method::kGet, "/v1/kv:indexes", "Keys and values",
-      "The indexes of a keyspace. Failed: it should be unique, and the key told here is one too "
-      "many; drop it.",
-      kReadMany, Body::kNone, "",
-      R"({"indexes":[{"index":"ages","field":"user.age","unique":false,"state":"ready",)"
-      R"("entries":2}]})"},
-     &KvRows::indexes},
-    {{Method::kPost, "/v1/kv:create_index", "Keys and values",
-      "Declare an index on a field of JSON values: names with dots between them. It is built in "
-      "the background and kept by every write from now on. A unique one refuses a write that would "
-      "give a value to a second key, and needs a keyspace of one partition.",
-      kSettle, Body::kJson, R"({"index":"ages","field":"user.age","unique":false})",
-      R"({"changed":true})"},
-     &KvRows::create_index},
-    {{Method::kPost, "/v1/kv:drop_index", "Keys and values",
-      "Drop an index; its memory comes back step by step.", kSettle, Body::kJson,
-      R"({"index":"ages"})", R"({"changed":true})"},
-     &KvRows::drop_index},
-    {{Method::kPost, "/v1/kv:rate_limit", "Keys and values",
-      "Take tokens from a bucket, decided in one atomic step.", kSettle, Body::kJson,
-      R"({"name":"login:7","burst":10,"tokens":5,"period":"1s","cost":1})",
-      R"({"allowed":true,"tokens_left":9,"retry_after_ms":0,"full_after_ms":200})"},
-     &KvRows::rate_limit},
-    {{Method::kGet, "/v1/kv:stats", "Keys and values", "How many keys and bytes there are.",
-      kReadMany, Body::kNone, "", R"({"keys":2,"bytes":4,"expiring":1,"saved_bytes":0})"},
-     &KvRows::stats},
+    declared<kv::Find, &kv::Api::find>(kPage),
+    declared<kv::Indexes, &kv::Api::indexes>(
+        R"({"indexes":[{"index":"ages","field":"user.age","unique":false,"state":"ready",)"
+        R"("entries":2}]})"),
+    declared<kv::CreateIndex, &kv::Api::create_index>(R"({"changed":true})"),
+    declared<kv::DropIndex, &kv::Api::drop_index>(R"({"changed":true})"),
+    declared<kv::RateLimit>(
+        R"({"allowed":true,"tokens_left":9,"retry_after_ms":0,"full_after_ms":200})"),
+    declared<kv::Stats, &kv::Api::stats>(R"({"keys":2,"bytes":4,"expiring":1,"saved_bytes":0})"),
 };
+
+// ---- from a row to a route ----------------------------------------------------------------------
+
+// The text views the members below it, so this lives as long as the handler.
+struct BoundRoute {
+  std::shared_ptr<KvRows> rows;
+  kv::Keyspaces& keyspaces;
+  KvRun run;
+  RouteText text;
+  std::vector<Parameter> parameters = {};
+  std::deque<std::string> texts = {};
+};
+
+void describe_query(const std::vector<service::FieldInfo>& fields, BoundRoute& route) {
+  for (const service::FieldInfo& field : fields) {
+    if (field.name == "value") {
+      const std::string_view quoted = field.rule->example;
+      route.text.body = Body::kRaw;
+      route.text.body_example = quoted.substr(1, quoted.size() - 2);
+      continue;
+    }
+    const In in = field.name == "key" ? In::kPath : In::kQuery;
+    const std::string_view type = field.type == service::FieldType::kNumber ? "integer"
+                                  : field.type == service::FieldType::kFlag ? "boolean"
+                                                                            : "string";
+    // If-None-Match and If-Match are no fields of the verb.
+    const std::string_view header = field.name == "if_absent"    ? " Or: If-None-Match: *."
+                                    : field.name == "if_present" ? " Or: If-Match: *."
+                                                                 : "";
+    route.parameters.push_back(
+        {field.name, in, type, route.texts.emplace_back(field.rule->text).append(header)});
+    if (in == In::kQuery && kv::takes_bytes(field.name)) {
+      route.parameters.push_back(
+          {route.texts.emplace_back(field.name).append("_base64"), in, type, kSameForBytes});
+    }
+  }
+}
+
+// The example of the body has the fields whose rules have an example.
+void describe_body(const std::vector<service::FieldInfo>& fields, BoundRoute& route) {
+  std::string& example_text = route.texts.emplace_back();
+  std::string& more_text = route.texts.emplace_back();
+  JsonWriter example(example_text);
+  JsonWriter more(more_text);
+  example.begin_object();
+  more.begin_object();
+  for (const service::FieldInfo& field : fields) {
+    if (!field.rule->example.empty()) {
+      example.key(field.name).raw(field.rule->example);
+    }
+    more.key(field.name).raw(kv::takes_scalar(field.name) ? "null" : service::example_of(field));
+    if (kv::takes_bytes(field.name)) {
+      more.field(std::string(field.name) + "_base64", "");
+    }
+  }
+  example.end_object();
+  more.end_object();
+  route.text.body = Body::kJson;
+  route.text.body_example = example_text;
+  route.text.body_more = more_text;
+}
+
+void describe_route(const service::VerbInfo& info, BoundRoute& route) {
+  const service::Verb& verb = info.verb;
+  const service::HttpRoute http = service::http_route_of({}, info);
+  for (const Method method : {Method::kGet, Method::kPut, Method::kPost, Method::kDelete}) {
+    route.text.method = name_of(method) == http.method ? method : route.text.method;
+  }
+  route.text.pattern = route.texts.emplace_back(http.pattern);
+  route.text.group = kKvGroup;
+  route.text.summary = route.texts.emplace_back(verb.text)
+                           .append(verb.details.empty() ? "" : " ")
+                           .append(verb.details);
+  (kv::has_json_body(verb) ? describe_body : describe_query)(service::fields_of(info), route);
+  std::vector<Parameter>& parameters = route.parameters;
+  if (info.can_be_fenced) {
+    parameters.insert(parameters.end(), {kFence, kFenceDomain});
+  }
+  if (info.is_query) {
+    parameters.insert(parameters.end(), {kConsistency, kBound, kKeyspace, kTimeoutParameter});
+  } else {
+    parameters.insert(parameters.end(), {kKeyspace, kKeyParameter, kTimeoutParameter});
+  }
+  route.text.parameters = parameters;
+}
 
 // A body that the route does not read would be ignored silently: {"by":5} in an increment would
 // count 1. Some clients always send an object; those send an empty one.
@@ -298,33 +461,41 @@ Status check_no_body(const Request& request, const RouteText& text) {
                       "this route takes no body: what it knows stands in the query (see /docs)");
 }
 
+void run_route(kv::KeyspaceId keyspace, const BoundRoute& route, const Responder& responder) {
+  const Status status = (*route.rows.*route.run)({responder.request(), keyspace}, responder);
+  if (!status.ok()) {
+    responder.fail(status);
+  }
+}
+
+Status serve(const std::shared_ptr<BoundRoute>& route, const Request& request,
+             const Responder& responder) {
+  RETURN_IF_ERROR(check_query(request, route->text.parameters));
+  RETURN_IF_ERROR(check_no_body(request, route->text));
+  if (const auto name = argument(request, "keyspace", "Quorate-Keyspace")) {
+    route->keyspaces.resolve(
+        std::string(*name), [route, responder](const Status& found, kv::KeyspaceId keyspace) {
+          found.ok() ? run_route(keyspace, *route, responder) : responder.fail(found);
+        });
+  } else {
+    run_route({}, *route, responder);
+  }
+  return Status::success();
+}
+
 }  // namespace
 
 void bind_kv(const KvParts& parts, Router& router) {
   const auto rows = std::make_shared<KvRows>(parts.api, parts.clock, parts.timer);
   for (const KvRoute& row : kKvRoutes) {
-    router.add(row.text, [rows, &row, &keyspaces = parts.keyspaces](const Request& request,
-                                                                    Responder responder) {
-      for (const Status& status :
-           {check_query(request, row.text.parameters), check_no_body(request, row.text)}) {
-        if (!status.ok()) {
-          responder.fail(status);
-          return;
-        }
-      }
-      // The request lives as long as its responder.
-      const auto run = [rows, &row, &request, responder](const Status& found,
-                                                         service::kv::KeyspaceId keyspace) {
-        const Status status =
-            found.ok() ? ((*rows).*row.run)({request, keyspace}, responder) : found;
-        if (!status.ok()) {
-          responder.fail(status);
-        }
-      };
-      if (const auto name = argument(request, "keyspace", "Quorate-Keyspace")) {
-        keyspaces.resolve(std::string(*name), run);
-      } else {
-        run({}, {});
+    const auto route =
+        std::make_shared<BoundRoute>(BoundRoute{rows, parts.keyspaces, row.run, row.text});
+    if (row.verb != nullptr) {
+      describe_route(*row.verb, *route);
+    }
+    router.add(route->text, [route](const Request& request, const Responder& responder) {
+      if (const Status status = serve(route, request, responder); !status.ok()) {
+        responder.fail(status);
       }
     });
   }

@@ -1,20 +1,50 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "service/kv/edge/http_arguments.h"
 
-#include <array>
+#include <algorithm>
 #include <boost/json/array.hpp>
-#include <boost/json/value.hpp>
+#include <boost/json/serialize.hpp>
+#include <span>
 
-#include "base/limits.h"
 #include "base/text.h"
-#include "edge/http/arguments.h"
 
 namespace quorate::edge::http {
 
 namespace json = boost::json;
 namespace kv = service::kv;
+using service::Field;
 
 namespace {
+
+constexpr std::string_view kCoded = "_base64";
+
+Status must_be(std::string_view name, std::string_view expected) {
+  return wrong("'" + std::string(name) + "' must be " + std::string(expected));
+}
+
+// Returns the value, or notes the failure at the source.
+template <class T>
+std::optional<T> value_for(service::FieldSource& source, const Result<T>& result) {
+  if (!result.ok()) {
+    source.note(result.status());
+    return std::nullopt;
+  }
+  return *result;
+}
+
+// Decodes the field "NAME_base64", which a client gives instead of NAME.
+Result<std::string_view> decode_field(std::string_view name, bool has_text, std::string_view coded,
+                                      kv::Texts& texts) {
+  const std::string coded_name = std::string(name).append(kCoded);
+  if (has_text) {
+    return wrong("give '" + std::string(name) + "' or '" + coded_name + "', not both");
+  }
+  std::optional<std::string> bytes = base64_decode(coded);
+  if (!bytes) {
+    return must_be(coded_name, "base64");
+  }
+  return std::string_view(texts.emplace_front(std::move(*bytes)));
+}
 
 // An entity tag begins with the revision of the last change: a version comes again when a key is
 // deleted and made anew. The expiry may stand behind it, and does not matter to a write.
@@ -27,44 +57,170 @@ Result<kv::Condition> tag_condition(std::string_view text) {
   return kv::Condition{kv::Condition::Kind::kModified, *modified};
 }
 
-Result<kv::Condition> the_only(const std::vector<kv::Condition>& found) {
-  if (found.size() > 1) {
-    return wrong("give one condition only");
+void write_expiry(Stamp expires, Stamp now, JsonWriter& json) {
+  if (expires == Stamp::never()) {
+    json.key("expires_at_ms").null().key("ttl_ms").null();
+    return;
   }
-  return found.empty() ? kv::Condition() : found[0];
+  json.field("expires_at_ms", expires.millis());
+  // This does not use a Duration, whose maximum is 292 years.
+  json.field("ttl_ms", expires > now ? expires.millis() - now.millis() : int64_t{0});
 }
-
-Status read_value_condition(const Request& request, Arena& arena,
-                            std::vector<kv::Condition>& found) {
-  const auto text = request.query_value("if_value");
-  const auto coded = request.query_value("if_value_base64");
-  if (text) {
-    found.push_back({.kind = kv::Condition::Kind::kValue, .value = *text});
-  }
-  if (coded) {
-    std::optional<std::string> bytes = base64_decode(*coded);
-    if (!bytes) {
-      return wrong("'if_value_base64' is not base64");
-    }
-    arena.push_back(std::move(*bytes));
-    found.push_back({.kind = kv::Condition::Kind::kValue, .value = arena.back()});
-  }
-  return Status::success();
-}
-
-struct WhenRow {
-  std::string_view name;
-  kv::Touch::When value;
-};
-constexpr std::array<WhenRow, 5> kWhens = {{
-    {"always", kv::Touch::When::kAlways},
-    {"if_forever", kv::Touch::When::kIfForever},
-    {"if_ending", kv::Touch::When::kIfEnding},
-    {"if_later", kv::Touch::When::kIfLater},
-    {"if_sooner", kv::Touch::When::kIfSooner},
-}};
 
 }  // namespace
+
+// ---- the query string ---------------------------------------------------------------------------
+
+std::optional<std::string_view> KvQuery::text(const Field& field) {
+  if (field.name == "key") {
+    return request_.parameter("key");
+  }
+  if (field.name == "value") {
+    return request_.body;
+  }
+  const auto text = request_.query_value(field.name);
+  const auto coded = request_.query_value(std::string(field.name).append(kCoded));
+  return coded ? value_for(*this, decode_field(field.name, text.has_value(), *coded, texts_))
+               : text;
+}
+
+std::optional<uint64_t> KvQuery::number(const Field& field) {
+  const auto text = request_.query_value(field.name);
+  if (!text && !field.is_required) {
+    return std::nullopt;
+  }
+  if (!kv::takes_sign(field.name)) {
+    return value_for(*this, parse_number(text.value_or(""), field.name));
+  }
+  int64_t number = 0;
+  if (!read_whole(text.value_or(""), number)) {
+    note(must_be(field.name, "a whole number"));
+  }
+  return static_cast<uint64_t>(number);
+}
+
+std::optional<Duration> KvQuery::duration(const Field& field) {
+  const auto text = argument(request_, field.name, field.name == "ttl" ? "Quorate-Ttl" : "");
+  return text ? value_for(*this, parse_duration(*text, field.name)) : std::nullopt;
+}
+
+std::optional<bool> KvQuery::flag(const Field& field) {
+  const auto text = request_.query_value(field.name);
+  return text ? value_for(*this, parse_flag(*text, field.name)) : std::nullopt;
+}
+
+// ---- the body -----------------------------------------------------------------------------------
+
+const json::value* KvBody::find(std::string_view name) {
+  ASSERT(known_count_ < known_.size());
+  known_[known_count_++] = name;
+  if (item_ != nullptr && !item_->is_object()) {
+    note(wrong("each of '" + std::string(list_) + "' must be an object"));
+  }
+  return object_.if_contains({name.data(), name.size()});
+}
+
+std::optional<std::string_view> KvBody::string_of(const json::value* value, std::string_view name) {
+  if (value != nullptr && value->is_string()) {
+    return std::string_view(value->get_string());
+  }
+  if (value != nullptr && !value->is_null()) {
+    note(must_be(name, "a string"));
+  }
+  return std::nullopt;
+}
+
+std::optional<std::string_view> KvBody::text(const Field& field) {
+  if (field.name.empty()) {  // a key of a list
+    if (item_->is_object()) {
+      return text({.name = "key", .is_required = true});
+    }
+    if (!item_->is_string()) {
+      note(wrong("each of 'keys' must be a string, or an object with 'key' or 'key_base64'"));
+    }
+    return string_of(item_, list_);
+  }
+  const json::value* const value = find(field.name);
+  if (value != nullptr && kv::takes_scalar(field.name)) {
+    return texts_.emplace_front(json::serialize(*value));
+  }
+  const auto text = string_of(value, field.name);
+  if (kv::takes_bytes(field.name)) {
+    const std::string coded_name = std::string(field.name).append(kCoded);
+    if (const auto coded = string_of(object_.if_contains(coded_name), coded_name)) {
+      return value_for(*this, decode_field(field.name, text.has_value(), *coded, texts_));
+    }
+  }
+  if (!text && field.is_required) {
+    note(must_be(field.name, "given"));
+  }
+  return text;
+}
+
+std::optional<uint64_t> KvBody::number(const Field& field) {
+  const json::value* const value = find(field.name);
+  if (value == nullptr) {
+    return std::nullopt;
+  }
+  if (!kv::takes_sign(field.name)) {
+    return value_for(*this, number_field(object_, field.name)).value_or(std::nullopt);
+  }
+  if (!value->is_int64()) {
+    note(must_be(field.name, "a whole number of 64 bits"));
+    return std::nullopt;
+  }
+  return static_cast<uint64_t>(value->get_int64());
+}
+
+std::optional<Duration> KvBody::duration(const Field& field) {
+  return find(field.name) == nullptr
+             ? std::nullopt
+             : value_for(*this, duration_field(object_, field.name)).value_or(std::nullopt);
+}
+
+std::optional<bool> KvBody::flag(const Field& field) {
+  return find(field.name) == nullptr
+             ? std::nullopt
+             : value_for(*this, flag_field(object_, field.name)).value_or(std::nullopt);
+}
+
+void KvBody::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
+  const json::value* const value = find(field.name);
+  if (value == nullptr ? field.is_required : !value->is_array()) {
+    return note(must_be(field.name, "a list"));
+  }
+  const json::object no_fields;
+  for (size_t at = 0; value != nullptr && at < value->get_array().size() && noted().ok(); ++at) {
+    const json::value& one = value->get_array()[at];
+    KvBody item(one.is_object() ? one.get_object() : no_fields, texts_);
+    item.item_ = &one;
+    item.list_ = field.name;
+    each(item);
+    note(item.finish());
+  }
+}
+
+Status KvBody::finish() {
+  const std::span<const std::string_view> known(known_.data(), known_count_);
+  for (const auto& field : object_) {
+    const std::string_view name(field.key().data(), field.key().size());
+    const std::string_view plain =
+        name.substr(0, name.size() - (name.ends_with(kCoded) ? kCoded.size() : 0));
+    if (std::find(known.begin(), known.end(), plain) != known.end() &&
+        (plain.size() == name.size() || kv::takes_bytes(plain))) {
+      continue;
+    }
+    std::string names;
+    for (const std::string_view each : known) {
+      names.append(names.empty() ? "" : ", ").append(each);
+      names += kv::takes_bytes(each) ? ", " + std::string(each).append(kCoded) : "";
+    }
+    return wrong("unknown field '" + std::string(name) + "'; known here: " + names);
+  }
+  return noted();
+}
+
+// ---- options and headers ------------------------------------------------------------------------
 
 Result<kv::WriteOptions> read_write_options(const Request& request) {
   Reading read;
@@ -75,28 +231,6 @@ Result<kv::WriteOptions> read_write_options(const Request& request) {
       .key = call.key, .timeout = call.timeout, .fence = fence, .caller = call.caller};
 }
 
-Status read_fence(const json::object& object, Arena& arena, kv::WriteOptions& options) {
-  const json::value* const found = object.if_contains("fence");
-  if (found == nullptr) {
-    return Status::success();
-  }
-  if (!found->is_object() || !options.fence.none()) {
-    return wrong("'fence' must be an object, and must be given only once");
-  }
-  const json::object& fence = found->get_object();
-  RETURN_IF_ERROR(check_fields(fence, {"lock", "lock_base64", "token", "domain"}));
-  Reading read;
-  const std::string_view lock = read(bytes_field(fence, "lock", arena)).value_or("");
-  const uint64_t token = read(number_field(fence, "token")).value_or(0);
-  const uint64_t domain = read(number_field(fence, "domain")).value_or(0);
-  RETURN_IF_ERROR(read.status());
-  if (domain > UINT32_MAX) {
-    return wrong("the 'domain' of a fence is too large");
-  }
-  options.fence = {service::DomainId(static_cast<uint32_t>(domain)), lock, Token(token)};
-  return service::check(options.fence);
-}
-
 Result<kv::ReadOptions> read_read_options(const Request& request) {
   Reading read;
   const CallOptions call = read(read_call_options(request));
@@ -105,19 +239,26 @@ Result<kv::ReadOptions> read_read_options(const Request& request) {
   return kv::ReadOptions{.mode = mode, .timeout = call.timeout, .caller = call.caller};
 }
 
-Result<kv::Lifetime> read_lifetime(const Request& request) {
-  const Result<bool> keep = read_flag(request, "keep_ttl");
-  RETURN_IF_ERROR(keep);
-  const auto text = argument(request, "ttl", "Quorate-Ttl");
-  if (!text) {
-    return *keep ? kv::Lifetime::keep() : kv::Lifetime();
+Status read_tags(const Request& request, kv::Condition& condition) {
+  using Kind = kv::Condition::Kind;
+  const auto none_match = request.header("If-None-Match");
+  const auto match = request.header("If-Match");
+  if (!none_match && !match) {
+    return Status::success();
   }
-  if (*keep) {
-    return wrong("'ttl' and 'keep_ttl' exclude each other");
+  if (none_match && *none_match != "*") {
+    return wrong("in a write, If-None-Match must be *");
   }
-  const Result<Duration> ttl = parse_duration(*text, "ttl");
-  RETURN_IF_ERROR(ttl);
-  return kv::Lifetime::lasting(*ttl);
+  const Result<kv::Condition> tag = !match          ? kv::Condition{Kind::kAbsent}
+                                    : *match == "*" ? kv::Condition{Kind::kPresent}
+                                                    : tag_condition(*match);
+  RETURN_IF_ERROR(tag);
+  const bool is_repeated = condition == *tag && tag->kind != Kind::kModified;
+  if ((none_match && match) || (condition.kind != Kind::kNone && !is_repeated)) {
+    return wrong("give one condition only");
+  }
+  condition = *tag;
+  return Status::success();
 }
 
 Status refuse_tags(const Request& request) {
@@ -126,150 +267,16 @@ Status refuse_tags(const Request& request) {
              : Status::success();
 }
 
-Result<kv::Condition> read_condition(const Request& request, Arena& arena) {
-  std::vector<kv::Condition> found;
-  const Result<bool> absent = read_flag(request, "if_absent");
-  const Result<bool> present = read_flag(request, "if_present");
-  RETURN_IF_ERROR(absent);
-  RETURN_IF_ERROR(present);
-  const auto none_match = request.header("If-None-Match");
-  const auto match = request.header("If-Match");
-  if (none_match && *none_match != "*") {
-    return wrong("in a write, If-None-Match must be *");
-  }
-  if (*absent || none_match) {
-    found.push_back({kv::Condition::Kind::kAbsent});
-  }
-  if (*present || (match && *match == "*")) {
-    found.push_back({kv::Condition::Kind::kPresent});
-  }
-  if (match && *match != "*") {
-    const Result<kv::Condition> condition = tag_condition(*match);
-    RETURN_IF_ERROR(condition);
-    found.push_back(*condition);
-  }
-  if (const auto version = request.query_value("if_version")) {
-    const Result<uint64_t> number = parse_number(*version, "if_version");
-    RETURN_IF_ERROR(number);
-    found.push_back({kv::Condition::Kind::kVersion, *number});
-  }
-  if (const auto modified = request.query_value("if_modified")) {
-    const Result<uint64_t> revision = parse_number(*modified, "if_modified");
-    RETURN_IF_ERROR(revision);
-    found.push_back({kv::Condition::Kind::kModified, *revision});
-  }
-  RETURN_IF_ERROR(read_value_condition(request, arena, found));
-  return the_only(found);
+// ---- responses ----------------------------------------------------------------------------------
+
+void write_touched(const kv::Touched& touched, JsonWriter& json, Stamp now) {
+  json.field("count", touched.count);
+  write_expiry(touched.expires, now, json);
 }
 
-Result<kv::Condition> read_condition(const json::object& object, Arena& arena) {
-  std::vector<kv::Condition> found;
-  Reading read;
-  if (read(flag_field(object, "if_absent")).value_or(false)) {
-    found.push_back({kv::Condition::Kind::kAbsent});
-  }
-  if (read(flag_field(object, "if_present")).value_or(false)) {
-    found.push_back({kv::Condition::Kind::kPresent});
-  }
-  if (const auto version = read(number_field(object, "if_version"))) {
-    found.push_back({kv::Condition::Kind::kVersion, *version});
-  }
-  if (const auto modified = read(number_field(object, "if_modified"))) {
-    found.push_back({kv::Condition::Kind::kModified, *modified});
-  }
-  if (const auto value = read(bytes_field(object, "if_value", arena))) {
-    found.push_back({.kind = kv::Condition::Kind::kValue, .value = *value});
-  }
-  RETURN_IF_ERROR(read.status());
-  return the_only(found);
-}
-
-Result<std::vector<std::string_view>> read_keys(const json::object& object, Arena& arena) {
-  const json::value* list = object.if_contains("keys");
-  if (list == nullptr || !list->is_array()) {
-    return wrong("'keys' must be a list");
-  }
-  std::vector<std::string_view> keys;
-  keys.reserve(list->get_array().size());
-  for (const json::value& entry : list->get_array()) {
-    if (entry.is_string()) {
-      arena.emplace_back(entry.get_string());
-      keys.push_back(arena.back());
-      continue;
-    }
-    if (!entry.is_object()) {
-      return wrong("each of 'keys' must be a string, or an object with 'key' or 'key_base64'");
-    }
-    RETURN_IF_ERROR(check_fields(entry.get_object(), {"key", "key_base64"}));
-    const Result<std::optional<std::string_view>> key =
-        bytes_field(entry.get_object(), "key", arena);
-    RETURN_IF_ERROR(key);
-    if (!key->has_value()) {
-      return wrong("one of 'keys' has no key");
-    }
-    keys.push_back(**key);
-  }
-  return keys;
-}
-
-Result<kv::Range> read_range(const json::object& body, Arena& arena) {
-  Reading read;
-  const auto prefix = read(bytes_field(body, "prefix", arena));
-  const auto start = read(bytes_field(body, "start", arena));
-  const auto end = read(bytes_field(body, "end", arena));
-  RETURN_IF_ERROR(read.status());
-  if (prefix && (start || end)) {
-    return Status(Code::kInvalidArgument, "give 'prefix', or 'start' and 'end', not both");
-  }
-  if (!prefix) {
-    return kv::Range{start.value_or(""), end.value_or("")};
-  }
-  return kv::Range{*prefix, arena.emplace_back(kv::prefix_end(*prefix))};
-}
-
-Result<kv::Touch::When> parse_when(std::string_view text) {
-  for (const WhenRow& row : kWhens) {
-    if (row.name == text) {
-      return row.value;
-    }
-  }
-  return wrong("'when' must be always, if_forever, if_ending, if_later or if_sooner");
-}
-
-Result<kv::PutMany::Item> read_item(const json::value& value, Arena& arena) {
-  if (!value.is_object()) {
-    return wrong("each of 'items' must be an object");
-  }
-  const json::object& object = value.get_object();
-  RETURN_IF_ERROR(
-      check_fields(object, {"key", "key_base64", "value", "value_base64", "ttl", "expires_at_ms"}));
-  Reading read;
-  const auto key = read(bytes_field(object, "key", arena));
-  const auto bytes = read(bytes_field(object, "value", arena));
-  const auto ttl = read(duration_field(object, "ttl"));
-  const auto end = read(number_field(object, "expires_at_ms"));
-  RETURN_IF_ERROR(read.status());
-  if (!key || !bytes) {
-    return wrong("each of 'items' needs a key and a value");
-  }
-  if (end && (ttl || *end == 0 || *end > kv::Lifetime::kUntilMicrosMax / 1'000)) {
-    return wrong("'expires_at_ms' must be a time from 1970 to 9999, and excludes 'ttl'");
-  }
-  if (end) {
-    return kv::PutMany::Item{*key, *bytes,
-                             kv::Lifetime::until(Stamp::from_millis(static_cast<int64_t>(*end)))};
-  }
-  return kv::PutMany::Item{*key, *bytes, ttl ? kv::Lifetime::lasting(*ttl) : kv::Lifetime()};
-}
-
-void write_expiry(Stamp expires, Stamp now, JsonWriter& json) {
-  if (expires == Stamp::never()) {
-    json.key("expires_at_ms").null().key("ttl_ms").null();
-    return;
-  }
-  json.field("expires_at_ms", expires.millis());
-  // This does not use a Duration, whose maximum is 292 years.
-  json.field("ttl_ms", expires > now ? expires.millis() - now.millis() : int64_t{0});
+void write_counted(const kv::Counted& counted, JsonWriter& json, Stamp) {
+  json.field("value", counted.value).field("version", counted.version);
+  json.field("revision", counted.revision.value());
 }
 
 void write_item(const kv::Item& item, bool with_value, Stamp now, JsonWriter& json) {

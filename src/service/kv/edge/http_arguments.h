@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Functions by which the rows of bind_kv read requests and write answers. Internal to the folder.
+// The parts of requests and responses that the routes of keys share. Internal to the folder.
 #pragma once
 
+#include <array>
 #include <boost/json/object.hpp>
 #include <optional>
-#include <string>
 #include <string_view>
-#include <vector>
 
 #include "base/status.h"
 #include "base/time.h"
@@ -14,40 +13,72 @@
 #include "edge/http/json.h"
 #include "edge/http/message.h"
 #include "service/kv/api.h"
+#include "service/kv/form.h"
 
 namespace quorate::edge::http {
+
+// KvQuery: the fields of a verb on one key. The key is in the path, the value is the body, and all
+// other fields are in the query string; ttl may also be the header Quorate-Ttl.
+class KvQuery final : public service::FieldSource {
+ public:
+  KvQuery(const Request& request, service::kv::Texts& texts) : request_(request), texts_(texts) {}
+
+  std::optional<std::string_view> text(const service::Field& field) override;
+  std::optional<uint64_t> number(const service::Field& field) override;
+  std::optional<Duration> duration(const service::Field& field) override;
+  std::optional<bool> flag(const service::Field& field) override;
+  void list(const service::Field&, UniqueFunction<void(FieldSource&)>) override {}
+  void pairs(const service::Field&, Pairs) override {}
+  // The route has already refused unknown parameters.
+  [[nodiscard]] Status finish() override { return noted(); }
+
+ private:
+  const Request& request_;
+  service::kv::Texts& texts_;
+};
+
+// KvBody: the fields of a verb on keys in a JSON object, which must outlive the verb. Unlike
+// JsonSource, it knows the types of service/kv/form.h, takes a key of a list also as an object, and
+// allocates nothing for an item, of which a batch may have thousands.
+class KvBody final : public service::FieldSource {
+ public:
+  KvBody(const boost::json::object& object, service::kv::Texts& texts)
+      : object_(object), texts_(texts) {}
+
+  std::optional<std::string_view> text(const service::Field& field) override;
+  std::optional<uint64_t> number(const service::Field& field) override;
+  std::optional<Duration> duration(const service::Field& field) override;
+  std::optional<bool> flag(const service::Field& field) override;
+  void list(const service::Field& field, UniqueFunction<void(FieldSource&)> each) override;
+  void pairs(const service::Field&, Pairs) override {}
+  // Unknown fields are reported first, because a typing error explains a missing field.
+  [[nodiscard]] Status finish() override;
+  // Marks the field as known. Returns null if it is missing.
+  const boost::json::value* find(std::string_view name);
+
+ private:
+  [[nodiscard]] std::optional<std::string_view> string_of(const boost::json::value* value,
+                                                          std::string_view name);
+
+  const boost::json::object& object_;
+  service::kv::Texts& texts_;
+  const boost::json::value* item_ = nullptr;  // of a list, if this is the source of one
+  std::string_view list_;
+  std::array<std::string_view, 12> known_;  // enough for the verb with the most fields
+  size_t known_count_ = 0;
+};
 
 // Reads Idempotency-Key, timeout, fence (or the header Quorate-Fence) and fence_domain.
 [[nodiscard]] Result<service::kv::WriteOptions> read_write_options(const Request& request);
 // Reads consistency, bound and timeout.
 [[nodiscard]] Result<service::kv::ReadOptions> read_read_options(const Request& request);
-// Reads ttl (or the header Quorate-Ttl) and keep_ttl.
-[[nodiscard]] Result<service::kv::Lifetime> read_lifetime(const Request& request);
-// Reads if_absent (If-None-Match: *), if_present (If-Match: *), if_version (If-Match: "3"),
-// if_modified, if_value, if_value_base64; the arena holds the last one.
-[[nodiscard]] Result<service::kv::Condition> read_condition(const Request& request, Arena& arena);
+// Reads If-None-Match and If-Match into the condition that the query string gave.
+[[nodiscard]] Status read_tags(const Request& request, service::kv::Condition& condition);
 // Refuses conditional headers in a write that supports no condition.
 [[nodiscard]] Status refuse_tags(const Request& request);
 
-// Reads the field "fence", with lock, token and domain; if it is missing, `options` stays
-// unchanged.
-[[nodiscard]] Status read_fence(const boost::json::object& object, Arena& arena,
-                                service::kv::WriteOptions& options);
-
-// Reads a list of keys: each a string, or {"key"} or {"key_base64"}.
-[[nodiscard]] Result<std::vector<std::string_view>> read_keys(const boost::json::object& object,
-                                                              Arena& arena);
-// Reads the same conditions from the fields of a JSON object.
-[[nodiscard]] Result<service::kv::Condition> read_condition(const boost::json::object& object,
-                                                            Arena& arena);
-// Reads "prefix", or "start" and "end", as a range whose views live in the arena.
-[[nodiscard]] Result<service::kv::Range> read_range(const boost::json::object& object,
-                                                    Arena& arena);
-[[nodiscard]] Result<service::kv::Touch::When> parse_when(std::string_view text);
-[[nodiscard]] Result<service::kv::PutMany::Item> read_item(const boost::json::value& value,
-                                                           Arena& arena);
-
-void write_expiry(Stamp expires, Stamp now, JsonWriter& json);
+void write_touched(const service::kv::Touched& touched, JsonWriter& json, Stamp now);
+void write_counted(const service::kv::Counted& counted, JsonWriter& json, Stamp now);
 // Writes the fields of an item, without braces. A collection has a type and a count, and no value.
 void write_item(const service::kv::Item& item, bool with_value, Stamp now, JsonWriter& json);
 // Writes "previous" if the request asked for it and there was a previous value.

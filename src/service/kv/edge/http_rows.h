@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// KvRows: one function per row of bind_kv's table. Internal to the folder.
+// KvRows: the functions of the routes of keys. Internal to the folder.
 #pragma once
 
 #include <memory>
@@ -25,30 +25,13 @@ class KvRows {
   KvRows(service::kv::Api& api, const env::Clock& clock, env::Timer& timer)
       : api_(api), clock_(clock), watches_(std::make_shared<WatchPump>(api, clock, timer)) {}
 
-  // One key; http_single.cc.
+  // Runs a declared verb. `kCall` is the function of the Api for it; by default, write().
+  template <class V, auto kCall = nullptr>
+  [[nodiscard]] Status declared(const Asked& asked, const Responder& responder);
+  // The same for a Put, with a short way for the common request.
   [[nodiscard]] Status put(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status get(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status remove(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status touch(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status increment(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status append(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status set_range(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status rate_limit(const Asked& asked, const Responder& responder);
 
-  // Many keys; http_many.cc.
-  [[nodiscard]] Status put_many(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status get_many(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status delete_many(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status touch_many(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status delete_range(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status scan(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status stats(const Asked& asked, const Responder& responder);
-
-  // Indexes; http_index.cc.
-  [[nodiscard]] Status create_index(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status drop_index(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status indexes(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status find(const Asked& asked, const Responder& responder);
+  [[nodiscard]] Status get(const Asked& asked, const Responder& responder);  // http_get.cc
 
   // Whole groups; http_dump.cc.
   [[nodiscard]] Status dump(const Asked& asked, const Responder& responder);
@@ -88,6 +71,7 @@ auto KvRows::answer(const Responder& responder, Write write) const {
       return;
     }
     Response response;
+    response.body.reserve(64);  // enough for most writes
     JsonWriter json(response.body);
     json.begin_object();
     write(fields, json, clock_.wall());
