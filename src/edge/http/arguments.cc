@@ -183,18 +183,19 @@ std::optional<std::string_view> argument(const Request& request, std::string_vie
 
 Status check_query(const Request& request, std::span<const Parameter> known) {
   for (const auto& [name, value] : request.query) {
+    if (std::any_of(known.begin(), known.end(), [&name = name](const Parameter& parameter) {
+          return parameter.in == In::kQuery && parameter.name == name;
+        })) {
+      continue;
+    }
     std::string names;
-    bool is_known = false;
     for (const Parameter& parameter : known) {
       if (parameter.in == In::kQuery) {
-        is_known = is_known || parameter.name == name;
         names.append(names.empty() ? "" : ", ").append(parameter.name);
       }
     }
-    if (!is_known) {
-      return Status(Code::kInvalidArgument, "unknown query parameter '" + name + "'; known here: " +
-                                                (names.empty() ? "none" : names));
-    }
+    return wrong("unknown query parameter '" + name +
+                 "'; known here: " + (names.empty() ? "none" : names));
   }
   return Status::success();
 }
@@ -466,6 +467,7 @@ void write_bytes(std::string_view name, std::string_view bytes, JsonWriter& json
 }
 
 void add_origin(const service::Origin& origin, Response& response) {
+  response.headers.reserve(response.headers.size() + 5);
   response.headers.emplace_back("Quorate-Group", std::to_string(origin.group.value()));
   response.headers.emplace_back("Quorate-Index", std::to_string(origin.index.value()));
   response.headers.emplace_back("Quorate-Node", std::to_string(origin.node.value()));

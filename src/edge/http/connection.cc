@@ -238,7 +238,7 @@ void Connection::dispatch() {
 
 void Connection::route(const std::shared_ptr<LiveExchange>& exchange) {
   const Request& request = exchange->request();
-  const std::string path(request.target.substr(0, request.target.find('?')));
+  const auto path = [&] { return std::string(request.target.substr(0, request.target.find('?'))); };
   std::optional<Target> target = parse_target(request.target);
   if (!target && !(request.method == Method::kOptions && request.target == "*")) {
     exchange->send(error_response(Status(Code::kInvalidArgument, "the target cannot be read")));
@@ -257,17 +257,17 @@ void Connection::route(const std::shared_ptr<LiveExchange>& exchange) {
   const bool known = !match.allowed.empty() || request.target == "*";
   if (match.route == nullptr && target && has_gap(*target)) {
     exchange->send(error_response(
-        Status(Code::kInvalidArgument, "a name in the path " + path + " is empty (see /docs)")));
+        Status(Code::kInvalidArgument, "a name in the path " + path() + " is empty (see /docs)")));
   } else if (match.route == nullptr && !known) {
     exchange->send(
-        error_response(Status(Code::kNotFound, "no such path: " + path + " (see /docs)")));
+        error_response(Status(Code::kNotFound, "no such path: " + path() + " (see /docs)")));
   } else if (match.route == nullptr) {
     Response response;
     if (request.method == Method::kOptions) {
       response.status = 204;
     } else {
-      response = error_response(Status(Code::kInvalidArgument,
-                                       path + " does not take this method; see the Allow header"));
+      response = error_response(Status(
+          Code::kInvalidArgument, path() + " does not take this method; see the Allow header"));
       response.status = 405;
     }
     response.headers.emplace_back("Allow", allow_of(match.allowed));

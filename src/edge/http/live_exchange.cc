@@ -75,6 +75,7 @@ LiveExchange::LiveExchange(const std::shared_ptr<Connection>& connection,
       begun_(begun) {
   request_.method = method_of(message_.method());
   request_.target = view(message_.target());
+  request_.headers.reserve(8);  // one allocation for the requests of most programs
   for (const auto& field : message_) {
     request_.headers.emplace_back(view(field.name_string()), view(field.value()));
   }

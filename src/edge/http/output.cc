@@ -16,11 +16,16 @@ bool has_no_body(int status) { return status < 200 || status == 204 || status ==
 
 // Text from a client must not add headers to the response, so control characters are replaced.
 void append_header(std::string_view name, std::string_view value, std::string& out) {
-  out.append(name).append(": ");
-  for (const char c : value) {
-    out += static_cast<unsigned char>(c) < 0x20 || c == 0x7f ? ' ' : c;
-  }
-  out += "\r\n";
+  const size_t begin = out.size();
+  out.resize(begin + name.size() + value.size() + 4);
+  char* at = std::copy(name.begin(), name.end(), out.data() + begin);
+  *at++ = ':';
+  *at++ = ' ';
+  at = std::transform(value.begin(), value.end(), at, [](char c) {
+    return static_cast<unsigned char>(c) < 0x20 || c == 0x7f ? ' ' : c;
+  });
+  *at++ = '\r';
+  *at = '\n';
 }
 
 // A HEAD response must have the same length as that to a GET, so its body is compressed as well.

@@ -59,13 +59,10 @@ int count_literals(const Router::Route& route, const Segments& path) {
   return literals;
 }
 
-std::string join(const Segments& path, size_t begin, size_t count) {
-  std::string text;
-  for (size_t i = begin; i < begin + count; ++i) {
-    text += i == begin ? "" : "/";
-    text += path[i];
-  }
-  return text;
+// The segments are views into one path, so they already have their slashes between them.
+std::string_view join(const Segments& path, size_t begin, size_t count) {
+  const std::string_view last = path[begin + count - 1];
+  return {path[begin].data(), last.data() + last.size()};
 }
 
 void read_parameters(const Segments& pattern, const Segments& path, Router::Match& match) {
@@ -107,6 +104,7 @@ void Router::add(const RouteText& text, Handler handler) {
 // name that ends like a verb is written "jobs%2Fack".
 Router::Match Router::find(Method method, const Target& target) {
   Match match;
+  match.allowed.reserve(8);
   int best = -1;
   const auto look_at = [&](const std::vector<Route*>& routes) {
     for (Route* const route : routes) {

@@ -52,6 +52,7 @@ std::optional<Target> parse_target(std::string_view text) {
   if (question != std::string_view::npos && !parse_query(text.substr(question + 1), target)) {
     return std::nullopt;
   }
+  target.segments.reserve(6);  // one allocation for most paths
   while (true) {
     const size_t slash = path.find('/');
     target.segments.push_back(path.substr(0, slash));
