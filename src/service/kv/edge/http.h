@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Keys and values over HTTP: /v1/kv/{key} with the value as the raw body, and /v1/kv:verb with
-// JSON for many.
+// JSON for many. The routes follow from the declarations of the verbs (service/kv/form.h).
 //
 // A key is any bytes: percent-encoded in a path, and in JSON either text ("key") or base64
 // ("key_base64"); values alike. Every answer carries its origin in headers: Quorate-Group,

@@ -348,6 +348,19 @@ TEST_F(KvOverHttp, bad_requests_are_refused_before_anything_is_proposed) {
       {Method::kPost, "/v1/kv:scan", R"({"prefix":"a","start":"b"})", 400},
       {Method::kPost, "/v1/kv:touch_many", R"({"keys":["a"]})", 400},
       {Method::kPut, "/v1/kv/k?ttl=soon", "", 400},
+      // Fields and values that the verbs have, but clients must not give.
+      {Method::kPost, "/v1/kv:scan", R"({"bytes_max":8000000})", 400},
+      {Method::kPost, "/v1/kv:scan", R"({"chance":1})", 400},
+      {Method::kPost, "/v1/kv:scan", R"({"keyspace":3})", 400},
+      {Method::kPost, "/v1/kv:find", R"({"index":"i","begin":"a"})", 400},
+      {Method::kPost, "/v1/kv/k/touch?ttl=1s&when=if_ending_sooner", "", 400},
+      {Method::kDelete, "/v1/kv/k?if_absent", "", 400},
+      // Fields that would be ignored, or whose default would do harm.
+      {Method::kPost, "/v1/kv:delete_range", R"({"prefix":"a","limit_base64":"MQ"})", 400},
+      {Method::kPost, "/v1/kv:delete_range", R"({"prefix":""})", 400},
+      {Method::kPost, "/v1/kv/k/set_range", "v", 400},
+      {Method::kPost, "/v1/kv:txn", R"({"then":[{"op":"put","key":"k"}]})", 400},
+      {Method::kPost, "/v1/kv:txn", R"({"then":[{"op":"get","key":"k"}],"fence":null})", 400},
   };
   for (const BadRow& row : rows) {
     EXPECT_EQ(say(row.method, row.target, row.body).status, row.status) << row.target << row.body;
