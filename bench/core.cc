@@ -106,8 +106,8 @@ void CoreBench::lease_reads() {
   while (keys.size() < arguments_.sized(10'000U, 10'000, 100)) {
     keys.push_back("key" + std::to_string(100'000'000 + keys.size()));
     api.write(service::kv::Put{.key = keys.back(), .value = std::string(256, 'v')}, {},
-              [&stored](const Status& status, const service::kv::Written&, const service::Origin&) {
-                require(status.ok(), status.to_string());
+              [&stored](const Result<service::kv::Written>& written, const service::Origin&) {
+                require(written.ok(), written.status().to_string());
                 ++stored;
               });
   }

@@ -99,11 +99,11 @@ class Caller {
 
 template <class T>
 auto answer_to(const Caller::Answered& answered) {
-  return [answered](const Status& status, const T& answer, const service::Origin&) {
-    if constexpr (requires { answer.count; }) {
-      answered(status, answer.count);
+  return [answered](const Result<T>& answer, const service::Origin&) {
+    if constexpr (requires { answer->count; }) {
+      answered(answer.status(), answer.ok() ? answer->count : 0);
     } else {
-      answered(status, 1);  // a missing key is a refusal
+      answered(answer.status(), 1);  // a missing key is a refusal
     }
   };
 }
@@ -263,8 +263,8 @@ class FollowerReads {
     for (size_t begin = 0; begin < keys_.size(); begin += kKeysAtOnce) {
       for (size_t at = begin; at < begin + kKeysAtOnce; ++at) {
         api_.write(kv::Put{.key = keys_[at], .value = value}, {},
-                   [this](const Status& status, const kv::Written&, const service::Origin&) {
-                     require_ok(status);
+                   [this](const Result<kv::Written>& written, const service::Origin&) {
+                     require_ok(written.status());
                      ++stored_;
                    });
       }
@@ -276,8 +276,8 @@ class FollowerReads {
     size_t found = 0;
     for (const std::string& key : keys_) {
       api_.get({.key = key}, {.mode = {service::Consistency::kEventual, {}}},
-               [&found](const Status& status, const kv::Found&, const service::Origin&) {
-                 found += status.ok() ? 1 : 0;
+               [&found](const Result<kv::Found>& result, const service::Origin&) {
+                 found += result.ok() ? 1 : 0;
                });
     }
     return found == keys_.size();
@@ -290,8 +290,8 @@ class FollowerReads {
     const Time::time_point begin = Time::now();
     for (size_t read = first; read < first + kReadsOfRun; ++read) {
       api_.get({.key = keys_[read % keys_.size()]}, options,
-               [this](const Status& status, const kv::Found&, const service::Origin& origin) {
-                 require_ok(status);
+               [this](const Result<kv::Found>& found, const service::Origin& origin) {
+                 require_ok(found.status());
                  ++answered_;
                  here_ += in_run_ && origin.node == NodeId(1) ? 1 : 0;
                });

@@ -71,13 +71,12 @@ TEST_F(Embedded, the_loop_takes_many_writes_without_a_thread_switch_each) {
       service::kv::Put put;
       put.key = key;
       put.value = "v";
-      api.write(put, {},
-                [&](const Status& status, const service::kv::Written&, const service::Origin&) {
-                  EXPECT_TRUE(status.ok());
-                  if (--left == 0) {
-                    all.set_value();
-                  }
-                });
+      api.write(put, {}, [&](const Result<service::kv::Written>& written, const service::Origin&) {
+        EXPECT_TRUE(written.ok());
+        if (--left == 0) {
+          all.set_value();
+        }
+      });
     }
   });
   EXPECT_EQ(all.get_future().wait_for(std::chrono::seconds(60)), std::future_status::ready);

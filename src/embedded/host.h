@@ -101,9 +101,8 @@ struct Database::State {
 // Converts an answer of the store by `make(answer, origin)` and passes it on.
 template <class T, class Make>
 auto told(Database::Done<T> done, Make make) {
-  return [done = std::move(done), make](const Status& status, const auto& answer,
-                                        const service::Origin& origin) mutable {
-    done(status.ok() ? Result<T>(make(answer, origin)) : Result<T>(status));
+  return [done = std::move(done), make](const auto& answer, const service::Origin& origin) mutable {
+    done(answer.ok() ? Result<T>(make(*answer, origin)) : Result<T>(answer.status()));
   };
 }
 

@@ -26,11 +26,12 @@ constexpr auto kCount = [](const auto& answer, const service::Origin&) { return 
 
 // A key that is not there is an answer here.
 auto told_touched(Database::Done<bool> done) {
-  return [done = std::move(done)](const Status& status, const kv::Touched& touched,
-                                  const service::Origin&) mutable {
-    const bool is_answer = status.ok() || status.code() == Code::kNotFound;
-    done(is_answer ? Result<bool>(touched.count > 0) : Result<bool>(status));
-  };
+  return
+      [done = std::move(done)](const Result<kv::Touched>& touched, const service::Origin&) mutable {
+        const bool is_answer = touched.ok() || touched.status().code() == Code::kNotFound;
+        done(is_answer ? Result<bool>(touched.ok() && touched->count > 0)
+                       : Result<bool>(touched.status()));
+      };
 }
 
 std::vector<std::string_view> views_of(const Database::Keys& keys) {

@@ -29,8 +29,8 @@ class EntranceTest : public OneNode {
     service::kv::Put put;
     put.key = key;
     put.value = value;
-    kv_->write(put, {}, [](const Status& status, const auto&, const auto&) {
-      EXPECT_TRUE(status.ok()) << status.to_string();
+    kv_->write(put, {}, [](const auto& result, const auto&) {
+      EXPECT_TRUE(result.ok()) << result.status().to_string();
     });
   }
   // A client of another node does, and that node forwards the command.

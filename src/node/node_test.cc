@@ -311,14 +311,12 @@ TEST_F(OneNode, requests_wait_until_the_number_of_groups_is_known_and_are_then_r
   ASSERT_TRUE(start().ok());
   std::vector<std::string> seen;
   node_->on_size(this, [&] { seen.push_back(std::to_string(node_->groups()) + " groups"); });
-  kv_->get({.key = "key"}, {}, [&](const Status& status, const auto&, const auto&) {
-    seen.push_back(status.to_string());
-  });
+  kv_->get({.key = "key"}, {},
+           [&](const auto& result, const auto&) { seen.push_back(result.status().to_string()); });
   service::kv::Put put;
   put.key = "key";
-  kv_->write(put, {}, [&](const Status& status, const auto&, const auto&) {
-    seen.push_back(status.to_string());
-  });
+  kv_->write(put, {},
+             [&](const auto& result, const auto&) { seen.push_back(result.status().to_string()); });
   run_for(Duration::millis(200));
   EXPECT_EQ(seen, std::vector<std::string>());
   hear_of_cluster(true, 3, 5);

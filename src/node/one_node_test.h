@@ -117,7 +117,7 @@ class OneNode : public ::testing::Test {
     service::kv::Put put;
     put.key = key;
     put.value = value;
-    kv_->write(put, {}, [&](const Status& status, const auto&, const auto&) { answer = status; });
+    kv_->write(put, {}, [&](const auto& result, const auto&) { answer = result.status(); });
     run_until(Duration::seconds(2), [&] { return answer.has_value(); });
     return answer.value_or(Status(Code::kTimeout, "no answer"));
   }
@@ -141,8 +141,8 @@ class OneNode : public ::testing::Test {
   // The value, or what went wrong.
   std::string get(std::string_view key) {
     std::optional<std::string> answer;
-    kv_->get({.key = key}, {}, [&](const Status& status, const auto& found, const auto&) {
-      answer = status.ok() ? std::string(found.item.value) : status.to_string();
+    kv_->get({.key = key}, {}, [&](const auto& found, const auto&) {
+      answer = found.ok() ? std::string(found->item.value) : found.status().to_string();
     });
     run_until(Duration::seconds(2), [&] { return answer.has_value(); });
     return answer.value_or("no answer");

@@ -152,12 +152,11 @@ class TestCluster {
     service::kv::Put put;
     put.key = key;
     put.value = std::string_view("0123456789012345678901234567890123456789").substr(0, 32);
-    machines_.at(at)->kv->write(
-        put, {}, [this, key](const Status& status, const auto&, const service::Origin&) {
-          if (status.ok()) {
-            answered_.push_back(key);
-          }
-        });
+    machines_.at(at)->kv->write(put, {}, [this, key](const auto& result, const service::Origin&) {
+      if (result.ok()) {
+        answered_.push_back(key);
+      }
+    });
   }
 
   // Everything that was answered is there, asked of `at`.
@@ -167,11 +166,10 @@ class TestCluster {
     std::string missing;
     const std::vector<std::string> keys = answered_;
     for (const std::string& key : keys) {
-      machines_.at(at)->kv->get({.key = key}, {},
-                                [&, key](const Status& status, const auto&, const auto&) {
-                                  ++asked;
-                                  missing += status.ok() ? "" : key + " ";
-                                });
+      machines_.at(at)->kv->get({.key = key}, {}, [&, key](const auto& result, const auto&) {
+        ++asked;
+        missing += result.ok() ? "" : key + " ";
+      });
     }
     run_until(Duration::seconds(15), [&] { return asked == keys.size(); });
     writing_ = true;

@@ -225,11 +225,10 @@ TEST_F(PlacementTest, every_node_answers_follower_reads_soon_while_replicas_move
     const std::string key = "key" + std::to_string(1 + world_.prng().below(written_));
     const Instant begun = world_.now();
     ++asked;
-    machine.kv->get({.key = key}, {.mode = mode},
-                    [&, begun](const Status& status, const auto&, const auto&) {
-                      answered += status.ok() || status.code() == Code::kNotFound ? 1 : 0;
-                      slowest = std::max(slowest, world_.now() - begun);
-                    });
+    machine.kv->get({.key = key}, {.mode = mode}, [&, begun](const auto& result, const auto&) {
+      answered += result.ok() || result.status().code() == Code::kNotFound ? 1 : 0;
+      slowest = std::max(slowest, world_.now() - begun);
+    });
   };
   ASSERT_TRUE(run_until(Duration::seconds(40), [&] {
     for (const auto& [id, machine] : machines_) {

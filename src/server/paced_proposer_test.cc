@@ -85,8 +85,8 @@ class Paced : public ::testing::Test {
 
   template <class Single>
   void write(const Single& command) {
-    keys_.write(command, {}, [this](const Status& status, const auto&, const auto&) {
-      EXPECT_TRUE(status.ok()) << status.to_string();
+    keys_.write(command, {}, [this](const auto& result, const auto&) {
+      EXPECT_TRUE(result.ok()) << result.status().to_string();
       ++done_;
     });
   }
@@ -107,7 +107,7 @@ TEST_F(Paced, small_commands_that_copy_a_large_value_wait_for_each_other) {
   write(kv::Touch{.key = "big", .lifetime = kv::Lifetime::lasting(Duration::seconds(9))});
   write(kv::Append{.key = "small", .value = "3"});
   keys_.txn({.then = {kv::Get{.key = "big"}}}, {},
-            [this](const Status& status, const auto&, const auto&) { done_ += status.ok(); });
+            [this](const auto& result, const auto&) { done_ += result.ok(); });
   EXPECT_EQ(node_.waiting.size(), 2u) << "the first one, and the small one";
   for (int step = 0; step < 4; ++step) {
     node_.answer();
@@ -124,8 +124,8 @@ TEST_F(Paced, scans_of_large_values_wait_for_each_other) {
   node_.answer();
   size_t bytes = 0;
   const auto scan = [&](std::string_view begin) {
-    keys_.scan({.range = {begin, {}}}, {}, [&](const Status&, const kv::Page& page, const auto&) {
-      bytes += page.items.back().value.size();
+    keys_.scan({.range = {begin, {}}}, {}, [&](const Result<kv::Page>& page, const auto&) {
+      bytes += page->items.back().value.size();
       ++done_;
     });
   };
@@ -163,7 +163,7 @@ TEST_F(Paced, a_command_that_could_not_end_in_time_is_refused_before_it_is_sent)
   for (int number = 0; number < 16; ++number) {
     keys_.write(
         kv::Put{.key = std::to_string(number), .value = value}, {},
-        [&](const Status& status, const auto&, const auto&) { refusals.push_back(status.code()); });
+        [&](const auto& result, const auto&) { refusals.push_back(result.status().code()); });
   }
   for (int second = 0; second < 10; ++second) {
     time_.advance(Duration::seconds(1));  // the node is silent

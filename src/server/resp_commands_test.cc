@@ -187,7 +187,7 @@ TEST(resp, a_part_of_a_scan_has_a_limit_of_bytes_however_many_keys_are_asked_for
   constexpr size_t kKeys = 3 * limits::kScanBytesMax / 4'000;
   for (size_t key = 0; key < kKeys; ++key) {
     rig.kv.write(service::kv::Put{.key = "{t}" + std::to_string(key) + std::string(4'000, 'k')}, {},
-                 [](const Status& status, const auto&, const auto&) { EXPECT_TRUE(status.ok()); });
+                 [](const auto& result, const auto&) { EXPECT_TRUE(result.ok()); });
   }
   std::string cursor = "0";
   size_t bytes = 0;

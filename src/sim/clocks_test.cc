@@ -33,8 +33,8 @@ class clocks : public ::testing::Test {
     bool done = false;
     all.door<StoreDoor>(at)->api().write(
         kv::Put{.key = key, .value = "v", .lifetime = kv::Lifetime::lasting(ttl)}, {},
-        [&done](const Status& status, const kv::Written&, const service::Origin&) {
-          EXPECT_TRUE(status.ok()) << status.to_string();
+        [&done](const Result<kv::Written>& written, const service::Origin&) {
+          EXPECT_TRUE(written.ok()) << written.status().to_string();
           done = true;
         });
     run(Duration::millis(500));
@@ -44,7 +44,7 @@ class clocks : public ::testing::Test {
     Status said(Code::kTimeout, "nothing was said");
     all.door<StoreDoor>(at)->api().get(
         {{}, key}, {},
-        [&said](const Status& status, const kv::Found&, const service::Origin&) { said = status; });
+        [&said](const Result<kv::Found>& found, const service::Origin&) { said = found.status(); });
     run(Duration::millis(500));
     EXPECT_TRUE(said.ok() || said.code() == Code::kNotFound) << said.to_string();
     return said.ok();

@@ -246,10 +246,9 @@ class displacement : public ::testing::Test {
     all.door<StoreDoor>(at)->api().write(
         service::kv::Put{.keyspace = service::kv::KeyspaceId(1), .key = "k", .value = value},
         {.timeout = Duration::seconds(20)},
-        [this, value](const Status& status, const service::kv::Written& written,
-                      const service::Origin&) {
-          heard[value] = status.ok() ? std::to_string(written.version)
-                                     : std::string(row_of(status.code()).name);
+        [this, value](const Result<service::kv::Written>& written, const service::Origin&) {
+          heard[value] = written.ok() ? std::to_string(written->version)
+                                      : std::string(row_of(written.status().code()).name);
         });
   }
   [[nodiscard]] uint64_t displaced() { return all.node(old_leader)->counters().displaced; }
@@ -276,8 +275,8 @@ TEST_F(displacement, a_read_asked_late_in_a_turn_does_not_count_on_the_lease_of_
   const auto put_at = [this](NodeId at, const std::string& value, auto done) {
     all.door<StoreDoor>(at)->api().write(
         service::kv::Put{.keyspace = service::kv::KeyspaceId(1), .key = "k", .value = value}, {},
-        [done](const Status& status, const auto&, const auto&) {
-          ASSERT_TRUE(status.ok()) << status.to_string();
+        [done](const auto& result, const auto&) {
+          ASSERT_TRUE(result.ok()) << result.status().to_string();
           done();
         });
   };
@@ -293,8 +292,8 @@ TEST_F(displacement, a_read_asked_late_in_a_turn_does_not_count_on_the_lease_of_
     all.door<StoreDoor>(old_leader)
         ->api()
         .get({.keyspace = service::kv::KeyspaceId(1), .key = "k"}, {},
-             [&](const Status& status, const service::kv::Found& found, const auto&) {
-               read = status.ok() ? std::string(found.item.value) : status.to_string();
+             [&](const Result<service::kv::Found>& found, const auto&) {
+               read = found.ok() ? std::string(found->item.value) : found.status().to_string();
              });
   });
   run(Duration::seconds(3));

@@ -53,9 +53,9 @@ CommandKey key_of_item(const CommandKey& key, size_t at) {
 // Hands on the count of a kv answer, or what went wrong.
 template <class T>
 auto counting(Caches::Done<Delete> done) {
-  return [done = std::move(done)](const Status& status, const T& answer,
-                                  const Origin& origin) mutable {
-    done(status.ok() ? Result<Counted>(Counted{answer.count}) : Result<Counted>(status), origin);
+  return [done = std::move(done)](const Result<T>& answer, const Origin& origin) mutable {
+    done(answer.ok() ? Result<Counted>(Counted{answer->count}) : Result<Counted>(answer.status()),
+         origin);
   };
 }
 
@@ -79,12 +79,13 @@ Caches::Caches(Proposer& proposer)
 uint64_t Caches::run(const Get& verb, const Region& region, const CallOptions& options,
                      Done<Get> done) {
   keys_.get({region.keyspace, verb.key}, reading(region, options),
-            [done = std::move(done)](const Status& status, const kv::Found& found,
-                                     const Origin& origin) mutable {
-              const Entry entry = entry_of({}, found.item);
-              done(status.ok() && entry.version != 0 ? Result<Entry>(entry)
-                   : status.ok() ? Result<Entry>(Status(Code::kNotFound, "no such key"))
-                                 : Result<Entry>(status),
+            [done = std::move(done)](const Result<kv::Found>& found, const Origin& origin) mutable {
+              if (!found.ok()) {
+                return done(found.status(), origin);
+              }
+              const Entry entry = entry_of({}, found->item);
+              done(entry.version != 0 ? Result<Entry>(entry)
+                                      : Result<Entry>(Status(Code::kNotFound, "no such key")),
                    origin);
             });
   return 0;
@@ -94,13 +95,15 @@ uint64_t Caches::run(const GetMany& verb, const Region& region, const CallOption
                      Done<GetMany> done) {
   keys_.get_many({region.keyspace, verb.keys}, reading(region, options),
                  [kept = OwnedVerb<GetMany>(verb), done = std::move(done)](
-                     const Status& status, const kv::Items& items, const Origin& origin) mutable {
-                   Entries entries;
-                   for (size_t at = 0; at < items.items.size(); ++at) {
-                     entries.entries.push_back(entry_of(kept->keys[at], items.items[at]));
+                     const Result<kv::Items>& items, const Origin& origin) mutable {
+                   if (!items.ok()) {
+                     return done(items.status(), origin);
                    }
-                   done(status.ok() ? Result<Entries>(std::move(entries)) : Result<Entries>(status),
-                        origin);
+                   Entries entries;
+                   for (size_t at = 0; at < items->items.size(); ++at) {
+                     entries.entries.push_back(entry_of(kept->keys[at], items->items[at]));
+                   }
+                   done(std::move(entries), origin);
                  });
   return 0;
 }
@@ -113,9 +116,9 @@ uint64_t Caches::run(const Put& verb, const Region& region, const CallOptions& o
               .value = verb.value,
               .lifetime = lifetime_of(verb.ttl, region)},
       writing(region, options),
-      [done = std::move(done)](const Status& status, const kv::Written& written,
-                               const Origin& origin) mutable {
-        done(status.ok() ? Result<Written>(Written{written.version}) : Result<Written>(status),
+      [done = std::move(done)](const Result<kv::Written>& written, const Origin& origin) mutable {
+        done(written.ok() ? Result<Written>(Written{written->version})
+                          : Result<Written>(written.status()),
              origin);
       });
   return 0;
@@ -126,21 +129,21 @@ uint64_t Caches::run(const Cas& verb, const Region& region, const CallOptions& o
   using Kind = kv::Condition::Kind;
   const kv::Condition condition{.kind = verb.version == 0 ? Kind::kAbsent : Kind::kVersion,
                                 .number = verb.version};
-  keys_.write(kv::Put{.keyspace = region.keyspace,
-                      .key = verb.key,
-                      .value = verb.value,
-                      .lifetime = lifetime_of(verb.ttl, region),
-                      .condition = condition},
-              writing(region, options),
-              [done = std::move(done)](const Status& status, const kv::Written& written,
-                                       const Origin& origin) mutable {
-                const bool has_changed = status.code() == Code::kPreconditionFailed ||
-                                         status.code() == Code::kAlreadyExists;
-                done(status.ok() || has_changed
-                         ? Result<Swapped>(Swapped{status.ok(), written.version})
-                         : Result<Swapped>(status),
-                     origin);
-              });
+  keys_.write(
+      kv::Put{.keyspace = region.keyspace,
+              .key = verb.key,
+              .value = verb.value,
+              .lifetime = lifetime_of(verb.ttl, region),
+              .condition = condition},
+      writing(region, options),
+      [done = std::move(done)](const Result<kv::Written>& written, const Origin& origin) mutable {
+        const bool has_changed = written.status().code() == Code::kPreconditionFailed ||
+                                 written.status().code() == Code::kAlreadyExists;
+        done(written.ok()  ? Result<Swapped>(Swapped{true, written->version})
+             : has_changed ? Result<Swapped>(Swapped{false, 0})
+                           : Result<Swapped>(written.status()),
+             origin);
+      });
   return 0;
 }
 
@@ -269,17 +272,17 @@ void Caches::look(uint64_t id, const std::shared_ptr<Loading>& loading) {
             {.timeout = loading->timeout,
              .caller = loading->caller.get(),
              .routing = to_log(*loading->keyspace)},
-            [this, id, loading, alive = waiters_.alive()](
-                const Status& status, const kv::Found& found, const Origin& origin) {
-              const Entry entry = entry_of({}, found.item);
+            [this, id, loading, alive = waiters_.alive()](const Result<kv::Found>& found,
+                                                          const Origin& origin) {
               if (!*alive) {
                 return;
               }
-              if (status.code() == Code::kNotFound) {
+              if (found.status().code() == Code::kNotFound) {
                 claim(id, loading);
-              } else if (!status.ok()) {
-                settle(id, loading, Result<Loaded>(status), origin);
+              } else if (!found.ok()) {
+                settle(id, loading, Result<Loaded>(found.status()), origin);
               } else {
+                const Entry entry = entry_of({}, found->item);
                 settle(id, loading,
                        Result<Loaded>(Loaded{entry.version != 0, entry.value, entry.version, {}}),
                        origin);
@@ -327,16 +330,17 @@ void Caches::claim(uint64_t id, const std::shared_ptr<Loading>& loading) {
               {.timeout = loading->timeout,
                .caller = loading->caller.get(),
                .routing = to_log(*loading->keyspace)},
-              [this, id, loading, alive = waiters_.alive()](
-                  const Status& status, const kv::Written& written, const Origin& origin) {
+              [this, id, loading, alive = waiters_.alive()](const Result<kv::Written>& written,
+                                                            const Origin& origin) {
                 if (!*alive) {
                   return;
                 }
-                const bool is_late = status.code() == Code::kAlreadyExists;
+                const bool is_late = written.status().code() == Code::kAlreadyExists;
                 settle(id, loading,
-                       status.ok() || is_late
-                           ? Result<Loaded>(Loaded{.load = LoadNumber(written.revision.value())})
-                           : Result<Loaded>(status),
+                       written.ok()
+                           ? Result<Loaded>(Loaded{.load = LoadNumber(written->revision.value())})
+                       : is_late ? Result<Loaded>(Loaded{})
+                                 : Result<Loaded>(written.status()),
                        origin);
               });
 }
@@ -360,7 +364,7 @@ void Caches::settle(uint64_t id, const std::shared_ptr<Loading>& loading,
                            .key = loading->verb->key,
                            .condition = {.kind = kv::Condition::Kind::kModified,
                                          .number = answer->load.value()}},
-                {}, [](const Status&, const kv::Removed&, const Origin&) {});
+                {}, [](const Result<kv::Removed>&, const Origin&) {});
   }
 }
 
@@ -373,12 +377,11 @@ uint64_t Caches::run(const Store& verb, const Region& region, const CallOptions&
               .lifetime = lifetime_of(verb.ttl, region),
               .condition = {.kind = kv::Condition::Kind::kModified, .number = verb.load.value()}},
       writing(region, options),
-      [done = std::move(done)](const Status& status, const kv::Written& written,
-                               const Origin& origin) mutable {
-        const bool is_void = status.code() == Code::kPreconditionFailed;
-        done(status.ok() ? Result<Written>(Written{written.version})
-             : is_void   ? Result<Written>(Status(Code::kPreconditionFailed, kLoadAgain))
-                         : Result<Written>(status),
+      [done = std::move(done)](const Result<kv::Written>& written, const Origin& origin) mutable {
+        const bool is_void = written.status().code() == Code::kPreconditionFailed;
+        done(written.ok() ? Result<Written>(Written{written->version})
+             : is_void    ? Result<Written>(Status(Code::kPreconditionFailed, kLoadAgain))
+                          : Result<Written>(written.status()),
              origin);
       });
   return 0;
@@ -406,15 +409,16 @@ uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOpt
     keys_.delete_range(
         {.keyspace = all->keyspace, .range = {all->begin, all->end}},
         {.timeout = all->timeout, .caller = caller, .routing = to_log(all->keyspace)},
-        [all, alive = waiters().alive()](const Status& status, const kv::Removed& removed,
-                                         const Origin& origin) {
-          all->count += removed.count;
-          if (status.ok() && removed.more && *alive) {
+        [all, alive = waiters().alive()](const Result<kv::Removed>& removed, const Origin& origin) {
+          if (!removed.ok()) {
+            return all->done(removed.status(), origin);
+          }
+          all->count += removed->count;
+          if (removed->more && *alive) {
             all->step(all, nullptr);  // the caller was asked for the first step
             return;
           }
-          all->done(status.ok() ? Result<Counted>(Counted{all->count}) : Result<Counted>(status),
-                    origin);
+          all->done(Counted{all->count}, origin);
         });
   };
   steps->step(steps, options.caller);

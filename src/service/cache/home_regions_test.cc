@@ -453,7 +453,7 @@ TEST_F(AtHome, nobody_else_can_raise_the_fence_of_write_back_or_drop_its_keyspac
   Status status;
   caches.keys().write(
       kv::Put{.key = "k"}, {.fence = {kv::kCacheFences, "any", Token(9)}},
-      [&](const Status& said, const kv::Written&, const Origin&) { status = said; });
+      [&](const Result<kv::Written>& written, const Origin&) { status = written.status(); });
   EXPECT_EQ(status.code(), Code::kInvalidArgument);
   kv::Keyspaces(caches.keys(), cluster).drop("later", [&](const Status& said, const kv::Keyspace&) {
     status = said;

@@ -32,37 +32,35 @@ void KeyspaceBacking::load(const Access& access, Loaded done) {
     return;
   }
   // A condition that cannot hold: nothing is written but the fence.
-  keys_.write(
-      kv::Delete{.keyspace = access.region.keyspace,
-                 .key = access.key,
-                 .condition = {kv::Condition::Kind::kVersion, UINT64_MAX}},
-      {.fence = fence, .routing = access.region.routing()},
-      [this, part, key = std::string(access.key), token = fence.token.value(),
-       done = std::move(done)](const Status& status, const kv::Removed&, const Origin&) mutable {
-        const bool is_answer = status.ok() || status.code() == Code::kNotFound ||
-                               status.code() == Code::kPreconditionFailed;
-        if (!is_answer) {
-          done(Status(Code::kUnavailable, status.message()), {});
-          return;
-        }
-        raised_[part] = token;
-        read(part.first, key, std::move(done));
-      });
+  keys_.write(kv::Delete{.keyspace = access.region.keyspace,
+                         .key = access.key,
+                         .condition = {kv::Condition::Kind::kVersion, UINT64_MAX}},
+              {.fence = fence, .routing = access.region.routing()},
+              [this, part, key = std::string(access.key), token = fence.token.value(),
+               done = std::move(done)](const Result<kv::Removed>& removed, const Origin&) mutable {
+                const bool is_answer = removed.ok() || removed.status().code() == Code::kNotFound ||
+                                       removed.status().code() == Code::kPreconditionFailed;
+                if (!is_answer) {
+                  done(Status(Code::kUnavailable, removed.status().message()), {});
+                  return;
+                }
+                raised_[part] = token;
+                read(part.first, key, std::move(done));
+              });
 }
 
 void KeyspaceBacking::read(kv::KeyspaceId keyspace, std::string_view key, Loaded done) {
   keys_.get({keyspace, key}, {},
-            [this, done = std::move(done)](const Status& status, const kv::Found& found,
-                                           const Origin&) mutable {
-              if (status.code() == Code::kNotFound) {
-                done(Status(), {});
+            [this, done = std::move(done)](const Result<kv::Found>& found, const Origin&) mutable {
+              if (!found.ok()) {
+                done(found.status().code() == Code::kNotFound ? Status() : found.status(), {});
                 return;
               }
-              const Stamp expires = found.item.expires;
+              const Stamp expires = found->item.expires;
               const Duration left = expires == Stamp::never()
                                         ? Duration()
                                         : std::max(expires - regions_.now(), Duration::millis(1));
-              done(status, {status.ok(), found.item.value, left});
+              done(Status(), {true, found->item.value, left});
             });
 }
 
@@ -70,12 +68,12 @@ void KeyspaceBacking::save(const Access& access, const Value& value, Saved done)
   const kv::WriteOptions options{.fence = fence_for(access.number),
                                  .routing = access.region.routing()};
   if (!value.found) {
-    keys_.write(kv::Delete{.keyspace = access.region.keyspace, .key = access.key}, options,
-                [done = std::move(done)](const Status& status, const kv::Removed& removed,
-                                         const Origin&) mutable {
-                  const bool is_gone = status.ok() || status.code() == Code::kNotFound;
-                  done(is_gone ? Status() : status, removed.count != 0);
-                });
+    keys_.write(
+        kv::Delete{.keyspace = access.region.keyspace, .key = access.key}, options,
+        [done = std::move(done)](const Result<kv::Removed>& removed, const Origin&) mutable {
+          const bool is_gone = removed.ok() || removed.status().code() == Code::kNotFound;
+          done(is_gone ? Status() : removed.status(), removed.ok() && removed->count != 0);
+        });
     return;
   }
   const kv::Lifetime lifetime =
@@ -85,8 +83,9 @@ void KeyspaceBacking::save(const Access& access, const Value& value, Saved done)
                       .value = value.value,
                       .lifetime = lifetime},
               options,
-              [done = std::move(done)](const Status& status, const kv::Written&,
-                                       const Origin&) mutable { done(status, false); });
+              [done = std::move(done)](const Result<kv::Written>& written, const Origin&) mutable {
+                done(written.status(), false);
+              });
 }
 
 }  // namespace quorate::service::cache

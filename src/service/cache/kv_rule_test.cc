@@ -138,14 +138,14 @@ TEST(reader, sends_reads_of_keys_through_the_front_and_nothing_else) {
   Reader reader(cluster);
   reader.set_front(cluster);
   kv::Api keys(reader);
-  const auto ignore = [](const Status&, const auto&, const Origin&) {};
+  const auto ignore = [](const auto&, const Origin&) {};
   keys.write(kv::Put{.key = "a", .value = "1"}, {}, ignore);
   keys.get({.key = "a"}, {.mode = {Consistency::kEventual, {}}}, ignore);
   keys.scan({}, {}, ignore);
   EXPECT_TRUE(cluster.through_front.empty());
   std::string value;
   keys.get({.key = "a"}, {},
-           [&](const Status&, const kv::Found& found, const Origin&) { value = found.item.value; });
+           [&](const Result<kv::Found>& found, const Origin&) { value = found->item.value; });
   EXPECT_EQ(value, "1");
   EXPECT_EQ(cluster.through_front, std::vector<LineId>{line_of({}, "a")});
 }
@@ -155,13 +155,12 @@ TEST(reader, answers_many_keys_in_their_order) {
   Reader reader(cluster);
   reader.set_front(cluster);
   kv::Api keys(reader);
-  keys.write(kv::Put{.key = "b", .value = "2"}, {},
-             [](const Status&, const auto&, const Origin&) {});
+  keys.write(kv::Put{.key = "b", .value = "2"}, {}, [](const auto&, const Origin&) {});
   std::string values;
   const kv::GetMany many{.keys = {"a", "b"}};
-  keys.get_many(many, {}, [&](const Status& status, const kv::Items& items, const Origin&) {
-    ASSERT_TRUE(status.ok()) << status.to_string();
-    for (const kv::Item& item : items.items) {
+  keys.get_many(many, {}, [&](const Result<kv::Items>& items, const Origin&) {
+    ASSERT_TRUE(items.ok()) << items.status().to_string();
+    for (const kv::Item& item : items->items) {
       values += item.found() ? std::string(item.value) : "-";
     }
   });

@@ -75,14 +75,23 @@ void gather(Proposer& proposer, Checked<Verb> query, const ReadOptions& options,
 // Decodes the answer of one part; a refusal becomes the failure of the whole.
 template <class T>
 bool decode_part(const std::string& bytes, T& part, Status& failure) {
-  Answer answer = decode_answer(bytes);
-  if (T* const fields = std::get_if<T>(&answer)) {
-    part = std::move(*fields);
-    return true;
-  }
-  const Status* const refusal = std::get_if<Status>(&answer);
-  failure = refusal != nullptr ? *refusal : Status(Code::kCorrupted, "another verb's answer");
-  return false;
+  Result<T> answer = result_of<T>({}, bytes);
+  answer.ok() ? void(part = std::move(*answer)) : void(failure = answer.status());
+  return answer.ok();
+}
+
+template <class T>
+Result<T> whole_or(const Status& failure, T whole) {
+  return failure.ok() ? Result<T>(std::move(whole)) : Result<T>(failure);
+}
+
+// The callback that gather_pages() takes.
+template <class T>
+auto page_to(OnAnswer<T> done) {
+  return
+      [done = std::move(done)](const Status& failure, const T& page, const Origin& origin) mutable {
+        done(whole_or(failure, page), origin);
+      };
 }
 
 std::string_view value_of(const Item& item) { return item.value; }
@@ -194,11 +203,12 @@ template <class Verb>
 struct Api::Join {
   using T = typename Verb::Answer;
 
-  void on_part(const Status& status, const T& part, const Origin& part_origin) {
+  void on_part(const Result<T>& part, const Origin& part_origin) {
+    const Status& status = part.status();
     ASSERT(left > 0);
     if (status.ok()) {
       ++succeeded;
-      add(part, sum);
+      add(*part, sum);
       merge_origin(part_origin, origin);
     } else if (failure.ok() || row_of(failure.code()).retry == Retry::kNo ||
                status.code() == Code::kUnknownOutcome) {
@@ -214,7 +224,7 @@ struct Api::Join {
                          : Status(Code::kUnknownOutcome,
                                   "only a part of the batch was done: " + failure.to_string());
     }
-    done(failure, failure.ok() ? sum : T{}, origin);
+    done(whole_or(failure, sum), origin);
   }
 
   DoneOf<Verb> done;
@@ -232,11 +242,11 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
   if (parts.size() > 1 && !options.session.none()) {
     done(Status(Code::kInvalidArgument,
                 "a batch over several groups needs an idempotency key, not a session"),
-         {}, {});
+         {});
     return;
   }
   if (parts.size() > 1 && !options.fence.none()) {
-    done(Status(Code::kInvalidArgument, kSeveralGroups), {}, {});
+    done(Status(Code::kInvalidArgument, kSeveralGroups), {});
     return;
   }
   auto join = std::make_shared<Join<Verb>>();
@@ -244,8 +254,7 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
   join->left = parts.size();
   for (const auto& [group, part] : parts) {
     propose(group, part_of(part), options,
-            [join](const Status& status, const typename Verb::Answer& answer,
-                   const Origin& origin) { join->on_part(status, answer, origin); });
+            [join](const auto& answer, const Origin& origin) { join->on_part(answer, origin); });
   }
 }
 
@@ -279,54 +288,54 @@ void Api::put_many(const PutMany& command, const WriteOptions& options, DoneOf<P
     part.items.push_back(item);
   }
   if (command.if_all_absent && parts.size() > 1) {
-    done(Status(Code::kInvalidArgument, kSeveralGroups), {}, {});
+    done(Status(Code::kInvalidArgument, kSeveralGroups), {});
     return;
   }
   split_write<PutMany>({parts.begin(), parts.end()}, options, std::move(done));
 }
 
-void Api::delete_many(const DeleteMany& command, const WriteOptions& options,
-                      DoneOf<DeleteMany> done) {
-  const auto checked = admit(command, options.caller, done);
-  if (!checked) {
+template <class Verb>
+void Api::split_keys(const Verb& command, const WriteOptions& options, DoneOf<Verb> done) {
+  if (!admit(command, options.caller, done)) {
     return;
   }
-  std::map<GroupId, DeleteMany> parts;
+  Verb without_keys = command;
+  without_keys.keys.clear();
+  std::map<GroupId, Verb> parts;
   for (const std::string_view key : command.keys) {
-    DeleteMany& part = parts[group_of(command.keyspace, key)];
-    part.keyspace = command.keyspace;
-    part.keys.push_back(key);
+    const GroupId group = group_of(command.keyspace, key);
+    parts.try_emplace(group, without_keys).first->second.keys.push_back(key);
   }
-  split_write<DeleteMany>({parts.begin(), parts.end()}, options, std::move(done));
+  split_write<Verb>({parts.begin(), parts.end()}, options, std::move(done));
+}
+
+void Api::delete_many(const DeleteMany& command, const WriteOptions& options,
+                      DoneOf<DeleteMany> done) {
+  split_keys(command, options, std::move(done));
 }
 
 void Api::touch_many(const TouchMany& command, const WriteOptions& options,
                      DoneOf<TouchMany> done) {
+  split_keys(command, options, std::move(done));
+}
+
+template <class Verb>
+void Api::tell_all(const Verb& command, const Range& range, const WriteOptions& options,
+                   DoneOf<Verb> done) {
   const auto checked = admit(command, options.caller, done);
   if (!checked) {
     return;
   }
-  std::map<GroupId, TouchMany> parts;
-  for (const std::string_view key : command.keys) {
-    TouchMany& part = parts[group_of(command.keyspace, key)];
-    part.keyspace = command.keyspace;
-    part.lifetime = command.lifetime;
-    part.keys.push_back(key);
+  std::vector<std::pair<GroupId, Verb>> parts;
+  for (const GroupId group : groups_of(command.keyspace, range)) {
+    parts.emplace_back(group, command);
   }
-  split_write<TouchMany>({parts.begin(), parts.end()}, options, std::move(done));
+  split_write<Verb>(std::move(parts), options, std::move(done));
 }
 
 void Api::delete_range(const DeleteRange& command, const WriteOptions& options,
                        DoneOf<DeleteRange> done) {
-  const auto checked = admit(command, options.caller, done);
-  if (!checked) {
-    return;
-  }
-  std::vector<std::pair<GroupId, DeleteRange>> parts;
-  for (const GroupId group : groups_of(command.keyspace, command.range)) {
-    parts.emplace_back(group, command);
-  }
-  split_write<DeleteRange>(std::move(parts), options, std::move(done));
+  tell_all(command, command.range, options, std::move(done));
 }
 
 void Api::txn(const Txn& command, const WriteOptions& options, DoneOf<Txn> done) {
@@ -350,7 +359,7 @@ void Api::txn(const Txn& command, const WriteOptions& options, DoneOf<Txn> done)
     }
   }
   if (!is_one_group) {
-    done(Status(Code::kInvalidArgument, kSeveralGroups), {}, {});
+    done(Status(Code::kInvalidArgument, kSeveralGroups), {});
     return;
   }
   propose(group, *checked, options, std::move(done));
@@ -396,7 +405,7 @@ void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetM
         it.failure = Status(Code::kTooLarge, kTooManyBytes);
       }
     }
-    done(it.failure, it.failure.ok() ? items : Items{}, it.origin);
+    done(whole_or(it.failure, std::move(items)), it.origin);
   };
   all->merge = [](Gathered& it) {
     it.failure = Status(Code::kTooLarge, kTooManyBytes);
@@ -421,7 +430,7 @@ void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done)
   }
   auto all = std::make_shared<Gathered>(groups.size());
   gather_pages(PagesOf<Page, Item>{page_bounds_of(query), {&Page::items, &Item::key}},
-               std::move(done), *all);
+               page_to(std::move(done)), *all);
   for (size_t at = 0; at < groups.size(); ++at) {
     gather(proposer_, *checked, options, all, {at, groups[at]});
   }
@@ -429,33 +438,20 @@ void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done)
 
 // ---- indexes -----------------------------------------------------------------------------------
 
-template <class Verb>
-void Api::tell_all(const Verb& command, const WriteOptions& options, DoneOf<Verb> done) {
-  const auto checked = admit(command, options.caller, done);
-  if (!checked) {
-    return;
-  }
-  std::vector<std::pair<GroupId, Verb>> parts;
-  for (const GroupId group : groups_of(command.keyspace, {})) {
-    parts.emplace_back(group, command);
-  }
-  split_write<Verb>(std::move(parts), options, std::move(done));
-}
-
 void Api::create_index(const CreateIndex& command, const WriteOptions& options,
                        DoneOf<CreateIndex> done) {
   if (command.unique && groups_of(command.keyspace, {}).size() > 1) {
     done(Status(Code::kInvalidArgument,
                 "an index is unique within one group only: take a keyspace of one partition"),
-         {}, {});
+         {});
     return;
   }
-  tell_all(command, options, std::move(done));
+  tell_all(command, {}, options, std::move(done));
 }
 
 void Api::drop_index(const DropIndex& command, const WriteOptions& options,
                      DoneOf<DropIndex> done) {
-  tell_all(command, options, std::move(done));
+  tell_all(command, {}, options, std::move(done));
 }
 
 void Api::indexes(const Indexes& query, const ReadOptions& options, DoneOf<Indexes> done) {
@@ -475,7 +471,7 @@ void Api::indexes(const Indexes& query, const ReadOptions& options, DoneOf<Index
         }
       }
     }
-    done(it.failure, it.failure.ok() ? list : IndexList{}, it.origin);
+    done(whole_or(it.failure, std::move(list)), it.origin);
   };
   for (size_t at = 0; at < groups.size(); ++at) {
     gather(proposer_, *checked, options, all, {at, groups[at]});
@@ -494,7 +490,7 @@ void Api::find(const Find& query, const ReadOptions& options, DoneOf<Find> done)
   }
   auto all = std::make_shared<Gathered>(groups.size());
   gather_pages(PagesOf<Hits, Hit>{page_bounds_of(query), {&Hits::hits, &Hit::place}},
-               std::move(done), *all);
+               page_to(std::move(done)), *all);
   for (size_t at = 0; at < groups.size(); ++at) {
     gather(proposer_, *checked, options, all, {at, groups[at]});
   }
@@ -511,9 +507,7 @@ void Api::stats(const Stats& query, const ReadOptions& options, DoneOf<Stats> do
   join->left = groups.size();
   for (const GroupId group : groups) {
     ask(group, *checked, options,
-        [join](const Status& status, const Usage& usage, const Origin& origin) {
-          join->on_part(status, usage, origin);
-        });
+        [join](const Result<Usage>& usage, const Origin& origin) { join->on_part(usage, origin); });
   }
 }
 
@@ -554,7 +548,7 @@ void Api::define(KeyspaceId keyspace, const std::vector<GroupId>& partitions) {
 void Api::settle(GroupId group, const Command& command, const WriteOptions& options,
                  DoneOf<SetKeyspace> done) {
   if (const Status status = check(command); !status.ok()) {
-    return done(status, {}, {});
+    return done(status, {});
   }
   std::string body;
   const uint8_t level = encode(command, body);

@@ -2,9 +2,9 @@
 // Api: the typed interface to the keys of a cluster, for edges and embedded nodes.
 //
 // It finds the group of a key, encodes, proposes or reads, decodes, and returns every failure, of a
-// machine or of the environment, as a Status. Commands on one key take any callable
+// machine or of the environment, in the result. Commands on one key take any callable
 //
-//   done(const Status&, const T& answer, const Origin&)       T: the answer of the verb
+//   done(const Result<T>& answer, const Origin&)       T: the answer of the verb
 //
 // and store it unchanged, so that a call with small captures allocates no memory of its own. A read
 // is served from the machine in place if this node may do so. Operations that span groups are
@@ -53,25 +53,18 @@ struct ReadOptions {
   Routing routing = {};            // likewise
 };
 
-template <class Verb>
-using DoneOf = UniqueFunction<void(const Status&, const typename Verb::Answer&, const Origin&)>;
-
-// Decodes the answer of a group and passes it on; also handles bytes that are another verb's
-// answer.
-template <class T, class Done>
-void deliver(Done& done, const Status& status, std::string_view bytes, const Origin& origin) {
+// Decodes the answer of a group; also handles bytes that are another verb's answer.
+template <class T>
+[[nodiscard]] Result<T> result_of(const Status& status, std::string_view bytes) {
   if (!status.ok()) {
-    done(status, T{}, origin);
-    return;
+    return status;
   }
-  const Answer answer = decode_answer(bytes);
-  if (const T* const fields = std::get_if<T>(&answer)) {
-    done(Status(), *fields, origin);
-    return;
+  Answer answer = decode_answer(bytes);
+  if (T* const fields = std::get_if<T>(&answer)) {
+    return std::move(*fields);
   }
   const Status* const refusal = std::get_if<Status>(&answer);
-  done(refusal != nullptr ? *refusal : Status(Code::kCorrupted, "another verb's answer"), T{},
-       origin);
+  return refusal != nullptr ? *refusal : Status(Code::kCorrupted, "another verb's answer");
 }
 
 class Api {
@@ -115,10 +108,10 @@ class Api {
       found.item.value = {};
     }
     if (query.with_value && found.item.is_collection()) {
-      done(wrong_kind(), Found{}, here.origin);
-      return;
+      return done(Result<Found>(wrong_kind()), here.origin);
     }
-    done(found.item.found() ? Status() : Status(Code::kNotFound, "no such key"), found,
+    done(found.item.found() ? Result<Found>(found)
+                            : Result<Found>(Status(Code::kNotFound, "no such key")),
          here.origin);
   }
 
@@ -214,7 +207,7 @@ class Api {
     const Status allowed = kv::permit(caller, verb);
     const Result<Checked<V>> checked = Checked<V>::of(verb);
     if (!allowed.ok() || !checked.ok()) {
-      done(allowed.ok() ? checked.status() : allowed, typename V::Answer{}, Origin{});
+      done(Result<typename V::Answer>(allowed.ok() ? checked.status() : allowed), Origin{});
       return std::nullopt;
     }
     return *checked;
@@ -232,14 +225,14 @@ class Api {
     const V& command = *checked;
     if (proposer_.is_short_of_memory(ServiceId::kKv) && may_grow(command) &&
         !shrinks(group, checked)) {
-      return done(short_of_memory(), typename V::Answer{}, Origin{});
+      return done(Result<typename V::Answer>(short_of_memory()), Origin{});
     }
     std::string body = std::exchange(scratch_, {});  // a callback may come back in meanwhile
     body.clear();
     begin_routed(options.routing, body);
     if (!options.fence.none()) {
       if (Status status = begin<V>(options, body); !status.ok()) {
-        return done(status, typename V::Answer{}, Origin{});
+        return done(Result<typename V::Answer>(std::move(status)), Origin{});
       }
     }
     uint8_t level = 0;
@@ -271,7 +264,7 @@ class Api {
                        .level = command.level},
                       [done = std::forward<F>(done)](const Status& status, std::string_view answer,
                                                      const Origin& origin) mutable {
-                        deliver<T>(done, status, answer, origin);
+                        done(result_of<T>(status, answer), origin);
                       });
   }
   // Writes the bytes that come before a command with a fence.
@@ -305,14 +298,19 @@ class Api {
                      .timeout = options.timeout},
                     [done = std::forward<F>(done)](const Status& status, std::string_view answer,
                                                    const Origin& origin) mutable {
-                      deliver<T>(done, status, answer, origin);
+                      done(result_of<T>(status, answer), origin);
                     });
   }
 
   template <class Verb>
   void ask_one(GroupId group, const Verb& query, const ReadOptions& options, DoneOf<Verb> done);
+  // Sends the command to every group that may hold keys of the range.
   template <class Verb>
-  void tell_all(const Verb& command, const WriteOptions& options, DoneOf<Verb> done);
+  void tell_all(const Verb& command, const Range& range, const WriteOptions& options,
+                DoneOf<Verb> done);
+  // Sends each group the command with its share of the keys.
+  template <class Verb>
+  void split_keys(const Verb& command, const WriteOptions& options, DoneOf<Verb> done);
   template <class Verb>
   struct Join;
   template <class Verb>

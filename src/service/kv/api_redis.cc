@@ -67,7 +67,7 @@ void Api::listen(GroupId group, const Listen& query, DoneOf<Listen> done) {
   proposer_.heartbeat({.group = group, .service = ServiceId::kKv, .mode = {}, .body = body},
                       [done = std::move(done)](const Status& status, std::string_view answer,
                                                const Origin& origin) mutable {
-                        deliver<Settled>(done, status, answer, origin);
+                        done(result_of<Settled>(status, answer), origin);
                       });
 }
 

@@ -20,16 +20,16 @@ class ApiTest : public ::testing::Test {
   std::string put(std::string_view key, std::string_view value, const WriteOptions& options = {}) {
     std::string said = "nothing";
     api.write(Put{.key = key, .value = value}, options,
-              [&](const Status& status, const Written& written, const Origin&) {
-                said =
-                    status.ok() ? "version " + std::to_string(written.version) : status.to_string();
+              [&](const Result<Written>& written, const Origin&) {
+                said = written.ok() ? "version " + std::to_string(written->version)
+                                    : written.status().to_string();
               });
     return said;
   }
   std::string get(std::string_view key) {
     std::string said = "nothing";
-    api.get({.key = key}, {}, [&](const Status& status, const Found& found, const Origin&) {
-      said = status.ok() ? std::string(found.item.value) : status.to_string();
+    api.get({.key = key}, {}, [&](const Result<Found>& found, const Origin&) {
+      said = found.ok() ? std::string(found->item.value) : found.status().to_string();
     });
     return said;
   }
@@ -40,9 +40,9 @@ class ApiTest : public ::testing::Test {
       command.items.push_back({.key = key, .value = key});
     }
     Status said;
-    api.put_many(command, options, [&](const Status& status, const Stored& stored, const Origin&) {
-      said = status;
-      count = stored.count;
+    api.put_many(command, options, [&](const Result<Stored>& stored, const Origin&) {
+      said = stored.status();
+      count = stored.ok() ? stored->count : 0;
     });
     return said;
   }
@@ -52,13 +52,13 @@ class ApiTest : public ::testing::Test {
     std::string resume;
     for (int page = 0; page < 10'000; ++page) {
       bool ended = false;
-      api.scan(query, {}, [&](const Status& status, const Page& answer, const Origin&) {
-        EXPECT_TRUE(status.ok()) << status.to_string();
-        for (const Item& item : answer.items) {
+      api.scan(query, {}, [&](const Result<Page>& answer, const Origin&) {
+        EXPECT_TRUE(answer.ok()) << answer.status().to_string();
+        for (const Item& item : answer->items) {
           keys.emplace_back(item.key);
         }
-        ended = answer.resume.empty();
-        resume = answer.resume;
+        ended = answer->resume.empty();
+        resume = answer->resume;
       });
       if (ended) {
         return keys;
@@ -105,7 +105,7 @@ TEST_F(ApiTest, refusals_and_weather_come_as_one_status) {
   std::string said;
   api.write(
       Increment{.key = "a", .delta = INT64_MAX}, {},
-      [&](const Status& status, const Counted&, const Origin&) { said = status.to_string(); });
+      [&](const Result<Counted>& result, const Origin&) { said = result.status().to_string(); });
   EXPECT_EQ(said, "precondition_failed: increment or decrement would overflow");
   cluster.weather[api.group_of("a")] = Status(Code::kUnavailable, "no leader");
   EXPECT_EQ(put("a", "2"), "unavailable: no leader");
@@ -130,19 +130,18 @@ TEST_F(ApiTest, a_batch_is_one_command_per_group) {
   }
   query.keys.push_back("none");
   size_t found = 0;
-  api.get_many(query, {}, [&](const Status& status, const Items& items, const Origin&) {
-    ASSERT_TRUE(status.ok());
-    ASSERT_EQ(items.items.size(), 501u);
+  api.get_many(query, {}, [&](const Result<Items>& items, const Origin&) {
+    ASSERT_TRUE(items.ok());
+    ASSERT_EQ(items->items.size(), 501u);
     for (size_t at = 0; at < 500; ++at) {
-      found += items.items[at].value == keys[at] ? 1 : 0;
+      found += items->items[at].value == keys[at] ? 1 : 0;
     }
-    EXPECT_FALSE(items.items[500].found());
+    EXPECT_FALSE(items->items[500].found());
   });
   EXPECT_EQ(found, 500u);
-  api.delete_many({.keys = query.keys}, {},
-                  [&](const Status&, const Removed& removed, const Origin&) {
-                    EXPECT_EQ(removed.count, 500u);
-                  });
+  api.delete_many({.keys = query.keys}, {}, [&](const Result<Removed>& removed, const Origin&) {
+    EXPECT_EQ(removed->count, 500u);
+  });
 }
 
 TEST_F(ApiTest, the_answer_to_a_batch_is_limited_wherever_its_keys_live) {
@@ -156,8 +155,8 @@ TEST_F(ApiTest, the_answer_to_a_batch_is_limited_wherever_its_keys_live) {
   ASSERT_GT(groups.size(), 1u);
   const auto code_of = [this](const std::vector<std::string_view>& asked) {
     Code code = Code::kInternal;
-    api.get_many({.keys = asked}, {}, [&code](const Status& status, const Items&, const Origin&) {
-      code = status.code();
+    api.get_many({.keys = asked}, {}, [&code](const Result<Items>& result, const Origin&) {
+      code = result.status().code();
     });
     return code;
   };
@@ -177,8 +176,8 @@ TEST_F(ApiTest, a_batch_done_in_part_is_an_unknown_outcome_that_a_retry_complete
   EXPECT_EQ(count, 100u);
   cluster.reads_here = false;
   api.get_many({.keys = {keys.begin(), keys.end()}}, {},
-               [&](const Status&, const Items& items, const Origin&) {
-                 for (const Item& item : items.items) {
+               [&](const Result<Items>& items, const Origin&) {
+                 for (const Item& item : items->items) {
                    EXPECT_EQ(item.version, 1u);
                  }
                });
@@ -199,7 +198,7 @@ TEST_F(ApiTest, what_must_be_atomic_or_in_a_session_stays_in_one_group) {
   EXPECT_TRUE(put_many({"{t}a", "{t}b"}, {}, true).ok());
   EXPECT_EQ(put_many({"{t}b", "{t}c"}, {}, true).code(), Code::kAlreadyExists);
   Status said;
-  const auto done = [&](const Status& status, const TxnDone&, const Origin&) { said = status; };
+  const auto done = [&](const Result<TxnDone>& result, const Origin&) { said = result.status(); };
   api.txn({.keyspace = {},
            .compares = {{.key = "{t}a"}},
            .then = {Put{.key = "{t}b", .value = "1"}},
@@ -253,12 +252,12 @@ TEST(kv_api, the_answers_of_many_groups_do_not_take_memory_for_each) {
   Api api(groups);
   const size_t before = mallinfo2().uordblks;
   std::vector<std::string> found;
-  api.scan({.range = {}}, {}, [&](const Status& status, const Page& page, const Origin&) {
-    EXPECT_TRUE(status.ok()) << status.to_string();
-    for (const Item& item : page.items) {
+  api.scan({.range = {}}, {}, [&](const Result<Page>& page, const Origin&) {
+    EXPECT_TRUE(page.ok()) << page.status().to_string();
+    for (const Item& item : page->items) {
       found.emplace_back(item.key);
     }
-    EXPECT_EQ(page.resume, "101");
+    EXPECT_EQ(page->resume, "101");
   });
   EXPECT_EQ(found, std::vector<std::string>{"101"});
   std::vector<std::string> keys;
@@ -273,8 +272,8 @@ TEST(kv_api, the_answers_of_many_groups_do_not_take_memory_for_each) {
     }
   }
   ASSERT_GT(asked.size(), 50u);
-  api.get_many(query, {}, [&](const Status& status, const Items&, const Origin&) {
-    EXPECT_EQ(status.code(), Code::kTooLarge);
+  api.get_many(query, {}, [&](const Result<Items>& result, const Origin&) {
+    EXPECT_EQ(result.status().code(), Code::kTooLarge);
   });
   EXPECT_LT(groups.bytes_max - before, 8 * limits::kRequestBytesMax);
 }
@@ -294,14 +293,14 @@ TEST_F(ApiTest, a_prefix_with_a_tag_asks_one_group) {
 
 TEST_F(ApiTest, ranges_are_removed_in_all_groups_and_stats_are_sums) {
   ASSERT_TRUE(put_many(many_keys(200)).ok());
-  api.stats({}, {}, [](const Status&, const Usage& usage, const Origin&) {
-    EXPECT_EQ(usage.keys, 200u);
-    EXPECT_EQ(usage.bytes, 200u * 14);
+  api.stats({}, {}, [](const Result<Usage>& usage, const Origin&) {
+    EXPECT_EQ(usage->keys, 200u);
+    EXPECT_EQ(usage->bytes, 200u * 14);
   });
   api.delete_range({.range = {}, .limit = 0}, {},
-                   [](const Status&, const Removed& removed, const Origin&) {
-                     EXPECT_EQ(removed.count, 200u);
-                     EXPECT_FALSE(removed.more);
+                   [](const Result<Removed>& removed, const Origin&) {
+                     EXPECT_EQ(removed->count, 200u);
+                     EXPECT_FALSE(removed->more);
                    });
   EXPECT_TRUE(scan({.range = {}}).empty());
 }
@@ -309,7 +308,7 @@ TEST_F(ApiTest, ranges_are_removed_in_all_groups_and_stats_are_sums) {
 TEST_F(ApiTest, the_stalest_part_speaks_for_the_whole) {
   put("a", "1");
   cluster.staleness = Duration::millis(5);
-  api.scan({}, {}, [](const Status&, const Page&, const Origin& origin) {
+  api.scan({}, {}, [](const Result<Page>&, const Origin& origin) {
     EXPECT_EQ(origin.staleness, Duration::millis(5));
   });
 }
@@ -317,13 +316,12 @@ TEST_F(ApiTest, the_stalest_part_speaks_for_the_whole) {
 TEST_F(ApiTest, rate_limits_and_changes_are_of_one_group) {
   bool allowed = false;
   api.write(RateLimit{.name = "login"}, {},
-            [&](const Status&, const Rated& rated, const Origin&) { allowed = rated.allowed; });
+            [&](const Result<Rated>& rated, const Origin&) { allowed = rated->allowed; });
   EXPECT_TRUE(allowed);
   put("a", "1");
   size_t seen = 0;
-  api.changes(api.group_of("a"), {}, {}, [&](const Status&, const ChangeList& list, const Origin&) {
-    seen = list.changes.size();
-  });
+  api.changes(api.group_of("a"), {}, {},
+              [&](const Result<ChangeList>& list, const Origin&) { seen = list->changes.size(); });
   EXPECT_EQ(seen, 1u);
 }
 

@@ -444,9 +444,9 @@ void Keyspaces::tell_groups(const Keyspace& keyspace, const Command& command,
   join->left = groups.size();
   join->done = std::move(done);
   for (const GroupId group : groups) {
-    api_.settle(group, command, {}, [join](const Status& status, const Settled&, const Origin&) {
-      if (!status.ok() && join->failure.ok()) {
-        join->failure = status;
+    api_.settle(group, command, {}, [join](const Result<Settled>& settled, const Origin&) {
+      if (!settled.ok() && join->failure.ok()) {
+        join->failure = settled.status();
       }
       if (--join->left == 0) {
         join->done(join->failure);

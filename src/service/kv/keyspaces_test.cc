@@ -39,8 +39,8 @@ class KeyspacesTest : public ::testing::TestWithParam<bool> {
   Status put(KeyspaceId keyspace, const std::string& key, const std::string& value = "v") {
     Status put;
     api.write(Put{.keyspace = keyspace, .key = key, .value = value}, {},
-              [&](const Status& status, const Written&, const Origin& origin) {
-                put = status;
+              [&](const Result<Written>& written, const Origin& origin) {
+                put = written.status();
                 groups.insert(origin.group);
               });
     return put;
@@ -86,11 +86,10 @@ TEST_P(KeyspacesTest, keyspaces_hold_different_keys) {
   ASSERT_TRUE(create("b").ok());
   ASSERT_TRUE(put(resolve("a"), "k", "1").ok());
   ASSERT_TRUE(put(resolve("b"), "k", "2").ok());
-  api.get(
-      {.keyspace = resolve("a"), .key = "k"}, {},
-      [](const Status&, const Found& found, const Origin&) { EXPECT_EQ(found.item.value, "1"); });
-  api.get({.key = "k"}, {}, [](const Status& status, const Found&, const Origin&) {
-    EXPECT_EQ(status.code(), Code::kNotFound);
+  api.get({.keyspace = resolve("a"), .key = "k"}, {},
+          [](const Result<Found>& found, const Origin&) { EXPECT_EQ(found->item.value, "1"); });
+  api.get({.key = "k"}, {}, [](const Result<Found>& found, const Origin&) {
+    EXPECT_EQ(found.status().code(), Code::kNotFound);
   });
 }
 

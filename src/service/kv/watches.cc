@@ -107,22 +107,22 @@ uint64_t Watches::start(Spec spec, std::shared_ptr<Sink> sink) {
 // The read is linearizable, so that a client that starts a watch and then writes will see that
 // write.
 void Watches::ask_where(const Held& watch, size_t number) {
-  api_.stats_of(watch->places[number].at.group, {.keyspace = watch->spec.keyspace}, {},
-                [this, weak = std::weak_ptr(watch), number](const Status& status,
-                                                            const Usage& usage, const Origin&) {
-                  const Held held = weak.lock();
-                  if (held == nullptr || held->gone) {
-                    return;
-                  }
-                  if (status.ok()) {
-                    take_where(held, number, usage);
-                  } else if (held->failure.ok()) {
-                    held->failure = status;
-                  }
-                  if (--held->starting == 0) {
-                    finish_start(held);
-                  }
-                });
+  api_.stats_of(
+      watch->places[number].at.group, {.keyspace = watch->spec.keyspace}, {},
+      [this, weak = std::weak_ptr(watch), number](const Result<Usage>& usage, const Origin&) {
+        const Held held = weak.lock();
+        if (held == nullptr || held->gone) {
+          return;
+        }
+        if (usage.ok()) {
+          take_where(held, number, *usage);
+        } else if (held->failure.ok()) {
+          held->failure = usage.status();
+        }
+        if (--held->starting == 0) {
+          finish_start(held);
+        }
+      });
 }
 
 void Watches::take_where(const Held& watch, size_t number, const Usage& usage) {
@@ -243,23 +243,23 @@ void Watches::ask_leader(const Held& watch, size_t number) {
   Place& place = watch->places[number];
   place.asked = true;
   place.ask_again = polls_ + kPollsBetweenQuestions;
-  api_.changes(place.at.group, next_page(*watch, number), {},
-               [this, weak = std::weak_ptr(watch), number](const Status& status,
-                                                           const ChangeList& list, const Origin&) {
-                 const Held held = weak.lock();
-                 if (held == nullptr || held->gone) {
-                   return;
-                 }
-                 held->places[number].asked = false;
-                 if (status.ok()) {
-                   // Other groups may have answered first; then this one is asked again.
-                   if (held->sink->has_room()) {
-                     hand_over(held, number, list);
-                   }
-                 } else if (row_of(status.code()).retry == Retry::kNo) {
-                   end(held, status);
-                 }
-               });
+  api_.changes(
+      place.at.group, next_page(*watch, number), {},
+      [this, weak = std::weak_ptr(watch), number](const Result<ChangeList>& list, const Origin&) {
+        const Held held = weak.lock();
+        if (held == nullptr || held->gone) {
+          return;
+        }
+        held->places[number].asked = false;
+        if (list.ok()) {
+          // Other groups may have answered first; then this one is asked again.
+          if (held->sink->has_room()) {
+            hand_over(held, number, *list);
+          }
+        } else if (row_of(list.status().code()).retry == Retry::kNo) {
+          end(held, list.status());
+        }
+      });
 }
 
 void Watches::hand_over(const Held& watch, size_t number, const ChangeList& list) {

@@ -52,14 +52,13 @@ class WatchesTest : public ::testing::TestWithParam<bool> {
 
   void put(std::string_view key, std::string_view value, Lifetime lifetime = {}) {
     api.write(Put{.key = key, .value = value, .lifetime = lifetime}, {},
-              [](const Status& status, const Written&, const Origin&) {
-                ASSERT_TRUE(status.ok()) << status.to_string();
+              [](const Result<Written>& written, const Origin&) {
+                ASSERT_TRUE(written.ok()) << written.status().to_string();
               });
   }
   void remove(std::string_view key) {
-    api.write(Delete{.key = key}, {}, [](const Status& status, const Removed&, const Origin&) {
-      ASSERT_TRUE(status.ok());
-    });
+    api.write(Delete{.key = key}, {},
+              [](const Result<Removed>& removed, const Origin&) { ASSERT_TRUE(removed.ok()); });
   }
   std::shared_ptr<Notes> watch(std::string prefix, Positions after = {}) {
     auto notes = std::make_shared<Notes>();
@@ -166,8 +165,8 @@ TEST_P(WatchesTest, no_write_ends_a_watch_that_is_up_to_date) {
   const std::string value(limits::kValueBytesMax, 'x');
   const auto notes = std::make_shared<Notes>();
   looking.start({.prefix = "{a}"}, notes);
-  const auto ignore = [](const Status& status, const auto&, const Origin&) {
-    ASSERT_TRUE(status.ok()) << status.to_string();
+  const auto ignore = [](const auto& result, const Origin&) {
+    ASSERT_TRUE(result.ok()) << result.status().to_string();
   };
   door.write(Put{.key = "{a}1", .value = value}, {}, ignore);
   door.write(Put{.key = "{a}1", .value = value}, {}, ignore);
@@ -197,7 +196,7 @@ TEST(watches, one_poll_serves_some_of_a_crowd_and_the_next_the_others) {
     looking.start({.prefix = "{a}"}, crowd.back());
   }
   door.write(Put{.key = "{a}1", .value = std::string(1'000'000, 'x')}, {},
-             [](const Status& status, const Written&, const Origin&) { ASSERT_TRUE(status.ok()); });
+             [](const Result<Written>& written, const Origin&) { ASSERT_TRUE(written.ok()); });
   const auto served = [&crowd] {
     return std::count_if(crowd.begin(), crowd.end(),
                          [](const auto& notes) { return notes->said.size() == 1; });

@@ -111,14 +111,14 @@ void Documents::write(Client& client, LockDoor& via) {
   const std::string key = "d" + std::to_string(prng_.below(kDocuments));
   const uint64_t step = client.step;
   if (prng_.chance(1, 5)) {
-    via.kv().write(kv::Delete{.keyspace = kSpace, .key = key}, {.timeout = kTimeout},
-                   [this, &client, step, key](const Status& status, const kv::Removed& removed,
-                                              const service::Origin&) {
-                     if (status.ok() && removed.count == 1) {
-                       note_written(removed.revision, {key, ""});
-                     }
-                     next(client, step);
-                   });
+    via.kv().write(
+        kv::Delete{.keyspace = kSpace, .key = key}, {.timeout = kTimeout},
+        [this, &client, step, key](const Result<kv::Removed>& removed, const service::Origin&) {
+          if (removed.ok() && removed->count == 1) {
+            note_written(removed->revision, {key, ""});
+          }
+          next(client, step);
+        });
     return;
   }
   std::string value = R"({"owner":"o)" + std::to_string(prng_.below(kDocumentOwners)) +
@@ -129,10 +129,10 @@ void Documents::write(Client& client, LockDoor& via) {
   value += '}';
   via.kv().write(kv::Put{.keyspace = kSpace, .key = key, .value = value}, {.timeout = kTimeout},
                  [this, &client, step, document = Document(key, value)](
-                     const Status& status, const kv::Written& written, const service::Origin&) {
-                   if (status.ok()) {
-                     note_written(written.revision, document);
-                   } else if (status.code() == Code::kAlreadyExists) {
+                     const Result<kv::Written>& written, const service::Origin&) {
+                   if (written.ok()) {
+                     note_written(written->revision, document);
+                   } else if (written.status().code() == Code::kAlreadyExists) {
                      world_.count("document_not_unique");
                    }
                    next(client, step);
@@ -153,10 +153,9 @@ void Documents::note_written(Revision revision, const Document& document) {
 
 void Documents::declare(Client& client, LockDoor& via) {
   const uint64_t step = client.step;
-  auto done = [this, &client, step](const Status& status, const kv::Settled& settled,
-                                    const service::Origin&) {
-    needs_badges_ = needs_badges_ && !status.ok();
-    if (status.ok() && settled.steps != 0) {
+  auto done = [this, &client, step](const Result<kv::Settled>& settled, const service::Origin&) {
+    needs_badges_ = needs_badges_ && !settled.ok();
+    if (settled.ok() && settled->steps != 0) {
       world_.count("index_declared");
       look_at_building();
     }
@@ -179,15 +178,17 @@ void Documents::look_at_building() {
   if (via == nullptr) {
     return;
   }
-  via->kv().indexes(
-      {.keyspace = kSpace}, {.timeout = kTimeout},
-      [this](const Status& status, const kv::IndexList& list, const service::Origin&) {
-        for (const kv::IndexList::Index& index : list.indexes) {
-          if (status.ok() && index.stage == kv::IndexStage::kBuilding) {
-            world_.count("index_seen_building");
-          }
-        }
-      });
+  via->kv().indexes({.keyspace = kSpace}, {.timeout = kTimeout},
+                    [this](const Result<kv::IndexList>& list, const service::Origin&) {
+                      if (!list.ok()) {
+                        return;
+                      }
+                      for (const kv::IndexList::Index& index : list->indexes) {
+                        if (index.stage == kv::IndexStage::kBuilding) {
+                          world_.count("index_seen_building");
+                        }
+                      }
+                    });
 }
 
 // ---- what an index gives -----------------------------------------------------------------------
@@ -205,18 +206,17 @@ void Documents::compare(Client& client, LockDoor& via) {
     }
   };
   // Both are requested in one turn, so that they mostly see the same revision.
-  via.kv().find(
-      {.keyspace = kSpace, .index = comparison->index}, {.mode = mode, .timeout = kTimeout},
-      [this, comparison, end](const Status& status, const kv::Hits& hits, const service::Origin&) {
-        take_hits(*comparison, status, hits);
-        end(*comparison);
-      });
-  via.kv().scan(
-      {.keyspace = kSpace}, {.mode = mode, .timeout = kTimeout},
-      [this, comparison, end](const Status& status, const kv::Page& page, const service::Origin&) {
-        take_page(*comparison, status, page);
-        end(*comparison);
-      });
+  via.kv().find({.keyspace = kSpace, .index = comparison->index},
+                {.mode = mode, .timeout = kTimeout},
+                [this, comparison, end](const Result<kv::Hits>& hits, const service::Origin&) {
+                  take_hits(*comparison, hits.status(), hits.ok() ? *hits : kv::Hits());
+                  end(*comparison);
+                });
+  via.kv().scan({.keyspace = kSpace}, {.mode = mode, .timeout = kTimeout},
+                [this, comparison, end](const Result<kv::Page>& page, const service::Origin&) {
+                  take_page(*comparison, page.status(), page.ok() ? *page : kv::Page());
+                  end(*comparison);
+                });
 }
 
 void Documents::take_hits(Comparison& comparison, const Status& status, const kv::Hits& hits) {
@@ -285,15 +285,15 @@ void Documents::check_unique(const Comparison& comparison) {
 void Documents::watch(Client& client, LockDoor& via) {
   const service::ReadMode mode = any_mode();
   const uint64_t step = client.step;
-  via.kv().changes(kHome, {.keyspace = kSpace, .after = watched_, .limit = kChangesPerPage},
-                   {.mode = mode, .timeout = kTimeout},
-                   [this, &client, step, mode](const Status& status, const kv::ChangeList& list,
-                                               const service::Origin&) {
-                     if (client.step == step) {
-                       on_changes(mode, status, list);
-                       rest(client);
-                     }
-                   });
+  via.kv().changes(
+      kHome, {.keyspace = kSpace, .after = watched_, .limit = kChangesPerPage},
+      {.mode = mode, .timeout = kTimeout},
+      [this, &client, step, mode](const Result<kv::ChangeList>& list, const service::Origin&) {
+        if (client.step == step) {
+          on_changes(mode, list.status(), list.ok() ? *list : kv::ChangeList());
+          rest(client);
+        }
+      });
 }
 
 void Documents::on_changes(const service::ReadMode& mode, const Status& status,
@@ -340,20 +340,19 @@ void Documents::look_for_lost(Revision from, Revision through) {
 // Starts at the newest revision. The watch was told that the changes in between are lost.
 void Documents::start_watch_anew(Client& client, LockDoor& via) {
   const uint64_t step = client.step;
-  via.kv().stats_of(
-      kHome, {.keyspace = kSpace}, {.timeout = kTimeout},
-      [this, &client, step](const Status& status, const kv::Usage& usage, const service::Origin&) {
-        if (client.step != step) {
-          return;
-        }
-        if (status.ok()) {
-          watch_is_lost_ = false;
-          watched_ = usage.revision;
-          written_.erase(written_.begin(), written_.upper_bound(watched_));
-          begun_ = watched_;
-        }
-        rest(client);
-      });
+  via.kv().stats_of(kHome, {.keyspace = kSpace}, {.timeout = kTimeout},
+                    [this, &client, step](const Result<kv::Usage>& usage, const service::Origin&) {
+                      if (client.step != step) {
+                        return;
+                      }
+                      if (usage.ok()) {
+                        watch_is_lost_ = false;
+                        watched_ = usage->revision;
+                        written_.erase(written_.begin(), written_.upper_bound(watched_));
+                        begun_ = watched_;
+                      }
+                      rest(client);
+                    });
 }
 
 // ---- the end -----------------------------------------------------------------------------------

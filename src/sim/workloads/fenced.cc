@@ -18,11 +18,10 @@ void Fenced::write(LockDoor& via, const LockKey& lock, Token token) {
   via.kv().write(kv::Put{.key = key, .value = value},
                  {.timeout = Duration::seconds(1),
                   .fence = {service::DomainId(lock.first), lock.second, token}},
-                 [this, lock, token](const Status& status, const kv::Written& written,
-                                     const service::Origin&) {
-                   if (status.ok()) {
-                     on_written(lock, token, written.revision);
-                   } else if (status.code() == Code::kPreconditionFailed) {
+                 [this, lock, token](const Result<kv::Written>& written, const service::Origin&) {
+                   if (written.ok()) {
+                     on_written(lock, token, written->revision);
+                   } else if (written.status().code() == Code::kPreconditionFailed) {
                      on_refused(lock, token);
                    }
                  });

@@ -135,9 +135,9 @@ bool Store::hears(Client& client, uint64_t operation, NodeId node, const Status&
 
 void Store::prepare(Client& client, kv::Api& api, uint64_t step) {
   const auto done = [this, &client, step, operation = client.operation, node = client.node](
-                        const Status& status, const kv::Settled&, const service::Origin&) {
-    if (hears(client, operation, node, status)) {
-      prepared(client, step, status);
+                        const Result<kv::Settled>& settled, const service::Origin&) {
+    if (hears(client, operation, node, settled.status())) {
+      prepared(client, step, settled.status());
     }
   };
   const kv::WriteOptions options{.timeout = cluster_.plan().attempt};
@@ -220,24 +220,24 @@ void Store::put(Client& client, kv::Api& api) {
           .keyspace = keyspace_of(client.group), .key = key, .value = text, .lifetime = lifetime},
       {.timeout = cluster_.plan().attempt},
       [this, &client, operation = client.operation, node = client.node, key, text, value, lasts](
-          const Status& status, const kv::Written& written, const service::Origin&) {
-        if (!hears(client, operation, node, status)) {
+          const Result<kv::Written>& written, const service::Origin&) {
+        if (!hears(client, operation, node, written.status())) {
           return;
         }
         StoreJudge::Group& group = judge_.of(client.group);
-        if (status.ok()) {
-          group.told.push_back({written.revision.value(), key, text});
+        if (written.ok()) {
+          group.told.push_back({written->revision.value(), key, text});
           if (lasts > Duration()) {
             // This is about the time at which the key expires, and before the leader has removed
             // it.
             world_.after(lasts - Duration::micros(prng_.between(0, 4'000)),
                          [this, at = client.group, key] { look(at, key); });
           }
-        } else if (status.code() == Code::kAlreadyExists) {
+        } else if (written.status().code() == Code::kAlreadyExists) {
           world_.count("store_not_unique");
           group.refusals.push_back(
               {client.floor, world_.now(), key, value.owner.value_or(kStoreOwners)});
-        } else if (status.code() == Code::kQuotaExceeded) {
+        } else if (written.status().code() == Code::kQuotaExceeded) {
           world_.count("store_quota");
         }
       });
@@ -253,9 +253,9 @@ void Store::put_many(Client& client, kv::Api& api) {
   command.items.push_back({.key = last, .value = text});
   api.put_many(command, {.timeout = cluster_.plan().attempt},
                [this, &client, operation = client.operation, node = client.node, last, text](
-                   const Status& status, const kv::Stored& stored, const service::Origin&) {
-                 if (hears(client, operation, node, status) && status.ok()) {
-                   judge_.of(client.group).told.push_back({stored.revision.value(), last, text});
+                   const Result<kv::Stored>& stored, const service::Origin&) {
+                 if (hears(client, operation, node, stored.status()) && stored.ok()) {
+                   judge_.of(client.group).told.push_back({stored->revision.value(), last, text});
                  }
                });
 }
@@ -273,15 +273,15 @@ void Store::put_pair(Client& client, kv::Api& api, bool first) {
   }
   api.txn(txn, {.timeout = cluster_.plan().attempt},
           [this, &client, operation = client.operation, node = client.node, text = texts[1], first](
-              const Status& status, const kv::TxnDone& done, const service::Origin&) {
-            if (!hears(client, operation, node, status) || !status.ok()) {
+              const Result<kv::TxnDone>& done, const service::Origin&) {
+            if (!hears(client, operation, node, done.status()) || !done.ok()) {
               return;
             }
             world_.count("store_txn");
             judge_.of(client.group)
-                .told.push_back({done.revision.value(), std::string(kPair[1]), text});
+                .told.push_back({done->revision.value(), std::string(kPair[1]), text});
             if (first) {
-              prepared(client, 2, status);
+              prepared(client, 2, done.status());
             }
           });
 }
@@ -291,8 +291,8 @@ void Store::remove(Client& client, kv::Api& api) {
   api.write(kv::Delete{.keyspace = keyspace_of(client.group), .key = key},
             {.timeout = cluster_.plan().attempt},
             [this, &client, operation = client.operation, node = client.node](
-                const Status& status, const kv::Removed&, const service::Origin&) {
-              (void)hears(client, operation, node, status);
+                const Result<kv::Removed>& removed, const service::Origin&) {
+              (void)hears(client, operation, node, removed.status());
             });
 }
 
@@ -300,8 +300,8 @@ void Store::remove(Client& client, kv::Api& api) {
 void Store::turn_index(Client& client, kv::Api& api) {
   const kv::WriteOptions options{.timeout = cluster_.plan().attempt};
   const auto done = [this, &client, operation = client.operation, node = client.node](
-                        const Status& status, const kv::Settled&, const service::Origin&) {
-    (void)hears(client, operation, node, status);
+                        const Result<kv::Settled>& settled, const service::Origin&) {
+    (void)hears(client, operation, node, settled.status());
   };
   if (prng_.chance(1, 2)) {
     api.create_index({keyspace_of(client.group), "late", "n", false}, options, done);
@@ -318,29 +318,29 @@ void Store::take_token(Client& client, kv::Api& api) {
   }
   ++bucket.sent;
   const std::string name = "b" + std::to_string(bucket.number);
-  api.write(
-      kv::RateLimit{.keyspace = keyspace_of(client.group),
-                    .name = name,
-                    .burst = kBurst,
-                    .tokens = 1,
-                    .period = Duration::seconds(3600 * 24 * 365)},
-      {.timeout = cluster_.plan().attempt},
-      [this, &client, operation = client.operation, node = client.node, number = bucket.number](
-          const Status& status, const kv::Rated& rated, const service::Origin&) {
-        if (!hears(client, operation, node, status) || !status.ok()) {
-          return;
-        }
-        Bucket& of = buckets_[client.group];
-        if (of.number != number) {
-          return;
-        }
-        of.allowed += rated.allowed ? 1 : 0;
-        world_.count(rated.allowed ? "store_token" : "store_no_token");
-        if (of.allowed > kBurst || (!rated.allowed && of.sent <= kBurst)) {
-          complain("a bucket of " + std::to_string(kBurst) + " gave " + std::to_string(of.allowed) +
-                   " tokens of " + std::to_string(of.sent) + " that were asked for");
-        }
-      });
+  api.write(kv::RateLimit{.keyspace = keyspace_of(client.group),
+                          .name = name,
+                          .burst = kBurst,
+                          .tokens = 1,
+                          .period = Duration::seconds(3600 * 24 * 365)},
+            {.timeout = cluster_.plan().attempt},
+            [this, &client, operation = client.operation, node = client.node,
+             number = bucket.number](const Result<kv::Rated>& rated, const service::Origin&) {
+              if (!hears(client, operation, node, rated.status()) || !rated.ok()) {
+                return;
+              }
+              Bucket& of = buckets_[client.group];
+              if (of.number != number) {
+                return;
+              }
+              of.allowed += rated->allowed ? 1 : 0;
+              world_.count(rated->allowed ? "store_token" : "store_no_token");
+              if (of.allowed > kBurst || (!rated->allowed && of.sent <= kBurst)) {
+                complain("a bucket of " + std::to_string(kBurst) + " gave " +
+                         std::to_string(of.allowed) + " tokens of " + std::to_string(of.sent) +
+                         " that were asked for");
+              }
+            });
 }
 
 // ---- reads -------------------------------------------------------------------------------------
@@ -352,13 +352,14 @@ void Store::get(Client& client, kv::Api& api) {
   api.get({keyspace_of(client.group), key},
           {.mode = {.consistency = mode, .bound = {}}, .timeout = cluster_.plan().attempt},
           [this, &client, operation = client.operation, node = client.node, key,
-           asked = clock_of(client.node), when = world_.now()](
-              const Status& status, const kv::Found& found, const service::Origin&) {
-            if (hears(client, operation, node, status) &&
-                (status.ok() || status.code() == Code::kNotFound)) {
+           asked = clock_of(client.node),
+           when = world_.now()](const Result<kv::Found>& found, const service::Origin&) {
+            if (hears(client, operation, node, found.status()) &&
+                (found.ok() || found.status().code() == Code::kNotFound)) {
+              const kv::Item item = found.ok() ? found->item : kv::Item();
               judge_.of(client.group)
-                  .got.push_back({client.floor, asked, when, found.item.modified.value(), key,
-                                  std::string(found.item.value)});
+                  .got.push_back({client.floor, asked, when, item.modified.value(), key,
+                                  std::string(item.value)});
             }
           });
 }
@@ -382,10 +383,10 @@ void Store::look(GroupId group, const std::string& key) {
   door->api().get(
       {keyspace_of(group), key}, {.timeout = cluster_.plan().attempt},
       [this, group, node, key, floor = judge_.known(group), asked = clock_of(node),
-       when = world_.now()](const Status& status, const kv::Found& found, const service::Origin&) {
-        if (cluster_.speaks(node) && status.ok()) {
-          judge_.of(group).got.push_back({floor, asked, when, found.item.modified.value(), key,
-                                          std::string(found.item.value)});
+       when = world_.now()](const Result<kv::Found>& found, const service::Origin&) {
+        if (cluster_.speaks(node) && found.ok()) {
+          judge_.of(group).got.push_back({floor, asked, when, found->item.modified.value(), key,
+                                          std::string(found->item.value)});
         }
       });
 }
@@ -415,20 +416,20 @@ void Store::find(Client& client, kv::Api& api) {
                  .backwards = prng_.chance(1, 4)};
   api.find(query, {.mode = {.consistency = mode, .bound = {}}, .timeout = cluster_.plan().attempt},
            [this, &client, operation = client.operation, node = client.node, search, is_late](
-               const Status& status, const kv::Hits& hits, const service::Origin&) mutable {
-             if (!hears(client, operation, node, status)) {
+               const Result<kv::Hits>& hits, const service::Origin&) mutable {
+             if (!hears(client, operation, node, hits.status())) {
                return;
              }
-             if (status.ok()) {
-               for (const kv::Hit& hit : hits.hits) {
+             if (hits.ok()) {
+               for (const kv::Hit& hit : hits->hits) {
                  search.hits.push_back({std::string(hit.key()), std::string(hit.item.value),
                                         hit.item.modified.value()});
                }
-               search.revision = hits.revision.value();
+               search.revision = hits->revision.value();
                world_.count(is_late ? "store_found_late" : "store_found");
                judge_.of(client.group).searches.push_back(std::move(search));
-             } else if (!is_late && row_of(status.code()).retry == Retry::kNo) {
-               complain("an index that is ready is refused: " + status.to_string());
+             } else if (!is_late && row_of(hits.status().code()).retry == Retry::kNo) {
+               complain("an index that is ready is refused: " + hits.status().to_string());
              }
            });
 }

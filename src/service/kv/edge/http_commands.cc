@@ -24,18 +24,18 @@ kv::Run run_in(kv::KeyspaceId keyspace, std::string_view commands) {
 
 // Answers at least the first command: if that is too long for a query, it is tried.
 void read_by_commands(kv::Api& api, GroupId group, const kv::Run& run,
-                      const kv::ReadOptions& options, kv::DoneOf<kv::Run> done) {
-  api.look(group, run, options,
-           [&api, group, tried = run, commands = std::string(run.commands),
-            timeout = options.timeout, done = std::move(done)](
-               const Status& status, const kv::Ran& ran, const service::Origin& origin) mutable {
-             if (!status.ok() || !ran.sizes.empty()) {
-               return done(status, ran, origin);
-             }
-             tried.is_tried = true;
-             tried.commands = commands;
-             api.run(group, tried, {.timeout = timeout}, std::move(done));
-           });
+                      const kv::ReadOptions& options, service::DoneOf<kv::Run> done) {
+  api.look(
+      group, run, options,
+      [&api, group, tried = run, commands = std::string(run.commands), timeout = options.timeout,
+       done = std::move(done)](const Result<kv::Ran>& ran, const service::Origin& origin) mutable {
+        if (!ran.ok() || !ran->sizes.empty()) {
+          return done(ran, origin);
+        }
+        tried.is_tried = true;
+        tried.commands = commands;
+        api.run(group, tried, {.timeout = timeout}, std::move(done));
+      });
 }
 
 // ---- a page of a collection --------------------------------------------------------------------
@@ -73,12 +73,12 @@ struct Browsing {
     const Strings words = paging.command();
     std::string command;
     redis::append_command(std::vector<std::string_view>(words.begin(), words.end()), command);
-    read_by_commands(api, api.group_of(keyspace, paging.key), run_in(keyspace, command), options,
-                     [self = *this](const Status& status, const kv::Ran& ran,
-                                    const service::Origin& origin) mutable {
-                       status.ok() ? self.take(ran.replies, origin)
-                                   : fail_from(self.responder, status, origin);
-                     });
+    read_by_commands(
+        api, api.group_of(keyspace, paging.key), run_in(keyspace, command), options,
+        [self = *this](const Result<kv::Ran>& ran, const service::Origin& origin) mutable {
+          ran.ok() ? self.take(ran->replies, origin)
+                   : fail_from(self.responder, ran.status(), origin);
+        });
   }
 
   void take(std::string_view bytes, const service::Origin& origin) {
@@ -227,32 +227,33 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     const auto& [group, share] = *shares_.begin();
     kv::Run run = run_in(keyspace_, share.commands);
     run.is_tried = share.is_tried && changes_;
-    auto done = [self = shared_from_this()](const Status& status, const kv::Ran& ran,
+    auto done = [self = shared_from_this()](const Result<kv::Ran>& ran,
                                             const service::Origin& origin) {
-      self->take(status, ran, origin);
+      self->take(ran, origin);
     };
     changes_ ? api_.run(group, run, writing_, done)
              : read_by_commands(api_, group, run, reading_, done);
   }
 
-  void take(const Status& status, const kv::Ran& ran, const service::Origin& origin) {
-    if (!status.ok()) {
+  void take(const Result<kv::Ran>& ran, const service::Origin& origin) {
+    if (!ran.ok()) {
       const bool is_partly_done = changes_ && bytes_ > 0;
-      return fail_from(responder_,
-                       is_partly_done ? Status(Code::kUnknownOutcome, status.message()) : status,
-                       origin);
+      return fail_from(
+          responder_,
+          is_partly_done ? Status(Code::kUnknownOutcome, ran.status().message()) : ran.status(),
+          origin);
     }
     const auto share = shares_.extract(shares_.begin());
-    std::string_view rest = ran.replies;
-    for (size_t at = 0; at < ran.sizes.size(); ++at) {
+    std::string_view rest = ran->replies;
+    for (size_t at = 0; at < ran->sizes.size(); ++at) {
       Replied& reply = replies_[share.mapped().places[at]];
       --reply.groups_left;
       if (!reply.bytes.starts_with('-')) {
-        reply.bytes = rest.substr(0, ran.sizes[at]);
+        reply.bytes = rest.substr(0, ran->sizes[at]);
       }
-      rest.remove_prefix(ran.sizes[at]);
+      rest.remove_prefix(ran->sizes[at]);
     }
-    bytes_ += ran.replies.size();
+    bytes_ += ran->replies.size();
     go_on();
   }
 

@@ -91,11 +91,12 @@ Status KvRows::get(const Asked& asked, const Responder& responder) {
     return Status::success();
   }
   api_.get(get, options,
-           [this, responder, get, options](const Status& status, const kv::Found& found,
+           [this, responder, get, options](const Result<kv::Found>& found,
                                            const service::Origin& origin) {
-             status.code() == Code::kPreconditionFailed
+             found.status().code() == Code::kPreconditionFailed
                  ? get_any(get, options, responder)
-                 : send_item(get, responder, status, found.item, origin);
+                 : send_item(get, responder, found.status(), found.ok() ? found->item : kv::Item(),
+                             origin);
            });
   return Status::success();
 }
@@ -103,12 +104,12 @@ Status KvRows::get(const Asked& asked, const Responder& responder) {
 // Unlike a Get, this also finds a collection.
 void KvRows::get_any(const kv::Get& get, const kv::ReadOptions& options,
                      const Responder& responder) {
-  api_.get_many({.keyspace = get.keyspace, .keys = {get.key}}, options,
-                [this, responder, get](const Status& status, const kv::Items& items,
-                                       const service::Origin& origin) {
-                  send_item(get, responder, status, status.ok() ? items.items.front() : kv::Item(),
-                            origin);
-                });
+  api_.get_many(
+      {.keyspace = get.keyspace, .keys = {get.key}}, options,
+      [this, responder, get](const Result<kv::Items>& items, const service::Origin& origin) {
+        send_item(get, responder, items.status(), items.ok() ? items->items.front() : kv::Item(),
+                  origin);
+      });
 }
 
 void KvRows::send_item(const kv::Get& get, const Responder& responder, Status status,

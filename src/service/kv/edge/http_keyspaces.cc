@@ -131,16 +131,15 @@ Status describe(const Rows& rows, const Request& request, const Responder& respo
         }
         api.define(keyspace.id, keyspace.partitions);
         api.stats({.keyspace = keyspace.id}, options,
-                  [keyspace, responder](const Status& counted, const kv::Usage& usage,
-                                        const service::Origin&) {
-                    if (!counted.ok()) {
-                      responder.fail(counted);
+                  [keyspace, responder](const Result<kv::Usage>& usage, const service::Origin&) {
+                    if (!usage.ok()) {
+                      responder.fail(usage.status());
                       return;
                     }
                     send_object(responder, [&](JsonWriter& json) {
                       write_keyspace(keyspace, json);
-                      json.field("keys", usage.keys).field("bytes", usage.bytes);
-                      json.field("saved_bytes", usage.saved_bytes);
+                      json.field("keys", usage->keys).field("bytes", usage->bytes);
+                      json.field("saved_bytes", usage->saved_bytes);
                     });
                   });
       });
@@ -190,8 +189,8 @@ void add_databases(kv::Api& api, const std::string& after,
     }
     ++listing->counting;
     api.stats({.keyspace = keyspace.id}, options,
-              [listing, keyspace](const Status&, const kv::Usage& usage, const service::Origin&) {
-                if (usage.keys > 0) {
+              [listing, keyspace](const Result<kv::Usage>& usage, const service::Origin&) {
+                if (usage.ok() && usage->keys > 0) {
                   listing->page.keyspaces.push_back(keyspace);
                 }
                 listing->end_count();

@@ -64,17 +64,16 @@ class KvRows {
 
 template <class T, class Write>
 auto KvRows::answer(const Responder& responder, Write write) const {
-  return [responder, write, this](const Status& status, const T& fields,
-                                  const service::Origin& origin) {
-    if (!status.ok()) {
-      fail_from(responder, status, origin);
+  return [responder, write, this](const Result<T>& fields, const service::Origin& origin) {
+    if (!fields.ok()) {
+      fail_from(responder, fields.status(), origin);
       return;
     }
     Response response;
     response.body.reserve(64);  // enough for most writes
     JsonWriter json(response.body);
     json.begin_object();
-    write(fields, json, clock_.wall());
+    write(*fields, json, clock_.wall());
     json.end_object();
     response.body += '\n';
     add_origin(origin, response);

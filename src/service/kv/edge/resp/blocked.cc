@@ -316,7 +316,7 @@ void Blockers::send_release(GroupId group, const std::vector<std::string>& holde
     at += std::min<ptrdiff_t>(holders.end() - at, limits::kExpireItemsMax);
     context_.kv.settle(group, kv::Release{{begin, at}, gives_back},
                        {.session = service::kOwnSession},
-                       [](const Status&, const kv::Settled&, const service::Origin&) {});
+                       [](const Result<kv::Settled>&, const service::Origin&) {});
   }
 }
 

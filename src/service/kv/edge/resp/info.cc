@@ -316,8 +316,8 @@ void start_info(Client& client, Arguments arguments, Ticket ticket) {
   for (redis::Db db = 0; counts_keys && db < databases && client.may(rights::kRead, ""); ++db) {
     ++info->awaited;
     client.context().kv.stats({.keyspace = kv::keyspace_of(client.keyspace(), db)}, {},
-                              [info, db](const Status&, const kv::Usage& usage, const auto&) {
-                                info->facts.usage[db] = usage;
+                              [info, db](const Result<kv::Usage>& usage, const auto&) {
+                                info->facts.usage[db] = usage.ok() ? *usage : kv::Usage();
                                 info->arrive();
                               });
   }

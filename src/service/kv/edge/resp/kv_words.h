@@ -72,18 +72,18 @@ void tell_page(std::string_view resume, const Items& items, bool with_values, It
 // Ends a flow of a command: writes its answer, perhaps with its origin, or the error.
 template <class Tell>
 auto told_at(Client& client, Ticket ticket, Tell tell) {
-  return [place = place_of(client, ticket), tell](const Status& status, const auto& answer,
-                                                  const service::Origin& origin) {
-    place.finish([&](Reply& reply) {
-      if (!status.ok()) {
-        tell_refusal(status, reply);
-      } else if constexpr (requires { tell(answer, origin, reply); }) {
-        tell(answer, origin, reply);
-      } else {
-        tell(answer, reply);
-      }
-    });
-  };
+  return
+      [place = place_of(client, ticket), tell](const auto& answer, const service::Origin& origin) {
+        place.finish([&](Reply& reply) {
+          if (!answer.ok()) {
+            tell_refusal(answer.status(), reply);
+          } else if constexpr (requires { tell(*answer, origin, reply); }) {
+            tell(*answer, origin, reply);
+          } else {
+            tell(*answer, reply);
+          }
+        });
+      };
 }
 
 }  // namespace quorate::edge::resp

@@ -112,9 +112,9 @@ void Lane::send() {
                       context.kv.proposer().is_short_of_memory(service::ServiceId::kKv);
   run.commands = sent_.commands;
   run.access = context.kv.access_of(options.caller, run.keyspace, sent_.slot, run.is_tried);
-  auto done = [this, held = connection.shared_from_this()](const Status& status, const kv::Ran& ran,
+  auto done = [this, held = connection.shared_from_this()](const Result<kv::Ran>& ran,
                                                            const service::Origin&) {
-    on_answer(status, ran);
+    ran.ok() ? on_answer(ran.status(), *ran) : on_answer(ran.status(), {});
   };
   writes ? context.kv.run(group_, run, options, std::move(done))
          : context.kv.look(group_, run, {.mode = sent_.mode}, std::move(done));
@@ -131,16 +131,16 @@ bool Lane::send_as_put(const kv::WriteOptions& options) {
   if (!redis::fault_of_key(put.key).empty()) {
     return false;
   }
-  client_.context().kv.write_to(
-      group_, put, {.session = options.session},
-      [this, held = client_.connection().shared_from_this()](
-          const Status& status, const kv::Written&, const service::Origin&) {
-        if (!status.ok()) {
-          return on_failure(status);
-        }
-        held->finish(sent_.tickets.front(), [](Reply& reply) { reply.ok(); });
-        end(status, {});
-      });
+  client_.context().kv.write_to(group_, put, {.session = options.session},
+                                [this, held = client_.connection().shared_from_this()](
+                                    const Result<kv::Written>& written, const service::Origin&) {
+                                  if (!written.ok()) {
+                                    return on_failure(written.status());
+                                  }
+                                  held->finish(sent_.tickets.front(),
+                                               [](Reply& reply) { reply.ok(); });
+                                  end(written.status(), {});
+                                });
   return true;
 }
 

@@ -197,8 +197,9 @@ void Client::watch(Arguments keys, Ticket ticket) {
   context_.kv.get_many(
       many, {.caller = caller()},
       [this, ticket, names = std::move(names), connection = connection_.shared_from_this()](
-          const Status& status, const kv::Items& items, const service::Origin&) {
-        finish(ticket, status, true, [&](Reply& reply) { add_watches(names, items, reply); });
+          const Result<kv::Items>& items, const service::Origin&) {
+        finish(ticket, items.status(), true,
+               [&](Reply& reply) { add_watches(names, *items, reply); });
       });
 }
 

@@ -21,27 +21,26 @@ struct Finish {
   Form form;
 
   template <class T>
-  void operator()(const Status& status, const T& answer, const service::Origin& origin) {
-    if (status.code() == Code::kPermissionDenied) {
+  void operator()(const Result<T>& answer, const service::Origin& origin) {
+    if (answer.status().code() == Code::kPermissionDenied) {
       static_cast<Client*>(connection->session())->note_refusal();
     }
-    connection->finish(ticket,
-                       [&](Reply& reply) { tell(status, answer, origin.staleness, reply); });
+    connection->finish(ticket, [&](Reply& reply) { tell(answer, origin.staleness, reply); });
   }
 
  private:
   template <class T>
-  void tell(const Status& status, const T& answer, Duration staleness, Reply& reply) {
+  void tell(const Result<T>& answer, Duration staleness, Reply& reply) {
     std::vector<kv::OpAnswer> answers;
     if constexpr (std::is_constructible_v<kv::OpAnswer, T>) {
-      answers.push_back(status.ok() ? kv::OpAnswer(answer) : kv::OpAnswer(status));
-    } else if (!status.ok()) {
-      return tell_refusal(status, reply);
+      answers.push_back(answer.ok() ? kv::OpAnswer(*answer) : kv::OpAnswer(answer.status()));
+    } else if (!answer.ok()) {
+      return tell_refusal(answer.status(), reply);
     }
     if constexpr (std::is_same_v<T, kv::TxnDone>) {
-      answers = answer.answers;
+      answers = answer->answers;
     } else if constexpr (std::is_same_v<T, kv::Items>) {
-      for (const kv::Item& item : answer.items) {
+      for (const kv::Item& item : answer->items) {
         answers.push_back(item.found() ? kv::OpAnswer(kv::Found{item})
                                        : Status(Code::kNotFound, "no such key"));
       }

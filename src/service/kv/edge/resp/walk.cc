@@ -57,19 +57,17 @@ void Walk::ask() {
   kv_.proposer().query(
       {.group = plan_.groups[at_], .service = service::ServiceId::kKv, .mode = {}, .body = body_},
       [self = shared_from_this()](const Status& status, std::string_view answer,
-                                  const service::Origin& origin) {
-        auto done = [&](const Status& whole, const kv::Page& page, const service::Origin&) {
-          self->on_answer(whole, page);
-        };
-        kv::deliver<kv::Page>(done, status, answer, origin);
+                                  const service::Origin&) {
+        self->on_answer(kv::result_of<kv::Page>(status, answer));
       });
 }
 
-void Walk::on_answer(const Status& status, const kv::Page& page) {
-  if (!status.ok()) {
-    on_end_(status);
+void Walk::on_answer(const Result<kv::Page>& answer) {
+  if (!answer.ok()) {
+    on_end_(answer.status());
     return;
   }
+  const kv::Page& page = *answer;
   const bool wants_more = on_page_(plan_.groups[at_], page);
   if (!page.resume.empty()) {
     begin_ = behind(page.resume);

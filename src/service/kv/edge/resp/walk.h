@@ -38,7 +38,7 @@ class Walk : public std::enable_shared_from_this<Walk> {
  private:
   void go_on();
   void ask();
-  void on_answer(const Status& status, const service::kv::Page& page);
+  void on_answer(const Result<service::kv::Page>& answer);
 
   service::kv::Api& kv_;
   const Plan plan_;

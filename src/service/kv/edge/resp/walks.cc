@@ -212,11 +212,10 @@ void start_keys(Client& client, Arguments arguments, Ticket ticket) {
 void start_dbsize(Client& client, Arguments, Ticket ticket) {
   client.context().kv.stats(
       {.keyspace = client.database()}, {.caller = client.caller()},
-      [place = place_of(client, ticket)](const Status& status, const kv::Usage& usage,
-                                         const service::Origin&) {
+      [place = place_of(client, ticket)](const Result<kv::Usage>& usage, const service::Origin&) {
         place.finish([&](Reply& reply) {
-          status.ok() ? reply.integer(static_cast<int64_t>(usage.keys))
-                      : tell_failure(status, reply);
+          usage.ok() ? reply.integer(static_cast<int64_t>(usage->keys))
+                     : tell_failure(usage.status(), reply);
         });
       });
 }
@@ -253,13 +252,15 @@ void start_randomkey(Client& client, Arguments, Ticket ticket) {
 void flush(const Place& place, redis::Db db, redis::Db end, const Caller* caller) {
   place.client().context().kv.delete_range(
       {.keyspace = kv::keyspace_of(place.client().keyspace(), db)}, {.caller = caller},
-      [place, db, end](const Status& status, const kv::Removed& removed, const service::Origin&) {
-        const auto next = static_cast<redis::Db>(db + (removed.more ? 0 : 1));
-        if (status.ok() && next < end) {
+      [place, db, end](const Result<kv::Removed>& removed, const service::Origin&) {
+        const auto next = static_cast<redis::Db>(db + (removed.ok() && removed->more ? 0 : 1));
+        if (removed.ok() && next < end) {
           flush(place, next, end, nullptr);  // who began may go on
           return;
         }
-        place.finish([&](Reply& reply) { status.ok() ? reply.ok() : tell_failure(status, reply); });
+        place.finish([&](Reply& reply) {
+          removed.ok() ? reply.ok() : tell_failure(removed.status(), reply);
+        });
       });
 }
 

@@ -157,29 +157,27 @@ void Feed::ask_leader(GroupId group, Revision after) {
   if (std::exchange(sources_[group].is_asking, true)) {
     return;
   }
-  const auto take = [this, group, after](const Status& status, const kv::Trailed& page,
-                                         const service::Origin&) {
-    if (status.code() == Code::kPreconditionFailed) {
+  const auto take = [this, group, after](const Result<kv::Trailed>& page, const service::Origin&) {
+    if (page.status().code() == Code::kPreconditionFailed) {
       return skip_lost(group);
     }
-    if (status.ok()) {
-      deliver(group, after, page);
+    if (page.ok()) {
+      deliver(group, after, *page);
     }
-    end_question(group, status.ok() && page.through > after);
+    end_question(group, page.ok() && page->through > after);
   };
   kv_.trail(group, {after, kPageChanges, kPageBytes, true}, {}, lifetime_.guard(take));
 }
 
 void Feed::skip_lost(GroupId group) {
-  const auto take = [this, group](const Status& status, const kv::Usage& usage,
-                                  const service::Origin&) {
+  const auto take = [this, group](const Result<kv::Usage>& usage, const service::Origin&) {
     for (const std::unique_ptr<Follower>& follower : sources_[group].followers) {
-      if (status.ok() && follower->after < usage.history_begin) {
-        follower->after = usage.revision;
+      if (usage.ok() && follower->after < usage->history_begin) {
+        follower->after = usage->revision;
         follower->has_gap = true;
       }
     }
-    end_question(group, status.ok());
+    end_question(group, usage.ok());
   };
   kv_.stats_of(group, {}, {}, lifetime_.guard(take));
 }

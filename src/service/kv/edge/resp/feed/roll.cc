@@ -73,16 +73,15 @@ void Roll::send_batch() {
 }
 
 void Roll::send_to(GroupId group) {
-  const auto take = [this, group](const Status& status, const kv::Ran& ran,
-                                  const service::Origin&) {
-    if (row_of(status.code()).retry != Retry::kNo) {
+  const auto take = [this, group](const Result<kv::Ran>& ran, const service::Origin&) {
+    if (row_of(ran.status().code()).retry != Retry::kNo) {
       context_.timer.start(context_.clock.now() + kRepeatAfter,
                            lifetime_.guard([this, group] { send_to(group); }));
-    } else if (!status.ok() || ran.replies.find('-') != std::string_view::npos) {
+    } else if (!ran.ok() || ran->replies.find('-') != std::string_view::npos) {
       is_lost_ = true;
     } else {
-      context_.feed.reach(group, ran.revision, *this,
-                          [this, group, revision = ran.revision] { on_reached(group, revision); });
+      context_.feed.reach(group, ran->revision, *this,
+                          [this, group, revision = ran->revision] { on_reached(group, revision); });
     }
   };
   const kv::Run run = {
@@ -124,8 +123,8 @@ void Roll::beat() {
   const Instant now = context_.clock.now();
   for (auto& [group, at] : renewed_) {
     is_lost_ = is_lost_ || now > at + kv::kListenerSilenceMax;
-    const auto take = [now, &renewed = at](const Status& status, const auto&, const auto&) {
-      renewed = status.ok() ? std::max(renewed, now) : renewed;
+    const auto take = [now, &renewed = at](const auto& result, const auto&) {
+      renewed = result.ok() ? std::max(renewed, now) : renewed;
     };
     context_.kv.listen(group, {listener_}, lifetime_.guard(take));
   }
@@ -134,7 +133,7 @@ void Roll::beat() {
 void Roll::forget(const std::shared_ptr<void>& keep) {
   for (const auto& [group, at] : renewed_) {
     context_.kv.settle(group, kv::Forget{listener_}, {.timeout = kForgetTime},
-                       [keep](const Status&, const auto&, const auto&) {});
+                       [keep](const auto&, const auto&) {});
   }
 }
 

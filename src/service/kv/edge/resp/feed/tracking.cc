@@ -74,14 +74,14 @@ void Tracking::start(Client& client, Options options, Ticket ticket) {
   };
   ++starting_;
   for (const GroupId group : groups) {
-    const auto take = [this, start, arrive, group](const Status& status, const kv::Usage& usage,
+    const auto take = [this, start, arrive, group](const Result<kv::Usage>& usage,
                                                    const service::Origin&) {
-      if (!status.ok()) {
-        start->status = status;
+      if (!usage.ok()) {
+        start->status = usage.status();
         return arrive();
       }
       groups_.insert(group);
-      context_.feed.reach(group, usage.revision, *this, arrive);
+      context_.feed.reach(group, usage->revision, *this, arrive);
     };
     context_.kv.stats_of(group, {.keyspace = client.keyspace()}, {}, lifetime_.guard(take));
   }
