@@ -61,7 +61,7 @@ constexpr Flag kImportFlags[] = {
 
 // A field is a flag if it is optional and has a text, except for these.
 constexpr std::string_view kNoFlags[] = {"by", "return_previous"};
-// What the help calls the value of a flag, where its type says too little.
+// The names of values in the help, for flags whose type says too little.
 constexpr std::pair<std::string_view, std::string_view> kValueNames[] = {
     {"if_modified", "REVISION"},
     {"prefix", "PREFIX"},

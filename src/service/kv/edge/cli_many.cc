@@ -89,7 +89,7 @@ Result<Answer> ask_for(Session& session, bool keys_only) {
                    {{"keys", key_list(session.arguments().words)}, {"keys_only", keys_only}});
 }
 
-// As fields_given(), but the prefix may also be a word.
+// Reads the fields of a verb on a range, whose prefix may also be a word.
 Result<json::object> range_given(const Session& session, const service::VerbInfo& verb) {
   const Arguments& arguments = session.arguments();
   const bool has_ends = arguments.has("--start") || arguments.has("--end");
