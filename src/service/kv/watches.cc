@@ -105,7 +105,7 @@ class Watches::PrefixWatch final : public Watch {
   [[nodiscard]] Status take_where(Position& at, const Usage& usage) const;
   [[nodiscard]] Changes next_page(size_t place) const;
   void ask_leader(size_t place);
-  void take_page(size_t place, const Status& status, const ChangeList& list);
+  void take_page(size_t place, const Result<ChangeList>& list);
   void hand_over(size_t place, const ChangeList& list);
   void note_dropped(size_t place);
 
@@ -165,16 +165,15 @@ uint64_t Watches::start(Spec spec, std::shared_ptr<Sink> sink) {
 // write.
 void Watches::PrefixWatch::ask_where(size_t place) {
   api_.stats_of(sink_.positions_[place].group, {.keyspace = spec_.keyspace}, {},
-                [this, weak = weak_from_this(), place](const Status& status, const Usage& usage,
-                                                       const Origin&) {
+                [this, weak = weak_from_this(), place](const Result<Usage>& usage, const Origin&) {
                   const std::shared_ptr<Watch> held = weak.lock();
                   if (held == nullptr) {
                     return;
                   }
                   // A wrong cursor counts more than an error of the environment.
                   const Status taken =
-                      status.ok() ? take_where(sink_.positions_[place], usage) : status;
-                  if (!taken.ok() && (status.ok() || failure_.ok())) {
+                      usage.ok() ? take_where(sink_.positions_[place], *usage) : usage.status();
+                  if (!taken.ok() && (usage.ok() || failure_.ok())) {
                     failure_ = taken;
                   }
                   if (--starting_ > 0) {
@@ -254,22 +253,22 @@ Changes Watches::PrefixWatch::next_page(size_t place) const {
 
 void Watches::PrefixWatch::ask_leader(size_t place) {
   sources_[place].is_asked = true;
-  api_.changes(sink_.positions_[place].group, next_page(place), {},
-               [this, weak = weak_from_this(), place](const Status& status, const ChangeList& list,
-                                                      const Origin&) {
-                 if (const std::shared_ptr<Watch> held = weak.lock()) {
-                   take_page(place, status, list);
-                 }
-               });
+  api_.changes(
+      sink_.positions_[place].group, next_page(place), {},
+      [this, weak = weak_from_this(), place](const Result<ChangeList>& list, const Origin&) {
+        if (const std::shared_ptr<Watch> held = weak.lock()) {
+          take_page(place, list);
+        }
+      });
 }
 
-void Watches::PrefixWatch::take_page(size_t place, const Status& status, const ChangeList& list) {
+void Watches::PrefixWatch::take_page(size_t place, const Result<ChangeList>& list) {
   sources_[place].is_asked = false;
   loop_.resume(*this, place);
-  if (!status.ok() && row_of(status.code()).retry == Retry::kNo) {
-    loop_.end(*this, status);
-  } else if (status.ok() && loop_.may_send(*this) && sink_.has_room()) {
-    hand_over(place, list);
+  if (!list.ok() && row_of(list.status().code()).retry == Retry::kNo) {
+    loop_.end(*this, list.status());
+  } else if (list.ok() && loop_.may_send(*this) && sink_.has_room()) {
+    hand_over(place, *list);
   }  // else other groups have filled the room, or there is no leader: the group is asked again
 }
 

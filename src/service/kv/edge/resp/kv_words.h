@@ -72,15 +72,15 @@ void write_item_page(std::string_view resume, const Items& items, bool with_valu
 // Returns the callback that ends a pipelined command: it writes the reply or the error.
 template <class Write>
 auto finish_with(Client& client, Ticket ticket, Write write_reply) {
-  return [place = place_of(client, ticket), write_reply](const Status& status, const auto& answer,
+  return [place = place_of(client, ticket), write_reply](const auto& answer,
                                                          const service::Origin& origin) {
     place.finish([&](Reply& reply) {
-      if (!status.ok()) {
-        write_refusal(status, reply);
-      } else if constexpr (requires { write_reply(answer, origin, reply); }) {
-        write_reply(answer, origin, reply);
+      if (!answer.ok()) {
+        write_refusal(answer.status(), reply);
+      } else if constexpr (requires { write_reply(*answer, origin, reply); }) {
+        write_reply(*answer, origin, reply);
       } else {
-        write_reply(answer, reply);
+        write_reply(*answer, reply);
       }
     });
   };
