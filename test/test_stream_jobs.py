@@ -74,7 +74,7 @@ def test_a_job_goes_on_with_a_changed_script(tmp_path, directory, keep):
         assert quorate(cluster, "cancel", "sum").returncode == 0
         seen = status(cluster, "sum")
         rows = seen["rows"]
-        assert seen["sources"] == {"numbers": str(rows)}
+        assert seen["sources"] == [{"name": "numbers", "rows": rows}]
         done = subprocess.run([BINARY, "stream", "export", "sum", "--to", tmp_path / "state",
                                "--cluster", workers.nodes], capture_output=True, text=True,
                               timeout=60, check=False)

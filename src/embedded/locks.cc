@@ -11,6 +11,7 @@
 
 #include "clients/cpp/remote/lock_barrier.h"
 #include "clients/cpp/remote/lock_state.h"
+#include "clients/cpp/remote/lock_verbs.h"
 #include "quorate/database.h"
 #include "service/lock/api.h"
 #include "state/sessions.h"
@@ -34,92 +35,15 @@ std::string new_owner() {
   return "embedded:" + std::to_string(getpid()) + ":" + std::to_string(random());
 }
 
-lock::Mode mode_of(locks::Item::Mode mode) {
-  switch (mode) {
-    case locks::Item::Mode::kShared: return lock::Mode::kShared;
-    case locks::Item::Mode::kPermits: return lock::Mode::kPermits;
-    case locks::Item::Mode::kExclusive: break;
-  }
-  return lock::Mode::kExclusive;
-}
-
-LockMode mode_of(lock::Mode mode) {
-  switch (mode) {
-    case lock::Mode::kShared: return LockMode::kShared;
-    case lock::Mode::kPermits: return LockMode::kPermits;
-    case lock::Mode::kExclusive: break;
-  }
-  return LockMode::kExclusive;
-}
-
-LockInfo lock_info_of(const lock::LockDetails& details) {
-  LockInfo info = {.holder_count = details.holder_count,
-                   .waiter_count = details.waiter_count,
-                   .holders = {},
-                   .waiters = {}};
-  for (const lock::Holder& holder : details.holders) {
-    info.holders.push_back({.owner = std::string(holder.owner),
-                            .mode = mode_of(holder.mode),
-                            .count = holder.count,
-                            .token = holder.token.value()});
-  }
-  for (const lock::Waiter& waiter : details.waiters) {
-    info.waiters.push_back({.owner = std::string(waiter.owner),
-                            .mode = mode_of(waiter.mode),
-                            .count = waiter.permits});
-  }
-  return info;
-}
-
-std::vector<LockState> states_of(const lock::LockPage& page) {
-  std::vector<LockState> states;
-  for (const lock::LockSummary& lock : page.locks) {
-    states.push_back({.name = std::string(lock.name),
-                      .mode = mode_of(lock.mode),
-                      .limit = lock.limit,
-                      .used = lock.used,
-                      .holders = lock.holders,
-                      .waiters = lock.waiters,
-                      .owner = std::string(lock.owner),
-                      .token = lock.token.value()});
-  }
-  return states;
-}
-
-class EmbeddedDoor final : public locks::Door {
+class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
  public:
   EmbeddedDoor(Database& database, const LockSessionOptions& options)
-      : database_(database),
-        domain_(options.domain),
-        owner_(options.owner),
+      : VerbDoor(options),
+        database_(database),
         patience_(std::min(Duration::nanos(options.lease.nanos() / 3), kTimeout)) {}
 
-  Result<Duration> lease() override {
-    return ask<Duration>(lock::OwnerOf{who(), {}}, {},
-                         [](const lock::OwnerDetails& owner) { return owner.lease; });
-  }
-  Result<bool> open(Duration lease) override {
-    return write<bool>(lock::Open{who(), lease},
-                       [](const lock::Owned& owned) { return owned.opened; });
-  }
-  Result<uint64_t> renew() override {
-    return write<uint64_t>(lock::Renew{who()},
-                           [](const lock::Owned& owned) { return owned.broken; });
-  }
   Result<locks::Owner> look(const std::string& after, locks::Asker) override {
-    return ask<locks::Owner>(lock::OwnerOf{who(), after}, {}, [](const lock::OwnerDetails& owner) {
-      locks::Owner now;
-      for (const lock::Held& each : owner.held) {
-        now.held[std::string(each.name)] = {.token = each.token.value(),
-                                            .count = each.count,
-                                            .is_exclusive = each.mode == lock::Mode::kExclusive};
-      }
-      now.ticket = owner.wait.state == lock::WaitState::kWaiting ? owner.wait.ticket.value() : 0;
-      return now;
-    });
-  }
-  void close() override {
-    (void)write<bool>(lock::Close{who()}, [](const lock::Closed&) { return true; });
+    return ask<locks::Owner>(lock::OwnerOf{who(), after}, {}, locks::owner_of);
   }
   // If there is no leader for long, the request is repeated under its key, for as long as it may
   // wait.
@@ -145,30 +69,6 @@ class EmbeddedDoor final : public locks::Door {
       std::this_thread::sleep_for(kPause);
     }
   }
-  Result<uint64_t> settle(const locks::Claim& claim) override {
-    const auto itself = [](const auto& answer) { return answer; };
-    const Result<Fate> fate = ask_again(claim);
-    RETURN_IF_ERROR(fate);
-    if (fate->ticket == 0) {
-      return fate->token;
-    }
-    const lock::Ticket ticket(fate->ticket);
-    const Result<lock::Cancelled> ended =
-        ask<lock::Cancelled>(lock::Cancel{who(), ticket}, soon(locks::new_key()), itself);
-    RETURN_IF_ERROR(ended);
-    if (ended->cancelled) {
-      return 0;
-    }
-    return ask<uint64_t>(
-        lock::WaitOf{who()}, {.timeout = patience_}, [ticket](const lock::WaitStatus& wait) {
-          const bool is_granted = wait.ticket == ticket && wait.state == lock::WaitState::kGranted;
-          return is_granted ? wait.token.value() : 0;
-        });
-  }
-  Result<uint64_t> downgrade(const std::string& name) override {
-    return write<uint64_t>(lock::Downgrade{who(), name},
-                           [](const lock::Acquired& acquired) { return acquired.token.value(); });
-  }
   Status send_back(const locks::Return& what, bool& is_forgotten_now) override {
     const auto key = service::repeated(service::CommandKey::of(what.key), what.age());
     const Result<uint64_t> left =
@@ -179,24 +79,19 @@ class EmbeddedDoor final : public locks::Door {
     return left.status();
   }
 
-  Result<LockInfo> info(const std::string& name) override {
-    return ask<LockInfo>(lock::Info{domain_, name}, {}, lock_info_of);
-  }
-  Result<std::vector<LockState>> list(const std::string& prefix,
-                                      const std::string& after) override {
-    return ask<std::vector<LockState>>(
-        lock::List{.domain = domain_, .prefix = prefix, .after = after}, {}, states_of);
-  }
-  Result<uint64_t> break_lock(const std::string& name, const std::string& owner) override {
-    return write<uint64_t>(lock::Break{domain_, name, owner},
-                           [](const lock::Broken& broken) { return broken.count; });
-  }
-
  private:
-  [[nodiscard]] lock::OwnerRef who() const { return {domain_, owner_}; }
-  // For calls that the keeper thread may make too: a call that hangs must not cost the lease.
-  [[nodiscard]] service::CallOptions soon(const std::string& key) const {
-    return {.timeout = patience_, .key = service::CommandKey::of(key)};
+  friend VerbDoor;
+
+  // With a key, a command survives a change of leader and counts once. The keeper thread settles
+  // too, so such a call must not cost the lease if it hangs.
+  template <class T, class V, class Take>
+  Result<T> call(const V& verb, locks::Asker asker, Take take) {
+    service::CallOptions options;
+    options.timeout = asker == locks::Asker::kSettler ? patience_ : options.timeout;
+    if constexpr (!lock::Api::kIsQuery<V>) {
+      options.key = service::CommandKey::of(locks::new_key());
+    }
+    return ask<T>(verb, options, take);
   }
 
   // Calls on the node's thread and waits for the answer. `take` converts it to T while its views
@@ -213,25 +108,14 @@ class EmbeddedDoor final : public locks::Door {
     });
     return promise.get_future().get();
   }
-  // With a key, a command survives a change of leader and counts once.
-  template <class T, class V, class Take>
-  Result<T> write(const V& verb, Take take) {
-    return ask<T>(verb, {.key = service::CommandKey::of(locks::new_key())}, take);
-  }
 
   // If the command is repeated under its key, it returns at once: granted, or with the ticket of
   // its wait.
   Result<Fate> ask_again(const locks::Claim& claim) {
-    const auto again = [&](auto verb) {
+    const Result<Fate> fate = with_verb(claim, [&](auto verb) {
       verb.background = true;
-      return ask<Fate>(verb, {.timeout = patience_, .key = key_of(claim, true)},
-                       [](const lock::Acquired& said) {
-                         return said.granted ? Fate{.token = said.token.value()}
-                                             : Fate{.ticket = said.ticket.value()};
-                       });
-    };
-    const Result<Fate> fate =
-        claim.is_upgrade ? again(upgrade_of(claim)) : again(acquire_of(claim));
+      return ask<Fate>(verb, {.timeout = patience_, .key = key_of(claim, true)}, fate_in);
+    });
     return is_forgotten(fate.status()) ? fate_of(claim, locks::Asker::kSettler) : fate;
   }
   static bool is_forgotten(const Status& status) {
@@ -241,21 +125,6 @@ class EmbeddedDoor final : public locks::Door {
   static service::CommandKey key_of(const locks::Claim& claim, bool is_repeated) {
     const auto key = service::CommandKey::of(claim.key);
     return is_repeated ? service::repeated(key, claim.age() + kTimeout) : key;
-  }
-
-  // The views in the result are valid for as long as the claim is.
-  [[nodiscard]] lock::Upgrade upgrade_of(const locks::Claim& claim) const {
-    return {who(), claim.items.front().name, claim.wait};
-  }
-  [[nodiscard]] lock::Acquire acquire_of(const locks::Claim& claim) const {
-    lock::Acquire acquire{.who = who(), .wait = claim.wait, .ticket = lock::Ticket(claim.ticket)};
-    for (const locks::Item& item : claim.items) {
-      acquire.items.push_back({.name = item.name,
-                               .mode = mode_of(item.mode),
-                               .permits = item.permits,
-                               .limit = item.limit});
-    }
-    return acquire;
   }
 
   // The callback may come after this function has given up, so it shares ownership of the promise.
@@ -269,8 +138,8 @@ class EmbeddedDoor final : public locks::Door {
         promise->set_value(acquired.ok() ? Result<uint64_t>(acquired->token.value())
                                          : Result<uint64_t>(acquired.status()));
       };
-      begun.set_value(claim.is_upgrade ? api.call(upgrade_of(claim), options, done)
-                                       : api.call(acquire_of(claim), options, done));
+      begun.set_value(
+          with_verb(claim, [&](const auto& verb) { return api.call(verb, options, done); }));
     });
     const uint64_t wait = begun.get_future().get();
     while (token.wait_for(kBetweenLooks) != std::future_status::ready) {
@@ -283,8 +152,6 @@ class EmbeddedDoor final : public locks::Door {
   }
 
   Database& database_;
-  const lock::DomainId domain_;
-  const std::string owner_;
   const Duration patience_;
 };
 

@@ -535,17 +535,16 @@ test('streams: a job that failed says why, and one that runs shows its bottlenec
     tokens[jobs[0].job] = jobs[0].token
   }
   await node.ask(`${worker}/end`, { json: { job: 'wrong', token: tokens.wrong, outcome: 'hopeless', error: 'no such column: pge' } })
-  // Rows per second, the number of threads, percent busy of each, then the inputs.
-  const steps = {
-    visits: '1000 2 10 12',
-    names: '100 2 1 1',
-    'join INNER (page = page)': '1100 2 20 81 0 1',
-    'group by title, count_star()': '900 2 5 6 2',
-    pages: '12 2 0 0 3',
-  }
+  const steps = [
+    { name: 'visits', rows_per_second: 1000, busy: [10, 12] },
+    { name: 'names', rows_per_second: 100, busy: [1, 1] },
+    { name: 'join INNER (page = page)', rows_per_second: 1100, busy: [20, 81], inputs: [0, 1] },
+    { name: 'group by title, count_star()', rows_per_second: 900, busy: [5, 6], inputs: [2], hot_key: 'News', hot_share: 31 },
+    { name: 'pages', rows_per_second: 12, busy: [0, 0], inputs: [3] },
+  ]
   const complete = (number) => {
-    const partitions = { 'names/4': `${(Date.now() - 9000) * 1000} 7`, visits: `${Date.now() * 1000} 0` }
-    return node.ask(`${worker}/complete`, { json: { job: 'clicks', token: tokens.clicks, number, state: 'x', bytes: 2048, rows: 1100 * number, steps, partitions, hot_keys: { News: '3 31' }, changes: number > 1, checkpoint_time: '30ms' } })
+    const partitions = [{ name: 'names/4', event_time: (Date.now() - 9000) * 1000, lag: 7 }, { name: 'visits', event_time: Date.now() * 1000 }]
+    return node.ask(`${worker}/complete`, { json: { job: 'clicks', token: tokens.clicks, number, state: 'x', bytes: 2048, rows: 1100 * number, steps, partitions, changes: number > 1, checkpoint_time: '30ms' } })
   }
   await complete(1)
   await page.getByText('1 job has failed: wrong.').waitFor()

@@ -94,8 +94,12 @@ test('every view is accessible, in light, in dark and on a phone', async () => {
   await node.ask('/v1/runs/nightly/tasks', { json: { last: true, tasks: [{ name: 'parser', payload: '{"command":"true"}' }] } })
   await node.ask('/v1/jobs/clicks/submit', { json: { script: 'CREATE TABLE a (b INT);\nINSERT INTO c SELECT b FROM a WHERE b > 1;' } })
   const { jobs } = await node.ask('/v1/stream-workers/host-1/take', { json: { lease: '1h' } })
-  const steps = { a: '9 2 10 95', 'where (b > 1)': '9 2 3 4 0', c: '2 2 0 1 1' }
-  await node.ask('/v1/stream-workers/host-1/complete', { json: { job: 'clicks', token: jobs[0].token, number: 1, state: 'x', steps, partitions: { 'a/1': '0 5', 'a/2': '1766431906000000 0' } } })
+  const steps = [
+    { name: 'a', rows_per_second: 9, busy: [10, 95] },
+    { name: 'where (b > 1)', rows_per_second: 9, busy: [3, 4], inputs: [0] },
+    { name: 'c', rows_per_second: 2, busy: [0, 1], inputs: [1] },
+  ]
+  await node.ask('/v1/stream-workers/host-1/complete', { json: { job: 'clicks', token: jobs[0].token, number: 1, state: 'x', steps, partitions: [{ name: 'a/1', lag: 5 }, { name: 'a/2', event_time: 1766431906000000 }] } })
   const found = []
   // Outside of the soak, each view is checked in one of the three ways, by turns.
   const ways = [{ colorScheme: 'light' }, { colorScheme: 'dark' }, { viewport: { width: 390, height: 844 } }]

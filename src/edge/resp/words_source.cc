@@ -28,6 +28,10 @@ bool read_count(std::string_view text, uint64_t& number) {
   return read_whole(text, number) && number <= INT64_MAX;
 }
 
+bool has_structs(const FieldInfo& field) {
+  return !field.items.empty() && !field.items.front().name.empty();
+}
+
 // One word, as an item of a list.
 class WordItem final : public service::FieldSource {
  public:
@@ -95,11 +99,15 @@ void WordsSource::take_options(Arguments arguments) {
     if (field == nullptr) {
       return note(syntax_error());
     }
-    if (field->type != FieldType::kPairs && find({.name = field->name}) != nullptr) {
+    const bool has_many = field->type == FieldType::kPairs || field->type == FieldType::kList;
+    if (!has_many && find({.name = field->name}) != nullptr) {
       return note(syntax_error(", " + std::string(word_of(*field)) + " is given twice"));
     }
     const bool is_bare = field->type == FieldType::kFlag && !field->is_optional;
-    const size_t values = is_bare ? 0 : field->type == FieldType::kPairs ? 2 : 1;
+    uint64_t values = is_bare ? 0 : field->type == FieldType::kPairs ? 2 : 1;
+    if (has_structs(*field) && (++at == arguments.size() || !read_count(arguments[at], values))) {
+      return note(syntax_error());
+    }
     if (at + values >= arguments.size()) {
       return note(syntax_error());
     }
@@ -158,11 +166,22 @@ std::optional<bool> WordsSource::flag(const Field& field) {
 }
 
 void WordsSource::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
-  const Given* const given = find(field);
-  for (const std::string_view word : given == nullptr ? Arguments() : given->words) {
-    WordItem item(word);
+  const auto info = std::ranges::find(fields_, field.name, &FieldInfo::name);
+  const auto read = [&](FieldSource&& item) {
     each(item);
     note(item.finish());
+  };
+  for (const Given& given : given_) {
+    if (given.name != field.name) {
+      continue;
+    }
+    if (!info->is_required && has_structs(*info)) {
+      read(WordsSource(given.words, info->items));
+      continue;
+    }
+    for (const std::string_view word : given.words) {
+      read(WordItem(word));
+    }
   }
 }
 

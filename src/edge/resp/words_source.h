@@ -5,7 +5,10 @@
 //   QUEUE.EXTEND jobs 1-17-42 1-18-43 LEASE 60000
 //
 // Durations are milliseconds. A flag is there or not; one that can also stay as it is has a value,
-// YES or NO. Pairs are given one by one: HEADER name value HEADER name value.
+// YES or NO. Pairs are given one by one: HEADER name value HEADER name value. So are the items of
+// an optional list. An item that is a struct is the number of its words, and then these:
+//
+//   STREAM.COMPLETE ... STEP 5 visits BUSY 40 BUSY 38 STEP 3 pages INPUTS 0
 #pragma once
 
 #include <span>

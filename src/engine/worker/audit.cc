@@ -14,29 +14,20 @@
 namespace quorate::cli {
 namespace {
 
+namespace verbs = tasks::verbs;
 using runner::in_words;
 using runner::PastResult;
 
 constexpr size_t kListedMost = 20;
 
-struct Attempt {
-  uint64_t task = 0;
-  uint64_t token = 0;
-};
-
-// "3-17-4711": run, task, token.
-Attempt parse_attempt(std::string_view text) {
-  const size_t first = std::min(text.find('-'), text.size());
-  const size_t last = std::min(text.rfind('-'), text.size());
-  Attempt attempt;
-  if (first + 1 < last && read_whole(text.substr(first + 1, last - first - 1), attempt.task)) {
-    (void)read_whole(text.substr(last + 1), attempt.token);
-  }
-  return attempt;
+// A word that is no attempt has the task 0, which no run has.
+verbs::Attempt parse_attempt(std::string_view text) {
+  const Result<verbs::Attempt> attempt = verbs::Attempt::parse(text);
+  return attempt.ok() ? *attempt : verbs::Attempt();
 }
 
 // Each result of the report must come from the attempt that counts for the cluster.
-void check_results(const std::map<uint64_t, const tasks::Audit::Proof*>& proofs,
+void check_results(const std::map<uint64_t, const verbs::Proof*>& proofs,
                    const std::vector<PastResult>& results, std::vector<std::string>& faults) {
   std::set<std::string> names;
   for (const PastResult& result : results) {
@@ -46,8 +37,8 @@ void check_results(const std::map<uint64_t, const tasks::Audit::Proof*>& proofs,
     if (result.attempt.empty()) {
       continue;  // it did not run
     }
-    const Attempt attempt = parse_attempt(result.attempt);
-    const auto proof = proofs.find(attempt.task);
+    const verbs::Attempt attempt = parse_attempt(result.attempt);
+    const auto proof = proofs.find(attempt.task.value());
     if (proof == proofs.end() || proof->second->token != attempt.token) {
       faults.push_back(result.test + ": the report has the attempt " + result.attempt +
                        ", which does not count");
@@ -55,15 +46,15 @@ void check_results(const std::map<uint64_t, const tasks::Audit::Proof*>& proofs,
   }
 }
 
-void print_proof(const std::string& name, const tasks::Audit& audit,
+void print_proof(const std::string& name, const verbs::ProofPage& audit,
                  const std::vector<PastResult>& results) {
   uint64_t attempts = 0;
   uint64_t late = 0;
-  for (const tasks::Audit::Proof& proof : audit.proofs) {
+  for (const verbs::Proof& proof : audit.tasks) {
     attempts += proof.tries;
     late += proof.superseded;
   }
-  const uint64_t repeated = attempts - std::min<uint64_t>(attempts, audit.proofs.size());
+  const uint64_t repeated = attempts - std::min<uint64_t>(attempts, audit.tasks.size());
   std::cout << name << ": no test was lost, and none was counted twice\n  "
             << in_words(audit.submitted, "task")
             << " submitted; each has one result that counts\n  " << in_words(attempts, "attempt")
@@ -80,22 +71,22 @@ void print_proof(const std::string& name, const tasks::Audit& audit,
 
 }  // namespace
 
-std::vector<std::string> check_audit(const tasks::Audit& audit,
+std::vector<std::string> check_audit(const verbs::ProofPage& audit,
                                      const std::vector<PastResult>& results) {
   std::vector<std::string> faults;
-  if (audit.state != "ended") {
-    faults.push_back("the run has not ended: it is " + audit.state);
+  if (audit.state != verbs::RunState::kEnded) {
+    faults.push_back("the run has not ended: it is " + client::word_for(audit.state));
   }
-  std::map<uint64_t, const tasks::Audit::Proof*> proofs;
-  for (const tasks::Audit::Proof& proof : audit.proofs) {
-    const std::string task = "task " + std::to_string(proof.task);
-    if (!proofs.emplace(proof.task, &proof).second) {
+  std::map<uint64_t, const verbs::Proof*> proofs;
+  for (const verbs::Proof& proof : audit.tasks) {
+    const std::string task = "task " + std::to_string(proof.task.value());
+    if (!proofs.emplace(proof.task.value(), &proof).second) {
       faults.push_back(task + " has two results that count");
     }
-    if (proof.verdict.empty() || proof.verdict == "none" || proof.counted == 0) {
+    if (proof.verdict == verbs::Verdict::kNone || proof.counted.none()) {
       faults.push_back(task + " has no result");
     }
-    if (proof.token != 0 && proof.token >= proof.counted) {
+    if (!proof.token.none() && proof.token >= proof.counted) {
       faults.push_back(task + " has a result from before its attempt");
     }
   }
@@ -132,7 +123,7 @@ Result<TestExit> show_output(const runner::Store& store, const TestOptions& opti
   }
   const Result<client::Options> cluster = cluster_of_run(options, *past);
   RETURN_IF_ERROR(cluster);
-  const auto task = static_cast<runner::TaskPosition>(parse_attempt(found->attempt).task);
+  const runner::TaskPosition task = parse_attempt(found->attempt).task.value();
   const Result<std::string> address = tasks::Calls(*cluster).address_of_output(
       {.name = past->cluster_run, .pool = past->pool}, task);
   RETURN_IF_ERROR(address);
@@ -166,7 +157,7 @@ Result<TestExit> show_audit(const runner::Store& store, const TestOptions& optio
   }
   const Result<client::Options> cluster = cluster_of_run(options, past);
   RETURN_IF_ERROR(cluster);
-  const Result<tasks::Audit> audit = tasks::Calls(*cluster).audit(run);
+  const Result<verbs::ProofPage> audit = tasks::Calls(*cluster).audit(run);
   RETURN_IF_ERROR(audit);
   const std::vector<std::string> faults = check_audit(*audit, past.results);
   if (faults.empty()) {

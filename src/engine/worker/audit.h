@@ -19,7 +19,7 @@ namespace quorate::cli {
 
 // Returns what is wrong, one line each; empty if the run is in order. `results`: the report of the
 // client; empty if it is not here.
-[[nodiscard]] std::vector<std::string> check_audit(const tasks::Audit& audit,
+[[nodiscard]] std::vector<std::string> check_audit(const tasks::verbs::ProofPage& audit,
                                                    const std::vector<runner::PastResult>& results);
 
 }  // namespace quorate::cli

@@ -13,10 +13,10 @@
 #include <memory>
 
 #include "base/text.h"
+#include "cli/requests.h"
 #include "clients/cpp/json_bytes.h"
 #include "engine/runner/child.h"
 #include "engine/runner/fields.h"
-#include "engine/worker/reading.h"
 
 namespace quorate::tasks {
 
@@ -82,8 +82,8 @@ Result<Bundle> read_bundle(std::string_view text) {
   for (const json::value& each : runner::array_of(value.get_object(), "files")) {
     const json::object object = each.is_object() ? each.get_object() : json::object();
     const BundleFile file = {get_bytes(object, "path"), runner::text_of(object, "digest"),
-                             whole_of(object, "size"), runner::truth_of(object, "executable"),
-                             get_bytes(object, "link")};
+                             cli::get_number(object, "size"),
+                             runner::truth_of(object, "executable"), get_bytes(object, "link")};
     const bool has_root =
         std::any_of(bundle.roots.begin(), bundle.roots.end(),
                     [&file](const std::string& root) { return is_below(file.path, root); });

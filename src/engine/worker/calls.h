@@ -4,9 +4,11 @@
 // Each call blocks. It is repeated at other nodes while that is safe, so a failure means that the
 // cluster did not respond for the whole time-out, or that it refused the call. One object serves
 // one thread.
+//
+// Requests and responses are the declared verbs of service/task, whose texts are views. The structs
+// here own their texts, because workers and clients keep them and pass them between threads.
 #pragma once
 
-#include <boost/json/object.hpp>
 #include <cstdint>
 #include <functional>
 #include <map>
@@ -17,10 +19,13 @@
 #include <vector>
 
 #include "base/status.h"
-#include "clients/cpp/http_client.h"
+#include "clients/cpp/verbs.h"
 #include "engine/runner/plan/tracker.h"
+#include "service/task/answers.h"
 
 namespace quorate::tasks {
+
+namespace verbs = service::task;
 
 // Named things that a worker has and tasks need, such as {"gpu", 2}.
 using Slots = std::map<std::string, uint64_t>;
@@ -61,11 +66,6 @@ struct TaskResult {
   std::string whole_records = {};  // see pack_records(); they stay on the worker
 };
 
-struct Beaten {
-  std::vector<std::string> stop;  // attempts that do not count any more
-  bool is_draining = false;
-};
-
 struct NewTask {
   std::string name;
   std::string payload;
@@ -101,33 +101,11 @@ struct RunEvents {
   bool has_ended = false;
 };
 
-// The workers that lack what a run needs.
-struct Unfit {
-  std::string run;                   // its number
-  std::vector<std::string> workers;  // with the reason: "build-4: there is no /src"
-};
-
-struct Audit {
-  struct Proof {
-    runner::TaskPosition task = 0;
-    std::string verdict;
-    uint64_t token = 0;    // the log entry that leased the attempt
-    uint64_t counted = 0;  // the log entry with the verdict
-    uint64_t tries = 0;
-    uint64_t superseded = 0;
-  };
-  std::string state;
-  uint64_t submitted = 0;
-  uint64_t ended = 0;
-  std::vector<Proof> proofs;
-};
-
-struct TestHistory {
-  std::string name;
-  Duration expected;
-  uint64_t runs = 0;
-  uint64_t flakes = 0;
-};
+// A result as the cluster accepts it, with views of `result`; and the reverse.
+[[nodiscard]] verbs::TaskResult declared(const TaskResult& result);
+[[nodiscard]] TaskResult owned(const verbs::TaskResult& result);
+// A task in the terms of the planner.
+[[nodiscard]] runner::TaskNews news_of(const verbs::TaskView& task);
 
 class Calls {
  public:
@@ -147,8 +125,8 @@ class Calls {
   // Waits for tasks, at most for `wait`. `after`: `last` of the newest response.
   [[nodiscard]] Result<Taken> next(const WorkerOffer& offer, uint64_t instance, uint64_t after,
                                    Duration wait);
-  [[nodiscard]] Result<Beaten> beat(const WorkerOffer& offer, uint64_t instance,
-                                    const std::vector<std::string>& held);
+  [[nodiscard]] Result<verbs::Beaten> beat(const WorkerOffer& offer, uint64_t instance,
+                                           const std::vector<std::string>& held);
   [[nodiscard]] Status report(const std::string& pool, const std::vector<TaskResult>& results);
   // Returns attempts that have not begun. If the worker cannot run any task of their runs,
   // `why_unfit` has the reason, and it gets no more of them.
@@ -171,19 +149,22 @@ class Calls {
   // Returns where the worker of the task serves its whole output, or nothing if it is gone.
   [[nodiscard]] Result<std::string> address_of_output(const NewRun& run, runner::TaskPosition task);
   [[nodiscard]] Result<std::vector<runner::WorkerState>> workers(const std::string& pool);
-  [[nodiscard]] Result<Unfit> unfit_workers(const NewRun& run);
-  [[nodiscard]] Result<Audit> audit(const NewRun& run);
-  [[nodiscard]] Result<std::vector<TestHistory>> history(const std::string& pool,
-                                                         const std::string& suite, bool flaky);
+  [[nodiscard]] Result<client::Received<verbs::RunView>> info(const NewRun& run);
+  // Returns the proofs of all pages.
+  [[nodiscard]] Result<verbs::ProofPage> audit(const NewRun& run);
+  using SeeTest = std::function<void(const verbs::HistoryView& test)>;
+  [[nodiscard]] Status history(const std::string& pool, const std::string& suite, bool flaky,
+                               const SeeTest& see);
 
  private:
-  [[nodiscard]] Result<boost::json::object> send(client::Call call);
-  [[nodiscard]] Result<boost::json::object> post(const std::string& target,
-                                                 const boost::json::object& body);
-  [[nodiscard]] Result<boost::json::object> look_up(const NewRun& run, runner::TaskPosition task);
-  [[nodiscard]] Result<boost::json::object> wait(client::Call call, Duration wait);
-  [[nodiscard]] Result<RunEvents> follow(const NewRun& run, const std::string& query,
-                                         uint64_t after, Duration wait);
+  template <class V>
+  [[nodiscard]] client::Answered<V> ask(const V& verb, client::Call how = {.idempotent = true});
+  template <class V>
+  [[nodiscard]] client::Answered<V> wait(const V& verb, Duration wait);
+  [[nodiscard]] Result<client::Received<verbs::TaskView>> look_up(const NewRun& run,
+                                                                  runner::TaskPosition task);
+  [[nodiscard]] Result<RunEvents> follow(const NewRun& run, bool only_ends, uint64_t after,
+                                         Duration wait);
 
   client::Options options_;
   client::HttpClient client_;

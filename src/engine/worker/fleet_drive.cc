@@ -236,13 +236,8 @@ class FleetDrive {
 
   // Learns the times that the team has measured, for tests that are new on this machine.
   void learn_times() {
-    const Result<std::vector<tasks::TestHistory>> tests =
-        calls_.history(run_.pool, run_.suite, false);
-    if (tests.ok()) {
-      for (const tasks::TestHistory& test : *tests) {
-        times_[test.name] = test.expected;
-      }
-    }
+    const auto learn = [this](const auto& test) { times_[std::string(test.name)] = test.expected; };
+    (void)calls_.history(run_.pool, run_.suite, false, learn).ok();
   }
 
   // The names of the tests are known, so pytest need not look for them.

@@ -68,8 +68,17 @@ TEST(fleet_plan, no_test_needs_more_than_the_largest_worker_has) {
   EXPECT_EQ(plan_tasks(found, {}, 8).tasks[0].task.cpu, 8U);
 }
 
-tasks::Audit good_audit() {
-  return {"ended", 2, 2, {{1, "passed", 10, 12, 1, 0}, {2, "failed", 11, 15, 2, 1}}};
+using tasks::verbs::ProofPage;
+using tasks::verbs::Sequence;
+using tasks::verbs::TaskNumber;
+using tasks::verbs::Verdict;
+
+ProofPage good_audit() {
+  return {tasks::verbs::RunState::kEnded,
+          2,
+          2,
+          {{TaskNumber(1), Verdict::kPassed, Sequence(10), Sequence(12), 1, 0},
+           {TaskNumber(2), Verdict::kFailed, Sequence(11), Sequence(15), 2, 1}}};
 }
 
 TEST(audit, a_run_in_order_has_no_fault) {
@@ -86,16 +95,16 @@ TEST(audit, a_run_in_order_has_no_fault) {
 }
 
 TEST(audit, finds_lost_and_doubled_tasks) {
-  tasks::Audit lost = good_audit();
-  lost.proofs.pop_back();
+  ProofPage lost = good_audit();
+  lost.tasks.pop_back();
   EXPECT_FALSE(check_audit(lost, {}).empty());
-  tasks::Audit doubled = good_audit();
-  doubled.proofs[1].task = 1;
+  ProofPage doubled = good_audit();
+  doubled.tasks[1].task = TaskNumber(1);
   EXPECT_FALSE(check_audit(doubled, {}).empty());
-  tasks::Audit open = good_audit();
-  open.proofs[1].verdict = "none";
+  ProofPage open = good_audit();
+  open.tasks[1].verdict = Verdict::kNone;
   EXPECT_FALSE(check_audit(open, {}).empty());
-  tasks::Audit counters = good_audit();
+  ProofPage counters = good_audit();
   counters.ended = 3;
   EXPECT_FALSE(check_audit(counters, {}).empty());
 }

@@ -5,18 +5,12 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <boost/json/parse.hpp>
-#include <boost/json/serialize.hpp>
 #include <cerrno>
 #include <cstring>
 #include <fstream>
 #include <iterator>
 
-#include "engine/worker/reading.h"
-
 namespace quorate::worker {
-
-namespace json = boost::json;
 
 namespace {
 
@@ -26,6 +20,13 @@ constexpr int kJournalMode = 0600;
 constexpr std::string_view kBegan = "began ";
 constexpr std::string_view kResult = "result ";
 constexpr std::string_view kDone = "done ";
+
+Result<tasks::TaskResult> result_in(const std::string& text) {
+  const auto result =
+      client::received<tasks::verbs::TaskResult>(client::parse_body(text, "the journal"));
+  RETURN_IF_ERROR(result);
+  return tasks::owned(*result);
+}
 
 }  // namespace
 
@@ -51,10 +52,8 @@ void Journal::take_line(std::string_view line) {
     open_.erase(std::string(line.substr(kDone.size())));
   } else if (line.starts_with(kResult)) {
     const std::string text(line.substr(kResult.size()));
-    boost::system::error_code error;
-    const json::value value = json::parse(text, error);
-    if (!error && value.is_object()) {
-      open_[tasks::read_result(value.get_object()).attempt] = text;
+    if (const Result<tasks::TaskResult> result = result_in(text); result.ok()) {
+      open_[result->attempt] = text;
     }
   }
 }
@@ -69,8 +68,7 @@ std::vector<tasks::TaskResult> Journal::unreported() const {
       lost.message = "the worker was killed while it ran this task";
       results.push_back(std::move(lost));
     } else {
-      boost::system::error_code error;
-      results.push_back(tasks::read_result(json::parse(text, error).as_object()));
+      results.push_back(*result_in(text));
     }
   }
   return results;
@@ -89,7 +87,7 @@ void Journal::keep(const std::vector<tasks::TaskResult>& results) {
   std::string lines;
   for (const tasks::TaskResult& result : results) {
     std::string& text = open_[result.attempt];
-    text = json::serialize(tasks::result_object(result));
+    text = client::json_of(client::Fields(tasks::declared(result)));
     lines.append(kResult).append(text).append("\n");
   }
   append(lines);

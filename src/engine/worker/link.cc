@@ -291,9 +291,10 @@ void Link::take_no_more(uint64_t number) {
 }
 
 // An attempt that is to be stopped and was not in `held` may still be on its way to this worker.
-void Link::take_orders(const tasks::Beaten& beaten, const std::vector<std::string>& held) {
+void Link::take_orders(const tasks::verbs::Beaten& beaten, const std::vector<std::string>& held) {
   std::vector<std::string> unknown;
-  for (const std::string& attempt : beaten.stop) {
+  for (const tasks::verbs::Attempt& order : beaten.stop) {
+    const std::string attempt = text_of(order);
     const bool is_known =
         std::binary_search(held.begin(), held.end(), attempt) || held_.contains(attempt);
     if (is_known) {
@@ -319,7 +320,7 @@ void Link::beat_all() {
     const uint64_t instance = instance_;
     const std::vector<std::string> held(held_.begin(), held_.end());
     lock.unlock();
-    const Result<tasks::Beaten> beaten = calls.beat(offer_, instance, held);
+    const Result<tasks::verbs::Beaten> beaten = calls.beat(offer_, instance, held);
     (void)handle_trouble(calls, instance, beaten.ok() ? Status() : beaten.status());
     lock.lock();
     heard_at_ = beaten.ok() ? runner::Machine::now() : heard_at_;

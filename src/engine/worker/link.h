@@ -67,7 +67,7 @@ class Link {
   void take_all();
   void accept(tasks::Taken taken);
   void take_no_more(uint64_t number);
-  void take_orders(const tasks::Beaten& beaten, const std::vector<std::string>& held);
+  void take_orders(const tasks::verbs::Beaten& beaten, const std::vector<std::string>& held);
   void beat_all();
   void report_all();
   [[nodiscard]] Status register_again(tasks::Calls& calls, uint64_t known);

@@ -89,12 +89,11 @@ Result<TestExit> show_flaky(const runner::Store& store, const TestOptions& optio
   std::vector<Flaky> tests;
   for (const std::string& suite : store.suites()) {
     if (*cluster) {
-      const Result<std::vector<tasks::TestHistory>> known =
-          tasks::Calls(**cluster).history(options.pool, cluster_suite(suite), true);
-      RETURN_IF_ERROR(known);
-      for (const tasks::TestHistory& test : *known) {
-        tests.push_back({test.name, test.flakes, std::max<uint64_t>(test.runs, 1)});
-      }
+      const auto add = [&tests](const tasks::verbs::HistoryView& test) {
+        tests.push_back({std::string(test.name), test.flakes, std::max<uint64_t>(test.runs, 1)});
+      };
+      RETURN_IF_ERROR(
+          tasks::Calls(**cluster).history(options.pool, cluster_suite(suite), true, add));
       continue;
     }
     for (const auto& [name, history] : store.tests_of(suite)) {

@@ -148,22 +148,25 @@ void RunFollower::complete(tasks::Calls& calls, TaskNews& news, const std::strin
 void RunFollower::look_at_workers(tasks::Calls& calls) {
   const std::lock_guard looking(looking_);
   Result<std::vector<runner::WorkerState>> workers = calls.workers(run_.pool);
-  const Result<tasks::Unfit> unfit = calls.unfit_workers(run_);
+  const auto run = calls.info(run_);
   if (!workers.ok()) {
     return;
   }
   std::string text;
   size_t left = 0;
-  for (const std::string& line : unfit.ok() ? unfit->workers : std::vector<std::string>()) {
+  for (const std::string_view unfit : run.ok() ? run->unfit : std::vector<std::string_view>()) {
+    const std::string line(unfit);
     const auto worker = std::find_if(workers->begin(), workers->end(), [&line](const auto& each) {
       return line.starts_with(each.name + ": ");
     });
     left += worker == workers->end() ? 0 : 1;
     if (unfit_.insert(line).second) {
       text += "Without " + runner::plain_text(line) + "\n";
-      const std::string output = worker == workers->end() ? ""
-                                                          : fetch_text(worker->address, unfit->run,
-                                                                       key_, tasks::kDefectText);
+      const std::string output =
+          worker == workers->end()
+              ? ""
+              : fetch_text(worker->address, std::to_string(run->number.value()), key_,
+                           tasks::kDefectText);
       for (const std::string& each : runner::lines_of(output)) {
         text += "    " + runner::plain_text(each) + "\n";
       }

@@ -5,7 +5,6 @@
 #include <sys/socket.h>
 
 #include <atomic>
-#include <boost/json/parse.hpp>
 #include <chrono>
 #include <filesystem>
 #include <fstream>
@@ -13,22 +12,19 @@
 
 #include "base/prng.h"
 #include "engine/runner/signals.h"
+#include "engine/worker/calls.h"
 #include "engine/worker/file_sender.h"
 #include "engine/worker/live_output.h"
 #include "engine/worker/packed.h"
 #include "engine/worker/payload.h"
 #include "engine/worker/project_files.h"
-#include "engine/worker/reading.h"
+#include "engine/worker/texts.h"
 #include "testing/seed.h"
 
 namespace quorate::tasks {
 namespace {
 
 using runner::Outcome;
-
-boost::json::object object_of(std::string_view text) {
-  return boost::json::parse(text).as_object();
-}
 
 runner::Command full_command() {
   runner::Command command;
@@ -177,21 +173,29 @@ TEST(texts, a_message_keeps_the_place_and_the_lines_below) {
   EXPECT_LE(message_of(report).size(), kMessageBytesMax);
 }
 
+template <class T>
+client::Received<T> read_json(const std::string& text) {
+  return *client::received<T>(client::parse_body(text, "the test"));
+}
+
+runner::TaskNews task_in(const std::string& text) {
+  return news_of(read_json<verbs::TaskView>(text));
+}
+
 TEST(reading, a_task_that_failed_on_one_worker_and_passed_on_another) {
-  const runner::TaskNews news = read_task(object_of(R"({"task": 17, "name": "a", "state": "ended",
+  const runner::TaskNews news = task_in(R"({"task": 17, "name": "a", "state": "ended",
       "flaky": true, "tries": 3, "sequence": 99, "worker": "b", "attempt": "3-17-90",
       "verdict": "passed", "duration_ms": 12, "code": 0, "others": [
         {"attempt": "3-17-50", "verdict": "failed", "message": "x.cc:1: why", "worker": "a"},
         {"attempt": "3-17-60", "verdict": "lost", "worker": "c"},
-        {"attempt": "3-17-70", "verdict": "failed", "worker": "d", "superseded": true}]})"));
+        {"attempt": "3-17-70", "verdict": "failed", "worker": "d", "superseded": true}]})");
   EXPECT_EQ(news.state, runner::TaskNews::State::kEnded);
   EXPECT_EQ(news.report->duration, Duration::millis(12));
   ASSERT_EQ(news.failures.size(), 1U) << "neither a lost worker nor a late result is a failure";
   EXPECT_EQ(news.failures[0].worker, "a");
   EXPECT_EQ(news.failures[0].report.place, "x.cc:1");
-  EXPECT_FALSE(read_task(object_of(R"({"state": "ended", "verdict": "cancelled"})")).report);
-  EXPECT_TRUE(is_failure(
-      read_task(object_of(R"({"state": "ended", "verdict": "not_run"})")).report->outcome));
+  EXPECT_FALSE(task_in(R"({"state": "ended", "verdict": "cancelled"})").report);
+  EXPECT_TRUE(is_failure(task_in(R"({"state": "ended", "verdict": "not_run"})").report->outcome));
 }
 
 TEST(reading, a_result_survives_the_journal) {
@@ -203,7 +207,8 @@ TEST(reading, a_result_survives_the_journal) {
   result.message = "why";
   result.output = std::string("\x1f\x8b\0", 3);
   result.output_size = 1U << 31U;
-  const TaskResult read = read_result(result_object(result));
+  const TaskResult read =
+      owned(read_json<verbs::TaskResult>(client::json_of(client::Fields(declared(result)))));
   EXPECT_EQ(read.attempt, result.attempt);
   EXPECT_EQ(read.outcome, result.outcome);
   EXPECT_EQ(read.duration, Duration::millis(1)) << "zero would mean that nothing is known";

@@ -2,14 +2,9 @@
 #include "engine/worker/texts.h"
 
 #include <algorithm>
-#include <array>
 
 namespace quorate::tasks {
 namespace {
-
-constexpr std::array<std::string_view, runner::kOutcomes> kVerdicts = {
-    "passed", "skipped", "expected_failure", "unexpected_pass",
-    "failed", "crashed", "timed_out",        "lost"};
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
@@ -22,19 +17,6 @@ bool is_place(std::string_view text) {
 }
 
 }  // namespace
-
-std::string_view verdict_of(runner::Outcome outcome) {
-  return kVerdicts[static_cast<size_t>(outcome)];
-}
-
-bool read_verdict(std::string_view word, runner::Outcome& outcome) {
-  const auto found = std::find(kVerdicts.begin(), kVerdicts.end(), word);
-  if (found == kVerdicts.end()) {
-    return false;
-  }
-  outcome = static_cast<runner::Outcome>(found - kVerdicts.begin());
-  return true;
-}
 
 std::string message_of(const runner::Report& report) {
   std::string first = report.message;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// How the outcome of a test and its explanation are written into the result of a task. People read
+// How the explanation of the outcome of a test is written into the result of a task. People read
 // the message of a task as it is: its first line is what went wrong, with the place in front.
 #pragma once
 
@@ -11,11 +11,6 @@
 namespace quorate::tasks {
 
 inline constexpr size_t kMessageBytesMax = 4 * 1024;
-
-// "expected_failure"
-[[nodiscard]] std::string_view verdict_of(runner::Outcome outcome);
-// Words that the worker does not use, such as "cancelled", are no outcome: false.
-[[nodiscard]] bool read_verdict(std::string_view word, runner::Outcome& outcome);
 
 [[nodiscard]] std::string message_of(const runner::Report& report);
 // The reverse: fills place, message and detail.

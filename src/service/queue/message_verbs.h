@@ -72,6 +72,7 @@ struct Produce {
           "Send messages, all or none. They are on the disks of a majority when this is "
           "answered. known: how many of them had come before, by their id.",
       .rights = rights::kWrite,
+      .http = "POST /v1/queues/{queue...}/produce",
       .reply = "ids"};
 
   struct Message {
@@ -199,6 +200,7 @@ struct Consume {
           "Take messages. They belong to you for the lease: acknowledge them by their "
           "receipts, or they are delivered again. If there is none, wait for one.",
       .rights = kToConsume,
+      .http = "POST /v1/queues/{queue...}/consume",
       .reply = "messages"};
   static constexpr Rule kLimit = {.min = 1,
                                   .max = limits::kBatchItemsMax,
@@ -229,6 +231,7 @@ struct Ack {
           "Acknowledge messages, which removes them. lease_lost if all receipts are stale; "
           "otherwise the stale ones are listed.",
       .rights = kToConsume,
+      .http = "POST /v1/queues/{queue...}/ack",
       .reply = "done",
       .said = "acknowledged {done}",
       .undone = "stale"};

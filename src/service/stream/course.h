@@ -16,15 +16,14 @@ namespace quorate::service::stream {
 
 inline constexpr Rule kOmitted = {.omit_default = true};
 
-// A table that a job reads. The value is a count in decimal digits: pairs are texts.
+// A table that a job reads.
 struct SourceRows {
   static constexpr Rule kTable = {.min = 1, .max = limits::kStreamScriptBytesMax};
-  static constexpr Rule kCount = {.min = 1, .max = 20};
   std::string_view name = {};
-  std::string_view value = {};
+  uint64_t rows = 0;
   static void fields(auto& self, auto& io) {
     io("name", self.name, kTable);
-    io("value", self.value, kCount);
+    io("rows", self.rows);
   }
   bool operator==(const SourceRows&) const = default;
 };
@@ -50,7 +49,7 @@ struct Load {
                                     .text =
                                         "The tables that the job reads, and how many rows of "
                                         "each so far.",
-                                    .example = R"({"visits": "1000"})",
+                                    .example = R"([{"name":"visits","rows":1000}])",
                                     .word = "source",
                                     .omit_default = true};
   static constexpr Rule kLate = {

@@ -45,6 +45,7 @@ struct Submit {
       .name = "submit",
       .text = "Run a script of SQL until its input ends, or until it is cancelled.",
       .rights = rights::kWrite,
+      .http = "POST /v1/jobs/{job...}/submit",
       .reply = "ok",
       .said = "submitted",
       .version = 1,

@@ -1,13 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Report: how the parts of a running job do, for people who look for its bottleneck, and the
 // checkpoints that it has completed lately.
-//
-// A worker sends each part as a name and some numbers. The machine keeps them by their meaning:
-//
-//   STEP "group by page" "37105 2 40 38 1"      rows per second; threads, percent busy of each;
-//                                               places of the steps that give it rows
-//   PARTITION visits/3 "1766431906000000 120"   event time in microseconds; rows not read yet
-//   HOT_KEY home "2 31"                         place of the step; percent of its rows
 #pragma once
 
 #include <cstdint>
@@ -20,42 +13,26 @@
 
 namespace quorate::service::stream {
 
-// The numbers of such a text; none if it is anything else.
-[[nodiscard]] std::vector<uint64_t> numbers_of(std::string_view text);
-
-struct Figures {
-  static constexpr Rule kName = {.min = 1, .max = limits::kStreamFigureBytesMax};
-  static constexpr Rule kNumbers = {.min = 1, .max = limits::kStreamFigureBytesMax};
-  std::string_view name = {};
-  std::string_view value = {};
-  static void fields(auto& self, auto& io) {
-    io("name", self.name, kName);
-    io("value", self.value, kNumbers);
-  }
-  [[nodiscard]] Fault error() const {
-    return numbers_of(value).empty()
-               ? Fault{Code::kInvalidArgument, "a step or a partition must have numbers as value"}
-               : Fault();
-  }
-  bool operator==(const Figures&) const = default;
-};
+inline constexpr Rule kPartName = {.min = 1, .max = limits::kStreamFigureBytesMax};
 
 struct Report {
   // Step: a table that the job reads or writes, or an operator between them.
   struct Step {
+    static constexpr Rule kList = {.max = limits::kStreamFiguresMax};
+    static constexpr Rule kHotKey = {.max = limits::kStreamFigureBytesMax, .omit_default = true};
     static constexpr Rule kIfAny = {.omit_default = true};
     std::string_view name = {};
-    std::vector<uint64_t> inputs = {};
+    std::vector<uint64_t> inputs = {};  // places of the steps that give it rows
     uint64_t rows_per_second = 0;
     std::vector<uint64_t> busy = {};  // percent of the time, by thread
     std::string_view hot_key = {};    // of a step that groups: the one with most rows lately
     uint64_t hot_share = 0;           // percent of the rows
     static void fields(auto& self, auto& io) {
-      io("name", self.name);
-      io("inputs", self.inputs);
+      io("name", self.name, kPartName);
+      io("inputs", self.inputs, kList);
       io("rows_per_second", self.rows_per_second);
-      io("busy", self.busy);
-      io("hot_key", self.hot_key, kIfAny);
+      io("busy", self.busy, kList);
+      io("hot_key", self.hot_key, kHotKey);
       io("hot_share", self.hot_share, kIfAny);
     }
     bool operator==(const Step&) const = default;
@@ -100,9 +77,5 @@ struct Report {
   }
   bool operator==(const Report&) const = default;
 };
-
-[[nodiscard]] std::vector<Report::Step> steps_of(const std::vector<Figures>& figures,
-                                                 const std::vector<Figures>& hot_keys);
-[[nodiscard]] std::vector<Report::Partition> partitions_of(const std::vector<Figures>& figures);
 
 }  // namespace quorate::service::stream

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The report of a worker, from the words that it sends to what people see.
+// The report of a worker, from what it sends to what people see.
 #include "service/stream/report.h"
 
 #include <gtest/gtest.h>
@@ -42,9 +42,9 @@ class Reports : public ::testing::Test {
 };
 
 TEST_F(Reports, parts_of_a_job_are_kept_until_the_next_report) {
-  (void)complete({.steps = {{"visits", "100 2 30 40"}, {"group by page", "90 2 5 101 0 7"}},
-                  .partitions = {{"visits/3", "17 12"}, {"visits/1", "0"}},
-                  .hot_keys = {{"home", "1 31"}, {"nowhere", "2 99"}}});
+  (void)complete({.steps = {{"visits", {}, 100, {30, 40}},
+                            {"group by page", {0, 7}, 90, {5, 101}, "home", 31}},
+                  .partitions = {{"visits/3", 17, 12}, {"visits/1"}}});
   (void)complete({});
   const Report seen = report();
   const std::vector<Report::Step> steps = {{"visits", {}, 100, {30, 40}},
@@ -70,18 +70,23 @@ TEST_F(Reports, each_checkpoint_tells_how_long_the_one_before_took) {
 }
 
 TEST_F(Reports, a_new_job_of_the_same_name_has_none) {
-  (void)complete({.steps = {{"visits", "100"}}});
+  (void)complete({.steps = {{"visits", {}, 100}}});
   (void)apply(Cancel{.job = "j"});
   (void)apply(Submit{.job = "j", .script = "y"});
   EXPECT_EQ(report(), Report());
 }
 
-TEST_F(Reports, values_must_be_numbers) {
-  for (const std::string_view value : {"x", "1  2", "1 ", "-1", "1,2"}) {
-    const Complete command{
-        .worker = "w", .job = "j", .token = Token(2), .number = 1, .steps = {{"visits", value}}};
-    EXPECT_EQ(check(command).code(), Code::kInvalidArgument) << value;
-  }
+TEST_F(Reports, a_step_has_a_name_and_bounded_lists) {
+  const auto code_of = [](const Report::Step& step) {
+    return check(
+               Complete{.worker = "w", .job = "j", .token = Token(2), .number = 1, .steps = {step}})
+        .code();
+  };
+  const std::vector<uint64_t> many(limits::kStreamFiguresMax + 1);
+  EXPECT_EQ(code_of({"visits"}), Code::kOk);
+  EXPECT_EQ(code_of({""}), Code::kInvalidArgument);
+  EXPECT_EQ(code_of({.name = "visits", .inputs = many}), Code::kTooLarge);
+  EXPECT_EQ(code_of({.name = "visits", .busy = many}), Code::kTooLarge);
 }
 
 // A record of the table has a limit, and a command in the log that exceeds it would end each
@@ -89,15 +94,12 @@ TEST_F(Reports, values_must_be_numbers) {
 TEST_F(Reports, the_largest_ones_fit_their_records) {
   const std::string name(limits::kStreamFigureBytesMax, 'n');
   const std::string table(limits::kStreamScriptBytesMax, 't');
-  const std::vector<Figures> figures(limits::kStreamFiguresMax, {name, "1"});
-  std::vector<Figures> hot_keys(limits::kStreamFiguresMax, {name, ""});
-  std::vector<std::string> places;
-  for (size_t at = 0; at < hot_keys.size(); ++at) {
-    places.push_back(std::to_string(at));
-  }
-  for (size_t at = 0; at < hot_keys.size(); ++at) {
-    hot_keys[at].value = places[at];
-  }
+  const size_t most = limits::kStreamFiguresMax;
+  const std::vector<Report::Step> steps(most, {name});
+  const std::vector<Report::Step> hot(most, {.name = name, .hot_key = name});
+  const std::vector<Complete::Partition> partitions(most, {name});
+  const std::vector<Report::Step> wide(
+      most, {"s", {}, UINT64_MAX, std::vector<uint64_t>(limits::kStreamParallelMax, UINT64_MAX)});
   const auto complete_by_bytes = [this](Complete command) {
     command.worker = "w";
     command.job = "j";
@@ -107,14 +109,14 @@ TEST_F(Reports, the_largest_ones_fit_their_records) {
     checkpoint_ += code == Code::kOk ? 1 : 0;
     return code;
   };
-  const std::vector<SourceRows> tables(40, {table, "1"});
+  const std::vector<SourceRows> tables(40, {table, 1});
   EXPECT_EQ(complete_by_bytes({.load = {.sources = tables}}), Code::kTooLarge);
-  EXPECT_EQ(complete_by_bytes({.steps = figures, .partitions = figures, .hot_keys = hot_keys}),
-            Code::kTooLarge);
+  EXPECT_EQ(complete_by_bytes({.steps = hot, .partitions = partitions}), Code::kTooLarge);
   EXPECT_EQ(complete_by_bytes(
                 {.load = {.slowest = table, .sources = {tables.begin(), tables.begin() + 6}}}),
             Code::kOk);
-  EXPECT_EQ(complete_by_bytes({.steps = {figures.begin(), figures.begin() + 500}}), Code::kOk);
+  EXPECT_EQ(complete_by_bytes({.steps = {steps.begin(), steps.begin() + 500}}), Code::kOk);
+  EXPECT_EQ(complete_by_bytes({.steps = wide}), Code::kOk);
   state_.check_invariants();
 }
 
@@ -128,13 +130,13 @@ TEST_F(Reports, their_bytes_count_against_the_limit_of_the_group) {
   EXPECT_EQ(run(Take{.worker = "w"}), Code::kOk);
   const std::string name(4'000, 'n');
   Complete command{.worker = "w", .job = "j", .token = Token(2), .number = 1};
-  command.steps = {{name, "1"}};
+  command.steps = {{name}};
   EXPECT_EQ(run(command), Code::kOk);
   command.number = 2;  // it replaces a report of the same size
   command.load.slowest = name;
   EXPECT_EQ(run(command), Code::kOk);
   command.number = 3;
-  command.partitions = {{name, "1"}};
+  command.partitions = {{name}};
   EXPECT_EQ(run(command), Code::kQuotaExceeded);
 }
 

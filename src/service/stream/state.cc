@@ -30,6 +30,22 @@ Status full(std::string_view what) {
   return Status(Code::kQuotaExceeded, "the group has as many " + std::string(what) + " as it may");
 }
 
+Stamp event_stamp(uint64_t micros) {
+  return Stamp::from_micros(static_cast<int64_t>(std::min<uint64_t>(micros, INT64_MAX)));
+}
+
+// A wrong figure is no reason to refuse the checkpoint that it comes with.
+std::vector<Report::Step> plausible(std::vector<Report::Step> steps) {
+  for (Report::Step& step : steps) {
+    std::erase_if(step.inputs, [&steps](uint64_t input) { return input >= steps.size(); });
+    for (uint64_t& busy : step.busy) {
+      busy = std::min<uint64_t>(busy, 100);
+    }
+    step.hot_share = std::min<uint64_t>(step.hot_share, 100);
+  }
+  return steps;
+}
+
 }  // namespace
 
 Status no_such_job() { return Status(Code::kNotFound, "there is no such job"); }
@@ -371,8 +387,7 @@ Answer State::run(const Complete& command, const Moment& moment) {
   progress.checkpoint_at = moment.at;
   progress.state_bytes = std::max<uint64_t>(command.bytes, command.state.size());
   progress.rows = command.rows;
-  progress.event_time = Stamp::from_micros(static_cast<int64_t>(
-      std::min<uint64_t>(command.event_time, static_cast<uint64_t>(INT64_MAX))));
+  progress.event_time = event_stamp(command.event_time);
   // A worker that completes a checkpoint is alive, so this renews its lease.
   const std::string name(job.course.worker);
   WorkerRecord worker;
@@ -402,8 +417,11 @@ void State::save_report(const Address& job, const Complete& command, Stamp at) {
     checkpoints.erase(checkpoints.begin());
   }
   if (!command.steps.empty()) {
-    report.steps = steps_of(command.steps, command.hot_keys);
-    report.partitions = partitions_of(command.partitions);
+    report.steps = plausible(command.steps);
+    report.partitions.clear();
+    for (const Complete::Partition& each : command.partitions) {
+      report.partitions.push_back({each.name, event_stamp(each.event_time), each.lag});
+    }
   }
   table_.put(key_of(Kind::kReport, job), encoded(report));
 }

@@ -20,7 +20,7 @@ namespace {
 
 constexpr Duration kSecond = Duration::seconds(1);
 const Stamp kAt = Stamp::from_micros(99);
-const Load kLoad{9, 10, 11, kSecond, "v", {{"v", "5"}, {"w", "1"}}, 12, 13};
+const Load kLoad{9, 10, 11, kSecond, "v", {{"v", 5}, {"w", 1}}, 12, 13};
 
 std::vector<Golden<Command>> commands() {
   return {
@@ -42,12 +42,11 @@ std::vector<Golden<Command>> commands() {
                 6,
                 8,
                 kLoad,
-                {{"s", "1 2"}},
-                {{"v", "3"}},
-                {{"k", "0 9"}},
+                {{"s", {0}, 1, {2}, "k", 9}},
+                {{"v", 3, 4}},
                 true},
-       "0501770170016a07030261740173050608090a0bc0843d0176020176013501770131"
-       "0c0d01017303312032010176013301016b0330203901"},
+       "0501770170016a07030261740173050608090a0bc0843d017602017605017701"
+       "0c0d0101730100010102016b09010176030401"},
       {End{"w", "p", "j", Token(7), Outcome::kBroken, "why"}, "0601770170016a070103776879"},
       {Leave{"w", "p"}, "0701770170"},
       {RunDue{kAt, {{"s", kSecond}}}, "086300000000000000010173c0843d"},
@@ -93,7 +92,7 @@ TEST(stream_verbs, records_of_all_releases_are_read) {
   expect_record<Totals>({"010203"});
   expect_record<JobRecord>(
       {"04020301650501670700000000000000080000000000000009000000000000000a00000000000000"
-       "0b0c0d000000000000000e0f00000000000000101112131401760101780179191a1b1c"});
+       "0b0c0d000000000000000e0f000000000000001011121314017601017818191a1b1c"});
   expect_record<Spec>({"01020301650166016707"});
   expect_record<Checkpoint>({"01016301640165"});
   expect_record<WorkerRecord>({"010203000000000000000400000000000000"});

@@ -88,26 +88,32 @@ struct Complete {
   static constexpr Rule kSteps = {
       .max = limits::kStreamFiguresMax,
       .text =
-          "The operators of the job: rows per second, the number of threads, percent busy of "
-          "each, places of the inputs. Left out: as reported before.",
-      .example = R"({"group by page": "37105 2 40 38 1"})",
+          "The operators of the job. inputs: places in this list; busy: percent, by thread; "
+          "hot_share: percent of the rows that have the key hot_key. Left out: as reported before.",
+      .example = R"([{"name":"group by page","inputs":[0],"rows_per_second":37105,)"
+                 R"("busy":[40,38],"hot_key":"home","hot_share":31}])",
       .word = "step"};
   static constexpr Rule kPartitions = {
       .max = limits::kStreamFiguresMax,
       .text =
-          "The partitions that it reads, the slowest first: event time in microseconds since "
-          "1970, rows not read yet.",
-      .example = R"({"visits/3": "1766431906000000 120"})",
+          "The partitions that it reads, the slowest first. event_time: in microseconds since "
+          "1970; lag: rows not read yet.",
+      .example = R"([{"name":"visits/3","event_time":1766431906000000,"lag":120}])",
       .word = "partition"};
-  static constexpr Rule kHotKeys = {.max = limits::kStreamFiguresMax,
-                                    .text =
-                                        "Of steps that group rows by a key: the key with most "
-                                        "rows, the place of the step, percent "
-                                        "of its rows.",
-                                    .example = R"({"home": "2 31"})",
-                                    .word = "hot_key"};
   static constexpr Rule kChanges = {
       .text = "The state is only what has changed since earlier checkpoints."};
+
+  struct Partition {
+    std::string_view name = {};
+    uint64_t event_time = 0;
+    uint64_t lag = 0;
+    static void fields(auto& self, auto& io) {
+      io("name", self.name, kPartName);
+      io("event_time", self.event_time);
+      io("lag", self.lag);
+    }
+    bool operator==(const Partition&) const = default;
+  };
 
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
@@ -120,9 +126,8 @@ struct Complete {
   uint64_t rows = 0;
   uint64_t event_time = 0;
   Load load = {};
-  std::vector<Figures> steps = {};
-  std::vector<Figures> partitions = {};
-  std::vector<Figures> hot_keys = {};
+  std::vector<Report::Step> steps = {};
+  std::vector<Partition> partitions = {};
   bool changes = false;
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
@@ -138,21 +143,22 @@ struct Complete {
     io("", self.load);
     io("steps", self.steps, kSteps);
     io("partitions", self.partitions, kPartitions);
-    io("hot_keys", self.hot_keys, kHotKeys);
     io("changes", self.changes, kChanges);
   }
-  // The size of all texts that the machine keeps beside the state.
+  // The size of the names and numbers that the machine keeps beside the state. A percentage takes
+  // one byte there, the place of a step up to two, and any other number up to ten.
   [[nodiscard]] size_t report_bytes() const {
     size_t size = load.slowest.size();
-    const auto add = [&size](const auto& list) {
-      for (const auto& item : list) {
-        size += item.name.size() + item.value.size();
-      }
-    };
-    add(load.sources);
-    add(steps);
-    add(partitions);
-    add(hot_keys);
+    for (const SourceRows& source : load.sources) {
+      size += source.name.size() + 10;
+    }
+    for (const Report::Step& step : steps) {
+      size +=
+          step.name.size() + step.hot_key.size() + step.busy.size() + 2 * step.inputs.size() + 11;
+    }
+    for (const Partition& partition : partitions) {
+      size += partition.name.size() + 20;
+    }
     return size;
   }
   [[nodiscard]] Fault error() const {

@@ -8,9 +8,18 @@
 #include <vector>
 
 #include "base/status.h"
+#include "clients/cpp/remote/verbs.h"
 #include "quorate/client.h"
+#include "service/stream/verbs.h"
 
 namespace quorate::stream {
+
+namespace verbs = service::stream;
+
+template <class V>
+[[nodiscard]] wire::Asked<V> ask(Client& client, const V& verb, Duration wait = {}) {
+  return wire::Asked<V>(client, "stream", verb, wait);
+}
 
 struct WorkerOptions {
   std::string nodes = "127.0.0.1:7001";  // host:port of RESP, separated by commas
@@ -24,6 +33,19 @@ struct WorkerOptions {
   std::string tls_authority = {};
   std::string tls_certificate = {};
   std::string tls_key = {};
+  static void fields(auto& self, auto& io) {
+    io("nodes", self.nodes);
+    io("name", self.name);
+    io("pool", self.pool);
+    io("slots", self.slots);
+    io("checkpoints", self.checkpoints);
+    io("python", self.python);
+    io("memory_bytes", self.memory_bytes);
+    io("tls_authority", self.tls_authority);
+    io("tls_certificate", self.tls_certificate);
+    io("tls_key", self.tls_key);
+  }
+  bool operator==(const WorkerOptions&) const = default;
 };
 
 struct Assignment {
@@ -40,20 +62,30 @@ struct Assignment {
   uint64_t number = 0;
   std::string place = {};
   std::string state = {};
+  static void fields(auto& self, auto& io) {
+    io("worker", self.worker);
+    io("job", self.job);
+    io("token", self.token);
+    io("attempt", self.attempt);
+    io("submitted_at_ms", self.submitted_at_ms);
+    io("script", self.script);
+    io("interval_ms", self.interval_ms);
+    io("parallel", self.parallel);
+    io("runner", self.runner);
+    io("number", self.number);
+    io("place", self.place);
+    io("state", self.state);
+  }
 };
 
 [[nodiscard]] std::string to_bytes(const Assignment& assignment);
 [[nodiscard]] Result<Assignment> read_assignment(std::string_view bytes);
-// Reads the map by which STREAM.TAKE describes a job.
-[[nodiscard]] Assignment assignment_of(const Reply& job, const WorkerOptions& worker);
+[[nodiscard]] Assignment assignment_of(const verbs::Assignment& job, const WorkerOptions& worker);
 
 // The user comes from QUORATE_TOKEN, or QUORATE_USER and QUORATE_PASSWORD. Without a keyspace, the
 // client uses the default one.
 [[nodiscard]] Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker,
                                                       const std::string& keyspace = {});
-
-// The value of a field of a map; null if it has none.
-[[nodiscard]] Reply field_of(const Reply& map, std::string_view name);
 
 // Fails with lease_lost if the cluster has given the job to another attempt, or has ended it.
 [[nodiscard]] Status check_assignment(Client& client, const Assignment& assignment);
@@ -66,6 +98,6 @@ struct Assignment {
 
 // Tells the cluster how the attempt ended.
 [[nodiscard]] Status end_assignment(Client& client, const Assignment& assignment,
-                                    std::string_view outcome, std::string_view error);
+                                    verbs::Outcome outcome, std::string_view error);
 
 }  // namespace quorate::stream

@@ -14,9 +14,6 @@
 namespace quorate::stream {
 namespace {
 
-// The log takes so much; see service/stream/limits.h.
-constexpr size_t kStateBytesMax = 256 << 10;
-
 // Rows for the sinks are a part of the checkpoint. A job that has fallen behind would otherwise
 // read more at once than the log takes, although they are compressed.
 constexpr size_t kHeldBytesMax = 256 << 10;
@@ -26,8 +23,12 @@ constexpr uint64_t kUnpackedBytesMax = 64 << 20;
 constexpr auto kPatience = std::chrono::seconds(60);
 constexpr auto kPause = std::chrono::milliseconds(50);
 
-std::string folder_of(const std::string& place) { return place.substr(0, place.rfind('/')); }
-std::string name_in(const std::string& place) { return place.substr(place.rfind('/') + 1); }
+std::string folder_of(std::string_view place) {
+  return std::string(place.substr(0, place.rfind('/')));
+}
+std::string name_in(std::string_view place) {
+  return std::string(place.substr(place.rfind('/') + 1));
+}
 
 // A state that is too large for the log may fit when it is compressed. The first bytes of a frame
 // of zstd tell both forms apart.
@@ -53,32 +54,42 @@ Result<std::string> unpacked(const std::string& state) {
   return bytes;
 }
 
-// The form of service/stream/report.h.
-void add_report(const Checkpoint& checkpoint, std::vector<std::string>& words) {
-  for (const StepLoad& step : checkpoint.load.steps) {
-    std::string numbers =
-        std::to_string(step.rows_per_second) + " " + std::to_string(step.busy.size());
-    for (const auto* const list : {&step.busy, &step.inputs}) {
-      for (const uint64_t number : *list) {
-        numbers += " " + std::to_string(number);
-      }
-    }
-    words.insert(words.end(), {"STEP", step.name, numbers});
+// All but the state and its place. The texts are views of both arguments.
+verbs::Complete completion_of(const Checkpoint& checkpoint, const Assignment& assignment) {
+  const Load& load = checkpoint.load;
+  verbs::Complete complete = {
+      .worker = assignment.worker.name,
+      .pool = assignment.worker.pool,
+      .job = assignment.job,
+      .token = Token(assignment.token),
+      .number = checkpoint.name.number,
+      .bytes = checkpoint.bytes.size(),
+      .rows = checkpoint.rows,
+      .event_time = static_cast<uint64_t>(std::max<int64_t>(checkpoint.event_time, 0)),
+      .load = {.lag = load.lag,
+               .busy = load.busy,
+               .blocked = load.blocked,
+               .checkpoint_time = Duration::millis(load.checkpoint_time.count()),
+               .slowest = checkpoint.slowest,
+               .late = checkpoint.losses.late + checkpoint.losses.timeless,
+               .skipped = checkpoint.losses.skipped},
+      .changes = checkpoint.name.first != 0};
+  for (const auto& [table, rows] : checkpoint.sources) {
+    complete.load.sources.push_back({table, rows});
   }
-  for (size_t place = 0; place < checkpoint.load.steps.size(); ++place) {
-    const StepLoad& step = checkpoint.load.steps[place];
-    if (!step.hot_key.empty()) {
-      words.insert(words.end(), {"HOT_KEY", step.hot_key,
-                                 std::to_string(place) + " " + std::to_string(step.hot_share)});
-    }
+  for (const StepLoad& step : load.steps) {
+    complete.steps.push_back({step.name,
+                              {step.inputs.begin(), step.inputs.end()},
+                              step.rows_per_second,
+                              step.busy,
+                              step.hot_key,
+                              step.hot_key.empty() ? 0 : step.hot_share});
   }
-  for (const PartitionLoad& one : checkpoint.load.partitions) {
-    words.insert(words.end(), {"PARTITION", one.name,
-                               std::to_string(one.event_time) + " " + std::to_string(one.lag)});
+  for (const PartitionLoad& each : load.partitions) {
+    complete.partitions.push_back(
+        {each.name, static_cast<uint64_t>(std::max<int64_t>(each.event_time, 0)), each.lag});
   }
-  if (checkpoint.name.first != 0) {
-    words.emplace_back("CHANGES");
-  }
+  return complete;
 }
 
 class ClusterCheckpoints final : public Checkpoints {
@@ -106,57 +117,27 @@ class ClusterCheckpoints final : public Checkpoints {
   }
 
   Status complete(const Checkpoint& checkpoint) override {
-    std::vector<std::string> words = {
-        "STREAM.COMPLETE",
-        assignment_.worker.name,
-        assignment_.job,
-        std::to_string(assignment_.token),
-        std::to_string(checkpoint.name.number),
-        "POOL",
-        assignment_.worker.pool,
-        "BYTES",
-        std::to_string(checkpoint.bytes.size()),
-        "ROWS",
-        std::to_string(checkpoint.rows),
-        "EVENT_TIME",
-        std::to_string(std::max<int64_t>(checkpoint.event_time, 0)),
-        "SLOWEST",
-        checkpoint.slowest,
-        "LAG",
-        std::to_string(checkpoint.load.lag),
-        "BUSY",
-        std::to_string(checkpoint.load.busy),
-        "BLOCKED",
-        std::to_string(checkpoint.load.blocked),
-        "CHECKPOINT_TIME",
-        std::to_string(checkpoint.load.checkpoint_time.count()),
-        "LATE",
-        std::to_string(checkpoint.losses.late + checkpoint.losses.timeless),
-        "SKIPPED",
-        std::to_string(checkpoint.losses.skipped)};
-    for (const auto& [table, rows] : checkpoint.sources) {
-      words.insert(words.end(), {"SOURCE", table, std::to_string(rows)});
-    }
-    add_report(checkpoint, words);
+    verbs::Complete verb = completion_of(checkpoint, assignment_);
+    const std::string place = directory() + "/" + checkpoint.name.text();
     const bool has_files = checkpoint.name.first != 0 || checkpoint.name.is_part;
-    const bool fits = checkpoint.bytes.size() <= kStateBytesMax;
+    const bool fits = checkpoint.bytes.size() <= limits::kStreamStateBytesMax;
     const std::string small = has_files || fits || !assignment_.worker.checkpoints.empty()
                                   ? ""
                                   : packed(checkpoint.bytes);
-    if (!has_files && (fits || (!small.empty() && small.size() <= kStateBytesMax))) {
-      words.insert(words.end(), {"STATE", fits ? checkpoint.bytes : small});
+    if (!has_files && (fits || (!small.empty() && small.size() <= limits::kStreamStateBytesMax))) {
+      verb.state = fits ? checkpoint.bytes : small;
     } else {
       RETURN_IF_ERROR(write(checkpoint.name, checkpoint.bytes));
       has_files_ = true;
-      words.insert(words.end(), {"PLACE", directory() + "/" + checkpoint.name.text()});
+      verb.place = place;
     }
     // Repeating the request has no further effect.
     const auto end = std::chrono::steady_clock::now() + kPatience;
     while (true) {
-      const Result<Reply> reply = client_.command(words).wait();
+      const auto reply = ask(client_, verb).wait();
       if (reply.ok()) {
-        remove_others(*reply);
-        has_files_ = !reply->items.empty();
+        remove_others(reply->keep);
+        has_files_ = !reply->keep.empty();
         return Status::success();
       }
       if (row_of(reply.status().code()).retry == Retry::kNo ||
@@ -190,14 +171,14 @@ class ClusterCheckpoints final : public Checkpoints {
   }
 
   // The cluster says which checkpoints somebody may still begin with.
-  void remove_others(const Reply& keep) {
+  void remove_others(const std::vector<std::string_view>& keep) {
     if (!has_files_) {
       return;
     }
     std::vector<std::string> kept;
-    for (const Reply& place : keep.items) {
-      if (folder_of(place.text) == directory()) {
-        kept.push_back(name_in(place.text));
+    for (const std::string_view place : keep) {
+      if (folder_of(place) == directory()) {
+        kept.push_back(name_in(place));
       }
     }
     for (const std::string& name : needless_files(store_.list(directory()), kept, attempt())) {

@@ -4,6 +4,7 @@
 #include <filesystem>
 #include <fstream>
 
+#include "base/text.h"
 #include "engine/stream/job.h"
 #include "engine/stream/worker/cluster_checkpoints.h"
 #include "engine/stream/worker/cluster_tables.h"
@@ -13,22 +14,26 @@ namespace quorate::stream {
 Status export_job(const WorkerOptions& cluster, const ExportOptions& options) {
   const auto client = connect(cluster);
   RETURN_IF_ERROR(client);
-  const auto status =
-      (*client)->command({"STREAM.STATUS", options.job, "POOL", cluster.pool}).wait();
-  RETURN_IF_ERROR(status);
-  std::vector<std::string> words = {"STREAM.STATE", options.job, "POOL", cluster.pool};
-  if (!options.savepoint.empty()) {
-    words.insert(words.end(), {"SAVEPOINT", options.savepoint});
+  verbs::GetState wanted = {options.job, cluster.pool};
+  if (!options.savepoint.empty() && !read_whole(options.savepoint, wanted.savepoint)) {
+    return Status(Code::kInvalidArgument, "--savepoint must be a whole number");
   }
-  const auto state = (*client)->command(words).wait();
+  const auto status = ask(**client, verbs::Info{options.job, cluster.pool}).wait();
+  if (status.status().code() == Code::kNotFound) {
+    return Status(Code::kNotFound, "there is no job " + options.job);
+  }
+  RETURN_IF_ERROR(status);
+  const auto state = ask(**client, wanted).wait();
+  if (state.status().code() == Code::kNotFound) {
+    return Status(Code::kNotFound, options.job + " has no such checkpoint");
+  }
   RETURN_IF_ERROR(state);
   const auto checkpoint =
-      read_checkpoint(static_cast<uint64_t>(field_of(*state, "number").integer),
-                      field_of(*state, "place").text, field_of(*state, "state").text);
+      read_checkpoint(state->number, std::string(state->place), std::string(state->state));
   RETURN_IF_ERROR(checkpoint);
   std::error_code error;
   std::filesystem::create_directories(options.directory, error);
-  const std::string script = field_of(*status, "script").text;
+  const std::string script(status->script);
   std::ofstream(options.directory + "/job.sql") << script;
   ClusterTables tables(**client, cluster);
   const auto job = Job::make({{options.job, script}}, Job::Output::kNowhere, &tables);

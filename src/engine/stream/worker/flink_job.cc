@@ -116,13 +116,13 @@ Status follow(OpenGateway& gateway, const std::string& id, const Assignment& ass
 // The job was cancelled, removed or submitted anew; or another worker follows it.
 Status leave(Client& client, flink::Gateway& gateway, const std::string& id,
              const Assignment& assignment) {
-  const auto job =
-      client.command({"STREAM.STATUS", assignment.job, "POOL", assignment.worker.pool}).wait();
-  RETURN_IF_ERROR(job);
-  const std::string state = field_of(*job, "state").text;
-  const bool is_followed = (state == "waiting" || state == "running") &&
-                           static_cast<uint64_t>(field_of(*job, "submitted_at_ms").integer) ==
-                               assignment.submitted_at_ms;
+  const auto job = ask(client, verbs::Info{assignment.job, assignment.worker.pool}).wait();
+  if (!job.ok() && job.status().code() != Code::kNotFound) {
+    return job.status();
+  }
+  const bool is_followed =
+      job.ok() && is_active(job->course.state) &&
+      static_cast<uint64_t>(job->course.submitted_at.millis()) == assignment.submitted_at_ms;
   RETURN_IF_ERROR(is_followed ? Status::success() : gateway.stop(id));
   return Status(Code::kLeaseLost, "the job is not wanted here any more");
 }

@@ -32,22 +32,22 @@ void Leftovers::clean(const Jobs& started) {
 
 void Leftovers::clean(const std::string& job, std::set<std::string>& submissions) {
   // Before the savepoints are listed: a new one has the place of this checkpoint or of a later one.
-  const auto newest = place_of(job, "");
-  const auto status = client_.command({"STREAM.STATUS", job, "POOL", worker_.pool}).wait();
-  if (!newest.ok() || !status.ok()) {
+  const auto newest = place_of(job, 0);
+  const auto status = ask(client_, verbs::Info{job, worker_.pool}).wait();
+  if (!newest.ok() || (!status.ok() && status.status().code() != Code::kNotFound)) {
     return;
   }
   // If the job has begun anew since, its first state may be a later place of the old submission.
-  const auto still_newest = place_of(job, "");
+  const auto still_newest = place_of(job, 0);
   if (!still_newest.ok() || *still_newest != *newest) {
     return;
   }
   std::string current;
   std::set<std::string> needed = {*newest};
-  if (!status->items.empty()) {
-    current = std::to_string(field_of(*status, "submitted_at_ms").integer);
-    for (const Reply& savepoint : field_of(*status, "savepoints").items) {
-      const auto place = place_of(job, std::to_string(savepoint.integer));
+  if (status.ok()) {
+    current = std::to_string(status->course.submitted_at.millis());
+    for (const uint64_t savepoint : status->savepoints) {
+      const auto place = place_of(job, savepoint);
       if (!place.ok()) {
         return;
       }
@@ -81,17 +81,13 @@ bool Leftovers::clean_folder(const std::string& folder, const std::set<std::stri
   return kept.empty();
 }
 
-Result<std::string> Leftovers::place_of(const std::string& job, const std::string& savepoint) {
-  std::vector<std::string> words = {"STREAM.STATE", job, "POOL", worker_.pool};
-  if (!savepoint.empty()) {
-    words.insert(words.end(), {"SAVEPOINT", savepoint});
-  }
-  const auto state = client_.command(words).wait();
+Result<std::string> Leftovers::place_of(const std::string& job, uint64_t savepoint) {
+  const auto state = ask(client_, verbs::GetState{job, worker_.pool, savepoint}).wait();
   if (state.status().code() == Code::kNotFound) {
     return std::string();
   }
   RETURN_IF_ERROR(state);
-  return field_of(*state, "place").text;
+  return std::string(state->place);
 }
 
 }  // namespace quorate::stream

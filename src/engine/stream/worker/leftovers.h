@@ -34,8 +34,8 @@ class Leftovers {
   void clean(const std::string& job, std::set<std::string>& submissions);
   // False if some of its files are needed.
   bool clean_folder(const std::string& folder, const std::set<std::string>& needed);
-  // The file of a savepoint, or of the newest checkpoint; empty: there is none.
-  [[nodiscard]] Result<std::string> place_of(const std::string& job, const std::string& savepoint);
+  // The file of a savepoint, or for 0 of the newest checkpoint; empty: there is none.
+  [[nodiscard]] Result<std::string> place_of(const std::string& job, uint64_t savepoint);
 
   Client& client_;
   const WorkerOptions& worker_;

@@ -51,7 +51,7 @@ void end_with_worker(const WorkerOptions& worker) {
   (void)read_all(&none, 1);
   ::alarm(1);  // ends this process in any case
   if (const auto client = connect(worker); client.ok()) {
-    (void)(*client)->command({"STREAM.LEAVE", worker.name, "POOL", worker.pool}).wait();
+    (void)ask(**client, verbs::Leave{worker.name, worker.pool}).wait();
   }
   ::_exit(1);
 }
@@ -73,14 +73,15 @@ Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel:
   return (*job)->run();
 }
 
-std::string_view outcome_of(const Status& status) {
+verbs::Outcome outcome_of(const Status& status) {
   if (status.ok()) {
-    return "finished";
+    return verbs::Outcome::kFinished;
   }
   if (status.code() == Code::kQuotaExceeded) {
-    return "full";
+    return verbs::Outcome::kFull;
   }
-  return row_of(status.code()).retry == Retry::kNo ? "hopeless" : "broken";
+  return row_of(status.code()).retry == Retry::kNo ? verbs::Outcome::kHopeless
+                                                   : verbs::Outcome::kBroken;
 }
 
 }  // namespace

@@ -86,23 +86,23 @@ Status Worker::run() {
     std::this_thread::sleep_for(kTick);
   }
   kill_all();
-  return client_->command({"STREAM.LEAVE", options_.name, "POOL", options_.pool}).wait();
+  return ask(*client_, verbs::Leave{options_.name, options_.pool}).wait();
 }
 
 void Worker::take() {
   if (taking_.has_value() && taking_->ready()) {
-    const Result<Reply> jobs = taking_->wait();
+    const auto taken = taking_->wait();
     taking_.reset();
-    if (!jobs.ok()) {
-      say("cannot take jobs: " + jobs.status().message());
+    if (!taken.ok()) {
+      say("cannot take jobs: " + taken.status().message());
       take_again_ = Clock::now() + kTakeWait;
       return;
     }
-    for (const Reply& job : jobs->items) {
+    for (const verbs::Assignment& job : taken->jobs) {
       const Assignment assignment = assignment_of(job, options_);
       if (const Status status = start(assignment); !status.ok()) {
         say(assignment.job + " could not be started: " + status.message());
-        (void)end_assignment(*client_, assignment, "broken", status.message());
+        (void)end_assignment(*client_, assignment, verbs::Outcome::kBroken, status.message());
       }
     }
   }
@@ -110,10 +110,9 @@ void Worker::take() {
     // Each call renews the lease. So a worker without a free slot continues to call, but does not
     // wait for the answer.
     const bool is_full = jobs_.size() >= options_.slots;
-    taking_ =
-        waiting_->command({"STREAM.TAKE", options_.name, "POOL", options_.pool, "SLOTS",
-                           std::to_string(options_.slots), "LEASE", std::to_string(kLease.count()),
-                           "WAIT", std::to_string(is_full ? 0 : kTakeWait.count())});
+    const verbs::Take verb = {options_.name, options_.pool, options_.slots,
+                              Duration::millis(kLease.count())};
+    taking_ = ask(*waiting_, verb, Duration::millis(is_full ? 0 : kTakeWait.count()));
     take_again_ = Clock::now() + (is_full ? kBeatInterval : Clock::duration());
   }
 }
@@ -186,7 +185,7 @@ void Worker::reap() {
                                   ? "its process died of signal " + std::to_string(WTERMSIG(state))
                                   : "its process ended with an error";
       say(job->second.assignment.job + ": " + why);
-      (void)end_assignment(*client_, job->second.assignment, "broken", why);
+      (void)end_assignment(*client_, job->second.assignment, verbs::Outcome::kBroken, why);
     }
     ::close(job->second.process.socket);
     job = jobs_.erase(job);
@@ -208,30 +207,32 @@ void Worker::weigh() {
 
 void Worker::beat() {
   if (beating_.has_value() && beating_->ready()) {
-    const Result<Reply> jobs = beating_->wait();
+    const auto said = beating_->wait();
     beating_.reset();
-    if (jobs.ok()) {
-      hear(*jobs);
+    if (said.ok()) {
+      hear(*said);
+    } else if (said.status().code() == Code::kNotFound) {
+      hear({});  // the cluster has lost this worker
     }
   }
   const auto now = Clock::now();
   if (!beating_.has_value() && now >= beat_at_ + kBeatInterval) {
     beat_at_ = now;
-    beating_ = client_->command({"STREAM.BEAT", options_.name, "POOL", options_.pool});
+    beating_ = ask(*client_, verbs::Beat{options_.name, options_.pool});
   }
 }
 
 // The response may be older than what this worker took or returned meanwhile. So a job that is not
 // here counts as lost on the way only after a while.
-void Worker::hear(const Reply& jobs) {
+void Worker::hear(const verbs::Beaten& said) {
   std::set<uint64_t> wanted;
-  for (const Reply& job : jobs.items) {
-    const auto token = static_cast<uint64_t>(field_of(job, "token").integer);
+  for (const verbs::Beaten::Job& job : said.jobs) {
+    const uint64_t token = job.token.value();
     wanted.insert(token);
     const auto since = missing_.try_emplace(token, Clock::now()).first->second;
     if (!jobs_.contains(token) && Clock::now() - since > 3 * kTakeWait) {
-      const Assignment lost{.worker = options_, .job = field_of(job, "name").text, .token = token};
-      (void)end_assignment(*client_, lost, "returned", "");
+      const Assignment lost{.worker = options_, .job = std::string(job.name), .token = token};
+      (void)end_assignment(*client_, lost, verbs::Outcome::kReturned, "");
     }
   }
   std::erase_if(missing_, [&](const auto& one) {

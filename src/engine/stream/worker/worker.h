@@ -55,7 +55,7 @@ class Worker {
   [[nodiscard]] static Result<Process> spawn();
   void take();
   void beat();
-  void hear(const Reply& jobs);
+  void hear(const verbs::Beaten& said);
   // Starts the process of the next job, if there is a free slot.
   void prepare();
   [[nodiscard]] Status start(Assignment assignment);
@@ -70,8 +70,8 @@ class Worker {
   const WorkerOptions options_;
   const std::unique_ptr<Client> client_;
   const std::unique_ptr<Client> waiting_;  // for calls that wait, which hold up those behind them
-  std::optional<Pending<Reply>> taking_;
-  std::optional<Pending<Reply>> beating_;
+  std::optional<wire::Asked<verbs::Take>> taking_;
+  std::optional<wire::Asked<verbs::Beat>> beating_;
   Clock::time_point beat_at_;                      // when the last one was sent
   Clock::time_point take_again_;                   // not before
   Process next_;                                   // without a job

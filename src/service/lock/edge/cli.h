@@ -2,13 +2,14 @@
 // The commands of "quorate lock".
 #pragma once
 
-#include <boost/json/object.hpp>
 #include <chrono>
 #include <span>
 #include <string>
 #include <string_view>
+#include <vector>
 
-#include "cli/session.h"
+#include "cli/typed.h"
+#include "service/lock/answers.h"
 
 namespace quorate::cli {
 
@@ -33,17 +34,15 @@ inline constexpr std::chrono::milliseconds kPauseBetweenWaits(50);
 // cli_run.cc
 [[nodiscard]] Exit lock_run(Session& session);
 
-// "/v1/locks/NAME/VERB", with --domain.
-[[nodiscard]] std::string lock_target(const Session& session, std::string_view name,
-                                      std::string_view verb = {});
-// The target of a request that takes several locks at once.
-[[nodiscard]] std::string locks_target(const Session& session);
-[[nodiscard]] std::string owner_target(const Session& session, std::string_view owner,
-                                       std::string_view verb = {});
-// The body of a request that acquires these locks, as the flags say, but without the owner.
-// kInvalidArgument for flags that exclude each other.
+// The flag --domain, which each request about locks must have.
+[[nodiscard]] inline client::Texts domain_of(const Session& session) {
+  return passed(session, {"--domain"});
+}
+// The locks to acquire, as the flags say, with views of the names. kInvalidArgument for flags that
+// exclude each other.
 using Names = std::span<const std::string>;
-[[nodiscard]] Result<boost::json::object> acquire_body(const Session& session, Names names);
+using LockItems = std::vector<service::lock::Acquire::Item>;
+[[nodiscard]] Result<LockItems> items_of(const Session& session, Names names);
 // Returns "ci-42" or "ci-42 and 2 more": the holders of the lock; empty if there are none, or if
 // they are unknown.
 [[nodiscard]] std::string holders_of(Session& session, std::string_view name);

@@ -2,60 +2,28 @@
 #include "service/lock/edge/cli_claim.h"
 
 #include <algorithm>
-#include <boost/json/serialize.hpp>
 #include <thread>
 #include <utility>
 
-#include "cli/requests.h"
-#include "service/lock/edge/cli.h"
-
 namespace quorate::cli {
 
-namespace json = boost::json;
-using client::Answer;
+namespace lock = service::lock;
 using client::left_until;
 
-namespace {
+// The verb has no lease, because the owner is open.
+Claim::Claim(const Session& session, const std::string& owner, LockItems items)
+    : session_(session), owner_(owner), items_(std::move(items)), request_{{who_, items_}} {}
 
-std::map<std::string, uint64_t> held_by(const json::object& owner, std::string_view field) {
-  std::map<std::string, uint64_t> held;
-  for (const json::value& lock : get_list(owner, "held")) {
-    if (lock.is_object()) {
-      held[get_bytes(lock.get_object(), "name")] = get_number(lock.get_object(), field);
-    }
+void Claim::note_held(const lock::OwnerDetails& owner) {
+  for (const lock::Held& each : owner.held) {
+    held_[std::string(each.name)] = each.count;
   }
-  return held;
-}
-
-}  // namespace
-
-Claim::Claim(const Session& session, std::vector<std::string> names, const std::string& owner,
-             json::object body)
-    : session_(session), names_(std::move(names)), owner_(owner), request_{std::move(body)} {
-  put_bytes(request_.body, "owner", owner);
-  request_.body["lease"] = 0;  // the owner is open
-}
-
-void Claim::note_held(const json::object& owner) { held_ = held_by(owner, "count"); }
-
-client::Call Claim::change(std::string target, const json::object& body) const {
-  return {.method = "POST",
-          .target = std::move(target),
-          .body = json::serialize(body),
-          .headers = {{"Idempotency-Key", client::new_idempotency_key()}},
-          .idempotent = true};
-}
-
-client::Call Claim::call_of(const Request& request) const {
-  client::Call call = change(locks_target(session_), request.body);
-  call.headers = {{"Idempotency-Key", request.key}};
-  return call;
 }
 
 // If an answer is lost, the request is repeated under its key, so that it counts once and its wait
 // continues. If a node ended the wait with the connection, a new wait begins with the remaining
 // time.
-Result<Answer> Claim::acquire(Duration wait, const IsOver& is_over) {
+Result<uint64_t> Claim::acquire(Duration wait, const IsOver& is_over) {
   const Clock::time_point end = Clock::now() + client::nanos(wait);
   for (;;) {
     const Duration left = left_until(end);
@@ -63,15 +31,18 @@ Result<Answer> Claim::acquire(Duration wait, const IsOver& is_over) {
     if (is_withdrawn_) {
       return Status(Code::kUnavailable, "the wait was given up");
     }
-    request_.body["wait"] = std::to_string(left.millis()) + "ms";
+    request_.verb.wait = left;
     request_.key = client::new_idempotency_key();
     request_.sent = Clock::now();
-    client::Call call = call_of(request_);
+    const lock::Acquire verb = request_.verb;
+    client::Call call = client::with_key(request_.key);
     guard.unlock();
     call.waits = true;
     call.is_over = is_over;
     client::HttpClient http = session_.client_for(left);
-    const Result<Answer> answer = http.call(call);
+    const auto said = send(http, verb, call);
+    const Result<uint64_t> answer =
+        said.ok() ? Result<uint64_t>(said->token.value()) : Result<uint64_t>(said.status());
     const bool goes_on = http.is_wait_cut() || http.is_forgotten();
     if (http.is_forgotten()) {
       const Result<Fate> fate = fate_of(http, is_over);
@@ -79,13 +50,12 @@ Result<Answer> Claim::acquire(Duration wait, const IsOver& is_over) {
         return answer;
       }
       if (fate->token != 0) {
-        Answer granted;
-        granted.body = json::serialize(json::object{{"token", fate->token}});
-        return granted;
+        return fate->token;
       }
       guard.lock();
       if (!is_withdrawn_) {
-        request_.body["ticket"] = fate->ticket;  // it may be granted before the next request comes
+        // It may be granted before the next request comes.
+        request_.verb.ticket = lock::Ticket(fate->ticket);
       }
       guard.unlock();
     }
@@ -97,41 +67,36 @@ Result<Answer> Claim::acquire(Duration wait, const IsOver& is_over) {
 }
 
 Result<Claim::Fate> Claim::fate_of(client::HttpClient& http, const IsOver& is_over) const {
-  const Result<Answer> answer =
-      http.call({.target = owner_target(session_, owner_), .idempotent = true, .is_over = is_over});
-  RETURN_IF_ERROR(answer);
-  const json::object owner = object_of(answer);
-  const json::object& wait = get_object(owner, "wait");
-  if (wait.empty()) {
+  const auto owner = send(http, lock::OwnerOf{who_}, {.idempotent = true, .is_over = is_over});
+  RETURN_IF_ERROR(owner);
+  if (!owner->has("wait")) {
     return Status(Code::kCorrupted, "the answer describes no owner");
   }
-  if (get_bytes(wait, "state") == "waiting") {
-    return Fate{.ticket = get_number(wait, "ticket")};
+  if (owner->wait.state == lock::WaitState::kWaiting) {
+    return Fate{.ticket = owner->wait.ticket.value()};
   }
-  std::map<std::string, uint64_t> counts = held_by(owner, "count");
-  std::map<std::string, uint64_t> tokens = held_by(owner, "token");
   Fate fate;
-  for (const std::string& name : names_) {
-    const auto before = held_.find(name);
-    if (counts[name] <= (before == held_.end() ? 0 : before->second)) {
+  for (const lock::Acquire::Item& item : items_) {
+    const auto before = held_.find(item.name);
+    const auto now = std::ranges::find(owner->held, item.name, &lock::Held::name);
+    if (now == owner->held.end() || now->count <= (before == held_.end() ? 0 : before->second)) {
       return Fate();
     }
-    fate.token = std::max(fate.token, tokens[name]);
+    fate.token = std::max(fate.token, now->token.value());
   }
   return fate;
 }
 
 Result<Claim::Fate> Claim::ask_again(client::HttpClient& http, Request request) const {
-  request.body["background"] = true;
-  client::Call call = call_of(request);
+  request.verb.background = true;
+  client::Call call = client::with_key(request.key);
   call.age = Duration::nanos((Clock::now() - request.sent).count());
-  const Result<Answer> answer = http.call(call);
+  const auto said = send(http, request.verb, call);
   if (http.is_forgotten()) {
     return fate_of(http, {});
   }
-  RETURN_IF_ERROR(answer);
-  const json::object said = object_of(answer);
-  return Fate{.token = get_number(said, "token"), .ticket = get_number(said, "ticket")};
+  RETURN_IF_ERROR(said);
+  return Fate{.token = said->token.value(), .ticket = said->ticket.value()};
 }
 
 void Claim::withdraw(Duration patience) {
@@ -148,13 +113,11 @@ void Claim::withdraw(Duration patience) {
   const Result<Fate> fate = ask_again(http, request);
   bool is_granted = fate.ok() && fate->token != 0;
   if (fate.ok() && fate->ticket != 0) {
-    const Result<Answer> cancelled = http.call(
-        change(owner_target(session_, owner_, "cancel"), json::object{{"ticket", fate->ticket}}));
-    if (cancelled.ok() && !get_flag(object_of(cancelled), "cancelled")) {
-      const json::object wait = object_of(
-          http.call({.target = owner_target(session_, owner_, "wait"), .idempotent = true}));
-      is_granted =
-          get_number(wait, "ticket") == fate->ticket && get_bytes(wait, "state") == "granted";
+    const lock::Ticket ticket(fate->ticket);
+    const auto ended = send(http, lock::Cancel{who_, ticket});
+    if (ended.ok() && !ended->cancelled) {
+      const auto wait = send(http, lock::WaitOf{who_}, {.idempotent = true});
+      is_granted = wait.ok() && wait->ticket == ticket && wait->state == lock::WaitState::kGranted;
     }
   }
   if (is_granted) {
@@ -162,16 +125,11 @@ void Claim::withdraw(Duration patience) {
   }
 }
 
-// The flags of the command are the same for all of its locks.
 bool Claim::release(client::HttpClient& http) const {
-  json::object body;
-  put_bytes(body, "owner", owner_);
-  const json::object& first = request_.body.at("locks").as_array().front().as_object();
-  const json::value* const permits = first.if_contains("permits");
-  body["count"] = permits == nullptr ? json::value(1) : *permits;
   bool was_there = true;
-  for (const std::string& name : names_) {
-    const Result<Answer> released = http.call(change(lock_target(session_, name, "release"), body));
+  for (const lock::Acquire::Item& item : items_) {
+    const uint64_t count = item.mode == lock::Mode::kPermits ? item.permits : 1;
+    const auto released = send(http, lock::Release{who_, item.name, count});
     was_there = released.status().code() != Code::kNotFound && was_there;
   }
   return was_there;

@@ -6,7 +6,6 @@
 // is given up must end its wait, or release what was granted without an answer.
 #pragma once
 
-#include <boost/json/object.hpp>
 #include <cstdint>
 #include <functional>
 #include <map>
@@ -14,8 +13,8 @@
 #include <string>
 #include <vector>
 
-#include "cli/session.h"
 #include "clients/cpp/lease_clock.h"
+#include "service/lock/edge/cli.h"
 
 namespace quorate::cli {
 
@@ -24,14 +23,13 @@ class Claim {
   using Clock = client::LeaseClock;
   using IsOver = std::function<bool()>;
 
-  // `body`: see acquire_body().
-  Claim(const Session& session, std::vector<std::string> names, const std::string& owner,
-        boost::json::object body);
+  // The names of the items must outlive it.
+  Claim(const Session& session, const std::string& owner, LockItems items);
 
-  // How often the owner holds each lock, or how many permits, according to its route.
-  void note_held(const boost::json::object& owner);
-  // Returns the answer with the token, or the error. Before: the owner is open.
-  [[nodiscard]] Result<client::Answer> acquire(Duration wait, const IsOver& is_over);
+  // Notes how often the owner holds each lock, or how many permits.
+  void note_held(const service::lock::OwnerDetails& owner);
+  // Returns the token, or the error. Before: the owner is open.
+  [[nodiscard]] Result<uint64_t> acquire(Duration wait, const IsOver& is_over);
   // Ends the wait, or releases what was granted. Another thread may call it during acquire(), which
   // asks no more then. Each of its few requests ends within `patience`.
   void withdraw(Duration patience);
@@ -45,22 +43,26 @@ class Claim {
     uint64_t ticket = 0;  // of the wait; 0: the owner does not wait
   };
   struct Request {
-    boost::json::object body;
+    service::lock::Acquire verb;
     std::string key = {};  // empty: it was not sent yet
     Clock::time_point sent = {};
   };
 
-  [[nodiscard]] client::Call call_of(const Request& request) const;
-  [[nodiscard]] client::Call change(std::string target, const boost::json::object& body) const;
+  template <class V>
+  [[nodiscard]] client::Answered<V> send(client::HttpClient& http, const V& verb,
+                                         client::Call how = client::with_key()) const {
+    return client::ask(http, verb, std::move(how), domain_of(session_));
+  }
   // The owner shows what became of a request whose key is forgotten.
   [[nodiscard]] Result<Fate> fate_of(client::HttpClient& http, const IsOver& is_over) const;
   // Repeats any request under its key. It goes on waiting, but this call does not.
   [[nodiscard]] Result<Fate> ask_again(client::HttpClient& http, Request request) const;
 
   const Session& session_;
-  const std::vector<std::string> names_;
   const std::string owner_;
-  std::map<std::string, uint64_t> held_;  // before the claim
+  const service::lock::OwnerRef who_ = {.owner = owner_};
+  const LockItems items_;
+  std::map<std::string, uint64_t, std::less<>> held_;  // before the claim
   std::mutex mutex_;
   Request request_;            // the newest one; guarded by mutex_
   bool is_withdrawn_ = false;  // likewise; from then on, the request stays as it is

@@ -3,8 +3,6 @@
 #include <unistd.h>
 
 #include <array>
-#include <boost/json/array.hpp>
-#include <boost/json/serialize.hpp>
 #include <thread>
 
 #include "cli/requests.h"
@@ -14,30 +12,24 @@
 
 namespace quorate::cli {
 
-namespace json = boost::json;
-using client::Answer;
+namespace lock = service::lock;
 
 namespace {
 
-// Sends a request that may wait for a lock. If a node gives up the wait, because it stops or the
+// Sends a verb that may wait for a lock. If a node gives up the wait, because it stops or the
 // connection breaks, another one begins with the remaining time.
-Result<Answer> ask_for_hold(Session& session, const std::string& target, json::object body) {
+template <class V>
+client::Answered<V> ask_for_hold(Session& session, const V& verb) {
   const Result<Duration> wait =
       parse_span(session.arguments().value("--wait").value_or("0"), "--wait");
   RETURN_IF_ERROR(wait);
   const client::LeaseClock::time_point end = client::LeaseClock::now() + client::nanos(*wait);
   for (Duration left = *wait;; left = client::left_until(end)) {
-    if (left != Duration()) {
-      body["wait"] = std::to_string(left.millis()) + "ms";
-    }
     client::HttpClient http = session.client_for(left);
-    Result<Answer> answer =
-        http.call({.method = "POST",
-                   .target = target,
-                   .body = json::serialize(body),
-                   .headers = {{"Idempotency-Key", client::new_idempotency_key()}},
-                   .idempotent = true,
-                   .waits = true});
+    client::Call how = client::with_key();
+    how.waits = true;
+    const client::Texts waits = left == Duration() ? client::Texts() : client::waiting_for(left);
+    auto answer = client::ask(http, verb, how, passed(session, {"--domain", "--lease"}, waits));
     if (!http.is_wait_cut() || client::left_until(end) == Duration()) {
       return answer;
     }
@@ -45,18 +37,16 @@ Result<Answer> ask_for_hold(Session& session, const std::string& target, json::o
   }
 }
 
-// "upgrade" or "downgrade": the words are the lock and its owner.
-Exit change_mode(Session& session, std::string_view verb) {
+// Upgrade or Downgrade: the words are the lock and its owner.
+template <class V>
+Exit change_mode(Session& session) {
   const Arguments& arguments = session.arguments();
-  json::object body;
-  put_bytes(body, "owner", arguments.words[1]);
-  const Result<Answer> answer =
-      ask_for_hold(session, lock_target(session, arguments.words[0], verb), std::move(body));
+  const auto answer = ask_for_hold(session, V{{.owner = arguments.words[1]}, arguments.words[0]});
   if (!answer.ok()) {
     return fail_to_take(session, answer.status(), Names(arguments.words).first(1));
   }
-  return show(session, answer, [](const json::object& held) {
-    return "token " + std::to_string(get_number(held, "token")) + "\n";
+  return show(session, answer, [](const lock::Acquired& held) {
+    return "token " + std::to_string(held.token.value()) + "\n";
   });
 }
 
@@ -87,9 +77,10 @@ Exit fail_to_take(Session& session, const Status& status, Names names) {
   return is_refusal ? Exit::kRefused : exit;
 }
 
-Result<json::object> acquire_body(const Session& session, Names names) {
+Result<LockItems> items_of(const Session& session, Names names) {
   const Arguments& arguments = session.arguments();
-  json::object kind;
+  lock::Acquire::Item kind = {.mode = arguments.has("--shared") ? lock::Mode::kShared
+                                                                : lock::Mode::kExclusive};
   if (arguments.has("--shared") && arguments.has("--permits")) {
     return Status(Code::kInvalidArgument, "--shared and --permits exclude each other");
   }
@@ -102,60 +93,54 @@ Result<json::object> acquire_body(const Session& session, Names names) {
     if (!permits.ok() || !limit.ok()) {
       return Status(Code::kInvalidArgument, "--permits must be N/LIMIT, such as 1/4");
     }
-    kind["mode"] = "permits";
-    kind["permits"] = *permits;
-    kind["limit"] = *limit;
-  } else {
-    kind["mode"] = arguments.has("--shared") ? "shared" : "exclusive";
+    kind = {.mode = lock::Mode::kPermits, .permits = *permits, .limit = *limit};
   }
-  json::array locks;
+  LockItems items;
   for (const std::string& name : names) {
-    json::object lock = kind;
-    put_bytes(lock, "name", name);
-    locks.push_back(std::move(lock));
+    items.emplace_back(kind).name = name;
   }
-  return json::object{{"locks", std::move(locks)}};
+  return items;
 }
 
 Exit lock_acquire(Session& session) {
   const Arguments& arguments = session.arguments();
-  Result<json::object> body = acquire_body(session, arguments.words);
-  if (!body.ok()) {
-    return session.usage_error(body.status().message());
+  const Result<LockItems> items = items_of(session, arguments.words);
+  if (!items.ok()) {
+    return session.usage_error(items.status().message());
   }
   const std::string owner = arguments.value("--owner").value_or(new_owner());
-  put_bytes(*body, "owner", owner);
-  (*body)["lease"] = arguments.value("--lease").value_or("30s");
-  const Result<Answer> answer = ask_for_hold(session, locks_target(session), std::move(*body));
+  const auto answer =
+      ask_for_hold(session, lock::Acquire{.who = {.owner = owner},
+                                          .items = *items,
+                                          .lease = Duration::millis(lock::kLeasePresetMillis)});
   if (!answer.ok()) {
     return fail_to_take(session, answer.status(), arguments.words);
   }
-  return show(session, answer, [&](const json::object& taken) {
-    return "token " + std::to_string(get_number(taken, "token")) + "\towner " + owner + "\n";
+  return show(session, answer, [&](const lock::Acquired& taken) {
+    return "token " + std::to_string(taken.token.value()) + "\towner " + owner + "\n";
   });
 }
 
-Exit lock_upgrade(Session& session) { return change_mode(session, "upgrade"); }
-Exit lock_downgrade(Session& session) { return change_mode(session, "downgrade"); }
+Exit lock_upgrade(Session& session) { return change_mode<lock::Upgrade>(session); }
+Exit lock_downgrade(Session& session) { return change_mode<lock::Downgrade>(session); }
 
 Exit lock_release(Session& session) {
   const Arguments& arguments = session.arguments();
-  json::object body;
-  put_bytes(body, "owner", arguments.words[1]);
+  lock::Release release = {.who = {.owner = arguments.words[1]},
+                           .name = arguments.words[0],
+                           .count = arguments.has("--all") ? 0U : 1U};
   if (const auto text = arguments.value("--token")) {
     const Result<uint64_t> token = parse_whole(*text, "--token");
     if (!token.ok()) {
       return session.usage_error(token.status().message());
     }
-    body["token"] = *token;
+    if (*token == 0) {  // the verb would say "any hold" with it
+      return session.fail(Status(Code::kInvalidArgument, std::string(lock::kNoToken)));
+    }
+    release.token = Token(*token);
   }
-  if (arguments.has("--all")) {
-    body["count"] = 0;
-  }
-  const Result<Answer> answer =
-      post(session, lock_target(session, arguments.words[0], "release"), body);
-  return show(session, answer, [](const json::object& released) {
-    const uint64_t left = get_number(released, "left");
+  return show(session, ask(session, release, {"--domain"}), [](const lock::Released& released) {
+    const uint64_t left = released.left;
     return left == 0 ? std::string("released\n")
                      : "still held " + std::to_string(left) + " time(s)\n";
   });

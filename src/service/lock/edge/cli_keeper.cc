@@ -3,19 +3,17 @@
 
 #include <utility>
 
-#include "cli/requests.h"
+#include "service/lock/answers.h"
 
 namespace quorate::cli {
 
-Keeper::Keeper(client::Options options, std::string target, Duration lease, Clock::time_point since)
+Keeper::Keeper(client::Options options, client::Call renewal, Duration lease,
+               Clock::time_point since)
     : lease_(client::nanos(lease)), good_until_(since + lease_) {
   // A try that hangs must not cost the lease.
   options.timeout = Duration::nanos(lease.nanos() / 3);
   options.try_timeout = Duration::nanos(lease.nanos() / 6);
-  thread_ =
-      std::thread([this, options, call = client::Call{"POST", std::move(target), {}, {}, true}] {
-        run(options, call);
-      });
+  thread_ = std::thread([this, options, call = std::move(renewal)] { run(options, call); });
 }
 
 Keeper::~Keeper() {
@@ -59,12 +57,12 @@ void Keeper::run(const client::Options& options, const client::Call& call) {
   while (!ends_ && !lost()) {
     guard.unlock();
     const Clock::time_point sent = Clock::now();
-    const Result<client::Answer> answer = http.call(call);
+    const auto answer = client::received<service::lock::Owned>(client::body_of(http.call(call)));
     if (answer.status().code() == Code::kLeaseLost) {
       lost_ = true;
     } else if (answer.ok() && !lost()) {
       good_until_ = sent + lease_;
-      if (!holds(http, get_number(object_of(answer), "broken"))) {
+      if (!holds(http, answer->broken)) {
         lost_ = true;
       }
     }

@@ -16,8 +16,8 @@
 #include <thread>
 
 #include "base/time.h"
-#include "clients/cpp/http_client.h"
 #include "clients/cpp/lease_clock.h"
+#include "clients/cpp/verbs.h"
 
 namespace quorate::cli {
 
@@ -25,8 +25,9 @@ class Keeper {
  public:
   using Clock = client::LeaseClock;
 
-  // `target`: where it is renewed. Before: the owner was opened by a call that began at `since`.
-  Keeper(client::Options options, std::string target, Duration lease, Clock::time_point since);
+  // `renewal`: the request that renews it. Before: the owner was opened by a call that began at
+  // `since`.
+  Keeper(client::Options options, client::Call renewal, Duration lease, Clock::time_point since);
   ~Keeper();
   Keeper(const Keeper&) = delete;
   Keeper& operator=(const Keeper&) = delete;

@@ -1,12 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate lock: what there is to see.
-#include <boost/json/array.hpp>
-#include <boost/json/serialize.hpp>
 #include <chrono>
 #include <utility>
 #include <vector>
 
-#include "base/text.h"
 #include "cli/requests.h"
 #include "cli/table.h"
 #include "service/lock/edge/cli.h"
@@ -14,80 +11,64 @@
 namespace quorate::cli {
 
 namespace json = boost::json;
-using client::Answer;
+namespace lock = service::lock;
 
 namespace {
 
 // A watch that says nothing for longer than this has lost its node: progress comes every 5 s.
 constexpr Duration kSilence = Duration::seconds(15);
 
-Target with_domain(const Session& session, std::string path) {
-  Target target(std::move(path));
-  target.pass(session.arguments(), "--domain", "domain");
-  return target;
+std::string mode_of(const lock::LockSummary& lock) {
+  return lock.limit == 0 ? word_for(lock.mode)
+                         : std::to_string(lock.used) + "/" + std::to_string(lock.limit);
 }
 
-std::string mode_of(const json::object& lock) {
-  const uint64_t limit = get_number(lock, "limit");
-  return limit == 0 ? get_bytes(lock, "mode")
-                    : std::to_string(get_number(lock, "used")) + "/" + std::to_string(limit);
+std::string holder_of(const lock::LockSummary& lock) {
+  const std::string others = lock.holders > 1 ? " +" + std::to_string(lock.holders - 1) : "";
+  return lock.holders == 0 ? "-" : shown(lock.owner) + others;
 }
 
-std::string holder_of(const json::object& lock) {
-  const uint64_t holders = get_number(lock, "holders");
-  const std::string others = holders > 1 ? " +" + std::to_string(holders - 1) : "";
-  return holders == 0 ? "-" : shown(get_bytes(lock, "owner")) + others;
-}
-
-std::string seconds_of(uint64_t millis) {
-  return std::to_string(millis / 1'000) + "." + std::to_string(millis % 1'000 / 100) + " s";
+std::string seconds_of(Duration span) {
+  return std::to_string(span.millis() / 1'000) + "." + std::to_string(span.millis() % 1'000 / 100) +
+         " s";
 }
 
 // Uses this machine's clock; the cluster's may be a little ahead.
-uint64_t millis_since(uint64_t stamp) {
+Duration time_since(Stamp stamp) {
   const auto now = std::chrono::duration_cast<std::chrono::milliseconds>(
-                       std::chrono::system_clock::now().time_since_epoch())
-                       .count();
-  return static_cast<uint64_t>(now) > stamp ? static_cast<uint64_t>(now) - stamp : 0;
+      std::chrono::system_clock::now().time_since_epoch());
+  return std::max(Stamp::from_millis(now.count()) - stamp, Duration());
 }
 
-std::string describe_details(const std::string& name, const json::object& lock) {
-  const uint64_t limit = get_number(lock, "limit");
-  std::string text = shown(name) + ": " + std::to_string(get_number(lock, "holder_count")) +
-                     " holder(s), " + std::to_string(get_number(lock, "waiter_count")) +
-                     " waiter(s)";
-  if (limit != 0) {
-    text += ", " + std::to_string(get_number(lock, "used")) + " of " + std::to_string(limit) +
-            " permits";
+std::string describe_details(const std::string& name, const Received<lock::LockDetails>& lock) {
+  std::string text = shown(name) + ": " + std::to_string(lock.holder_count) + " holder(s), " +
+                     std::to_string(lock.waiter_count) + " waiter(s)";
+  if (lock.limit != 0) {
+    text += ", " + std::to_string(lock.used) + " of " + std::to_string(lock.limit) + " permits";
   }
   text += "\n";
-  for (const auto& [key, word] : {std::pair("holders", "holds"), std::pair("waiters", "waits")}) {
-    for (const json::value& each : get_list(lock, key)) {
-      const json::object& who = each.as_object();
-      text += std::string("  ") + word + "  " + get_bytes(who, "mode") + "  " +
-              shown(get_bytes(who, "owner"));
-      if (who.contains("token")) {
-        text += "  token " + std::to_string(get_number(who, "token")) + "  for " +
-                seconds_of(millis_since(get_number(who, "since_ms")));
-      } else {
-        text += "  for at most " + seconds_of(get_number(who, "wait_left_ms"));
-      }
-      text += "\n";
-    }
+  for (const lock::Holder& who : lock.holders) {
+    text += "  holds  " + word_for(who.mode) + "  " + shown(who.owner) + "  token " +
+            std::to_string(who.token.value()) + "  for " + seconds_of(time_since(who.since)) + "\n";
+  }
+  for (const lock::Waiter& who : lock.waiters) {
+    text += "  waits  " + word_for(who.mode) + "  " + shown(who.owner) + "  for at most " +
+            seconds_of(lock.left_until(who.deadline)) + "\n";
   }
   return text;
 }
 
-std::string describe_owner(const std::string& name, const json::object& owner) {
-  std::string text = name + ": lease " + seconds_of(get_number(owner, "lease_ms")) +
-                     "; expires within " + seconds_of(get_number(owner, "lease_left_ms")) +
-                     " if it is not renewed\n";
-  for (const json::value& each : get_list(owner, "held")) {
-    const json::object& lock = each.as_object();
-    text += "  holds  " + get_bytes(lock, "mode") + "  " + shown(get_bytes(lock, "name")) +
-            "  token " + std::to_string(get_number(lock, "token")) + "\n";
+// The rest of the lease and the awaited locks are only in the form that clients see.
+std::string describe_owner(const std::string& name, const Received<lock::OwnerDetails>& owner) {
+  const json::object& more = owner.body->tree.get_object();
+  const auto left = Duration::millis(static_cast<int64_t>(get_number(more, "lease_left_ms")));
+  std::string text = name + ": lease " + seconds_of(owner.lease) + "; expires within " +
+                     seconds_of(left) + " if it is not renewed\n";
+  for (const lock::Held& held : owner.held) {
+    text += "  holds  " + word_for(held.mode) + "  " + shown(held.name) + "  token " +
+            std::to_string(held.token.value()) + "\n";
   }
-  for (const json::value& each : get_list(get_object(owner, "wait"), "locks")) {
+  for (const json::value& each : get_list(get_object(more, "wait"), "locks")) {
     text += "  waits  " + shown(get_bytes(each.as_object(), "name")) + "\n";
   }
   return text;
@@ -117,25 +98,20 @@ class LockLines {
 
  private:
   bool show_line(const std::string& line) {
-    const json::value parsed = parse_json(line);
-    if (!parsed.is_object()) {
-      return true;
-    }
-    const json::object& event = parsed.get_object();
-    const std::string type = get_bytes(event, "type");
+    const auto event = client::received<lock::LockSummary>(client::parse_body(line, "a node"));
+    const std::string type = event.ok() ? get_bytes(event->body->tree.get_object(), "type") : "";
     if (type != "lock" && type != "free") {
       return true;
     }
-    session_.print(session_.json() ? line + "\n" : describe(type, event));
+    session_.print(session_.json() ? line + "\n" : describe(type, *event));
     return --left_ > 0;
   }
-  static std::string describe(const std::string& type, const json::object& event) {
-    const std::string name = shown(get_bytes(event, "name"));
-    return type == "free"
-               ? "free\t" + name + "\n"
-               : "lock\t" + name + "\t" + mode_of(event) + "\t" + holder_of(event) + "\t" +
-                     std::to_string(get_number(event, "waiters")) + " waiting\ttoken " +
-                     std::to_string(get_number(event, "token")) + "\n";
+  static std::string describe(const std::string& type, const lock::LockSummary& event) {
+    const std::string name = shown(event.name);
+    return type == "free" ? "free\t" + name + "\n"
+                          : "lock\t" + name + "\t" + mode_of(event) + "\t" + holder_of(event) +
+                                "\t" + std::to_string(event.waiters) + " waiting\ttoken " +
+                                std::to_string(event.token.value()) + "\n";
   }
 
   Session& session_;
@@ -146,30 +122,15 @@ class LockLines {
 
 }  // namespace
 
-std::string lock_target(const Session& session, std::string_view name, std::string_view verb) {
-  std::string path = "/v1/locks/" + percent_encode(name);
-  path += verb.empty() ? "" : "/" + std::string(verb);
-  return with_domain(session, std::move(path)).text();
-}
-
-std::string locks_target(const Session& session) {
-  return with_domain(session, "/v1/locks:acquire").text();
-}
-
-std::string owner_target(const Session& session, std::string_view owner, std::string_view verb) {
-  std::string path = "/v1/lock-owners/" + percent_encode(owner);
-  path += verb.empty() ? "" : "/" + std::string(verb);
-  return with_domain(session, std::move(path)).text();
-}
-
 std::string holders_of(Session& session, std::string_view name) {
-  const json::object lock = object_of(session.call_once({.target = lock_target(session, name)}));
-  const json::array& holders = get_list(lock, "holders");
-  if (holders.empty() || !holders.front().is_object()) {
+  const lock::Info info = {.name = name};
+  const auto lock = client::received<lock::LockDetails>(client::body_of(session.call_once(
+      client::call_of(info.kVerb, client::Fields(info), {}, domain_of(session)))));
+  if (!lock.ok() || lock->holders.empty()) {
     return "";
   }
-  const uint64_t count = get_number(lock, "holder_count");
-  return shown(get_bytes(holders.front().get_object(), "owner")) +
+  const uint64_t count = lock->holder_count;
+  return shown(lock->holders.front().owner) +
          (count > 1 ? " and " + std::to_string(count - 1) + " more" : "");
 }
 
@@ -179,29 +140,16 @@ Exit lock_list(Session& session) {
   std::vector<std::vector<std::string>> rows = {{"NAME", "MODE", "HELD BY", "WAITING", "TOKEN"}};
   std::string after;
   for (bool more = true; more;) {
-    Target target = with_domain(session, "/v1/locks");
-    target.add("prefix", prefix).add("after", after);
-    const Result<Answer> answer = session.call({.target = target.text()});
-    if (!answer.ok()) {
-      return session.fail(answer.status());
+    const auto page = ask(session, lock::List{.prefix = prefix, .after = after}, {"--domain"});
+    if (const Status status = print_items(session, page, "locks"); !status.ok()) {
+      return session.fail(status);
     }
-    const json::object page = object_of(answer);
-    if (!page.contains("locks")) {
-      return session.fail(Status(Code::kInternal, "the answer is no list of locks"));
+    for (const lock::LockSummary& lock : page->locks) {
+      after = lock.name;
+      rows.push_back({after, mode_of(lock), holder_of(lock), std::to_string(lock.waiters),
+                      std::to_string(lock.token.value())});
     }
-    const json::array& locks = get_list(page, "locks");
-    for (const json::value& each : locks) {
-      const json::object& lock = each.as_object();
-      after = get_bytes(lock, "name");
-      if (session.json()) {
-        session.print(json::serialize(lock) + "\n");
-      } else {
-        rows.push_back({after, mode_of(lock), holder_of(lock),
-                        std::to_string(get_number(lock, "waiters")),
-                        std::to_string(get_number(lock, "token"))});
-      }
-    }
-    more = !locks.empty() && get_flag(page, "more");
+    more = !page->locks.empty() && page->more;
   }
   if (!session.json()) {
     session.print(table(rows, 3));
@@ -211,14 +159,14 @@ Exit lock_list(Session& session) {
 
 Exit lock_info(Session& session) {
   const std::string& name = session.arguments().words[0];
-  return show(session, session.call({.target = lock_target(session, name)}),
-              [&](const json::object& body) { return describe_details(name, body); });
+  return show(session, ask(session, lock::Info{.name = name}, {"--domain"}),
+              [&](const auto& body) { return describe_details(name, body); });
 }
 
 Exit lock_owner(Session& session) {
   const std::string& name = session.arguments().words[0];
-  return show(session, session.call({.target = owner_target(session, name)}),
-              [&](const json::object& body) { return describe_owner(name, body); });
+  return show(session, ask(session, lock::OwnerOf{{.owner = name}}, {"--domain"}),
+              [&](const auto& body) { return describe_owner(name, body); });
 }
 
 // If a node fails, continues at another one, which sends all states again.
@@ -230,7 +178,8 @@ Exit lock_watch(Session& session) {
   }
   LockLines lines(session, *count == 0 ? UINT64_MAX : *count);
   for (Patience patience = session.patience();;) {
-    Target target = with_domain(session, "/v1/locks:watch");
+    Target target("/v1/locks:watch");
+    target.pass(arguments, "--domain", "domain");
     target.add("prefix", arguments.words.empty() ? "" : arguments.words[0]).add("format", "lines");
     lines.begin_again();
     const Status status = session.stream({.target = target.text()}, kSilence,

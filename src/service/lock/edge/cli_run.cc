@@ -7,7 +7,6 @@
 // belong to another process, for example to a command around this one. Then only the locks that
 // were acquired here are released.
 #include <algorithm>
-#include <boost/json/serialize.hpp>
 #include <cerrno>
 #include <chrono>
 #include <cstdlib>
@@ -16,7 +15,6 @@
 #include <memory>
 #include <thread>
 
-#include "cli/requests.h"
 #include "cli/table.h"
 #include "service/lock/edge/cli.h"
 #include "service/lock/edge/cli_child.h"
@@ -26,8 +24,7 @@
 
 namespace quorate::cli {
 
-namespace json = boost::json;
-using client::Answer;
+namespace lock = service::lock;
 using client::nanos;
 
 namespace {
@@ -81,6 +78,7 @@ struct Plan {
   Duration wait;
   Duration grace;
   std::unique_ptr<Claim> claim;
+  [[nodiscard]] lock::OwnerRef who() const { return {.owner = owner}; }
 };
 
 Result<Plan> plan_of(const Session& session) {
@@ -98,11 +96,11 @@ Result<Plan> plan_of(const Session& session) {
   const Result<Duration> lease = duration_of(arguments, "--lease", Duration::seconds(10));
   const Result<Duration> wait = duration_of(arguments, "--wait", tries ? Duration() : kWaitMost);
   const Result<Duration> grace = duration_of(arguments, "--grace", Duration::seconds(5));
-  Result<json::object> body = acquire_body(session, Names(words).first(names));
+  Result<LockItems> items = items_of(session, Names(words).first(names));
   RETURN_IF_ERROR(lease);
   RETURN_IF_ERROR(wait);
   RETURN_IF_ERROR(grace);
-  RETURN_IF_ERROR(body);
+  RETURN_IF_ERROR(items);
   const auto named = arguments.value("--owner");
   Plan plan{{words.begin(), command},
             {command, words.end()},
@@ -112,34 +110,30 @@ Result<Plan> plan_of(const Session& session) {
             *wait,
             *grace,
             nullptr};
-  plan.claim = std::make_unique<Claim>(session, plan.names, plan.owner, std::move(*body));
+  plan.claim = std::make_unique<Claim>(session, plan.owner, std::move(*items));
   return plan;
 }
 
 // Another process may use this owner already. Its lease must not become shorter.
-Result<Answer> open_owner(Session& session, Plan& plan) {
-  const std::string target = owner_target(session, plan.owner);
-  int64_t lease = plan.lease.millis();
+Status open_owner(Session& session, Plan& plan) {
+  Duration lease = plan.lease;
   if (plan.is_named) {
-    const Result<Answer> there = session.call({.target = target});
-    if (!there.ok() && there.status().code() != Code::kNotFound) {
-      return there;
+    const auto there = ask(session, lock::OwnerOf{plan.who()}, {"--domain"});
+    if (there.ok()) {
+      plan.claim->note_held(*there);
+      lease = std::max(lease, there->lease);
+    } else if (there.status().code() != Code::kNotFound) {
+      return there.status();
     }
-    const json::object owner = object_of(there);
-    plan.claim->note_held(owner);
-    lease = std::max(lease, static_cast<int64_t>(get_number(owner, "lease_ms")));
   }
-  return session.write({.method = "PUT",
-                        .target = target,
-                        .body = R"({"lease":")" + std::to_string(lease) + R"(ms"})"});
+  return ask(session, lock::Open{plan.who(), lease}, {"--domain"});
 }
 
 // If no node can be reached, the lease ends the hold. Returns false if a lock was already lost.
 bool give_back(Session& session, const Plan& plan) {
   if (!plan.is_named) {
-    const Result<Answer> closed =
-        session.write({.method = "DELETE", .target = owner_target(session, plan.owner)});
-    return !closed.ok() || get_number(object_of(closed), "released") >= plan.names.size();
+    const auto closed = ask(session, lock::Close{plan.who()}, {"--domain"});
+    return !closed.ok() || closed->released >= plan.names.size();
   }
   client::HttpClient http(session.client_options());
   return plan.claim->release(http);
@@ -152,8 +146,8 @@ void give_up(const Session& session, const Plan& plan) {
   }
   client::Options options = session.client_options();
   options.timeout = options.try_timeout = std::min(options.timeout, kFarewellMost);
-  (void)client::HttpClient(options).call(
-      {.method = "DELETE", .target = owner_target(session, plan.owner)});
+  client::HttpClient http(options);
+  (void)client::ask(http, lock::Close{plan.who()}, {}, domain_of(session));
 }
 
 // A wait may be a day long.
@@ -172,20 +166,23 @@ void tell_whom_it_waits_for(Session& session, const Plan& plan) {
 // Its owner lives from then on.
 struct Taken {
   std::unique_ptr<Keeper> keeper;
-  Result<Answer> answer;
+  Result<uint64_t> answer;  // the token
 };
 
 Taken take(Session& session, const Signals& signals, Plan& plan) {
   const Interruption interruption(signals, [&] { give_up(session, plan); });
   const Clock::time_point since = Clock::now();
-  const Result<Answer> opened = open_owner(session, plan);
+  const Status opened = open_owner(session, plan);
   if (!opened.ok()) {
     return {nullptr, opened};
   }
   tell_whom_it_waits_for(session, plan);
+  const lock::Renew renew = {plan.who()};
   auto keeper = std::make_unique<Keeper>(
-      session.client_options(), owner_target(session, plan.owner, "renew"), plan.lease, since);
-  Result<Answer> answer =
+      session.client_options(),
+      client::call_of(renew.kVerb, client::Fields(renew), {.idempotent = true}, domain_of(session)),
+      plan.lease, since);
+  Result<uint64_t> answer =
       plan.claim->acquire(plan.wait, [at = keeper.get()] { return at->lost(); });
   return {std::move(keeper), std::move(answer)};
 }
@@ -203,33 +200,20 @@ void warn_of_itself(Session& session, const Plan& plan) {
   }
 }
 
-// True if this owner is among the holders.
-Result<bool> is_held(client::HttpClient& http, const std::string& target,
-                     const std::string& owner) {
-  const Result<Answer> answer = http.call({.method = "GET", .target = target, .idempotent = true});
-  if (answer.status().code() == Code::kNotFound) {
-    return false;
-  }
-  RETURN_IF_ERROR(answer);
-  const json::object lock = object_of(answer);
-  if (!lock.contains("holders")) {
-    return Status(Code::kCorrupted, "the answer names no holders");
-  }
-  const json::array& holders = get_list(lock, "holders");
-  const auto is_this = [&owner](const json::value& holder) {
-    return holder.is_object() && get_bytes(holder.get_object(), "owner") == owner;
-  };
-  return std::any_of(holders.begin(), holders.end(), is_this) ||
-         holders.size() < get_number(lock, "holder_count");  // not all are named
-}
-
-// All of them are.
-Result<bool> are_held(client::HttpClient& http, const std::vector<std::string>& targets,
-                      const std::string& owner) {
-  for (const std::string& target : targets) {
-    const Result<bool> held = is_held(http, target, owner);
-    if (!held.ok() || !*held) {
-      return held;
+// True if the owner is among the holders of all its locks.
+Result<bool> are_held(client::HttpClient& http, const Plan& plan, const client::Texts& domain) {
+  for (const std::string& name : plan.names) {
+    const auto lock = client::ask(http, lock::Info{.name = name}, {.idempotent = true}, domain);
+    if (lock.status().code() == Code::kNotFound) {
+      return false;
+    }
+    RETURN_IF_ERROR(lock);
+    if (!lock->has("holders")) {
+      return Status(Code::kCorrupted, "the answer names no holders");
+    }
+    const bool names_all = lock->holders.size() >= lock->holder_count;
+    if (names_all && std::ranges::count(lock->holders, plan.owner, &lock::Holder::owner) == 0) {
+      return false;
     }
   }
   return true;
@@ -237,19 +221,16 @@ Result<bool> are_held(client::HttpClient& http, const std::vector<std::string>& 
 
 // The token of the first lock. If a named owner held it before, it kept its token, and the response
 // for several locks has a larger one.
-uint64_t token_of(Session& session, const Plan& plan, const Answer& answer) {
-  const uint64_t token = get_number(parse_object(answer.body), "token");
+uint64_t token_of(Session& session, const Plan& plan, uint64_t granted) {
   if (!plan.is_named || plan.names.size() == 1) {
-    return token;
+    return granted;
   }
-  const json::object lock =
-      object_of(session.call({.target = lock_target(session, plan.names.front())}));
-  for (const json::value& holder : get_list(lock, "holders")) {
-    if (holder.is_object() && get_bytes(holder.get_object(), "owner") == plan.owner) {
-      return get_number(holder.get_object(), "token");
-    }
+  const auto lock = ask(session, lock::Info{.name = plan.names.front()}, {"--domain"});
+  if (!lock.ok()) {
+    return granted;
   }
-  return token;
+  const auto own = std::ranges::find(lock->holders, plan.owner, &lock::Holder::owner);
+  return own == lock->holders.end() ? granted : own->token.value();
 }
 
 Exit say_that_it_did_not_run(Session& session) {
@@ -264,12 +245,8 @@ Exit run_command_under(Session& session, const Signals& signals, const Plan& pla
   setenv("QUORATE_LOCK_TOKEN", token.c_str(), 1);
   setenv("QUORATE_LOCK_NAME", plan.names.front().c_str(), 1);
   setenv("QUORATE_LOCK_OWNER", plan.owner.c_str(), 1);
-  std::vector<std::string> targets;
-  for (const std::string& name : plan.names) {
-    targets.push_back(lock_target(session, name));
-  }
-  taken.keeper->watch([targets, owner = plan.owner](client::HttpClient& http) {
-    return are_held(http, targets, owner);
+  taken.keeper->watch([&plan, domain = domain_of(session)](client::HttpClient& http) {
+    return are_held(http, plan, domain);
   });
   Child child(signals);
   // The grant may be outdated: this process may have been suspended since it was sent.

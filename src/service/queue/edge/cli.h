@@ -2,9 +2,6 @@
 // The commands of "quorate queue".
 #pragma once
 
-#include <string_view>
-
-#include "cli/requests.h"
 #include "cli/session.h"
 
 namespace quorate::cli {
@@ -21,8 +18,5 @@ namespace quorate::cli {
 [[nodiscard]] Exit queue_list(Session& session);
 [[nodiscard]] Exit queue_info(Session& session);
 [[nodiscard]] Exit queue_partitions(Session& session);
-
-// "/v1/queues/NAME/VERB", of the queue that the first word names; with --fence, if there is one.
-[[nodiscard]] Target queue_target(const Session& session, std::string_view verb = {});
 
 }  // namespace quorate::cli

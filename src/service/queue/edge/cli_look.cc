@@ -5,13 +5,16 @@
 #include <boost/json/serialize.hpp>
 #include <vector>
 
+#include "cli/requests.h"
 #include "cli/table.h"
+#include "cli/typed.h"
 #include "service/queue/edge/cli.h"
+#include "service/queue/verbs.h"
 
 namespace quorate::cli {
 
 namespace json = boost::json;
-using client::Answer;
+namespace queue = service::queue;
 
 namespace {
 
@@ -27,22 +30,32 @@ std::vector<std::string> setting_row(std::string name, const json::value& value)
                                 : text};
 }
 
-std::string describe(const std::string& name, const json::object& queue) {
-  const auto number = [&queue](std::string_view field) {
-    return std::to_string(get_number(queue, field));
-  };
-  std::string text = shown(name) + ": " + number("waiting") + " waiting, " + number("delayed") +
-                     " delayed, " + number("in_flight") + " in flight, " + number("dead") +
-                     " dead, " + number("bytes") + " bytes\n";
-  if (queue.contains("oldest_age_ms")) {
-    text += "the oldest came " + shown_span(get_number(queue, "oldest_age_ms")) + " ago\n";
+// Appends the columns from WAITING to BYTES.
+std::vector<std::string> with_counts(std::vector<std::string> row, const queue::Counts& counts) {
+  for (const uint64_t count :
+       {counts.waiting, counts.delayed, counts.in_flight, counts.dead, counts.bytes}) {
+    row.push_back(std::to_string(count));
   }
-  text += "since it was created: " + number("produced") + " produced, " + number("delivered") +
-          " delivered (" + number("redelivered") + " again), " + number("acknowledged") +
-          " acknowledged, " + number("expired") + " expired, " + number("died") + " died, " +
-          number("dropped") + " dropped\n";
+  return row;
+}
+
+std::string describe(const std::string& name, const Received<queue::QueueDetails>& queue) {
+  using std::to_string;
+  const queue::Counts& counts = queue.counts;
+  std::string text = shown(name) + ": " + to_string(counts.waiting) + " waiting, " +
+                     to_string(counts.delayed) + " delayed, " + to_string(counts.in_flight) +
+                     " in flight, " + to_string(counts.dead) + " dead, " + to_string(counts.bytes) +
+                     " bytes\n";
+  if (queue.oldest != Stamp()) {
+    text += "the oldest came " + shown_span(queue.age_of(queue.oldest)) + " ago\n";
+  }
+  text += "since it was created: " + to_string(counts.produced) + " produced, " +
+          to_string(counts.delivered) + " delivered (" + to_string(counts.redelivered) +
+          " again), " + to_string(counts.acknowledged) + " acknowledged, " +
+          to_string(counts.expired) + " expired, " + to_string(counts.died) + " died, " +
+          to_string(counts.dropped) + " dropped\n";
   std::vector<std::vector<std::string>> rows = {{"SETTING", "VALUE"}};
-  for (const auto& setting : get_object(queue, "settings")) {
+  for (const auto& setting : get_object(queue.body->tree.get_object(), "settings")) {
     rows.push_back(setting_row(std::string(setting.key()), setting.value()));
   }
   return text + table(rows, 2);
@@ -57,31 +70,16 @@ Exit queue_list(Session& session) {
       {"NAME", "WAITING", "DELAYED", "IN FLIGHT", "DEAD", "BYTES"}};
   std::string after;
   for (bool more = true; more;) {
-    Target target("/v1/queues");
-    target.add("prefix", prefix).add("after", after);
-    const Result<Answer> answer = session.call({.target = target.text()});
-    if (!answer.ok()) {
-      return session.fail(answer.status());
+    const auto page = ask(session, queue::List{prefix, after});
+    if (const Status status = print_items(session, page, "queues"); !status.ok()) {
+      return session.fail(status);
     }
-    const json::object page = object_of(answer);
-    if (!page.contains("queues")) {
-      return session.fail(Status(Code::kInternal, "the answer is no list of queues"));
+    for (const queue::QueuePage::Summary& each : page->queues) {
+      after = each.name;
+      rows.push_back(
+          with_counts({shown(after) + (each.is_paused ? " (paused)" : "")}, each.counts));
     }
-    const json::array& queues = get_list(page, "queues");
-    for (const json::value& each : queues) {
-      const json::object& queue = each.as_object();
-      after = get_bytes(queue, "name");
-      if (session.json()) {
-        session.print(json::serialize(queue) + "\n");
-        continue;
-      }
-      std::vector<std::string>& row = rows.emplace_back();
-      row.push_back(shown(after) + (get_flag(queue, "paused") ? " (paused)" : ""));
-      for (const char* count : {"waiting", "delayed", "in_flight", "dead", "bytes"}) {
-        row.push_back(std::to_string(get_number(queue, count)));
-      }
-    }
-    more = !queues.empty() && get_flag(page, "more");
+    more = !page->queues.empty() && page->more;
   }
   if (!session.json()) {
     session.print(table(rows, 1));
@@ -90,26 +88,24 @@ Exit queue_list(Session& session) {
 }
 
 Exit queue_partitions(Session& session) {
-  const Result<Answer> answer =
-      session.call({.target = queue_target(session, "partitions").text()});
-  return show(session, answer, [](const json::object& queue) {
+  const auto answer = ask(session, queue::Partitions{session.arguments().words[0]});
+  return show(session, answer, [](const queue::Places& places) {
     std::vector<std::vector<std::string>> rows = {
         {"PARTITION", "GROUP", "LEADER", "WAITING", "DELAYED", "IN FLIGHT", "DEAD", "BYTES"}};
-    for (const json::value& each : get_list(queue, "partitions")) {
-      std::vector<std::string>& row = rows.emplace_back();
-      for (const char* field :
-           {"partition", "group", "node", "waiting", "delayed", "in_flight", "dead", "bytes"}) {
-        row.push_back(std::to_string(get_number(each.as_object(), field)));
-      }
+    for (const queue::Places::Place& each : places.partitions) {
+      rows.push_back(
+          with_counts({std::to_string(each.partition), std::to_string(each.group.value()),
+                       std::to_string(each.node.value())},
+                      each.counts));
     }
     return table(rows, 0);
   });
 }
 
 Exit queue_info(Session& session) {
-  return show(
-      session, session.call({.target = queue_target(session).text()}),
-      [&](const json::object& queue) { return describe(session.arguments().words[0], queue); });
+  const std::string& name = session.arguments().words[0];
+  return show(session, ask(session, queue::Info{name}),
+              [&name](const auto& queue) { return describe(name, queue); });
 }
 
 }  // namespace quorate::cli

@@ -1,18 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate queue: sending and taking messages.
-#include <boost/json/array.hpp>
-#include <boost/json/serialize.hpp>
+#include <utility>
 #include <vector>
 
 #include "base/limits.h"
 #include "base/text.h"
+#include "cli/requests.h"
 #include "cli/table.h"
+#include "cli/typed.h"
 #include "service/queue/edge/cli.h"
+#include "service/queue/verbs.h"
 
 namespace quorate::cli {
 
-namespace json = boost::json;
-using client::Answer;
+namespace queue = service::queue;
 
 namespace {
 
@@ -20,46 +21,34 @@ namespace {
 constexpr size_t kLinesAtOnce = 1'000;
 constexpr size_t kLineBytesAtOnce = limits::kRequestBytesMax / 4;
 
-Exit send_batch(Session& session, json::array& messages, uint64_t& sent) {
-  const size_t count = messages.size();
-  const Result<Answer> answer =
-      post(session, queue_target(session, "produce").text(), {{"messages", std::move(messages)}});
-  messages = {};
-  if (!answer.ok()) {
-    session.tell_done("sent", sent);
-    return session.fail(answer.status());
-  }
-  sent += count;
-  return Exit::kDone;
-}
-
-// With the flags of all of them.
+// Each line is a message, with the flags of all of them.
 Exit produce_lines(Session& session) {
   const Arguments& arguments = session.arguments();
+  const std::string key = arguments.value("--key").value_or("");
+  const Result<Duration> delay = parse_span(arguments.value("--delay").value_or("0"), "--delay");
+  const Result<Duration> ttl = parse_span(arguments.value("--ttl").value_or("0"), "--ttl");
+  if (!delay.ok() || !ttl.ok()) {
+    return session.usage_error((delay.ok() ? ttl : delay).status().message());
+  }
   const Result<std::string> input = session.io().read_input();
   if (!input.ok()) {
     return session.fail_input(input.status());
   }
-  json::array messages;
+  queue::Produce batch = {arguments.words[0]};
   size_t bytes = 0;
   uint64_t sent = 0;
   for (size_t at = 0; at < input->size();) {
     const size_t end = std::min(input->find('\n', at), input->size());
-    json::object message;
-    put_bytes(message, "body", std::string_view(*input).substr(at, end - at));
-    for (const auto& [flag, field] :
-         {std::pair("--key", "key"), std::pair("--delay", "delay"), std::pair("--ttl", "ttl")}) {
-      if (const auto value = arguments.value(flag)) {
-        message[field] = *value;
-      }
-    }
-    bytes += end - at;
-    messages.push_back(std::move(message));
+    const std::string_view line = std::string_view(*input).substr(at, end - at);
+    batch.messages.push_back({.body = line, .key = key, .delay = *delay, .ttl = *ttl});
+    bytes += line.size();
     at = end + 1;
-    if (messages.size() == kLinesAtOnce || bytes > kLineBytesAtOnce || at >= input->size()) {
-      if (const Exit exit = send_batch(session, messages, sent); exit != Exit::kDone) {
-        return exit;
+    if (batch.messages.size() == kLinesAtOnce || bytes > kLineBytesAtOnce || at >= input->size()) {
+      if (const Status status = ask(session, batch, {"--fence", "--fence-domain"}); !status.ok()) {
+        session.tell_done("sent", sent);
+        return session.fail(status);
       }
+      sent += std::exchange(batch.messages, {}).size();
       bytes = 0;
     }
   }
@@ -68,15 +57,6 @@ Exit produce_lines(Session& session) {
 }
 
 }  // namespace
-
-Target queue_target(const Session& session, std::string_view verb) {
-  std::string path = "/v1/queues/" + percent_encode(session.arguments().words[0]);
-  path += verb.empty() ? "" : "/" + std::string(verb);
-  Target target(std::move(path));
-  target.pass(session.arguments(), "--fence", "fence");
-  target.pass(session.arguments(), "--fence-domain", "fence_domain");
-  return target;
-}
 
 Exit queue_produce(Session& session) {
   const Arguments& arguments = session.arguments();
@@ -92,18 +72,17 @@ Exit queue_produce(Session& session) {
   if (!body.ok()) {
     return session.fail_input(body.status());
   }
-  Target target = queue_target(session, "messages");
-  for (const auto& [flag, name] :
-       {std::pair("--key", "key"), std::pair("--priority", "priority"),
-        std::pair("--delay", "delay"), std::pair("--ttl", "ttl"), std::pair("--id", "id")}) {
-    target.pass(arguments, flag, name);
+  // This route takes the body as it is, and the other fields of the message in its query string.
+  Target target =
+      target_of(session, "/v1/queues/" + percent_encode(arguments.words[0]) + "/messages");
+  for (const std::string_view flag : {"--key", "--priority", "--delay", "--ttl", "--id"}) {
+    target.pass(arguments, flag, flag.substr(2));
   }
-  const Result<Answer> answer =
-      session.write({.method = "POST", .target = target.text(), .body = std::move(*body)});
-  return show(session, answer, [](const json::object& sent) {
-    const json::array& ids = get_list(sent, "ids");
-    const std::string id = ids.empty() ? "" : json::serialize(ids.front());
-    return (get_number(sent, "known") == 0 ? "sent " : "known as ") + id + "\n";
+  const auto answer = client::received<queue::Produced::Shown>(client::body_of(
+      session.write({.method = "POST", .target = target.text(), .body = std::move(*body)})));
+  return show(session, answer, [](const queue::Produced::Shown& sent) {
+    const std::string id = sent.ids.empty() ? "" : std::to_string(sent.ids.front().value());
+    return (sent.known == 0 ? "sent " : "known as ") + id + "\n";
   });
 }
 
@@ -118,57 +97,43 @@ Exit queue_consume(Session& session) {
   if (!wait.ok()) {
     return session.usage_error(wait.status().message());
   }
-  json::object body{{"limit", *limit}, {"wait", std::to_string(wait->millis()) + "ms"}};
-  if (const auto lease = arguments.value("--lease")) {
-    body["lease"] = *lease;
-  }
-  const Result<Answer> answer =
-      session.client_for(*wait).call({.method = "POST",
-                                      .target = queue_target(session, "consume").text(),
-                                      .body = json::serialize(body),
-                                      .idempotent = true,
-                                      .waits = true});
+  client::HttpClient http = session.client_for(*wait);
+  const auto answer = client::ask(
+      http, queue::Consume{arguments.words[0], *limit}, {.idempotent = true, .waits = true},
+      passed(session, {"--lease", "--fence", "--fence-domain"}, client::waiting_for(*wait)));
   if (!answer.ok()) {
     return session.fail(answer.status());
   }
-  const json::object delivered = object_of(answer);
-  json::array receipts;
-  for (const json::value& each : get_list(delivered, "messages")) {
-    const json::object& message = each.as_object();
-    const std::string receipt = get_bytes(message, "receipt");
-    receipts.emplace_back(receipt);
+  queue::Ack ack = {arguments.words[0]};
+  for (const queue::Delivered::Delivery& message : answer->messages) {
+    ack.receipts.push_back(message.receipt);
     if (!session.json()) {
-      session.print((arguments.has("--ack") ? "" : receipt + "\t") + get_bytes(message, "body") +
-                    "\n");
+      session.print((arguments.has("--ack") ? "" : text_of(message.receipt) + "\t") +
+                    std::string(message.body) + "\n");
     }
   }
   if (session.json()) {
-    session.print(answer->body);
+    session.print(answer->body->text);
   }
-  if (receipts.empty()) {
+  if (ack.receipts.empty()) {
     session.io().error("quorate: there is no message\n");
     return Exit::kRefused;
   }
   if (arguments.has("--ack")) {
-    const Result<Answer> acked =
-        post(session, queue_target(session, "ack").text(), {{"receipts", std::move(receipts)}});
-    return acked.ok() ? Exit::kDone : session.fail(acked.status());
+    const Status acked = ask(session, ack, {"--fence", "--fence-domain"});
+    return acked.ok() ? Exit::kDone : session.fail(acked);
   }
   return Exit::kDone;
 }
 
 Exit queue_peek(Session& session) {
-  Target target = queue_target(session, "messages");
-  target.pass(session.arguments(), "--limit", "limit");
-  target.pass(session.arguments(), "--after", "after");
-  target.pass(session.arguments(), "--dead", "dead");
-  return show(session, session.call({.target = target.text()}), [](const json::object& page) {
+  const queue::Peek peek = {session.arguments().words[0]};
+  const auto answer = ask(session, peek, {"--limit", "--after", "--dead"});
+  return show(session, answer, [](const queue::MessagePage& page) {
     std::vector<std::vector<std::string>> rows = {{"ID", "STATE", "DELIVERED", "KEY", "BODY"}};
-    for (const json::value& each : get_list(page, "messages")) {
-      const json::object& message = each.as_object();
-      rows.push_back({std::to_string(get_number(message, "id")), get_bytes(message, "state"),
-                      std::to_string(get_number(message, "deliveries")),
-                      shown(get_bytes(message, "key")), shown(get_bytes(message, "body"))});
+    for (const queue::MessageView& message : page.messages) {
+      rows.push_back({std::to_string(message.id.value()), word_for(message.state),
+                      std::to_string(message.deliveries), shown(message.key), shown(message.body)});
     }
     return table(rows);
   });

@@ -9,23 +9,23 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <boost/json/array.hpp>
 #include <cerrno>
 #include <cstdio>
 #include <filesystem>
 
-#include "base/text.h"
 #include "cli/commands.h"
 #include "cli/files.h"
 #include "cli/programs.h"
 #include "cli/requests.h"
 #include "cli/table.h"
+#include "cli/typed.h"
 #include "cli/verb_commands.h"
 #include "service/stream/edge/describe.h"
+#include "service/stream/job_verbs.h"
 
 namespace quorate::cli {
 
-namespace json = boost::json;
+namespace jobs = service::stream;
 
 namespace {
 
@@ -96,67 +96,53 @@ Exit submit(Session& session) {
   }
   const std::string name = arguments.value("--name").value_or(
       std::filesystem::path(arguments.words.front()).stem().string());
-  json::object body;
-  put_bytes(body, "script", script);
-  for (const std::string_view field : {"pool", "interval", "from", "runner"}) {
-    if (const auto value = arguments.value("--" + std::string(field))) {
-      put_bytes(body, std::string(field), *value);
-    }
-  }
+  jobs::Submit verb = {.job = name, .script = script};
   for (const auto& [flag, field] :
-       {std::pair("--failures-max", "failures_max"), std::pair("--savepoint", "savepoint"),
-        std::pair("--parallel", "parallel")}) {
+       {std::pair("--failures-max", &verb.failures_max), std::pair("--savepoint", &verb.savepoint),
+        std::pair("--parallel", &verb.parallel)}) {
     if (const auto value = arguments.value(flag)) {
       const Result<uint64_t> number = parse_whole(*value, flag);
       if (!number.ok()) {
         return session.usage_error(number.status().message());
       }
-      body[field] = *number;
+      *field = *number;
     }
   }
-  const auto answer = post(session, "/v1/jobs/" + percent_encode(name) + "/submit", body);
-  return show(session, answer, [&name](const json::object& said) {
-    return name + (get_flag(said, "created") ? " submitted\n" : " is there already\n");
+  const auto answer = ask(session, verb, {"--pool", "--interval", "--from", "--runner"});
+  return show(session, answer, [&name](const jobs::Submitted& said) {
+    return name + (said.created ? " submitted\n" : " is there already\n");
   });
 }
 
 Exit resume(Session& session) {
   const std::string& name = session.arguments().words[0];
-  const std::string path = "/v1/jobs/" + percent_encode(name);
-  Target target(path);
-  target.pass(session.arguments(), "--pool", "pool");
-  const Result<client::Answer> answer = session.call({.target = target.text()});
-  if (!answer.ok()) {
-    return session.fail(answer.status());
+  const auto job = ask(session, jobs::Info{name}, {"--pool"});
+  if (!job.ok()) {
+    return session.fail(job.status());
   }
-  const json::object job = object_of(answer);
-  json::object body = {{"interval", std::to_string(get_number(job, "interval_ms")) + "ms"},
-                       {"failures_max", get_number(job, "failures_max")},
-                       {"parallel", get_number(job, "parallel")}};
-  for (const std::string field : {"pool", "script", "runner"}) {
-    put_bytes(body, field, get_bytes(job, field));
-  }
-  if (get_number(job, "checkpoint") != 0) {
-    put_bytes(body, "from", name);
-  }
-  return show(session, post(session, path + "/submit", body), [&name](const json::object& said) {
-    return name + (get_flag(said, "created") ? " submitted\n" : " has not ended\n");
+  const jobs::Submit again = {.job = name,
+                              .script = job->script,
+                              .pool = job->pool,
+                              .interval = job->interval,
+                              .failures_max = job->failures_max,
+                              .from = job->progress.checkpoint != 0 ? name : std::string_view(),
+                              .parallel = job->parallel,
+                              .runner = job->runner};
+  return show(session, ask(session, again), [&name](const jobs::Submitted& said) {
+    return name + (said.created ? " submitted\n" : " has not ended\n");
   });
 }
 
 Exit list(Session& session) {
-  Target target("/v1/jobs");
-  target.add("prefix", session.arguments().words.empty() ? "" : session.arguments().words[0]);
-  return show(session, session.call({.target = target.text()}), [](const json::object& said) {
+  const std::string prefix = session.arguments().words.empty() ? "" : session.arguments().words[0];
+  return show(session, ask(session, jobs::List{prefix}), [](const jobs::JobPage& page) {
     std::vector<std::vector<std::string>> rows = {
         {"NAME", "STATE", "WORKER", "ROWS", "CHECKPOINT", "FAILURES", "ERROR"}};
-    for (const json::value& each : get_list(said, "jobs")) {
-      const json::object& job = each.as_object();
-      const std::string error = get_bytes(job, "error");
-      rows.push_back(
-          {shown(get_bytes(job, "name")), get_bytes(job, "state"), shown(get_bytes(job, "worker")),
-           std::to_string(get_number(job, "rows")), std::to_string(get_number(job, "checkpoint")),
-           std::to_string(get_number(job, "failures")), error.substr(0, error.find('\n'))});
+    for (const auto& [name, pool, course, progress] : page.jobs) {
+      rows.push_back({shown(name), word_for(course.state), shown(course.worker),
+                      std::to_string(progress.rows), std::to_string(progress.checkpoint),
+                      std::to_string(course.failures),
+                      std::string(course.error.substr(0, course.error.find('\n')))});
     }
     return table(rows, 2);
   });

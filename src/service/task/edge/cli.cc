@@ -2,164 +2,129 @@
 // quorate runs: whole runs.
 #include "service/task/edge/cli.h"
 
-#include <boost/json/array.hpp>
 #include <vector>
 
-#include "base/text.h"
 #include "cli/requests.h"
 #include "cli/table.h"
+#include "cli/typed.h"
+#include "service/task/verbs.h"
 
 namespace quorate::cli {
 
-namespace json = boost::json;
-using client::Answer;
+namespace task = service::task;
 
-std::string run_path(const Session& session, std::string_view verb) {
-  std::string path = "/v1/runs/" + percent_encode(session.arguments().words[0]);
-  return verb.empty() ? path : path + "/" + std::string(verb);
-}
-
-std::string describe_counts(const json::object& run) {
+std::string describe_counts(const task::Counts& counts) {
+  const std::pair<uint64_t, const char*> all[] = {
+      {counts.passed, "passed"},   {counts.failed, "failed"},   {counts.lost, "lost"},
+      {counts.not_run, "not run"}, {counts.skipped, "skipped"}, {counts.cancelled, "cancelled"},
+      {counts.running, "running"}, {counts.waiting, "waiting"}, {counts.blocked, "blocked"},
+      {counts.flaky, "flaky"}};
   std::string text;
-  for (const auto& [field, name] :
-       {std::pair("passed", "passed"), std::pair("failed", "failed"), std::pair("lost", "lost"),
-        std::pair("not_run", "not run"), std::pair("skipped", "skipped"),
-        std::pair("cancelled", "cancelled"), std::pair("running", "running"),
-        std::pair("waiting", "waiting"), std::pair("blocked", "blocked"),
-        std::pair("flaky", "flaky")}) {
-    if (const uint64_t count = get_number(run, field); count != 0) {
+  for (const auto& [count, name] : all) {
+    if (count != 0) {
       text += (text.empty() ? "" : ", ") + std::to_string(count) + " " + name;
     }
   }
   return text.empty() ? "no tasks" : text;
 }
 
-Exit exit_of_run(const json::object& run) {
-  return get_bytes(run, "outcome") == "passed" ? Exit::kDone : Exit::kRefused;
+Exit exit_of_run(task::RunOutcome outcome) {
+  return outcome == task::RunOutcome::kPassed ? Exit::kDone : Exit::kRefused;
 }
 
 namespace {
 
-std::string state_of(const json::object& run) {
-  const std::string outcome = get_bytes(run, "outcome");
-  return outcome == "none" || outcome.empty() ? get_bytes(run, "state") : outcome;
+std::string state_of(const task::RunView& run) {
+  return run.outcome == task::RunOutcome::kNone ? word_for(run.state) : word_for(run.outcome);
 }
 
 Exit list_runs(Session& session) {
-  Target target("/v1/runs");
-  const Arguments& arguments = session.arguments();
-  target.add("prefix", arguments.words.empty() ? "" : arguments.words[0]);
-  target.pass(arguments, "--pool", "pool").pass(arguments, "--limit", "limit");
-  target.pass(arguments, "--which", "which");
-  return show(session, session.call({.target = target.text()}), [](const json::object& said) {
+  const std::vector<std::string>& words = session.arguments().words;
+  const std::string prefix = words.empty() ? "" : words[0];
+  const auto said = ask(session, task::List{prefix}, {"--pool", "--limit", "--which"});
+  return show(session, said, [](const Received<task::RunPage>& page) {
     std::vector<std::vector<std::string>> rows = {
         {"NAME", "POOL", "STATE", "TASKS", "LEFT", "FAILED", "AGE"}};
-    for (const json::value& each : get_list(said, "runs")) {
-      const json::object& run = each.as_object();
-      const uint64_t left =
-          get_number(run, "blocked") + get_number(run, "waiting") + get_number(run, "running");
-      rows.push_back({shown(get_bytes(run, "name")), shown(get_bytes(run, "pool")), state_of(run),
-                      std::to_string(get_number(run, "tasks")), std::to_string(left),
-                      std::to_string(get_number(run, "failed") + get_number(run, "lost")),
-                      shown_span(get_number(run, "age_ms"))});
+    for (const task::RunView& run : page.runs) {
+      rows.push_back({shown(run.name), shown(run.pool), state_of(run), std::to_string(run.tasks),
+                      std::to_string(run.counts.living()),
+                      std::to_string(run.counts.failed + run.counts.lost),
+                      shown_span(page.age_of(run.created_at))});
     }
     return table(rows, 3);
   });
 }
 
-std::string describe_run(const json::object& run) {
-  std::string text = shown(get_bytes(run, "name")) + ": " + state_of(run);
-  const std::string reason = get_bytes(run, "reason");
-  text += reason.empty() ? "" : " (" + shown(reason) + ")";
-  text +=
-      "\n" + std::to_string(get_number(run, "tasks")) + " tasks: " + describe_counts(run) + "\n";
-  if (const uint64_t lost = get_number(run, "attempts_lost"); lost != 0) {
+std::string describe_run(const task::RunView& run) {
+  std::string text = shown(run.name) + ": " + state_of(run);
+  text += run.reason.empty() ? "" : " (" + shown(run.reason) + ")";
+  text += "\n" + std::to_string(run.tasks) + " tasks: " + describe_counts(run.counts) + "\n";
+  if (const uint64_t lost = run.counts.attempts_lost; lost != 0) {
     text += std::to_string(lost) + " attempts lost their workers and were repeated\n";
   }
-  for (const json::value& each : get_list(run, "waits")) {
-    const uint64_t tasks = get_number(each.as_object(), "tasks");
-    text += std::to_string(tasks) + (tasks == 1 ? " task waits: " : " tasks wait: ") +
-            shown(get_bytes(each.as_object(), "why")) + "\n";
+  for (const task::Holdup& each : run.waits) {
+    text += std::to_string(each.tasks) + (each.tasks == 1 ? " task waits: " : " tasks wait: ") +
+            shown(each.why.text) + "\n";
   }
-  for (const json::value& worker : get_list(run, "unfit")) {
-    text += "cannot run it: " + shown(std::string_view(worker.as_string())) + "\n";
+  for (const std::string_view worker : run.unfit) {
+    text += "cannot run it: " + shown(worker) + "\n";
   }
   return text;
 }
 
 Exit show_run(Session& session) {
-  Target target(run_path(session));
-  target.pass(session.arguments(), "--pool", "pool");
-  return show(session, session.call({.target = target.text()}), describe_run);
+  return show(session, ask(session, task::Info{session.arguments().words[0]}, {"--pool"}),
+              describe_run);
 }
 
 Exit wait_for_run(Session& session) {
-  Target target(run_path(session, "end"));
-  target.pass(session.arguments(), "--pool", "pool");
-  target.add("wait", std::to_string(kRunWait.millis()) + "ms");
   client::HttpClient http = session.client_for(kRunWait);
   while (true) {
-    const Result<Answer> answer =
-        http.call({.target = target.text(), .idempotent = true, .waits = true});
-    if (!answer.ok()) {
-      return session.fail(answer.status());
+    const auto run = client::ask(http, task::Wait{session.arguments().words[0]},
+                                 {.idempotent = true, .waits = true},
+                                 passed(session, {"--pool"}, client::waiting_for(kRunWait)));
+    if (!run.ok()) {
+      return session.fail(run.status());
     }
-    const json::object run = object_of(answer);
-    if (get_flag(run, "ended")) {
+    if (run->ended) {
       session.print(session.json()
-                        ? answer->body
-                        : get_bytes(run, "outcome") + ": " + describe_counts(run) + "\n");
-      return exit_of_run(run);
+                        ? run->body->text
+                        : word_for(run->outcome) + ": " + describe_counts(run->counts) + "\n");
+      return exit_of_run(run->outcome);
     }
   }
-}
-
-json::object body_of(const Session& session) {
-  json::object body;
-  for (const std::string_view field : {"pool", "reason"}) {
-    if (const auto value = session.arguments().value("--" + std::string(field))) {
-      put_bytes(body, std::string(field), *value);
-    }
-  }
-  return body;
 }
 
 // Sends the verb for the tasks whose numbers follow the name of the run.
-Exit act_on_tasks(Session& session, std::string_view verb,
-                  std::string (*describe)(const json::object&)) {
-  json::object body = body_of(session);
+template <class V, class Line>
+Exit act_on_tasks(Session& session, Line line) {
   const std::vector<std::string>& words = session.arguments().words;
-  json::array tasks;
+  V verb = {.run = words[0]};
   for (size_t at = 1; at < words.size(); ++at) {
-    const Result<uint64_t> task = parse_whole(words[at], "TASK");
-    if (!task.ok()) {
-      return session.usage_error(task.status().message());
+    const Result<uint64_t> number = parse_whole(words[at], "TASK");
+    if (!number.ok()) {
+      return session.usage_error(number.status().message());
     }
-    tasks.emplace_back(*task);
+    // A larger number must not wrap around to a task that exists.
+    verb.tasks.emplace_back(static_cast<uint32_t>(std::min<uint64_t>(*number, UINT32_MAX)));
   }
-  if (!tasks.empty()) {
-    body["tasks"] = std::move(tasks);
-  }
-  return show(session, post(session, run_path(session, verb), body), describe);
+  return show(session, ask(session, verb, {"--pool", "--reason"}), line);
 }
 
 Exit cancel_run(Session& session) {
-  return act_on_tasks(session, "cancel", [](const json::object& said) {
-    return "cancelled " + std::to_string(get_number(said, "count")) + "\n";
+  return act_on_tasks<task::Cancel>(session, [](const task::Cancelled& said) {
+    return "cancelled " + std::to_string(said.count) + "\n";
   });
 }
 
 Exit retry_tasks(Session& session) {
-  return act_on_tasks(session, "retry", [](const json::object& said) {
-    return shown(get_bytes(said, "run")) + "\n";
-  });
+  return act_on_tasks<task::Rerun>(
+      session, [](const task::Retried& said) { return shown(said.run) + "\n"; });
 }
 
 Exit remove_run(Session& session) {
-  Target target(run_path(session));
-  target.pass(session.arguments(), "--pool", "pool");
-  return show(session, session.write({.method = "DELETE", .target = target.text()}),
-              [](const json::object&) { return std::string("removed\n"); });
+  return show(session, ask(session, task::Drop{session.arguments().words[0]}, {"--pool"}),
+              [](const task::Dropped&) { return "removed\n"; });
 }
 
 constexpr Flag kPoolOnly[] = {kPoolFlag};

@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "cli/session.h"
+#include "service/task/answers.h"
 
 namespace quorate::cli {
 
@@ -30,11 +31,9 @@ inline constexpr Duration kRunWait = Duration::seconds(5);
 [[nodiscard]] Exit run_audit(Session& session);
 [[nodiscard]] Exit run_tests(Session& session);
 
-// "/v1/runs/NAME/VERB" of the first word, with --pool.
-[[nodiscard]] std::string run_path(const Session& session, std::string_view verb = {});
 // How a run has ended, as the exit code: kRefused unless all of it has passed.
-[[nodiscard]] Exit exit_of_run(const boost::json::object& run);
+[[nodiscard]] Exit exit_of_run(service::task::RunOutcome outcome);
 // "834 passed, 2 failed": of the counts that are not zero.
-[[nodiscard]] std::string describe_counts(const boost::json::object& run);
+[[nodiscard]] std::string describe_counts(const service::task::Counts& counts);
 
 }  // namespace quorate::cli

@@ -1,74 +1,56 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate workers: the machines that run tasks.
-#include <boost/json/array.hpp>
 #include <vector>
 
-#include "base/text.h"
-#include "cli/requests.h"
 #include "cli/table.h"
+#include "cli/typed.h"
 #include "service/task/edge/cli.h"
+#include "service/task/verbs.h"
 
 namespace quorate::cli {
 
-namespace json = boost::json;
+namespace task = service::task;
 
 namespace {
 
-std::string labels_of(const json::object& worker) {
-  std::string text;
-  for (const json::value& label : get_list(worker, "labels")) {
-    text += (text.empty() ? "" : ",") + shown(std::string_view(label.as_string()));
+std::vector<std::string> row_of_worker(const task::WorkerView& worker) {
+  std::string labels;
+  for (const std::string_view label : worker.labels) {
+    labels += (labels.empty() ? "" : ",") + shown(label);
   }
-  return text;
+  const char* const load = worker.running == 0 ? "idle" : "busy";
+  return {shown(worker.name),
+          shown(worker.pool),
+          worker.draining ? "draining" : load,
+          labels,
+          std::to_string(worker.cpu_used) + "/" + std::to_string(worker.cpu),
+          std::to_string(worker.running),
+          std::to_string(worker.done),
+          std::to_string(worker.failed)};
 }
 
 Exit list_workers(Session& session) {
-  Target target("/v1/workers");
-  target.pass(session.arguments(), "--pool", "pool");
-  return show(session, session.call({.target = target.text()}), [](const json::object& said) {
+  return show(session, ask(session, task::Workers{}, {"--pool"}), [](const task::WorkerPage& page) {
     std::vector<std::vector<std::string>> rows = {
         {"NAME", "POOL", "STATE", "LABELS", "CPU", "RUNNING", "DONE", "FAILED"}};
-    for (const json::value& each : get_list(said, "workers")) {
-      const json::object& worker = each.as_object();
-      const uint64_t running = get_number(worker, "running");
-      rows.push_back({shown(get_bytes(worker, "name")), shown(get_bytes(worker, "pool")),
-                      get_flag(worker, "draining") ? "draining"
-                      : running == 0               ? "idle"
-                                                   : "busy",
-                      labels_of(worker),
-                      std::to_string(get_number(worker, "cpu_used")) + "/" +
-                          std::to_string(get_number(worker, "cpu")),
-                      std::to_string(running), std::to_string(get_number(worker, "done")),
-                      std::to_string(get_number(worker, "failed"))});
-    }
+    std::ranges::transform(page.workers, std::back_inserter(rows), row_of_worker);
     return table(rows, 4);
   });
 }
 
-std::string worker_path(const Session& session) {
-  return "/v1/workers/" + percent_encode(session.arguments().words[0]);
-}
-
 Exit drain_worker(Session& session) {
-  json::object body;
-  if (const auto pool = session.arguments().value("--pool")) {
-    put_bytes(body, "pool", *pool);
-  }
-  body["undo"] = session.arguments().has("--undo");
-  return show(session, post(session, worker_path(session) + "/drain", body),
-              [](const json::object& said) {
-                return std::to_string(get_number(said, "running")) + " tasks run there\n";
-              });
+  const Arguments& arguments = session.arguments();
+  const task::Drain drain = {.worker = arguments.words[0], .undo = arguments.has("--undo")};
+  return show(session, ask(session, drain, {"--pool"}), [](const task::Drained& said) {
+    return std::to_string(said.running) + " tasks run there\n";
+  });
 }
 
 Exit remove_worker(Session& session) {
-  Target target(worker_path(session));
-  target.pass(session.arguments(), "--pool", "pool");
-  return show(session, session.write({.method = "DELETE", .target = target.text()}),
-              [](const json::object& said) {
-                return "removed; " + std::to_string(get_number(said, "running")) +
-                       " tasks run elsewhere\n";
-              });
+  const task::Leave leave = {session.arguments().words[0]};
+  return show(session, ask(session, leave, {"--pool"}), [](const task::Left& said) {
+    return "removed; " + std::to_string(said.running) + " tasks run elsewhere\n";
+  });
 }
 
 constexpr Flag kPoolOfWorker[] = {kPoolFlag};

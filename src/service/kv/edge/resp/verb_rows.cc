@@ -172,11 +172,11 @@ Row row_of(const VerbCommand& command) {
           &command};
 }
 
-// A list of structs cannot be said in words, but by a row of its own.
+// A verb with a list of structs needs a row of its own, unless the list has a Rule::word.
 bool has_words(const VerbCommand& command) {
   return std::none_of(command.fields.begin(), command.fields.end(), [](const FieldInfo& field) {
     return field.type == service::FieldType::kList && !field.items.empty() &&
-           !field.items.front().name.empty();
+           !field.items.front().name.empty() && field.rule->word.empty();
   });
 }
 

@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+// The typed client (clients/cpp/verbs.h) over the connections of a Client.
+#pragma once
+
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "clients/cpp/verbs.h"
+#include "quorate/client.h"
+
+namespace quorate::wire {
+
+// Returns the error of the call. The null with which a query says not_found is that error, too.
+[[nodiscard]] Result<std::shared_ptr<client::Body>> body_of(const service::Verb& verb,
+                                                            const Result<Reply>& reply);
+
+// Asked: a verb that was sent. Like Client::command(), it is retried only if it cannot have been
+// carried out.
+template <service::Declared V>
+class Asked {
+ public:
+  // `wait`: how long the node may wait if it has nothing.
+  Asked(Client& client, std::string_view service, const V& verb, Duration wait = {})
+      : reply_(
+            client.command(with(client::words_of(service, V::kVerb, client::Fields(verb)), wait))) {
+  }
+
+  [[nodiscard]] bool ready() const { return reply_.ready(); }
+  [[nodiscard]] client::Answered<V> wait() {
+    return client::received<client::AnswerOf<V>>(body_of(V::kVerb, reply_.wait()));
+  }
+
+ private:
+  static std::vector<std::string> with(std::vector<std::string> words, Duration wait) {
+    if (wait != Duration()) {
+      words.insert(words.end(), {"WAIT", std::to_string(wait.millis())});
+    }
+    return words;
+  }
+
+  Pending<Reply> reply_;
+};
+
+}  // namespace quorate::wire
