@@ -138,9 +138,10 @@ class Links : public ::testing::Test {
   }
 
   Status start() {
+    Result<Journal> journal = Journal::open(path_);
     link_.emplace(client::Options{.nodes = {node_.address()}},
                   tasks::WorkerOffer{.name = "w", .lease = Duration::millis(300)},
-                  std::move(*Journal::open(path_)), wake_, [](const std::string&) {});
+                  std::move(*journal), wake_, [](const std::string&) {});
     return link_->start();
   }
   // Asks again whenever the link wakes the thread of the tasks.
@@ -191,7 +192,7 @@ TEST_F(Links, a_lease_that_arrives_twice_runs_once) {
   ASSERT_EQ(start(), Status());
   EXPECT_EQ(lease({"3-1-7"}), Attempts{"3-1-7"});
   EXPECT_EQ(lease({"3-1-7", "3-2-8"}), Attempts{"3-2-8"});
-  EXPECT_EQ(node_.heard("next", 2), R"({"instance":1,"after":9})");
+  EXPECT_EQ(node_.heard("next", 2), R"({"instance":1,"after":9,"wait":"20000ms"})");
 }
 
 TEST_F(Links, a_take_whose_response_is_lost_is_followed_by_one_with_the_next_number) {
