@@ -119,7 +119,7 @@ Given given_of(const Fields& fields, const Texts& more = {}) {
   return given;
 }
 
-// As a query string has it.
+// Returns the value as a query string has it.
 std::string query_text(const Given& field) {
   switch (field.kind) {
     case Kind::kNumber: return std::to_string(field.number);
