@@ -137,7 +137,7 @@ bool Host::lead_all(Duration limit) {
   const Instant end = clock.now() + limit;
   while (clock.now() < end) {
     // Before the cluster is founded there are no groups, not even on other nodes.
-    bool all = !node->founding() && node->group_ids().size() >= node->groups();
+    bool all = !node->founding().is_pending() && node->group_ids().size() >= node->groups();
     for (const GroupId id : node->group_ids()) {
       node::Group* const group = node->group(id);
       const std::vector<NodeId>& voters = group->raft().config().voters;

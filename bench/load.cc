@@ -168,14 +168,14 @@ LoadResult run_load(Cluster& cluster, const LoadOptions& options, Duration durat
   clients.measure(true);
   const Instant begun = host.clock.now();
   const double cpu = cluster.cpu_seconds();
-  const uint64_t syncs = host.node->wal_stats().syncs;
+  const uint64_t syncs = host.node->storage().wal().stats().syncs;
   host.run_for(duration);
   host.await("a response", [&clients] { return clients.result.requests > 0; });
   clients.measure(false);
   LoadResult result = clients.result;
   result.seconds = static_cast<double>((host.clock.now() - begun).micros()) / 1e6;
   result.cpu_seconds = cluster.cpu_seconds() - cpu;
-  result.syncs = host.node->wal_stats().syncs - syncs;
+  result.syncs = host.node->storage().wal().stats().syncs - syncs;
   clients.stop();
   host.await("the last responses", [&clients] { return clients.idle(); });
   result.proof = clients.find_last_keys();

@@ -246,10 +246,10 @@ class Bench {
     for (uint32_t id = 1; id <= 3; ++id) {
       machines_.push_back(std::make_unique<Machine>(id, groups, machines_));
     }
-    while (machines_[0]->node->led_groups() <= groups) {
+    while (machines_[0]->node->replicas().led() <= groups) {
       turn();
       for (const size_t other : {1, 2}) {
-        machines_[other]->node->give_up_leadership();
+        machines_[other]->node->replicas().give_up_leadership();
       }
     }
     for (uint32_t client = 0; client < clients; ++client) {

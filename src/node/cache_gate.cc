@@ -3,6 +3,7 @@
 
 #include "coherence/state.h"
 #include "node/caching.h"
+#include "node/requests.h"
 #include "state/stand_in.h"
 
 namespace quorate::node {
@@ -18,7 +19,7 @@ const coherence::State* marks_of(const service::GroupMachine& machine) {
 }  // namespace
 
 void CacheGate::restart(Instant now) {
-  shell_.caching().restart(replica_.id, leads() ? replica_.raft.term() : Term(), now);
+  shell_.caching.restart(replica_.id, leads() ? replica_.raft.term() : Term(), now);
   term_ = OfTerm();
   // A lease that was granted while the group elected this replica did not begin later than now.
   term_.leads_since = leads() ? shell_.clock.now() : Instant();
@@ -26,11 +27,11 @@ void CacheGate::restart(Instant now) {
 
 // Earlier leaders may have granted leases even if caching is off on this node.
 bool CacheGate::is_guarded() const {
-  return !term_.is_known || shell_.caching().home().watches(replica_.id);
+  return !term_.is_known || shell_.caching.home().watches(replica_.id);
 }
 
 bool CacheGate::may_pass(Lane lane, std::string_view payload, Instant now) {
-  coherence::Home& home = shell_.caching().home();
+  coherence::Home& home = shell_.caching.home();
   bool passes = know_earlier_leaders();
   if (passes && home.watches(replica_.id)) {
     Passage& passage = term_.passages[static_cast<size_t>(lane)];
@@ -56,15 +57,15 @@ coherence::TouchedLines CacheGate::touched_by(std::string_view payload) const {
 void CacheGate::passed(Lane lane, const Result<Index>& index) {
   const Passage passage = std::exchange(term_.passages[static_cast<size_t>(lane)], {});
   if (passage.is_open) {
-    coherence::Home& home = shell_.caching().home();
+    coherence::Home& home = shell_.caching.home();
     index.ok() ? home.proposed(replica_.id, passage.ticket, *index)
                : home.withdraw(replica_.id, passage.ticket);
   }
 }
 
 void CacheGate::on_applied() {
-  if (leads() && shell_.caching().home().watches(replica_.id)) {
-    shell_.caching().home().applied(replica_.id, replica_.applied);
+  if (leads() && shell_.caching.home().watches(replica_.id)) {
+    shell_.caching.home().applied(replica_.id, replica_.applied);
   }
 }
 
@@ -80,14 +81,14 @@ bool CacheGate::know_earlier_leaders() {
   term_.is_known = true;
   const coherence::State* const marks = marks_of(replica_.machine);
   if (marks != nullptr && marks->lease() > Duration()) {
-    shell_.caching().home().begin(replica_.id, term_.leads_since + marks->lease());
+    shell_.caching.home().begin(replica_.id, term_.leads_since + marks->lease());
     term_.unwatched = replica_.applied;
   }
   return true;
 }
 
 bool CacheGate::may_be_kept(Instant now) {
-  Caching& caching = shell_.caching();
+  Caching& caching = shell_.caching;
   const coherence::State* const marks = marks_of(replica_.machine);
   if (!know_earlier_leaders() || marks == nullptr) {
     return false;
@@ -108,12 +109,12 @@ void CacheGate::mark_log(Instant now) {
     return;
   }
   term_.marked_at = now;
-  const std::string mark = coherence::State::encode_command({shell_.caching().lease()});
+  const std::string mark = coherence::State::encode_command({shell_.caching.lease()});
   service::Command command;
   command.group = replica_.id;
   command.service = coherence::State::kService;
   command.body = mark;
-  shell_.propose_here(command, now + kMarkPatience);
+  shell_.requests.propose_here(command, now + kMarkPatience);
 }
 
 void CacheGate::write_fill(const WaitingRead& read, Stamp time, std::string& answer) {
@@ -122,12 +123,12 @@ void CacheGate::write_fill(const WaitingRead& read, Stamp time, std::string& ans
   const service::Hosted* const machine = replica_.machine.service(read.service);
   std::string_view query = read.body;
   if (replica_.machine.is_current(service::take_routing(query)) &&
-      shell_.caching().may_keep(read.keeper) && machine != nullptr &&
+      shell_.caching.may_keep(read.keeper) && machine != nullptr &&
       replica_.raft.lease_read(now).has_value()) {
     const std::optional<coherence::Keepable> keepable =
         shell_.options.cached.keepable(read.service, *machine, query, time);
     if (keepable.has_value() && may_be_kept(now)) {
-      fill = shell_.caching().fill(replica_.id, *keepable, read.keeper);
+      fill = shell_.caching.fill(replica_.id, *keepable, read.keeper);
     }
   }
   coherence::encode(fill, answer);

@@ -123,7 +123,7 @@ TEST_F(OneNode, a_snapshot_older_than_its_log_is_given_up_with_the_log_if_there_
     ASSERT_TRUE(disk.sync_directory("snapshots").ok());
   }
   ASSERT_TRUE(start().ok());
-  const std::vector<std::string>& notes = node_->recovery_notes();
+  const std::vector<std::string>& notes = node_->storage().notes();
   ASSERT_TRUE(std::any_of(notes.begin(), notes.end(), [](const std::string& note) {
     return note.find("lost its snapshot") != std::string::npos;
   }));
@@ -209,7 +209,7 @@ TEST_F(OneNode, a_log_that_lost_groups_it_cannot_name_founds_nothing_alone) {
 TEST_F(OneNode, goes_on_without_what_is_damaged_if_its_owner_accepts_the_loss) {
   for (const auto& [before, after] : {std::pair<size_t, size_t>{0, 1}, {300, 600}}) {
     ASSERT_TRUE(start().ok());
-    const auto leads_all = [this] { return node_->led_groups() == 3; };
+    const auto leads_all = [this] { return node_->replicas().led() == 3; };
     ASSERT_TRUE(run_until(Duration::seconds(2), leads_all));
     ASSERT_TRUE(put("early", "value").ok());
     for (int i = 0; i < 20; ++i) {
@@ -224,7 +224,7 @@ TEST_F(OneNode, goes_on_without_what_is_damaged_if_its_owner_accepts_the_loss) {
     ASSERT_TRUE(damage(lost, before, after));
     const auto notes = [this] {
       std::string text;
-      for (const std::string& note : node_->recovery_notes()) {
+      for (const std::string& note : node_->storage().notes()) {
         text += note + "\n";
       }
       return text;

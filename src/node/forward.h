@@ -99,7 +99,7 @@ struct ForwardAnswer {
 [[nodiscard]] std::string encode_answer(const ForwardAnswer& answer);
 [[nodiscard]] Result<ForwardAnswer> decode_answer(std::string_view bytes);
 
-// A question about the node itself (Node::ask) travels as a request without a group.
+// A question about the node itself (Requests::ask) travels as a request without a group.
 [[nodiscard]] std::string encode_question(std::string_view question);
 // Returns nothing if the bytes are a request for a group, or damaged.
 [[nodiscard]] std::optional<std::string_view> decode_question(std::string_view bytes);

@@ -32,14 +32,14 @@ void run_for(TestCluster& cluster, Duration span) {
 size_t led_groups(const TestCluster& cluster) {
   size_t led = 0;
   for (const auto& [id, machine] : cluster.machines_) {
-    led += machine->node == nullptr ? 0 : machine->node->led_groups();
+    led += machine->node == nullptr ? 0 : machine->node->replicas().led();
   }
   return led;
 }
 
 // Runs until node 1 has heard all founders, and ends the process of the last one at once.
 void lose_the_last_founder(TestCluster& cluster) {
-  while (cluster.machines_.at(kFirst)->node->founding()) {
+  while (cluster.machines_.at(kFirst)->node->founding().is_pending()) {
     run_for(cluster, Duration::micros(100));
   }
   cluster.stop(kLast);
@@ -60,15 +60,15 @@ TEST(founding, a_founder_that_goes_before_the_end_is_named_and_may_come_much_lat
   lose_the_last_founder(cluster);
   cluster.run_until(Duration::seconds(60), [] { return false; });
   EXPECT_EQ(led_groups(cluster), 0u);
-  EXPECT_EQ(cluster.machines_.at(kFirst)->node->awaited(), std::vector<NodeId>{kLast});
+  EXPECT_EQ(cluster.machines_.at(kFirst)->node->founding().awaited(), std::vector<NodeId>{kLast});
   cluster.stop(kFirst);  // what it has founded must not lead after a restart either
   cluster.start(kFirst);
   cluster.run_until(Duration::seconds(5), [] { return false; });
   EXPECT_EQ(led_groups(cluster), 0u);
-  EXPECT_EQ(cluster.machines_.at(kFirst)->node->awaited(), std::vector<NodeId>{kLast});
+  EXPECT_EQ(cluster.machines_.at(kFirst)->node->founding().awaited(), std::vector<NodeId>{kLast});
   cluster.start(kLast);
   EXPECT_TRUE(cluster.settles(Duration::seconds(10))) << cluster.unfinished();
-  EXPECT_EQ(cluster.machines_.at(kFirst)->node->awaited(), std::vector<NodeId>());
+  EXPECT_EQ(cluster.machines_.at(kFirst)->node->founding().awaited(), std::vector<NodeId>());
 }
 
 // The others have founded their groups already, and cannot take other numbers any more.

@@ -8,6 +8,13 @@
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "node/caching.h"
+#include "node/flushes.h"
+#include "node/lanes.h"
+#include "node/peers.h"
+#include "node/replicas.h"
+#include "node/requests.h"
+#include "node/storage.h"
+#include "node/turns.h"
 
 namespace quorate::node {
 namespace {
@@ -32,8 +39,10 @@ wal::State state_of(const raft::HardState& state) { return {state.term, state.vo
 
 }  // namespace
 
-Group::Group(GroupId id, const raft::Options& options, ReplicaState state, Shell& shell)
+Group::Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaState state,
+             Shell& shell)
     : id_(id),
+      birth_(birth),
       witness_(options.witness),
       shell_(shell),
       raft_(options, std::move(state.log), shell.clock.now()),
@@ -60,11 +69,11 @@ Group::~Group() { slices_.stop(); }
 void Group::step(raft::Message&& message, Instant now) {
   raft_.step(std::move(message), now);
   if (raft_.diverged()) {
-    return shell_.on_diverged(*this);
+    return shell_.replicas.on_diverged(*this);
   }
   // Most answers change nothing that anybody must be told.
-  if (raft_.has_ready() || place == kNoPlace) {
-    shell_.mark_dirty(*this);
+  if (raft_.has_ready() || !gets_ticks()) {
+    shell_.turns.mark_dirty(*this);
   }
 }
 
@@ -75,17 +84,20 @@ void Group::step_from(NodeId from, raft::Message message, Instant now) {
 }
 
 void Group::step(const raft::SingleAppend& append, NodeId from, Instant now) {
-  shell_.wal().fetch_ahead(id_);
+  shell_.storage.wal().fetch_ahead(id_);
   raft::Duties duties;
   if (!raft_.accept_single(append, from, duties, now)) {
     return step_from(from, raft::to_message(append), now);
   }
   log(append, duties);
-  shell_.when_persisted(*this, duties.persist_through, from,
-                        {append.term, append.previous.next(), append.round});
+  const raft::Acknowledgement answer{append.term, append.previous.next(), append.round};
+  shell_.flushes.add({id_, birth_, duties.persist_through, from, answer});
+  if (MUTANT(single_ack_before_persist)) {
+    shell_.lanes.send(id_, answer, from);
+  }
   commit_ = std::max(commit_, duties.commit);
-  if (applied_ < commit_ || place == kNoPlace) {
-    shell_.mark_dirty(*this);
+  if (applied_ < commit_ || !gets_ticks()) {
+    shell_.turns.mark_dirty(*this);
   }
 }
 
@@ -93,34 +105,34 @@ void Group::step(const raft::Acknowledgement& answer, NodeId from, Instant now) 
   if (!raft_.acknowledged(answer, from, now)) {
     return step_from(from, raft::to_message(answer), now);
   }
-  if (raft_.has_ready() || place == kNoPlace) {
-    shell_.mark_dirty(*this);
+  if (raft_.has_ready() || !gets_ticks()) {
+    shell_.turns.mark_dirty(*this);
   }
 }
 
 void Group::tick(Instant now) {
   if (raft_.deadline() <= now) {
     raft_.tick(now);
-    shell_.mark_dirty(*this);
+    shell_.turns.mark_dirty(*this);
   }
   if (reads_.pending() != 0) {
     const Duration patience = kReadRoundPatience + raft_.round_trip() * kReadRoundTrips;
     reads_.expire_round(now, patience);
     if (!leads()) {
       for (WaitingRead& read : reads_.take_pointless(now - patience * kReadRoundsMax)) {
-        shell_.hand_on(id_, std::move(read));
+        shell_.requests.hand_on(id_, std::move(read));
       }
     }
     for (WaitingRead& late : reads_.take_late(now)) {
       late.done(Status(Code::kTimeout, "no read point from the group in time"), {}, origin({}));
     }
-    shell_.mark_dirty(*this);
+    shell_.turns.mark_dirty(*this);
   }
   if (proposals_.pending() != 0) {
     sweep_proposals(now);
   }
   go_on();  // leases end with time
-  if (shell_.caching().store().is_handed_over(id_)) {
+  if (shell_.caching.store().is_handed_over(id_)) {
     tend_handover(now);
   }
   if (!beats_.empty() && beats_.front().deadline <= now) {
@@ -128,7 +140,7 @@ void Group::tick(Instant now) {
   }
   leases_.listen(now);
   if (awaits_due() && due_again_ <= now && next_due_ <= time_at(now)) {
-    shell_.mark_dirty(*this);
+    shell_.turns.mark_dirty(*this);
   }
   maybe_snapshot(now);
 }
@@ -153,7 +165,8 @@ bool Group::awaits_due() const {
 
 bool Group::wants_ticks() const {
   return !raft_.quiet() || pending() != 0 || (leads() && next_due_ != Stamp::never()) ||
-         shell_.caching().store().is_handed_over(id_) || shell_.wal().bytes_of(id_) == UINT64_MAX;
+         shell_.caching.store().is_handed_over(id_) ||
+         shell_.storage.wal().bytes_of(id_) == UINT64_MAX;
 }
 
 void Group::propose(const service::Command& command, service::Done done, Instant deadline) {
@@ -161,7 +174,7 @@ void Group::propose(const service::Command& command, service::Done done, Instant
     done(Status(Code::kResourceExhausted, "too many commands wait for this group"), {}, origin({}));
     return;
   }
-  if (command.level != 0 && command.level > shell_.level_of(raft_.config()) &&
+  if (command.level != 0 && command.level > shell_.peers.level_of(raft_.config()) &&
       !MUTANT(newer_commands_need_one_node)) {
     done(Status(Code::kPreconditionFailed,
                 "not every node that holds this group runs a release that knows the command: "
@@ -172,24 +185,30 @@ void Group::propose(const service::Command& command, service::Done done, Instant
   const service::Effort effort = machine_->effort_of(command.service, command.body);
   proposals_.add(command, std::move(done), deadline, effort == service::Effort::kTried);
   ++shell_.counters.proposals;
-  shell_.mark_dirty(*this);
+  shell_.turns.mark_dirty(*this);
 }
 
 Status Group::propose_config(const raft::ConfigChange& change) {
   const Instant now = shell_.clock.now();
   const Result<Index> proposed = raft_.propose_config(change, leader_time(now), now);
-  shell_.mark_dirty(*this);
+  shell_.turns.mark_dirty(*this);
   return proposed;
 }
 
 void Group::campaign() {
   raft_.campaign(shell_.clock.now());
-  shell_.mark_dirty(*this);
+  shell_.turns.mark_dirty(*this);
 }
 
 void Group::wake(Instant now) {
   raft_.wake(now);
-  shell_.mark_dirty(*this);
+  shell_.turns.mark_dirty(*this);
+}
+
+void Group::go_on() {
+  if (gate_.take_waiting()) {
+    shell_.turns.mark_dirty(*this);
+  }
 }
 
 void Group::on_link(NodeId peer, bool up, Instant now) {
@@ -198,7 +217,7 @@ void Group::on_link(NodeId peer, bool up, Instant now) {
     sender_.drop(peer);
   }
   if (raft_.has_ready()) {
-    shell_.mark_dirty(*this);
+    shell_.turns.mark_dirty(*this);
   }
 }
 
@@ -206,8 +225,8 @@ void Group::on_persisted(const raft::PersistPoint& point, std::span<const raft::
                          Instant now) {
   send(after);
   raft_.on_persisted(point, now);
-  if (raft_.has_ready() || place == kNoPlace) {
-    shell_.mark_dirty(*this);
+  if (raft_.has_ready() || !gets_ticks()) {
+    shell_.turns.mark_dirty(*this);
   }
 }
 
@@ -274,7 +293,7 @@ void Group::handle(raft::Ready& ready, Instant now) {
   send(ready.messages);
   if (ready.must_persist()) {
     log(ready);
-    shell_.when_persisted(*this, ready.persist_through, ready.after_persist);
+    shell_.flushes.add({id_, birth_, ready.persist_through}, ready.after_persist);
   }
   commit_ = std::max(commit_, ready.commit);
   for (const raft::ReadReady& read : ready.reads) {
@@ -282,7 +301,7 @@ void Group::handle(raft::Ready& ready, Instant now) {
   }
   if (!ready.log_reads.empty()) {
     log_reads_.insert(log_reads_.end(), ready.log_reads.begin(), ready.log_reads.end());
-    shell_.mark_dirty(*this);
+    shell_.turns.mark_dirty(*this);
   }
   for (const raft::SnapshotRead& read : ready.snapshot_reads) {
     sender_.serve(read, now);
@@ -305,7 +324,7 @@ void Group::handle(raft::Ready& ready, Instant now) {
     }
   }
   if (ready.role_changed || ready.config_changed) {
-    shell_.on_group_changed(*this);
+    shell_.replicas.on_group_changed(*this);
   }
 }
 
@@ -317,9 +336,9 @@ void Group::log(const raft::Ready& ready) {
   }
   if (ready.hard_state.has_value()) {
     const wal::State state = state_of(*ready.hard_state);
-    shell_.wal().append(id_, &state, records);
+    shell_.storage.wal().append(id_, &state, records);
   } else {
-    shell_.wal().append(id_, nullptr, records);
+    shell_.storage.wal().append(id_, nullptr, records);
   }
   records.clear();
 }
@@ -331,12 +350,12 @@ void Group::log(const raft::SingleAppend& append, const raft::Duties& duties) {
   if (duties.hard_state.has_value()) {
     state = state_of(*duties.hard_state);
   }
-  shell_.wal().append(id_, duties.hard_state.has_value() ? &state : nullptr, {&record, 1});
+  shell_.storage.wal().append(id_, duties.hard_state.has_value() ? &state : nullptr, {&record, 1});
 }
 
 void Group::send(std::span<const raft::Message> messages) {
   for (const raft::Message& message : messages) {
-    shell_.send(id_, message);
+    shell_.lanes.send(id_, message);
   }
 }
 
@@ -373,7 +392,7 @@ service::LocalRead Group::read_here(service::ServiceId service, service::ReadMod
   ++shell_.counters.reads_local;
   if (mode.consistency == service::Consistency::kBounded && *staleness > mode.bound / 2 &&
       reads_.renew_freshness(mode.bound, now)) {
-    shell_.mark_dirty(*this);
+    shell_.turns.mark_dirty(*this);
   }
   return {machine_->service(service), time_at(now), origin(*staleness)};
 }
@@ -408,13 +427,13 @@ void Group::query(WaitingRead read, service::ReadMode mode) {
   }
   if (is_here || (is_occupied() && staleness_for(mode, shell_.clock.now()).has_value())) {
     reads_.serve_later(std::move(read), applied_);
-    shell_.mark_dirty(*this);
+    shell_.turns.mark_dirty(*this);
     return;
   }
   read.begun = shell_.clock.now();
   reads_.add(std::move(read));
   ++shell_.counters.reads_by_round;
-  shell_.mark_dirty(*this);
+  shell_.turns.mark_dirty(*this);
 }
 
 // A heartbeat that comes during an expiry waits until that is applied, because it may end the owner

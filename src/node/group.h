@@ -31,6 +31,7 @@
 #include "node/slices.h"
 #include "node/snapshots.h"
 #include "node/state_check.h"
+#include "node/ticks.h"
 #include "node/trial.h"
 #include "node/views.h"
 #include "raft/node.h"
@@ -47,9 +48,9 @@ struct ReplicaState {
   Stamp stamp;
 };
 
-class Group {
+class Group final : public Ticked {
  public:
-  Group(GroupId id, const raft::Options& options, ReplicaState state, Shell& shell);
+  Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaState state, Shell& shell);
   ~Group();
   Group(const Group&) = delete;
   Group& operator=(const Group&) = delete;
@@ -58,7 +59,7 @@ class Group {
   void step(raft::Message&& message, Instant now);
   void step(const raft::SingleAppend& append, NodeId from, Instant now);
   void step(const raft::Acknowledgement& answer, NodeId from, Instant now);
-  void tick(Instant now);
+  void tick(Instant now) override;
   void propose(const service::Command& command, service::Done done, Instant deadline);
   void query(WaitingRead read, service::ReadMode mode);
   // A linearizable query that renews the leases of the clients that it names. Before: leads().
@@ -74,11 +75,7 @@ class Group {
   void campaign();
   void wake(Instant now);
   // Another node has dropped cached answers: an entry that waits for that may pass.
-  void go_on() {
-    if (gate_.take_waiting()) {
-      shell_.mark_dirty(*this);
-    }
-  }
+  void go_on();
   [[nodiscard]] CacheGate& cache_gate() { return gate_; }
   void on_link(NodeId peer, bool up, Instant now);
   void on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after,
@@ -116,12 +113,7 @@ class Group {
   static constexpr int kFetchSteps = 7;
   static constexpr int kFetchToApply = 2;  // from this step on: what only applying looks at
   void fetch_ahead(int step);
-  bool dirty = false;     // in the node's list for this turn; the node's to set
-  bool waits = false;     // in the node's list of groups whose proposals wait; the node's to set
-  bool tick_due = false;  // behind the work of the coming turn; the node's to set
-  // The position in the node's list of groups that need ticks. Only the node sets it.
-  static constexpr size_t kNoPlace = SIZE_MAX;
-  size_t place = kNoPlace;
+  bool waits = false;  // its proposals are held; Turns sets it
 
   // ---- views ------------------------------------------------------------------------------------
   [[nodiscard]] GroupId id() const { return id_; }
@@ -144,9 +136,9 @@ class Group {
   [[nodiscard]] size_t pending() const {
     return proposals_.pending() + reads_.pending() + beats_.size();
   }
-  [[nodiscard]] bool wants_ticks() const;
+  [[nodiscard]] bool wants_ticks() const override;
   // The time at which tick() must be called next, unless something happens to the group before.
-  [[nodiscard]] Instant next_tick(Instant now) const;
+  [[nodiscard]] Instant next_tick(Instant now) const override;
   [[nodiscard]] GroupView view() const;
 
  private:
@@ -222,6 +214,7 @@ class Group {
   [[nodiscard]] bool hole_stays(Instant now);
 
   const GroupId id_;
+  const uint64_t birth_;
   bool witness_ = false;
   bool halted_ = false;
   Shell& shell_;

@@ -10,6 +10,11 @@
 #include "base/mutant.h"
 #include "node/caching.h"
 #include "node/group.h"
+#include "node/peers.h"
+#include "node/replicas.h"
+#include "node/requests.h"
+#include "node/storage.h"
+#include "node/turns.h"
 
 namespace quorate::node {
 namespace {
@@ -161,7 +166,7 @@ bool Group::read_for_replay(Instant now) {
   constexpr size_t kReadBytes = 1024 * 1024;
   ++shell_.counters.log_reads;
   Result<std::vector<wal::Record>> records =
-      shell_.wal().read(id_, applied_.next(), commit_, kReadBytes);
+      shell_.storage.wal().read(id_, applied_.next(), commit_, kReadBytes);
   if (!records.ok()) {
     // Raft fetches the entry from a peer, and applying continues from there.
     on_unreadable(applied_.next(), records.status(), now);
@@ -182,7 +187,7 @@ void Group::answer_log_reads(Instant now) {
     ++shell_.counters.log_reads;
     raft::Entries entries;
     Result<std::vector<wal::Record>> records =
-        shell_.wal().read(id_, read.first, read.last, read.bytes_max);
+        shell_.storage.wal().read(id_, read.first, read.last, read.bytes_max);
     if (records.ok()) {
       entries.reserve(records->size());
       for (wal::Record& record : *records) {
@@ -199,8 +204,8 @@ void Group::answer_log_reads(Instant now) {
 // none, the next start reads them again.
 void Group::on_unreadable(Index index, const Status& status, Instant now) {
   if (status.code() == Code::kUnavailable) {
-    shell_.fail(Status(status.code(),
-                       "entry " + std::to_string(index.value()) + " of group " +
+    shell_.storage.fail(Status(
+        status.code(), "entry " + std::to_string(index.value()) + " of group " +
                            std::to_string(id_.value()) +
                            " cannot be read, and no other node has it: " + status.message()));
   }
@@ -237,7 +242,7 @@ bool Group::apply_entry(const raft::Entry& entry) {
   if (ours) {
     proposals_.finish();
     if (!leads() && !proposals_.outcome_open()) {
-      shell_.outcome_known(id_);
+      shell_.requests.outcome_known(id_);
     }
   }
   return true;
@@ -265,9 +270,9 @@ void Group::halt(const std::string& why) {
   proposals_.finish();
   raft_.retire(shell_.clock.now());
   for (WaitingRead& read : reads_.take_all()) {
-    shell_.hand_on(id_, std::move(read));
+    shell_.requests.hand_on(id_, std::move(read));
   }
-  shell_.on_halted(id_, why);
+  shell_.replicas.on_halted(id_, why);
 }
 
 std::optional<StateMark> Group::state_mark() {
@@ -282,7 +287,7 @@ void Group::on_state_mark(const StateMark& mark, NodeId from) {
     return;
   }
   if (!state_check_.expect(mark)) {
-    return shell_.on_diverged(*this);
+    return shell_.replicas.on_diverged(*this);
   }
   compare_state();
 }
@@ -293,7 +298,7 @@ void Group::compare_state() {
   }
   switch (state_check_.judge(machine_->digest())) {
     case StateCheck::Verdict::kEqual: break;
-    case StateCheck::Verdict::kOtherHistory: shell_.on_diverged(*this); break;
+    case StateCheck::Verdict::kOtherHistory: shell_.replicas.on_diverged(*this); break;
     case StateCheck::Verdict::kFault: ++shell_.counters.states_unequal; break;
   }
 }
@@ -302,9 +307,9 @@ void Group::take_back_displaced() {
   proposals_.give_back_displaced(
       [this](const service::BatchCommand& command, service::Done done, Instant deadline) {
         ++shell_.counters.displaced;
-        shell_.take_back(id_, command, std::move(done), {deadline, true});
+        shell_.requests.take_back(id_, command, std::move(done), {deadline, true});
       });
-  shell_.outcome_known(id_);
+  shell_.requests.outcome_known(id_);
 }
 
 // An entry that is applied but cannot be read any more is still part of the machine, so a snapshot
@@ -328,7 +333,7 @@ void Group::maybe_snapshot(Instant now) {
     taker_.start();
     return;
   }
-  const uint64_t bytes = shell_.wal().bytes_of(id_);
+  const uint64_t bytes = shell_.storage.wal().bytes_of(id_);
   if (bytes < shell_.options.snapshot_log_bytes && applying_ < kReplayTime) {
     return;  // as nearly always, and without a look at the machine, which is far from the caches
   }
@@ -343,18 +348,19 @@ void Group::maybe_snapshot(Instant now) {
 }
 
 uint64_t Group::state_bytes() const {
-  return std::max<uint64_t>(machine_->memory_bytes(), last_image_bytes(shell_.snapshots(), id_));
+  return std::max<uint64_t>(machine_->memory_bytes(),
+                            last_image_bytes(shell_.storage.snapshots(), id_));
 }
 
 // ---- handing over -------------------------------------------------------------------------------
 
 Status Group::transfer(NodeId target) {
   const Handover::Step step =
-      handover_.begin(shell_.caching().store(), id_, target, shell_.clock.now());
+      handover_.begin(shell_.caching.store(), id_, target, shell_.clock.now());
   if (step == Handover::Step::kReady) {
     return transfer_at_once(target);
   }
-  shell_.mark_dirty(*this);
+  shell_.turns.mark_dirty(*this);
   return step == Handover::Step::kSaving
              ? Status()
              : Status(Code::kUnavailable, "cached values cannot be saved now");
@@ -362,14 +368,14 @@ Status Group::transfer(NodeId target) {
 
 Status Group::transfer_at_once(NodeId target) {
   handover_.end();
-  shell_.caching().store().hand_over(id_, true);
+  shell_.caching.store().hand_over(id_, true);
   const Status status = raft_.transfer_leadership(target, shell_.clock.now());
-  shell_.mark_dirty(*this);
+  shell_.turns.mark_dirty(*this);
   return status;
 }
 
 void Group::tend_handover(Instant now) {
-  coherence::HomeStore& store = shell_.caching().store();
+  coherence::HomeStore& store = shell_.caching.store();
   if (const NodeId heir = handover_.tick(store, id_, now); !heir.none()) {
     (void)transfer_at_once(heir);
   }
@@ -423,7 +429,8 @@ void Group::propose_due(Instant now) {
   };
   service::BatchWriter batch;
   Duration pause = machine_->add_due_commands(time, Known(leases_, now), batch);
-  const bool is_known = batch.level() == 0 || batch.level() <= shell_.level_of(raft_.config());
+  const bool is_known =
+      batch.level() == 0 || batch.level() <= shell_.peers.level_of(raft_.config());
   if (!is_known) {  // a member of an older release would halt at it
     pause = kUpgradePause;
   }

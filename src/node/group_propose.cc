@@ -7,7 +7,13 @@
 
 #include "base/limits.h"
 #include "base/mutant.h"
+#include "node/flushes.h"
 #include "node/group.h"
+#include "node/lanes.h"
+#include "node/replicas.h"
+#include "node/requests.h"
+#include "node/storage.h"
+#include "node/turns.h"
 
 namespace quorate::node {
 
@@ -25,14 +31,14 @@ void Group::propose_batch(Instant now) {
   if (!leads()) {
     proposals_.give_back(
         [this](const service::BatchCommand& command, service::Done done, Instant deadline) {
-          shell_.take_back(id_, command, std::move(done), {deadline, false});
+          shell_.requests.take_back(id_, command, std::move(done), {deadline, false});
         });
     return;
   }
   if (raft_.transferring()) {
     return;  // it ends soon, in either way, and then the group is dirty
   }
-  if (proposals_.batch_bytes() < limits::kBatchBytesTarget && shell_.hold(*this)) {
+  if (proposals_.batch_bytes() < limits::kBatchBytesTarget && shell_.turns.hold(*this)) {
     return;
   }
   while (proposals_.has_batch() && propose_next(now)) {
@@ -67,20 +73,20 @@ bool Group::propose_next(Instant now) {
   if (!index.ok()) {
     proposals_.refused(index.status());
     if (proposals_.has_batch()) {
-      shell_.mark_dirty(*this);
+      shell_.turns.mark_dirty(*this);
     }
     return false;
   }
   proposals_.proposed(*index, raft_.term());
   if (round_ == 0) {
-    round_ = shell_.join_round();
+    round_ = shell_.turns.rounds().join();
     round_end_ = *index;
   }
   return true;
 }
 
 Result<Index> Group::propose(Buffer payload, Stamp at, Instant now) {
-  shell_.wal().fetch_ahead(id_);
+  shell_.storage.wal().fetch_ahead(id_);
   raft::SingleAppend append;
   append.at = at;
   append.payload = std::move(payload);
@@ -89,16 +95,16 @@ Result<Index> Group::propose(Buffer payload, Stamp at, Instant now) {
   if (!raft_.propose_single(append, followers, duties, now)) {
     return raft_.propose(raft::EntryKind::kCommand, append.at, std::move(append.payload), now);
   }
-  shell_.send(id_, append, followers);
+  shell_.lanes.send(id_, append, followers);
   log(append, duties);
-  shell_.when_persisted(*this, duties.persist_through, NodeId(), {});
+  shell_.flushes.add({id_, birth_, duties.persist_through});
   commit_ = std::max(commit_, duties.commit);
   return append.previous.next();
 }
 
 void Group::leave_round() {
   if (round_ != 0) {
-    shell_.leave_round(std::exchange(round_, 0));
+    shell_.turns.rounds().leave(std::exchange(round_, 0));
   }
 }
 
@@ -129,7 +135,7 @@ void Group::advance_trial() {
   if (!trial_->is_over()) {
     slices_.begin(shell_.clock.now());
     if (!slices_.carry_out(*trial_)) {
-      return shell_.mark_dirty(*this);
+      return shell_.turns.mark_dirty(*this);
     }
     if (!trial_->is_cancelled()) {
       answer_tried();
@@ -172,11 +178,11 @@ void Group::answer_after_round(const service::BatchCommand& command, std::string
                                        const service::Origin&) mutable {
     if (!status.ok()) {
       done(status, {}, from);
-    } else if (shell.term_led(from.group) == term) {
+    } else if (shell.replicas.term_led(from.group) == term) {
       done(status, answer, from);
     } else {
       again.body = body;
-      shell.take_back(from.group, again, std::move(done), {deadline, false});
+      shell.requests.take_back(from.group, again, std::move(done), {deadline, false});
     }
   };
   reads_.add(std::move(read));
@@ -188,7 +194,7 @@ void Group::drop_trial() {
   trial_.reset();
   gate_.passed(CacheGate::Lane::kBatch, Status(Code::kUnavailable, "the batch has changed"));
   if (proposals_.has_batch()) {
-    shell_.mark_dirty(*this);
+    shell_.turns.mark_dirty(*this);
   }
 }
 

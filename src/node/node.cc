@@ -6,8 +6,8 @@
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/prng.h"
-#include "node/caching.h"
-#include "raft/config_change.h"
+#include "coherence/state.h"
+#include "node/recovery.h"
 
 namespace quorate::node {
 namespace {
@@ -18,29 +18,60 @@ uint64_t incarnation_at(const env::Clock& clock) {
          static_cast<uint64_t>(clock.now().nanos());
 }
 
+Caching::Settings caching_settings(const World& world, const Options& options) {
+  const bool is_on = options.raft.lease_reads && !options.cached.empty() &&
+                     world.registry.has(coherence::State::kService);
+  return {
+      options.id, options.raft.lease,  options.raft.heartbeat_interval, incarnation_at(world.clock),
+      is_on,      options.shared_cache};
+}
+
 }  // namespace
 
+Result<std::unique_ptr<Node>> Node::open(const World& world, const Options& options) {
+  if (options.id.none()) {
+    return Status(Code::kInvalidArgument, "a node needs an id above zero");
+  }
+  if (options.groups == 0 || options.groups > kSlots) {
+    return Status(Code::kInvalidArgument,
+                  "the number of groups must be from 1 to " + std::to_string(kSlots));
+  }
+  if (options.partitions > options.groups) {
+    return Status(Code::kInvalidArgument,
+                  "the default keyspace cannot have more partitions than there are groups");
+  }
+  std::unique_ptr<Node> node(new Node(world, options));
+  RETURN_IF_ERROR(recover(world, node->shell_, node->founding_, node->ticks_));
+  store_program(world.disk, options.program);
+  world.net.set_handler(node.get());
+  node->ticks_.arm(true);
+  node->turns_.schedule();
+  return node;
+}
+
+// Some parts get references to later ones. No constructor uses them.
 Node::Node(const World& world, Options settings)
-    : Shell(world.clock, world.timer, options_),
-      world_(world),
+    : net_(world.net),
       options_(std::move(settings)),
-      clock_file_(world.disk, options_.boot),
-      outbox_(world.net),
-      words_(world.net, rpc::Outbox::Order::kFirst),
-      calls_(world.clock, world.timer, outbox_),
-      liveness_(options_.raft.election_timeout_max, incarnation_at(world.clock),
-                world.registry.level()),
-      forwarder_(*this, options_.id),
-      repeater_(*this, world.registry, Shell::counters,
-                {options_.id, service::session_of_node(mix64(incarnation_at(world.clock)) +
-                                                       mix64(options_.id.value()))}),
-      entrance_(options_.cached, world.clock, world.timer),
-      ports_(make_ports()),
-      caching_(make_caching(incarnation_at(world.clock))),
-      now_(world.clock.now()) {
-  calls_.set_handler([this](NodeId from, std::string_view request, rpc::Calls::Answer answer) {
-    on_call(from, request, std::move(answer));
-  });
+      shell_{{world.clock, world.timer, options_},
+             storage_,
+             lanes_,
+             peers_,
+             flushes_,
+             turns_,
+             caching_,
+             replicas_,
+             requests_},
+      storage_(world.disk, shell_),
+      replicas_(shell_, {world.registry, founding_, ticks_, listeners_}),
+      founding_(options_, storage_, replicas_, [this] { on_resized(); }),
+      lanes_(world.net, shell_.counters),
+      peers_(shell_, lanes_, incarnation_at(world.clock), world.registry.level()),
+      ticks_(shell_, [this] { tick(); }),
+      turns_(shell_, {*this, ticks_, listeners_, flushes_, storage_.failure()}),
+      requests_(world, shell_, founding_, incarnation_at(world.clock)),
+      ports_(make_caching_ports(shell_)),
+      caching_(*ports_, *this, caching_settings(world, options_)) {
   for (const Peer& peer : options_.initial) {
     if (peer.id != options_.id) {
       set_peer(peer.id, peer.address);
@@ -48,22 +79,150 @@ Node::Node(const World& world, Options settings)
   }
 }
 
+// Waiting callers are notified while all parts exist, because their callbacks may use the node.
 Node::~Node() {
   *alive_ = false;
-  world_.net.set_handler(nullptr);
-  world_.timer.cancel(tick_timer_);
-  world_.timer.cancel(hold_timer_);
-  for (Slot& slot : slots_) {
-    if (slot.group != nullptr) {
-      slot.group->abandon();
-    }
-  }
+  net_.set_handler(nullptr);
+  replicas_.for_each([](Group& each) { each.abandon(); });
 }
 
-// ---- frames -------------------------------------------------------------------------------------
+// ---- the turn -----------------------------------------------------------------------------------
+
+void Node::turn() {
+  if (!failure().ok()) {
+    return;
+  }
+  ++shell_.counters.turns;
+  shell_.now = shell_.clock.now();
+  shell_.reads_took = Duration();
+  replicas_.replace_diverged();
+  turns_.rounds().begin_turn(shell_.now);
+  if (!founding_.awaits_founders()) {  // even an only voter must not lead yet
+    turns_.advance(turns_.is_crowded());
+  }
+  if (!failure().ok()) {
+    return;
+  }
+  send_and_flush();
+  turns_.release_held();
+  listeners_.notify(
+      [this](GroupId id) { return group(id) != nullptr && group(id)->is_occupied(); });
+}
+
+// The frames go first, so that the disks of the followers work at the same time as this one.
+bool Node::send_and_flush() {
+  wal::Wal& wal = storage_.wal();
+  const bool is_awaited = !lanes_.empty() || (!flushes_.is_under_way() && wal.dirty());
+  send_out();
+  if (!flushes_.is_under_way() && (wal.dirty() || flushes_.is_wanted())) {
+    flushes_.begin(shell_.now);
+    wal.flush([this, alive = alive_, has_groups = !founding_.is_pending()](const Status& status) {
+      if (*alive) {
+        flushed(status, has_groups);
+      }
+    });
+  }
+  return is_awaited;
+}
+
+void Node::send_out() {
+  caching_.send_out();
+  lanes_.flush();
+}
+
+// `has_groups`: this node had founded its groups when the flush began.
+void Node::flushed(const Status& status, bool has_groups) {
+  flushes_.end();
+  if (!status.ok()) {
+    ++shell_.counters.flush_failures;
+    storage_.fail(status);
+  }
+  if (!failure().ok()) {
+    return flushes_.clear();
+  }
+  // This is written before anything is acknowledged: a directory that is not established may be
+  // founded again at the next start.
+  if (!identity().established && has_groups && !founding_.is_pending()) {
+    if (const Status stored = storage_.establish(); !stored.ok()) {
+      return storage_.fail(stored);
+    }
+  }
+  shell_.now = shell_.clock.now();
+  const std::vector<Flushes::Waiting>& covered = flushes_.covered().groups;
+  std::span<const raft::Message> messages = flushes_.covered().messages;
+  for (size_t i = 0; i < covered.size(); ++i) {
+    look_ahead_to_work(covered.size(), i, [&](size_t n) { return group(covered[n].group); });
+    const Flushes::Waiting& waiting = covered[i];
+    // A replica that has taken the place of another one does not have its entries.
+    if (Group* const here = replicas_.find(waiting.group, waiting.birth); here != nullptr) {
+      if (!waiting.leader.none()) {
+        lanes_.send(waiting.group, waiting.answer, waiting.leader);
+      }
+      here->on_persisted(waiting.point, messages.first(waiting.messages), shell_.now);
+    }
+    messages = messages.subspan(waiting.messages);
+  }
+  flushes_.clear();
+  turns_.release_held();
+  turns_.schedule();
+}
+
+// ---- time ---------------------------------------------------------------------------------------
+
+void Node::tick() {
+  shell_.now = shell_.clock.now();
+  if (ticks_.begin()) {
+    if (!founding_.awaits_founders()) {
+      ticks_.tick_groups();
+    }
+    if (ticks_.take_beat()) {
+      beat();
+    }
+    requests_.tick();
+    caching_.advance();
+  }
+  ticks_.arm(requests_.is_idle() && !caching_.has_calls());
+}
+
+void Node::beat() {
+  if (!failure().ok()) {
+    // The process may continue to exist, but it does not lead any more, so its peers should notice
+    // its absence.
+    return send_out();
+  }
+  if (peers_.take_partner_search()) {
+    replicas_.for_each([this](Group& each) {
+      peers_.note_partners(each.raft().config(), each.raft().leader(), each.leads());
+    });
+  }
+  peers_.send_heartbeats(founding_.stage(), founding_.has_lived());
+  turns_.release_held();
+  // A node with a hung disk still responds, so its followers do not depose it. But if all disks are
+  // slow, another leader would be no faster. So the others must have committed entries that this
+  // disk has not written yet.
+  const auto is_behind = [this](const Flushes::Waiting& waiting) {
+    const Group* const here = group(waiting.group);
+    return here != nullptr && here->leads() && here->raft().commit() >= waiting.point.last;
+  };
+  if (flushes_.hangs(shell_.now, is_behind)) {
+    replicas_.give_up_leadership();
+  }
+  founding_.tick(shell_.now);
+  replicas_.send_state_marks();
+  storage_.save_time();
+  caching_.renew_leases();
+  replicas_.trust_recovered();
+  for (const NodeId lost : peers_.take_lost()) {
+    replicas_.on_peer_changed(lost);
+  }
+  send_out();
+}
+
+// ---- other nodes --------------------------------------------------------------------------------
 
 void Node::on_frame(NodeId from, std::string_view bytes) {
-  now_ = Shell::clock.now();
+  shell_.now = shell_.clock.now();
+  // Entries keep slices of this copy, in raft and in the log.
   const Buffer frame = Buffer::copy(bytes);
   rpc::FrameReader reader(frame);
   // Only so many are handled at a time, because a frame may have millions of empty ones.
@@ -74,289 +233,114 @@ void Node::on_frame(NodeId from, std::string_view bytes) {
     for (rpc::Item item; items.size() < kItemsAtOnce && reader.next(item);) {
       items.push_back(std::move(item));
     }
-    const bool crowded = items.size() + dirty_.size() >= options_.crowd;
+    const bool crowded = turns_.is_crowded(items.size());
     for (size_t i = 0; i < items.size(); ++i) {
       look_ahead_to_work(items.size(), i, [&](size_t n) { return group(items[n].group); });
       on_item(from, items[i]);
-      if (crowded && (i + 1) % options_.block == 0 && failure_.ok()) {
-        advance(true);
+      if (crowded && (i + 1) % options_.block == 0 && failure().ok() &&
+          !founding_.awaits_founders()) {
+        turns_.advance(true);  // while the groups of this block are in the caches
       }
     }
   } while (items.size() == kItemsAtOnce);
   items.clear();
   items_ = std::move(items);
   if (!reader.ok()) {
-    ++Shell::counters.messages_bad;
+    ++shell_.counters.messages_bad;
   }
-  schedule_turn();
+  turns_.schedule();
 }
 
 void Node::on_item(NodeId from, const rpc::Item& item) {
+  const std::string_view bytes = item.bytes.view();
   switch (item.kind) {
-    case rpc::ItemKind::kRaft: on_raft_message(from, item.group, item.bytes); break;
-    case rpc::ItemKind::kRequest: calls_.on_request(from, item.bytes.view()); break;
-    case rpc::ItemKind::kAnswer: calls_.on_answer(from, item.bytes.view()); break;
-    case rpc::ItemKind::kFounding: on_founding(from, item.bytes.view()); break;
-    case rpc::ItemKind::kHeartbeat: on_heartbeat(from, item.bytes.view()); break;
-    case rpc::ItemKind::kTiming: on_timing(from, item.bytes.view()); break;
-    case rpc::ItemKind::kState: on_state_mark(from, item.group, item.bytes.view()); break;
+    case rpc::ItemKind::kRaft: replicas_.on_raft_message(from, item.group, item.bytes); break;
+    case rpc::ItemKind::kRequest: requests_.calls().on_request(from, bytes); break;
+    case rpc::ItemKind::kAnswer: requests_.calls().on_answer(from, bytes); break;
+    case rpc::ItemKind::kFounding: founding_.on_stage(from, bytes); break;
+    case rpc::ItemKind::kState: replicas_.on_state_mark(from, item.group, bytes); break;
+    case rpc::ItemKind::kHeartbeat:
+      // A node that is about to join knows no peers. It answers its callers to show that it lives.
+      if (const Group* const meta = group(GroupId(0)); meta != nullptr &&
+                                                       meta->raft().config().voters.empty() &&
+                                                       peers_.all().size() < limits::kNodesMax) {
+        (void)peers_.add(from);
+      }
+      if (peers_.on_heartbeat(from, bytes, founding_.has_lived())) {
+        replicas_.on_peer_changed(from);
+      }
+      break;
+    case rpc::ItemKind::kTiming:
+      if (peers_.on_timing(from, bytes)) {
+        replicas_.for_each([this](Group& each) { replicas_.retime(each); });
+      }
+      break;
     case rpc::ItemKind::kCache:
-      Shell::counters.messages_bad += caching_->on_message(from, item.bytes.view()) ? 0 : 1;
+      shell_.counters.messages_bad += caching_.on_message(from, bytes) ? 0 : 1;
       break;
     case rpc::ItemKind::kRemoved:
-      removed_ = true;
-      on_peer_changed(from);  // it may have let us go while its groups were quiet
+      peers_.on_removed();
+      replicas_.on_peer_changed(from);  // it may have let us go while its groups were quiet
       break;
-    default: ++Shell::counters.messages_bad; break;
-  }
-}
-
-void Node::on_raft_message(NodeId from, GroupId id, const Buffer& bytes) {
-  Group* const here = group(id);
-  if (here == nullptr || awaits_founders()) {
-    return;  // a replica that placement has not made yet, or has removed
-  }
-  raft::Acknowledgement answer;
-  if (raft::decode(bytes.view(), answer)) {
-    ++Shell::counters.messages_received;
-    return here->step(answer, from, now_);
-  }
-  raft::SingleAppend append;
-  if (raft::decode(bytes.view(), bytes, append)) {
-    ++Shell::counters.messages_received;
-    return here->step(append, from, now_);
-  }
-  Result<raft::Message> message = raft::decode_message(bytes);
-  if (!message.ok()) {
-    ++Shell::counters.messages_bad;
-    return;
-  }
-  message->from = from;
-  message->to = options_.id;
-  ++Shell::counters.messages_received;
-  here->step(std::move(*message), now_);
-}
-
-// Leaders are known by their heartbeats, and lead by the answers. Behind some megabytes on a slow
-// network these would come too late. Entries keep their order among themselves.
-rpc::Outbox& Node::lane_to(NodeId peer) {
-  return world_.net.queued_bytes(peer) > limits::kFrameBytesTarget ? words_ : outbox_;
-}
-
-void Node::send(GroupId id, const raft::Message& message) {
-  ++Shell::counters.messages_sent;
-  const bool carries = message.as<raft::Append>() != nullptr ||
-                       message.as<raft::Snapshot>() != nullptr ||
-                       message.as<raft::RepairAnswer>() != nullptr;
-  rpc::Outbox& lane = carries ? outbox_ : lane_to(message.to);
-  lane.add(message.to, id, rpc::ItemKind::kRaft,
-           [&message](std::string& out) { raft::encode(message, out); });
-}
-
-void Node::send(GroupId id, const raft::SingleAppend& append, const raft::Receivers& followers) {
-  raft::ShortMessage head;
-  raft::encode_head(append, head);
-  for (const NodeId follower : followers) {
-    ++Shell::counters.messages_sent;
-    outbox_.add(follower, id, rpc::ItemKind::kRaft, head.view(), append.payload.view());
+    default: ++shell_.counters.messages_bad; break;
   }
 }
 
 void Node::on_link(NodeId peer, bool up) {
-  now_ = Shell::clock.now();
-  // Before any vote goes this way: who wins an election then knows the clocks of its voters.
-  if (up && failure_.ok() && std::find(peers_.begin(), peers_.end(), peer) != peers_.end()) {
-    add_heartbeat(outbox_, peer);
-    schedule_turn();
+  shell_.now = shell_.clock.now();
+  // This goes before any vote, so the winner of an election knows the clocks of its voters.
+  if (up && failure().ok() && peers_.contains(peer)) {
+    peers_.greet(peer, founding_.has_lived());
+    turns_.schedule();
   }
-  up ? calls_.on_link_up(peer) : calls_.on_link_down(peer);
-  std::erase(linked_, peer);
-  if (up) {
-    linked_.push_back(peer);
-  }
-  tell_link(peer, up);
+  up ? requests_.calls().on_link_up(peer) : requests_.calls().on_link_down(peer);
+  peers_.set_link(peer, up);
+  replicas_.on_link(peer, up);
   if (!up) {
-    on_peer_changed(peer);  // if its process has ended, no heartbeat needs to be missed first
+    replicas_.on_peer_changed(peer);  // if its process has ended, no heartbeat needs to be missed
   }
-}
-
-void Node::tell_link(NodeId peer, bool up) {
-  for (Slot& slot : slots_) {
-    if (slot.group != nullptr) {
-      slot.group->on_link(peer, up, now_);
-    }
-  }
-}
-
-// The net tells of links that come and go, not of those that are missing from the beginning.
-bool Node::is_linked(NodeId peer) const {
-  return std::find(linked_.begin(), linked_.end(), peer) != linked_.end();
 }
 
 void Node::set_peer(NodeId peer, const std::string& address) {
-  if (std::find(peers_.begin(), peers_.end(), peer) == peers_.end()) {
-    peers_.push_back(peer);
-    if (!is_linked(peer)) {
-      tell_link(peer, false);
-    }
+  if (peers_.add(peer) && !peers_.is_linked(peer)) {
+    replicas_.on_link(peer, false);
   }
-  world_.net.set_peer(peer, address);
+  net_.set_peer(peer, address);
 }
 
 void Node::remove_peer(NodeId peer) {
-  if (std::find(former_.begin(), former_.end(), peer) != former_.end()) {
-    return;
-  }
-  former_.push_back(peer);
-  std::erase(peers_, peer);
-  liveness_.forget(peer);
-  distances_.forget(peer);
-  partners_.erase(peer);
-  Shell::clock.forget(peer);
-  calls_.forget(peer);
-  world_.net.remove_peer(peer);
-  on_peer_changed(peer);  // nobody will say any more that it is lost
-}
-
-bool Node::peer_alive(NodeId peer) const {
-  return peer == options_.id || liveness_.alive(peer, Shell::clock.now());
-}
-
-// ---- replicas -----------------------------------------------------------------------------------
-
-Group* Node::group(GroupId id) {
-  return id.value() < slots_.size() ? slots_[id.value()].group.get() : nullptr;
-}
-
-const Group* Node::group(GroupId id) const {
-  return id.value() < slots_.size() ? slots_[id.value()].group.get() : nullptr;
-}
-
-std::vector<GroupId> Node::group_ids() const {
-  std::vector<GroupId> ids;
-  for (uint32_t g = 0; g < slots_.size(); ++g) {
-    if (slots_[g].group != nullptr) {
-      ids.push_back(GroupId(g));
-    }
-  }
-  return ids;
-}
-
-void Node::create_groups(std::span<const GroupId> ids) {
-  std::vector<GroupId> missing;
-  for (const GroupId id : ids) {
-    if (id.value() >= slots_.size()) {
-      slots_.resize(id.value() + 1);
-    }
-    if (slots_[id.value()].group == nullptr) {
-      missing.push_back(id);
-    }
-  }
-  // While the cluster is being founded, no replica can have been requested. Otherwise there may
-  // have been replicas of these groups here before, whose votes are forgotten. So these only vote
-  // when a leader has brought them up to date. If that cannot be recorded on disk, the caller tries
-  // again.
-  if (founding_ || !set_suspects(missing, true).ok()) {
-    return;
-  }
-  for (const GroupId id : missing) {
-    raft::Restored empty;
-    empty.tail_suspect = true;
-    mark_dirty(add_group(id, {std::move(empty), new_machine(id), Stamp()}));
+  if (peers_.remove(peer)) {
+    requests_.calls().forget(peer);
+    net_.remove_peer(peer);
+    replicas_.on_peer_changed(peer);  // nobody will say any more that it is lost
   }
 }
 
-void Node::destroy_group(GroupId id) {
-  Slot& slot = slots_[id.value()];
-  if (slot.group == nullptr) {
-    return;
-  }
-  Group* const gone = slot.group.get();
-  std::vector<WaitingRead> reads = gone->take_reads();
-  gone->abandon();
-  caching_->restart(id, Term(), now_);
-  std::erase(dirty_, gone);
-  deactivate(*gone);
-  std::erase(held_, gone);
-  std::replace(turning_.begin(), turning_.end(), gone, static_cast<Group*>(nullptr));
-  std::replace(settling_.begin(), settling_.end(), gone, static_cast<Group*>(nullptr));
-  std::replace(again_.begin(), again_.end(), gone, static_cast<Group*>(nullptr));
-  slot.group.reset();
-  leaderless_.erase(id);
-  halted_groups_.erase(id);
-  for (WaitingRead& read : reads) {
-    hand_on(id, std::move(read));
-  }
-  wal_->remove_group(id);
-  snapshots_->remove_group(id);
-  // Until the removal is durable a crash brings the replica back, and it must come back as the
-  // suspect that it was. So its mark goes last, with the next beat; a mark too many does no harm.
-  wal_->flush([this, id, birth = slot.birth, alive = alive_](const Status& status) {
-    if (*alive && status.ok()) {
-      gone_.emplace_back(id, birth);
-    }
-  });
-  schedule_turn();
+void Node::on_resized() {
+  replicas_.make_room(identity().groups);
+  listeners_.notify_of_size();
+  // The requests that wait here were addressed by the old numbers. None of them has left this node.
+  requests_.refuse_waiting(
+      Status(Code::kUnavailable, "this node has only now learned how many groups its cluster has"));
 }
 
-bool Node::begin_snapshot() {
-  if (snapshotting_) {
-    return false;
-  }
-  snapshotting_ = true;
-  return true;
+// ---- reads in place -----------------------------------------------------------------------------
+
+service::LocalRead Node::look(GroupId id, service::ServiceId service) {
+  Group* const here = group(id);
+  return here == nullptr || !failure().ok() ? service::LocalRead{} : here->look(service);
 }
 
-void Node::fail(const Status& status) {
-  ASSERT(!status.ok());
-  if (failure_.ok()) {
-    failure_ = status;
-  }
+service::LocalRead Node::read_if_leader(GroupId id, service::ServiceId service) {
+  const Group* const here = group(id);
+  return here != nullptr && here->leads()
+             ? read_here(id, service, {service::Consistency::kEventual, {}})
+             : service::LocalRead{};
 }
 
-uint8_t Node::level_of(const raft::Config& members) const {
-  uint8_t level = world_.registry.level();
-  for (const NodeId node : raft::members(members)) {
-    if (node != options_.id && !raft::is_witness(members, node)) {
-      level = std::min(level, liveness_.level_of(node));
-    }
-  }
-  return level;
-}
-
-void Node::give_up_leadership() {
-  for (Slot& slot : slots_) {
-    if (slot.group == nullptr || !slot.group->leads()) {
-      continue;
-    }
-    const std::vector<raft::PeerView> peers = slot.group->raft().peers();
-    const raft::PeerView* best = nullptr;
-    for (const raft::PeerView& peer : peers) {
-      const bool able = peer.active && !peer.learner && !peer.witness && peer.node != options_.id;
-      if (able && (best == nullptr || best->match < peer.match)) {
-        best = &peer;
-      }
-    }
-    if (best != nullptr) {
-      (void)slot.group->transfer_at_once(best->node);
-    }
-  }
-}
-
-size_t Node::led_groups() const {
-  return static_cast<size_t>(std::count_if(slots_.begin(), slots_.end(), [](const Slot& slot) {
-    return slot.group != nullptr && slot.group->leads();
-  }));
-}
-
-void Node::check_invariants() const {
-  for (const Slot& slot : slots_) {
-    if (slot.group != nullptr) {
-      slot.group->raft().check_invariants();
-      ASSERT(slot.group->dirty || slot.group->raft().has_ready() ||
-             slot.group->raft().leader().none() == leaderless_.contains(slot.group->id()));
-    }
-  }
+GroupId Node::group_of_slot(uint16_t slot) const {
+  ASSERT(slot < kSlots && identity().groups > 0);
+  return GroupId(1 + share_of_slot(slot, identity().groups));
 }
 
 }  // namespace quorate::node

@@ -23,12 +23,12 @@ using Suspects = std::vector<GroupId>;
 TEST_F(OneNode, a_suspect_that_is_removed_stays_suspect_until_its_removal_is_durable) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
-  node_->destroy_group(kGroup);
+  node_->replicas().destroy(kGroup);
   run_for(Duration::millis(100));
-  node_->create_group(kGroup);
+  node_->replicas().create(kGroup);
   run_for(Duration::millis(100));
   ASSERT_EQ(node_->identity().suspects, Suspects{kGroup});
-  node_->destroy_group(kGroup);
+  node_->replicas().destroy(kGroup);
   cut_power();
   ASSERT_TRUE(start().ok());
   EXPECT_EQ(node_->identity().suspects, Suspects{kGroup});
@@ -37,11 +37,11 @@ TEST_F(OneNode, a_suspect_that_is_removed_stays_suspect_until_its_removal_is_dur
 TEST_F(OneNode, the_mark_of_a_removed_replica_goes_with_it_but_not_that_of_its_successor) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
-  node_->destroy_group(kGroup);
-  node_->create_group(kGroup);
+  node_->replicas().destroy(kGroup);
+  node_->replicas().create(kGroup);
   run_for(Duration::millis(100));
   EXPECT_EQ(node_->identity().suspects, Suspects{kGroup});
-  node_->destroy_group(kGroup);
+  node_->replicas().destroy(kGroup);
   run_for(Duration::millis(100));
   EXPECT_EQ(node_->identity().suspects, Suspects{});
 }
@@ -57,13 +57,13 @@ TEST_F(OneNode, replicas_that_come_and_go_together_are_marked_by_one_write) {
   };
   const auto destroy_all = [&] {
     for (const GroupId id : all) {
-      node_->destroy_group(id);
+      node_->replicas().destroy(id);
     }
     run_for(Duration::millis(200));
   };
   destroy_all();
-  const uint64_t for_one = syncs_of([&] { node_->create_group(all.front()); });
-  EXPECT_EQ(syncs_of([&] { node_->create_groups(all); }), for_one);
+  const uint64_t for_one = syncs_of([&] { node_->replicas().create(all.front()); });
+  EXPECT_EQ(syncs_of([&] { node_->replicas().create(all); }), for_one);
   EXPECT_EQ(node_->identity().suspects, all);
   EXPECT_LT(syncs_of(destroy_all), all.size());
   EXPECT_EQ(node_->identity().suspects, Suspects{});
@@ -74,7 +74,7 @@ TEST_F(OneNode, replicas_that_come_and_go_together_are_marked_by_one_write) {
 TEST_F(OneNode, a_mark_that_outlived_its_replica_in_a_crash_goes_with_the_next_start) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
-  node_->destroy_group(kGroup);
+  node_->replicas().destroy(kGroup);
   run_for(Duration::millis(100));
   ASSERT_EQ(node_->identity().suspects, Suspects{});
   Identity marked = node_->identity();
@@ -103,8 +103,8 @@ TEST_F(OneNode, a_replica_halts_at_an_entry_of_a_newer_release_and_goes_on_with_
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(5), [&] { return leads(other); }));
   run_for(Duration::seconds(2));
-  EXPECT_TRUE(node_->halted().contains(id));
-  EXPECT_EQ(node_->halted().size(), 1u) << "the other group goes on";
+  EXPECT_TRUE(node_->replicas().halted().contains(id));
+  EXPECT_EQ(node_->replicas().halted().size(), 1u) << "the other group goes on";
   EXPECT_FALSE(leads(id));
   EXPECT_EQ(get("key"), "no answer") << "what stood there before the entry is out of date";
   stop();
@@ -190,7 +190,7 @@ TEST_F(OneNode, what_is_due_by_a_new_command_waits_until_every_member_knows_it) 
   run_release(service::kFormatLevel);
   ASSERT_TRUE(put("{alarm}", "set").ok());  // in the group of "alarm"
   run_for(Duration::seconds(3));
-  EXPECT_TRUE(node_->halted().empty());
+  EXPECT_TRUE(node_->replicas().halted().empty());
   EXPECT_NE(get("alarm"), "rang");
   stop();
   run_release(service::kFormatLevel + 1);
@@ -271,7 +271,7 @@ TEST_F(OneNode, gives_way_to_nobody_where_it_leads) {
   for (const size_t crowd : {1, 128}) {
     options_.crowd = crowd;
     ASSERT_TRUE(start().ok());
-    ASSERT_TRUE(run_until(Duration::seconds(2), [&] { return node_->led_groups() == 3; }));
+    ASSERT_TRUE(run_until(Duration::seconds(2), [&] { return node_->replicas().led() == 3; }));
     run_for(Duration::millis(100));
     const size_t before = timer_->times_given_way;
     EXPECT_TRUE(put("key", "value").ok());
@@ -301,7 +301,7 @@ TEST_F(OneNode, a_founder_that_was_cut_short_takes_no_part_before_it_has_asked) 
   options_.initial.push_back({NodeId(2), sim::Network::address_of(NodeId(2)), "", ""});
   ASSERT_TRUE(start().ok());
   run_for(Duration::seconds(2));
-  EXPECT_TRUE(node_->founding());
+  EXPECT_TRUE(node_->founding().is_pending());
   EXPECT_EQ(node_->group(kGroup), nullptr) << "it would lead alone, and pass for a living cluster";
 }
 
@@ -310,7 +310,8 @@ TEST_F(OneNode, requests_wait_until_the_number_of_groups_is_known_and_are_then_r
   options_.initial.push_back({NodeId(2), sim::Network::address_of(NodeId(2)), "", ""});
   ASSERT_TRUE(start().ok());
   std::vector<std::string> seen;
-  node_->on_size(this, [&] { seen.push_back(std::to_string(node_->groups()) + " groups"); });
+  node_->listeners().on_size(this,
+                             [&] { seen.push_back(std::to_string(node_->groups()) + " groups"); });
   kv_->get({.key = "key"}, {}, [&](const Status& status, const auto&, const auto&) {
     seen.push_back(status.to_string());
   });
@@ -326,7 +327,7 @@ TEST_F(OneNode, requests_wait_until_the_number_of_groups_is_known_and_are_then_r
       "unavailable: this node has only now learned how many groups its cluster has";
   EXPECT_EQ(seen, (std::vector<std::string>{"5 groups", refusal, refusal}))
       << "a request that had been sent to node 2 would be answered for the wrong group";
-  node_->forget_size(this);
+  node_->listeners().forget_size(this);
 }
 
 // Nodes that joined its former cluster still know its address.
@@ -334,10 +335,10 @@ TEST_F(OneNode, a_lone_founder_listens_before_it_founds_a_cluster_anew) {
   options_.lone_founder_listens = Duration::seconds(2);
   ASSERT_TRUE(start().ok());
   run_for(Duration::millis(1'900));
-  EXPECT_TRUE(node_->founding());
+  EXPECT_TRUE(node_->founding().is_pending());
   EXPECT_EQ(node_->group(kGroup), nullptr);
   hear_of_cluster(false, 2, 2);
-  EXPECT_TRUE(node_->founding()) << "somebody else who begins knows nothing";
+  EXPECT_TRUE(node_->founding().is_pending()) << "somebody else who begins knows nothing";
   EXPECT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
 }
 
@@ -345,7 +346,7 @@ TEST_F(OneNode, a_lone_founder_that_hears_of_its_cluster_founds_nothing) {
   options_.lone_founder_listens = Duration::seconds(2);
   ASSERT_TRUE(start().ok());
   hear_of_cluster(true, 2, 2);
-  EXPECT_FALSE(node_->founding());
+  EXPECT_FALSE(node_->founding().is_pending());
   run_for(Duration::seconds(5));
   EXPECT_EQ(node_->group(kGroup), nullptr);
 }
@@ -359,7 +360,7 @@ TEST_F(OneNode, takes_the_number_of_groups_from_the_cluster_that_it_finds) {
   hear_of_cluster(true, 6, 5);
   EXPECT_EQ(node_->groups(), 2u) << "what makes no sense is ignored";
   hear_of_cluster(true, 3, 5);
-  EXPECT_FALSE(node_->founding());
+  EXPECT_FALSE(node_->founding().is_pending());
   EXPECT_EQ(node_->groups(), 5u);
   EXPECT_EQ(node_->identity().partitions, 3u);
   stop();

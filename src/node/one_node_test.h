@@ -101,7 +101,7 @@ class OneNode : public ::testing::Test {
     const Instant end = world_.now() + patience;
     while (world_.now() < end && !reached()) {
       world_.run_until(world_.now() + Duration::millis(5));
-      node_->check_invariants();
+      node_->replicas().check_invariants();
     }
     return reached();
   }

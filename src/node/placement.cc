@@ -73,12 +73,12 @@ Placement::Placement(Node& node, env::Clock& clock, env::Timer& timer, Placement
       options_(std::move(options)),
       now_(clock.now()),
       needed_at_(now_) {
-  node_.set_observer([this](GroupId group) {
+  node_.listeners().set_observer([this](GroupId group) {
     restless_.insert(group);
     hurry();
   });
-  node_.set_routes([this](GroupId group) { return routes(group); });
-  node_.create_group(meta::kMetaGroup);
+  node_.requests().set_routes([this](GroupId group) { return routes(group); });
+  node_.replicas().create(meta::kMetaGroup);
   for (const GroupId group : node_.group_ids()) {
     restless_.insert(group);
   }
@@ -88,8 +88,8 @@ Placement::Placement(Node& node, env::Clock& clock, env::Timer& timer, Placement
 Placement::~Placement() {
   *alive_ = false;
   timer_.cancel(look_timer_);
-  node_.set_observer(nullptr);
-  node_.set_routes(nullptr);
+  node_.listeners().set_observer(nullptr);
+  node_.requests().set_routes(nullptr);
 }
 
 void Placement::arm() {
@@ -149,8 +149,9 @@ void Placement::look() {
     return;
   }
   needed_at_ = is_needed() ? now_ : needed_at_;
-  if (node_.removed()) {
-    node_.give_up_leadership();  // the others' maps say what follows; this copy may never
+  if (node_.peers().is_removed()) {
+    node_.replicas()
+        .give_up_leadership();  // the others' maps say what follows; this copy may never
   }
   const meta::Map* const map = this->map();
   if (map == nullptr) {
@@ -227,7 +228,7 @@ void Placement::keep_replicas(const meta::Map& map) {
     local.push_back({id, std::min(raft.config_index(), raft.commit())});
   }
   const meta::ReplicaWork work = meta::replica_work(map, node_.id(), local);
-  node_.create_groups(work.create);
+  node_.replicas().create(work.create);
   if (!work.create.empty() && node_.group(work.create.back()) == nullptr) {
     node_.note_retry("placement", Status(Code::kUnavailable, "a replica cannot be created"));
     generation_ = 0;  // the disk refused to note them: the next look tries again
@@ -247,7 +248,7 @@ void Placement::destroy_due(const meta::Map& map) {
   keep_replicas(map);  // what the replica itself knows may have changed without the map
   for (auto at = leaving_.begin(); at != leaving_.end();) {
     if (now_ - at->second >= options_.destroy_after && !leads(at->first)) {
-      node_.destroy_group(at->first);
+      node_.replicas().destroy(at->first);
       restless_.erase(at->first);
       unbalanced_.erase(at->first);
       led_.erase(at->first);
@@ -275,7 +276,8 @@ void Placement::keep_self(const meta::Map& map) {
 bool Placement::removed() const {
   const meta::Map* const map = this->map();
   const meta::Node* const self = map == nullptr ? nullptr : map->node(node_.id());
-  return node_.removed() || (self != nullptr && self->state == meta::NodeState::kRemoved);
+  return node_.peers().is_removed() ||
+         (self != nullptr && self->state == meta::NodeState::kRemoved);
 }
 
 // A forced removal leaves groups that count this node among their voters until they have changed
@@ -353,7 +355,7 @@ void Placement::balance(const meta::Map& map) {
   }
   next_balance_ = now_ + options_.balance_interval;
   const size_t moves_max = std::max<size_t>(1, map.groups.size() / kBalanceShare);
-  if (moves_max > 1 && node_.leaderless().size() > moves_max) {
+  if (moves_max > 1 && node_.replicas().leaderless().size() > moves_max) {
     return;  // a crowd looks for leaders: to move others would but hold it up
   }
   size_t moves = 0;
@@ -389,13 +391,13 @@ meta::LeaderView Placement::view_of(const meta::Group& wanted, const Group& grou
   // A peer that has all entries of the last look lags by less than the interval between two looks.
   for (const raft::PeerView& peer : raft.peers()) {
     const bool near = !led.last_seen.none() && peer.match >= led.last_seen && !peer.snapshotting;
-    const bool live = peer.active && node_.peer_alive(peer.node);
+    const bool live = peer.active && node_.peers().is_alive(peer.node);
     view.peers.push_back({peer.node, live, near, peer.doubted});
   }
   view.peers.push_back({node_.id(), true, true, raft.doubted()});
   const auto invite = [&](NodeId node) {
     if (!meta::names(view.config, node) && node != node_.id()) {
-      view.peers.push_back({node, node_.peer_alive(node), false});
+      view.peers.push_back({node, node_.peers().is_alive(node), false});
     }
   };
   for (const meta::Replica& replica : wanted.wanted) {
@@ -452,7 +454,7 @@ void Placement::found_cluster() {
   if (!leads(meta::kMetaGroup)) {
     return;
   }
-  if (const std::optional<meta::Bootstrap> bootstrap = node_.first_map()) {
+  if (const std::optional<meta::Bootstrap> bootstrap = node_.founding().first_map()) {
     say(*bootstrap);
   }
 }
@@ -466,7 +468,7 @@ void Placement::watch_nodes(const meta::Map& map) {
     if (node.state == meta::NodeState::kRemoved || node.state == meta::NodeState::kJoining) {
       continue;
     }
-    const bool alive = node_.peer_alive(node.id);
+    const bool alive = node_.peers().is_alive(node.id);
     Health& health = health_[node.id];
     if (health.alive != alive || health.since == Instant()) {
       health = {alive, now_};

@@ -126,7 +126,7 @@ class TestCluster {
       }
       for (const auto& [id, machine] : machines_) {
         if (machine->node != nullptr) {
-          machine->node->check_invariants();
+          machine->node->replicas().check_invariants();
         }
       }
       if (reached()) {

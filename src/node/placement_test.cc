@@ -107,12 +107,12 @@ TEST_F(PlacementTest, a_node_whose_disk_hangs_delays_no_write_and_soon_leads_not
   sim::DiskModel stuck;
   stuck.sync_min = stuck.sync_max = Duration::seconds(3'600);
   hung.image.set_model(stuck);
-  ASSERT_GT(hung.node->led_groups(), 0u);
+  ASSERT_GT(hung.node->replicas().led(), 0u);
   (void)run_until(Duration::millis(500), [] { return false; });
   EXPECT_GE(answered_.size() + 1, written_) << "the other disks are a majority";
-  EXPECT_GT(hung.node->led_groups(), 0u) << "a disk may be slow for a moment";
-  EXPECT_TRUE(run_until(Duration::seconds(2), [&] { return hung.node->led_groups() == 0; }));
-  EXPECT_FALSE(run_until(Duration::seconds(20), [&] { return hung.node->led_groups() > 0; }));
+  EXPECT_GT(hung.node->replicas().led(), 0u) << "a disk may be slow for a moment";
+  EXPECT_TRUE(run_until(Duration::seconds(2), [&] { return hung.node->replicas().led() == 0; }));
+  EXPECT_FALSE(run_until(Duration::seconds(20), [&] { return hung.node->replicas().led() > 0; }));
   hung.image.set_model(sim::DiskModel());
 }
 

@@ -2,6 +2,7 @@
 // CachingPorts: what Caching needs of its node.
 #pragma once
 
+#include <memory>
 #include <string>
 
 #include "base/ids.h"
@@ -41,5 +42,9 @@ class CachingPorts : public coherence::Leadership {
   [[nodiscard]] virtual Instant now() const = 0;
   [[nodiscard]] virtual Stamp wall() const = 0;  // what this node stamps with
 };
+
+struct Shell;
+// The ports of a real node. `shell` must outlive them.
+[[nodiscard]] std::unique_ptr<CachingPorts> make_caching_ports(Shell& shell);
 
 }  // namespace quorate::node

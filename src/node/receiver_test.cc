@@ -42,8 +42,8 @@ class Receiver : public OneNode {
   void replace(GroupId id) {
     ASSERT_TRUE(start().ok());
     ASSERT_TRUE(run_until(Duration::seconds(2), [&] { return leads(id); }));
-    node_->destroy_group(id);
-    node_->create_group(id);
+    node_->replicas().destroy(id);
+    node_->replicas().create(id);
   }
   void send(GroupId id, const std::string& bytes, size_t begin, size_t end, uint64_t index) {
     raft::SnapshotPiece piece;
@@ -96,7 +96,7 @@ TEST_F(Receiver, what_was_received_before_a_restart_need_not_be_sent_again) {
   run_for(Duration::millis(50));
   stop();
   ASSERT_TRUE(start().ok());
-  node_->create_group(kGroup);
+  node_->replicas().create(kGroup);
   send(kGroup, bytes, 0, 1'000, kEntries);
   run_for(Duration::millis(50));
   send(kGroup, bytes, kBlock, bytes.size(), kEntries);
@@ -161,21 +161,21 @@ TEST_F(Receiver, a_snapshot_of_a_newer_release_halts_the_replica_until_that_rele
   run_for(Duration::millis(50));
   const std::string why = "snapshot 1: it needs format level " + std::to_string(kNewer) +
                           ", and this release knows level " + std::to_string(service::kFormatLevel);
-  ASSERT_TRUE(node_->halted().contains(kGroup));
-  EXPECT_EQ(node_->halted().at(kGroup), why);
+  ASSERT_TRUE(node_->replicas().halted().contains(kGroup));
+  EXPECT_EQ(node_->replicas().halted().at(kGroup), why);
   EXPECT_EQ(node_->counters().snapshots_installed, 0u);
   EXPECT_EQ(node_->group(kGroup)->raft().last_index(), Index(1)) << "it goes on to store the log";
   stop();
 
   use_release(service::kFormatLevel);
   ASSERT_TRUE(start().ok());
-  ASSERT_TRUE(node_->halted().contains(kGroup));
-  EXPECT_EQ(node_->halted().at(kGroup), why);
+  ASSERT_TRUE(node_->replicas().halted().contains(kGroup));
+  EXPECT_EQ(node_->replicas().halted().at(kGroup), why);
   stop();
 
   use_release(kNewer);
   ASSERT_TRUE(start().ok());
-  EXPECT_TRUE(node_->halted().empty());
+  EXPECT_TRUE(node_->replicas().halted().empty());
   EXPECT_EQ(node_->group(kGroup)->machine().digest(), newer.digest());
 }
 
@@ -187,7 +187,7 @@ TEST_F(Receiver, placement_shows_no_half_of_the_cluster_state) {
   Placement placement(*node_, *clock_, *timer_, {});
   service::GroupMachine machine(registry_, kMeta);
   service::meta::Principal last;
-  std::vector<service::meta::Command> commands = {*node_->first_map()};
+  std::vector<service::meta::Command> commands = {*node_->founding().first_map()};
   for (int i = 0; i < 20; ++i) {
     last.name = "user" + std::to_string(10 + i);
     last.hash = "a hash";

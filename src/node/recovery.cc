@@ -1,31 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// Recovery: from a data directory to running replicas.
-//
-// Per group two things are on disk: the newest snapshot and the log. Four cases:
-//   snapshot at or above the log's start      restore it; the log goes on from there
-//   snapshot above the log's end, or of       the crash came between installing and compacting:
-//   another term than the log's entry there   the log is emptied and begins after the snapshot
-//   no snapshot, log from index 1             the machine starts empty and the log rebuilds it
-//   no usable snapshot, log begins later      the state is lost: the replica starts empty, keeps
-//                                             its vote, and neither votes nor stands until a leader
-//                                             has brought it up to date
+#include "node/recovery.h"
+
 #include <algorithm>
 #include <map>
 
-#include "base/hash.h"
-#include "base/limits.h"
-#include "base/prng.h"
-#include "node/node.h"
+#include "node/replicas.h"
+#include "node/turns.h"
 #include "raft/config_change.h"
 
 namespace quorate::node {
 namespace {
-
-// Bytes that may be in flight to one peer, of all groups together and of one of many: a tenth of a
-// second of an ordinary network, so that large values do not delay heartbeats until the leader is
-// deposed.
-constexpr size_t kLinkBytesMax = 12 * 1024 * 1024;
-constexpr size_t kGroupBytesMin = 256 * 1024;
 
 // By this file in the data directory, its owner accepts that damaged entries are lost which no
 // other node has. One start does so, and removes it.
@@ -115,12 +99,12 @@ bool is_only_voter(const wal::RecoveredGroup& log, const wal::SnapshotStore& sna
 
 // Puts an entry without content in the place of each that is lost, in the groups that no other node
 // has. Returns these groups.
-std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, wal::Wal& wal,
-                                   const wal::SnapshotStore& snapshots, const Options& options,
-                                   std::vector<std::string>& notes) {
+std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storage& storage,
+                                   const Options& options) {
+  wal::Wal& wal = storage.wal();
   std::vector<GroupId> settled;
   for (wal::RecoveredGroup& log : groups) {
-    if (!is_only_voter(log, snapshots, options)) {
+    if (!is_only_voter(log, storage.snapshots(), options)) {
       continue;
     }
     const std::string name = "group " + std::to_string(log.group.value());
@@ -135,13 +119,13 @@ std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, wal::W
         }
         wal.append(log.group, nullptr, {&empty, 1});
       }
-      notes.push_back(name + " goes on without its entries " + std::to_string(hole.first.value()) +
-                      " to " + std::to_string(hole.last.value()));
+      storage.note(name + " goes on without its entries " + std::to_string(hole.first.value()) +
+                   " to " + std::to_string(hole.last.value()));
     }
     if (std::exchange(log.tail_suspect, false)) {
       wal.trust(log.group);
-      notes.push_back(name + " goes on without what may have followed entry " +
-                      std::to_string(log.last.value()));
+      storage.note(name + " goes on without what may have followed entry " +
+                   std::to_string(log.last.value()));
     }
     settled.push_back(log.group);
   }
@@ -169,101 +153,28 @@ Status explained(const Status& refused, GroupId id, env::Disk& disk, const std::
                     "version that wrote it, make a backup, and restore it into a new cluster");
 }
 
-}  // namespace
+// Makes replicas of the logs and the snapshots.
+class Loader {
+ public:
+  Loader(env::Disk& disk, Shell& shell, Founding& founding)
+      : disk_(disk), shell_(shell), storage_(shell.storage), founding_(founding) {}
 
-Result<std::unique_ptr<Node>> Node::open(const World& world, const Options& options) {
-  if (options.id.none()) {
-    return Status(Code::kInvalidArgument, "a node needs an id above zero");
-  }
-  if (options.groups == 0 || options.groups > kSlots) {
-    return Status(Code::kInvalidArgument,
-                  "the number of groups must be from 1 to " + std::to_string(kSlots));
-  }
-  if (options.partitions > options.groups) {
-    return Status(Code::kInvalidArgument,
-                  "the default keyspace cannot have more partitions than there are groups");
-  }
-  std::unique_ptr<Node> node(new Node(world, options));
-  RETURN_IF_ERROR(node->recover());
-  store_program(world.disk, options.program);
-  world.net.set_handler(node.get());
-  node->arm_tick();
-  node->schedule_turn();
-  return node;
-}
+  [[nodiscard]] Status load_groups(std::vector<wal::RecoveredGroup> recovered);
 
-Status Node::recover() {
-  Result<std::optional<Identity>> loaded = load_identity(world_.disk);
-  RETURN_IF_ERROR(loaded);
-  const bool fresh = !loaded->has_value();
-  if (fresh) {
-    const uint32_t partitions = options_.partitions > 0 ? options_.partitions : options_.groups;
-    identity_ = {options_.cluster_id, options_.id, options_.groups, partitions, false, {}};
-    RETURN_IF_ERROR(store_identity(world_.disk, identity_));
-  } else {
-    identity_ = **loaded;
-    if (identity_.node != options_.id) {
-      return Status(Code::kInvalidArgument,
-                    "the data directory belongs to node " + std::to_string(identity_.node.value()) +
-                        ", not to node " + std::to_string(options_.id.value()));
-    }
-  }
-  if (const std::optional<Duration> kept = clock_file_.load()) {
-    Shell::clock.go_on(*kept);
-  }
-  Result<std::unique_ptr<wal::SnapshotStore>> store =
-      wal::SnapshotStore::open(world_.disk, options_.snapshot_directory);
-  RETURN_IF_ERROR(store);
-  snapshots_ = std::move(*store);
-  wal::Options wal_options = options_.wal;
-  wal_options.kinds_kept = {static_cast<uint8_t>(raft::EntryKind::kConfig)};
-  wal_options.is_alone = [this](GroupId id, const wal::RecoveredGroup* found) {
-    if (found != nullptr) {
-      return is_only_voter(*found, *snapshots_, options_);
-    }
-    Group* const replica = group(id);
-    const bool is_alone = replica != nullptr && is_only_voter(replica->raft().config(), options_);
-    if (is_alone) {
-      activate(*replica);  // if it is quiet: a snapshot may have to replace the entry
-    }
-    return is_alone;
-  };
-  Result<wal::Wal::Opened> opened =
-      wal::Wal::open(world_.disk, world_.clock, world_.timer, wal_options);
-  RETURN_IF_ERROR(opened);
-  wal_ = std::move(opened->wal);
-  notes_ = std::move(opened->notes);
-  Shell::counters.start_damages = opened->damages;
-  Shell::counters.start_damages += snapshots_->notes().size();
-  notes_.insert(notes_.end(), snapshots_->notes().begin(), snapshots_->notes().end());
-  slots_.resize(identity_.groups + 1);
-  if (identity_.established && opened->groups.empty()) {
-    ++Shell::counters.start_damages;
-    notes_.push_back("the directory has belonged to a cluster, but its log is gone");
-  }
-  if (world_.disk.open(kLossAccepted, env::OpenMode::kRead).ok()) {
-    const std::vector<GroupId> settled =
-        accept_losses(opened->groups, *wal_, *snapshots_, options_, notes_);
-    RETURN_IF_ERROR(set_suspects(settled, false));  // earlier starts have marked them
-    RETURN_IF_ERROR(world_.disk.remove(kLossAccepted));
-  }
-  RETURN_IF_ERROR(load_groups(std::move(opened->groups)));
-  if (!identity_.established) {
-    return begin_founding(opened->groups_unknown);
-  }
-  // The process crashed between the removal of a replica and that of its mark. If the log has lost
-  // groups, the mark is all that is left of them.
-  for (const GroupId id : identity_.suspects) {
-    if (group(id) == nullptr && !opened->groups_unknown) {
-      gone_.emplace_back(id, slots_[id.value()].birth);
-    }
-  }
-  return Status::success();
-}
+ private:
+  [[nodiscard]] Status load_group(const wal::RecoveredGroup& log,
+                                  const wal::SnapshotInfo* snapshot);
+  [[nodiscard]] Status restore_machine(GroupId id, service::GroupMachine& machine, Stamp& stamp);
 
-Status Node::load_groups(std::vector<wal::RecoveredGroup> recovered) {
+  env::Disk& disk_;
+  Shell& shell_;
+  Storage& storage_;
+  Founding& founding_;
+};
+
+Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
   std::map<GroupId, wal::SnapshotInfo> snapshots;
-  for (wal::SnapshotInfo& info : snapshots_->list()) {
+  for (wal::SnapshotInfo& info : storage_.snapshots().list()) {
     const GroupId group = info.group;
     snapshots[group] = std::move(info);
   }
@@ -280,23 +191,24 @@ Status Node::load_groups(std::vector<wal::RecoveredGroup> recovered) {
     wal::RecoveredGroup log;
     log.group = group;
     log.tail_suspect = true;
-    notes_.push_back("group " + std::to_string(group.value()) + " has a snapshot but no log");
+    storage_.note("group " + std::to_string(group.value()) + " has a snapshot but no log");
     RETURN_IF_ERROR(load_group(log, &info));
   }
   // A replica itself may find that something is missing, and the next start must know that, too.
   std::vector<GroupId> suspects;
   std::string stuck;
-  for (const GroupId id : group_ids()) {
-    const raft::Node& replica = group(id)->raft();
+  for (const GroupId id : shell_.replicas.ids()) {
+    const raft::Node& replica = shell_.replicas.find(id)->raft();
     if (replica.suspect()) {
       suspects.push_back(id);
     }
-    if ((replica.suspect() || replica.has_holes()) && is_only_voter(replica.config(), options_)) {
+    if ((replica.suspect() || replica.has_holes()) &&
+        is_only_voter(replica.config(), shell_.options)) {
       stuck += (stuck.empty() ? "" : ", ") + std::to_string(id.value());
     }
   }
   if (!stuck.empty()) {
-    notes_.push_back(
+    storage_.note(
         "a part of the log is damaged, and no other node has it. These groups do not "
         "serve: " +
         stuck +
@@ -306,20 +218,22 @@ Status Node::load_groups(std::vector<wal::RecoveredGroup> recovered) {
         "\" in the data directory and restart the "
         "node");
   }
-  return set_suspects(suspects, true);
+  return storage_.set_suspects(suspects, true);
 }
 
-Status Node::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInfo* snapshot) {
-  if (log.group.value() >= slots_.size()) {
+Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInfo* snapshot) {
+  if (log.group.value() > storage_.identity().groups) {
     return Status(Code::kCorrupted, "the log names group " + std::to_string(log.group.value()) +
                                         ", which this cluster does not have");
   }
   raft::Restored restored;
   restored.hard_state = hard_state_of(log.state);
   restored.tail_suspect =
-      log.tail_suspect ||
-      std::binary_search(identity_.suspects.begin(), identity_.suspects.end(), log.group);
-  lived_ = lived_ || log.state.term > Term(1);
+      log.tail_suspect || std::binary_search(storage_.identity().suspects.begin(),
+                                             storage_.identity().suspects.end(), log.group);
+  if (log.state.term > Term(1)) {  // the founders all begin in term 1
+    founding_.note_life();
+  }
   restored.last = log.last;
   if (snapshot != nullptr && snapshot->index >= log.compacted) {
     Result<raft::SnapshotMeta> meta = meta_of(*snapshot);
@@ -335,22 +249,22 @@ Status Node::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInfo*
       restored.tail_suspect |= meta->index < log.last && is_lost(log, meta->index);
     }
     if (meta->index > log.compacted) {
-      wal_->compact(log.group, meta->index, meta->term);
+      storage_.wal().compact(log.group, meta->index, meta->term);
     }
   } else if (!log.compacted.none()) {
-    if (is_only_member(group(GroupId(0)), options_.id)) {
+    if (is_only_member(shell_.replicas.find(GroupId(0)), shell_.options.id)) {
       return Status(Code::kCorrupted,
                     "no snapshot of group " + std::to_string(log.group.value()) +
                         " can be read, and no other node has its state; the files were left as "
                         "they are: restore the directory or a backup");
     }
-    notes_.push_back("group " + std::to_string(log.group.value()) +
-                     " lost its snapshot and will be brought up to date by its leader");
-    wal_->remove_group(log.group);
+    storage_.note("group " + std::to_string(log.group.value()) +
+                  " lost its snapshot and will be brought up to date by its leader");
+    storage_.wal().remove_group(log.group);
     // An older snapshot that remains would be taken for newer than the one that the leader sends.
-    snapshots_->remove_group(log.group);
+    storage_.snapshots().remove_group(log.group);
     const wal::State kept = log.state;
-    wal_->append(log.group, &kept, {});
+    storage_.wal().append(log.group, &kept, {});
     restored.last = Index();
     restored.hard_state.commit = Index();
     restored.tail_suspect = true;
@@ -363,27 +277,27 @@ Status Node::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInfo*
     restored.configs = configs_of(log, restored.snapshot.index);
     restored.holes = holes_of(log, restored.snapshot.index);
   }
-  std::unique_ptr<service::GroupMachine> machine = new_machine(log.group);
+  std::unique_ptr<service::GroupMachine> machine = shell_.replicas.new_machine(log.group);
   Stamp stamp;
   const Index index = restored.snapshot.index;
   const Status known = index.none() ? Status() : restore_machine(log.group, *machine, stamp);
   if (!known.ok() && known.code() != Code::kPreconditionFailed) {
     return known;
   }
-  Group& group = add_group(log.group, {std::move(restored), std::move(machine), stamp});
+  Group& group = shell_.replicas.add(log.group, {std::move(restored), std::move(machine), stamp});
   if (!known.ok()) {
     group.halt("snapshot " + std::to_string(index.value()) + ": " + known.message());
   }
   if (group.raft().has_ready()) {
-    mark_dirty(group);  // an only voter stands at once
+    shell_.turns.mark_dirty(group);  // an only voter stands at once
   }
   return Status::success();
 }
 
-Status Node::restore_machine(GroupId id, service::GroupMachine& machine, Stamp& stamp) {
+Status Loader::restore_machine(GroupId id, service::GroupMachine& machine, Stamp& stamp) {
   constexpr size_t kPieceBytes = 1024 * 1024;
   constexpr size_t kStampBytes = 8;
-  Result<std::unique_ptr<wal::SnapshotReader>> reader = snapshots_->newest(id);
+  Result<std::unique_ptr<wal::SnapshotReader>> reader = storage_.snapshots().newest(id);
   RETURN_IF_ERROR(reader);
   machine.restore_begin();
   uint64_t offset = 0;
@@ -391,7 +305,7 @@ Status Node::restore_machine(GroupId id, service::GroupMachine& machine, Stamp& 
     const Result<std::string> piece = (*reader)->read(offset, kPieceBytes);
     RETURN_IF_ERROR(piece);
     if (piece->empty()) {
-      return explained(machine.restore_end(), id, world_.disk, options_.program);
+      return explained(machine.restore_end(), id, disk_, shell_.options.program);
     }
     std::string_view rest = *piece;
     if (offset == 0) {
@@ -401,42 +315,51 @@ Status Node::restore_machine(GroupId id, service::GroupMachine& machine, Stamp& 
       stamp = Reader(rest).stamp();
       rest.remove_prefix(kStampBytes);
     }
-    RETURN_IF_ERROR(explained(machine.restore_piece(rest), id, world_.disk, options_.program));
+    RETURN_IF_ERROR(explained(machine.restore_piece(rest), id, disk_, shell_.options.program));
     offset += piece->size();
   }
 }
 
-raft::Options Node::raft_options(GroupId id) const {
-  raft::Options result = options_.raft;
-  result.id = options_.id;
-  result.cached_bytes_max =
-      std::min(result.cached_bytes_max, limits::kEntryCacheBytesMax / (identity_.groups + 1));
-  // All groups share one link to a peer, and heartbeats wait behind the data in flight.
-  result.inflight_bytes_max = std::min(
-      result.inflight_bytes_max, std::max(kLinkBytesMax / (identity_.groups + 1), kGroupBytesMin));
-  result.seed = mix64(options_.seed ^ (uint64_t{id.value()} << 32) ^ options_.id.value());
-  return result;
-}
+}  // namespace
 
-std::unique_ptr<service::GroupMachine> Node::new_machine(GroupId id) const {
-  return std::make_unique<service::GroupMachine>(world_.registry, id);
-}
-
-Group& Node::add_group(GroupId id, ReplicaState state) {
-  Slot& slot = slots_[id.value()];
-  ASSERT(slot.group == nullptr, "one replica of a group on a node");
-  slot.birth = ++births_;
-  slot.group =
-      std::make_unique<Group>(id, raft_options(id), std::move(state), static_cast<Shell&>(*this));
-  for (const NodeId peer : peers_) {
-    if (!is_linked(peer)) {
-      slot.group->on_link(peer, false, now_);
+Status recover(const World& world, Shell& shell, Founding& founding, Ticks& ticks) {
+  Storage& storage = shell.storage;
+  RETURN_IF_ERROR(storage.open_identity());
+  wal::Options wal_options = shell.options.wal;
+  wal_options.kinds_kept = {static_cast<uint8_t>(raft::EntryKind::kConfig)};
+  // The log asks this whenever it cannot read an entry, also long after the start.
+  wal_options.is_alone = [&shell, &ticks](GroupId id, const wal::RecoveredGroup* found) {
+    if (found != nullptr) {
+      return is_only_voter(*found, shell.storage.snapshots(), shell.options);
+    }
+    Group* const replica = shell.replicas.find(id);
+    const bool is_alone =
+        replica != nullptr && is_only_voter(replica->raft().config(), shell.options);
+    if (is_alone) {
+      ticks.activate(*replica);  // if it is quiet: a snapshot may have to replace the entry
+    }
+    return is_alone;
+  };
+  Result<wal::Wal::Opened> opened = storage.open_log(world.clock, wal_options);
+  RETURN_IF_ERROR(opened);
+  shell.replicas.make_room(storage.identity().groups);
+  if (world.disk.open(kLossAccepted, env::OpenMode::kRead).ok()) {
+    const std::vector<GroupId> settled = accept_losses(opened->groups, storage, shell.options);
+    RETURN_IF_ERROR(storage.set_suspects(settled, false));  // earlier starts have marked them
+    RETURN_IF_ERROR(world.disk.remove(kLossAccepted));
+  }
+  RETURN_IF_ERROR(Loader(world.disk, shell, founding).load_groups(std::move(opened->groups)));
+  if (!storage.identity().established) {
+    return founding.begin(opened->groups_unknown, shell.clock.now());
+  }
+  // The process crashed between the removal of a replica and that of its mark. If the log has lost
+  // groups, the mark is all that is left of them.
+  for (const GroupId id : storage.identity().suspects) {
+    if (shell.replicas.find(id) == nullptr && !opened->groups_unknown) {
+      shell.replicas.note_gone(id);
     }
   }
-  retime(*slot.group);
-  leaderless_[id] = Instant();
-  activate(*slot.group);
-  return *slot.group;
+  return Status::success();
 }
 
 }  // namespace quorate::node

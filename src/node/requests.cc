@@ -1,37 +1,57 @@
 // SPDX-License-Identifier: Apache-2.0
-// The requests of clients and of other nodes: served here, or forwarded.
+#include "node/requests.h"
+
 #include <algorithm>
 #include <utility>
 
+#include "base/prng.h"
 #include "node/caching.h"
-#include "node/node.h"
+#include "node/peers.h"
+#include "node/replicas.h"
+#include "node/turns.h"
 
 namespace quorate::node {
 
-void Node::propose(const service::Command& command, service::Done done) {
-  Group* const here = group(command.group);
+Requests::Requests(const World& world, Shell& shell, const Founding& founding, uint64_t incarnation)
+    : shell_(shell),
+      founding_(founding),
+      calls_(world.clock, world.timer, shell.lanes.ordered()),
+      forwarder_(*this, shell.options.id),
+      repeater_(*this, world.registry, shell.counters,
+                {shell.options.id,
+                 service::session_of_node(mix64(incarnation) + mix64(shell.options.id.value()))}),
+      entrance_(shell.options.cached, world.clock, world.timer) {
+  calls_.set_handler([this](NodeId from, std::string_view request, rpc::Calls::Answer answer) {
+    on_call(from, request, std::move(answer));
+  });
+}
+
+void Requests::propose(const service::Command& command, service::Done done) {
+  Group* const here = shell_.replicas.find(command.group);
   const bool leads = here != nullptr && here->leads();
   const bool must_enter = entrance_.must_wait(command, leads);
-  if (leads && !must_enter && failure_.ok() &&
+  // A command must not overtake those that wait in the forwarder. Commands with kOwnSession keep no
+  // order.
+  if (leads && !must_enter && shell_.storage.failure().ok() &&
       (command.session == service::kOwnSession || !forwarder_.has_line(command.group))) {
-    here->propose(command, std::move(done), now_ + command.timeout);
+    here->propose(command, std::move(done), shell_.now + command.timeout);
     return;
   }
-  auto request = to_forward(command, Shell::clock.now() + command.timeout, std::move(done));
+  auto request = to_forward(command, shell_.clock.now() + command.timeout, std::move(done));
   if (must_enter) {
     forward_in_turn(std::move(request));
     return;
   }
-  ++Shell::counters.forwarded;
+  ++shell_.counters.forwarded;
   forward(std::move(request));
 }
 
-void Node::forward(std::unique_ptr<Forwarded> command) {
+void Requests::forward(std::unique_ptr<Forwarded> command) {
   command->session == service::kOwnSession ? repeater_.start(std::move(command))
                                            : forwarder_.start(std::move(command));
 }
 
-void Node::forward_in_turn(std::unique_ptr<Forwarded> command) {
+void Requests::forward_in_turn(std::unique_ptr<Forwarded> command) {
   const service::Command view = command_of(*command, now());
   service::Done done = std::move(command->done);
   entrance_.add(view, std::move(done),
@@ -41,45 +61,33 @@ void Node::forward_in_turn(std::unique_ptr<Forwarded> command) {
                 });
 }
 
-Term Node::term_led(GroupId id) const {
-  const Group* const here = group(id);
-  return here != nullptr && here->leads() ? here->raft().term() : Term();
-}
-
-void Node::propose_here(const service::Command& command, Instant deadline) {
+void Requests::propose_here(const service::Command& command, Instant deadline) {
   const auto ignore = [](const Status&, std::string_view, const service::Origin&) {};
-  group(command.group)->propose(command, ignore, deadline);
+  shell_.replicas.find(command.group)->propose(command, ignore, deadline);
 }
 
-void Node::query(const service::Query& query, service::Done done) {
-  forward_read(ForwardKind::kQuery, query, std::move(done));
-}
-
-void Node::heartbeat(const service::Query& beat, service::Done done) {
-  forward_read(ForwardKind::kHeartbeat, beat, std::move(done));
-}
-
-void Node::forward_read(ForwardKind kind, const service::Query& query, service::Done done) {
+void Requests::read(ForwardKind kind, const service::Query& query, service::Done done) {
   auto request = std::make_unique<Forwarded>();
   request->kind = kind;
   request->group = query.group;
   request->service = query.service;
   request->mode = query.mode;
   request->body = std::string(query.body);
-  request->deadline = Shell::clock.now() + query.timeout;
+  request->deadline = shell_.clock.now() + query.timeout;
   request->done = std::move(done);
   forwarder_.start(std::move(request));
 }
 
-void Node::take_back(GroupId id, const service::BatchCommand& command, service::Done done,
-                     TakenBack how) {
+void Requests::take_back(GroupId id, const service::BatchCommand& command, service::Done done,
+                         TakenBack how) {
   const bool is_own = command.session == service::kOwnSession;
+  // Only the node that owns the session may repeat such a command (repeater.h).
   if (!is_own && service::is_of_node(command.session)) {
     done(Status(Code::kNotLeader, "this node does not lead the group any more"), {},
-         {id, {}, {}, options_.id});
+         {id, {}, {}, shell_.options.id});
     return;
   }
-  ++Shell::counters.forwarded;
+  ++shell_.counters.forwarded;
   auto request = to_forward({id,
                              command.service,
                              command.session,
@@ -93,56 +101,42 @@ void Node::take_back(GroupId id, const service::BatchCommand& command, service::
          : forwarder_.take_back(std::move(request), how.first);
 }
 
-void Node::hand_on(GroupId id, WaitingRead read) {
-  const Duration left = read.deadline - Shell::clock.now();
-  if (!read.keeper.none()) {
-    read.done = Caching::without_keeping(std::move(read.done));
+void Requests::hand_on(GroupId id, WaitingRead waiting) {
+  const Duration left = waiting.deadline - shell_.clock.now();
+  if (!waiting.keeper.none()) {
+    waiting.done = Caching::without_keeping(std::move(waiting.done));
   }
-  forward_read(ForwardKind::kQuery, {id, read.service, {}, read.body, left}, std::move(read.done));
+  read(ForwardKind::kQuery, {id, waiting.service, {}, waiting.body, left}, std::move(waiting.done));
 }
 
-service::LocalRead Node::look(GroupId id, service::ServiceId service) {
-  Group* const here = group(id);
-  return here == nullptr || !failure_.ok() ? service::LocalRead{} : here->look(service);
-}
-
-service::LocalRead Node::read_here(GroupId id, service::ServiceId service, service::ReadMode mode) {
-  Group* const here = group(id);
-  return here == nullptr || !failure_.ok() ? service::LocalRead{}
-                                           : here->read_here(service, mode_of(id, service, mode));
-}
-
-service::LocalRead Node::read_if_leader(GroupId id, service::ServiceId service) {
-  const Group* const here = group(id);
-  return here != nullptr && here->leads()
-             ? read_here(id, service, {service::Consistency::kEventual, {}})
-             : service::LocalRead{};
+service::LocalRead Requests::read_here(GroupId id, service::ServiceId service,
+                                       service::ReadMode mode) {
+  Group* const here = shell_.replicas.find(id);
+  return here == nullptr || !shell_.storage.failure().ok()
+             ? service::LocalRead{}
+             : here->read_here(service, mode_of(id, service, mode));
 }
 
 // A replica that never had a leader in this process may not have replayed its log.
-service::ReadMode Node::mode_of(GroupId id, service::ServiceId service,
-                                service::ReadMode asked) const {
+service::ReadMode Requests::mode_of(GroupId id, service::ServiceId service,
+                                    service::ReadMode asked) const {
   constexpr Duration kElectionsTake = Duration::seconds(2);
-  if (options_.minority_reads != service ||
+  if (shell_.options.minority_reads != service ||
       asked.consistency != service::Consistency::kLinearizable) {
     return asked;
   }
-  const auto since = leaderless_.find(id);
-  const bool is_cut_off = since != leaderless_.end() && since->second != Instant() &&
-                          now_ - since->second >= kElectionsTake + round_trip() * 8;
+  const auto since = shell_.replicas.leaderless().find(id);
+  const bool is_cut_off = since != shell_.replicas.leaderless().end() &&
+                          since->second != Instant() &&
+                          shell_.now - since->second >= kElectionsTake + round_trip() * 8;
   return is_cut_off ? service::ReadMode{service::Consistency::kEventual, {}} : asked;
 }
 
-GroupId Node::group_of_slot(uint16_t slot) const {
-  ASSERT(slot < kSlots && identity_.groups > 0);
-  return GroupId(1 + share_of_slot(slot, identity_.groups));
-}
-
-bool Node::serve_here(Forwarded& request) {
-  Group* const here = group(request.group);
+bool Requests::serve_here(Forwarded& request) {
+  Group* const here = shell_.replicas.find(request.group);
   // A witness has no state to answer from, and a halted replica none that is up to date.
-  if (here == nullptr || !failure_.ok() || options_.raft.witness || here->is_halted() ||
-      awaits_founders()) {
+  if (here == nullptr || !shell_.storage.failure().ok() || shell_.options.raft.witness ||
+      here->is_halted() || founding_.awaits_founders()) {
     return false;
   }
   if (request.kind == ForwardKind::kLook || request.kind == ForwardKind::kChange) {
@@ -152,7 +146,7 @@ bool Node::serve_here(Forwarded& request) {
     if (!here->leads()) {
       return false;
     }
-    here->propose(command_of(request, now_), std::move(request.done), request.deadline);
+    here->propose(command_of(request, shell_.now), std::move(request.done), request.deadline);
     return true;
   }
   // The setting only holds for this node's own clients.
@@ -171,7 +165,7 @@ bool Node::serve_here(Forwarded& request) {
   read.done = std::move(request.done);
   read.deadline = request.deadline;
   if (request.kind == ForwardKind::kFetch) {
-    read.keeper = request.asked_by.none() ? options_.id : request.asked_by;
+    read.keeper = request.asked_by.none() ? shell_.options.id : request.asked_by;
   }
   if (is_beat) {
     here->heartbeat(std::move(read));
@@ -181,26 +175,37 @@ bool Node::serve_here(Forwarded& request) {
   return true;
 }
 
-bool Node::outcome_open(GroupId id) {
-  const Group* const here = group(id);
+bool Requests::serve_at_home(Forwarded& request) {
+  if (!shell_.replicas.find(request.group)->leads() || !shell_.caching.is_on()) {
+    return false;
+  }
+  shell_.caching.take({request.group, std::move(request.body), request.kind == ForwardKind::kChange,
+                       request.deadline,
+                       request.asked_by.none() ? shell_.options.id : request.asked_by,
+                       std::move(request.done)});
+  return true;
+}
+
+bool Requests::outcome_open(GroupId id) {
+  const Group* const here = shell_.replicas.find(id);
   return here != nullptr && here->outcome_open();
 }
 
-void Node::overtake(GroupId id) {
-  if (Group* const here = group(id); here != nullptr) {
+void Requests::overtake(GroupId id) {
+  if (Group* const here = shell_.replicas.find(id); here != nullptr) {
     here->overtake();
   }
 }
 
-NodeId Node::leader_of(GroupId id) {
-  const Group* const here = group(id);
+NodeId Requests::leader_of(GroupId id) {
+  const Group* const here = shell_.replicas.find(id);
   return here == nullptr ? NodeId() : here->raft().leader();
 }
 
-std::vector<NodeId> Node::holders_of(GroupId id) {
+std::vector<NodeId> Requests::holders_of(GroupId id) {
   // Every replica can name the leader. A replica here that is still empty, or that the group has
   // let go, knows less than the map, which every node has. A founder may not even know the groups.
-  const Group* const here = group(id);
+  const Group* const here = shell_.replicas.find(id);
   std::vector<NodeId> holders;
   if (here != nullptr) {
     holders = here->raft().config().voters;
@@ -210,16 +215,37 @@ std::vector<NodeId> Node::holders_of(GroupId id) {
       holders.push_back(node);
     }
   }
-  return holders.empty() && !founding_ ? peers_ : holders;
+  return holders.empty() && !founding_.is_pending() ? shell_.peers.all() : holders;
 }
 
-void Node::call(NodeId target, std::string request, Duration timeout,
-                UniqueFunction<void(const Status&, std::string_view)> done) {
+// The first holder is the leader, as far as this node knows.
+NodeId Requests::nearer_holder_of(GroupId id) {
+  const std::vector<NodeId> holders =
+      round_trip() > Duration() ? holders_of(id) : std::vector<NodeId>();
+  NodeId nearest;
+  Duration limit =
+      holders.empty() ? Duration() : shell_.peers.distances().followed(holders.front()) / 2;
+  for (const NodeId holder : holders) {
+    if (holder != shell_.options.id && peer_alive(holder) &&
+        shell_.peers.distances().followed(holder) < limit) {
+      nearest = holder;
+      limit = shell_.peers.distances().followed(holder);
+    }
+  }
+  return nearest;
+}
+
+bool Requests::peer_alive(NodeId peer) const { return shell_.peers.is_alive(peer); }
+
+Duration Requests::round_trip() const { return shell_.peers.distances().farthest(); }
+
+void Requests::call(NodeId target, std::string request, Duration timeout,
+                    UniqueFunction<void(const Status&, std::string_view)> done) {
   calls_.call(target, request, timeout, std::move(done));
-  schedule_turn();
+  shell_.turns.schedule();
 }
 
-void Node::ask(NodeId peer, std::string_view question, Duration timeout, Told done) {
+void Requests::ask(NodeId peer, std::string_view question, Duration timeout, Told done) {
   call(peer, encode_question(question), timeout,
        [done = std::move(done)](const Status& status, std::string_view bytes) mutable {
          const Result<ForwardAnswer> answer =
@@ -228,21 +254,21 @@ void Node::ask(NodeId peer, std::string_view question, Duration timeout, Told do
        });
 }
 
-void Node::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer) {
+void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer) {
   if (const std::optional<std::string_view> question = decode_question(bytes)) {
     const Status status = answerer_ ? Status() : Status(Code::kUnavailable, "nobody answers here");
     const std::string told = answerer_ ? answerer_(*question) : "";
     answer(encode_answer({status, {}, {}, told}));
     return;
   }
-  Result<Forwarded> decoded = decode_request(bytes, Shell::clock.now());
+  Result<Forwarded> decoded = decode_request(bytes, shell_.clock.now());
   if (!decoded.ok()) {
-    ++Shell::counters.messages_bad;
+    ++shell_.counters.messages_bad;
     answer(encode_answer({decoded.status(), {}, {}, {}}));
     return;
   }
-  ++Shell::counters.forwarded_served;
-  note_partner(from);
+  ++shell_.counters.forwarded_served;
+  shell_.peers.note_partner(from);
   Forwarded& request = *decoded;
   request.asked_by = from;
   // Shared by the two ways in which it can be answered; exactly one of them happens.
@@ -252,14 +278,15 @@ void Node::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answe
                          const service::Origin& origin) {
     (*reply)(encode_answer({status, {}, origin, bytes_out}));
   };
-  const bool leads = group(id) != nullptr && group(id)->leads();
+  const bool leads = shell_.replicas.find(id) != nullptr && shell_.replicas.find(id)->leads();
   if (request.kind == ForwardKind::kCommand &&
-      entrance_.must_wait(command_of(request, now_), leads)) {
+      entrance_.must_wait(command_of(request, shell_.now), leads)) {
     forward_in_turn(std::make_unique<Forwarded>(std::move(request)));
     return;
   }
+  // A request travels one hop. Its sender tries the leader that is named here.
   if (!serve_here(request)) {
-    const service::Origin origin{id, {}, {}, options_.id};
+    const service::Origin origin{id, {}, {}, shell_.options.id};
     (*reply)(encode_answer({Status(Code::kNotLeader, "this node does not lead the group"),
                             leader_of(id),
                             origin,

@@ -6,6 +6,8 @@
 #include "base/codec.h"
 #include "base/mutant.h"
 #include "node/group.h"
+#include "node/storage.h"
+#include "node/turns.h"
 #include "raft/config_change.h"
 
 namespace quorate::node {
@@ -54,7 +56,7 @@ SnapshotTaker::~SnapshotTaker() {
 void SnapshotTaker::start() {
   // In the middle of an entry, the machine is ahead of the index that the snapshot would have.
   if (busy() || !group_.is_between_entries() || group_.applied_.none() ||
-      !group_.shell_.begin_snapshot()) {
+      !group_.shell_.storage.begin_snapshot()) {
     return;
   }
   Index last = group_.applied_;
@@ -63,10 +65,10 @@ void SnapshotTaker::start() {
   }
   meta_ = {last, group_.raft_.term_at(last), group_.raft_.config_at(last)};
   Result<std::unique_ptr<wal::SnapshotWriter>> writer =
-      group_.shell_.snapshots().create(info_of(group_.id_, meta_));
+      group_.shell_.storage.snapshots().create(info_of(group_.id_, meta_));
   if (!writer.ok()) {
     failed(writer.status());
-    group_.shell_.end_snapshot();
+    group_.shell_.storage.end_snapshot();
     return;
   }
   writer_ = std::move(*writer);
@@ -117,14 +119,14 @@ void SnapshotTaker::finished(Status status) {
   releasable_ = meta;
   state_bytes_ = group_.state_bytes();
   group_.sender_.drop_idle();
-  group_.shell_.snapshots().prune(group_.id_);
-  group_.shell_.mark_dirty(group_);
+  group_.shell_.storage.snapshots().prune(group_.id_);
+  group_.shell_.turns.mark_dirty(group_);
 }
 
 // The log stays as it is; the next attempt comes with its next growth. The disk may be full.
 void SnapshotTaker::failed(const Status& status) {
   group_.shell_.retries.note("snapshot", status);
-  group_.shell_.wal().give_back_spares();
+  group_.shell_.storage.wal().give_back_spares();
 }
 
 void SnapshotTaker::stop() {
@@ -134,7 +136,7 @@ void SnapshotTaker::stop() {
   source_.reset();
   writer_.reset();
   ++run_;
-  group_.shell_.end_snapshot();
+  group_.shell_.storage.end_snapshot();
 }
 
 void SnapshotTaker::release_log() {
@@ -145,7 +147,7 @@ void SnapshotTaker::release_log() {
     return;
   }
   if (releasable_->index >= group_.raft_.first_index()) {
-    group_.shell_.wal().compact(group_.id_, releasable_->index, releasable_->term);
+    group_.shell_.storage.wal().compact(group_.id_, releasable_->index, releasable_->term);
     group_.raft_.on_compacted(*releasable_);
   }
   releasable_.reset();
@@ -161,7 +163,7 @@ bool SnapshotTaker::is_log_needed() const {
     return peer.active && peer.match < releasable_->index;
   });
   return is_behind &&
-         group_.shell_.wal().bytes_of(group_.id_) <
+         group_.shell_.storage.wal().bytes_of(group_.id_) <
              kStatesKept * std::max(group_.shell_.options.snapshot_log_bytes, state_bytes_);
 }
 
@@ -172,7 +174,7 @@ void SnapshotSender::serve(const raft::SnapshotRead& read, Instant now) {
   const bool wrong = reader != nullptr && !read.index.none() && reader->info().index != read.index;
   if (reader == nullptr || wrong || (read.index.none() && read.offset == 0)) {
     Result<std::unique_ptr<wal::SnapshotReader>> newest =
-        group_.shell_.snapshots().newest(group_.id_);
+        group_.shell_.storage.snapshots().newest(group_.id_);
     const bool usable = newest.ok() && (read.index.none() || (*newest)->info().index == read.index);
     if (!usable) {
       readers_.erase(read.peer);
@@ -232,7 +234,7 @@ void SnapshotInstaller::store(raft::SnapshotWrite&& write) {
   storing_ = true;
   const wal::SnapshotInfo info = info_of(group_.id_, write.snapshot);
   const Buffer data = write.data;
-  group_.shell_.snapshots().receive(
+  group_.shell_.storage.snapshots().receive(
       info, write.offset, data.view(),
       [this, alive = alive_, write = std::move(write)](const Status& status) {
         if (*alive) {
@@ -247,7 +249,8 @@ bool SnapshotInstaller::goes_on(const raft::SnapshotWrite& first) {
   if (first.offset != 0 || first.last || storing_) {
     return false;
   }
-  const uint64_t there = group_.shell_.snapshots().received(group_.id_, meta.index, meta.term);
+  const uint64_t there =
+      group_.shell_.storage.snapshots().received(group_.id_, meta.index, meta.term);
   if (there <= first.data.size()) {
     return false;
   }
@@ -259,9 +262,10 @@ void SnapshotInstaller::stored(const raft::SnapshotWrite& write, const Status& s
   storing_ = false;
   const raft::SnapshotMeta& meta = write.snapshot;
   if (!status.ok()) {
-    group_.shell_.wal().give_back_spares();
+    group_.shell_.storage.wal().give_back_spares();
   }
-  const uint64_t next = group_.shell_.snapshots().received(group_.id_, meta.index, meta.term);
+  const uint64_t next =
+      group_.shell_.storage.snapshots().received(group_.id_, meta.index, meta.term);
   const bool whole = write.last && status.ok();
   if (whole) {
     finish_store(write);
@@ -274,13 +278,13 @@ void SnapshotInstaller::stored(const raft::SnapshotWrite& write, const Status& s
   } else {
     group_.raft_.on_snapshot_written(meta, next, now);
   }
-  group_.shell_.mark_dirty(group_);
+  group_.shell_.turns.mark_dirty(group_);
 }
 
 void SnapshotInstaller::finish_store(const raft::SnapshotWrite& last) {
   wal::SnapshotInfo info = info_of(group_.id_, last.snapshot);
   info.crc = last.checksum;
-  group_.shell_.snapshots().receive_finish(
+  group_.shell_.storage.snapshots().receive_finish(
       info, [this, alive = alive_, meta = last.snapshot](const Status& status) {
         if (!*alive) {
           return;
@@ -288,14 +292,14 @@ void SnapshotInstaller::finish_store(const raft::SnapshotWrite& last) {
         finishing_ = false;
         if (!status.ok() || !begin_restore(meta)) {
           group_.raft_.on_snapshot_failed(meta, group_.shell_.clock.now());
-          group_.shell_.mark_dirty(group_);
+          group_.shell_.turns.mark_dirty(group_);
         }
       });
 }
 
 bool SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
   Result<std::unique_ptr<wal::SnapshotReader>> reader =
-      group_.shell_.snapshots().newest(group_.id_);
+      group_.shell_.storage.snapshots().newest(group_.id_);
   if (!reader.ok() || (*reader)->info().index != meta.index) {
     return false;
   }
@@ -318,10 +322,10 @@ void SnapshotInstaller::step() {
     if (++attempts_ < kRestoreAttempts && begin_restore(meta_)) {
       return;
     }
-    group_.shell_.fail(Status(piece.status().code(),
-                              "a snapshot that is being installed cannot be "
-                              "read: " +
-                                  piece.status().message()));
+    group_.shell_.storage.fail(Status(piece.status().code(),
+                                      "a snapshot that is being installed cannot be "
+                                      "read: " +
+                                          piece.status().message()));
     return;
   }
   if (piece->empty()) {
@@ -352,7 +356,7 @@ void SnapshotInstaller::step() {
 void SnapshotInstaller::finish(const Status& restored) {
   ASSERT(stamp_bytes_.size() == kStampBytes, "the snapshot ends before its stamp");
   reader_.reset();
-  group_.shell_.snapshots().prune(group_.id_);
+  group_.shell_.storage.snapshots().prune(group_.id_);
   attempts_ = 0;
   const Instant now = group_.shell_.clock.now();
   group_.stamp_ = Reader(stamp_bytes_).stamp();
@@ -362,14 +366,14 @@ void SnapshotInstaller::finish(const Status& restored) {
   group_.due_known_ = false;
   group_.commit_ = std::max(group_.commit_, meta_.index);
   group_.proposals_.jumped_over(meta_.index);
-  group_.shell_.wal().compact(group_.id_, meta_.index, meta_.term);
+  group_.shell_.storage.wal().compact(group_.id_, meta_.index, meta_.term);
   group_.raft_.on_snapshot_installed(meta_, now);
   if (restored.ok()) {
     ++group_.shell_.counters.snapshots_installed;
   } else {
     group_.halt("snapshot " + std::to_string(meta_.index.value()) + ": " + restored.message());
   }
-  group_.shell_.mark_dirty(group_);
+  group_.shell_.turns.mark_dirty(group_);
 }
 
 }  // namespace quorate::node

@@ -235,7 +235,7 @@ TEST_F(Tallies, nobody_reads_during_a_long_command_and_its_leader_stays) {
 
 TEST_F(Tallies, a_replica_that_is_removed_ends_its_long_command) {
   Heard slow = hold(leader(), "long");
-  node(leader()).destroy_group(kTallyGroup);
+  node(leader()).replicas().destroy(kTallyGroup);
   EXPECT_EQ(tally_control.stops, 1);
   EXPECT_EQ(slow, "unknown_outcome");
 }

@@ -170,8 +170,8 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
     }
   }
   for (http::NodeStatus& node : status.nodes) {
-    node.round_trip = parts_.node.distances().measured(node.id);
-    node.alive = node.id == parts_.node.id() || parts_.node.peer_alive(node.id);
+    node.round_trip = parts_.node.peers().distances().measured(node.id);
+    node.alive = node.id == parts_.node.id() || parts_.node.peers().is_alive(node.id);
     for (const http::GroupStatus& group : status.groups) {
       const auto holds = [&node](const std::vector<NodeId>& members) {
         return std::find(members.begin(), members.end(), node.id) != members.end();
@@ -199,7 +199,7 @@ void NodeAdmin::list_groups(http::ClusterStatus& status) const {
       add_replica(*here, parts_.node.id(), row);
     }
     // An idle group does not notice that its leader or another member has failed.
-    const auto answers = [this](NodeId node) { return parts_.node.peer_alive(node); };
+    const auto answers = [this](NodeId node) { return parts_.node.peers().is_alive(node); };
     const auto alive =
         static_cast<size_t>(std::count_if(row.voters.begin(), row.voters.end(), answers));
     if (!row.leader.none() && (!answers(row.leader) || 2 * alive <= row.voters.size())) {
@@ -283,9 +283,9 @@ bool NodeAdmin::all_ready(std::string& why) {
 
 std::string NodeAdmin::unready(NodeId peer, Instant since) const {
   const NodeSample* const said = view_ == nullptr ? nullptr : view_->of(peer, since);
-  return !parts_.node.peer_alive(peer) ? "it does not respond"
-         : said == nullptr             ? "it has not reported yet"
-                                       : said->unready;
+  return !parts_.node.peers().is_alive(peer) ? "it does not respond"
+         : said == nullptr                   ? "it has not reported yet"
+                                             : said->unready;
 }
 
 void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
@@ -325,7 +325,7 @@ bool NodeAdmin::ready(std::string& why) {
     why = "this node was removed from the cluster";
     return false;
   }
-  if (const std::vector<GroupId> replaced = parts_.node.replaced(); !replaced.empty()) {
+  if (const std::vector<GroupId> replaced = parts_.node.replicas().replaced(); !replaced.empty()) {
     why = "acknowledged writes were lost in group ";
     const char* before = "";
     for (const GroupId group : replaced) {
@@ -336,8 +336,8 @@ bool NodeAdmin::ready(std::string& why) {
         "older copy, or a power cut took what was not synced; it takes over the leader's state";
     return false;
   }
-  if (!parts_.node.halted().empty()) {
-    const auto& [group, reason] = *parts_.node.halted().begin();
+  if (!parts_.node.replicas().halted().empty()) {
+    const auto& [group, reason] = *parts_.node.replicas().halted().begin();
     why = "this release cannot apply the log of group " + std::to_string(group.value()) + " (" +
           reason + "); start the node with the release that the other nodes run";
     return false;
@@ -365,7 +365,7 @@ bool NodeAdmin::serves(std::string& why) {
     }
     why = "the cluster has not been created yet";
     const char* before = "; it still waits for node ";
-    for (const NodeId silent : parts_.node.awaited()) {
+    for (const NodeId silent : parts_.node.founding().awaited()) {
       why += std::exchange(before, ", ") + std::to_string(silent.value());
     }
     return false;
@@ -379,7 +379,7 @@ bool NodeAdmin::serves(std::string& why) {
   // never been a leader.
   const Instant now = parts_.clock.now();
   const Duration grace = kLeaderlessGrace + parts_.node.round_trip() * 8;
-  for (const auto& [id, since] : parts_.node.leaderless()) {
+  for (const auto& [id, since] : parts_.node.replicas().leaderless()) {
     if ((since == Instant() || now - since > grace) && is_member(*known, id)) {
       why = "group " + std::to_string(id.value()) + " has no leader";
       if (parts_.node.group(id) != nullptr && parts_.node.group(id)->raft().suspect()) {
@@ -456,7 +456,7 @@ void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
       done(Status(Code::kUnavailable, "the group has no leader now"));
       return;
     }
-    parts_.node.ask(
+    parts_.node.requests().ask(
         leader, encode_transfer(group, target), kTransferPatience,
         [target, done = std::move(done)](const Status& asked, std::string_view answer) mutable {
           const Status status = asked.ok() ? read_transferred(answer) : asked;

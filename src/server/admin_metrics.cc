@@ -70,7 +70,7 @@ void NodeAdmin::collect() {
   collect_damage();
   collect_room();
   collect_layout();
-  const wal::Stats wal = parts_.node.wal_stats();
+  const wal::Stats wal = parts_.node.storage().wal().stats();
   count_figure(metrics, "quorate_wal_flushes_total", "Writes of the log.", wal.flushes);
   count_figure(metrics, "quorate_wal_syncs_total", "Syncs of the log.", wal.syncs);
   count_figure(metrics, "quorate_wal_written_bytes_total", "Bytes written to the log.", wal.bytes);
@@ -84,7 +84,7 @@ void NodeAdmin::collect() {
   metrics
       .gauge("quorate_node_clock_behind_ms",
              "How far the machine's clock was set ahead of the node's time (back: negative).")
-      .set(parts_.node.clock_behind().millis());
+      .set(parts_.node.clock().behind().millis());
   const os::ProcessUsage usage = os::process_usage();
   metrics.gauge("quorate_process_resident_bytes", "Memory in use.")
       .set(static_cast<int64_t>(usage.resident_bytes));
@@ -181,7 +181,7 @@ const Metrics& NodeAdmin::metrics() {
   metrics
       .gauge("quorate_node_groups_halted",
              "Replicas here that cannot apply their log: it was written by a newer release.")
-      .set(static_cast<int64_t>(parts_.node.halted().size()));
+      .set(static_cast<int64_t>(parts_.node.replicas().halted().size()));
   metrics.gauge("quorate_node_lag_entries_max", "Of the followers of groups led here.")
       .set(static_cast<int64_t>(lag));
   metrics.gauge("quorate_node_lag_ms_max", "For how long one of them has lacked an entry.")
@@ -214,13 +214,14 @@ void NodeAdmin::write_all_metrics(UniqueFunction<void(std::string)> done) {
       std::make_shared<Gathering>(Gathering{{{parts_.node.id(), ""}}, std::move(done)});
   metrics().write(all->texts.front().text);
   for (const NodeId node : siblings) {
-    parts_.node.ask(node, std::string(1, static_cast<char>(kAsksForMetrics)), Duration::seconds(2),
-                    [all, node, count = siblings.size()](const Status&, std::string_view text) {
-                      all->texts.push_back({node, std::string(text)});
-                      if (all->texts.size() > count) {
-                        all->done(join_metrics(all->texts));
-                      }
-                    });
+    parts_.node.requests().ask(
+        node, std::string(1, static_cast<char>(kAsksForMetrics)), Duration::seconds(2),
+        [all, node, count = siblings.size()](const Status&, std::string_view text) {
+          all->texts.push_back({node, std::string(text)});
+          if (all->texts.size() > count) {
+            all->done(join_metrics(all->texts));
+          }
+        });
   }
 }
 

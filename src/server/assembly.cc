@@ -213,7 +213,7 @@ Status Assembly::open_node() {
   node_ = std::move(*opened_node);
   RETURN_IF_ERROR(check_cluster(node_->identity().cluster_id));
   net_->set_cluster(node_->identity().cluster_id);
-  for (const std::string& note : node_->recovery_notes()) {
+  for (const std::string& note : node_->storage().notes()) {
     log_.warning("recovery", {{"note", note}});
   }
   node::PlacementOptions placement;
@@ -421,7 +421,7 @@ void Assembly::tell_ready(bool ready, const std::string& why) {
   is_told_ = true;
   ready_ = ready;
   if (ready) {
-    log_.info("ready", {{"node", config_.node}, {"leads", node_->led_groups()}});
+    log_.info("ready", {{"node", config_.node}, {"leads", node_->replicas().led()}});
   } else {
     log_.warning("unready", {{"node", config_.node}, {"why", why}});
   }
@@ -475,11 +475,11 @@ void Assembly::stop(Others others) {
   stopping_ = true;
   hands_over_ = others == Others::kGoOn;
   admin_->begin_stop();
-  log_.info("stop", {{"leads", node_->led_groups()}});
+  log_.info("stop", {{"leads", node_->replicas().led()}});
   const Instant now = clock_.now();
   const Instant deadline = now + config_.stop_timeout;
   loop_->start(deadline, [this] {
-    log_.warning("stop", {{"how", "timeout"}, {"leads", node_->led_groups()}});
+    log_.warning("stop", {{"how", "timeout"}, {"leads", node_->replicas().led()}});
     loop_->stop();
   });
   caches_->save_all();
@@ -509,7 +509,7 @@ void Assembly::finish_stop(Instant deadline) {
   if (is_saving || (can_hand_over() && clock_.now() < deadline)) {
     // This is repeated, because the chosen peer may be about to stop as well.
     if (!is_saving) {
-      node_->give_up_leadership();
+      node_->replicas().give_up_leadership();
     }
     loop_->start(clock_.now() + Duration::millis(20), [this, deadline] { finish_stop(deadline); });
     return;
@@ -520,7 +520,7 @@ void Assembly::finish_stop(Instant deadline) {
       log_.error("cache", {{"lost_writes", unsaved},
                            {"what", "the node stops with values that write_back could not save"}});
     }
-    log_.info("stopped", {{"node", config_.node}, {"leads", node_->led_groups()}});
+    log_.info("stopped", {{"node", config_.node}, {"leads", node_->replicas().led()}});
     loop_->stop();
   };
   drain_edges(end);
@@ -530,7 +530,7 @@ void Assembly::finish_stop(Instant deadline) {
 // load.
 void Assembly::keep_leading_nothing() {
   if (hands_over_ && can_hand_over()) {
-    node_->give_up_leadership();
+    node_->replicas().give_up_leadership();
   }
   loop_->start(clock_.now() + Duration::millis(100), [this] { keep_leading_nothing(); });
 }

@@ -55,14 +55,14 @@ void gather_usages(node::Node& node, const std::vector<NodeId>& peers,
   writer.u8(kAsksForCache);
   writer.id(region);
   for (const NodeId peer : peers) {
-    node.ask(peer, question, kUsagePatience,
-             [all, finish_one](const Status& status, std::string_view answer) {
-               Usage usage;
-               if (status.ok() && service::read_value(answer, usage)) {
-                 all->usages.push_back(usage);
-               }
-               finish_one();
-             });
+    node.requests().ask(peer, question, kUsagePatience,
+                        [all, finish_one](const Status& status, std::string_view answer) {
+                          Usage usage;
+                          if (status.ok() && service::read_value(answer, usage)) {
+                            all->usages.push_back(usage);
+                          }
+                          finish_one();
+                        });
   }
   finish_one();
 }

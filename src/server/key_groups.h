@@ -15,9 +15,9 @@ class KeyGroups {
   // Both must outlive it.
   KeyGroups(node::Node& node, service::kv::Api& kv) : node_(node), kv_(kv) {
     define();
-    node_.on_size(this, [this] { define(); });
+    node_.listeners().on_size(this, [this] { define(); });
   }
-  ~KeyGroups() { node_.forget_size(this); }
+  ~KeyGroups() { node_.listeners().forget_size(this); }
   KeyGroups(const KeyGroups&) = delete;
   KeyGroups& operator=(const KeyGroups&) = delete;
 

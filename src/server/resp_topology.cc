@@ -42,7 +42,7 @@ resp::ClusterView RespTopology::view() {
     view.epoch = map->generation;
     for (const meta::Node& node : map->nodes) {
       if (node.id != view.self && node.state != meta::NodeState::kRemoved) {
-        view.nodes.push_back(view_of(node, node.addresses.resp, node_.peer_alive(node.id)));
+        view.nodes.push_back(view_of(node, node.addresses.resp, node_.peers().is_alive(node.id)));
       }
     }
     for (const meta::Group& group : map->groups) {
@@ -86,10 +86,11 @@ bool RespTopology::leads(GroupId id) {
 
 // An older release answers a question that it does not know with something else.
 void RespTopology::ask_for_clients(NodeId node, UniqueFunction<void(std::string_view)> done) {
-  node_.ask(node, std::string(1, static_cast<char>(kAsksForClients)), Duration::seconds(1),
-            [done = std::move(done)](const Status& status, std::string_view lines) mutable {
-              done(status.ok() && lines.starts_with("id=") ? lines : "");
-            });
+  node_.requests().ask(
+      node, std::string(1, static_cast<char>(kAsksForClients)), Duration::seconds(1),
+      [done = std::move(done)](const Status& status, std::string_view lines) mutable {
+        done(status.ok() && lines.starts_with("id=") ? lines : "");
+      });
 }
 
 void RespTopology::ask_for_cursor(uint64_t cursor, UniqueFunction<void(std::string_view)> done) {
@@ -104,13 +105,14 @@ void RespTopology::ask_for_cursor(uint64_t cursor, UniqueFunction<void(std::stri
   };
   const auto search = std::make_shared<Search>(Search{siblings_.size(), std::move(done)});
   for (const NodeId sibling : siblings_) {
-    node_.ask(sibling, question, Duration::seconds(5),
-              [search](const Status&, std::string_view position) {
-                if (search->awaited != 0 && (--search->awaited == 0 || !position.empty())) {
-                  search->awaited = 0;
-                  search->done(position);
-                }
-              });
+    node_.requests().ask(
+        sibling, question, Duration::seconds(5),
+        [search](const Status&, std::string_view position) {
+          if (search->awaited != 0 && (--search->awaited == 0 || !position.empty())) {
+            search->awaited = 0;
+            search->done(position);
+          }
+        });
   }
 }
 

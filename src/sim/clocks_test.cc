@@ -126,7 +126,7 @@ class old_copy : public ::testing::Test {
       EXPECT_EQ(all.node(id)->group(kOnly)->machine().digest(),
                 all.node(NodeId(1))->group(kOnly)->machine().digest())
           << id.value();
-      EXPECT_TRUE(all.node(id)->replaced().empty());
+      EXPECT_TRUE(all.node(id)->replicas().replaced().empty());
     }
   }
 

@@ -228,14 +228,14 @@ Status BusyLocks::ask(const http::Request& request, const http::Responder& respo
   if (leader.none() || leader == status.node) {
     return nobody;
   }
-  node_.ask(leader, encode(question), kPatience,
-            [responder, nobody](const Status& asked, std::string_view body) {
-              if (asked.ok() && !body.empty()) {
-                responder.send({.body = std::string(body)});
-              } else {
-                responder.fail(nobody);
-              }
-            });
+  node_.requests().ask(leader, encode(question), kPatience,
+                       [responder, nobody](const Status& asked, std::string_view body) {
+                         if (asked.ok() && !body.empty()) {
+                           responder.send({.body = std::string(body)});
+                         } else {
+                           responder.fail(nobody);
+                         }
+                       });
   return Status::success();
 }
 

@@ -35,7 +35,8 @@ Console::Console(const Sampler::Parts& parts, env::Timer& timer, http::Admin& ad
       live_(board_),
       busy_locks_(parts.node, admin, services) {
   board_.node = parts.node.id();
-  parts_.node.set_answerer([this](std::string_view question) { return answer(question); });
+  parts_.node.requests().set_answerer(
+      [this](std::string_view question) { return answer(question); });
   run_at({}, &Console::sample);
 }
 
@@ -60,14 +61,14 @@ void Console::ask() {
     return;
   }
   for (const NodeId peer : peers_) {
-    parts_.node.ask(peer, encode(heard_[peer]), kSecond,
-                    [this](const Status& status, std::string_view bytes) {
-                      Result<NodeSample> sample =
-                          status.ok() ? decode_sample(bytes) : Result<NodeSample>(status);
-                      if (sample.ok()) {
-                        take(std::move(*sample));
-                      }
-                    });
+    parts_.node.requests().ask(
+        peer, encode(heard_[peer]), kSecond, [this](const Status& status, std::string_view bytes) {
+          Result<NodeSample> sample =
+              status.ok() ? decode_sample(bytes) : Result<NodeSample>(status);
+          if (sample.ok()) {
+            take(std::move(*sample));
+          }
+        });
   }
 }
 

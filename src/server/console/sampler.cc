@@ -40,9 +40,9 @@ void Sampler::look() {
   look_at_services();
   look_at_lags();
   sample_.round_trips_ms.clear();
-  for (const NodeId peer : parts_.node.peers()) {
-    const std::optional<Duration> trip = parts_.node.distances().measured(peer);
-    if (trip.has_value() && parts_.node.peer_alive(peer)) {
+  for (const NodeId peer : parts_.node.peers().all()) {
+    const std::optional<Duration> trip = parts_.node.peers().distances().measured(peer);
+    if (trip.has_value() && parts_.node.peers().is_alive(peer)) {
       sample_.round_trips_ms[peer] = static_cast<uint64_t>(trip->millis());
     }
   }

@@ -170,7 +170,7 @@ bool Cluster::start(NodeId id) {
   count_births(m);
   if (world_.tracing()) {
     world_.trace(id, "started");
-    for (const std::string& note : m.process->node->recovery_notes()) {
+    for (const std::string& note : m.process->node->storage().notes()) {
       world_.trace(id, "recovery: " + note);
     }
   }
@@ -294,7 +294,7 @@ void Cluster::invite(GroupId group, const raft::Config& config) {
   members.insert(members.end(), config.learners.begin(), config.learners.end());
   for (const NodeId id : members) {
     if (running(id) && node(id)->group(group) == nullptr) {
-      world_.after(life(id), Duration(), [this, id, group] { node(id)->create_group(group); });
+      world_.after(life(id), Duration(), [this, id, group] { node(id)->replicas().create(group); });
     }
   }
 }

@@ -1,0 +1,146 @@
+// SPDX-License-Identifier: Apache-2.0
+// Replicas: the groups that this node holds. It creates, replaces and destroys them, and passes
+// the events of the node on to them.
+//
+// A replica may be destroyed, and another one of the same group created, while a flush is under
+// way. So a replica has a birth, which is unique in the process, and callbacks find it by that.
+#pragma once
+
+#include <algorithm>
+#include <map>
+#include <memory>
+#include <span>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/ids.h"
+#include "node/founding.h"
+#include "node/group.h"
+#include "node/listeners.h"
+#include "node/shell.h"
+#include "node/ticks.h"
+
+namespace quorate::node {
+
+class Replicas final : public Founding::Site {
+ public:
+  struct Parts {
+    const service::Registry& registry;
+    Founding& founding;
+    Ticks& ticks;
+    Listeners& listeners;
+  };
+
+  Replicas(Shell& shell, const Parts& parts) : shell_(shell), parts_(parts) {}
+  ~Replicas() { *alive_ = false; }
+  Replicas(const Replicas&) = delete;
+  Replicas& operator=(const Replicas&) = delete;
+
+  // ---- for placement ----------------------------------------------------------------------------
+  // Creates empty replicas that wait for a leader to send them the log. Existing ones are left
+  // alone. Each call waits for the disk, so create many groups by one call.
+  void create(std::span<const GroupId> wanted);
+  void create(GroupId id) { create({&id, 1}); }
+  // Removes the replica and all of its files.
+  void destroy(GroupId id);
+  // Transfers the leadership of every group that this node leads to a live peer, if there is one.
+  void give_up_leadership();
+
+  // ---- for recovery -----------------------------------------------------------------------------
+  // The cluster has the groups from 0 to `last`.
+  void make_room(size_t last) { slots_.resize(std::max(slots_.size(), last + 1)); }
+  Group& add(GroupId id, ReplicaState state);
+  [[nodiscard]] std::unique_ptr<service::GroupMachine> new_machine(GroupId id) const {
+    return std::make_unique<service::GroupMachine>(parts_.registry, id);
+  }
+  // The removal of the replica is durable, so its mark as a suspect may go.
+  void note_gone(GroupId id) { gone_.emplace_back(id, slots_[id.value()].birth); }
+
+  // ---- events of the node -----------------------------------------------------------------------
+  void on_raft_message(NodeId from, GroupId id, const Buffer& bytes);
+  void on_state_mark(NodeId from, GroupId id, std::string_view bytes);
+  void on_link(NodeId peer, bool up);
+  void on_peer_changed(NodeId peer);
+  // Adapts the timeouts of the group to the distance of its members.
+  void retime(Group& group);
+  // Called at the begin of a turn, when no group is at work.
+  void replace_diverged();
+  // These two are called with each beat.
+  void send_state_marks();
+  void trust_recovered();
+
+  // ---- events of a group ------------------------------------------------------------------------
+  // The role, leader, term or configuration of the group has changed.
+  void on_group_changed(Group& group);
+  // The group's leader lacks entries that are committed here.
+  void on_diverged(Group& group);
+  void on_halted(GroupId id, const std::string& why) { halted_[id] = why; }
+
+  // ---- views ------------------------------------------------------------------------------------
+  [[nodiscard]] Group* find(GroupId id) const {
+    return id.value() < slots_.size() ? slots_[id.value()].group.get() : nullptr;
+  }
+  // Null if the replica with this birth has been destroyed.
+  [[nodiscard]] Group* find(GroupId id, uint64_t birth) const {
+    const Slot& slot = slots_[id.value()];
+    return slot.birth == birth ? slot.group.get() : nullptr;
+  }
+  template <class Visit>
+  void for_each(const Visit& visit) {
+    for (const Slot& slot : slots_) {
+      if (slot.group != nullptr) {
+        visit(*slot.group);
+      }
+    }
+  }
+  [[nodiscard]] std::vector<GroupId> ids() const;
+  // The number of groups that this node leads.
+  [[nodiscard]] size_t led() const;
+  // The term in which this node leads the group; none if it does not.
+  [[nodiscard]] Term term_led(GroupId id) const {
+    const Group* const here = find(id);
+    return here != nullptr && here->leads() ? here->raft().term() : Term();
+  }
+  // Groups whose replica here is halted, with the reason.
+  [[nodiscard]] const std::map<GroupId, std::string>& halted() const { return halted_; }
+  // Groups here without a known leader, and since when; the instant is zero if they never had one.
+  [[nodiscard]] const std::map<GroupId, Instant>& leaderless() const { return leaderless_; }
+  // Groups whose replica here was replaced because it had diverged. They are listed until the
+  // replica has caught up, and for ten seconds at least.
+  [[nodiscard]] std::vector<GroupId> replaced() const;
+  // For tests and simulation: aborts if an invariant of any replica does not hold.
+  void check_invariants() const;
+
+ private:
+  struct Slot {
+    std::unique_ptr<Group> group;
+    uint64_t birth = 0;  // of the last replica, also when that is destroyed
+    NodeId leader = {};  // the last one that was known
+  };
+
+  // Founding::Site
+  [[nodiscard]] bool has_replicas() const override;
+  void destroy_all() override;
+  void found(bool is_late) override;
+  [[nodiscard]] bool join() override;
+
+  void found_group(GroupId id, const std::vector<NodeId>& voters, NodeId leader);
+  [[nodiscard]] raft::Options raft_options(GroupId id) const;
+
+  Shell& shell_;
+  const Parts parts_;
+  std::vector<Slot> slots_;  // by group number
+  uint64_t births_ = 0;
+  // Groups that were removed for good, each with the birth that was removed. They may still be
+  // marked as suspect.
+  std::vector<std::pair<GroupId, uint64_t>> gone_;
+  std::vector<GroupId> diverged_;  // replaced at the begin of the next turn
+  std::map<GroupId, Instant> leaderless_;
+  std::map<GroupId, Instant> replaced_;  // when last
+  std::map<GroupId, std::string> halted_;
+  Instant marks_at_;  // when the state marks are due again
+  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+};
+
+}  // namespace quorate::node

@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: Apache-2.0
+// Requests: the way of a command or query to the replica that can serve it, here or on another
+// node.
+//
+//   a client of this node --\                  /--> this node can serve it: its Group
+//                            >--> Entrance ---+---> a command with kOwnSession: Repeater
+//   another node -----------/                  \--> any other request: Forwarder
+#pragma once
+
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "node/entrance.h"
+#include "node/forward.h"
+#include "node/founding.h"
+#include "node/reads.h"
+#include "node/repeater.h"
+#include "node/shell.h"
+#include "rpc/calls.h"
+
+namespace quorate::node {
+
+class Requests final : private ForwardRoutes {
+ public:
+  Requests(const World& world, Shell& shell, const Founding& founding, uint64_t incarnation);
+
+  // ---- from the clients of this node; see service::Proposer -------------------------------------
+  void propose(const service::Command& command, service::Done done);
+  void read(ForwardKind kind, const service::Query& query, service::Done done);
+  [[nodiscard]] service::LocalRead read_here(GroupId id, service::ServiceId service,
+                                             service::ReadMode mode);
+
+  // ---- from its groups --------------------------------------------------------------------------
+  // Proposes a command that nobody waits for. Before: this node leads its group.
+  void propose_here(const service::Command& command, Instant deadline);
+  // Forwards a command to the group's leader. This node accepted it while it led the group, and it
+  // is in no log or will never be committed. `first`: it goes before those that came back already.
+  struct TakenBack {
+    Instant deadline;
+    bool first = false;
+  };
+  void take_back(GroupId id, const service::BatchCommand& command, service::Done done,
+                 TakenBack how);
+  // Forwards a read to the leader, because this replica cannot get a read point, for example
+  // because it was removed.
+  void hand_on(GroupId id, WaitingRead waiting);
+  // The group now knows the outcomes of the commands that it had in flight when it lost the
+  // leadership.
+  void outcome_known(GroupId id) { forwarder_.go_on(id); }
+
+  // ---- questions about a node -------------------------------------------------------------------
+  // A question to another node itself, and not to a group. The caller defines the meaning of the
+  // bytes. `done` is called once, never inside the call, with kUnavailable if the peer has no
+  // handler for questions.
+  using Told = UniqueFunction<void(const Status&, std::string_view answer)>;
+  void ask(NodeId peer, std::string_view question, Duration timeout, Told done);
+  void set_answerer(UniqueFunction<std::string(std::string_view question)> answerer) {
+    answerer_ = std::move(answerer);
+  }
+
+  // ---- for the node -----------------------------------------------------------------------------
+  // `routes` returns the nodes that hold a group. Placement knows them from group 0.
+  void set_routes(UniqueFunction<std::vector<NodeId>(GroupId)> routes) {
+    routes_ = std::move(routes);
+  }
+  [[nodiscard]] rpc::Calls& calls() { return calls_; }
+  void leader_changed() {
+    forwarder_.leader_changed();
+    repeater_.leader_changed();
+  }
+  void tick() {
+    forwarder_.tick(shell_.now);
+    repeater_.tick(shell_.now);
+  }
+  // Ends the requests that wait for a leader.
+  void refuse_waiting(const Status& status) {
+    forwarder_.refuse_all(status);
+    repeater_.refuse_waiting(status);
+  }
+  // True if no request needs a tick.
+  [[nodiscard]] bool is_idle() const { return forwarder_.parked() == 0 && repeater_.is_idle(); }
+
+ private:
+  // ForwardRoutes
+  [[nodiscard]] bool serve_here(Forwarded& request) override;
+  [[nodiscard]] bool outcome_open(GroupId id) override;
+  void overtake(GroupId id) override;
+  [[nodiscard]] NodeId leader_of(GroupId id) override;
+  [[nodiscard]] bool peer_alive(NodeId peer) const override;
+  [[nodiscard]] Duration round_trip() const override;
+  [[nodiscard]] std::vector<NodeId> holders_of(GroupId id) override;
+  [[nodiscard]] NodeId nearer_holder_of(GroupId id) override;
+  void call(NodeId target, std::string request, Duration timeout, Told done) override;
+  [[nodiscard]] Instant now() const override { return shell_.clock.now(); }
+
+  void on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer);
+  void forward(std::unique_ptr<Forwarded> command);
+  // Forwards it when the entrance lets it pass: to this node, if it still leads by then.
+  void forward_in_turn(std::unique_ptr<Forwarded> command);
+  // Like serve_here(), for a value that lives in this node's memory.
+  [[nodiscard]] bool serve_at_home(Forwarded& request);
+  // The mode in which the replica here serves a read: see Options::minority_reads.
+  [[nodiscard]] service::ReadMode mode_of(GroupId id, service::ServiceId service,
+                                          service::ReadMode asked) const;
+
+  Shell& shell_;
+  const Founding& founding_;
+  rpc::Calls calls_;
+  Forwarder forwarder_;
+  Repeater repeater_;
+  Entrance entrance_;
+  UniqueFunction<std::vector<NodeId>(GroupId)> routes_;
+  UniqueFunction<std::string(std::string_view)> answerer_;
+};
+
+}  // namespace quorate::node

@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+// Storage: the data directory of a node: its identity, the log and the snapshots of all groups.
+//
+// Invariant: after fail() the node acknowledges and applies nothing more. A failed sync may have
+// dropped pages that a later one would report as written.
+#pragma once
+
+#include <memory>
+#include <span>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/status.h"
+#include "node/clock_file.h"
+#include "node/identity.h"
+#include "node/shell.h"
+#include "wal/snapshot_store.h"
+#include "wal/wal.h"
+
+namespace quorate::node {
+
+class Storage {
+ public:
+  Storage(env::Disk& disk, Context& context)
+      : disk_(disk), context_(context), clock_file_(disk, context.options.boot) {}
+
+  // Reads the identity, or writes one into a new directory. The clock continues with the time of
+  // the last process.
+  [[nodiscard]] Status open_identity();
+  // Opens the snapshots and then the log, and returns what it found in the log.
+  [[nodiscard]] Result<wal::Wal::Opened> open_log(env::Clock& clock, const wal::Options& options);
+
+  // These change the identity only if that is durable, and write only if something changes.
+  [[nodiscard]] Status set_size(uint32_t groups, uint32_t partitions);
+  [[nodiscard]] Status set_suspects(std::span<const GroupId> ids, bool suspect);
+  // The first entries of the groups are durable.
+  [[nodiscard]] Status establish();
+  // The same in memory; the next change of the identity writes it.
+  void establish_later() { identity_.established = true; }
+  // Saves the time of the node for the next process.
+  void save_time();
+
+  // Only one snapshot is written at a time on a node. These acquire and release the right to do so.
+  [[nodiscard]] bool begin_snapshot() { return !std::exchange(is_snapshotting_, true); }
+  void end_snapshot() { is_snapshotting_ = false; }
+  // The disk fails in a way that this node cannot survive. The first reason is kept.
+  void fail(const Status& status);
+  // Records something unusual about this start, for the operator.
+  void note(std::string text) { notes_.push_back(std::move(text)); }
+
+  [[nodiscard]] const Identity& identity() const { return identity_; }
+  [[nodiscard]] wal::Wal& wal() const { return *wal_; }
+  [[nodiscard]] wal::SnapshotStore& snapshots() const { return *snapshots_; }
+  [[nodiscard]] const Status& failure() const { return failure_; }
+  [[nodiscard]] const std::vector<std::string>& notes() const { return notes_; }
+
+ private:
+  [[nodiscard]] Status change(Identity changed);
+
+  env::Disk& disk_;
+  Context& context_;
+  Identity identity_;
+  ClockFile clock_file_;
+  std::unique_ptr<wal::Wal> wal_;
+  std::unique_ptr<wal::SnapshotStore> snapshots_;
+  std::vector<std::string> notes_;
+  bool is_snapshotting_ = false;
+  Status failure_;
+};
+
+}  // namespace quorate::node

@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/ticks.h"
+
+#include <algorithm>
+
+namespace quorate::node {
+
+void Ticks::activate(Ticked& group) {
+  if (group.gets_ticks()) {
+    active_[group.place_].next = Instant();
+    return;
+  }
+  group.place_ = static_cast<uint32_t>(active_.size());
+  active_.push_back({&group, Instant()});
+  // The timer of an idle node is set for the next beat, which is too late now.
+  if (timer_ != env::TimerId::kNone && tick_at_ > context_.now + context_.options.tick) {
+    context_.timer.cancel(timer_);
+    ticked_at_ = context_.now;
+    arm(false);
+  }
+}
+
+void Ticks::deactivate(Ticked& group) {
+  if (!group.gets_ticks()) {
+    return;
+  }
+  active_[group.place_] = active_.back();
+  active_[group.place_].group->place_ = group.place_;
+  active_.pop_back();
+  group.place_ = Ticked::kNoPlace;
+}
+
+void Ticks::await(Ticked& group) {
+  if (!group.dirty && group.gets_ticks()) {
+    active_[group.place_].next = group.next_tick(context_.now);
+  }
+}
+
+void Ticks::arm(bool is_idle) {
+  tick_at_ = context_.clock.now() + context_.options.tick;
+  if (active_.empty() && is_idle) {
+    tick_at_ = std::max(tick_at_, beat_at_);
+    ticked_at_ = tick_at_ - context_.options.tick;  // so that the long pause is no stall
+  }
+  timer_ = context_.timer.start(tick_at_, [this] {
+    timer_ = env::TimerId::kNone;
+    fired_();
+  });
+}
+
+// After a stall of this process the messages of leaders and followers still lie in the sockets. If
+// the clock were checked first, it would depose leaders that never went silent, in thousands of
+// groups at once. So the input is read before any leader is given up. Two ticks in a row are never
+// skipped, or a starved node would get none.
+bool Ticks::begin() {
+  stall_seen_ = context_.now - ticked_at_ > kStall && !stall_seen_;
+  ticked_at_ = context_.now;
+  context_.counters.stalls += stall_seen_ ? 1 : 0;
+  return !stall_seen_;
+}
+
+void Ticks::tick_groups() {
+  for (size_t i = 0; i < active_.size();) {
+    if (active_[i].next > context_.now) {
+      ++i;
+      continue;
+    }
+    Ticked& group = *active_[i].group;
+    // The group's turn may send something that makes the tick's message unnecessary: an append
+    // replaces a heartbeat, or the notice of a commit index.
+    if (group.dirty) {
+      group.tick_due = true;
+      ++i;
+      continue;
+    }
+    group.tick(context_.now);
+    if (!group.dirty && !group.wants_ticks()) {
+      deactivate(group);  // the last one takes its place, and is next
+      continue;
+    }
+    if (!group.dirty) {
+      active_[i].next = group.next_tick(context_.now);
+    }
+    ++i;
+  }
+}
+
+bool Ticks::take_beat() {
+  if (context_.now < beat_at_) {
+    return false;
+  }
+  beat_at_ = context_.now + context_.options.raft.heartbeat_interval;
+  return true;
+}
+
+}  // namespace quorate::node

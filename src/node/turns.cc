@@ -1,0 +1,198 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/turns.h"
+
+#include <algorithm>
+
+#include "node/group.h"
+
+namespace quorate::node {
+namespace {
+
+// A follower spreads the applying of committed entries over this many turns.
+constexpr size_t kTurnsToFollow = 16;
+
+// Thousands of groups do not fit into the processor's caches, so the memory of the next groups is
+// prefetched while this one works. settle() follows longer chains of pointers: each of the next
+// groups advances by one step of its chain.
+void look_ahead_to_settle(const std::vector<Group*>& groups, size_t i) {
+  if (groups.size() < kWorthFetching) {
+    return;
+  }
+  for (int step = Group::kFetchToApply + 1; step < Group::kFetchSteps; ++step) {
+    const size_t at = i + static_cast<size_t>(Group::kFetchSteps - step);
+    if (at < groups.size() && groups[at] != nullptr) {
+      groups[at]->fetch_ahead(step);
+    }
+  }
+}
+
+}  // namespace
+
+Turns::~Turns() {
+  *alive_ = false;
+  context_.timer.cancel(hold_timer_);
+}
+
+void Turns::schedule() {
+  if (!is_scheduled_) {
+    is_scheduled_ = true;
+    context_.timer.defer([this, alive = alive_] {
+      if (*alive) {
+        is_scheduled_ = false;
+        parts_.owner.turn();
+      }
+    });
+  }
+}
+
+void Turns::mark_dirty(Group& group) {
+  if (!group.gets_ticks()) {
+    parts_.ticks.activate(group);
+  }
+  if (!group.dirty) {
+    group.dirty = true;
+    dirty_.push_back(&group);
+    schedule();
+  }
+}
+
+// A loop may be running over one of the last three lists, so they keep their length.
+void Turns::forget(Group& group) {
+  std::erase(dirty_, &group);
+  parts_.ticks.deactivate(group);
+  std::erase(held_, &group);
+  for (std::vector<Group*>* const list : {&turning_, &settling_, &again_}) {
+    std::replace(list->begin(), list->end(), &group, static_cast<Group*>(nullptr));
+  }
+}
+
+// If the dirty groups are too many for the caches, they are
+// taken in blocks that fit, and each block is finished as far as possible. If they are fewer, work
+// that peers wait for comes first.
+void Turns::advance(bool crowded) {
+  crowded_ = crowded;
+  turning_.swap(dirty_);
+  for (size_t begin = 0; begin < turning_.size() && parts_.failure.ok();) {
+    const size_t end =
+        crowded ? std::min(begin + context_.options.block, turning_.size()) : turning_.size();
+    work(begin, end);
+    settle();
+    if (crowded) {
+      go_on();
+    }
+    begin = end;
+  }
+  turning_.clear();
+  crowded_ = false;
+}
+
+void Turns::work(size_t begin, size_t end) {
+  for (size_t i = begin; i < end && parts_.failure.ok(); ++i) {
+    look_ahead_to_work(turning_.size(), i, [this](size_t n) { return turning_[n]; });
+    Group* const group = turning_[i];
+    if (group == nullptr) {
+      continue;  // destroyed by a neighbour's callback
+    }
+    group->dirty = false;
+    group->work(context_.now);
+    if (turning_[i] != nullptr && std::exchange(group->tick_due, false)) {
+      group->tick(context_.now);
+    }
+    if (turning_[i] == nullptr) {
+      continue;
+    }
+    if (group->wants_settle(context_.now)) {
+      settling_.push_back(group);
+      if (turning_.size() >= kWorthFetching) {
+        group->fetch_ahead(Group::kFetchToApply);
+      }
+    } else {
+      parts_.ticks.await(*group);
+    }
+  }
+}
+
+void Turns::settle() {
+  // Peers wait for frames and for this disk; applying only delays this node's own callers.
+  const bool awaited = !crowded_ && parts_.owner.send_and_flush();
+  // No client waits for a follower to apply. So it applies a little in each turn, between looks at
+  // the sockets and the disk, and after all work that somebody waits for.
+  size_t followed = crowded_ ? settling_.size() : 1 + settling_.size() / kTurnsToFollow;
+  for (size_t i = 0; i < settling_.size() && parts_.failure.ok(); ++i) {
+    Group* const group = settling_[i];
+    look_ahead_to_settle(settling_, i);
+    if (group == nullptr) {
+      continue;  // destroyed by a neighbour's callback
+    }
+    if ((awaited && group->may_settle_later()) || (followed == 0 && !group->leads())) {
+      mark_dirty(*group);
+      continue;
+    }
+    followed -= group->leads() ? 0 : 1;
+    const Index applied = group->applied();
+    if (group->settle(context_.now)) {
+      mark_dirty(*group);
+    } else if (settling_[i] != nullptr) {
+      parts_.ticks.await(*group);
+    }
+    if (settling_[i] != nullptr && group->applied() != applied) {
+      parts_.listeners.note_applied(group->id());
+    }
+  }
+  if (followed == 0 && !settling_.empty()) {
+    context_.timer.give_way();
+  }
+  settling_.clear();
+}
+
+// The clients of this block have their answers, and send new requests.
+void Turns::go_on() {
+  again_.swap(dirty_);
+  for (size_t i = 0; i < again_.size() && parts_.failure.ok(); ++i) {
+    Group* const group = again_[i];
+    if (group == nullptr) {
+      continue;
+    }
+    group->dirty = false;
+    group->work(context_.now);
+    if (again_[i] != nullptr) {
+      group->wants_settle(context_.now) ? mark_dirty(*group) : parts_.ticks.await(*group);
+    }
+  }
+  again_.clear();
+}
+
+bool Turns::hold(Group& group) {
+  if (crowded_ || (!parts_.flushes.is_worth_waiting_for(context_.now) && !rounds_.holds())) {
+    return false;
+  }
+  if (!std::exchange(group.waits, true)) {
+    held_.push_back(&group);
+  }
+  return true;
+}
+
+void Turns::release_held() {
+  if (held_.empty()) {
+    return;
+  }
+  const Instant now = context_.clock.now();
+  if (parts_.flushes.is_worth_waiting_for(now)) {
+    return;  // its end calls this again, or the next beat
+  }
+  if (!rounds_.will_hold(now)) {
+    for (Group* const group : held_) {
+      group->waits = false;
+      mark_dirty(*group);
+    }
+    held_.clear();
+  } else if (hold_timer_ == env::TimerId::kNone) {
+    // A group without a quorum never ends its round.
+    hold_timer_ = context_.timer.start(now + Rounds::kWorthWaiting, [this] {
+      hold_timer_ = env::TimerId::kNone;
+      release_held();
+    });
+  }
+}
+
+}  // namespace quorate::node

@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: Apache-2.0
+// Turns: decides which groups work and apply in a turn of the loop, and in which order.
+//
+//   mark_dirty() --> dirty --> work() --> frames and flush --> settle() --> waits for a tick
+//                      ^          \--> hold(): its proposals wait for a flush or a round to end
+//                      +------------------/
+//
+// If hundreds of groups have something to do at once, they are handled in blocks: each block goes
+// through all of this before the next one begins (docs/decisions/many-groups.md).
+//
+// There is no batching window. A batch is whatever arrived while the last sync ran and, if rounds
+// of replication are short, while the last round ran (rounds.h).
+//
+// A caller's callback may destroy any group in the middle of a turn. So forget() must be called for
+// it, and each loop here looks at its list again after a callback.
+#pragma once
+
+#include <memory>
+#include <vector>
+
+#include "base/status.h"
+#include "node/flushes.h"
+#include "node/listeners.h"
+#include "node/rounds.h"
+#include "node/shell.h"
+#include "node/ticks.h"
+
+namespace quorate::node {
+
+class Group;
+
+class Turns {
+ public:
+  class Owner {
+   public:
+    // Called by the loop after schedule(), when it has read the available input.
+    virtual void turn() = 0;
+    // Sends the frames and begins a flush. True if other nodes wait for any of that.
+    virtual bool send_and_flush() = 0;
+
+   protected:
+    ~Owner() = default;
+  };
+  struct Parts {
+    Owner& owner;
+    Ticks& ticks;
+    Listeners& listeners;
+    const Flushes& flushes;
+    const Status& failure;  // no group works once it is set
+  };
+
+  Turns(Context& context, const Parts& parts) : context_(context), parts_(parts) {}
+  ~Turns();
+  Turns(const Turns&) = delete;
+  Turns& operator=(const Turns&) = delete;
+
+  // Asks the loop for a turn, unless one is coming.
+  void schedule();
+  // The group gets its work() in this turn or, if called after its turn's work, in the next.
+  void mark_dirty(Group& group);
+  // Removes the group from all lists.
+  void forget(Group& group);
+  // Handles all dirty groups.
+  void advance(bool crowded);
+
+  // True if the group's proposals should wait, to make a larger batch. The group then gets its
+  // work() as soon as they need not wait any more.
+  [[nodiscard]] bool hold(Group& group);
+  // Called whenever a reason to hold may have ended: after a turn, after a flush, with each beat.
+  void release_held();
+  [[nodiscard]] Rounds& rounds() { return rounds_; }
+
+  // True if the dirty groups, and so many more, are too many for the processor's caches.
+  [[nodiscard]] bool is_crowded(size_t more = 0) const {
+    return dirty_.size() + more >= context_.options.crowd;
+  }
+
+ private:
+  void work(size_t begin, size_t end);
+  void settle();
+  void go_on();
+
+  Context& context_;
+  const Parts parts_;
+  std::vector<Group*> dirty_;     // get their work() in the next turn
+  std::vector<Group*> turning_;   // whose turn it is now; null where destroyed meanwhile
+  std::vector<Group*> settling_;  // likewise, of those that have something to settle
+  std::vector<Group*> again_;     // likewise, of those that go on at once
+  std::vector<Group*> held_;      // their proposals wait for a flush or a round to end
+  Rounds rounds_;
+  bool is_scheduled_ = false;
+  bool crowded_ = false;  // advance() works on a crowd
+  env::TimerId hold_timer_ = env::TimerId::kNone;
+  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+};
+
+}  // namespace quorate::node
