@@ -65,7 +65,7 @@ void CacheGate::passed(Lane lane, const Result<Index>& index) {
 
 void CacheGate::on_applied() {
   if (leads() && shell_.caching.home().watches(replica_.id)) {
-    shell_.caching.home().applied(replica_.id, replica_.applied);
+    shell_.caching.home().applied(replica_.id, replica_.state.applied());
   }
 }
 
@@ -75,21 +75,21 @@ bool CacheGate::know_earlier_leaders() {
   if (term_.is_known) {
     return true;
   }
-  if (replica_.raft.term_at(replica_.applied) != replica_.raft.term()) {
+  if (replica_.raft.term_at(replica_.state.applied()) != replica_.raft.term()) {
     return false;
   }
   term_.is_known = true;
-  const coherence::State* const marks = marks_of(replica_.machine);
+  const coherence::State* const marks = marks_of(replica_.state.machine());
   if (marks != nullptr && marks->lease() > Duration()) {
     shell_.caching.home().begin(replica_.id, term_.leads_since + marks->lease());
-    term_.unwatched = replica_.applied;
+    term_.unwatched = replica_.state.applied();
   }
   return true;
 }
 
 bool CacheGate::may_be_kept(Instant now) {
   Caching& caching = shell_.caching;
-  const coherence::State* const marks = marks_of(replica_.machine);
+  const coherence::State* const marks = marks_of(replica_.state.machine());
   if (!know_earlier_leaders() || marks == nullptr) {
     return false;
   }
@@ -101,7 +101,7 @@ bool CacheGate::may_be_kept(Instant now) {
     caching.home().begin(replica_.id, Instant());
     term_.unwatched = replica_.raft.last_index();
   }
-  return replica_.applied >= term_.unwatched;
+  return replica_.state.applied() >= term_.unwatched;
 }
 
 void CacheGate::mark_log(Instant now) {
@@ -120,9 +120,9 @@ void CacheGate::mark_log(Instant now) {
 void CacheGate::write_fill(const WaitingRead& read, Stamp time, std::string& answer) {
   const Instant now = shell_.clock.now();
   coherence::Fill fill;
-  const service::Hosted* const machine = replica_.machine.service(read.service);
+  const service::Hosted* const machine = replica_.state.machine().service(read.service);
   std::string_view query = read.body;
-  if (replica_.machine.is_current(service::take_routing(query)) &&
+  if (replica_.state.machine().is_current(service::take_routing(query)) &&
       shell_.caching.may_keep(read.keeper) && machine != nullptr &&
       replica_.raft.lease_read(now).has_value()) {
     const std::optional<coherence::Keepable> keepable =

@@ -13,6 +13,7 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "coherence/lines.h"
+#include "node/group_state.h"
 #include "node/reads.h"
 #include "node/shell.h"
 #include "raft/node.h"
@@ -26,8 +27,7 @@ class CacheGate {
   struct Replica {
     GroupId id;
     const raft::Node& raft;
-    const service::GroupMachine& machine;
-    const Index& applied;
+    const GroupState& state;
   };
   // One entry may wait in each lane.
   enum class Lane : uint8_t { kBatch, kDue };

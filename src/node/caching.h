@@ -5,7 +5,7 @@
 //
 //   read() --> Holder --hit--> done
 //                |
-//               miss --> fetch: a query to the leader --> Group::serve() --> fill()
+//               miss --> fetch: a query to the leader --> Queries::serve() --> fill()
 //                                                              |
 //   done <-- Holder <------------- answer behind a Fill <------+
 //

@@ -106,7 +106,7 @@ void Node::turn() {
   send_and_flush();
   turns_.release_held();
   listeners_.notify(
-      [this](GroupId id) { return group(id) != nullptr && group(id)->is_occupied(); });
+      [this](GroupId id) { return group(id) != nullptr && group(id)->state().is_occupied(); });
 }
 
 // The frames go first, so that the disks of the followers work at the same time as this one.
@@ -328,7 +328,7 @@ void Node::on_resized() {
 
 service::LocalRead Node::look(GroupId id, service::ServiceId service) {
   Group* const here = group(id);
-  return here == nullptr || !failure().ok() ? service::LocalRead{} : here->look(service);
+  return here == nullptr || !failure().ok() ? service::LocalRead{} : here->state().look(service);
 }
 
 service::LocalRead Node::read_if_leader(GroupId id, service::ServiceId service) {

@@ -120,7 +120,7 @@ void Placement::hurry() {
 
 const meta::State* Placement::state() const {
   const Group* const group = node_.group(meta::kMetaGroup);
-  if (group == nullptr || group->is_rebuilding()) {
+  if (group == nullptr || group->state().is_rebuilding()) {
     return nullptr;
   }
   const auto* state =

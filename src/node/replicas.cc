@@ -63,7 +63,7 @@ void Replicas::destroy(GroupId id) {
   }
   Group* const gone = slot.group.get();
   // Other replicas can answer its reads. They are forwarded when this one cannot be found any more.
-  std::vector<WaitingRead> reads = gone->take_reads();
+  std::vector<WaitingRead> reads = gone->queries().take_all();
   gone->abandon();
   shell_.caching.restart(id, Term(), shell_.now);
   shell_.turns.forget(*gone);
@@ -232,7 +232,7 @@ void Replicas::trust_recovered() {
       [this, recovered = std::move(recovered), alive = alive_](const Status& status) {
         for (const auto& [id, birth] : recovered) {
           if (*alive && status.ok() && find(id) != nullptr && slots_[id.value()].birth == birth) {
-            find(id)->on_trusted();
+            find(id)->log().raft().on_trusted();
           }
         }
       });
@@ -381,7 +381,7 @@ void Replicas::on_peer_changed(NodeId peer) {
 }
 
 void Replicas::retime(Group& group) {
-  group.set_timing(shell_.peers.timing_of(group.raft().config(), group.leads()));
+  group.log().raft().set_timing(shell_.peers.timing_of(group.raft().config(), group.leads()));
 }
 
 // The follower with the longest log can take over soonest.

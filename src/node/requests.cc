@@ -34,7 +34,7 @@ void Requests::propose(const service::Command& command, service::Done done) {
   // order.
   if (leads && !must_enter && shell_.storage.failure().ok() &&
       (command.session == service::kOwnSession || !forwarder_.has_line(command.group))) {
-    here->propose(command, std::move(done), shell_.now + command.timeout);
+    here->writes().add(command, std::move(done), shell_.now + command.timeout);
     return;
   }
   auto request = to_forward(command, shell_.clock.now() + command.timeout, std::move(done));
@@ -63,7 +63,7 @@ void Requests::forward_in_turn(std::unique_ptr<Forwarded> command) {
 
 void Requests::propose_here(const service::Command& command, Instant deadline) {
   const auto ignore = [](const Status&, std::string_view, const service::Origin&) {};
-  shell_.replicas.find(command.group)->propose(command, ignore, deadline);
+  shell_.replicas.find(command.group)->writes().add(command, ignore, deadline);
 }
 
 void Requests::read(ForwardKind kind, const service::Query& query, service::Done done) {
@@ -114,7 +114,7 @@ service::LocalRead Requests::read_here(GroupId id, service::ServiceId service,
   Group* const here = shell_.replicas.find(id);
   return here == nullptr || !shell_.storage.failure().ok()
              ? service::LocalRead{}
-             : here->read_here(service, mode_of(id, service, mode));
+             : here->queries().read_here(service, mode_of(id, service, mode));
 }
 
 // A replica that never had a leader in this process may not have replayed its log.
@@ -136,7 +136,7 @@ bool Requests::serve_here(Forwarded& request) {
   Group* const here = shell_.replicas.find(request.group);
   // A witness has no state to answer from, and a halted replica none that is up to date.
   if (here == nullptr || !shell_.storage.failure().ok() || shell_.options.raft.witness ||
-      here->is_halted() || founding_.awaits_founders()) {
+      here->state().is_halted() || founding_.awaits_founders()) {
     return false;
   }
   if (request.kind == ForwardKind::kLook || request.kind == ForwardKind::kChange) {
@@ -146,7 +146,7 @@ bool Requests::serve_here(Forwarded& request) {
     if (!here->leads()) {
       return false;
     }
-    here->propose(command_of(request, shell_.now), std::move(request.done), request.deadline);
+    here->writes().add(command_of(request, shell_.now), std::move(request.done), request.deadline);
     return true;
   }
   // The setting only holds for this node's own clients.
@@ -187,13 +187,13 @@ bool Requests::serve_at_home(Forwarded& request) {
 }
 
 bool Requests::outcome_open(GroupId id) {
-  const Group* const here = shell_.replicas.find(id);
-  return here != nullptr && here->outcome_open();
+  Group* const here = shell_.replicas.find(id);
+  return here != nullptr && here->writes().outcome_open();
 }
 
 void Requests::overtake(GroupId id) {
   if (Group* const here = shell_.replicas.find(id); here != nullptr) {
-    here->overtake();
+    here->writes().proposals().overtake();
   }
 }
 

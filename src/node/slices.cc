@@ -16,7 +16,7 @@ bool Slices::carry_out(service::LongWork& work) {
     end_ = Instant();
   } else {
     work_ = &work;
-    fiber_ = shell_.fibers.take();
+    fiber_ = context_.fibers.take();
     if (fiber_ == nullptr) {
       run();  // the other groups have to wait
       return true;
@@ -25,7 +25,7 @@ bool Slices::carry_out(service::LongWork& work) {
       return false;
     }
   }
-  shell_.fibers.give_back(std::move(fiber_));
+  context_.fibers.give_back(std::move(fiber_));
   return true;
 }
 
@@ -40,8 +40,8 @@ void Slices::stop() {
 
 bool Slices::breathe() {
   if (!is_stopping_ && fiber_ != nullptr &&
-      (++breaths_ >= shell_.options.breaths_per_turn || !may_go_on())) {
-    ++shell_.counters.pauses;
+      (++breaths_ >= context_.options.breaths_per_turn || !may_go_on())) {
+    ++context_.counters.pauses;
     fiber_->pause();
   }
   return !is_stopping_;

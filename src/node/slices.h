@@ -20,13 +20,13 @@ class Slices final : public service::Pace, private service::Breath, private Fibe
  public:
   static constexpr Duration kLength = Duration::millis(3);
 
-  explicit Slices(Shell& shell) : shell_(shell) {}
+  explicit Slices(Context& context) : context_(context) {}
 
   void begin(Instant now) {
     end_ = now + kLength;
     breaths_ = 0;
   }
-  bool may_go_on() override { return shell_.clock.now() < end_; }
+  bool may_go_on() override { return context_.clock.now() < end_; }
   // Work that has paused ends its last slice, so that readers have a turn before the next pause.
   bool carry_out(service::LongWork& work) override;
   // Ends the work that has paused, if there is any: breathe() returns false until then.
@@ -38,7 +38,7 @@ class Slices final : public service::Pace, private service::Breath, private Fibe
   void run() override { work_->run(this); }
   bool breathe() override;
 
-  Shell& shell_;
+  Context& context_;
   Instant end_;
   uint32_t breaths_ = 0;  // in this slice
   bool is_stopping_ = false;

@@ -5,7 +5,6 @@
 
 #include "base/codec.h"
 #include "base/mutant.h"
-#include "node/group.h"
 #include "node/storage.h"
 #include "node/turns.h"
 #include "raft/config_change.h"
@@ -15,6 +14,14 @@ namespace {
 
 constexpr size_t kStampBytes = 8;
 constexpr int kRestoreAttempts = 3;
+
+// Peers send a lost entry within some round trips if they can.
+constexpr Duration kRepairPatience = Duration::seconds(1);
+
+// A snapshot is taken when replaying the log at a restart would take this much longer than
+// restoring the snapshot, at so many bytes per millisecond.
+constexpr Duration kReplayTime = Duration::millis(500);
+constexpr uint64_t kRestoredPerMilli = 200'000;
 
 // A witness only learns where the log continues. Beside its log it stores the state of a machine
 // that has applied nothing, so that a restart finds a snapshot like any other.
@@ -53,37 +60,84 @@ SnapshotTaker::~SnapshotTaker() {
   stop();
 }
 
-void SnapshotTaker::start() {
-  // In the middle of an entry, the machine is ahead of the index that the snapshot would have.
-  if (busy() || !group_.is_between_entries() || group_.applied_.none() ||
-      !group_.shell_.storage.begin_snapshot()) {
+void SnapshotTaker::tick(Instant now) {
+  release_log();
+  if (busy() || state_.is_rebuilding() || state_.is_halted() || state_.applied() < log_.commit()) {
     return;
   }
-  Index last = group_.applied_;
-  if (MUTANT(apply_twice_after_snapshot) && last > group_.raft_.first_index()) {
+  if (hole_stays(now)) {
+    start();
+    return;
+  }
+  const uint64_t bytes = shell_.storage.wal().bytes_of(log_.id());
+  if (bytes < shell_.options.snapshot_log_bytes && state_.replay_time() < kReplayTime) {
+    return;  // as nearly always, and without a look at the machine, which is far from the caches
+  }
+  const uint64_t machine_bytes = state_bytes();
+  const bool is_long = bytes >= shell_.options.snapshot_log_bytes &&
+                       bytes >= machine_bytes / 100 * shell_.options.snapshot_machine_percent;
+  const auto restore_millis = static_cast<int64_t>(machine_bytes / kRestoredPerMilli);
+  // Another snapshot would free nothing while a follower still needs the log before the last one.
+  if (!releasable_.has_value() &&
+      (is_long || state_.replay_time() >= kReplayTime + Duration::millis(restore_millis))) {
+    start();
+  }
+}
+
+// An entry that is applied but cannot be read any more is still part of the machine, so a snapshot
+// can replace the log up to it. Copies from the peers are cheaper, so they are tried first.
+bool SnapshotTaker::hole_stays(Instant now) {
+  const Index hole = log_.raft().first_hole();
+  if (hole.none() || hole > state_.applied()) {
+    hole_seen_ = Instant::never();
+    return false;
+  }
+  hole_seen_ = std::min(hole_seen_, now);
+  return now - hole_seen_ >= kRepairPatience;
+}
+
+// A machine may keep most of its bytes in files, but its last image has them all.
+uint64_t SnapshotTaker::state_bytes() const {
+  const uint64_t in_memory = state_.machine().memory_bytes();
+  for (const wal::SnapshotInfo& info : shell_.storage.snapshots().list()) {
+    if (info.group == log_.id()) {
+      return std::max(in_memory, info.bytes);
+    }
+  }
+  return in_memory;
+}
+
+void SnapshotTaker::start() {
+  // In the middle of an entry, the machine is ahead of the index that the snapshot would have.
+  if (busy() || !state_.is_between_entries() || state_.applied().none() ||
+      !shell_.storage.begin_snapshot()) {
+    return;
+  }
+  Index last = state_.applied();
+  if (MUTANT(apply_twice_after_snapshot) && last > log_.raft().first_index()) {
     last = last.previous();
   }
-  meta_ = {last, group_.raft_.term_at(last), group_.raft_.config_at(last)};
+  meta_ = {last, log_.raft().term_at(last), log_.raft().config_at(last)};
   Result<std::unique_ptr<wal::SnapshotWriter>> writer =
-      group_.shell_.storage.snapshots().create(info_of(group_.id_, meta_));
+      shell_.storage.snapshots().create(info_of(log_.id(), meta_));
   if (!writer.ok()) {
     failed(writer.status());
-    group_.shell_.storage.end_snapshot();
+    shell_.storage.end_snapshot();
     return;
   }
   writer_ = std::move(*writer);
-  source_ = group_.machine_->freeze();
-  group_.applying_ = Duration();
+  source_ = state_.machine().freeze();
+  state_.forget_replay_time();
   chunk_.clear();
-  Writer(chunk_).stamp(group_.stamp_);
+  Writer(chunk_).stamp(state_.stamp());
   step();
 }
 
 // No client waits for a snapshot, but clients wait for the processor and the disk. So after each
 // piece the snapshot pauses for as long as the piece took.
 void SnapshotTaker::step() {
-  const Instant begin = group_.shell_.clock.now();
-  const bool more = source_->next(group_.shell_.options.snapshot_step_bytes, chunk_);
+  const Instant begin = shell_.clock.now();
+  const bool more = source_->next(shell_.options.snapshot_step_bytes, chunk_);
   writer_->write(chunk_, [this, alive = alive_, run = run_, more, begin](Status status) {
     if (!*alive || run != run_) {
       return;
@@ -93,8 +147,8 @@ void SnapshotTaker::step() {
       failed(status);
       stop();
     } else if (more) {
-      const Instant now = group_.shell_.clock.now();
-      group_.shell_.timer.start(now + (now - begin), [this, alive, run] {
+      const Instant now = shell_.clock.now();
+      shell_.timer.start(now + (now - begin), [this, alive, run] {
         if (*alive && run == run_) {
           step();
         }
@@ -115,18 +169,18 @@ void SnapshotTaker::finished(Status status) {
   if (!status.ok()) {
     return failed(status);
   }
-  ++group_.shell_.counters.snapshots_taken;
+  ++shell_.counters.snapshots_taken;
   releasable_ = meta;
-  state_bytes_ = group_.state_bytes();
-  group_.sender_.drop_idle();
-  group_.shell_.storage.snapshots().prune(group_.id_);
-  group_.shell_.turns.mark_dirty(group_);
+  state_bytes_ = state_bytes();
+  sender_.drop_idle();
+  shell_.storage.snapshots().prune(log_.id());
+  turn_.mark_dirty();
 }
 
 // The log stays as it is; the next attempt comes with its next growth. The disk may be full.
 void SnapshotTaker::failed(const Status& status) {
-  group_.shell_.retries.note("snapshot", status);
-  group_.shell_.storage.wal().give_back_spares();
+  shell_.retries.note("snapshot", status);
+  shell_.storage.wal().give_back_spares();
 }
 
 void SnapshotTaker::stop() {
@@ -136,19 +190,19 @@ void SnapshotTaker::stop() {
   source_.reset();
   writer_.reset();
   ++run_;
-  group_.shell_.storage.end_snapshot();
+  shell_.storage.end_snapshot();
 }
 
 void SnapshotTaker::release_log() {
   if (!releasable_.has_value()) {
     return;
   }
-  if (group_.leads() && is_log_needed()) {
+  if (log_.leads() && is_log_needed()) {
     return;
   }
-  if (releasable_->index >= group_.raft_.first_index()) {
-    group_.shell_.storage.wal().compact(group_.id_, releasable_->index, releasable_->term);
-    group_.raft_.on_compacted(*releasable_);
+  if (releasable_->index >= log_.raft().first_index()) {
+    shell_.storage.wal().compact(log_.id(), releasable_->index, releasable_->term);
+    log_.raft().on_compacted(*releasable_);
   }
   releasable_.reset();
 }
@@ -159,12 +213,11 @@ void SnapshotTaker::release_log() {
 // faster than the writers. If it is not, the follower must not hold the log for ever.
 bool SnapshotTaker::is_log_needed() const {
   constexpr uint64_t kStatesKept = 3;
-  const bool is_behind = std::ranges::any_of(group_.raft_.peers(), [this](const auto& peer) {
+  const bool is_behind = std::ranges::any_of(log_.raft().peers(), [this](const auto& peer) {
     return peer.active && peer.match < releasable_->index;
   });
-  return is_behind &&
-         group_.shell_.storage.wal().bytes_of(group_.id_) <
-             kStatesKept * std::max(group_.shell_.options.snapshot_log_bytes, state_bytes_);
+  return is_behind && shell_.storage.wal().bytes_of(log_.id()) <
+                          kStatesKept * std::max(shell_.options.snapshot_log_bytes, state_bytes_);
 }
 
 // ---- sending ------------------------------------------------------------------------------------
@@ -174,31 +227,31 @@ void SnapshotSender::serve(const raft::SnapshotRead& read, Instant now) {
   const bool wrong = reader != nullptr && !read.index.none() && reader->info().index != read.index;
   if (reader == nullptr || wrong || (read.index.none() && read.offset == 0)) {
     Result<std::unique_ptr<wal::SnapshotReader>> newest =
-        group_.shell_.storage.snapshots().newest(group_.id_);
+        shell_.storage.snapshots().newest(log_.id());
     const bool usable = newest.ok() && (read.index.none() || (*newest)->info().index == read.index);
     if (!usable) {
       readers_.erase(read.peer);
       if (!newest.ok()) {
-        group_.taker_.start();
+        taker_.start();
       }
-      group_.raft_.on_snapshot_read_failed(read.peer, now);
+      log_.raft().on_snapshot_read_failed(read.peer, now);
       return;
     }
     reader = std::move(*newest);
-    ++group_.shell_.counters.snapshots_sent;
+    ++shell_.counters.snapshots_sent;
   }
   const Result<raft::SnapshotMeta> meta = meta_of(reader->info());
   Result<std::string> piece = reader->read(read.offset, read.bytes_max);
   if (!meta.ok() || !piece.ok()) {
-    group_.shell_.retries.note("snapshot_read", meta.ok() ? piece.status() : meta.status());
+    shell_.retries.note("snapshot_read", meta.ok() ? piece.status() : meta.status());
     readers_.erase(read.peer);
-    group_.raft_.on_snapshot_read_failed(read.peer, now);
+    log_.raft().on_snapshot_read_failed(read.peer, now);
     return;
   }
   const uint64_t end = read.offset + piece->size();
   const bool last = end >= reader->info().bytes;
   const uint32_t checksum = last ? reader->info().crc : 0;
-  group_.raft_.on_snapshot_read(
+  log_.raft().on_snapshot_read(
       read.peer, {*meta, read.offset, Buffer::take(std::move(*piece)), last, checksum}, now);
   if (last) {
     readers_.erase(read.peer);
@@ -206,7 +259,7 @@ void SnapshotSender::serve(const raft::SnapshotRead& read, Instant now) {
 }
 
 void SnapshotSender::drop_idle() {
-  const std::vector<raft::PeerView> peers = group_.raft_.peers();
+  const std::vector<raft::PeerView> peers = log_.raft().peers();
   std::erase_if(readers_, [&peers](const auto& reader) {
     return std::none_of(peers.begin(), peers.end(), [&reader](const raft::PeerView& peer) {
       return peer.node == reader.first && peer.snapshotting;
@@ -225,16 +278,16 @@ void SnapshotInstaller::store(raft::SnapshotWrite&& write) {
   if (goes_on(write)) {
     return;
   }
-  if (group_.witness_) {
-    group_.taker_.abandon();
-    write.data = image_of(*group_.machine_, group_.stamp_);
+  if (state_.is_witness()) {
+    taker_.abandon();
+    write.data = image_of(state_.machine(), state_.stamp());
     write.checksum = 0;
   }
-  finishing_ = write.last;
+  set_finishing(write.last);
   storing_ = true;
-  const wal::SnapshotInfo info = info_of(group_.id_, write.snapshot);
+  const wal::SnapshotInfo info = info_of(log_.id(), write.snapshot);
   const Buffer data = write.data;
-  group_.shell_.storage.snapshots().receive(
+  shell_.storage.snapshots().receive(
       info, write.offset, data.view(),
       [this, alive = alive_, write = std::move(write)](const Status& status) {
         if (*alive) {
@@ -243,18 +296,22 @@ void SnapshotInstaller::store(raft::SnapshotWrite&& write) {
       });
 }
 
+void SnapshotInstaller::set_finishing(bool finishing) {
+  finishing_ = finishing;
+  state_.set_rebuilding(busy());
+}
+
 // The part of the snapshot that an earlier process had received is still there.
 bool SnapshotInstaller::goes_on(const raft::SnapshotWrite& first) {
   const raft::SnapshotMeta& meta = first.snapshot;
   if (first.offset != 0 || first.last || storing_) {
     return false;
   }
-  const uint64_t there =
-      group_.shell_.storage.snapshots().received(group_.id_, meta.index, meta.term);
+  const uint64_t there = shell_.storage.snapshots().received(log_.id(), meta.index, meta.term);
   if (there <= first.data.size()) {
     return false;
   }
-  group_.raft_.on_snapshot_written(meta, there, group_.shell_.clock.now());
+  log_.raft().on_snapshot_written(meta, there, shell_.clock.now());
   return true;
 }
 
@@ -262,74 +319,74 @@ void SnapshotInstaller::stored(const raft::SnapshotWrite& write, const Status& s
   storing_ = false;
   const raft::SnapshotMeta& meta = write.snapshot;
   if (!status.ok()) {
-    group_.shell_.storage.wal().give_back_spares();
+    shell_.storage.wal().give_back_spares();
   }
-  const uint64_t next =
-      group_.shell_.storage.snapshots().received(group_.id_, meta.index, meta.term);
+  const uint64_t next = shell_.storage.snapshots().received(log_.id(), meta.index, meta.term);
   const bool whole = write.last && status.ok();
   if (whole) {
     finish_store(write);
     return;
   }
-  finishing_ = false;
-  const Instant now = group_.shell_.clock.now();
+  set_finishing(false);
+  const Instant now = shell_.clock.now();
   if (write.last || (!status.ok() && next == 0)) {
-    group_.raft_.on_snapshot_failed(meta, now);
+    log_.raft().on_snapshot_failed(meta, now);
   } else {
-    group_.raft_.on_snapshot_written(meta, next, now);
+    log_.raft().on_snapshot_written(meta, next, now);
   }
-  group_.shell_.turns.mark_dirty(group_);
+  turn_.mark_dirty();
 }
 
 void SnapshotInstaller::finish_store(const raft::SnapshotWrite& last) {
-  wal::SnapshotInfo info = info_of(group_.id_, last.snapshot);
+  wal::SnapshotInfo info = info_of(log_.id(), last.snapshot);
   info.crc = last.checksum;
-  group_.shell_.storage.snapshots().receive_finish(
+  shell_.storage.snapshots().receive_finish(
       info, [this, alive = alive_, meta = last.snapshot](const Status& status) {
         if (!*alive) {
           return;
         }
-        finishing_ = false;
+        set_finishing(false);
         if (!status.ok() || !begin_restore(meta)) {
-          group_.raft_.on_snapshot_failed(meta, group_.shell_.clock.now());
-          group_.shell_.turns.mark_dirty(group_);
+          log_.raft().on_snapshot_failed(meta, shell_.clock.now());
+          turn_.mark_dirty();
         }
       });
 }
 
 bool SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
   Result<std::unique_ptr<wal::SnapshotReader>> reader =
-      group_.shell_.storage.snapshots().newest(group_.id_);
+      shell_.storage.snapshots().newest(log_.id());
   if (!reader.ok() || (*reader)->info().index != meta.index) {
     return false;
   }
-  group_.stop_work();
-  group_.taker_.abandon();
+  owner_.stop_work();
+  taker_.abandon();
   meta_ = meta;
   reader_ = std::move(*reader);
+  state_.set_rebuilding(true);
   offset_ = 0;
   stamp_bytes_.clear();
-  group_.machine_->restore_begin();
+  state_.machine().restore_begin();
   step();
   return true;
 }
 
 void SnapshotInstaller::step() {
-  Result<std::string> piece = reader_->read(offset_, group_.shell_.options.snapshot_step_bytes);
+  Result<std::string> piece = reader_->read(offset_, shell_.options.snapshot_step_bytes);
   if (!piece.ok()) {
     // The file may have been replaced under its name by an equal one. Then that one is read, from
     // its start.
     if (++attempts_ < kRestoreAttempts && begin_restore(meta_)) {
       return;
     }
-    group_.shell_.storage.fail(Status(piece.status().code(),
-                                      "a snapshot that is being installed cannot be "
-                                      "read: " +
-                                          piece.status().message()));
+    shell_.storage.fail(Status(piece.status().code(),
+                               "a snapshot that is being installed cannot be "
+                               "read: " +
+                                   piece.status().message()));
     return;
   }
   if (piece->empty()) {
-    finish(group_.machine_->restore_end());
+    finish(state_.machine().restore_end());
     return;
   }
   offset_ += piece->size();
@@ -339,12 +396,12 @@ void SnapshotInstaller::step() {
     stamp_bytes_.append(rest.substr(0, take));
     rest.remove_prefix(take);
   }
-  const Status taken = group_.machine_->restore_piece(rest);
+  const Status taken = state_.machine().restore_piece(rest);
   if (!taken.ok()) {
     finish(taken);
     return;
   }
-  group_.shell_.timer.defer([this, alive = alive_] {
+  shell_.timer.defer([this, alive = alive_] {
     if (*alive && busy()) {
       step();
     }
@@ -356,24 +413,10 @@ void SnapshotInstaller::step() {
 void SnapshotInstaller::finish(const Status& restored) {
   ASSERT(stamp_bytes_.size() == kStampBytes, "the snapshot ends before its stamp");
   reader_.reset();
-  group_.shell_.storage.snapshots().prune(group_.id_);
+  state_.set_rebuilding(busy());
+  shell_.storage.snapshots().prune(log_.id());
   attempts_ = 0;
-  const Instant now = group_.shell_.clock.now();
-  group_.stamp_ = Reader(stamp_bytes_).stamp();
-  group_.time_.learn(group_.stamp_, now);
-  group_.applied_ = meta_.index;
-  group_.applying_ = Duration();
-  group_.due_known_ = false;
-  group_.commit_ = std::max(group_.commit_, meta_.index);
-  group_.proposals_.jumped_over(meta_.index);
-  group_.shell_.storage.wal().compact(group_.id_, meta_.index, meta_.term);
-  group_.raft_.on_snapshot_installed(meta_, now);
-  if (restored.ok()) {
-    ++group_.shell_.counters.snapshots_installed;
-  } else {
-    group_.halt("snapshot " + std::to_string(meta_.index.value()) + ": " + restored.message());
-  }
-  group_.shell_.turns.mark_dirty(group_);
+  owner_.on_restored(meta_, Reader(stamp_bytes_).stamp(), restored);
 }
 
 }  // namespace quorate::node

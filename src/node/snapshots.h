@@ -15,30 +15,45 @@
 #include <string>
 
 #include "base/ids.h"
+#include "node/group_log.h"
+#include "node/group_state.h"
+#include "node/turns.h"
 #include "raft/ready.h"
 #include "state/machine.h"
 #include "wal/snapshot_store.h"
 
 namespace quorate::node {
 
-class Group;
+class SnapshotSender;
+
+// The parts of its group that each of the three jobs works on.
+class SnapshotJob {
+ public:
+  SnapshotJob(Shell& shell, GroupTurn turn, GroupLog& log, GroupState& state)
+      : shell_(shell), turn_(turn), log_(log), state_(state) {}
+
+ protected:
+  Shell& shell_;
+  GroupTurn turn_;
+  GroupLog& log_;
+  GroupState& state_;
+};
 
 [[nodiscard]] wal::SnapshotInfo info_of(GroupId group, const raft::SnapshotMeta& meta);
 [[nodiscard]] Result<raft::SnapshotMeta> meta_of(const wal::SnapshotInfo& info);
 
-class SnapshotTaker {
+class SnapshotTaker : private SnapshotJob {
  public:
-  explicit SnapshotTaker(Group& group) : group_(group) {}
+  SnapshotTaker(const SnapshotJob& job, SnapshotSender& sender)
+      : SnapshotJob(job), sender_(sender) {}
   ~SnapshotTaker();
   [[nodiscard]] bool busy() const { return source_ != nullptr; }
   // Starts unless one is under way, or the node already writes another group's.
   void start();
   // Gives up an image under way, because the machine is about to be replaced.
   void abandon() { stop(); }
-  // The log before the newest snapshot may go now, or must (it has grown too long).
-  void release_log();
-  // ... but a follower still needs some of it.
-  [[nodiscard]] bool holds_log() const { return releasable_.has_value(); }
+  // Drops the log that nobody needs any more, and starts a snapshot if one is due.
+  void tick(Instant now);
 
  private:
   void step();
@@ -47,8 +62,14 @@ class SnapshotTaker {
   void failed(const Status& status);
   void stop();
   [[nodiscard]] bool is_log_needed() const;
+  // Drops the log before the newest snapshot, unless a follower still needs some of it.
+  void release_log();
+  [[nodiscard]] bool hole_stays(Instant now);
+  // The size of the state, in memory or as a snapshot, whichever is larger.
+  [[nodiscard]] uint64_t state_bytes() const;
 
-  Group& group_;
+  Instant hole_seen_ = Instant::never();  // an applied entry is lost since then
+  SnapshotSender& sender_;
   raft::SnapshotMeta meta_;
   std::unique_ptr<service::SnapshotSource> source_;
   std::unique_ptr<wal::SnapshotWriter> writer_;
@@ -59,30 +80,44 @@ class SnapshotTaker {
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 
-class SnapshotSender {
+class SnapshotSender : private SnapshotJob {
  public:
-  explicit SnapshotSender(Group& group) : group_(group) {}
+  SnapshotSender(const SnapshotJob& job, SnapshotTaker& taker) : SnapshotJob(job), taker_(taker) {}
   void serve(const raft::SnapshotRead& read, Instant now);
   void drop(NodeId peer) { readers_.erase(peer); }
   // Readers that no follower asks any more: each keeps its file on the disk.
   void drop_idle();
 
  private:
-  Group& group_;
+  SnapshotTaker& taker_;
   // A handful at most: one per follower that is being caught up.
   std::map<NodeId, std::unique_ptr<wal::SnapshotReader>> readers_;
 };
 
-class SnapshotInstaller {
+class SnapshotInstaller : private SnapshotJob {
  public:
-  explicit SnapshotInstaller(Group& group) : group_(group) {}
+  class Owner {
+   public:
+    // The machine is about to be replaced.
+    virtual void stop_work() = 0;
+    // `restored` says whether the machine could load the snapshot.
+    virtual void on_restored(const raft::SnapshotMeta& meta, Stamp stamp,
+                             const Status& restored) = 0;
+
+   protected:
+    ~Owner() = default;
+  };
+
+  SnapshotInstaller(const SnapshotJob& job, SnapshotTaker& taker, Owner& owner)
+      : SnapshotJob(job), taker_(taker), owner_(owner) {}
   ~SnapshotInstaller();
   void store(raft::SnapshotWrite&& write);
-  // While the machine is being rebuilt it answers nothing and applies nothing; nor does it ever
-  // again if the disk cannot be read, which fails the node.
-  [[nodiscard]] bool busy() const { return finishing_ || reader_ != nullptr; }
 
  private:
+  // The state knows this as is_rebuilding(). It stays true if the disk cannot be read, which fails
+  // the node.
+  [[nodiscard]] bool busy() const { return finishing_ || reader_ != nullptr; }
+  void set_finishing(bool finishing);
   [[nodiscard]] bool goes_on(const raft::SnapshotWrite& first);
   void stored(const raft::SnapshotWrite& write, const Status& status);
   void finish_store(const raft::SnapshotWrite& last);
@@ -92,7 +127,8 @@ class SnapshotInstaller {
   // `restored`: whether the machine could take it.
   void finish(const Status& restored);
 
-  Group& group_;
+  SnapshotTaker& taker_;
+  Owner& owner_;
   std::unique_ptr<wal::SnapshotReader> reader_;
   bool storing_ = false;    // a piece is on its way to the disk
   bool finishing_ = false;  // ... which is the last one

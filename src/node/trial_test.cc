@@ -192,7 +192,7 @@ class Tallies : public ::testing::Test {
   Heard hold(NodeId at, std::string_view body) {
     tally_control.is_held = true;
     Heard heard = propose(at, body);
-    run_until([&] { return group(leader()).is_occupied(); });
+    run_until([&] { return group(leader()).state().is_occupied(); });
     return heard;
   }
 
@@ -243,7 +243,7 @@ TEST_F(Tallies, a_replica_that_is_removed_ends_its_long_command) {
 TEST_F(TalliesWithShortLogs, a_snapshot_ends_the_long_command_of_the_replica_that_it_replaces) {
   const NodeId late = follower();
   (void)hold(leader(), "long");
-  run_until([&] { return group(late).is_occupied(); });
+  run_until([&] { return group(late).state().is_occupied(); });
   isolate(late);
   all_.pause(late);
   tally_control.is_held = false;

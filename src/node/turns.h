@@ -94,4 +94,16 @@ class Turns {
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 
+// The place of one group in the turns. With it, the parts of a group need not know the group.
+class GroupTurn {
+ public:
+  GroupTurn(Turns& turns, Group& group) : turns_(turns), group_(group) {}
+  void mark_dirty() { turns_.mark_dirty(group_); }
+  [[nodiscard]] bool hold() { return turns_.hold(group_); }
+
+ private:
+  Turns& turns_;
+  Group& group_;
+};
+
 }  // namespace quorate::node

@@ -23,7 +23,7 @@ struct GroupView {
   uint64_t digest = 0;  // zero during a long command or a trial
   bool quiet = false;
   bool holes = false;
-  bool halted = false;  // see Group::is_halted()
+  bool halted = false;  // see GroupState::is_halted()
   size_t pending = 0;
   size_t machine_bytes = 0;
   raft::Config config;

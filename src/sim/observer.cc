@@ -252,13 +252,13 @@ void Observer::look_at_digest(NodeId id, const node::Group& group, Seen& seen) {
     report(id, group, "the applied index went back from " + text(seen.applied));
   }
   seen.applied = group.applied();
-  if (group.is_halted() && !cluster_.has_run_newer(id)) {
+  if (group.state().is_halted() && !cluster_.has_run_newer(id)) {
     report(id, group, "got a command that this release has never known");
   }
-  if (cluster_.is_witness(id) || group.is_halted()) {
+  if (cluster_.is_witness(id) || group.state().is_halted()) {
     return;  // it has no state, or none of a snapshot that a newer release wrote
   }
-  if (!group.is_between_entries()) {
+  if (!group.state().is_between_entries()) {
     return;
   }
   std::map<Index, uint64_t>& digests = histories_[group.id()].digests;

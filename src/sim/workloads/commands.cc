@@ -203,7 +203,7 @@ void Commands::after_event(NodeId id) {
   const auto key = static_cast<uint32_t>(prng_.below(kNumberKeys));
   node::Node& node = *cluster_.node(id);
   const node::Group* const group = node.group(group_of(key));
-  if (group == nullptr || !group->is_occupied() || cluster_.is_paused(id)) {
+  if (group == nullptr || !group->state().is_occupied() || cluster_.is_paused(id)) {
     return;
   }
   world_.count("redis_read_in_pause");

@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/expiry.h"
+
+#include <algorithm>
+#include <string>
+
+#include "base/limits.h"
+
+namespace quorate::node {
+namespace {
+
+// An expiry command that some member does not know yet waits until that member is upgraded.
+constexpr Duration kUpgradePause = Duration::seconds(1);
+
+class HeardAt final : public service::Heard {
+ public:
+  HeardAt(const service::Leases& leases, Instant at) : leases_(leases), at_(at) {}
+  [[nodiscard]] Duration silence_of(service::ServiceId service,
+                                    std::string_view subject) const override {
+    return leases_.silence_of(service, subject, at_);
+  }
+
+ private:
+  const service::Leases& leases_;
+  const Instant at_;
+};
+
+}  // namespace
+
+bool Expiry::look(Stamp time, Instant now) {
+  if (!std::exchange(is_known_, true)) {
+    next_ = state_.machine().next_due();
+  }
+  leases_.listen(now);  // notices a stall of the process before any silence is counted
+  return command_.empty() && next_ <= time;
+}
+
+void Expiry::make_command(Stamp time, Instant now, uint8_t level) {
+  service::BatchWriter batch;
+  const Duration pause = state_.machine().add_due_commands(time, HeardAt(leases_, now), batch);
+  if (batch.level() > level) {  // a member of an older release would halt at it
+    again_ = now + kUpgradePause;
+  } else if (batch.empty()) {
+    again_ = now + pause;
+  } else {
+    command_ = Buffer::take(batch.take());
+  }
+}
+
+void Expiry::drop_command() {
+  index_ = Index();
+  again_ = Instant();
+  command_ = Buffer();
+}
+
+void Expiry::hear(const WaitingRead& beat, Instant now) {
+  const service::GroupMachine& machine = state_.machine();
+  std::vector<std::string> subjects;
+  machine.subjects(beat.service, beat.body, subjects);
+  for (const std::string& subject : subjects) {
+    leases_.hear(beat.service, subject, now,
+                 [&machine](service::ServiceId service, std::string_view known) {
+                   return machine.has_subject(service, known);
+                 });
+  }
+}
+
+void Expiry::keep(WaitingRead beat) {
+  if (beats_.size() >= limits::kPendingRequestsMax) {
+    beat.done(Status(Code::kResourceExhausted, "too many heartbeats wait"), {}, state_.origin());
+  } else {
+    beats_.push_back(std::move(beat));
+  }
+}
+
+void Expiry::refuse_beats() {
+  for (WaitingRead& beat : take_beats()) {
+    beat.done(Status(Code::kUnavailable, "the leader changed, or is late"), {}, state_.origin());
+  }
+}
+
+Instant Expiry::next_look(Instant now, Duration within) const {
+  if (!has_next() || !index_.none()) {
+    return Instant::never();
+  }
+  const Stamp time = state_.time_at(now);
+  return next_ < time + within ? std::max(again_, now + (next_ - time)) : Instant::never();
+}
+
+}  // namespace quorate::node

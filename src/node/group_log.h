@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+// GroupLog: the replicated log of one group. It owns the pure raft::Node, and carries out what that
+// asks of the network and of the WAL.
+//
+// Each read from a disk blocks all groups of the node. So a group reads only a little in each turn:
+// once for each follower that lags, and once for its machine.
+#pragma once
+
+#include <algorithm>
+#include <span>
+#include <utility>
+#include <vector>
+
+#include "base/ids.h"
+#include "node/shell.h"
+#include "raft/node.h"
+
+namespace quorate::node {
+
+class GroupLog {
+ public:
+  // `birth` names this replica in flushes (replicas.h).
+  GroupLog(GroupId id, uint64_t birth, const raft::Options& options, raft::Restored restored,
+           Shell& shell)
+      : id_(id),
+        birth_(birth),
+        shell_(shell),
+        raft_(options, std::move(restored), shell.clock.now()),
+        commit_(raft_.commit()) {}
+
+  // ---- writing ----------------------------------------------------------------------------------
+  // Appends a batch of commands as the leader, and returns its index.
+  [[nodiscard]] Result<Index> propose(Buffer payload, Stamp at, Instant now);
+  // Appends an entry as a follower, by the short way. False if it must be stepped as a message.
+  [[nodiscard]] bool accept(const raft::SingleAppend& append, NodeId from, Instant now);
+  // Sends the messages of the Ready, and appends its entries and state to the WAL.
+  void carry_out(raft::Ready& ready);
+  void on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after,
+                    Instant now);
+  void raise_commit(Index commit) { commit_ = std::max(commit_, commit); }
+
+  // ---- reading for followers --------------------------------------------------------------------
+  void add_reads(std::span<const raft::LogRead> reads) {
+    reads_.insert(reads_.end(), reads.begin(), reads.end());
+  }
+  [[nodiscard]] bool has_reads() const { return !reads_.empty(); }
+  void answer_reads(Instant now);
+
+  // ---- reading for the machine ------------------------------------------------------------------
+  // The entry to apply next, or null if it is not in memory. It is valid until the log changes.
+  [[nodiscard]] const raft::Entry* find(Index next) const {
+    return !replay_.empty() && replay_.back().index == next ? &replay_.back()
+                                                            : raft_.entry_at(next);
+  }
+  // Reads it and some committed ones after it from the WAL. Null if that fails.
+  [[nodiscard]] const raft::Entry* read_back(Index next, Instant now);
+  // Returns an entry from one of these two, with a payload that does not move.
+  [[nodiscard]] raft::Entry take(const raft::Entry& entry);
+  // The entry was applied in part, and is the next one again.
+  void put_back(raft::Entry entry) { replay_.push_back(std::move(entry)); }
+  void drop_replay() { replay_.clear(); }
+
+  // ---- views ------------------------------------------------------------------------------------
+  [[nodiscard]] GroupId id() const { return id_; }
+  [[nodiscard]] raft::Node& raft() { return raft_; }
+  [[nodiscard]] const raft::Node& raft() const { return raft_; }
+  [[nodiscard]] bool leads() const { return raft_.role() == raft::Role::kLeader; }
+  // The machine may apply the entries up to here.
+  [[nodiscard]] Index commit() const { return commit_; }
+
+ private:
+  void append_single(const raft::SingleAppend& append, const raft::Duties& duties);
+  void send(std::span<const raft::Message> messages);
+  void on_unreadable(Index index, const Status& status, Instant now);
+
+  const GroupId id_;
+  const uint64_t birth_;
+  Shell& shell_;
+  raft::Node raft_;
+  Index commit_;
+  std::vector<raft::Entry> replay_;   // read and not applied yet, the next one last
+  std::vector<raft::LogRead> reads_;  // for the next turn
+};
+
+}  // namespace quorate::node

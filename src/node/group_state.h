@@ -1,0 +1,137 @@
+// SPDX-License-Identifier: Apache-2.0
+// GroupState: the machine of one replica, how far it has applied the log, and who may look at it.
+//
+//   whole               there is a machine: this is no witness, not halted, not being rebuilt
+//   between entries     it is exactly at applied(); otherwise it has a part of the next entry
+//   occupied            a command has paused, or a trial is open: nobody may see it
+#pragma once
+
+#include <algorithm>
+#include <memory>
+#include <utility>
+
+#include "base/ids.h"
+#include "node/group_time.h"
+#include "node/shell.h"
+#include "node/slices.h"
+#include "raft/types.h"
+#include "state/group_machine.h"
+#include "state/proposer.h"
+
+namespace quorate::node {
+
+class GroupState {
+ public:
+  // The place in the log that a machine has reached.
+  struct Position {
+    Index applied;
+    Stamp stamp;
+  };
+
+  GroupState(GroupId id, Context& context, std::unique_ptr<service::GroupMachine> machine,
+             Position at)
+      : id_(id),
+        is_witness_(context.options.raft.witness),
+        context_(context),
+        machine_(std::move(machine)),
+        slices_(context) {
+    jump_to(at, context.clock.now());
+  }
+
+  // ---- applying ---------------------------------------------------------------------------------
+  // Called before each part of an entry.
+  void begin_entry(const raft::Entry& entry) {
+    ASSERT(entry.index == applied_.next(), "entries are applied in order, each once");
+    stamp_ = std::max(stamp_, entry.at);
+    applied_ = entry.index;
+  }
+  // Applies the entry for the rest of the slice. Unless that completes it, applied() goes back to
+  // the entry before. Fails if this release cannot read it. `sink` may be null.
+  [[nodiscard]] Status apply(const raft::Entry& entry, service::AnswerSink* sink) {
+    Status status;
+    if (entry.kind == raft::EntryKind::kNoop) {
+      machine_->on_new_leader({stamp_, entry.index});
+    } else if (entry.kind == raft::EntryKind::kCommand) {
+      status = machine_->apply_some(entry.payload.view(), {stamp_, entry.index}, sink, &slices_,
+                                    in_entry_);
+      if (!status.ok() || !is_between_entries()) {
+        applied_ = entry.index.previous();
+      }
+    }
+    return status;
+  }
+  // The time of the group continues from the newest stamp, which this replica has learned `now`.
+  void learn_time(Instant now) { time_.learn(stamp_, now); }
+  // A witness applies nothing.
+  void skip_to(Index index) { applied_ = index; }
+  // The machine was restored from a snapshot.
+  void jump_to(Position at, Instant now) {
+    applied_ = at.applied;
+    stamp_ = at.stamp;
+    learn_time(now);
+  }
+  // Ends a paused command or a trial at once. The machine is unusable until it is restored.
+  void stop() {
+    slices_.stop();
+    in_entry_ = 0;
+  }
+  // The entries since the newest snapshot took so long, and would again at a restart.
+  [[nodiscard]] Duration replay_time() const { return replay_time_; }
+  void add_replay_time(Duration took) { replay_time_ = replay_time_ + took; }
+  void forget_replay_time() { replay_time_ = Duration(); }
+  void set_halted() { is_halted_ = true; }
+  void set_rebuilding(bool is_rebuilding) { is_rebuilding_ = is_rebuilding; }
+  [[nodiscard]] Slices& slices() { return slices_; }
+  [[nodiscard]] service::GroupMachine& machine() { return *machine_; }
+  // The time with which this replica stamps entries as the leader.
+  [[nodiscard]] Stamp leader_time(Instant now) {
+    context_.clock.settle();
+    return time_at(now);
+  }
+
+  // ---- views ------------------------------------------------------------------------------------
+  [[nodiscard]] const service::GroupMachine& machine() const { return *machine_; }
+  [[nodiscard]] Index applied() const { return applied_; }
+  [[nodiscard]] Stamp stamp() const { return stamp_; }
+  [[nodiscard]] Stamp time_at(Instant now) const {
+    return std::max(stamp_, time_.at(context_.clock.wall_at(now), now));
+  }
+  [[nodiscard]] service::Origin origin(Duration staleness = {}) const {
+    return {id_, applied_, staleness, context_.options.id};
+  }
+  [[nodiscard]] bool is_witness() const { return is_witness_; }
+  // A committed entry or a snapshot is of a newer release, or does not decode. The replica applies
+  // nothing more, serves nothing and does not lead, until its process restarts with a release that
+  // knows the entry. It still votes and stores the log, so the group keeps its majority.
+  [[nodiscard]] bool is_halted() const { return is_halted_; }
+  // A snapshot is replacing the machine, which is incomplete meanwhile.
+  [[nodiscard]] bool is_rebuilding() const { return is_rebuilding_; }
+  [[nodiscard]] bool is_whole() const { return !is_witness_ && !is_halted_ && !is_rebuilding_; }
+  [[nodiscard]] bool is_occupied() const { return slices_.is_paused(); }
+  // Some commands of the next entry are applied already.
+  [[nodiscard]] bool is_in_entry() const { return in_entry_ != 0; }
+  [[nodiscard]] bool is_between_entries() const { return !is_in_entry() && !is_occupied(); }
+  // The machine as it is, for the node's own statistics. Not for reads of clients.
+  [[nodiscard]] service::LocalRead look(service::ServiceId service) const {
+    if (!is_whole() || is_occupied()) {
+      return {};
+    }
+    return {machine_->service(service), time_at(context_.clock.now()), origin()};
+  }
+
+ private:
+  const GroupId id_;
+  const bool is_witness_;
+  bool is_halted_ = false;
+  bool is_rebuilding_ = false;
+  uint32_t in_entry_ = 0;  // commands of the next entry that are applied already
+  Context& context_;
+  Index applied_;
+  Stamp stamp_;  // newest applied; entries' stamps are raised to it
+  GroupTime time_;
+  Duration replay_time_;
+  std::unique_ptr<service::GroupMachine> machine_;
+  Slices slices_;
+};
+
+}  // namespace quorate::node

@@ -1,0 +1,152 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/queries.h"
+
+#include "base/limits.h"
+#include "base/mutant.h"
+#include "node/requests.h"
+
+namespace quorate::node {
+namespace {
+
+constexpr Duration kServeTime = Duration::millis(3);  // for reads, in one turn
+// A read round without an answer is repeated after this time and some round trips. Raft itself
+// never retries one, so that an old answer can never serve a newer read.
+constexpr Duration kReadRoundPatience = Duration::millis(200);
+constexpr int kReadRoundTrips = 4;
+// After so many rounds in vain, a follower's read is for the leader.
+constexpr int kReadRoundsMax = 3;
+
+}  // namespace
+
+std::optional<Duration> Queries::staleness_for(service::ReadMode mode, Instant now) const {
+  using service::Consistency;
+  if (!state_.is_whole() || (state_.is_in_entry() && mode.consistency != Consistency::kEventual)) {
+    return std::nullopt;
+  }
+  const std::optional<Index> point = log_.leads() ? log_.raft().lease_read(now) : std::nullopt;
+  if (point.has_value() && *point <= state_.applied()) {
+    return Duration();
+  }
+  if (mode.consistency == Consistency::kLinearizable ||
+      (mode.consistency == Consistency::kFollower && !MUTANT(follower_reads_without_asking))) {
+    return std::nullopt;
+  }
+  const std::optional<Freshness> fresh = reads_.freshness(state_.applied());
+  const Duration staleness = fresh.has_value() ? now - fresh->asked : Duration::nanos(INT64_MAX);
+  if (mode.consistency == Consistency::kBounded && staleness > mode.bound &&
+      !MUTANT(bounds_are_ignored)) {
+    return std::nullopt;
+  }
+  return staleness;
+}
+
+service::LocalRead Queries::read_here(service::ServiceId service, service::ReadMode mode) {
+  const Instant now = shell_.clock.now();
+  const std::optional<Duration> staleness = staleness_for(mode, now);
+  if (!staleness.has_value() || (state_.is_occupied() && !MUTANT(reads_see_trials))) {
+    return {};
+  }
+  ++shell_.counters.reads_local;
+  // A round begins before the bound is reached, so that steady readers never wait for one.
+  if (mode.consistency == service::Consistency::kBounded && *staleness > mode.bound / 2 &&
+      reads_.renew_freshness(mode.bound, now)) {
+    turn_.mark_dirty();
+  }
+  return {state_.machine().service(service), state_.time_at(now), state_.origin(*staleness)};
+}
+
+void Queries::add(WaitingRead read, service::ReadMode mode) {
+  const bool is_here = read_here(read.service, mode).machine != nullptr;
+  if (is_here && shell_.reads_took < kServeTime) {
+    Shell& shell = shell_;  // the callback may end this group
+    const Instant begun = shell.clock.now();
+    serve(read);
+    shell.reads_took = shell.reads_took + (shell.clock.now() - begun);
+    return;
+  }
+  if (reads_.pending() >= limits::kPendingRequestsMax) {
+    read.done(Status(Code::kResourceExhausted, "too many reads wait for this group"), {},
+              state_.origin());
+    return;
+  }
+  // This read needs no round. It only waits for the next turn, or for the end of a long command.
+  if (is_here || (state_.is_occupied() && staleness_for(mode, shell_.clock.now()).has_value())) {
+    reads_.serve_later(std::move(read), state_.applied());
+    turn_.mark_dirty();
+    return;
+  }
+  read.begun = shell_.clock.now();
+  add_to_round(std::move(read));
+  turn_.mark_dirty();
+}
+
+void Queries::add_to_round(WaitingRead read) {
+  reads_.add(std::move(read));
+  ++shell_.counters.reads_by_round;
+}
+
+// Some reads may have been requested since this turn began, and the process may have been
+// suspended in between. So the lease must still be valid now.
+void Queries::ask_round(Instant turn_began) {
+  if (!reads_.wants_round(turn_began)) {
+    return;
+  }
+  const Instant now = shell_.clock.now();
+  const uint64_t context = reads_.begin_round(now);
+  if (!log_.raft().read(context, raft::ReadKind::kLeaseOrQuorum, now).ok()) {
+    reads_.round_failed(context);  // asked again at the next tick; late reads are told so
+  }
+}
+
+void Queries::on_round(const raft::ReadReady& ready) {
+  if (ready.ok) {
+    reads_.round_granted(ready.context, ready.index);
+  } else {
+    reads_.round_failed(ready.context);
+  }
+}
+
+// Each read may copy megabytes, and one client can send thousands of them at once.
+bool Queries::serve_granted() {
+  if (state_.is_rebuilding() || state_.is_halted() || !state_.is_between_entries()) {
+    return false;
+  }
+  const Instant begun = shell_.clock.now();
+  std::vector<WaitingRead> served = reads_.take_served(state_.applied());
+  for (size_t done = 0; done < served.size();) {
+    serve(served[done]);
+    ++done;
+    if (done < served.size() && shell_.clock.now() - begun >= kServeTime) {
+      served.erase(served.begin(), served.begin() + static_cast<ptrdiff_t>(done));
+      reads_.put_back(std::move(served), state_.applied());
+      return true;
+    }
+  }
+  return false;
+}
+
+void Queries::serve(WaitingRead& read) {
+  std::string answer;
+  const Stamp time = state_.time_at(shell_.clock.now());
+  if (!read.keeper.none()) {
+    gate_.write_fill(read, time, answer);
+  }
+  const Status status = state_.machine().query(read.service, read.body, time, answer);
+  read.done(status, answer, state_.origin());
+}
+
+void Queries::tick(Instant now) {
+  const Duration patience = kReadRoundPatience + log_.raft().round_trip() * kReadRoundTrips;
+  reads_.expire_round(now, patience);
+  if (!log_.leads()) {
+    for (WaitingRead& read : reads_.take_pointless(now - patience * kReadRoundsMax)) {
+      shell_.requests.hand_on(log_.id(), std::move(read));
+    }
+  }
+  for (WaitingRead& late : reads_.take_late(now)) {
+    late.done(Status(Code::kTimeout, "no read point from the group in time"), {}, state_.origin());
+  }
+  turn_.mark_dirty();
+}
+
+}  // namespace quorate::node

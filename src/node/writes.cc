@@ -1,0 +1,261 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/writes.h"
+
+#include <utility>
+
+#include "base/limits.h"
+#include "base/mutant.h"
+#include "node/peers.h"
+#include "node/replicas.h"
+#include "node/requests.h"
+
+namespace quorate::node {
+
+void Writes::add(const service::Command& command, service::Done done, Instant deadline) {
+  if (proposals_.pending() >= limits::kPendingRequestsMax) {
+    done(Status(Code::kResourceExhausted, "too many commands wait for this group"), {},
+         state_.origin());
+    return;
+  }
+  // A member that does not know the command would halt at it.
+  if (command.level != 0 && command.level > shell_.peers.level_of(log_.raft().config()) &&
+      !MUTANT(newer_commands_need_one_node)) {
+    done(Status(Code::kPreconditionFailed,
+                "not every node that holds this group runs a release that knows the command: "
+                "upgrade all of them first"),
+         {}, state_.origin());
+    return;
+  }
+  const service::Effort effort = state_.machine().effort_of(command.service, command.body);
+  proposals_.add(command, std::move(done), deadline, effort == service::Effort::kTried);
+  ++shell_.counters.proposals;
+  turn_.mark_dirty();
+}
+
+void Writes::propose_batches(const Expiry& expiry, Instant now) {
+  if (trial_ != nullptr) {
+    advance_trial();
+    if (trial_ == nullptr) {
+      // Reads have a turn before the next trial, and commands that became late in this one end.
+      return sweep(now);
+    }
+  }
+  if (!proposals_.has_batch()) {
+    return;
+  }
+  if (!log_.leads()) {
+    proposals_.give_back(
+        [this](const service::BatchCommand& command, service::Done done, Instant deadline) {
+          shell_.requests.take_back(log_.id(), command, std::move(done), {deadline, false});
+        });
+    return;
+  }
+  if (log_.raft().transferring()) {
+    return;  // it ends soon, in either way, and then the group is dirty
+  }
+  if (proposals_.batch_bytes() < limits::kBatchBytesTarget && turn_.hold()) {
+    return;
+  }
+  while (proposals_.has_batch() && propose_next(expiry, now)) {
+  }
+}
+
+bool Writes::propose_next(const Expiry& expiry, Instant now) {
+  if (may_begin_trial(expiry)) {
+    const service::Moment moment{state_.leader_time(now), log_.raft().last_index().next()};
+    trial_ =
+        std::make_unique<Trial>(Trial::Subject{proposals_.next_batch(), moment, log_.raft().term()},
+                                state_.machine(), shell_.clock, shell_.counters);
+    due_went_first_ = false;
+    advance_trial();
+    if (trial_ == nullptr) {
+      return false;
+    }
+  }
+  // The trial goes on in the next turn, or cannot begin before the log is applied.
+  if (trial_ != nullptr ? !trial_->is_over() : proposals_.next_is_tried()) {
+    return false;
+  }
+  if (gate_.is_guarded()) {
+    const Buffer& next = trial_ != nullptr ? trial_->entry() : proposals_.next_batch();
+    if (!gate_.may_pass(CacheGate::Lane::kBatch, next.view(), now)) {
+      return false;
+    }
+  }
+  const std::unique_ptr<Trial> trial = std::move(trial_);
+  Buffer batch = proposals_.take_batch();
+  const Result<Index> index = trial != nullptr
+                                  ? log_.propose(trial->entry(), trial->moment().at, now)
+                                  : log_.propose(std::move(batch), state_.leader_time(now), now);
+  gate_.passed(CacheGate::Lane::kBatch, index);
+  if (!index.ok()) {
+    proposals_.refused(index.status());
+    if (proposals_.has_batch()) {
+      turn_.mark_dirty();
+    }
+    return false;
+  }
+  proposals_.proposed(*index, log_.raft().term());
+  if (round_ == 0) {
+    round_ = shell_.turns.rounds().join();
+    round_end_ = *index;
+  }
+  return true;
+}
+
+void Writes::propose_due(Expiry& expiry, Instant now) {
+  if (!expiry.may_look(now) || !log_.leads() || state_.applied() < log_.commit()) {
+    return;
+  }
+  // An entry of a trial must follow the state that it was tried on. While both have work, they take
+  // turns.
+  if (trial_ != nullptr ||
+      (proposals_.next_is_tried() && due_went_first_ && expiry.command().empty())) {
+    return;
+  }
+  // A new leader may not have applied all entries of the previous one. It would expire lock owners
+  // that it does not know yet, at once if its clock is far ahead.
+  if (log_.raft().term_at(state_.applied()) != log_.raft().term() &&
+      !MUTANT(ends_what_it_has_not_seen)) {
+    return;
+  }
+  const Stamp time = state_.leader_time(now);
+  if (expiry.look(time, now)) {
+    expiry.make_command(time, now, shell_.peers.level_of(log_.raft().config()));
+  }
+  const Buffer& command = expiry.command();
+  if (!command.empty() &&
+      (!gate_.is_guarded() || gate_.may_pass(CacheGate::Lane::kDue, command.view(), now))) {
+    const Result<Index> index =
+        log_.raft().propose(raft::EntryKind::kCommand, time, expiry.take_command(), now);
+    gate_.passed(CacheGate::Lane::kDue, index);
+    expiry.proposed(index);
+    due_went_first_ = true;
+  }
+}
+
+// A batch that loses a command has to ask the gate again, or be tried again. The number of pending
+// commands does not show this, because a client that is refused may send its next one at once.
+void Writes::sweep(Instant now) {
+  const uint64_t taken = proposals_.batches_taken();
+  proposals_.sweep(now, trial_ != nullptr && !trial_->is_over());
+  if (proposals_.batches_taken() != taken) {
+    drop_trial();
+  }
+}
+
+// ---- applying -----------------------------------------------------------------------------------
+
+service::AnswerSink* Writes::begin_entry(const raft::Entry& entry) {
+  const bool is_ours = state_.is_between_entries() ? proposals_.begin_apply(entry.index, entry.term)
+                                                   : proposals_.is_applying();
+  if (proposals_.has_displaced()) {
+    proposals_.give_back_displaced(
+        [this](const service::BatchCommand& command, service::Done done, Instant deadline) {
+          ++shell_.counters.displaced;
+          shell_.requests.take_back(log_.id(), command, std::move(done), {deadline, true});
+        });
+    shell_.requests.outcome_known(log_.id());
+  }
+  return is_ours ? this : nullptr;
+}
+
+void Writes::on_answer(size_t ordinal, const Status& status, std::string_view answer) {
+  ++shell_.counters.commands_applied;
+  proposals_.answer(ordinal, status, answer, state_.origin());
+}
+
+void Writes::end_entry() {
+  proposals_.finish();
+  if (!log_.leads() && !proposals_.outcome_open()) {
+    shell_.requests.outcome_known(log_.id());
+  }
+}
+
+void Writes::leave_round() {
+  if (round_ != 0) {
+    shell_.turns.rounds().leave(std::exchange(round_, 0));
+  }
+}
+
+// ---- trials -------------------------------------------------------------------------------------
+
+// Later batches wait behind this one, so the log is applied after one round.
+bool Writes::may_begin_trial(const Expiry& expiry) const {
+  return proposals_.next_is_tried() && trial_ == nullptr && log_.leads() &&
+         !log_.raft().transferring() && state_.is_whole() && expiry.command().empty() &&
+         state_.applied() == log_.raft().last_index();
+}
+
+void Writes::advance_trial() {
+  // A change of the members may have taken the entry's place in the log.
+  if (!log_.leads() || log_.raft().term() != trial_->term() ||
+      log_.raft().last_index().next() != trial_->moment().index) {
+    trial_->cancel();
+  }
+  if (!trial_->is_over()) {
+    state_.slices().begin(shell_.clock.now());
+    if (!state_.slices().carry_out(*trial_)) {
+      return turn_.mark_dirty();
+    }
+    if (!trial_->is_cancelled()) {
+      answer_tried();
+    }
+  }
+  if (trial_->is_cancelled() || trial_->entry().empty()) {
+    drop_trial();
+  }
+}
+
+// Leaves the commands of the trial's entry as the next batch.
+void Writes::answer_tried() {
+  std::vector<std::string> answers = trial_->take_answers();
+  proposals_.cut_next(answers.size() + trial_->entry_commands());
+  if (answers.empty()) {
+    return;
+  }
+  proposals_.cut_next(answers.size());
+  auto answer = answers.begin();
+  const bool has_lease = log_.raft().lease_read(shell_.clock.now()).has_value();
+  proposals_.give_back_next(
+      [&](const service::BatchCommand& command, service::Done done, Instant deadline) {
+        if (has_lease || MUTANT(trials_answer_without_a_lease)) {
+          done(Status(), *answer++, state_.origin());
+        } else {
+          answer_after_round(command, std::move(*answer++), std::move(done), deadline);
+        }
+      });
+}
+
+// The answer is valid if a quorum confirms that this replica still leads. A query for nothing waits
+// for that. It may be handed on to another leader, and so may outlive this replica.
+void Writes::answer_after_round(const service::BatchCommand& command, std::string answer,
+                                service::Done done, Instant deadline) {
+  WaitingRead read{
+      command.service, service::encode_ready_query({}), {}, shell_.clock.now(), deadline};
+  read.done = [&shell = shell_, term = log_.raft().term(), from = state_.origin(), deadline,
+               again = command, body = std::string(command.body), answer = std::move(answer),
+               done = std::move(done)](const Status& status, std::string_view,
+                                       const service::Origin&) mutable {
+    if (!status.ok()) {
+      done(status, {}, from);
+    } else if (shell.replicas.term_led(from.group) == term) {
+      done(status, answer, from);
+    } else {
+      again.body = body;
+      shell.requests.take_back(from.group, again, std::move(done), {deadline, false});
+    }
+  };
+  queries_.add_to_round(std::move(read));
+}
+
+// Before: there is no trial, or it is over.
+void Writes::drop_trial() {
+  trial_.reset();
+  gate_.passed(CacheGate::Lane::kBatch, Status(Code::kUnavailable, "the batch has changed"));
+  if (proposals_.has_batch()) {
+    turn_.mark_dirty();
+  }
+}
+
+}  // namespace quorate::node
