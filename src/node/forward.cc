@@ -85,6 +85,19 @@ std::unique_ptr<Forwarded> to_forward(const service::Command& command, Instant d
   return request;
 }
 
+std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const service::Query& query,
+                                      Instant deadline, service::Done done) {
+  auto request = std::make_unique<Forwarded>();
+  request->kind = kind;
+  request->group = query.group;
+  request->service = query.service;
+  request->mode = query.mode;
+  request->body = std::string(query.body);
+  request->deadline = deadline;
+  request->done = std::move(done);
+  return request;
+}
+
 std::string encode_request(const Forwarded& request, Duration left) {
   std::string bytes;
   bytes.reserve(request.body.size() + 40);

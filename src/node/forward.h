@@ -81,8 +81,10 @@ struct Forwarded {
   bool in_doubt = false;  // it may have been done already; `done` knows
 };
 
-// A command that travels. It has a copy of the bytes.
+// These make a request that can travel. It has a copy of the bytes.
 [[nodiscard]] std::unique_ptr<Forwarded> to_forward(const service::Command& command,
+                                                    Instant deadline, service::Done done);
+[[nodiscard]] std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const service::Query& query,
                                                     Instant deadline, service::Done done);
 // The command of a request, with views into it.
 [[nodiscard]] service::Command command_of(const Forwarded& request, Instant now);

@@ -67,12 +67,22 @@ uint64_t HeavyCommands::send(uint64_t work, Instant now) {
   return last_number_;
 }
 
-std::optional<uint64_t> HeavyCommands::start(uint64_t work, Instant now) {
-  forget_silent(now);
-  return waiting_.empty() && may_go(work, now) ? std::optional(send(work, now)) : std::nullopt;
+Instant HeavyCommands::next_change(Instant now) const {
+  if (waiting_.empty()) {
+    return Instant::never();
+  }
+  if (may_go(waiting_.front().work, now)) {
+    return now;
+  }
+  // The first one waits for the end of a pause, or else for the commands that are under way.
+  Instant at = now < free_at_ ? free_at_ : under_way_.front().at + kPatience;
+  for (const Command& command : waiting_) {
+    at = std::min(at, command.latest);
+  }
+  return at;
 }
 
-void HeavyCommands::poll(Instant now) {
+void HeavyCommands::advance(Instant now) {
   end_late(now);
   forget_silent(now);
   while (!waiting_.empty() && may_go(waiting_.front().work, now)) {

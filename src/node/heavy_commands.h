@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// HeavyCommands: decides when a node sends commands for which each replica writes or copies
-// megabytes, such as an APPEND to a large value.
+// HeavyCommands: one queue of the Pacer. It decides when a node sends commands for which each
+// replica writes or copies megabytes, such as an APPEND to a large value.
 //
 // A replica applies a command in one step, and everybody else waits meanwhile. So a node sends
 // these commands with pauses between them, however many clients have sent them. Other commands pass
@@ -15,7 +15,6 @@
 #include <cstddef>
 #include <cstdint>
 #include <deque>
-#include <optional>
 #include <vector>
 
 #include "base/function.h"
@@ -59,15 +58,15 @@ class HeavyCommands {
     UniqueFunction<void(const Status&, uint64_t number)> go = {};
   };
 
-  // Registers a command that is sent at once, and returns its number; nothing if it has to wait.
-  [[nodiscard]] std::optional<uint64_t> start(uint64_t work, Instant now);
   [[nodiscard]] bool is_idle() const { return waiting_.empty(); }
   // True if a command that waits may change one of these keys.
   [[nodiscard]] bool holds(GroupId group, const coherence::TouchedLines& touched) const;
-  // The command waits until poll() lets it go, or is refused at once.
+  // The command waits until advance() lets it go, or is refused at once.
   void add(Command command);
   // Lets commands go that may be sent now, and ends those that have waited for too long.
-  void poll(Instant now);
+  void advance(Instant now);
+  // The time at which advance() has something to do, unless a command is added or ends before.
+  [[nodiscard]] Instant next_change(Instant now) const;
   // The command with this number has an outcome.
   void ended(uint64_t number, Instant now, Pause length = Pause::kWhole);
 

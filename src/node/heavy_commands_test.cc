@@ -26,7 +26,7 @@ class Heavy : public ::testing::Test {
   // The names of the commands that went since the last call.
   std::string after(Duration span) {
     now_ = now_ + span;
-    commands_.poll(now_);
+    commands_.advance(now_);
     return std::exchange(log_, {});
   }
 
@@ -114,6 +114,20 @@ TEST_F(Heavy, a_group_without_a_majority_does_not_delay_others_for_long) {
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
   EXPECT_EQ(after(HeavyCommands::kPatience), "b ");
+}
+
+TEST_F(Heavy, the_time_of_the_next_change_is_known_so_that_no_timer_polls) {
+  add("a", 8 * kMebibyte, 1);
+  EXPECT_EQ(commands_.next_change(now_), now_);
+  EXPECT_EQ(after({}), "a ");
+  EXPECT_EQ(commands_.next_change(now_), Instant::never()) << "nothing waits";
+  add("b", 8 * kMebibyte, 2);
+  const Instant patience_ends = now_ + HeavyCommands::kPatience;
+  EXPECT_EQ(after(commands_.next_change(now_) - now_), "") << "a has no outcome";
+  EXPECT_EQ(commands_.next_change(now_), patience_ends);
+  commands_.ended(last_, now_);
+  EXPECT_EQ(after(commands_.next_change(now_) - now_ - Duration::nanos(1)), "");
+  EXPECT_EQ(after(Duration::nanos(1)), "b ");
 }
 
 TEST_F(Heavy, what_waits_is_bounded_in_time_and_in_memory) {

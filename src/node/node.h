@@ -17,6 +17,7 @@
 //   3. only Turns and Ticks keep pointers to groups across turns. Replicas::destroy() removes them.
 #pragma once
 
+#include <bitset>
 #include <memory>
 #include <string>
 #include <utility>
@@ -53,7 +54,7 @@ class Node final : public service::Proposer, public env::NetHandler, private Tur
     requests_.propose(command, std::move(done));
   }
   void query(const service::Query& query, service::Done done) override {
-    requests_.read(ForwardKind::kQuery, query, std::move(done));
+    requests_.query(query, std::move(done));
   }
   void heartbeat(const service::Query& beat, service::Done done) override {
     requests_.read(ForwardKind::kHeartbeat, beat, std::move(done));
@@ -69,8 +70,15 @@ class Node final : public service::Proposer, public env::NetHandler, private Tur
   }
   [[nodiscard]] service::LocalRead read_if_leader(GroupId id, service::ServiceId service) override;
   [[nodiscard]] Duration round_trip() const override { return peers_.distances().farthest(); }
+  [[nodiscard]] bool is_short_of_memory(service::ServiceId service) const override {
+    return short_of_memory_[static_cast<size_t>(service)];
+  }
   [[nodiscard]] uint32_t groups() const override { return identity().groups; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override;
+
+  // The Apis of these services refuse commands that need more memory.
+  using ServiceSet = std::bitset<service::kServicesMax>;
+  void set_short_of_memory(ServiceSet services) { short_of_memory_ = services; }
 
   // ---- other nodes ------------------------------------------------------------------------------
   void on_frame(NodeId from, std::string_view frame) override;
@@ -133,6 +141,7 @@ class Node final : public service::Proposer, public env::NetHandler, private Tur
   Requests requests_;
   const std::unique_ptr<CachingPorts> ports_;
   Caching caching_;
+  ServiceSet short_of_memory_;
   std::vector<rpc::Item> items_;  // scratch: of the frame that is being read
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };

@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/ids.h"
@@ -22,6 +23,21 @@ struct Peer {
   std::string address;       // "host:port" for node-to-node frames
   std::string http_address;  // told to clients; may be empty
   std::string resp_address;
+};
+
+// The work of one service's requests that their size does not show, in bytes (pacer.h). The
+// functions that see only the bytes must be quick: they are asked about every request.
+struct Costs {
+  using Test = bool (*)(std::string_view request);
+  using Estimate = uint64_t (*)(std::string_view request, const service::Hosted& machine,
+                                Stamp now);
+
+  service::ServiceId service;
+  Test may_copy;
+  Estimate copied_by;  // the present values that each replica has to copy for a command
+  Test may_read_much;
+  Test is_search;    // read_by() has to walk through a range
+  Estimate read_by;  // the values in the answer to a query
 };
 
 struct Options {
@@ -63,6 +79,8 @@ struct Options {
   size_t block = 64;
   // The rules for answers that other nodes may cache. None: caching is off.
   coherence::Rules cached;
+  // Without them, requests are paced by their size alone.
+  std::optional<Costs> costs;
   // If not null, other threads of the program read this node's memory. Then it also caches the
   // answers of groups that it leads.
   coherence::Exclusion* shared_cache = nullptr;

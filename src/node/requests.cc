@@ -20,46 +20,57 @@ Requests::Requests(const World& world, Shell& shell, const Founding& founding, u
       repeater_(*this, world.registry, shell.counters,
                 {shell.options.id,
                  service::session_of_node(mix64(incarnation) + mix64(shell.options.id.value()))}),
-      entrance_(shell.options.cached, world.clock, world.timer) {
+      pacer_(shell, *this) {
   calls_.set_handler([this](NodeId from, std::string_view request, rpc::Calls::Answer answer) {
     on_call(from, request, std::move(answer));
   });
 }
 
 void Requests::propose(const service::Command& command, service::Done done) {
-  Group* const here = shell_.replicas.find(command.group);
-  const bool leads = here != nullptr && here->leads();
-  const bool must_enter = entrance_.must_wait(command, leads);
-  // A command must not overtake those that wait in the forwarder. Commands with kOwnSession keep no
-  // order.
-  if (leads && !must_enter && shell_.storage.failure().ok() &&
-      (command.session == service::kOwnSession || !forwarder_.has_line(command.group))) {
-    here->writes().add(command, std::move(done), shell_.now + command.timeout);
+  if (pacer_.take(command, done)) {
     return;
   }
-  auto request = to_forward(command, shell_.clock.now() + command.timeout, std::move(done));
-  if (must_enter) {
-    forward_in_turn(std::move(request));
-    return;
+  if (Group* const here = taker_of(command); here != nullptr) {
+    return here->writes().add(command, std::move(done), shell_.now + command.timeout);
   }
-  ++shell_.counters.forwarded;
+  forward(to_forward(command, now() + command.timeout, std::move(done)));
+}
+
+void Requests::query(const service::Query& query, service::Done done) {
+  if (!pacer_.take(query, done)) {
+    read(ForwardKind::kQuery, query, std::move(done));
+  }
+}
+
+// The leader may have changed while the request waited.
+void Requests::pass(std::unique_ptr<Forwarded> request) {
+  if (request->kind != ForwardKind::kCommand) {
+    return forwarder_.start(std::move(request));
+  }
+  const service::Command command = command_of(*request, shell_.now);
+  if (Group* const here = taker_of(command); here != nullptr) {
+    return here->writes().add(command, std::move(request->done), request->deadline);
+  }
   forward(std::move(request));
 }
 
+// A command must not overtake those that wait in the forwarder. Commands with kOwnSession keep no
+// order.
+Group* Requests::taker_of(const service::Command& command) const {
+  Group* const here = shell_.replicas.find(command.group);
+  const bool takes =
+      here != nullptr && here->leads() && shell_.storage.failure().ok() &&
+      (command.session == service::kOwnSession || !forwarder_.has_line(command.group));
+  return takes ? here : nullptr;
+}
+
 void Requests::forward(std::unique_ptr<Forwarded> command) {
+  shell_.counters.forwarded += command->asked_by.none() ? 1 : 0;
   command->session == service::kOwnSession ? repeater_.start(std::move(command))
                                            : forwarder_.start(std::move(command));
 }
 
-void Requests::forward_in_turn(std::unique_ptr<Forwarded> command) {
-  const service::Command view = command_of(*command, now());
-  service::Done done = std::move(command->done);
-  entrance_.add(view, std::move(done),
-                [this, command = std::move(command)](service::Done counted) mutable {
-                  command->done = std::move(counted);
-                  forward(std::move(command));
-                });
-}
+bool Requests::leads(GroupId id) const { return !shell_.replicas.term_led(id).none(); }
 
 void Requests::propose_here(const service::Command& command, Instant deadline) {
   const auto ignore = [](const Status&, std::string_view, const service::Origin&) {};
@@ -67,15 +78,7 @@ void Requests::propose_here(const service::Command& command, Instant deadline) {
 }
 
 void Requests::read(ForwardKind kind, const service::Query& query, service::Done done) {
-  auto request = std::make_unique<Forwarded>();
-  request->kind = kind;
-  request->group = query.group;
-  request->service = query.service;
-  request->mode = query.mode;
-  request->body = std::string(query.body);
-  request->deadline = shell_.clock.now() + query.timeout;
-  request->done = std::move(done);
-  forwarder_.start(std::move(request));
+  forwarder_.start(to_forward(kind, query, now() + query.timeout, std::move(done)));
 }
 
 void Requests::take_back(GroupId id, const service::BatchCommand& command, service::Done done,
@@ -278,10 +281,7 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
                          const service::Origin& origin) {
     (*reply)(encode_answer({status, {}, origin, bytes_out}));
   };
-  const bool leads = shell_.replicas.find(id) != nullptr && shell_.replicas.find(id)->leads();
-  if (request.kind == ForwardKind::kCommand &&
-      entrance_.must_wait(command_of(request, shell_.now), leads)) {
-    forward_in_turn(std::make_unique<Forwarded>(std::move(request)));
+  if (request.kind == ForwardKind::kCommand && pacer_.take(request)) {
     return;
   }
   // A request travels one hop. Its sender tries the leader that is named here.

@@ -3,7 +3,7 @@
 // node.
 //
 //   a client of this node --\                  /--> this node can serve it: its Group
-//                            >--> Entrance ---+---> a command with kOwnSession: Repeater
+//                            >---> Pacer -----+---> a command with kOwnSession: Repeater
 //   another node -----------/                  \--> any other request: Forwarder
 #pragma once
 
@@ -13,9 +13,9 @@
 #include <utility>
 #include <vector>
 
-#include "node/entrance.h"
 #include "node/forward.h"
 #include "node/founding.h"
+#include "node/pacer.h"
 #include "node/reads.h"
 #include "node/repeater.h"
 #include "node/shell.h"
@@ -23,15 +23,19 @@
 
 namespace quorate::node {
 
-class Requests final : private ForwardRoutes {
+class Group;
+
+class Requests final : private ForwardRoutes, private Pacer::Host {
  public:
   Requests(const World& world, Shell& shell, const Founding& founding, uint64_t incarnation);
 
   // ---- from the clients of this node; see service::Proposer -------------------------------------
   void propose(const service::Command& command, service::Done done);
+  void query(const service::Query& query, service::Done done);
+  // A read that is not paced.
   void read(ForwardKind kind, const service::Query& query, service::Done done);
   [[nodiscard]] service::LocalRead read_here(GroupId id, service::ServiceId service,
-                                             service::ReadMode mode);
+                                             service::ReadMode mode) override;
 
   // ---- from its groups --------------------------------------------------------------------------
   // Proposes a command that nobody waits for. Before: this node leads its group.
@@ -96,10 +100,14 @@ class Requests final : private ForwardRoutes {
   void call(NodeId target, std::string request, Duration timeout, Told done) override;
   [[nodiscard]] Instant now() const override { return shell_.clock.now(); }
 
+  // Pacer::Host
+  [[nodiscard]] bool leads(GroupId id) const override;
+  void pass(std::unique_ptr<Forwarded> request) override;
+
+  // The group of the command if it may be proposed here and now; else null.
+  [[nodiscard]] Group* taker_of(const service::Command& command) const;
   void on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer);
   void forward(std::unique_ptr<Forwarded> command);
-  // Forwards it when the entrance lets it pass: to this node, if it still leads by then.
-  void forward_in_turn(std::unique_ptr<Forwarded> command);
   // Like serve_here(), for a value that lives in this node's memory.
   [[nodiscard]] bool serve_at_home(Forwarded& request);
   // The mode in which the replica here serves a read: see Options::minority_reads.
@@ -111,7 +119,7 @@ class Requests final : private ForwardRoutes {
   rpc::Calls calls_;
   Forwarder forwarder_;
   Repeater repeater_;
-  Entrance entrance_;
+  Pacer pacer_;
   UniqueFunction<std::vector<NodeId>(GroupId)> routes_;
   UniqueFunction<std::string(std::string_view)> answerer_;
 };

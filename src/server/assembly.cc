@@ -26,9 +26,9 @@
 #include "server/all_edges.h"
 #include "server/all_services.h"
 #include "server/console/console.h"
+#include "server/kv_work.h"
 #include "server/memory_watch.h"
 #include "server/node_caches.h"
-#include "server/paced_proposer.h"
 #include "server/processes.h"
 #include "server/resp_topology.h"
 #include "server/version.h"
@@ -132,6 +132,7 @@ node::Options node_options(const Config& config) {
   options.snapshot_log_bytes = config.snapshot_log_bytes;
   options.snapshot_machine_percent = config.snapshot_state_percent;
   options.cached.add(service::ServiceId::kKv, service::cache::kv_rule());
+  options.costs = kv_costs();
   return options;
 }
 
@@ -224,13 +225,12 @@ Status Assembly::open_node() {
   placement.site = {config_.zone, config_.host};
   placement.evict_after = config_.cluster_replace_after;
   placement_ = std::make_unique<node::Placement>(*node_, clock_, *loop_, placement);
-  paced_ = std::make_unique<PacedProposer>(*node_, clock_, *loop_);
-  kv_ = std::make_unique<service::kv::Api>(*paced_);
+  kv_ = std::make_unique<service::kv::Api>(*node_);
   key_groups_ = std::make_unique<KeyGroups>(*node_, *kv_);
-  memory_ = std::make_unique<MemoryWatch>(MemoryWatch::Parts{*node_, *paced_, metrics_, log_},
+  memory_ = std::make_unique<MemoryWatch>(MemoryWatch::Parts{*node_, metrics_, log_},
                                           memory_limit(config_), options_.owns_heap);
   keyspaces_ = std::make_unique<service::kv::Keyspaces>(*kv_, *node_);
-  services_ = std::make_unique<Services>(*node_, *paced_, node_->clock(), *loop_);
+  services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
   admin_ = std::make_unique<NodeAdmin>(NodeAdmin::Parts{config_, clock_, *loop_, *disk_, *net_,
                                                         *packing_, *node_, *placement_, *services_,
                                                         metrics_});

@@ -45,7 +45,6 @@ class NodeAccess;
 class NodeAdmin;
 class NodeCaches;
 class NodeGate;
-class PacedProposer;
 class PasswordWorker;
 class RespTopology;
 
@@ -133,7 +132,6 @@ class Assembly {
   std::unique_ptr<node::SpillFiles> spill_;
   service::Registry registry_;
   std::unique_ptr<node::Node> node_;
-  std::unique_ptr<PacedProposer> paced_;  // how clients reach the node
   std::unique_ptr<MemoryWatch> memory_;
   std::unique_ptr<node::Placement> placement_;
   std::unique_ptr<Services> services_;

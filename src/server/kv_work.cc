@@ -134,8 +134,7 @@ class Read {
   const Stamp now_;
 };
 
-}  // namespace
-
+// False for the commands that clients send most often.
 bool may_copy(std::string_view command) {
   return !command.empty() &&
          (is<kv::Append>(command) || is<kv::SetRange>(command) || is<kv::Touch>(command) ||
@@ -157,6 +156,7 @@ bool is_search(std::string_view query) {
   return !query.empty() && (is<kv::Scan, kv::Query>(query) || is<kv::Find, kv::Query>(query));
 }
 
+// The edges read a large value by a GetMany.
 bool may_read_much(std::string_view query) {
   return !query.empty() && (is<kv::GetMany, kv::Query>(query) || is_search(query) ||
                             is<kv::Dump, kv::Query>(query) || is<kv::Trail, kv::Query>(query));
@@ -166,6 +166,12 @@ uint64_t read_by(std::string_view query, const service::Hosted& machine, Stamp n
   const kv::State* const state = service::typed<kv::State>(&machine);
   const Result<kv::Query> decoded = kv::decode_query(query);
   return state == nullptr || !decoded.ok() ? 0 : std::visit(Read(*state, now), *decoded);
+}
+
+}  // namespace
+
+node::Costs kv_costs() {
+  return {service::ServiceId::kKv, may_copy, copied_by, may_read_much, is_search, read_by};
 }
 
 }  // namespace quorate::server

@@ -46,7 +46,7 @@ void MemoryWatch::look(Instant now) {
 }
 
 void MemoryWatch::refuse_growth(uint64_t bytes, const ByService& of) {
-  PacedProposer::ServiceSet refused;
+  node::Node::ServiceSet refused;
   std::string names;
   for (const service::ServiceInfo& service : service::all_services()) {
     const auto number = static_cast<size_t>(service.id);
@@ -63,7 +63,7 @@ void MemoryWatch::refuse_growth(uint64_t bytes, const ByService& of) {
     return;
   }
   refused_ = refused;
-  parts_.clients.set_short_of_memory(refused);
+  parts_.node.set_short_of_memory(refused);
   const std::string what = refused.any() ? "writes that need more memory are refused for: " + names
                                          : "all writes are taken again";
   parts_.log.warning("memory", {{"state_bytes", bytes}, {"limit", bytes_max_}, {"what", what}});

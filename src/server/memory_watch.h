@@ -13,7 +13,6 @@
 #include "node/node.h"
 #include "os/heap.h"
 #include "server/log.h"
-#include "server/paced_proposer.h"
 
 namespace quorate::server {
 
@@ -23,8 +22,7 @@ class MemoryWatch {
   static constexpr uint64_t kReservedParts = 16;
 
   struct Parts {
-    const node::Node& node;
-    PacedProposer& clients;
+    node::Node& node;
     Metrics& metrics;
     const Log& log;
   };
@@ -45,7 +43,7 @@ class MemoryWatch {
   const Parts parts_;
   const uint64_t bytes_max_;
   const bool returns_memory_;
-  PacedProposer::ServiceSet refused_;
+  node::Node::ServiceSet refused_;
   uint64_t peak_ = 0;  // since memory was last returned
   std::optional<os::HeapSweep> sweep_;
   Instant look_at_;

@@ -66,14 +66,12 @@ std::vector<service::LocalRead> led_machines(node::Node& node, service::ServiceI
 
 }  // namespace
 
-Services::Services(node::Node& node, service::Proposer& proposer, const env::Clock& clock,
-                   env::Timer& timer)
-    : node_(node) {
+Services::Services(node::Node& node, const env::Clock& clock, env::Timer& timer) : node_(node) {
   for (const service::ServiceInfo& service : service::all_services()) {
     if (service.make_api == nullptr) {
       continue;
     }
-    apis_.push_back(service.make_api(proposer));
+    apis_.push_back(service.make_api(node));
     timers_.push_back(std::make_unique<WaitTimer>(apis_.back().calls(), clock, timer));
     if (std::unique_ptr<service::Companion> companion = service.make_companion(node)) {
       timers_.push_back(std::make_unique<WaitTimer>(*companion, clock, timer));

@@ -21,8 +21,7 @@ namespace quorate::server {
 class Services {
  public:
   // All must outlive it, and no timer fires once it is gone: the loop does not turn any more.
-  Services(node::Node& node, service::Proposer& proposer, const env::Clock& clock,
-           env::Timer& timer);
+  Services(node::Node& node, const env::Clock& clock, env::Timer& timer);
 
   [[nodiscard]] std::span<const service::AnyApi> apis() const { return apis_; }
   // The typed Api of a machine, for what is special about its service.

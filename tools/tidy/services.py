@@ -18,8 +18,6 @@ FOUNDATIONS = {
     ("kv", "src/server/node_caches."): "the same",
     ("kv", "src/server/resp_"): "a command of Redis is a transaction on keys",
     ("kv", "src/server/console/meter."): "the same",
-    ("kv", "src/server/paced_"): "only keys have values that take long to copy",
-    ("cache", "src/server/paced_"): "a command knows which keys it may change by the cache's rule",
 }
 
 

@@ -11,7 +11,7 @@ namespace {
 
 namespace kv = service::kv;
 
-// A node may let a larger write wait for those of other clients (paced_proposer.h).
+// A node may let a larger write wait for those of other clients (node/pacer.h).
 constexpr size_t kPacedBytes = 1'000'000;
 
 // Ends a command that has one operation, or several with a common answer.

@@ -12,9 +12,9 @@
 namespace quorate::node {
 namespace {
 
-class EntranceTest : public OneNode {
+class PacerTest : public OneNode {
  protected:
-  EntranceTest() {
+  PacerTest() {
     options_.groups = 1;
     options_.cached.add(service::ServiceId::kKv, service::cache::kv_rule());
   }
@@ -69,7 +69,7 @@ class EntranceTest : public OneNode {
   uint64_t calls_ = 0;
 };
 
-TEST_F(EntranceTest, large_commands_of_several_nodes_enter_one_after_the_other) {
+TEST_F(PacerTest, large_commands_of_several_nodes_enter_one_after_the_other) {
   lead();
   set("a", "1" + large_);
   set_from(NodeId(2), "b", "2" + large_);
@@ -84,7 +84,7 @@ TEST_F(EntranceTest, large_commands_of_several_nodes_enter_one_after_the_other) 
   EXPECT_EQ(values("abcde"), "12345");
 }
 
-TEST_F(EntranceTest, commands_on_the_key_of_a_large_one_do_not_pass_it) {
+TEST_F(PacerTest, commands_on_the_key_of_a_large_one_do_not_pass_it) {
   lead();
   set("a", "1" + large_);
   set_from(NodeId(2), "b", "2" + large_);
@@ -95,7 +95,7 @@ TEST_F(EntranceTest, commands_on_the_key_of_a_large_one_do_not_pass_it) {
   EXPECT_EQ(values("ab"), "13");
 }
 
-TEST_F(EntranceTest, a_command_that_could_not_end_in_time_is_not_proposed) {
+TEST_F(PacerTest, a_command_that_could_not_end_in_time_is_not_proposed) {
   lead();
   set("a", "1" + large_);
   set_from(NodeId(2), "b", "2" + large_, Duration::millis(30));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/paced_proposer.h"
+#include "server/kv_work.h"
 
 #include <gtest/gtest.h>
 
@@ -8,6 +8,8 @@
 #include <utility>
 #include <vector>
 
+#include "node/pacer.h"
+#include "service/cache/kv_rule.h"
 #include "service/kv/api.h"
 #include "service/kv/state.h"
 
@@ -40,15 +42,24 @@ class Time final : public env::Clock, public env::Timer {
   std::vector<Callback> started_;
 };
 
-// A node with one group, which applies a command when answer() is called.
-class SlowNode final : public service::Proposer {
+// A node with a pacer and one group, which another node leads. That applies the commands when
+// answer() is called.
+class SlowNode final : public service::Proposer, private node::Pacer::Host {
  public:
+  explicit SlowNode(Time& time) : context_(time, time, options_) {
+    options_.costs = kv_costs();
+    options_.cached.add(service::ServiceId::kKv, service::cache::kv_rule());
+  }
+
   void propose(const service::Command& command, service::Done done) override {
-    waiting.emplace_back(command.body, std::move(done));
-    shortest_timeout = std::min(shortest_timeout, command.timeout);
+    if (!pacer_.take(command, done)) {
+      waiting.emplace_back(command.body, std::move(done));
+    }
   }
   void query(const service::Query& query, service::Done done) override {
-    reading.emplace_back(query.body, std::move(done));
+    if (!pacer_.take(query, done)) {
+      reading.emplace_back(query.body, std::move(done));
+    }
   }
   service::LocalRead read_here(GroupId, service::ServiceId, service::ReadMode) override {
     return {machine.get(), Stamp::from_millis(1'000), {}};
@@ -77,6 +88,18 @@ class SlowNode final : public service::Proposer {
   std::unique_ptr<service::Hosted> machine = service::host<kv::State>();
   Index index;
   Duration shortest_timeout = Duration::seconds(60);
+
+ private:
+  [[nodiscard]] bool leads(GroupId) const override { return false; }
+  void pass(std::unique_ptr<node::Forwarded> request) override {
+    shortest_timeout = std::min(shortest_timeout, request->deadline - context_.clock.now());
+    (request->kind == node::ForwardKind::kCommand ? waiting : reading)
+        .emplace_back(request->body, std::move(request->done));
+  }
+
+  node::Options options_;
+  node::Context context_;
+  node::Pacer pacer_{context_, *this};
 };
 
 class Paced : public ::testing::Test {
@@ -92,9 +115,8 @@ class Paced : public ::testing::Test {
   }
 
   Time time_;
-  SlowNode node_;
-  PacedProposer paced_{node_, time_, time_};
-  kv::Api keys_{paced_};
+  SlowNode node_{time_};
+  kv::Api keys_{node_};
   int done_ = 0;
 };
 

@@ -1,0 +1,173 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/pacer.h"
+
+#include <algorithm>
+#include <string_view>
+#include <utility>
+
+namespace quorate::node {
+namespace {
+
+// A request is refused if it would have less time than this, or than half of what it had, when it
+// is its turn. If it were sent, its outcome could remain unknown. A command that leaves the first
+// queue may still have to wait at the leader.
+constexpr Duration kTimeToEnd = Duration::seconds(3);
+constexpr Duration kTimeToCommit = Duration::seconds(2);
+
+// The costs are estimated with the replica of this node, which may lag.
+constexpr service::ReadMode kAsItIs{service::Consistency::kEventual, {}};
+
+bool is_heavy(uint64_t work) { return work >= HeavyCommands::kHeavyBytes; }
+
+}  // namespace
+
+Pacer::~Pacer() {
+  *alive_ = false;
+  context_.timer.cancel(timer_);
+}
+
+bool Pacer::take(const service::Command& command, service::Done& done) {
+  const uint64_t work = work_of(command);
+  const bool waits = is_heavy(work) || holds(kClients, command);
+  if (!waits && !holds(kLog, command)) {
+    return false;
+  }
+  auto request = to_forward(command, context_.clock.now() + command.timeout, std::move(done));
+  waits ? wait(kClients, std::move(request), work) : enter(std::move(request));
+  return true;
+}
+
+bool Pacer::take(const service::Query& query, service::Done& done) {
+  const uint64_t work = work_of(query, done);
+  if (!is_heavy(work)) {
+    return false;
+  }
+  const Instant deadline = context_.clock.now() + query.timeout;
+  wait(kReads, to_forward(ForwardKind::kQuery, query, deadline, std::move(done)), work);
+  return true;
+}
+
+bool Pacer::take(Forwarded& command) {
+  if (!must_enter(command_of(command, context_.now))) {
+    return false;
+  }
+  enter(std::make_unique<Forwarded>(std::move(command)));
+  return true;
+}
+
+uint64_t Pacer::work_of(const service::Command& command) {
+  const std::optional<Costs>& costs = context_.options.costs;
+  const uint64_t size = command.body.size();
+  if (is_heavy(size) || !costs || command.service != costs->service ||
+      !costs->may_copy(command.body)) {
+    return size;
+  }
+  const service::LocalRead here = host_.read_here(command.group, command.service, kAsItIs);
+  return size + (here.machine ? costs->copied_by(command.body, *here.machine, here.now) : 0);
+}
+
+uint64_t Pacer::work_of(const service::Query& query, service::Done& done) {
+  const std::optional<Costs>& costs = context_.options.costs;
+  if (!costs || query.service != costs->service || !costs->may_read_much(query.body)) {
+    return 0;
+  }
+  // To know the size of a page takes a part of the time of reading it. One search alone disturbs
+  // nobody, so it is only looked at if another one is under way.
+  if (costs->is_search(query.body)) {
+    uint32_t& searches = searches_[query.group.value() % searches_.size()];
+    done = [&searches, alive = alive_, wanted = std::move(done)](
+               const Status& status, std::string_view answer, const service::Origin& from) mutable {
+      if (*alive) {
+        --searches;
+      }
+      wanted(status, answer, from);
+    };
+    if (searches++ == 0) {
+      return 0;
+    }
+  }
+  const service::LocalRead here = host_.read_here(query.group, query.service, kAsItIs);
+  return here.machine ? costs->read_by(query.body, *here.machine, here.now) : 0;
+}
+
+// The rules of the cache know the keys of a command. Without them, no command passes another one.
+coherence::TouchedLines Pacer::touched_by(const service::Command& command) const {
+  const coherence::Rules& rules = context_.options.cached;
+  coherence::TouchedLines touched{.everything = rules.empty()};
+  rules.add_touched(command.service, command.body, touched);
+  return touched;
+}
+
+bool Pacer::holds(Queue queue, const service::Command& command) const {
+  return !queues_[queue].is_idle() && queues_[queue].holds(command.group, touched_by(command));
+}
+
+// Only the size counts here, because that is what the logs of all replicas have to write.
+bool Pacer::must_enter(const service::Command& command) const {
+  return (is_heavy(command.body.size()) && host_.leads(command.group)) || holds(kLog, command);
+}
+
+void Pacer::enter(std::unique_ptr<Forwarded> command) {
+  const uint64_t size = command->body.size();
+  must_enter(command_of(*command, context_.now)) ? wait(kLog, std::move(command), size)
+                                                 : host_.pass(std::move(command));
+}
+
+void Pacer::wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work) {
+  const Instant now = context_.clock.now();
+  const service::Command view = command_of(*request, now);
+  const Duration needed = std::min(view.timeout / 2, queue == kLog ? kTimeToCommit : kTimeToEnd);
+  HeavyCommands::Command waiting{
+      .group = view.group,
+      .touched = queue == kReads ? coherence::TouchedLines() : touched_by(view),
+      .work = work,
+      .size = view.body.size(),
+      .latest = request->deadline - needed};
+  waiting.go = [this, queue, held = std::move(request)](const Status& status,
+                                                        uint64_t number) mutable {
+    status.ok() ? release(queue, std::move(held), number)
+                : held->done(status, {}, service::Origin{held->group, {}, {}, {}});
+  };
+  queues_[queue].add(std::move(waiting));
+  queues_[queue].advance(now);
+  arm();
+}
+
+void Pacer::release(Queue queue, std::unique_ptr<Forwarded> request, uint64_t number) {
+  // The outcome may come in the middle of an entry. So the next request goes by the timer.
+  request->done = [this, alive = alive_, queue, number, done = std::move(request->done)](
+                      const Status& status, std::string_view answer,
+                      const service::Origin& origin) mutable {
+    if (*alive) {
+      using Pause = HeavyCommands::Pause;
+      queues_[queue].ended(number, context_.clock.now(),
+                           queue == kLog ? Pause::kHalf : Pause::kWhole);
+      arm();
+    }
+    done(status, answer, origin);
+  };
+  queue == kClients ? enter(std::move(request)) : host_.pass(std::move(request));
+}
+
+// A timer that is too early is left alone: it finds nothing to do, and sets the next one.
+void Pacer::arm() {
+  const Instant now = context_.clock.now();
+  Instant at = Instant::never();
+  for (const HeavyCommands& queue : queues_) {
+    at = std::min(at, queue.next_change(now));
+  }
+  if (at >= timer_at_) {
+    return;
+  }
+  context_.timer.cancel(timer_);
+  timer_at_ = at;
+  timer_ = context_.timer.start(at, [this] {
+    timer_at_ = Instant::never();
+    for (HeavyCommands& queue : queues_) {
+      queue.advance(context_.clock.now());
+    }
+    arm();
+  });
+}
+
+}  // namespace quorate::node
