@@ -82,7 +82,8 @@ bool Group::apply(Instant now) {
     }
     bytes += held.payload.size() + kEntryCost;
     has_more =
-        was_begun || bytes >= shell_.options.apply_step_bytes || !state_.slices().may_go_on();
+        applied() < log_.commit() &&
+        (was_begun || bytes >= shell_.options.apply_step_bytes || !state_.slices().may_go_on());
   }
   if (applied() != before || !state_.is_between_entries()) {
     state_.add_replay_time(shell_.clock.now() - begun);

@@ -40,7 +40,9 @@ class Listeners {
   // Reports what was noted. A group that `is_occupied` cannot be read now, and is kept for later.
   template <class IsOccupied>
   void notify(const IsOccupied& is_occupied) {
-    for (const GroupId id : std::exchange(applied_, {})) {
+    reported_.clear();
+    reported_.swap(applied_);
+    for (const GroupId id : reported_) {
       if (is_occupied(id)) {
         applied_.push_back(id);
         continue;
@@ -65,6 +67,7 @@ class Listeners {
  private:
   std::vector<service::AppliedListener*> listeners_;
   std::vector<GroupId> applied_;
+  std::vector<GroupId> reported_;  // swapped with it, so that no turn allocates
   UniqueFunction<void(GroupId)> observer_;
   std::vector<GroupId> changed_;
   std::map<const void*, UniqueFunction<void()>> size_listeners_;

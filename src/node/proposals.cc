@@ -23,7 +23,7 @@ constexpr size_t kSpareCapacityMax = 65'536;
 
 }  // namespace
 
-void Proposals::add(const service::Command& command, service::Done done, Instant deadline,
+void Proposals::add(const service::Command& command, service::Done&& done, Instant deadline,
                     bool is_tried) {
   const size_t bytes = service::BatchWriter::kHeaderBytesMax + command.body.size();
   if (!open_.empty() && batch_.bytes() + bytes > limits::kRequestBytesMax) {
@@ -36,7 +36,7 @@ void Proposals::add(const service::Command& command, service::Done done, Instant
     open_ = std::move(spare_.back());
     spare_.pop_back();
   }
-  open_.push_back({std::move(done), deadline, is_tried, is_own});
+  open_.emplace_back(std::move(done), deadline, is_tried, is_own);
   open_is_tried_ = open_is_tried_ || is_tried;
   ++pending_;
 }

@@ -21,6 +21,7 @@
 
 #include <cstdint>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/bytes.h"
@@ -37,7 +38,7 @@ class Proposals {
   explicit Proposals(GroupId group, NodeId node) : group_(group), node_(node) {}
 
   // ---- the open batch ---------------------------------------------------------------------------
-  void add(const service::Command& command, service::Done done, Instant deadline,
+  void add(const service::Command& command, service::Done&& done, Instant deadline,
            bool is_tried = false);
   [[nodiscard]] bool has_batch() const { return !full_.empty() || !open_.empty(); }
   // The size of the commands that wait to be taken.
@@ -98,10 +99,16 @@ class Proposals {
 
  private:
   struct Pending {
+    Pending(service::Done&& done_in, Instant deadline_in, bool is_tried_in, bool is_own_in)
+        : done(std::move(done_in)),
+          deadline(deadline_in),
+          is_tried(is_tried_in),
+          is_own(is_own_in) {}
+
     service::Done done;
     Instant deadline;
-    bool is_tried = false;
-    bool is_own = false;  // it came with kOwnSession
+    bool is_tried;
+    bool is_own;  // it came with kOwnSession
   };
   struct Flight {
     Index index;

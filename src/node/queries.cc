@@ -108,7 +108,8 @@ void Queries::on_round(const raft::ReadReady& ready) {
 
 // Each read may copy megabytes, and one client can send thousands of them at once.
 bool Queries::serve_granted() {
-  if (state_.is_rebuilding() || state_.is_halted() || !state_.is_between_entries()) {
+  if (!reads_.has_granted() || state_.is_rebuilding() || state_.is_halted() ||
+      !state_.is_between_entries()) {
     return false;
   }
   const Instant begun = shell_.clock.now();

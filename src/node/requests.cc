@@ -26,7 +26,7 @@ Requests::Requests(const World& world, Shell& shell, const Founding& founding, u
   });
 }
 
-void Requests::propose(const service::Command& command, service::Done done) {
+void Requests::propose(const service::Command& command, service::Done&& done) {
   if (pacer_.take(command, done)) {
     return;
   }

@@ -30,7 +30,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   Requests(const World& world, Shell& shell, const Founding& founding, uint64_t incarnation);
 
   // ---- from the clients of this node; see service::Proposer -------------------------------------
-  void propose(const service::Command& command, service::Done done);
+  void propose(const service::Command& command, service::Done&& done);
   void query(const service::Query& query, service::Done done);
   // A read that is not paced.
   void read(ForwardKind kind, const service::Query& query, service::Done done);

@@ -11,7 +11,7 @@
 
 namespace quorate::node {
 
-void Writes::add(const service::Command& command, service::Done done, Instant deadline) {
+void Writes::add(const service::Command& command, service::Done&& done, Instant deadline) {
   if (proposals_.pending() >= limits::kPendingRequestsMax) {
     done(Status(Code::kResourceExhausted, "too many commands wait for this group"), {},
          state_.origin());

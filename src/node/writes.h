@@ -42,7 +42,7 @@ class Writes final : private service::AnswerSink {
 
   // ---- proposing --------------------------------------------------------------------------------
   // The command joins the open batch.
-  void add(const service::Command& command, service::Done done, Instant deadline);
+  void add(const service::Command& command, service::Done&& done, Instant deadline);
   // Proposes the batches that need not wait.
   void propose_batches(const Expiry& expiry, Instant now);
   // Proposes a command for what is due, if there is anything.
