@@ -1,10 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // The first start of a cluster whose nodes are slow, restarted or late. Tests of directories that
 // were lost later are in placement_test.cc.
+#include "node/founding.h"
+
 #include <gtest/gtest.h>
 
 #include <algorithm>
 
+#include "node/part_test.h"
 #include "node/placement_cluster_test.h"
 
 namespace quorate::node {
@@ -117,6 +120,39 @@ TEST(founding, ends_well_whichever_node_is_cut_off_or_loses_power_when) {
     disturb_founders(cluster);
     EXPECT_TRUE(cluster.settles(Duration::seconds(30))) << seed << ": " << cluster.unfinished();
   }
+}
+
+// One founder of two, without replicas or a network.
+class FoundingAlone : public OnePart, public Founding::Site {
+ protected:
+  void SetUp() override {
+    options_.initial.push_back({NodeId(2), "", "", ""});
+    ASSERT_TRUE(storage_.open_identity().ok());
+    ASSERT_TRUE(founding_.begin(false, context_.now).ok());
+  }
+  [[nodiscard]] bool has_replicas() const override { return !done_.empty(); }
+  void destroy_all() override {}
+  void found(bool) override { done_ += "found "; }
+  [[nodiscard]] bool join() override { return !done_.append("join ").empty(); }
+
+  std::string done_;
+  Storage storage_{own_disk_, context_};
+  Founding founding_{options_, storage_, *this, [this] { done_ += "resized "; }};
+};
+
+TEST_F(FoundingAlone, replicas_take_part_when_all_founders_have_them_on_disk) {
+  founding_.on_stage(NodeId(2), founding_.stage());
+  EXPECT_EQ(done_, "found ");
+  ASSERT_TRUE(storage_.establish().ok());
+  EXPECT_TRUE(founding_.awaits_founders());
+  founding_.on_stage(NodeId(2), founding_.stage());
+  EXPECT_FALSE(founding_.awaits_founders());
+}
+
+TEST_F(FoundingAlone, a_new_directory_in_a_cluster_that_has_lived_founds_nothing) {
+  founding_.on_stage(NodeId(9), "\x01\x05\x05");  // has lived, with five partitions and groups
+  EXPECT_EQ(done_, "resized join ");
+  EXPECT_EQ(storage_.identity().groups, 5u);
 }
 
 }  // namespace

@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+// Fixtures for the tests of single parts: OnePart has no node, and OneLeader one that leads kGroup.
+#pragma once
+
+#include <memory>
+#include <string>
+
+#include "node/one_node_test.h"
+#include "service/kv/commands.h"
+
+namespace quorate::node {
+
+// The bytes of a command that sets the key.
+inline std::string put_of(std::string_view key, service::kv::Lifetime lifetime = {}) {
+  std::string body;
+  service::kv::encode(service::kv::Put{.key = key, .value = "v", .lifetime = lifetime}, body);
+  return body;
+}
+
+class OnePart : public OneNode {
+ protected:
+  void pass(Duration span) {
+    world_.run_until(world_.now() + span);
+    context_.now = machine_clock_.now();
+  }
+  GroupState new_state() {
+    return {kGroup, context_, std::make_unique<service::GroupMachine>(registry_, kGroup), {}};
+  }
+  raft::Entry next_entry(const GroupState& state, std::string payload) {
+    return {state.applied().next(), Term(1), raft::EntryKind::kCommand, state.time_at(context_.now),
+            Buffer::take(std::move(payload))};
+  }
+  Status apply(GroupState& state, const raft::Entry& entry) {
+    state.slices().begin(context_.now);
+    state.begin_entry(entry);
+    return state.apply(entry, nullptr);
+  }
+  static std::string batch_of(const std::string& put) {
+    service::BatchWriter batch;
+    batch.add({.service = service::ServiceId::kKv, .body = put});
+    return batch.take();
+  }
+
+  const sim::LifeId own_life_ = world_.begin_life();
+  sim::Clock machine_clock_{clock_model_};
+  sim::Timer own_timer_{world_, clock_model_, own_life_};
+  sim::Disk own_disk_{image_, own_life_};
+  Context context_{machine_clock_, own_timer_, options_};
+};
+
+class OneLeader : public OneNode {
+ protected:
+  void SetUp() override {
+    ASSERT_TRUE(start().ok());
+    ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
+    run_for(Duration::millis(100));
+  }
+  Group& group() { return *node_->group(kGroup); }
+  // A callback that adds "+" to the outcomes for a success, and "-" for an error.
+  service::Done noted() {
+    return [this](const Status& status, std::string_view, const service::Origin&) {
+      outcomes_ += status.ok() ? "+" : "-";
+    };
+  }
+  void propose(GroupId id, service::Done done, Duration timeout = Duration::seconds(1)) {
+    const std::string body = put_of("k");
+    node_->propose({id, service::ServiceId::kKv, {}, 0, body, timeout}, std::move(done));
+  }
+
+  std::string outcomes_;
+};
+
+}  // namespace quorate::node
