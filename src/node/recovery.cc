@@ -179,6 +179,9 @@ Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
     snapshots[group] = std::move(info);
   }
   for (const wal::RecoveredGroup& log : recovered) {
+    if (log.state.term > Term(1)) {  // the founders all begin in term 1
+      founding_.note_life();
+    }
     const auto found = snapshots.find(log.group);
     RETURN_IF_ERROR(load_group(log, found == snapshots.end() ? nullptr : &found->second));
     if (found != snapshots.end()) {
@@ -231,9 +234,6 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
   restored.tail_suspect =
       log.tail_suspect || std::binary_search(storage_.identity().suspects.begin(),
                                              storage_.identity().suspects.end(), log.group);
-  if (log.state.term > Term(1)) {  // the founders all begin in term 1
-    founding_.note_life();
-  }
   restored.last = log.last;
   if (snapshot != nullptr && snapshot->index >= log.compacted) {
     Result<raft::SnapshotMeta> meta = meta_of(*snapshot);
