@@ -250,6 +250,9 @@ void Replicas::on_diverged(Group& group) {
 }
 
 void Replicas::replace_diverged() {
+  if (diverged_.empty()) {
+    return;  // as in nearly every turn
+  }
   for (const GroupId id : std::exchange(diverged_, {})) {
     if (find(id) == nullptr) {
       continue;
