@@ -81,8 +81,10 @@ struct Forwarded {
   bool in_doubt = false;  // it may have been done already; `done` knows
 };
 
-// A command that travels. It has a copy of the bytes.
+// These make a request that can travel. It has a copy of the bytes.
 [[nodiscard]] std::unique_ptr<Forwarded> to_forward(const service::Command& command,
+                                                    Instant deadline, service::Done done);
+[[nodiscard]] std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const service::Query& query,
                                                     Instant deadline, service::Done done);
 // The command of a request, with views into it.
 [[nodiscard]] service::Command command_of(const Forwarded& request, Instant now);
@@ -99,7 +101,7 @@ struct ForwardAnswer {
 [[nodiscard]] std::string encode_answer(const ForwardAnswer& answer);
 [[nodiscard]] Result<ForwardAnswer> decode_answer(std::string_view bytes);
 
-// A question about the node itself (Node::ask) travels as a request without a group.
+// A question about the node itself (Requests::ask) travels as a request without a group.
 [[nodiscard]] std::string encode_question(std::string_view question);
 // Returns nothing if the bytes are a request for a group, or damaged.
 [[nodiscard]] std::optional<std::string_view> decode_question(std::string_view bytes);

@@ -192,7 +192,7 @@ class Tallies : public ::testing::Test {
   Heard hold(NodeId at, std::string_view body) {
     tally_control.is_held = true;
     Heard heard = propose(at, body);
-    run_until([&] { return group(leader()).is_occupied(); });
+    run_until([&] { return group(leader()).state().is_occupied(); });
     return heard;
   }
 
@@ -235,7 +235,7 @@ TEST_F(Tallies, nobody_reads_during_a_long_command_and_its_leader_stays) {
 
 TEST_F(Tallies, a_replica_that_is_removed_ends_its_long_command) {
   Heard slow = hold(leader(), "long");
-  node(leader()).destroy_group(kTallyGroup);
+  node(leader()).replicas().destroy(kTallyGroup);
   EXPECT_EQ(tally_control.stops, 1);
   EXPECT_EQ(slow, "unknown_outcome");
 }
@@ -243,7 +243,7 @@ TEST_F(Tallies, a_replica_that_is_removed_ends_its_long_command) {
 TEST_F(TalliesWithShortLogs, a_snapshot_ends_the_long_command_of_the_replica_that_it_replaces) {
   const NodeId late = follower();
   (void)hold(leader(), "long");
-  run_until([&] { return group(late).is_occupied(); });
+  run_until([&] { return group(late).state().is_occupied(); });
   isolate(late);
   all_.pause(late);
   tally_control.is_held = false;

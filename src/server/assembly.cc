@@ -26,9 +26,9 @@
 #include "server/all_edges.h"
 #include "server/all_services.h"
 #include "server/console/console.h"
+#include "server/kv_work.h"
 #include "server/memory_watch.h"
 #include "server/node_caches.h"
-#include "server/paced_proposer.h"
 #include "server/processes.h"
 #include "server/resp_topology.h"
 #include "server/version.h"
@@ -132,6 +132,7 @@ node::Options node_options(const Config& config) {
   options.snapshot_log_bytes = config.snapshot_log_bytes;
   options.snapshot_machine_percent = config.snapshot_state_percent;
   options.cached.add(service::ServiceId::kKv, service::cache::kv_rule());
+  options.costs = kv_costs();
   return options;
 }
 
@@ -213,7 +214,7 @@ Status Assembly::open_node() {
   node_ = std::move(*opened_node);
   RETURN_IF_ERROR(check_cluster(node_->identity().cluster_id));
   net_->set_cluster(node_->identity().cluster_id);
-  for (const std::string& note : node_->recovery_notes()) {
+  for (const std::string& note : node_->storage().notes()) {
     log_.warning("recovery", {{"note", note}});
   }
   node::PlacementOptions placement;
@@ -224,13 +225,12 @@ Status Assembly::open_node() {
   placement.site = {config_.zone, config_.host};
   placement.evict_after = config_.cluster_replace_after;
   placement_ = std::make_unique<node::Placement>(*node_, clock_, *loop_, placement);
-  paced_ = std::make_unique<PacedProposer>(*node_, clock_, *loop_);
-  kv_ = std::make_unique<service::kv::Api>(*paced_);
+  kv_ = std::make_unique<service::kv::Api>(*node_);
   key_groups_ = std::make_unique<KeyGroups>(*node_, *kv_);
-  memory_ = std::make_unique<MemoryWatch>(MemoryWatch::Parts{*node_, *paced_, metrics_, log_},
+  memory_ = std::make_unique<MemoryWatch>(MemoryWatch::Parts{*node_, metrics_, log_},
                                           memory_limit(config_), options_.owns_heap);
   keyspaces_ = std::make_unique<service::kv::Keyspaces>(*kv_, *node_);
-  services_ = std::make_unique<Services>(*node_, *paced_, node_->clock(), *loop_);
+  services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
   admin_ = std::make_unique<NodeAdmin>(NodeAdmin::Parts{config_, clock_, *loop_, *disk_, *net_,
                                                         *packing_, *node_, *placement_, *services_,
                                                         metrics_});
@@ -422,7 +422,7 @@ void Assembly::tell_ready(bool ready, const std::string& why) {
   is_told_ = true;
   ready_ = ready;
   if (ready) {
-    log_.info("ready", {{"node", config_.node}, {"leads", node_->led_groups()}});
+    log_.info("ready", {{"node", config_.node}, {"leads", node_->replicas().led()}});
   } else {
     log_.warning("unready", {{"node", config_.node}, {"why", why}});
   }
@@ -476,11 +476,11 @@ void Assembly::stop(Others others) {
   stopping_ = true;
   hands_over_ = others == Others::kGoOn;
   admin_->begin_stop();
-  log_.info("stop", {{"leads", node_->led_groups()}});
+  log_.info("stop", {{"leads", node_->replicas().led()}});
   const Instant now = clock_.now();
   const Instant deadline = now + config_.stop_timeout;
   loop_->start(deadline, [this] {
-    log_.warning("stop", {{"how", "timeout"}, {"leads", node_->led_groups()}});
+    log_.warning("stop", {{"how", "timeout"}, {"leads", node_->replicas().led()}});
     loop_->stop();
   });
   caches_->save_all();
@@ -510,7 +510,7 @@ void Assembly::finish_stop(Instant deadline) {
   if (is_saving || (can_hand_over() && clock_.now() < deadline)) {
     // This is repeated, because the chosen peer may be about to stop as well.
     if (!is_saving) {
-      node_->give_up_leadership();
+      node_->replicas().give_up_leadership();
     }
     loop_->start(clock_.now() + Duration::millis(20), [this, deadline] { finish_stop(deadline); });
     return;
@@ -521,7 +521,7 @@ void Assembly::finish_stop(Instant deadline) {
       log_.error("cache", {{"lost_writes", unsaved},
                            {"what", "the node stops with values that write_back could not save"}});
     }
-    log_.info("stopped", {{"node", config_.node}, {"leads", node_->led_groups()}});
+    log_.info("stopped", {{"node", config_.node}, {"leads", node_->replicas().led()}});
     loop_->stop();
   };
   drain_edges(end);
@@ -531,7 +531,7 @@ void Assembly::finish_stop(Instant deadline) {
 // load.
 void Assembly::keep_leading_nothing() {
   if (hands_over_ && can_hand_over()) {
-    node_->give_up_leadership();
+    node_->replicas().give_up_leadership();
   }
   loop_->start(clock_.now() + Duration::millis(100), [this] { keep_leading_nothing(); });
 }
