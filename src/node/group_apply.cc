@@ -164,7 +164,7 @@ void Group::on_restored(const raft::SnapshotMeta& meta, Stamp stamp, const Statu
   } else {
     halt("snapshot " + std::to_string(meta.index.value()) + ": " + restored.message());
   }
-  shell_.turns.mark_dirty(*this);
+  shell_.turns.note_restored(*this);
 }
 
 // ---- followers compare their machines with the leader's -----------------------------------------

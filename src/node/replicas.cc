@@ -68,7 +68,7 @@ void Replicas::destroy(GroupId id) {
   shell_.caching.restart(id, Term(), shell_.now);
   shell_.turns.forget(*gone);
   slot.group.reset();
-  shell_.listeners.note_applied(id);  // they must ask the leader from now on
+  parts_.listeners.note_applied(id);  // they must ask the leader from now on
   leaderless_.erase(id);
   halted_.erase(id);
   for (WaitingRead& read : reads) {

@@ -416,7 +416,6 @@ void SnapshotInstaller::finish(const Status& restored) {
   state_.set_rebuilding(busy());
   shell_.storage.snapshots().prune(log_.id());
   attempts_ = 0;
-  shell_.listeners.note_applied(log_.id());
   owner_.on_restored(meta_, Reader(stamp_bytes_).stamp(), restored);
 }
 

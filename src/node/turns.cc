@@ -56,6 +56,11 @@ void Turns::mark_dirty(Group& group) {
   }
 }
 
+void Turns::note_restored(Group& group) {
+  parts_.listeners.note_applied(group.id());
+  mark_dirty(group);
+}
+
 // A loop may be running over one of the last three lists, so they keep their length.
 void Turns::forget(Group& group) {
   std::erase(dirty_, &group);

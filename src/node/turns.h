@@ -58,6 +58,8 @@ class Turns {
   void schedule();
   // The group gets its work() in this turn or, if called after its turn's work, in the next.
   void mark_dirty(Group& group);
+  // The same for a group whose state was replaced between two turns; the listeners hear of it.
+  void note_restored(Group& group);
   // Removes the group from all lists.
   void forget(Group& group);
   // Handles all dirty groups.
