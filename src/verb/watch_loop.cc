@@ -33,7 +33,14 @@ WatchLoop::WatchLoop(Proposer& proposer, ServiceId service, Duration heartbeat_i
 WatchLoop::~WatchLoop() { proposer_.remove_listener(*this); }
 
 Status WatchLoop::admit() const {
-  return watches_.size() < limits::kWatchesMax
+  // Clients that have left are only forgotten once a second.
+  const auto is_in_use = [](const auto& each) {
+    return each.second->phase_ == Watch::Phase::kStarting || !each.second->client_->has_left();
+  };
+  const auto in_use = [&] {
+    return static_cast<size_t>(std::ranges::count_if(watches_, is_in_use));
+  };
+  return watches_.size() < limits::kWatchesMax || in_use() < limits::kWatchesMax
              ? Status::success()
              : Status(Code::kResourceExhausted, "too many watches at this node");
 }

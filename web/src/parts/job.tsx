@@ -35,7 +35,7 @@ export interface Job {
   /** Between the last two checkpoints: rows count once they are in one. */
   rows_per_second: number
   /** Of each table that it reads. */
-  sources?: Record<string, string>
+  sources?: { name: string; rows: number }[]
   event_time_ms?: number
   event_time_lag_ms?: number
   /** Rows that the sources hold and the job has not read. */

@@ -14,6 +14,9 @@ using std::to_string;
 
 namespace {
 
+// A source that has ended has the event time "never".
+bool is_known(Stamp event_time) { return event_time != Stamp() && event_time != Stamp::never(); }
+
 using ReceivedJob = Received<jobs::JobDetails>;
 
 std::string listed(const std::vector<uint64_t>& numbers, std::string_view unit = {}) {
@@ -47,7 +50,7 @@ std::string describe_progress(const ReceivedJob& job) {
     text += "in no result: rows that were late or have no time: " + to_string(load.late) +
             ", lines that could not be read: " + to_string(load.skipped) + "\n";
   }
-  if (runs && progress.event_time != Stamp()) {
+  if (runs && is_known(progress.event_time)) {
     text += "event time is " + shown_span(job.age_of(progress.event_time)) + " behind the clock" +
             (load.slowest.empty() ? "" : ", because of " + shown(load.slowest)) + "\n";
   }
@@ -76,7 +79,7 @@ std::string describe_partitions(const ReceivedJob& job) {
   std::vector<std::vector<std::string>> rows = {{"PARTITION", "ROWS TO READ", "EVENT TIME"}};
   for (const auto& [name, event_time, lag] : job.report.partitions) {
     rows.push_back({std::string(name), to_string(lag),
-                    event_time == Stamp() ? "" : shown_span(job.age_of(event_time)) + " behind"});
+                    is_known(event_time) ? shown_span(job.age_of(event_time)) + " behind" : ""});
   }
   return rows.size() > 1 ? "\n" + table(rows, 1) : "";
 }

@@ -139,13 +139,13 @@ void Client::exec(Ticket ticket) {
 void Client::write_exec(const Exec& exec, const kv::Ran& ran) {
   db_ = ran.db;
   std::string_view replies = ran.replies;
-  size_t input = 0;
+  size_t written = 0;
   const auto write_reply = [&](const Queued& queued, Reply& reply) {
     if (!queued.is_in_machine) {
       return queued.entry->row->action.run(*this, queued.arguments, reply);
     }
     const std::string_view bytes =
-        replies.substr(0, input < ran.sizes.size() ? ran.sizes[input++] : 0);
+        replies.substr(0, written < ran.sizes.size() ? ran.sizes[written++] : 0);
     replies.remove_prefix(bytes.size());
     reply.out().append(bytes);
   };
