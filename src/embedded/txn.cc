@@ -17,7 +17,7 @@ namespace {
 Result<TxnDone> done_of(const kv::Ran& ran) {
   std::string bytes;
   edge::resp::Reply reply(bytes, 2);
-  TxnWords::tell(ran, reply);
+  TxnWords::write(ran, reply);
   wire::ReplyParser parser;
   wire::Parsed parsed = Reply{};
   std::string_view rest = bytes;

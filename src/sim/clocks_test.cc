@@ -159,7 +159,7 @@ TEST_P(lost_by_an_old_copy, is_told_by_the_node_that_has_it_and_all_are_equal_ag
   start(2);
   run(Duration::seconds(4));
   EXPECT_GT(diverged(2), 0u);
-  EXPECT_FALSE(all.node(NodeId(2))->replaced().empty());
+  EXPECT_FALSE(all.node(NodeId(2))->replicas().replaced().empty());
   expect_equal_states();
   EXPECT_EQ(diverged(1) + diverged(3), 0u);
 }
