@@ -1,11 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """What the Python client reads of HTTP, from whole responses to single bytes; no server needed."""
+import json
+import types
+
 import pytest
 
-from locking import quorate  # noqa: F401  (it makes the package known)
+from locking import quorate
 
+from quorate import calls
 from quorate.calls import Lines
-from quorate.http import HEAD_BYTES_MAX, ProtocolError, Reader
+from quorate.http import HEAD_BYTES_MAX, Answer, ProtocolError, Reader
 from quorate.nodes import Node, Route
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -72,3 +76,22 @@ def test_threads_that_find_a_node_gone_move_on_together():
     assert route.node == third
     route.leave(third)
     assert route.node == first
+
+
+def test_a_try_in_the_last_moment_does_not_hide_why_the_others_failed(monkeypatch):
+    def refused(message):
+        error = {"code": "unavailable", "message": message, "retry": "yes"}
+        return Answer(503, b"", json.dumps({"error": error}).encode())
+
+    now = [0.0]
+    monkeypatch.setattr(calls, "time", types.SimpleNamespace(monotonic=lambda: now[0]))
+    settings = calls.Settings(["127.0.0.1:1"], {})
+    route = Route(settings.nodes)
+    effort = calls.Effort(calls.Call("GET", "/", parse=bool), settings, route, 3)
+    effort.patience()
+    effort.failed(route.node, refused("the password is wrong"))
+    now[0] = 2.999
+    effort.patience()
+    now[0] = 3
+    with pytest.raises(quorate.Unavailable, match="password"):
+        effort.failed(route.node, refused("no leader for the group in time"))

@@ -19,6 +19,7 @@ T = TypeVar("T")
 
 _PAUSE_FIRST = 0.01
 _PAUSE_MOST = 0.5
+_HURRIED = 0.25  # seconds
 # A stream is silent for less than this, since the server sends a sign of life in between.
 WATCH_SILENCE = 45.0
 # A call that waits long asks whether the node is still alive: how often it asks, how long the node
@@ -109,7 +110,7 @@ class Effort:
     The transport tries; after each failure, failed() says how long to pause before the next try, or
     raises what the call ends with."""
     __slots__ = ("_call", "_route", "_begun", "_deadline", "_try_timeout", "_pause", "_maybe_done",
-                 "_told")
+                 "_told", "_is_hurried")
 
     def __init__(self, call: Call[Any], settings: Settings, route: Route,
                  timeout: Optional[float]) -> None:
@@ -119,6 +120,7 @@ class Effort:
         self._pause = _PAUSE_FIRST
         self._maybe_done = False   # an earlier try may have done it
         self._told: Optional[Error] = None
+        self._is_hurried = False   # the present try had hardly any time
         if call.age:
             call.headers["Idempotency-Age"] = str(int(call.age * 1000))
 
@@ -128,6 +130,7 @@ class Effort:
         self._call.headers["Quorate-Cluster"] = self._route.cluster
         left = self._deadline - time.monotonic()
         timeout = max(left if self._call.once else min(left, self._try_timeout), 0.001)
+        self._is_hurried = left < _HURRIED
         if not self._call.once and "timeout=" not in self._call.path:
             patience = timeout - min(timeout / 5, 0.5)
             self._call.headers["Quorate-Timeout"] = f"{max(1, int(patience * 1000))}ms"
@@ -159,12 +162,14 @@ class Effort:
     def _after_refusal(self, node: Node, answer: Answer) -> Error:
         last, retry = refusal(answer)
         self._maybe_done = self._maybe_done or retry == "with_key"
-        self._told = last
         if self._call.once and type(last) in (Unavailable, UnknownOutcome):
             self._route.leave(node)
         if retry == "no" or self._call.once or is_forgotten(last):
             raise last  # the cluster has decided, also about the tries before
-        return last
+        # That the last moment was too short says less than why the earlier tries failed.
+        if self._told is None or not self._is_hurried:
+            self._told = last
+        return self._told
 
 
 def is_forgotten(error: Error) -> bool:
