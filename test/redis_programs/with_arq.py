@@ -46,4 +46,10 @@ def flow():
     assert isinstance(failure.result, ValueError) and failure.job_try == 2
 
 
-jobs.main(work, flow, enqueue)
+def enqueue_or_fail(name):
+    # If the connection breaks during its EXEC, arq returns None, as it does for a duplicate.
+    if enqueue(name) is None:
+        raise ConnectionError("arq has not enqueued the job")
+
+
+jobs.main(work, flow, enqueue_or_fail)
