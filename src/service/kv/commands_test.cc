@@ -50,7 +50,7 @@ std::vector<Command> commands() {
               .access = {"ann", true, {{"a", 3}}, 5, 9}},
       kv::Run{.kind = kv::Run::Kind::kAtomic,
               .db = 3,
-              .watched = {{1, "k", Revision(2), 3}},
+              .watched = {{1, "k", Revision(2), 3, Revision(4)}},
               .compares = {{"k"}},
               .otherwise = "\1\4ping"},
       kv::Run{.kind = kv::Run::Kind::kBlocking, .holder = "h"},

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands of Redis in the machine: as reads, from the log, and in a trial.
 #include <algorithm>
+#include <map>
 #include <utility>
 
 #include "service/kv/key_commands.h"
@@ -62,6 +63,33 @@ class TrialBreath final : public Breath {
   const std::string& effects_;
   const uint64_t bytes_max_;
 };
+
+// True if a watched key that was absent has been written since. The state has no trace of a key
+// that was removed again, but the history of changes has, as far as it reaches.
+bool has_come_and_gone(const Run& run, const History& history) {
+  std::map<std::pair<KeyspaceId, std::string_view>, Revision> absent;
+  Revision first = history.end();
+  for (const Run::Watched& watched : run.watched) {
+    if (watched.modified.none()) {
+      const KeyspaceId keyspace = keyspace_of(run.keyspace, run.keyspace.none() ? watched.db : 0);
+      absent.try_emplace({keyspace, watched.key}, watched.since);
+      first = std::min(first, watched.since);
+    }
+  }
+  if (first == history.end()) {
+    return false;
+  }
+  bool is_found = false;
+  history.visit(std::max(first, history.begin()), [&](const History::Entry& entry) {
+    const auto watched = absent.find({entry.keyspace, entry.change.key});
+    // An expiry proves nothing: the key may have been overdue when it was watched.
+    const Change::Kind kind = entry.change.kind;
+    is_found = (kind == Change::Kind::kPut || kind == Change::Kind::kDelete) &&
+               watched != absent.end() && entry.change.revision > watched->second;
+    return !is_found;
+  });
+  return is_found;
+}
 
 }  // namespace
 
@@ -176,7 +204,10 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   session.seed = run.seed;
   session.may_block = run.kind == Run::Kind::kBlocking && session.effects == nullptr;
   is_holding_ = false;
-  Ran ran{.held = conditions_hold(run, session.now)};
+  // Replicas have different histories, so a command that all of them apply must not read it.
+  const bool is_only_here = session.store == nullptr || session.effects != nullptr;
+  Ran ran{.held = conditions_hold(run, session.now) &&
+                  !(is_only_here && has_come_and_gone(run, keys_.log().history()))};
   const bool is_atomic = run.kind == Run::Kind::kAtomic;
   const uint64_t work_max =
       keys_.work() + (is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes);

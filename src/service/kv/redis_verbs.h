@@ -45,11 +45,13 @@ struct Run {
     std::string_view key = {};
     Revision modified = {};  // zero: it was absent
     uint64_t ends = 0;       // Item::ends()
+    Revision since = {};     // of the group, when the key was absent
     static void fields(auto& self, auto& io) {
       io("db", self.db, kDbNumber);
       io("key", self.key, kKeyName);
       io("modified", self.modified);
       io("ends", self.ends);
+      io("since", self.since);
     }
     bool operator==(const Watched&) const = default;
   };

@@ -174,6 +174,7 @@ class Client final : public Session {
     std::string key;
     Revision modified;  // zero: it was absent
     uint64_t ends;      // kv::Item::ends()
+    Revision since;     // of the group, when the key was absent
   };
   struct Watches {
     explicit Watches(ByteShare taken) : share(std::move(taken)) {}
@@ -223,8 +224,7 @@ class Client final : public Session {
   [[nodiscard]] Taken run_typed(Table::Entry& entry, Arguments arguments);
 
   // transaction.cc
-  void add_watches(std::span<const std::string> names, const service::kv::Items& items,
-                   Reply& reply);
+  void add_watches(std::span<const Watched> keys, Reply& reply);
   [[nodiscard]] std::string plan_exec(Exec& exec, Batch& batch, Route& route);
   void write_exec(const Exec& exec, const service::kv::Ran& ran);
 

@@ -81,7 +81,10 @@ std::string Client::plan_exec(Exec& exec, Batch& batch, Route& route) {
     if (!add_route(*redis::find_command("get"), words, route)) {
       return kCrossSlot;
     }
-    batch.run.watched.push_back({watched.db, watched.key, watched.modified, watched.ends});
+    batch.run.watched.push_back(
+        {watched.db, watched.key, watched.modified, watched.ends, watched.since});
+    // Only a trial can see that a key came and went.
+    batch.has_tried = batch.has_tried || watched.modified.none();
   }
   batch.slot = route.slot;
   batch.run.kind = kv::Run::Kind::kAtomic;
@@ -193,33 +196,44 @@ void Client::watch(Arguments keys, Ticket ticket) {
   many.keyspace = database();
   many.with_values = false;
   many.keys.assign(keys.begin(), keys.end());
-  std::vector<std::string> names(keys.begin(), keys.end());
-  context_.kv.get_many(
-      many, {.caller = caller()},
-      [this, ticket, names = std::move(names), connection = connection_.shared_from_this()](
-          const Result<kv::Items>& items, const service::Origin&) {
-        finish(ticket, items.status(), true,
-               [&](Reply& reply) { add_watches(names, *items, reply); });
-      });
+  auto take = [this, ticket, group = route.group, connection = connection_.shared_from_this(),
+               names = std::vector<std::string>(keys.begin(), keys.end())](
+                  const Result<kv::Items>& items, const service::Origin&) {
+    std::vector<Watched> found;
+    for (size_t at = 0; items.ok() && at < names.size(); ++at) {
+      found.push_back({db_, names[at], items->items[at].modified, items->items[at].ends(), {}});
+    }
+    if (std::ranges::none_of(found, [](const Watched& it) { return it.modified.none(); })) {
+      return finish(ticket, items.status(), true, [&](Reply& reply) { add_watches(found, reply); });
+    }
+    // An absent key has no revision of its own, so it gets that of its group.
+    context_.kv.stats_of(group, {}, {},
+                         [this, ticket, connection, found](const Result<kv::Usage>& usage,
+                                                           const service::Origin&) mutable {
+                           finish(ticket, usage.status(), true, [&](Reply& reply) {
+                             std::ranges::for_each(
+                                 found, [&](Watched& it) { it.since = usage->revision; });
+                             add_watches(found, reply);
+                           });
+                         });
+  };
+  context_.kv.get_many(many, {.caller = caller()}, std::move(take));
 }
 
-void Client::add_watches(std::span<const std::string> names, const kv::Items& items, Reply& reply) {
+void Client::add_watches(std::span<const Watched> keys, Reply& reply) {
   if (watches_ == nullptr) {
     watches_ = std::make_unique<Watches>(context_.server.input_share());
   }
   size_t size = watches_->size;
-  for (const std::string& key : names) {
-    size += key.size() + sizeof(Watched);
+  for (const Watched& watched : keys) {
+    size += watched.key.size() + sizeof(Watched);
   }
   if (!watches_->share.hold(size)) {
     reply.error(kTransactionsBusy);
     return;
   }
   watches_->size = size;
-  for (size_t at = 0; at < names.size(); ++at) {
-    const kv::Item& item = items.items[at];
-    watches_->keys.push_back({db_, names[at], item.modified, item.ends()});
-  }
+  watches_->keys.insert(watches_->keys.end(), keys.begin(), keys.end());
   reply.ok();
 }
 
