@@ -134,6 +134,21 @@ def test_a_subscriber_gets_exactly_the_messages_that_have_counted_it(shared):
     assert got == counted
 
 
+@pytest.mark.parametrize("body", ["set {w}done 1", "exists {w}done"])
+@pytest.mark.parametrize("between, is_touched", [
+    (["set {w}lock 1", "del {w}lock"], True),
+    (["sadd {w}lock a", "spop {w}lock"], True),
+    (["set {w}lock 1", "pexpireat {w}lock 1"], True),
+    (["set {w}other 1", "del {w}other {w}lock"], False),
+    (["select 1", "set {w}lock 1", "del {w}lock"], False)])
+def test_watch_notices_a_key_that_came_and_went(shared, body, between, is_touched):
+    for node in shared.running():
+        watcher = Link(node, "watch {w}lock")
+        Link(shared.nodes[1], *between)
+        assert [watcher.ask("multi"), watcher.ask(body)] == ["OK", "QUEUED"]
+        assert (watcher.ask("exec") is None) == is_touched
+
+
 def test_notifications_are_a_setting_of_the_keyspace(shared):
     first, second = Link(shared.nodes[1]), Link(shared.nodes[2])
     assert first.ask("config set notify-keyspace-events KEA hash-max-ziplist-value 7") == "OK"
