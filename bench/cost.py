@@ -15,11 +15,12 @@ import re
 import subprocess
 import sys
 import tempfile
+import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 sys.path.append(str(ROOT / "test"))
 
-from cluster import STEADY, Cluster  # noqa: E402
+from cluster import Cluster  # noqa: E402
 from redis_servers import connect  # noqa: E402
 
 COMMITTED = ROOT / "bench/cost.json"
@@ -32,7 +33,14 @@ ALLOCATORS = {"malloc", "calloc", "realloc", "aligned_alloc", "posix_memalign"}
 # These run by the clock, so a slower machine would count more of them for each request.
 PERIODIC = ["quorate::server::Console::publish*", "quorate::server::Console::sample*",
             "quorate::server::Assembly::watch*", "quorate::node::Node::tick*"]
-SETTINGS = {**STEADY, "loop.spin": "0us", "storage.engine": "plain"}
+# Each timer also costs a turn of the loop. So there are few heartbeats, and the next file of the log
+# is soon ready.
+SETTINGS = {"loop.spin": "0us", "storage.engine": "plain", "storage.segment_bytes": "4MiB",
+            "consensus.election_timeout_min": "4s", "consensus.election_timeout_max": "5s",
+            "consensus.heartbeat_interval": "500ms"}
+# A node that finds the next request before it sleeps needs fewer instructions for it. The pause
+# makes it sleep each time.
+PAUSE = 0.001
 
 
 class Requests:
@@ -124,6 +132,7 @@ def measure(node, requests, name, folder):
         control("zero")
         for number in range(first, first + row.requests):
             send(number)
+            time.sleep(PAUSE)
         control("dump")
         (profile,) = folder.glob("profile.*")
         rounds.append(read_profile(profile))

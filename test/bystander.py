@@ -15,7 +15,8 @@ PATIENCE = 60
 
 class Bystanders:
     """A context: one client at each node writes a small key, again and again. Afterwards `longest`
-    is the longest wait of any of them in seconds."""
+    is the longest wait of any of them in seconds. Their keys are in the group of the tag {t}: who
+    shares a group with a heavy command waits longest."""
 
     def __init__(self, nodes):
         ports = [str(node.http) for node in nodes]
@@ -40,7 +41,7 @@ class _Client:
     def __init__(self, port):
         self.link = socket.create_connection(("127.0.0.1", port), timeout=PATIENCE)
         self.link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.request = (f"PUT /v1/kv/bystander{port} HTTP/1.1\r\nHost: a\r\n"
+        self.request = (f"PUT /v1/kv/bystander{port}%7Bt%7D HTTP/1.1\r\nHost: a\r\n"
                         "Content-Length: 1\r\n\r\nx").encode()
         self.received, self.begun, self.longest, self.count = b"", 0.0, 0.0, 0
 

@@ -149,6 +149,16 @@ def test_watch_notices_a_key_that_came_and_went(shared, body, between, is_touche
         assert (watcher.ask("exec") is None) == is_touched
 
 
+def test_watch_notices_it_behind_more_changes_than_the_history_holds(shared):
+    watcher = Link(shared.nodes[2], "watch {w}lock")
+    other = Link(shared.nodes[1], "set {w}lock 1", "del {w}lock")
+    for _ in range(40):
+        assert other.ask("setrange {w}filler 300000 x") == 300_001
+    assert other.ask("del {w}filler") == 1
+    assert [watcher.ask("multi"), watcher.ask("set {w}done 1")] == ["OK", "QUEUED"]
+    assert watcher.ask("exec") is None
+
+
 def test_notifications_are_a_setting_of_the_keyspace(shared):
     first, second = Link(shared.nodes[1]), Link(shared.nodes[2])
     assert first.ask("config set notify-keyspace-events KEA hash-max-ziplist-value 7") == "OK"

@@ -3,7 +3,7 @@
 //
 //   whole               there is a machine: this is no witness, not halted, not being rebuilt
 //   between entries     it is exactly at applied(); otherwise it has a part of the next entry
-//   occupied            a command has paused, or a trial is open: nobody may see it
+//   occupied            a command has paused, or a trial is open: no client may see it
 #pragma once
 
 #include <algorithm>
@@ -111,9 +111,9 @@ class GroupState {
   // Some commands of the next entry are applied already.
   [[nodiscard]] bool is_in_entry() const { return in_entry_ != 0; }
   [[nodiscard]] bool is_between_entries() const { return !is_in_entry() && !is_occupied(); }
-  // The machine as it is, for the node's own statistics. Not for reads of clients.
-  [[nodiscard]] service::LocalRead look(service::ServiceId service) const {
-    if (!is_whole() || is_occupied()) {
+  // The machine as it is, for the node's own statistics and estimates. Not for reads of clients.
+  [[nodiscard]] service::LocalRead look(service::ServiceId service, bool must_rest = true) const {
+    if (!is_whole() || (must_rest && is_occupied())) {
       return {};
     }
     return {machine_->service(service), time_at(context_.clock.now()), origin()};

@@ -26,7 +26,8 @@ struct Peer {
 };
 
 // The work of one service's requests that their size does not show, in bytes (pacer.h). The
-// functions that see only the bytes must be quick: they are asked about every request.
+// functions that see only the bytes must be quick: they are asked about every request. Except for
+// a search, an estimate may meet a command that has paused, and must only look up single records.
 struct Costs {
   using Test = bool (*)(std::string_view request);
   using Estimate = uint64_t (*)(std::string_view request, const service::Hosted& machine,

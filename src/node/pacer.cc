@@ -14,9 +14,6 @@ namespace {
 constexpr Duration kTimeToEnd = Duration::seconds(3);
 constexpr Duration kTimeToCommit = Duration::seconds(2);
 
-// The costs are estimated with the replica of this node, which may lag.
-constexpr service::ReadMode kAsItIs{service::Consistency::kEventual, {}};
-
 bool is_heavy(uint64_t work) { return work >= HeavyCommands::kHeavyBytes; }
 
 }  // namespace
@@ -62,7 +59,8 @@ uint64_t Pacer::work_of(const service::Command& command) {
       !costs->may_copy(command.body)) {
     return size;
   }
-  const service::LocalRead here = host_.read_here(command.group, command.service, kAsItIs);
+  // A replica that is busy with one heavy command must still recognize the next one.
+  const service::LocalRead here = host_.glance(command.group, command.service, false);
   return size + (here.machine ? costs->copied_by(command.body, *here.machine, here.now) : 0);
 }
 
@@ -73,7 +71,8 @@ uint64_t Pacer::work_of(const service::Query& query, service::Done& done) {
   }
   // To know the size of a page takes a part of the time of reading it. One search alone disturbs
   // nobody, so it is only looked at if another one is under way.
-  if (costs->is_search(query.body)) {
+  const bool is_search = costs->is_search(query.body);
+  if (is_search) {
     uint32_t& searches = searches_[query.group.value() % searches_.size()];
     done = [&searches, alive = alive_, wanted = std::move(done)](
                const Status& status, std::string_view answer, const service::Origin& from) mutable {
@@ -86,7 +85,7 @@ uint64_t Pacer::work_of(const service::Query& query, service::Done& done) {
       return 0;
     }
   }
-  const service::LocalRead here = host_.read_here(query.group, query.service, kAsItIs);
+  const service::LocalRead here = host_.glance(query.group, query.service, is_search);
   return here.machine ? costs->read_by(query.body, *here.machine, here.now) : 0;
 }
 

@@ -30,8 +30,10 @@ class Pacer {
   class Host {
    public:
     [[nodiscard]] virtual bool leads(GroupId group) const = 0;
-    [[nodiscard]] virtual service::LocalRead read_here(GroupId group, service::ServiceId service,
-                                                       service::ReadMode mode) = 0;
+    // The replica of this node, which may lag. It has no machine if there is none, or if a command
+    // has paused in it and `must_rest` is set.
+    [[nodiscard]] virtual service::LocalRead glance(GroupId group, service::ServiceId service,
+                                                    bool must_rest) = 0;
     // It is the request's turn. Its `done` must get the outcome.
     virtual void pass(std::unique_ptr<Forwarded> request) = 0;
 

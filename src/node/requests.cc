@@ -120,6 +120,11 @@ service::LocalRead Requests::read_here(GroupId id, service::ServiceId service,
              : here->queries().read_here(service, mode_of(id, service, mode));
 }
 
+service::LocalRead Requests::glance(GroupId id, service::ServiceId service, bool must_rest) {
+  Group* const here = shell_.replicas.find(id);
+  return here == nullptr ? service::LocalRead{} : here->state().look(service, must_rest);
+}
+
 // A replica that never had a leader in this process may not have replayed its log.
 service::ReadMode Requests::mode_of(GroupId id, service::ServiceId service,
                                     service::ReadMode asked) const {

@@ -35,7 +35,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   // A read that is not paced.
   void read(ForwardKind kind, const service::Query& query, service::Done done);
   [[nodiscard]] service::LocalRead read_here(GroupId id, service::ServiceId service,
-                                             service::ReadMode mode) override;
+                                             service::ReadMode mode);
 
   // ---- from its groups --------------------------------------------------------------------------
   // Proposes a command that nobody waits for. Before: this node leads its group.
@@ -102,6 +102,8 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
 
   // Pacer::Host
   [[nodiscard]] bool leads(GroupId id) const override;
+  [[nodiscard]] service::LocalRead glance(GroupId id, service::ServiceId service,
+                                          bool must_rest) override;
   void pass(std::unique_ptr<Forwarded> request) override;
 
   // The group of the command if it may be proposed here and now; else null.

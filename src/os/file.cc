@@ -279,6 +279,10 @@ size_t FileState::run_callbacks() {
       write.done(std::move(write.status));
     }
   }
+  finished.clear();
+  if (running.empty()) {
+    running.swap(finished);  // its memory serves a later batch
+  }
   return failures;
 }
 

@@ -2,12 +2,16 @@
 #include "server/kv_work.h"
 
 #include <algorithm>
+#include <initializer_list>
 #include <variant>
+#include <vector>
 
 #include "base/limits.h"
 #include "node/heavy_commands.h"
+#include "redis/command.h"
 #include "service/kv/commands.h"
 #include "service/kv/state.h"
+#include "state/decimal.h"
 #include "verb/to_bytes.h"
 
 namespace quorate::server {
@@ -23,12 +27,81 @@ bool is(std::string_view bytes) {
 
 uint64_t string_bytes(const kv::Item& item) { return item.is_collection() ? 0 : item.value_bytes; }
 
+// ---- commands of Redis --------------------------------------------------------------------------
+
+// Shorter strings do not count: a pipeline of many of them is ordinary work.
+constexpr uint64_t kLargeStringBytes = 128 * 1024;
+
+bool is_among(std::string_view name, std::initializer_list<std::string_view> names) {
+  return std::find(names.begin(), names.end(), name) != names.end();
+}
+
+// True if the command may copy the strings that it names, in the state or into its response. That
+// holds for each write that is not known to do without, also for a script.
+bool may_copy_strings(const redis::Command& command, redis::Arguments words) {
+  if (is_among(command.group, {"list", "hash", "set", "sorted-set", "stream", "geo", "pubsub"})) {
+    return false;
+  }
+  if (command.name == "set") {
+    return std::any_of(words.begin() + 3, words.end(),
+                       [](std::string_view word) { return is_word(word, "get"); });
+  }
+  return command.may_change()
+             ? !is_among(command.name, {"incr", "incrby", "setex", "mset", "del", "unlink"})
+             : is_among(command.name, {"get", "mget", "getrange", "substr", "dump"});
+}
+
+// The bytes that such a command copies of a string of this size.
+uint64_t copied_of(uint64_t size, const redis::Command& command, redis::Arguments words) {
+  const auto position = [words](size_t at) -> uint64_t {
+    int64_t number = 0;  // a negative one counts from the end
+    return service::parse_whole(words[at], number) && number >= 0 ? number : UINT64_MAX;
+  };
+  if (command.name == "getrange" || command.name == "substr") {
+    const uint64_t end = std::min(size, position(3));
+    return position(2) == UINT64_MAX ? size : end - std::min(end, position(2));
+  }
+  // These fill a string with zeros up to their offset.
+  const uint64_t filled = command.name == "setrange" ? position(2)
+                          : command.name == "setbit" ? position(2) / 8
+                                                     : 0;
+  return filled <= limits::kValueBytesMax ? std::max(size, filled) : 0;
+}
+
+uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
+  const kv::KeyspaceId keyspace = kv::keyspace_of(run.keyspace, run.keyspace.none() ? run.db : 0);
+  uint64_t bytes = 0;
+  std::vector<std::string_view> words;
+  redis::KeyUses uses;
+  for (const std::string_view commands : {run.commands, run.otherwise}) {
+    for (Reader reader(commands); redis::read_command(reader, words);) {
+      const redis::Command* const command = redis::find_command(words.front());
+      if (command == nullptr || !redis::has_arity(command->arity, words) ||
+          !may_copy_strings(*command, words)) {
+        continue;
+      }
+      uses.clear();
+      command->add_keys(words, uses);
+      for (const redis::KeyUse& use : uses) {
+        const uint64_t size = string_bytes(state.get_more({keyspace, use.key, false}, now));
+        const uint64_t copied = copied_of(size, *command, words);
+        bytes += copied >= kLargeStringBytes ? copied : 0;
+      }
+    }
+  }
+  // A pipeline pauses after so much work, and its rest comes here again.
+  return run.kind == kv::Run::Kind::kPipeline ? std::min<uint64_t>(bytes, limits::kValueBytesMax)
+                                              : bytes;
+}
+
+// ---- verbs --------------------------------------------------------------------------------------
+
 class Copied {
  public:
   Copied(const kv::State& state, Stamp now) : state_(state), now_(now) {}
 
   void operator()(const kv::Append& command) { grow(command); }
-  void operator()(const kv::SetRange& command) { grow(command); }
+  void operator()(const kv::SetRange& command) { grow(command, command.offset); }
   void operator()(const kv::Touch& command) { copy(command); }
   void operator()(const kv::Get& command) {  // in a transaction, whose answer has the value
     if (command.with_value) {
@@ -43,6 +116,7 @@ class Copied {
     }
   }
   void operator()(const kv::Fenced& command) { std::visit(*this, command.op); }
+  void operator()(const kv::Run& command) { bytes_ += copied_in(command, state_, now_); }
   template <class Other>
   void operator()(const Other&) {
     grown_ = {};
@@ -52,16 +126,16 @@ class Copied {
 
  private:
   template <class Single>
-  void copy(const Single& command) {
+  void copy(const Single& command, uint64_t least = 0) {
     const kv::Get query{.keyspace = command.keyspace, .key = command.key, .with_value = false};
-    bytes_ += string_bytes(state_.get_more(query, now_));
+    bytes_ += std::max(least, string_bytes(state_.get_more(query, now_)));
     grown_ = {};
   }
   // Adjacent ones on one key are one change.
   template <class Single>
-  void grow(const Single& command) {
+  void grow(const Single& command, uint64_t least = 0) {
     if (grown_ != command.key) {
-      copy(command);
+      copy(command, std::min<uint64_t>(least, limits::kValueBytesMax));
       grown_ = command.key;
     }
   }
@@ -103,6 +177,7 @@ class Read {
     }
     return bytes;
   }
+  uint64_t operator()(const kv::Run& query) const { return copied_in(query, state_, now_); }
   // Backups and archives read all that there is.
   uint64_t operator()(const kv::Dump& query) const {
     return std::min(most(query), state_.usage().bytes);
@@ -134,11 +209,11 @@ class Read {
   const Stamp now_;
 };
 
-// False for the commands that clients send most often.
+// False for a Put, which clients send most often.
 bool may_copy(std::string_view command) {
   return !command.empty() &&
          (is<kv::Append>(command) || is<kv::SetRange>(command) || is<kv::Touch>(command) ||
-          is<kv::Txn>(command) || is<kv::Fenced>(command));
+          is<kv::Txn>(command) || is<kv::Fenced>(command) || is<kv::Run>(command));
 }
 
 uint64_t copied_by(std::string_view command, const service::Hosted& machine, Stamp now) {
@@ -156,10 +231,11 @@ bool is_search(std::string_view query) {
   return !query.empty() && (is<kv::Scan, kv::Query>(query) || is<kv::Find, kv::Query>(query));
 }
 
-// The edges read a large value by a GetMany.
+// The edges read a large value by a GetMany or a Run.
 bool may_read_much(std::string_view query) {
-  return !query.empty() && (is<kv::GetMany, kv::Query>(query) || is_search(query) ||
-                            is<kv::Dump, kv::Query>(query) || is<kv::Trail, kv::Query>(query));
+  return !query.empty() &&
+         (is<kv::GetMany, kv::Query>(query) || is<kv::Run, kv::Query>(query) || is_search(query) ||
+          is<kv::Dump, kv::Query>(query) || is<kv::Trail, kv::Query>(query));
 }
 
 uint64_t read_by(std::string_view query, const service::Hosted& machine, Stamp now) {

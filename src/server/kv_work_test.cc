@@ -61,8 +61,9 @@ class SlowNode final : public service::Proposer, private node::Pacer::Host {
       reading.emplace_back(query.body, std::move(done));
     }
   }
-  service::LocalRead read_here(GroupId, service::ServiceId, service::ReadMode) override {
-    return {machine.get(), Stamp::from_millis(1'000), {}};
+  service::LocalRead read_here(GroupId group, service::ServiceId service,
+                               service::ReadMode) override {
+    return glance(group, service, true);
   }
   [[nodiscard]] uint32_t groups() const override { return 1; }
   [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return GroupId(1); }
@@ -87,10 +88,14 @@ class SlowNode final : public service::Proposer, private node::Pacer::Host {
   std::vector<std::pair<std::string, service::Done>> reading;
   std::unique_ptr<service::Hosted> machine = service::host<kv::State>();
   Index index;
+  bool is_occupied = false;
   Duration shortest_timeout = Duration::seconds(60);
 
  private:
   [[nodiscard]] bool leads(GroupId) const override { return false; }
+  service::LocalRead glance(GroupId, service::ServiceId, bool must_rest) override {
+    return {must_rest && is_occupied ? nullptr : machine.get(), Stamp::from_millis(1'000), {}};
+  }
   void pass(std::unique_ptr<node::Forwarded> request) override {
     shortest_timeout = std::min(shortest_timeout, request->deadline - context_.clock.now());
     (request->kind == node::ForwardKind::kCommand ? waiting : reading)
@@ -138,6 +143,42 @@ TEST_F(Paced, small_commands_that_copy_a_large_value_wait_for_each_other) {
   EXPECT_EQ(done_, 6);
   const kv::State* const state = service::typed<kv::State>(node_.machine.get());
   EXPECT_TRUE(state->get({}, "big", {}).value.ends_with("x12"));
+}
+
+TEST_F(Paced, commands_of_redis_wait_if_they_copy_a_large_value) {
+  write(kv::Put{.key = "big", .value = std::string(limits::kValueBytesMax - 10, 'x')});
+  node_.answer();
+  node_.is_occupied = true;
+  // Sends it twice. A command that is heavy leaves the second one waiting.
+  const auto waits = [this](std::vector<std::string_view> words) {
+    time_.advance(Duration::seconds(2));
+    std::string commands;
+    redis::append_command(words, commands);
+    const kv::Run run{.commands = commands};
+    const bool writes = redis::find_command(words.front())->may_change();
+    for (int each = 0; each < 2; ++each) {
+      const auto ignore = [](const auto&, const auto&) {};
+      writes ? keys_.run(GroupId(1), run, {}, ignore) : keys_.look(GroupId(1), run, {}, ignore);
+    }
+    const bool has_waited = node_.waiting.size() + node_.reading.size() < 2;
+    time_.advance(Duration::seconds(2));
+    node_.waiting.clear();
+    node_.reading.clear();
+    return has_waited;
+  };
+  EXPECT_TRUE(waits({"APPEND", "big", "x"}));
+  EXPECT_TRUE(waits({"COPY", "big", "copy"}));
+  EXPECT_TRUE(waits({"SET", "big", "x", "NX", "GET"}));
+  EXPECT_TRUE(waits({"EVAL", "return 1", "1", "big"}));
+  EXPECT_TRUE(waits({"SETRANGE", "new", "8000000", "x"}));
+  EXPECT_TRUE(waits({"SETBIT", "new", "64000000", "1"}));
+  EXPECT_FALSE(waits({"SETBIT", "new", "-1", "1"}));
+  EXPECT_FALSE(waits({"APPEND", "small", "x"}));
+  EXPECT_FALSE(waits({"DEL", "big"}));
+  EXPECT_TRUE(waits({"MGET", "small", "big"}));
+  EXPECT_TRUE(waits({"GETRANGE", "big", "0", "-1"}));
+  EXPECT_FALSE(waits({"GETRANGE", "big", "5000000", "5000009"}));
+  EXPECT_FALSE(waits({"GETBIT", "big", "7"}));
 }
 
 TEST_F(Paced, scans_of_large_values_wait_for_each_other) {

@@ -127,9 +127,8 @@ std::string_view magic_of(Edge edge) { return edge == Edge::kHead ? kHeadMagic :
 
 // The checksum stands behind the magic and covers the rest, so it is filled in last.
 std::string encode_header(const BatchHeader& header, Edge edge) {
-  std::string bytes(magic_of(edge));
-  Writer out(bytes);
-  out.u32(0);
+  ShortWriter<kHeaderBytes> out;
+  out.u64(0);
   out.u32(kFormatVersion);
   out.u32(header.segment);
   out.u64(header.log);
@@ -141,7 +140,9 @@ std::string encode_header(const BatchHeader& header, Edge edge) {
   out.u32(header.payload_bytes);
   out.u32(header.items);
   out.u32(header.depth);
+  std::string bytes(out.view());
   ASSERT(bytes.size() == kHeaderBytes);
+  magic_of(edge).copy(bytes.data(), 4);
   const uint32_t crc = crc32c(std::string_view(bytes).substr(8));
   std::memcpy(bytes.data() + 4, &crc, sizeof(crc));
   return bytes;

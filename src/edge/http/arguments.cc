@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <array>
+#include <boost/json/monotonic_resource.hpp>
 #include <boost/json/parse.hpp>
 #include <charconv>
 #include <cmath>
@@ -68,9 +69,10 @@ constexpr size_t kJsonValuesMax = 250'000;
 
 // Returns the closing quote of a string in valid JSON. Before: `at` is its opening quote.
 size_t end_of_string(std::string_view text, size_t at) {
-  for (++at; text[at] != '"'; ++at) {
-    at += text[at] == '\\' ? 1 : 0;
-  }
+  // A quote is escaped if an odd number of backslashes stands before it.
+  do {
+    at = text.find('"', at + 1);
+  } while ((at - text.find_last_not_of('\\', at - 1)) % 2 == 0);
   return at;
 }
 
@@ -204,14 +206,16 @@ Result<json::object> parse_object(std::string_view body) {
   if (body.empty()) {
     return json::object();
   }
-  if (has_too_many_values(body)) {
+  if (body.size() > kJsonValuesMax && has_too_many_values(body)) {
     return Status(Code::kTooLarge,
                   "the body has more than " + std::to_string(kJsonValuesMax) + " names and values");
   }
   json::parse_options options;
   options.max_depth = limits::kJsonDepthMax;
   json::error_code error;
-  json::value value = json::parse({body.data(), body.size()}, error, {}, options);
+  // The values are freed together, so they need no allocations of their own.
+  const json::storage_ptr memory = json::make_shared_resource<json::monotonic_resource>();
+  json::value value = json::parse({body.data(), body.size()}, error, memory, options);
   if (error) {
     return Status(Code::kInvalidArgument, "the body is not JSON: " + error.message());
   }

@@ -43,7 +43,11 @@ bool Hosts::takes(std::string_view host) const {
     return true;
   }
   boost::system::error_code error;
-  boost::asio::ip::make_address(name, error);
+  if (name.find(':') == std::string::npos) {
+    boost::asio::ip::make_address_v4(name, error);
+  } else {
+    boost::asio::ip::make_address_v6(name, error);
+  }
   return !error || std::find(names_.begin(), names_.end(), name) != names_.end();
 }
 

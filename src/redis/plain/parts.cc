@@ -14,7 +14,7 @@ namespace {
 constexpr int64_t kExpiryMillisMax = 253'402'300'799'000;
 
 constexpr char kFloatTooLarge[] =
-    "TOOLARGE a float has at most 21 digits before the point, and at most 64 characters";
+    "TOOLARGE a float has at most 64 characters, 21 digits before the point and an exponent of 100";
 
 bool is_infinite(std::string_view text) {
   text.remove_prefix(text.starts_with('+') || text.starts_with('-') ? 1 : 0);

@@ -64,9 +64,10 @@ class TrialBreath final : public Breath {
   const uint64_t bytes_max_;
 };
 
-// True if a watched key that was absent has been written since. The state has no trace of a key
-// that was removed again, but the history of changes has, as far as it reaches.
-bool has_come_and_gone(const Run& run, const History& history) {
+// True if a watched key that was absent may have been written since. The state has no trace of a
+// key that was removed again, but the history of changes has. If that does not reach back far
+// enough, the transaction fails, and its client tries again.
+bool may_have_come_and_gone(const Run& run, const History& history) {
   std::map<std::pair<KeyspaceId, std::string_view>, Revision> absent;
   Revision first = history.end();
   for (const Run::Watched& watched : run.watched) {
@@ -79,8 +80,11 @@ bool has_come_and_gone(const Run& run, const History& history) {
   if (first == history.end()) {
     return false;
   }
+  if (first < history.begin()) {
+    return true;
+  }
   bool is_found = false;
-  history.visit(std::max(first, history.begin()), [&](const History::Entry& entry) {
+  history.visit(first, [&](const History::Entry& entry) {
     const auto watched = absent.find({entry.keyspace, entry.change.key});
     // An expiry proves nothing: the key may have been overdue when it was watched.
     const Change::Kind kind = entry.change.kind;
@@ -207,7 +211,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   // Replicas have different histories, so a command that all of them apply must not read it.
   const bool is_only_here = session.store == nullptr || session.effects != nullptr;
   Ran ran{.held = conditions_hold(run, session.now) &&
-                  !(is_only_here && has_come_and_gone(run, keys_.log().history()))};
+                  !(is_only_here && may_have_come_and_gone(run, keys_.log().history()))};
   const bool is_atomic = run.kind == Run::Kind::kAtomic;
   const uint64_t work_max =
       keys_.work() + (is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes);
