@@ -37,7 +37,7 @@ PERIODIC = ["quorate::server::Console::publish*", "quorate::server::Console::sam
 # is soon ready.
 SETTINGS = {"loop.spin": "0us", "storage.engine": "plain", "storage.segment_bytes": "4MiB",
             "consensus.election_timeout_min": "4s", "consensus.election_timeout_max": "5s",
-            "consensus.heartbeat_interval": "500ms"}
+            "consensus.heartbeat_interval": "500ms", "consensus.lease": "3s"}
 # A node that finds the next request before it sleeps needs fewer instructions for it. The pause
 # makes it sleep each time.
 PAUSE = 0.001
