@@ -1,24 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-// Measures the layer below the core: frames over loopback, syncs by both disk engines, and a bare
-// commit of three processes (write, sync, acknowledge; no Raft), which is the baseline for `quorate
-// bench core`.
+// Measures the layer below the core: syncs by both disk engines, and frames over loopback.
 //
-//   quorate-os-bench [directory on the disk to measure [sync|commit|net|all [ms per figure]]]
-//
-// Each commit run reports how busy the machine's cores were with other work; figures from a busy
-// machine are unreliable.
+//   quorate-os-bench [directory on the disk to measure [sync|net|all [ms per figure]]]
 #include <fcntl.h>
 #include <liburing.h>
 #include <sys/resource.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
-#include <csignal>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
-#include <deque>
 #include <filesystem>
 #include <memory>
 #include <string>
@@ -53,15 +45,11 @@ Duration percentile(std::vector<Duration> times, size_t per_mille) {
   return times[times.size() * per_mille / 1000];
 }
 
-Duration cpu_of(const rusage& usage) {
-  return Duration::seconds(usage.ru_utime.tv_sec + usage.ru_stime.tv_sec) +
-         Duration::micros(usage.ru_utime.tv_usec + usage.ru_stime.tv_usec);
-}
-
 Duration own_cpu() {
   rusage usage{};
   ::getrusage(RUSAGE_SELF, &usage);
-  return cpu_of(usage);
+  return Duration::seconds(usage.ru_utime.tv_sec + usage.ru_stime.tv_sec) +
+         Duration::micros(usage.ru_utime.tv_usec + usage.ru_stime.tv_usec);
 }
 
 const char* name_of(Disk::EngineKind engine) {
@@ -71,21 +59,6 @@ const char* name_of(Disk::EngineKind engine) {
     case Disk::EngineKind::kUringAll: return "uring_all";
   }
   return "";
-}
-
-// The CPU time of all cores since the machine started, without idle and waiting time.
-Duration machine_cpu() {
-  const std::unique_ptr<std::FILE, int (*)(std::FILE*)> file(std::fopen("/proc/stat", "r"),
-                                                             &std::fclose);
-  unsigned long long user = 0;
-  unsigned long long nice = 0;
-  unsigned long long system = 0;
-  if (file == nullptr ||
-      std::fscanf(file.get(), "cpu %llu %llu %llu", &user, &nice, &system) != 3) {
-    return Duration();
-  }
-  return Duration::millis(static_cast<int64_t>(user + nice + system) * 1000 /
-                          ::sysconf(_SC_CLK_TCK));
 }
 
 // A file that has been written once, as a log's segments are.
@@ -257,182 +230,6 @@ double frames_per_second(size_t size, int window, Duration spin) {
   return result;
 }
 
-// ---- commit: three processes ----
-
-struct CommitSetup {
-  std::string directory;
-  Disk::EngineKind engine;
-  int clients;
-};
-
-// Writes and syncs the bytes that the leader sends, then acknowledges their number.
-class Follower final : public env::NetHandler {
- public:
-  Follower(Net& net, Store& store) : net_(net), store_(store) {}
-  void on_link(NodeId, bool) override {}
-  void on_frame(NodeId from, std::string_view frame) override {
-    store_.append(std::make_shared<const std::string>(frame),
-                  [this, from, number = std::string(frame.substr(0, sizeof(uint64_t)))] {
-                    net_.send(from, number);
-                  });
-  }
-
- private:
-  Net& net_;
-  Store& store_;
-};
-
-[[noreturn]] void run_follower(const CommitSetup& setup, uint32_t node, int port_pipe) {
-  uint16_t port = 0;
-  if (::read(port_pipe, &port, sizeof(port)) != sizeof(port)) {
-    std::_Exit(1);
-  }
-  Loop loop;
-  Store store(loop, setup.directory + "/" + std::to_string(node), setup.engine);
-  auto net = std::move(Net::open(loop, net_options(node, false))).value();
-  Follower follower(*net, store);
-  net->set_handler(&follower);
-  net->set_peer(NodeId(1), "127.0.0.1:" + std::to_string(port));
-  loop.run();
-  std::_Exit(0);
-}
-
-// Accepts 256-byte commands of clients in its own process. A batch holds the commands of one turn.
-class Leader final : public env::NetHandler {
- public:
-  Leader(Loop& loop, Net& net, Store& store, int clients)
-      : loop_(loop), net_(net), store_(store), clients_(clients) {}
-
-  void on_link(NodeId, bool up) override {
-    followers_ += up ? 1 : 0;
-    if (up && followers_ == 2) {
-      begin_ = loop_.clock().now();
-      waiting_ = clients_;
-      schedule();
-    }
-  }
-  void on_frame(NodeId, std::string_view frame) override {
-    uint64_t number = 0;
-    std::memcpy(&number, frame.data(), std::min(frame.size(), sizeof(number)));
-    acknowledge(number);
-  }
-  void report(const std::string& name, Duration cpu) const {
-    const auto done = static_cast<double>(committed_);
-    print(name + ", commits", done / seconds(elapsed_), "/s");
-    print(name + ", p50", micros(percentile(times_, 500)), "us");
-    print(name + ", p99", micros(percentile(times_, 990)), "us");
-    print(name + ", CPU of all three per commit", micros(cpu) / done, "us");
-  }
-
- private:
-  struct Round {
-    uint64_t number;
-    int commands;
-    int acknowledgements;
-    Instant begin;
-  };
-
-  void schedule() {
-    if (!scheduled_) {
-      scheduled_ = true;
-      loop_.defer([this] { propose(); });
-    }
-  }
-  void propose() {
-    scheduled_ = false;
-    if (waiting_ == 0) {
-      return;
-    }
-    const Round round{++numbers_, std::exchange(waiting_, 0), 0, loop_.clock().now()};
-    rounds_.push_back(round);
-    const auto bytes =
-        std::make_shared<std::string>(static_cast<size_t>(round.commands) * 256, 'c');
-    std::memcpy(bytes->data(), &round.number, sizeof(round.number));
-    net_.send(NodeId(2), *bytes);
-    net_.send(NodeId(3), *bytes);
-    store_.append(bytes, [this, number = round.number] { acknowledge(number); });
-  }
-  // An acknowledgement also covers everything before it, like that of a log.
-  void acknowledge(uint64_t number) {
-    for (Round& round : rounds_) {
-      if (round.number == number) {
-        ++round.acknowledgements;
-      }
-    }
-    const Instant now = loop_.clock().now();
-    while (!rounds_.empty() && rounds_.front().acknowledgements >= 2) {
-      const Round& round = rounds_.front();
-      committed_ += static_cast<uint64_t>(round.commands);
-      times_.push_back(now - round.begin);
-      waiting_ += round.commands;
-      rounds_.pop_front();
-    }
-    if (now - begin_ > run_time) {
-      elapsed_ = now - begin_;
-      loop_.stop();
-      return;
-    }
-    schedule();
-  }
-
-  Loop& loop_;
-  Net& net_;
-  Store& store_;
-  const int clients_;
-  int followers_ = 0;
-  int waiting_ = 0;
-  bool scheduled_ = false;
-  uint64_t numbers_ = 0;
-  std::deque<Round> rounds_;
-  uint64_t committed_ = 0;
-  std::vector<Duration> times_;
-  Instant begin_;
-  Duration elapsed_;
-};
-
-void bench_commit(const CommitSetup& setup) {
-  int ports[2];
-  ASSERT(::pipe(ports) == 0);
-  std::vector<pid_t> followers;
-  for (uint32_t node = 2; node <= 3; ++node) {
-    followers.push_back(::fork());
-    if (followers.back() == 0) {
-      run_follower(setup, node, ports[0]);
-    }
-  }
-  Duration cpu;
-  {
-    Loop loop;
-    Store store(loop, setup.directory + "/1", setup.engine);
-    auto net = std::move(Net::open(loop, net_options(1, true))).value();
-    Leader leader(loop, *net, store, setup.clients);
-    net->set_handler(&leader);
-    const uint16_t port = net->port();
-    ASSERT(::write(ports[1], &port, sizeof(port)) == sizeof(port));
-    ASSERT(::write(ports[1], &port, sizeof(port)) == sizeof(port));
-    const Duration before = own_cpu();
-    const Duration machine_before = machine_cpu();
-    const Instant begin = loop.clock().now();
-    loop.run();
-    cpu = own_cpu() - before;
-    const Duration machine = machine_cpu() - machine_before;
-    const Duration elapsed = loop.clock().now() - begin;
-    for (const pid_t follower : followers) {
-      ::kill(follower, SIGKILL);
-      rusage usage{};
-      ::wait4(follower, nullptr, 0, &usage);
-      cpu = cpu + cpu_of(usage);
-    }
-    const std::string engine = name_of(setup.engine);
-    const std::string name =
-        "commit of 3, " + engine + ", " + std::to_string(setup.clients) + " clients";
-    leader.report(name, cpu);
-    print(name + ", cores busy with others", seconds(machine - cpu) / seconds(elapsed), "");
-  }
-  ::close(ports[0]);
-  ::close(ports[1]);
-}
-
 void bench_syncs(const std::string& directory) {
   const Result<SyncProbe> probe = measure_sync(directory, 2000);
   ASSERT(probe.ok(), "the probe of the disk");
@@ -442,14 +239,6 @@ void bench_syncs(const std::string& directory) {
   for (const size_t size : {size_t{4096}, size_t{65536}}) {
     for (const Disk::EngineKind engine : kEngines) {
       bench_engine(directory + "/" + name_of(engine), engine, size);
-    }
-  }
-}
-
-void bench_commits(const std::string& directory) {
-  for (const int clients : {1, 64, 1024}) {
-    for (const Disk::EngineKind engine : kEngines) {
-      bench_commit({directory, engine, clients});
     }
   }
 }
@@ -472,9 +261,6 @@ int run(const std::string& base, const std::string& part) {
   }
   if (part == "all" || part == "sync") {
     bench_syncs(directory);
-  }
-  if (part == "all" || part == "commit") {
-    bench_commits(directory);
   }
   if (part == "all" || part == "net") {
     bench_net();

@@ -1,1 +1,0 @@
-target_link_libraries(quorate-kv-bench PRIVATE -lbenchmark)
