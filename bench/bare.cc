@@ -1,17 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "bench/bare.h"
 
-#include <arpa/inet.h>
 #include <fcntl.h>
+#include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
-#include <time.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <numeric>
+
+#include "bench/link.h"
+#include "bench/report.h"
 
 namespace quorate::bench {
 namespace {
@@ -19,12 +21,6 @@ namespace {
 constexpr size_t kBlock = 4096;
 constexpr off_t kFileBytes = 16 * 1024 * 1024;
 constexpr size_t kAnswer = 128;
-
-double now_us() {
-  timespec time{};
-  clock_gettime(CLOCK_MONOTONIC, &time);
-  return static_cast<double>(time.tv_sec) * 1e6 + static_cast<double>(time.tv_nsec) / 1e3;
-}
 
 // A file that is written through once, so that later writes only overwrite.
 class Log {
@@ -64,25 +60,12 @@ bool receive(int fd, std::string& message) {
          static_cast<ssize_t>(message.size());
 }
 
-bool send_message(int fd, const std::string& message) {
-  return send(fd, message.data(), message.size(), MSG_NOSIGNAL) ==
-         static_cast<ssize_t>(message.size());
-}
-
 void follow(const std::string& path, uint16_t port, size_t bytes) {
-  const int fd = socket(AF_INET, SOCK_STREAM, 0);
-  sockaddr_in address{};
-  address.sin_family = AF_INET;
-  address.sin_port = htons(port);
-  address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
   Log log(path, bytes);
   std::string message(bytes, '\0');
   const std::string answer(kAnswer, '\0');
-  const int one = 1;
-  setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
-  if (connect(fd, reinterpret_cast<sockaddr*>(&address), sizeof(address)) == 0) {
-    while (receive(fd, message) && log.write_and_sync() && send_message(fd, answer)) {
-    }
+  const int fd = connect_to(port);
+  while (receive(fd, message) && log.write_and_sync() && send_all(fd, answer)) {
   }
   close(fd);
 }
@@ -91,7 +74,7 @@ void follow(const std::string& path, uint16_t port, size_t bytes) {
 bool lead_round(const int followers[2], int owed[2], const std::string& message, Log& log) {
   std::string answer(kAnswer, '\0');
   for (int i = 0; i < 2; ++i) {
-    if (!send_message(followers[i], message)) {
+    if (!send_all(followers[i], message)) {
       return false;
     }
     ++owed[i];
@@ -134,27 +117,17 @@ Latency measure_bare_sync(const std::string& directory, int rounds) {
   Log log(directory + "/bare-sync", kBlock);
   std::vector<double> micros;
   for (int i = 0; i < rounds; ++i) {
-    const double begun = now_us();
+    const Time::time_point begun = Time::now();
     if (!log.write_and_sync()) {
       return {};
     }
-    micros.push_back(now_us() - begun);
+    micros.push_back(micros_since(begun));
   }
   return latency_of(std::move(micros));
 }
 
 Latency measure_bare_round(const std::string& directory, int rounds, size_t bytes) {
-  const int listener = socket(AF_INET, SOCK_STREAM, 0);
-  sockaddr_in address{};
-  socklen_t size = sizeof(address);
-  address.sin_family = AF_INET;
-  address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-  if (bind(listener, reinterpret_cast<sockaddr*>(&address), sizeof(address)) != 0 ||
-      listen(listener, 2) != 0 ||
-      getsockname(listener, reinterpret_cast<sockaddr*>(&address), &size) != 0) {
-    close(listener);
-    return {};
-  }
+  const auto [listener, port] = listen_anywhere();
   pid_t children[2];
   int followers[2];
   for (int i = 0; i < 2; ++i) {
@@ -164,7 +137,7 @@ Latency measure_bare_round(const std::string& directory, int rounds, size_t byte
       if (i == 1) {
         close(followers[0]);  // else the first follower would never see the end of the run
       }
-      follow(directory + "/bare-follower-" + std::to_string(i), ntohs(address.sin_port), bytes);
+      follow(directory + "/bare-follower-" + std::to_string(i), port, bytes);
       _exit(0);
     }
     followers[i] = accept(listener, nullptr, nullptr);
@@ -178,11 +151,11 @@ Latency measure_bare_round(const std::string& directory, int rounds, size_t byte
     const std::string message(bytes, '\0');
     int owed[2] = {0, 0};
     for (int i = 0; i < rounds; ++i) {
-      const double begun = now_us();
+      const Time::time_point begun = Time::now();
       if (!lead_round(followers, owed, message, log)) {
         break;
       }
-      micros.push_back(now_us() - begun);
+      micros.push_back(micros_since(begun));
     }
   }
   for (int i = 0; i < 2; ++i) {

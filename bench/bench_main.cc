@@ -1,5 +1,147 @@
 // SPDX-License-Identifier: Apache-2.0
 // The program quorate-bench, which `quorate bench` starts.
-#include "bench/bench.h"
+#include <algorithm>
+#include <cstdio>
+#include <iterator>
+#include <sstream>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/text.h"
+#include "bench/kv.h"
+#include "os/heap.h"
+
+namespace quorate::bench {
+namespace {
+
+constexpr const char* kHelp =
+    "usage: quorate bench NAME [OPTIONS]\n"
+    "\n"
+    "  core        the consensus core: latency, throughput, failover, many groups,\n"
+    "              restart\n"
+    "  kv          keys and values: sessions, expiry, snapshots; beside Redis, etcd\n"
+    "  redis       the commands of Redis, beside Redis itself; 4 minutes\n"
+    "  embedded    one caller inside a node's process, at one to seven nodes\n"
+    "  lock        locks over HTTP and by RESP: rates, hand-over, deadlocks, failover\n"
+    "  queue       messages over HTTP and by RESP: rates, latencies, losses, memory,\n"
+    "              a node killed; beside RabbitMQ and NATS JetStream, if installed\n"
+    "  cache       values through the memory of every node, by HTTP and by RESP;\n"
+    "              stale reads\n"
+    "  tasks       tasks submitted, reported and read over HTTP; memory, failover\n"
+    "  redundancy  coordinators of distributed tests, beside published figures;\n"
+    "              5 minutes\n"
+    "  regions     nodes that are 2 to 300 ms apart, beside published figures;\n"
+    "              10 minutes\n"
+    "  scale       3 to 9 nodes, beside published figures; 50 idle nodes; 3 minutes\n"
+    "\n"
+    "  --quick     end within 40 seconds; the figures are rougher\n"
+    "  --smallest  only show that each row works; the figures mean nothing\n"
+    "  --json FILE also write {\"machine\": ..., \"rows\": [...]} to FILE\n"
+    "  --only ID   run only the rows that begin with ID, or with one of ID,ID\n"
+    "  --dir PATH  where the nodes keep their data (default: ./bench-data); use a\n"
+    "              real disk\n"
+    "\n"
+    "  of redundancy: --cluster-sizes 1,3,5 --operations 1000 --runs 3\n"
+    "  of the last three: --html FILE writes a page with the tables and their plots\n"
+    "\n"
+    "An unexpected error, or data that is missing after a load, ends the run with\n"
+    "the code 1. A figure that misses its bar does not.\n";
+
+int usage(const char* complaint) {
+  std::fprintf(stderr, "%s\n\n%s", complaint, kHelp);
+  return 2;
+}
+
+// "1,3,5", and also "1 3 5": the following words as long as they are numbers.
+bool read_sizes(int argc, char** argv, int& at, std::vector<uint32_t>& sizes) {
+  constexpr uint32_t kNodesMost = 9;
+  sizes.clear();
+  while (at + 1 < argc && argv[at + 1][0] >= '0' && argv[at + 1][0] <= '9') {
+    std::istringstream words(argv[++at]);
+    for (std::string word; std::getline(words, word, ',');) {
+      uint32_t size = 0;
+      if (!read_whole(std::string_view(word), size) || size == 0 || size > kNodesMost) {
+        return false;
+      }
+      sizes.push_back(size);
+    }
+  }
+  return !sizes.empty();
+}
+
+// `at`: the option; afterwards its last word.
+bool read_option(int argc, char** argv, int& at, Arguments& arguments) {
+  const std::string_view word = argv[at];
+  if (word == "--quick") {
+    return arguments.quick = true;
+  }
+  if (word == "--smallest") {
+    arguments.cluster_sizes = {3};
+    arguments.operations = 5;
+    arguments.runs = 1;
+    return arguments.quick = arguments.smallest = true;
+  }
+  if (word == "--cluster-sizes") {
+    return read_sizes(argc, argv, at, arguments.cluster_sizes);
+  }
+  const std::pair<std::string_view, std::string*> texts[] = {{"--json", &arguments.json},
+                                                             {"--only", &arguments.only},
+                                                             {"--dir", &arguments.directory},
+                                                             {"--html", &arguments.html}};
+  const auto text = std::find_if(std::begin(texts), std::end(texts),
+                                 [word](const auto& each) { return each.first == word; });
+  if (at + 1 == argc) {
+    return false;
+  }
+  const std::string_view value = argv[at + 1];
+  if (text != std::end(texts)) {
+    *text->second = value;
+  } else if (word == "--operations") {
+    if (!read_whole(value, arguments.operations) || arguments.operations == 0) {
+      return false;
+    }
+  } else if (word != "--runs" || !read_whole(value, arguments.runs) || arguments.runs == 0) {
+    return false;
+  }
+  ++at;
+  return true;
+}
+
+int bench_main(int argc, char** argv) {
+  os::keep_freed_memory();  // as a server does
+  if (argc >= 2 && std::string_view(argv[1]) == "node") {
+    return node_main(argc, argv);
+  }
+  const bool asks = std::any_of(argv + 1, argv + argc, [](const char* word) {
+    return std::string_view(word) == "--help" || std::string_view(word) == "-h";
+  });
+  if (argc < 2 || asks || std::string_view(argv[1]) == "help") {
+    std::printf("%s", kHelp);
+    return argc < 2 ? 2 : 0;
+  }
+  Arguments arguments;
+  arguments.name = argv[1];
+  for (int i = 2; i < argc; ++i) {
+    if (!read_option(argc, argv, i, arguments)) {
+      return usage(("bench: unknown or incomplete option " + std::string(argv[i])).c_str());
+    }
+  }
+  const std::pair<std::string_view, int (*)(const Arguments&)> benches[] = {
+      {"core", run_core},         {"kv", run_kv},       {"redis", run_redis},
+      {"embedded", run_embedded}, {"lock", run_lock},   {"queue", run_queue},
+      {"cache", run_cache},       {"tasks", run_tasks}, {"redundancy", run_redundancy},
+      {"regions", run_regions},   {"scale", run_scale}};
+  for (const auto& [name, run] : benches) {
+    if (arguments.name == name) {
+      return run(arguments);
+    }
+  }
+  return usage(("bench: there is no bench called " + arguments.name).c_str());
+}
+
+}  // namespace
+}  // namespace quorate::bench
 
 int main(int argc, char** argv) { return quorate::bench::bench_main(argc, argv); }

@@ -5,7 +5,6 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <chrono>
 #include <cmath>
 #include <cstdio>
 #include <cstdlib>
@@ -16,7 +15,6 @@
 #include "base/histogram.h"
 #include "base/prng.h"
 #include "bench/closed_loop.h"
-#include "bench/host.h"
 #include "bench/http.h"
 #include "bench/kv.h"
 #include "bench/link.h"
@@ -35,20 +33,23 @@ constexpr size_t kPaddingBytes = 100;
 enum class Speech { kHttp, kResp };
 
 Conversation::Heard hear_http(std::string_view answer, std::string_view& body) {
-  const size_t end = answer.find("\r\n\r\n");
-  const size_t length = answer.find("Content-Length: ");
-  if (end == std::string_view::npos || length == std::string_view::npos) {
+  if (http_size(answer) == 0) {
     return Conversation::Heard::kPart;
   }
-  const size_t size = std::strtoul(answer.data() + length + 16, nullptr, 10);
-  if (answer.size() < end + 4 + size) {
+  const bool is_found = answer.starts_with("HTTP/1.1 200");
+  body = is_found ? http_body(answer) : std::string_view();
+  return is_found || answer.starts_with("HTTP/1.1 404") ? Conversation::Heard::kWhole
+                                                        : Conversation::Heard::kWrong;
+}
+
+// The body of a value keeps its line end.
+Conversation::Heard hear_resp(std::string_view answer, std::string_view& body) {
+  if (resp_size(answer) == 0) {
     return Conversation::Heard::kPart;
   }
-  body = answer.substr(end + 4, size);
-  const bool is_found = answer.substr(9, 3) == "200";
-  body = is_found ? body : std::string_view();
-  return is_found || answer.substr(9, 3) == "404" ? Conversation::Heard::kWhole
-                                                  : Conversation::Heard::kWrong;
+  body = answer.substr(answer.find('\n') + 1);
+  return answer.find_first_of("$+_") == 0 ? Conversation::Heard::kWhole
+                                          : Conversation::Heard::kWrong;
 }
 
 // Each write has a number, which stands at the front of its value. A value is stale for a reader if
@@ -88,26 +89,23 @@ class Mixed final : public Conversation {
     question.reads = prng_.chance(reads_percent_, 100);
     question.begun = ++now_;
     question.replaced = replaced_[question.key];
-    question.sent = std::chrono::steady_clock::now();
+    question.sent = Time::now();
     // Each protocol has its own keys: the numbers of the other one's writes mean nothing here.
     const std::string key =
         (speech_ == Speech::kResp ? "resp-" : "key-") + std::to_string(question.key);
     if (question.reads) {
       request_ = speech_ == Speech::kResp
                      ? "*3\r\n" + bulk("CACHE.GET") + bulk("default") + bulk(key)
-                     : "GET /v1/caches/default/" + key + " HTTP/1.1\r\nHost: bench\r\n\r\n";
+                     : http_request("GET", "/v1/caches/default/" + key);
       return request_;
     }
     question.write = acknowledged_.size();
     acknowledged_.push_back(0);
     std::string value = std::to_string(question.write) + " ";
     value.resize(kPaddingBytes, '.');
-    request_ =
-        speech_ == Speech::kResp
-            ? "*4\r\n" + bulk("CACHE.PUT") + bulk("default") + bulk(key) + bulk(value)
-            : "PUT /v1/caches/default/" + key +
-                  " HTTP/1.1\r\nHost: bench\r\nContent-Length: " + std::to_string(value.size()) +
-                  "\r\n\r\n" + value;
+    request_ = speech_ == Speech::kResp
+                   ? "*4\r\n" + bulk("CACHE.PUT") + bulk("default") + bulk(key) + bulk(value)
+                   : http_request("PUT", "/v1/caches/default/" + key, value);
     return request_;
   }
 
@@ -119,9 +117,7 @@ class Mixed final : public Conversation {
       return heard;
     }
     Question& question = asked_[client];
-    const auto took = std::chrono::steady_clock::now() - question.sent;
-    const auto nanos = std::chrono::duration_cast<std::chrono::nanoseconds>(took).count();
-    (question.reads ? reads : writes).record(static_cast<uint64_t>(nanos));
+    (question.reads ? reads : writes).record(nanos_between(question.sent, Time::now()));
     ++now_;
     if (question.reads) {
       const size_t write = std::strtoull(std::string(body.substr(0, 20)).c_str(), nullptr, 10);
@@ -150,24 +146,8 @@ class Mixed final : public Conversation {
     uint64_t begun = 0;
     uint64_t replaced = 0;  // of the key, when this was sent
     size_t write = 0;
-    std::chrono::steady_clock::time_point sent = {};
+    Time::time_point sent = {};
   };
-
-  static Heard hear_resp(std::string_view answer, std::string_view& body) {
-    const size_t line = answer.find("\r\n");
-    if (line == std::string_view::npos) {
-      return Heard::kPart;
-    }
-    if (answer[0] != '$') {
-      return answer[0] == '+' || answer[0] == '_' ? Heard::kWhole : Heard::kWrong;
-    }
-    const long size = std::strtol(answer.data() + 1, nullptr, 10);
-    if (size >= 0 && answer.size() < line + 4 + static_cast<size_t>(size)) {
-      return Heard::kPart;
-    }
-    body = size < 0 ? std::string_view() : answer.substr(line + 2, static_cast<size_t>(size));
-    return Heard::kWhole;
-  }
 
   const Speech speech_;
   uint64_t reads_percent_ = 0;
@@ -264,8 +244,8 @@ class CacheBench {
     run_closed_loop({http}, 1, {1}, hits);  // writes the key
     hits.begin(100);
     const Ran hit = run_closed_loop({http}, 1, {arguments_.sized(50'000U, 5'000, 20)}, hits);
-    report_.add({"cache_hit_p50", "hit p50 by HTTP, one client", hit.millis(500'000), "ms", 0.3,
-                 Better::kLower, "at a node that does not lead the key"},
+    report_.add({"cache_hit_p50", "hit p50 by HTTP, one client", millis_at(hit.took, 500'000), "ms",
+                 0.3, Better::kLower, "at a node that does not lead the key"},
                 hits.find_written({http}));
     const uint64_t keys = arguments_.sized(20'000, 2'000, 20);
     const auto key_of = [](uint64_t number) { return "new-" + std::to_string(number); };
@@ -276,10 +256,10 @@ class CacheBench {
     HttpConversation misses(
         1, [&](size_t) { return http_request("GET", "/v1/caches/default/" + key_of(asked++)); });
     const Ran missed = run_closed_loop({http}, 1, {keys}, misses);  // a missing key is an error
-    report_.add(
-        {"cache_miss_p50", "miss p50 (keyspace) by HTTP, one client", missed.millis(500'000), "ms",
-         1.5, Better::kLower, "the first read of a key that another node leads"},
-        {"keys read back", missed.operations, keys});
+    report_.add({"cache_miss_p50", "miss p50 (keyspace) by HTTP, one client",
+                 millis_at(missed.took, 500'000), "ms", 1.5, Better::kLower,
+                 "the first read of a key that another node leads"},
+                {"keys read back", missed.operations, keys});
   }
 
   Report& report_;

@@ -149,14 +149,12 @@ void measure_embedded_hits(Report& report, const Arguments& arguments,
   const uint64_t rounds = arguments.sized(200'000, 20'000, 2);
   uint64_t found = 0;
   for (uint64_t round = 0; round < rounds; ++round) {
-    const auto begin = std::chrono::steady_clock::now();
+    const Time::time_point begin = Time::now();
     for (int read = 0; read < kTogether; ++read) {
       const auto value = (*cache)->get("user-7");
       found += value.ok() && value->has_value() ? 1 : 0;
     }
-    const auto nanos = std::chrono::duration_cast<std::chrono::nanoseconds>(
-        std::chrono::steady_clock::now() - begin);
-    took.record(static_cast<uint64_t>(nanos.count()) / kTogether);
+    took.record(nanos_between(begin, Time::now()) / kTogether);
   }
   report.add({"cache_embedded_p50", "hit p50 embedded, in a program that is a node",
               static_cast<double>(took.quantile(500'000)) / 1e3, "us", 0.5, Better::kLower,

@@ -237,7 +237,7 @@ class ClosedLoop {
     answer.clear();
     ++ran_.operations;
     const Time::time_point now = heard_at_ = Time::now();
-    ran_.took.record(static_cast<uint64_t>(std::chrono::nanoseconds(now - sent_at_[n]).count()));
+    ran_.took.record(nanos_between(sent_at_[n], now));
     go_on(n, now);
   }
 

@@ -43,9 +43,6 @@ struct Ran {
   Histogram took;  // ns
 
   [[nodiscard]] double per_second() const { return static_cast<double>(operations) / seconds; }
-  [[nodiscard]] double millis(uint32_t ppm) const {
-    return static_cast<double>(took.quantile(ppm)) / 1e6;
-  }
 };
 
 // Returns when every request has its response. A wrong response or a lost connection ends the run.

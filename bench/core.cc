@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // bench core: the performance of the consensus core, end to end: real nodes, their own log files,
 // loopback TCP, a sync for every commit. There is one function per row of the table.
-#include "bench/core.h"
-
 #include <stdlib.h>
 #include <unistd.h>
 
@@ -14,6 +12,7 @@
 #include "base/hash.h"
 #include "bench/bare.h"
 #include "bench/core_bench.h"
+#include "bench/kv.h"
 #include "service/kv/api.h"
 #include "service/kv/state.h"
 

@@ -18,6 +18,17 @@
 
 namespace quorate::bench {
 
+namespace {
+
+void propose(Host& host, GroupId group, const service::kv::Command& verb, Duration timeout,
+             service::Done done) {
+  std::string body;
+  service::kv::encode(verb, body);
+  host.node->propose({group, service::ServiceId::kKv, {}, 0, body, timeout}, std::move(done));
+}
+
+}  // namespace
+
 struct CoreBench::Outside {
   explicit Outside(HostOptions options, uint32_t members = 3) {
     options.members = members;
@@ -39,28 +50,18 @@ struct CoreBench::Outside {
   NodeId write(Duration limit) {
     bool done = false;
     NodeId answered;
-    service::kv::Put put;
     const std::string key = "single" + std::to_string(stored.size());
-    put.key = key;
-    put.value = value;
-    std::string body;
-    service::kv::encode(put, body);
-    service::Command command;
-    command.service = service::ServiceId::kKv;
-    command.group = GroupId(1);
-    command.body = body;
-    command.timeout = limit;
-    host->node->propose(
-        command, [&](const Status& status, std::string_view answer, const service::Origin& origin) {
-          if (status.ok()) {
-            require_done(status, answer);
-          }
-          done = true;
-          answered = status.ok() ? origin.node : NodeId();
-        });
+    propose(*host, GroupId(1), service::kv::Put{.key = key, .value = value}, limit,
+            [&](const Status& status, std::string_view answer, const service::Origin& origin) {
+              if (status.ok()) {
+                require_done(status, answer);
+              }
+              done = true;
+              answered = status.ok() ? origin.node : NodeId();
+            });
     host->await("a write to end", [&] { return done; });
     if (!answered.none()) {
-      stored.push_back({command.group, key});
+      stored.push_back({GroupId(1), key});
     }
     return answered;
   }
@@ -89,20 +90,14 @@ struct CoreBench::Outside {
     for (const std::string& name : names) {
       many.items.push_back({name, value, {}});
     }
-    std::string body;
-    service::kv::encode(service::kv::Command(std::move(many)), body);
-    service::Command command;
-    command.service = service::ServiceId::kKv;
-    command.group = GroupId(1 + (first / 500) % host->node->groups());
-    command.body = body;
-    command.timeout = Duration::seconds(60);
-    stored.push_back({command.group, names.back()});
+    const GroupId group(1 + (first / 500) % host->node->groups());
+    stored.push_back({group, names.back()});
     ++open;
-    host->node->propose(
-        command, [&open](const Status& status, std::string_view answer, const service::Origin&) {
-          require_done(status, answer);
-          --open;
-        });
+    propose(*host, group, std::move(many), Duration::seconds(60),
+            [&open](const Status& status, std::string_view answer, const service::Origin&) {
+              require_done(status, answer);
+              --open;
+            });
   }
 
   std::vector<std::unique_ptr<Child>> nodes;
@@ -122,24 +117,16 @@ class SteadyWriter {
     if (open_) {
       return;
     }
-    service::kv::Put put;
-    put.key = "steady";
-    put.value = "v";
-    std::string body;
-    service::kv::encode(put, body);
-    service::Command command;
-    command.service = service::ServiceId::kKv;
-    command.group = GroupId(1 + writes_ % host_.node->groups());
-    command.body = body;
+    const GroupId group(1 + writes_ % host_.node->groups());
     open_ = true;
     const Instant begun = host_.clock.now();
-    host_.node->propose(command, [this, begun](const Status& status, std::string_view answer,
-                                               const service::Origin&) {
-      require_done(status, answer);
-      open_ = false;
-      ++writes_;
-      latency_.record(host_.clock.now() - begun);
-    });
+    propose(host_, group, service::kv::Put{.key = "steady", .value = "v"}, Duration::seconds(10),
+            [this, begun](const Status& status, std::string_view answer, const service::Origin&) {
+              require_done(status, answer);
+              open_ = false;
+              ++writes_;
+              latency_.record(host_.clock.now() - begun);
+            });
   }
   [[nodiscard]] bool is_open() const { return open_; }
   [[nodiscard]] std::string note() const {

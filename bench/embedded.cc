@@ -23,6 +23,7 @@
 #include "bench/kv.h"
 #include "bench/link.h"
 #include "bench/load.h"
+#include "bench/resp_load.h"
 #include "service/kv/api.h"
 
 namespace quorate::bench {
@@ -207,9 +208,7 @@ class FollowerReads {
         api_(*host_.node) {
     const size_t keys = arguments.sized(10'000, 10'000, kKeysAtOnce);
     for (size_t number = 0; number < keys; ++number) {
-      char key[32];
-      std::snprintf(key, sizeof(key), "key:%012zu", number * 7'919 % keys);
-      keys_.emplace_back(key);
+      keys_.push_back("key:" + digits_of(number * 7'919 % keys));
     }
   }
 

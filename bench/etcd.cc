@@ -8,6 +8,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/codec.h"
 #include "bench/http.h"
 
 namespace quorate::bench {
@@ -17,31 +18,22 @@ constexpr uint64_t kEtcdKeys = 100'000;
 
 // ---- protocol buffers ---------------------------------------------------------------------------
 
-std::string varint_of(uint64_t number) {
-  std::string bytes;
-  for (; number >= 0x80; number >>= 7) {
-    bytes += static_cast<char>(number | 0x80);
-  }
-  return bytes + static_cast<char>(number);
-}
+// Their numbers and byte strings have the form that base/codec.h writes.
+
 std::string proto_field(uint64_t tag, uint64_t number) {
-  return varint_of(tag << 3) + varint_of(number);
-}
-std::string proto_field(uint64_t tag, const std::string& bytes) {
-  return varint_of(tag << 3 | 2) + varint_of(bytes.size()) + bytes;
+  std::string field;
+  Writer writer(field);
+  writer.varint(tag << 3);
+  writer.varint(number);
+  return field;
 }
 
-uint64_t take_varint(std::string_view& bytes) {
-  uint64_t number = 0;
-  for (int shift = 0; !bytes.empty() && shift < 64; shift += 7) {
-    const auto byte = static_cast<uint8_t>(bytes.front());
-    bytes.remove_prefix(1);
-    number |= uint64_t{byte & 0x7fU} << shift;
-    if (byte < 0x80) {
-      break;
-    }
-  }
-  return number;
+std::string proto_field(uint64_t tag, const std::string& bytes) {
+  std::string field;
+  Writer writer(field);
+  writer.varint(tag << 3 | 2);
+  writer.bytes(bytes);
+  return field;
 }
 
 struct ProtoField {
@@ -51,14 +43,13 @@ struct ProtoField {
 
 // These messages have only numbers and bytes. A missing field is zero or empty.
 ProtoField field_in(std::string_view message, uint64_t tag) {
-  while (!message.empty()) {
-    const uint64_t key = take_varint(message);
-    const uint64_t number = take_varint(message);
-    const std::string_view bytes = message.substr(0, (key & 7) == 2 ? number : 0);
+  for (Reader reader(message); reader.ok() && reader.left() > 0;) {
+    const uint64_t key = reader.varint();
+    const uint64_t number = reader.varint();
+    const std::string_view bytes = reader.raw((key & 7) == 2 ? number : 0);
     if (key >> 3 == tag) {
       return {number, std::string(bytes)};
     }
-    message.remove_prefix(bytes.size());
   }
   return {};
 }
@@ -130,7 +121,9 @@ class Channel {
       return {static_cast<char>(0x80 | (kNewestIndex + (known - table_.rbegin())))};
     }
     table_.push_back(value);
-    return '\x40' + varint_of(name.size()) + name + varint_of(value.size()) + value;
+    // A length below 127 is one byte.
+    return std::string{'\x40', static_cast<char>(name.size())} + name +
+           static_cast<char>(value.size()) + value;
   }
   [[nodiscard]] size_t payload_size() const {
     const auto byte = [this](size_t at) { return size_t{static_cast<uint8_t>(unread_[at])}; };

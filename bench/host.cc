@@ -1,19 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "bench/host.h"
 
-#include <signal.h>
-#include <sys/prctl.h>
-#include <sys/stat.h>
-#include <sys/wait.h>
-#include <time.h>
-#include <unistd.h>
-
 #include <algorithm>
 #include <cstdio>
 #include <cstdlib>
 #include <filesystem>
-#include <fstream>
 
+#include "bench/kv.h"
 #include "bench/proof.h"
 #include "meta/state.h"
 #include "service/kv/state.h"
@@ -30,7 +23,8 @@ T must(Result<T> result) {
 }
 
 std::vector<std::string> arguments_of(const HostOptions& options) {
-  return {"node",
+  return {"/proc/self/exe",
+          "node",
           std::to_string(options.id),
           std::to_string(options.members),
           std::to_string(options.groups),
@@ -133,78 +127,22 @@ void Host::await(std::string_view what, const std::function<bool()>& condition) 
           "waited in vain for " + std::string(what));
 }
 
-bool Host::lead_all(Duration limit) {
-  const Instant end = clock.now() + limit;
-  while (clock.now() < end) {
-    // Before the cluster is founded there are no groups, not even on other nodes.
-    bool all = !node->founding().is_pending() && node->group_ids().size() >= node->groups();
-    for (const GroupId id : node->group_ids()) {
-      node::Group* const group = node->group(id);
-      const std::vector<NodeId>& voters = group->raft().config().voters;
-      const bool votes = std::find(voters.begin(), voters.end(), node->id()) != voters.end();
-      if (id == service::meta::kMetaGroup && !votes) {
-        continue;  // it has five voters at most, and who only learns never leads
-      }
-      if (!group->leads()) {
-        all = false;
-      } else if (group->applied() < group->raft().last_index()) {
-        all = false;
-      }
+bool Host::leads_all() {
+  // Before the cluster is founded there are no groups, not even on other nodes.
+  bool all = !node->founding().is_pending() && node->group_ids().size() >= node->groups();
+  for (const GroupId id : node->group_ids()) {
+    node::Group* const group = node->group(id);
+    const std::vector<NodeId>& voters = group->raft().config().voters;
+    const bool votes = std::find(voters.begin(), voters.end(), node->id()) != voters.end();
+    if (id == service::meta::kMetaGroup && !votes) {
+      continue;  // it has five voters at most, and a learner never leads
     }
-    if (all) {
-      return true;
-    }
-    run_for(Duration::millis(20));
+    all = all && group->leads() && group->applied() >= group->raft().last_index();
   }
-  return false;
+  return all;
 }
 
-void Child::start() {
-  const pid_t parent = getpid();
-  pid_ = fork();
-  if (pid_ == 0) {
-    prctl(PR_SET_PDEATHSIG, SIGKILL);
-    if (getppid() != parent) {
-      _exit(1);
-    }
-    std::vector<std::string> texts = arguments_of(options_);
-    std::vector<char*> pointers = {const_cast<char*>("quorate-bench")};
-    for (std::string& text : texts) {
-      pointers.push_back(text.data());
-    }
-    pointers.push_back(nullptr);
-    execv("/proc/self/exe", pointers.data());
-    _exit(127);
-  }
-}
-
-void Child::kill() {
-  if (pid_ > 0) {
-    ::kill(pid_, SIGKILL);
-    waitpid(pid_, nullptr, 0);
-    pid_ = -1;
-  }
-}
-
-double Child::cpu_seconds() const { return cpu_seconds_of(pid_); }
-double Child::resident_mb() const { return resident_mb_of(pid_); }
-
-double cpu_seconds_of(pid_t pid) {
-  clockid_t id;
-  timespec time{};
-  if (clock_getcpuclockid(pid, &id) != 0 || clock_gettime(id, &time) != 0) {
-    return 0;
-  }
-  return static_cast<double>(time.tv_sec) + static_cast<double>(time.tv_nsec) / 1e9;
-}
-
-double resident_mb_of(pid_t pid) {
-  std::ifstream file("/proc/" + std::to_string(pid) + "/statm");
-  double total = 0;
-  double resident = 0;
-  file >> total >> resident;
-  return resident * static_cast<double>(sysconf(_SC_PAGESIZE)) / (1024.0 * 1024.0);
-}
+void Child::start() { program_.emplace(arguments_of(options_), ""); }
 
 int node_main(int argc, char** argv) {
   if (argc < kNodeArguments) {

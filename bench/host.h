@@ -5,12 +5,12 @@
 // processes of their own (this executable again, as "bench node ..."). All talk over loopback TCP.
 #pragma once
 
-#include <sys/types.h>
-
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
+#include "bench/peers.h"
 #include "node/node.h"
 #include "node/placement.h"
 #include "os/clock.h"
@@ -52,8 +52,8 @@ class Host {
   [[nodiscard]] bool run_until(const std::function<bool()>& condition, Duration limit);
   // The same, but it ends the run after kPatienceSeconds.
   void await(std::string_view what, const std::function<bool()>& condition);
-  // Waits until this node leads every group; the others must prefer it.
-  [[nodiscard]] bool lead_all(Duration limit);
+  // True if this node leads every group, and has applied its log.
+  [[nodiscard]] bool leads_all();
 
   os::Loop loop;
   os::Clock clock;
@@ -71,27 +71,15 @@ class Host {
 class Child {
  public:
   explicit Child(const HostOptions& options) : options_(options) { start(); }
-  ~Child() { kill(); }
-  Child(const Child&) = delete;
-  Child& operator=(const Child&) = delete;
 
   void start();
-  void kill();
-  [[nodiscard]] pid_t pid() const { return pid_; }
-  [[nodiscard]] bool running() const { return pid_ > 0; }
-  [[nodiscard]] double cpu_seconds() const;
-  [[nodiscard]] double resident_mb() const;
-  [[nodiscard]] const HostOptions& options() const { return options_; }
+  void kill() { program_.reset(); }
+  // Before: it runs.
+  [[nodiscard]] double cpu_seconds() const { return program_->cpu_seconds(); }
 
  private:
   HostOptions options_;
-  pid_t pid_ = -1;
+  std::optional<Program> program_;
 };
-
-// "bench node ...": what a Child runs. Never returns while its parent lives.
-[[nodiscard]] int node_main(int argc, char** argv);
-
-[[nodiscard]] double cpu_seconds_of(pid_t pid);
-[[nodiscard]] double resident_mb_of(pid_t pid);
 
 }  // namespace quorate::bench

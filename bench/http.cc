@@ -12,25 +12,15 @@ namespace quorate::bench {
 namespace {
 
 constexpr std::string_view kLength = "Content-Length: ";
+constexpr std::string_view kHeadEnd = "\r\n\r\n";
 constexpr std::string_view kGood = "HTTP/1.1 200";
-
-// The place where the body begins, once all of it is there; zero before.
-size_t body_of(std::string_view answer) {
-  const size_t end = answer.find("\r\n\r\n");
-  const size_t length = answer.find(kLength);
-  if (end == std::string_view::npos || length == std::string_view::npos) {
-    return 0;
-  }
-  const size_t size = std::strtoul(answer.data() + length + kLength.size(), nullptr, 10);
-  return answer.size() >= end + 4 + size ? end + 4 : 0;
-}
 
 // The whole response; empty if the connection failed.
 std::string http_exchange(uint16_t port, const std::string& request) {
   const int descriptor = connect_to(port);
   std::string answer;
   if (descriptor >= 0 && send_all(descriptor, request)) {
-    while (body_of(answer) == 0) {
+    while (http_size(answer) == 0) {
       if (!read_more(descriptor, answer)) {
         answer.clear();
         break;
@@ -49,12 +39,27 @@ std::string http_request(std::string_view method, std::string_view path, std::st
   return text.append(std::to_string(body.size())).append("\r\n\r\n").append(body);
 }
 
+size_t http_size(std::string_view heard) {
+  const size_t end = heard.find(kHeadEnd);
+  const size_t length = heard.substr(0, end).find(kLength);
+  if (end == std::string_view::npos || length == std::string_view::npos) {
+    return 0;
+  }
+  const size_t size =
+      end + kHeadEnd.size() + std::strtoul(heard.data() + length + kLength.size(), nullptr, 10);
+  return heard.size() >= size ? size : 0;
+}
+
+std::string_view http_body(std::string_view response) {
+  return response.substr(response.find(kHeadEnd) + kHeadEnd.size());
+}
+
 std::string http_ask(uint16_t port, const std::string& request) {
   const std::string answer = http_exchange(port, request);
   if (!answer.starts_with(kGood)) {
     fail(request.substr(0, request.find('\r')) + " got the response " + answer);
   }
-  return answer.substr(body_of(answer));
+  return std::string(http_body(answer));
 }
 
 std::string http_insist(const std::vector<uint16_t>& ports, const std::string& request) {
@@ -64,7 +69,7 @@ std::string http_insist(const std::vector<uint16_t>& ports, const std::string& r
     answer = http_exchange(ports[turn++ % ports.size()], request);
     return answer.starts_with(kGood);
   });
-  return answer.substr(body_of(answer));
+  return std::string(http_body(answer));
 }
 
 uint64_t json_number(const std::string& json, const std::string& field) {
@@ -74,7 +79,7 @@ uint64_t json_number(const std::string& json, const std::string& field) {
 }
 
 Conversation::Heard HttpConversation::hear(size_t, std::string_view answer) {
-  if (body_of(answer) == 0) {
+  if (http_size(answer) == 0) {
     return Heard::kPart;
   }
   return answer.starts_with(kGood) ? Heard::kWhole : Heard::kWrong;

@@ -14,6 +14,10 @@ namespace quorate::bench {
 
 [[nodiscard]] std::string http_request(std::string_view method, std::string_view path,
                                        std::string_view body = {});
+// The size of the response at the front of `heard`; zero if a part of it is missing.
+[[nodiscard]] size_t http_size(std::string_view heard);
+// The body of one whole response.
+[[nodiscard]] std::string_view http_body(std::string_view response);
 // Sends the request over a connection of its own, and returns the body of the response. An error
 // ends the run.
 std::string http_ask(uint16_t port, const std::string& request);

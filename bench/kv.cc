@@ -143,20 +143,17 @@ class KvBench {
     const Proof proof = find_sessions(three_->leader(), load);
     const SessionResult& stated = results.front();
     const Latency bare = measure_bare_round(directory_, arguments_.sized(5'000, 1'500, 5));
-    const auto millis = [](const Histogram& took, uint32_t part) {
-      return static_cast<double>(took.quantile(part)) / 1e6;
-    };
     char note[320];
     std::snprintf(note, sizeof(note),
                   "%u/s at even distances, %u%% reads, lifetime %u s; p50 %.2f ms, p99 %.2f ms; "
                   "p99.9 of reads %.2f ms, of all less what the machine stood still %.2f ms; bare "
                   "rounds of this disk: p99 %.2f ms, p99.9 %.2f ms",
                   stated.per_second, load.reads_percent, load.lifetime_s,
-                  millis(stated.seconds, 500'000), millis(stated.seconds, 990'000),
-                  millis(stated.reads, 999'000), millis(stated.moving, 999'000), bare.p99_us / 1e3,
-                  bare.p999_us / 1e3);
+                  millis_at(stated.seconds, 500'000), millis_at(stated.seconds, 990'000),
+                  millis_at(stated.reads, 999'000), millis_at(stated.moving, 999'000),
+                  bare.p99_us / 1e3, bare.p999_us / 1e3);
     report_.add({"sessions_p999_ms", "10,000 sessions with a connection each, 3 nodes, p99.9",
-                 millis_of(stated), "ms", kBarMs, Better::kLower, note},
+                 millis_at(stated.seconds, 999'000), "ms", kBarMs, Better::kLower, note},
                 proof);
     if (!wants_rates) {
       return;
@@ -164,18 +161,14 @@ class KvBench {
     double best = 0;
     std::string tried;
     for (const SessionResult& result : results) {
-      best = millis_of(result) <= kBarMs ? result.per_second : best;
+      best = millis_at(result.seconds, 999'000) <= kBarMs ? result.per_second : best;
       std::snprintf(note, sizeof(note), "%s%u/s %.2f ms", tried.empty() ? "" : ", ",
-                    result.per_second, millis_of(result));
+                    result.per_second, millis_at(result.seconds, 999'000));
       tried += note;
     }
     report_.add({"sessions_per_s", "the highest rate of those with p99.9 of at most 5 ms", best,
                  "/s", 3'000, Better::kHigher, tried},
                 proof);
-  }
-
-  static double millis_of(const SessionResult& result) {
-    return static_cast<double>(result.seconds.quantile(999'000)) / 1e6;
   }
 
   Report& report_;

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The benches of services, by the protocols that they are used by, and from inside a process: see
-// kv.cc, redis.cc, lock.cc, queue.cc, cache.cc, tasks.cc, tasks_redundancy.cc and embedded.cc.
+// The benches that bench_main.cc starts, and the rows that have a file of their own.
 #pragma once
 
 #include <cstdint>
@@ -12,6 +11,11 @@
 namespace quorate::bench {
 
 class QuorateStore;
+
+// "bench node ...": what a Child of host.h runs. Never returns while its parent lives.
+[[nodiscard]] int node_main(int argc, char** argv);
+
+[[nodiscard]] int run_core(const Arguments& arguments);
 
 [[nodiscard]] int run_kv(const Arguments& arguments);
 

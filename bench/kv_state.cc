@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "bench/kv.h"
+#include "bench/resp_load.h"
 #include "node/options.h"
 #include "service/kv/state.h"
 
@@ -78,11 +79,7 @@ class StateBench {
   }
 
  private:
-  [[nodiscard]] std::string key_of(size_t number) const {
-    char key[32];
-    std::snprintf(key, sizeof(key), "key:%012zu", number);
-    return key;
-  }
+  [[nodiscard]] static std::string key_of(size_t number) { return "key:" + digits_of(number); }
 
   void put(kv::State& state, size_t number, kv::Lifetime lifetime) {
     const std::string key = key_of(number);

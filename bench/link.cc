@@ -36,12 +36,20 @@ uint16_t take_ports() {
   fail("other benches use all ports");
 }
 
+Listener listen_anywhere(int flags) {
+  const int descriptor = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC | flags, 0);
+  sockaddr_in address{AF_INET, 0, {htonl(INADDR_LOOPBACK)}, {}};
+  socklen_t size = sizeof(address);
+  auto* const any = reinterpret_cast<sockaddr*>(&address);
+  require(bind(descriptor, any, size) == 0 && listen(descriptor, SOMAXCONN) == 0 &&
+              getsockname(descriptor, any, &size) == 0,
+          "there is no port to listen at");
+  return {descriptor, ntohs(address.sin_port)};
+}
+
 int connect_to(uint16_t port) {
   const int descriptor = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-  sockaddr_in address{};
-  address.sin_family = AF_INET;
-  address.sin_port = htons(port);
-  address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+  sockaddr_in address{AF_INET, htons(port), {htonl(INADDR_LOOPBACK)}, {}};
   const int one = 1;
   setsockopt(descriptor, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
   const timeval patience{kPatienceSeconds, 0};

@@ -15,6 +15,12 @@ namespace quorate::bench {
 [[nodiscard]] uint16_t take_ports();
 // A descriptor, or -1. A read that blocks fails after kPatienceSeconds.
 [[nodiscard]] int connect_to(uint16_t port);
+// A socket that listens at a free port of the loopback interface. `flags` are those of socket().
+struct Listener {
+  int descriptor;
+  uint16_t port;
+};
+[[nodiscard]] Listener listen_anywhere(int flags = 0);
 [[nodiscard]] bool send_all(int descriptor, std::string_view bytes);
 // Waits for bytes and appends them. False if the connection is lost.
 [[nodiscard]] bool read_more(int descriptor, std::string& heard);
@@ -29,7 +35,8 @@ using Words = std::vector<std::string>;
 // The size of the response at the front of `heard`; zero if a part of it is missing.
 [[nodiscard]] size_t resp_size(std::string_view heard);
 
-// One blocking connection. Except for try_ask(), a lost connection or an error ends the run.
+// One blocking connection. Except for try_hear() and try_ask(), a lost connection or an error ends
+// the run.
 class RedisClient {
  public:
   explicit RedisClient(uint16_t port) : descriptor_(connect_to(port)) {}
@@ -41,16 +48,16 @@ class RedisClient {
   // The next response, as it was sent.
   std::string hear();
   std::string ask(const Words& words);
-  // The response, which may be an error; empty if the connection is lost.
+  // These return the response, which may be an error; empty if the connection is lost.
+  [[nodiscard]] std::string try_hear();
   [[nodiscard]] std::string try_ask(const Words& words);
   [[nodiscard]] uint64_t ask_number(const Words& words);
   // Sends `count` commands in pipelines. Returns how many responses began with `response`.
   uint64_t ask_many(uint64_t count, const std::function<Words(uint64_t number)>& command,
                     std::string_view response = {});
+  [[nodiscard]] int descriptor() const { return descriptor_; }
 
  private:
-  [[nodiscard]] std::string try_hear();
-
   const int descriptor_;
   std::string heard_;
   size_t taken_ = 0;  // of heard_

@@ -195,8 +195,7 @@ Cluster::Cluster(const HostOptions& options, uint32_t members) {
   own.id = 1;
   own.priority = 10;
   host_ = std::make_unique<Host>(own);
-  require(host_->lead_all(Duration::seconds(kPatienceSeconds)),
-          "the node with the load could not become leader");
+  host_->await("the node with the load to lead", [this] { return host_->leads_all(); });
   // A node that has just begun writes its spare segments ahead; the figures are of what follows.
   (void)host_->run_until(
       [&] { return !own.settle || own.is_smallest || settled(own.directory, members); },

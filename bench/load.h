@@ -59,7 +59,6 @@ class Cluster {
   Cluster(const HostOptions& options, uint32_t members);
   [[nodiscard]] Host& host() { return *host_; }
   [[nodiscard]] double cpu_seconds() const;
-  [[nodiscard]] std::vector<std::unique_ptr<Child>>& children() { return children_; }
 
  private:
   // True once every node has its spare segments.

@@ -7,6 +7,7 @@
 #include <algorithm>
 #include <chrono>
 #include <cstdio>
+#include <deque>
 #include <memory>
 #include <optional>
 #include <string>
@@ -27,8 +28,6 @@ constexpr uint32_t kP50 = 500'000;
 constexpr uint32_t kP99 = 990'000;
 // The number of the domain of all names, as its place among the groups goes by.
 constexpr const char* kDomain = "0";
-
-double millis_of_nanos(uint64_t nanos) { return static_cast<double>(nanos) / 1e6; }
 
 class LockBench {
  public:
@@ -102,12 +101,9 @@ class LockBench {
     char text[240];
     std::snprintf(text, sizeof(text),
                   "p50 %.2f p99 %.2f ms; acquire p50 %.2f p99 %.2f, release p50 %.2f p99 %.2f",
-                  millis_of_nanos(result.operation.quantile(kP50)),
-                  millis_of_nanos(result.operation.quantile(kP99)),
-                  millis_of_nanos(result.acquire.quantile(kP50)),
-                  millis_of_nanos(result.acquire.quantile(kP99)),
-                  millis_of_nanos(result.release.quantile(kP50)),
-                  millis_of_nanos(result.release.quantile(kP99)));
+                  millis_at(result.operation, kP50), millis_at(result.operation, kP99),
+                  millis_at(result.acquire, kP50), millis_at(result.acquire, kP99),
+                  millis_at(result.release, kP50), millis_at(result.release, kP99));
     return text;
   }
 
@@ -124,8 +120,8 @@ class LockBench {
     report_.add({id + "_ops", what, result.per_second(), "ops/s", title.bar, Better::kHigher,
                  note_of(result)},
                 proof);
-    report_.add({id + "_p99", what + ", p99", millis_of_nanos(result.operation.quantile(kP99)),
-                 "ms", title.bar_p99_ms, Better::kLower, "acquire with its wait, and release"},
+    report_.add({id + "_p99", what + ", p99", millis_at(result.operation, kP99), "ms",
+                 title.bar_p99_ms, Better::kLower, "acquire with its wait, and release"},
                 proof);
     if (alone > 0) {
       char note[80];
@@ -150,8 +146,8 @@ class LockBench {
     const auto [result, proof] = measure(options);
     const Latency after = measure_bare_sync(directory_, rounds);
     const double sync_ms = (before.p50_us + after.p50_us) / 2'000;
-    const double acquire_ms = millis_of_nanos(result.acquire.quantile(kP50));
-    const double release_ms = millis_of_nanos(result.release.quantile(kP50));
+    const double acquire_ms = millis_at(result.acquire, kP50);
+    const double release_ms = millis_at(result.release, kP50);
     char note[120];
     std::snprintf(note, sizeof(note), "acquire %.3f, release %.3f ms; fdatasync p50 %.3f ms",
                   acquire_ms, release_ms, sync_ms);
@@ -175,12 +171,11 @@ class LockBench {
     options.seconds = arguments_.sized(8.0, 1.5, 0.05);
     const auto [result, proof] = measure(options);
     char note[120];
-    std::snprintf(note, sizeof(note), "p50 %.2f ms, %llu times",
-                  millis_of_nanos(result.hand_over.quantile(kP50)),
+    std::snprintf(note, sizeof(note), "p50 %.2f ms, %llu times", millis_at(result.hand_over, kP50),
                   static_cast<unsigned long long>(result.hand_over.count()));
     report_.add(
         {"lock_hand_over_p99", "from a release that is sent to the next waiter's grant, p99",
-         millis_of_nanos(result.hand_over.quantile(kP99)), "ms", 3, Better::kLower, note},
+         millis_at(result.hand_over, kP99), "ms", 3, Better::kLower, note},
         proof);
   }
 
@@ -195,7 +190,7 @@ class LockBench {
       uint64_t resolved = 0;
       double longest_ms = 0;
       for (int time = 0; time < times; ++time) {
-        const std::optional<double> took_ms = deadlock(" DOMAIN " + domain);
+        const std::optional<double> took_ms = time_deadlock(store_->ports(), ++runs_, domain);
         resolved += took_ms ? 1 : 0;
         longest_ms = std::max(longest_ms, took_ms.value_or(0));
       }
@@ -205,10 +200,6 @@ class LockBench {
            longest_ms, "ms", 100, Better::kLower, ""},
           {"deadlocks resolved", resolved, static_cast<uint64_t>(times)});
     }
-  }
-
-  std::optional<double> deadlock(const std::string& other) {
-    return time_deadlock(store_->ports(), ++runs_, other);
   }
 
   // In each round A waits for a lock of B in one domain, and B releases it at the same moment at
@@ -223,9 +214,9 @@ class LockBench {
     const size_t pairs = arguments_.sized(50, 50, 3);
     const std::string other = domain_elsewhere();
     const std::vector<uint16_t> ports = store_->ports();
-    std::vector<std::unique_ptr<LockCaller>> callers;
+    std::deque<RedisClient> callers;
     for (size_t at = 0; at < 2 * pairs; ++at) {
-      callers.push_back(std::make_unique<LockCaller>(ports[at % ports.size()]));
+      callers.emplace_back(ports[at % ports.size()]);
     }
     uint64_t false_ones = 0;
     uint64_t granted = 0;
@@ -233,34 +224,34 @@ class LockBench {
       const std::string mark = "-" + std::to_string(round) + "-";
       for (size_t pair = 0; pair < pairs; ++pair) {
         const std::string number = mark + std::to_string(pair);
-        LockCaller& a = *callers[2 * pair];
-        (void)a.ask("LOCK.ACQUIRE x" + number + " EXCLUSIVE a" + number);
-        (void)callers[2 * pair + 1]->ask("LOCK.ACQUIRE y" + number + " EXCLUSIVE b" + number +
-                                         " DOMAIN " + other);
-        a.send("LOCK.ACQUIRE y" + number + " EXCLUSIVE a" + number + " WAIT 20000 DOMAIN " + other);
+        RedisClient& a = callers[2 * pair];
+        RedisClient& b = callers[2 * pair + 1];
+        a.ask({"LOCK.ACQUIRE", "x" + number, "EXCLUSIVE", "a" + number});
+        b.ask({"LOCK.ACQUIRE", "y" + number, "EXCLUSIVE", "b" + number, "DOMAIN", other});
+        a.send(command_of({"LOCK.ACQUIRE", "y" + number, "EXCLUSIVE", "a" + number, "WAIT", "20000",
+                           "DOMAIN", other}));
       }
       usleep(static_cast<useconds_t>(500 * round));
       for (size_t pair = 0; pair < pairs; ++pair) {
         const std::string number = mark + std::to_string(pair);
-        LockCaller& b = *callers[2 * pair + 1];
-        b.send("LOCK.RELEASE y" + number + " b" + number + " DOMAIN " + other);
-        b.send("LOCK.ACQUIRE x" + number + " EXCLUSIVE b" + number + " WAIT 20000");
+        RedisClient& b = callers[2 * pair + 1];
+        b.send(command_of({"LOCK.RELEASE", "y" + number, "b" + number, "DOMAIN", other}));
+        b.send(
+            command_of({"LOCK.ACQUIRE", "x" + number, "EXCLUSIVE", "b" + number, "WAIT", "20000"}));
       }
       for (size_t pair = 0; pair < pairs; ++pair) {
         const std::string number = mark + std::to_string(pair);
-        LockCaller& a = *callers[2 * pair];
-        LockCaller& b = *callers[2 * pair + 1];
-        const std::string first = a.hear();
-        (void)a.ask("LOCK.CLOSE a" + number);
-        (void)b.hear();
-        const std::string second = b.hear();
+        RedisClient& a = callers[2 * pair];
+        RedisClient& b = callers[2 * pair + 1];
+        const std::string first = a.try_hear();
+        (void)a.try_ask({"LOCK.CLOSE", "a" + number});
+        (void)b.try_hear();
+        const std::string second = b.try_hear();
         false_ones += first.starts_with("-DEADLOCK") ? 1 : 0;
         false_ones += second.starts_with("-DEADLOCK") ? 1 : 0;
         granted += (first[0] == ':' ? 1 : 0) + (second[0] == ':' ? 1 : 0);
-        a.send("LOCK.CLOSE a" + number + " DOMAIN " + other);
-        b.send("LOCK.CLOSE b" + number);
-        (void)a.hear();
-        (void)b.hear();
+        (void)a.try_ask({"LOCK.CLOSE", "a" + number, "DOMAIN", other});
+        (void)b.try_ask({"LOCK.CLOSE", "b" + number});
       }
     }
     report_.add({"lock_deadlocks_false",
@@ -330,8 +321,8 @@ class LockBench {
     options.seconds = std::min(options.seconds, 3.0);
     const double before = store_->cpu_seconds();
     const auto [result, proof] = measure(options);
-    return {result.per_second(), millis_of_nanos(result.operation.quantile(kP50)),
-            millis_of_nanos(result.operation.quantile(kP99)),
+    return {result.per_second(), millis_at(result.operation, kP50),
+            millis_at(result.operation, kP99),
             (store_->cpu_seconds() - before) * 1e6 / static_cast<double>(result.operations), proof};
   }
 

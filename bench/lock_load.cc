@@ -3,55 +3,26 @@
 
 #include <poll.h>
 #include <sys/epoll.h>
-#include <sys/socket.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <array>
 #include <chrono>
-#include <cstdlib>
 #include <deque>
 
 #include "base/prng.h"
+#include "bench/http.h"
 #include "bench/link.h"
-#include "bench/proof.h"
+#include "bench/report.h"
 
 namespace quorate::bench {
 namespace {
-
-using Clock = std::chrono::steady_clock;
 
 constexpr int kWaitMillis = 30'000;
 constexpr int kLeaseMillis = 60'000;
 constexpr int kWaitTurnMillis = 5;
 constexpr int kEventsMax = 128;
 constexpr auto kReconnectPause = std::chrono::milliseconds(20);
-
-uint64_t nanos_between(Clock::time_point begin, Clock::time_point end) {
-  return static_cast<uint64_t>(
-      std::chrono::duration_cast<std::chrono::nanoseconds>(end - begin).count());
-}
-
-std::string lock_request(const std::string& path, const std::string& body) {
-  return "POST " + path +
-         " HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: " + std::to_string(body.size()) +
-         "\r\n\r\n" + body;
-}
-
-// The size of the whole answer at the front; zero if it is not all there yet.
-size_t whole(LockProtocol protocol, const std::string& heard) {
-  if (protocol == LockProtocol::kResp) {
-    const size_t end = heard.find("\r\n");
-    return end == std::string::npos ? 0 : end + 2;
-  }
-  const size_t body = heard.find("\r\n\r\n");
-  const size_t length = heard.find("Content-Length: ");
-  if (body == std::string::npos || length == std::string::npos) {
-    return 0;
-  }
-  const size_t size = body + 4 + std::strtoul(heard.c_str() + length + 16, nullptr, 10);
-  return heard.size() >= size ? size : 0;
-}
 
 bool is_good(LockProtocol protocol, const std::string& answer) {
   return protocol == LockProtocol::kResp ? answer[0] == ':'
@@ -63,7 +34,7 @@ bool is_good(LockProtocol protocol, const std::string& answer) {
 struct Resource {
   uint32_t readers = 0;
   uint32_t writers = 0;
-  Clock::time_point released = {};  // by somebody, last
+  Time::time_point released = {};  // by somebody, last
 };
 
 struct Worker {
@@ -75,8 +46,8 @@ struct Worker {
   bool shared = false;
   bool inside = false;
   uint32_t resource = 0;
-  Clock::time_point sent = {};
-  Clock::time_point reconnect_at = {};
+  Time::time_point sent = {};
+  Time::time_point reconnect_at = {};
   std::string heard = {};
 };
 
@@ -84,7 +55,7 @@ struct Worker {
 struct Stay {
   uint32_t number;
   uint64_t life;
-  Clock::time_point until;
+  Time::time_point until;
 };
 
 class LockLoad {
@@ -104,15 +75,15 @@ class LockLoad {
   }
 
   LockLoadResult run() {
-    begun_ = last_grant_ = Clock::now();
+    begun_ = last_grant_ = Time::now();
     if (options_.fault) {
       run_until(options_.seconds / 4);
       options_.fault();
-      fault_at_ = Clock::now();
+      fault_at_ = Time::now();
       has_granted_ = false;
     }
     run_until(options_.seconds);
-    result_.seconds = seconds_since(begun_);
+    result_.seconds = seconds_between(begun_, Time::now());
     for (Worker& worker : workers_) {
       drop(worker);
     }
@@ -121,18 +92,14 @@ class LockLoad {
   }
 
  private:
-  static double seconds_since(Clock::time_point begin) {
-    return static_cast<double>(nanos_between(begin, Clock::now())) / 1e9;
-  }
-
   void run_until(double seconds) {
-    while (seconds_since(begun_) < seconds || !has_granted_) {
-      require(seconds_since(last_grant_) < kPatienceSeconds, "no lock is granted");
+    while (seconds_between(begun_, Time::now()) < seconds || !has_granted_) {
+      require(seconds_between(last_grant_, Time::now()) < kPatienceSeconds, "no lock is granted");
       turn();
     }
   }
 
-  void note_error(std::string_view what) const { require(fault_at_ != Clock::time_point(), what); }
+  void note_error(std::string_view what) const { require(fault_at_ != Time::time_point(), what); }
 
   // The load shares the processors with the servers, so idle workers must cost nothing.
   void turn() {
@@ -152,7 +119,7 @@ class LockLoad {
   // all, they do so after all answers of this turn were read, so that two holders at once are
   // noticed.
   void let_go() {
-    const Clock::time_point now = Clock::now();
+    const Time::time_point now = Time::now();
     while (!inside_.empty() && inside_.front().until <= now) {
       const Stay stay = inside_.front();
       inside_.pop_front();
@@ -167,7 +134,7 @@ class LockLoad {
     std::vector<uint32_t> lost;
     lost.swap(lost_);
     for (const uint32_t number : lost) {
-      if (Clock::now() >= workers_[number].reconnect_at) {
+      if (Time::now() >= workers_[number].reconnect_at) {
         begin(workers_[number]);
       } else {
         lost_.push_back(number);
@@ -192,7 +159,7 @@ class LockLoad {
   }
   void move_on(Worker& worker) {
     worker.port = (worker.port + 1) % options_.ports.size();
-    worker.reconnect_at = Clock::now() + kReconnectPause;
+    worker.reconnect_at = Time::now() + kReconnectPause;
     lost_.push_back(worker.number);
   }
   // Its lock stays held until the lease is over. The worker does not count as a holder any more,
@@ -227,7 +194,7 @@ class LockLoad {
                       owner_of(worker) + " LEASE " + std::to_string(kLeaseMillis) + " WAIT " +
                       std::to_string(kWaitMillis) + domain_of(worker) + "\r\n");
     } else {
-      say(worker, lock_request("/v1/locks/" + name_of(worker) + "/acquire",
+      say(worker, http_request("POST", "/v1/locks/" + name_of(worker) + "/acquire",
                                R"({"owner":")" + owner_of(worker) + R"(","mode":")" +
                                    (worker.shared ? "shared" : "exclusive") +
                                    R"(","wait":"30s","lease":"60s"})"));
@@ -237,20 +204,19 @@ class LockLoad {
   // second one.
   void release(Worker& worker) {
     leave(worker);
-    resources_[worker.resource].released = Clock::now();
+    resources_[worker.resource].released = Time::now();
     worker.releasing = true;
     if (options_.protocol == LockProtocol::kResp) {
       say(worker,
           "LOCK.RELEASE " + name_of(worker) + " " + owner_of(worker) + domain_of(worker) + "\r\n");
     } else {
-      say(worker, lock_request("/v1/locks/" + name_of(worker) + "/release",
+      say(worker, http_request("POST", "/v1/locks/" + name_of(worker) + "/release",
                                R"({"owner":")" + owner_of(worker) + "\"}"));
     }
   }
   void say(Worker& worker, const std::string& bytes) {
-    worker.sent = Clock::now();
-    const ssize_t written = send(worker.descriptor, bytes.data(), bytes.size(), MSG_NOSIGNAL);
-    if (written != static_cast<ssize_t>(bytes.size())) {
+    worker.sent = Time::now();
+    if (!send_all(worker.descriptor, bytes)) {
       lose(worker);
     }
   }
@@ -261,14 +227,12 @@ class LockLoad {
   }
 
   void read(Worker& worker) {
-    std::array<char, 4096> bytes;
-    const ssize_t got = recv(worker.descriptor, bytes.data(), bytes.size(), 0);
-    if (got <= 0) {
+    if (!read_more(worker.descriptor, worker.heard)) {
       lose(worker);
       return;
     }
-    worker.heard.append(bytes.data(), static_cast<size_t>(got));
-    if (const size_t size = whole(options_.protocol, worker.heard); size != 0) {
+    const auto size_of = options_.protocol == LockProtocol::kResp ? resp_size : http_size;
+    if (const size_t size = size_of(worker.heard); size != 0) {
       const std::string answer = worker.heard.substr(0, size);
       worker.heard.erase(0, size);
       take(worker, answer);
@@ -276,7 +240,7 @@ class LockLoad {
   }
 
   void take(Worker& worker, const std::string& answer) {
-    const Clock::time_point now = Clock::now();
+    const Time::time_point now = Time::now();
     const uint64_t took = nanos_between(worker.sent, now);
     if (!is_good(options_.protocol, answer)) {
       start_over(worker, answer);
@@ -301,7 +265,7 @@ class LockLoad {
     acquire(worker);
   }
 
-  void enter(Worker& worker, Clock::time_point now) {
+  void enter(Worker& worker, Time::time_point now) {
     Resource& resource = resources_[worker.resource];
     require(resource.writers == 0 && (worker.shared || resource.readers == 0),
             "a lock has a second holder");
@@ -309,8 +273,8 @@ class LockLoad {
     (worker.shared ? resource.readers : resource.writers) += 1;
     worker.inside = true;
     ++result_.grants;
-    result_.longest_gap_ms = std::max(result_.longest_gap_ms,
-                                      static_cast<double>(nanos_between(last_grant_, now)) / 1e6);
+    result_.longest_gap_ms =
+        std::max(result_.longest_gap_ms, seconds_between(last_grant_, now) * 1e3);
     last_grant_ = now;
     if (resource.released > worker.sent) {  // it waited when somebody let go
       result_.hand_over.record(nanos_between(resource.released, now));
@@ -325,7 +289,7 @@ class LockLoad {
   }
 
   const LockLoadOptions options_;
-  const Clock::duration hold_ = std::chrono::milliseconds(options_.hold_ms);
+  const Time::duration hold_ = std::chrono::milliseconds(options_.hold_ms);
   Prng prng_;
   std::vector<Resource> resources_;
   std::vector<Worker> workers_;
@@ -333,9 +297,9 @@ class LockLoad {
   std::vector<uint32_t> lost_;  // numbers of those without a connection
   const int ready_ = epoll_create1(EPOLL_CLOEXEC);
   LockLoadResult result_;
-  Clock::time_point begun_;
-  Clock::time_point last_grant_;
-  Clock::time_point fault_at_ = {};
+  Time::time_point begun_;
+  Time::time_point last_grant_;
+  Time::time_point fault_at_ = {};
   bool has_granted_ = false;  // a request that was sent after the fault
 };
 
@@ -343,59 +307,32 @@ class LockLoad {
 
 LockLoadResult run_lock_load(const LockLoadOptions& options) { return LockLoad(options).run(); }
 
-LockCaller::LockCaller(uint16_t port) : descriptor_(connect_to(port)) {}
-
-LockCaller::~LockCaller() {
-  if (descriptor_ >= 0) {
-    close(descriptor_);
-  }
-}
-
-void LockCaller::send(const std::string& line) const {
-  const std::string bytes = line + "\r\n";
-  (void)!::send(descriptor_, bytes.data(), bytes.size(), MSG_NOSIGNAL);
-}
-
-bool LockCaller::is_left_first(const LockCaller& left, const LockCaller& right) {
-  std::array<pollfd, 2> wait = {{{left.descriptor_, POLLIN, 0}, {right.descriptor_, POLLIN, 0}}};
-  require(poll(wait.data(), wait.size(), kPatienceSeconds * 1'000) > 0,
-          "no client gets a response");
-  return wait[0].revents != 0;
-}
-
-std::string LockCaller::hear() {
-  while (heard_.find("\r\n") == std::string::npos) {
-    require(read_more(descriptor_, heard_), "a client has lost its connection");
-  }
-  const size_t end = heard_.find("\r\n");
-  std::string line = heard_.substr(0, end);
-  heard_.erase(0, end + 2);
-  return line;
-}
-
 std::optional<double> time_deadlock(const std::vector<uint16_t>& ports, uint64_t run,
-                                    const std::string& other) {
+                                    const std::string& domain) {
   const std::string number = std::to_string(run);
-  LockCaller left(ports[run % 3]);
-  LockCaller right(ports[(run + 1) % 3]);
+  RedisClient left(ports[run % 3]);
+  RedisClient right(ports[(run + 1) % 3]);
   const std::string a = "dead-a-" + number;
   const std::string b = "dead-b-" + number;
-  const std::string x = "dead-x-" + number + " EXCLUSIVE ";
-  const std::string y = "dead-y-" + number + " EXCLUSIVE ";
-  const bool have = left.ask("LOCK.ACQUIRE " + x + a)[0] == ':' &&
-                    right.ask("LOCK.ACQUIRE " + y + b + other)[0] == ':';
-  left.send("LOCK.ACQUIRE " + y + a + " WAIT 20000" + other);
+  const std::string x = "dead-x-" + number;
+  const std::string y = "dead-y-" + number;
+  const bool have = left.try_ask({"LOCK.ACQUIRE", x, "EXCLUSIVE", a})[0] == ':' &&
+                    right.try_ask({"LOCK.ACQUIRE", y, "EXCLUSIVE", b, "DOMAIN", domain})[0] == ':';
+  left.send(command_of({"LOCK.ACQUIRE", y, "EXCLUSIVE", a, "WAIT", "20000", "DOMAIN", domain}));
   usleep(20'000);
   const Time::time_point begun = Time::now();
-  right.send("LOCK.ACQUIRE " + x + b + " WAIT 20000");
-  const bool left_first = LockCaller::is_left_first(left, right);
-  LockCaller& victim = left_first ? left : right;
+  right.send(command_of({"LOCK.ACQUIRE", x, "EXCLUSIVE", b, "WAIT", "20000"}));
+  std::array<pollfd, 2> wait = {{{left.descriptor(), POLLIN, 0}, {right.descriptor(), POLLIN, 0}}};
+  require(poll(wait.data(), wait.size(), kPatienceSeconds * 1'000) > 0,
+          "no client gets a response");
+  const bool left_first = wait[0].revents != 0;
+  RedisClient& victim = left_first ? left : right;
   const std::string& owner = left_first ? a : b;
-  const bool found = victim.hear().starts_with("-DEADLOCK");
+  const bool found = victim.try_hear().starts_with("-DEADLOCK");
   const double took_ms = micros_since(begun) / 1e3;
-  (void)victim.ask("LOCK.CLOSE " + owner);
-  (void)victim.ask("LOCK.CLOSE " + owner + other);
-  const bool goes_on = (left_first ? right : left).hear()[0] == ':';
+  (void)victim.try_ask({"LOCK.CLOSE", owner});
+  (void)victim.try_ask({"LOCK.CLOSE", owner, "DOMAIN", domain});
+  const bool goes_on = (left_first ? right : left).try_hear()[0] == ':';
   return have && found && goes_on ? std::optional(took_ms) : std::nullopt;
 }
 

@@ -46,32 +46,10 @@ struct LockLoadResult {
 
 [[nodiscard]] LockLoadResult run_lock_load(const LockLoadOptions& options);
 
-// One blocking connection, for stories. A line of words, and the first line of the answer; a lost
-// connection ends the run.
-class LockCaller {
- public:
-  explicit LockCaller(uint16_t port);
-  ~LockCaller();
-  LockCaller(const LockCaller&) = delete;
-  LockCaller& operator=(const LockCaller&) = delete;
-  void send(const std::string& line) const;
-  [[nodiscard]] std::string hear();
-  [[nodiscard]] std::string ask(const std::string& line) {
-    send(line);
-    return hear();
-  }
-  // Waits for the first of the two that has input.
-  [[nodiscard]] static bool is_left_first(const LockCaller& left, const LockCaller& right);
-
- private:
-  int descriptor_ = -1;
-  std::string heard_;
-};
-
-// Two owners at different ones of three nodes hold one lock each, and want the other's. `other` is
-// appended to the commands for the second lock. Returns the milliseconds until one was refused, if
-// the other one then got its lock.
+// Two owners at different ones of three nodes hold one lock each, and want the other's. The second
+// lock is in `domain`. Returns the milliseconds until one was refused, if the other one then got
+// its lock.
 [[nodiscard]] std::optional<double> time_deadlock(const std::vector<uint16_t>& ports, uint64_t run,
-                                                  const std::string& other);
+                                                  const std::string& domain);
 
 }  // namespace quorate::bench

@@ -8,7 +8,6 @@
 #include <sys/time.h>
 
 #include <algorithm>
-#include <array>
 #include <charconv>
 
 #include "bench/link.h"
@@ -146,13 +145,10 @@ class NatsWire final : public QueueWire {
   // Reads events until one has the text; a few hundred bytes, of which nothing follows.
   static bool hear(int descriptor, std::string_view text) {
     std::string heard;
-    std::array<char, 4096> bytes;
     while (heard.find(text) == std::string::npos || !heard.ends_with(kNatsLineEnd)) {
-      const ssize_t got = recv(descriptor, bytes.data(), bytes.size(), 0);
-      if (got <= 0) {
+      if (!read_more(descriptor, heard)) {
         return false;
       }
-      heard.append(bytes.data(), static_cast<size_t>(got));
     }
     return heard.find("\"error\"") == std::string::npos;
   }

@@ -12,6 +12,7 @@
 #include <csignal>
 #include <cstdio>
 #include <cstdlib>
+#include <ctime>
 #include <filesystem>
 #include <fstream>
 #include <numeric>
@@ -19,7 +20,6 @@
 #include <thread>
 
 #include "base/hash.h"
-#include "bench/host.h"
 #include "bench/http.h"
 #include "bench/link.h"
 
@@ -48,12 +48,15 @@ Program::Program(std::vector<std::string> words, const std::string& log) {
     return;
   }
   prctl(PR_SET_PDEATHSIG, SIGKILL);
-  const int output = open(log.c_str(), O_WRONLY | O_CREAT | O_APPEND, 0644);
-  if (getppid() != parent || output < 0) {
+  if (getppid() != parent) {
     _exit(1);
   }
-  dup2(output, STDOUT_FILENO);
-  dup2(output, STDERR_FILENO);
+  if (!log.empty()) {
+    const int output = open(log.c_str(), O_WRONLY | O_CREAT | O_APPEND, 0644);
+    if (dup2(output, STDOUT_FILENO) < 0 || dup2(output, STDERR_FILENO) < 0) {
+      _exit(1);
+    }
+  }
   std::vector<char*> pointers;
   for (std::string& word : words) {
     pointers.push_back(word.data());
@@ -72,9 +75,24 @@ Program::~Program() {
 
 double Program::cpu_seconds() const { return cpu_seconds_of(pid_); }
 
-double Program::resident_mb() const { return resident_mb_of(pid_); }
+double Program::resident_mb() const {
+  std::ifstream file("/proc/" + std::to_string(pid_) + "/statm");
+  double total = 0;
+  double resident = 0;
+  file >> total >> resident;
+  return resident * static_cast<double>(sysconf(_SC_PAGESIZE)) / (1024.0 * 1024.0);
+}
 
 void Program::signal(int number) const { kill(pid_, number); }
+
+double cpu_seconds_of(pid_t pid) {
+  clockid_t id;
+  timespec time{};
+  if (clock_getcpuclockid(pid, &id) != 0 || clock_gettime(id, &time) != 0) {
+    return 0;
+  }
+  return static_cast<double>(time.tv_sec) + static_cast<double>(time.tv_nsec) / 1e9;
+}
 
 std::string find_program(const std::string& name) {
   std::string path = output_of("command -v " + name);

@@ -19,7 +19,7 @@ namespace quorate::bench {
 // A program that runs until the object is destroyed; it also dies with this process.
 class Program {
  public:
-  // Its output goes to `log`.
+  // Its output goes to `log`; if that is empty, to the output of this process.
   Program(std::vector<std::string> words, const std::string& log);
   ~Program();
   Program(const Program&) = delete;
@@ -32,6 +32,7 @@ class Program {
   pid_t pid_ = -1;
 };
 
+[[nodiscard]] double cpu_seconds_of(pid_t pid);
 // The full path, or nothing.
 [[nodiscard]] std::string find_program(const std::string& name);
 // The program that is measured: the `quorate` beside this one, or else that on the PATH.

@@ -2,7 +2,6 @@
 #include "bench/prober.h"
 
 #include <poll.h>
-#include <sys/socket.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -18,10 +17,6 @@ namespace {
 constexpr size_t kProbeValueBytes = 100;
 // A probe without an answer by then has failed.
 constexpr Duration kProbePatience = Duration::seconds(kPatienceSeconds);
-
-Duration part_of(std::vector<Duration>& sorted, size_t per_thousand) {
-  return sorted.empty() ? Duration() : sorted[(sorted.size() - 1) * per_thousand / 1'000];
-}
 
 }  // namespace
 
@@ -109,13 +104,7 @@ void Prober::ask_due(Link& link, Instant now) {
 
 // "+OK" of a write, "$100" and a line of a read.
 void Prober::hear(Link& link) {
-  std::array<char, 65'536> bytes;
-  const ssize_t size = recv(link.descriptor, bytes.data(), bytes.size(), MSG_DONTWAIT);
-  if (size <= 0) {
-    require(size < 0 && (errno == EAGAIN || errno == EINTR), "a probe has lost its connection");
-    return;
-  }
-  link.answer.append(bytes.data(), static_cast<size_t>(size));
+  require(read_more(link.descriptor, link.answer), "a probe has lost its connection");
   const Instant now = clock_.now();
   size_t at = 0;
   while (const size_t whole = resp_size(std::string_view(link.answer).substr(at))) {
@@ -146,8 +135,7 @@ Seen Prober::seen(Instant begin, Instant end, const Standstills* standstills) co
   }
   std::sort(all.begin(), all.end());
   seen.probes = all.size();
-  seen.p50 = part_of(all, 500);
-  seen.p999 = part_of(all, 999);
+  seen.p999 = all.empty() ? Duration() : all[(all.size() - 1) * 999 / 1'000];
   return seen;
 }
 

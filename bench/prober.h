@@ -24,11 +24,9 @@ struct Probe {
 // The result of the probes that were due within some time.
 struct Seen {
   size_t probes = 0;
-  Duration p50;
   Duration p999;
   Duration longest_read;
   Duration longest_write;
-  [[nodiscard]] Duration longest() const { return std::max(longest_read, longest_write); }
 };
 
 // Reads and writes go over a connection each, so that none waits for the other's disk.

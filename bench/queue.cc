@@ -28,10 +28,6 @@ constexpr uint32_t kBatch = 32;
 constexpr uint32_t kMedianPart = 500'000;
 constexpr uint32_t kTailPart = 990'000;
 
-double millis(const Histogram& took, uint32_t part) {
-  return static_cast<double>(took.quantile(part)) / 1e6;
-}
-
 // The last line of Locust's table has the sums, and the first one their names.
 std::map<std::string, double> sums_of_locust(const std::string& path) {
   std::ifstream file(path);
@@ -131,8 +127,8 @@ class QueueBench {
     std::snprintf(text, sizeof(text),
                   "send p50 %.2f p99 %.2f ms; from send to consumer p50 %.2f p99 %.2f ms; servers' "
                   "CPU %.0f us each",
-                  millis(result.enqueue, kMedianPart), millis(result.enqueue, kTailPart),
-                  millis(result.delivery, kMedianPart), millis(result.delivery, kTailPart),
+                  millis_at(result.enqueue, kMedianPart), millis_at(result.enqueue, kTailPart),
+                  millis_at(result.delivery, kMedianPart), millis_at(result.delivery, kTailPart),
                   server_cpu_us_);
     return text;
   }
@@ -156,8 +152,8 @@ class QueueBench {
                       stocked.sent + waiting.sent);
     const auto add = [&](const char* id, const char* what, const Histogram& took, double bar) {
       char note[60];
-      std::snprintf(note, sizeof(note), "p99 %.2f ms", millis(took, kTailPart));
-      report_.add({id, what, millis(took, kMedianPart), "ms", bar, Better::kLower, note}, proof);
+      std::snprintf(note, sizeof(note), "p99 %.2f ms", millis_at(took, kTailPart));
+      report_.add({id, what, millis_at(took, kMedianPart), "ms", bar, Better::kLower, note}, proof);
     };
     add("queue_p50_send", "enqueue p50 at 1,000/s, HTTP", stocked.enqueue, 1);
     add("queue_p50_take", "dequeue p50 at 1,000/s, HTTP, of a message that is there",
@@ -210,8 +206,8 @@ class QueueBench {
     char note[200];
     std::snprintf(note, sizeof(note),
                   "%.0f/s against %.0f/s; send p50 %.2f against %.2f ms; theirs: %s",
-                  ours.per_second(), theirs.per_second(), millis(ours.enqueue, kMedianPart),
-                  millis(theirs.enqueue, kMedianPart), theirs.proof().text().c_str());
+                  ours.per_second(), theirs.per_second(), millis_at(ours.enqueue, kMedianPart),
+                  millis_at(theirs.enqueue, kMedianPart), theirs.proof().text().c_str());
     report_.add(
         {title.id, std::string("against ") + title.what + ", same run, in batches of up to 32",
          ours.per_second() / theirs.per_second(), "x", 1.5, Better::kHigher, note},

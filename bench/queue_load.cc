@@ -15,11 +15,10 @@
 #include <utility>
 
 #include "bench/link.h"
+#include "bench/report.h"
 
 namespace quorate::bench {
 namespace {
-
-using Clock = std::chrono::steady_clock;
 
 constexpr auto kTurnLongest = std::chrono::milliseconds(5);
 constexpr auto kComeBackPause = std::chrono::milliseconds(20);
@@ -29,16 +28,6 @@ constexpr auto kQueuePatience = std::chrono::seconds(kPatienceSeconds / 2);
 // many leases.
 constexpr uint32_t kLeasesOfDoubt = 2;
 constexpr int kAnswersMax = 256;
-
-uint64_t nanos_from(Clock::time_point begin, Clock::time_point end) {
-  return end < begin
-             ? 0
-             : static_cast<uint64_t>(
-                   std::chrono::duration_cast<std::chrono::nanoseconds>(end - begin).count());
-}
-double seconds_from(Clock::time_point begin, Clock::time_point end) {
-  return static_cast<double>(nanos_from(begin, end)) / 1e9;
-}
 
 struct QueueClient {
   std::unique_ptr<QueueWire> wire;
@@ -50,13 +39,13 @@ struct QueueClient {
   std::deque<Asked> asked = {};  // what has no answer yet, in order
   Batch batch = {};              // of a producer: what it sends, until that is confirmed
   std::vector<Taken> taken = {};
-  Clock::time_point due = {};  // when its request was
-  Clock::time_point again = {};
+  Time::time_point due = {};  // when its request was
+  Time::time_point again = {};
   std::string heard = {};
 };
 
 struct Message {
-  Clock::time_point due = {};
+  Time::time_point due = {};
   bool is_sent = false;
   bool is_settled = false;
   bool is_doubtful = false;  // the answer to its acknowledgement was lost
@@ -80,7 +69,7 @@ class QueueLoad {
 
   QueueLoadResult run() {
     stock_up();
-    begun_ = progress_ = Clock::now();
+    begun_ = progress_ = Time::now();
     next_due_.fill(begun_);
     std::fill(last_delivery_.begin(), last_delivery_.end(), begun_);
     for (size_t at = 0; at < workers_.size() && !options_.keep; ++at) {
@@ -89,12 +78,12 @@ class QueueLoad {
     while (!options_.keep && !is_over()) {
       turn();
       if (options_.fault && !has_fault() && result_.settled > 0 &&
-          seconds_from(begun_, Clock::now()) >= options_.seconds / 4) {
+          seconds_between(begun_, Time::now()) >= options_.seconds / 4) {
         options_.fault();
         first_after_fault_ = messages_.size() + 1;
       }
     }
-    result_.seconds = seconds_from(begun_, std::max(progress_, begun_));
+    result_.seconds = seconds_between(begun_, std::max(progress_, begun_));
     for (const Message& message : messages_) {
       result_.delivered += message.is_sent && message.deliveries > 0 ? 1 : 0;
       result_.doubles += message.deliveries > 1 ? message.deliveries - 1 : 0;
@@ -115,9 +104,9 @@ class QueueLoad {
   // Producers alone, as fast as they can.
   void stock_up() {
     phase_ = Phase::kStock;
-    progress_ = Clock::now();
+    progress_ = Time::now();
     while (messages_.size() < options_.stock || is_sending()) {
-      require(Clock::now() - progress_ < kQueuePatience, "no message is accepted");
+      require(Time::now() - progress_ < kQueuePatience, "no message is accepted");
       turn();
     }
     phase_ = Phase::kMeasure;
@@ -134,16 +123,16 @@ class QueueLoad {
     return options_.fault ? recovered_.size() == options_.queues : result_.settled > 0;
   }
   [[nodiscard]] bool is_over() {
-    const Clock::time_point now = Clock::now();
-    if (phase_ == Phase::kMeasure && seconds_from(begun_, now) >= options_.seconds &&
+    const Time::time_point now = Time::now();
+    if (phase_ == Phase::kMeasure && seconds_between(begun_, now) >= options_.seconds &&
         has_measured()) {
       phase_ = Phase::kDrain;
-      for (const Clock::time_point last : last_delivery_) {  // an outage may last until now
-        result_.longest_gap_ms = std::max(result_.longest_gap_ms, seconds_from(last, now) * 1e3);
+      for (const Time::time_point last : last_delivery_) {  // an outage may last until now
+        result_.longest_gap_ms = std::max(result_.longest_gap_ms, seconds_between(last, now) * 1e3);
       }
     }
     if (phase_ != Phase::kDrain) {
-      require(seconds_from(begun_, now) < options_.seconds + kPatienceSeconds,
+      require(seconds_between(begun_, now) < options_.seconds + kPatienceSeconds,
               "a queue delivers nothing");
       return false;
     }
@@ -172,10 +161,10 @@ class QueueLoad {
     } else if (keeps_rate(worker)) {
       idle_[worker.produces ? 0 : 1].push_back(worker.number);
     } else {
-      begin(worker, Clock::now());
+      begin(worker, Time::now());
     }
   }
-  void begin(QueueClient& worker, Clock::time_point due) {
+  void begin(QueueClient& worker, Time::time_point due) {
     worker.due = due;
     if (!worker.produces) {
       if (phase_ != Phase::kStock) {
@@ -193,7 +182,7 @@ class QueueLoad {
   }
 
   // Due requests go to free clients; the others wait, and are late.
-  void keep_rate(Clock::time_point now) {
+  void keep_rate(Time::time_point now) {
     const auto distance = std::chrono::nanoseconds(
         options_.per_second > 0 ? static_cast<int64_t>(1e9 / options_.per_second) : 0);
     for (size_t role = 0; role < idle_.size() && distance.count() > 0; ++role) {
@@ -211,7 +200,7 @@ class QueueLoad {
 
   void turn() {
     connect_lost();
-    const Clock::time_point now = Clock::now();
+    const Time::time_point now = Time::now();
     if (phase_ == Phase::kMeasure) {
       keep_rate(now);
     } else if (phase_ == Phase::kDrain) {
@@ -228,10 +217,10 @@ class QueueLoad {
     }
   }
   [[nodiscard]] timespec patience_until_due() const {
-    Clock::duration patience = kTurnLongest;
+    Time::duration patience = kTurnLongest;
     for (size_t role = 0; role < idle_.size() && phase_ == Phase::kMeasure; ++role) {
       if (!idle_[role].empty()) {
-        patience = std::min(patience, next_due_[role] - Clock::now());
+        patience = std::min(patience, next_due_[role] - Time::now());
       }
     }
     const int64_t nanos = std::max<int64_t>(
@@ -249,7 +238,7 @@ class QueueLoad {
   void connect_lost() {
     for (const uint32_t number : std::exchange(lost_, {})) {
       QueueClient& worker = workers_[number];
-      if (Clock::now() < worker.again) {
+      if (Time::now() < worker.again) {
         lost_.push_back(number);
         continue;
       }
@@ -273,7 +262,7 @@ class QueueLoad {
   }
   void move_on(QueueClient& worker) {
     ++worker.port;
-    worker.again = Clock::now() + kComeBackPause;
+    worker.again = Time::now() + kComeBackPause;
     lost_.push_back(worker.number);
   }
   void cut(QueueClient& worker) {
@@ -306,7 +295,7 @@ class QueueLoad {
       wire.settle(queue, worker.taken, request_);
       if (!wire.answers_settle()) {
         worker.asked.pop_back();
-        confirm_settled(worker, Clock::now());
+        confirm_settled(worker, Time::now());
       }
       if (wire.pipelines() && !keeps_rate(worker)) {
         worker.asked.push_back(Asked::kTake);
@@ -347,7 +336,7 @@ class QueueLoad {
   void hear(QueueClient& worker, std::string_view answer) {
     const Asked asked = worker.asked.front();
     worker.asked.pop_front();
-    const Clock::time_point now = Clock::now();
+    const Time::time_point now = Time::now();
     if (!worker.wire->is_good(answer)) {
       require(options_.fault != nullptr, "a client got the response " + std::string(answer));
       cut(worker);  // another node may know better
@@ -359,8 +348,8 @@ class QueueLoad {
       confirm_settled(worker, now);
     }
   }
-  void confirm_sent(QueueClient& worker, Clock::time_point now) {
-    result_.enqueue.record(nanos_from(worker.due, now));
+  void confirm_sent(QueueClient& worker, Time::time_point now) {
+    result_.enqueue.record(nanos_between(worker.due, now));
     for (uint32_t n = 0; n < worker.batch.count; ++n) {
       Message& message = messages_[worker.batch.first - 1 + n];
       message.is_sent = true;
@@ -370,13 +359,13 @@ class QueueLoad {
     worker.batch = {};
     progress_ = now;
   }
-  void take(QueueClient& worker, std::string_view answer, Clock::time_point now) {
+  void take(QueueClient& worker, std::string_view answer, Time::time_point now) {
     worker.taken = worker.wire->taken(answer);
     if (worker.taken.empty()) {
       return;
     }
     if (options_.stock > 0 && phase_ == Phase::kMeasure) {
-      result_.dequeue.record(nanos_from(worker.due, now));
+      result_.dequeue.record(nanos_between(worker.due, now));
     }
     for (const Taken& taken : worker.taken) {
       Message& message = messages_.at(taken.number - 1);
@@ -386,18 +375,18 @@ class QueueLoad {
         recovered_.insert(worker.queue);
       }
       if (phase_ == Phase::kMeasure && message.deliveries == 1) {
-        result_.delivery.record(nanos_from(message.due, now));
+        result_.delivery.record(nanos_between(message.due, now));
       }
     }
-    Clock::time_point& last = last_delivery_[worker.queue];
+    Time::time_point& last = last_delivery_[worker.queue];
     if (phase_ == Phase::kMeasure) {
-      result_.longest_gap_ms = std::max(result_.longest_gap_ms, seconds_from(last, now) * 1e3);
+      result_.longest_gap_ms = std::max(result_.longest_gap_ms, seconds_between(last, now) * 1e3);
     }
     last = now;
     ask(worker, Asked::kSettle);
   }
   // The consumer may get a message before the producer gets its confirmation.
-  void confirm_settled(QueueClient& worker, Clock::time_point now) {
+  void confirm_settled(QueueClient& worker, Time::time_point now) {
     for (const Taken& taken : worker.taken) {
       Message& message = messages_[taken.number - 1];
       if (!std::exchange(message.is_settled, true)) {
@@ -414,18 +403,18 @@ class QueueLoad {
   std::vector<QueueClient> workers_;
   std::vector<uint32_t> lost_;                // numbers of those without a connection
   std::array<std::deque<uint32_t>, 2> idle_;  // producers and consumers that wait for their turn
-  std::array<Clock::time_point, 2> next_due_ = {};
-  std::vector<Message> messages_;                 // by number, less one
-  int64_t open_ = 0;                              // sent and not settled
-  std::vector<Clock::time_point> last_delivery_;  // of each queue
-  uint64_t first_after_fault_ = 0;                // the number of that message
-  std::set<uint32_t> recovered_;                  // queues that have delivered such a one
+  std::array<Time::time_point, 2> next_due_ = {};
+  std::vector<Message> messages_;                // by number, less one
+  int64_t open_ = 0;                             // sent and not settled
+  std::vector<Time::time_point> last_delivery_;  // of each queue
+  uint64_t first_after_fault_ = 0;               // the number of that message
+  std::set<uint32_t> recovered_;                 // queues that have delivered such a one
   const int ready_ = epoll_create1(EPOLL_CLOEXEC);
   std::string request_;
   std::array<char, 262'144> bytes_ = {};
   QueueLoadResult result_;
-  Clock::time_point begun_;
-  Clock::time_point progress_;
+  Time::time_point begun_;
+  Time::time_point progress_;
 };
 
 }  // namespace

@@ -6,6 +6,7 @@
 #include <charconv>
 #include <cstdlib>
 
+#include "bench/http.h"
 #include "bench/link.h"
 
 namespace quorate::bench {
@@ -50,16 +51,8 @@ class HttpWire final : public QueueWire {
     post(std::string(queue) + "/ack", body + "]}", out);
   }
 
-  [[nodiscard]] size_t whole(Asked, std::string_view heard) override {
-    constexpr std::string_view kLengthHeader = "Content-Length: ";
-    const size_t end = heard.find("\r\n\r\n");
-    const size_t length = heard.substr(0, end).find(kLengthHeader);
-    if (end == std::string_view::npos || length == std::string_view::npos) {
-      return 0;
-    }
-    const size_t size = end + 4 + number_at(heard.substr(length + kLengthHeader.size()));
-    return heard.size() >= size ? size : 0;
-  }
+  [[nodiscard]] size_t whole(Asked, std::string_view heard) override { return http_size(heard); }
+
   [[nodiscard]] bool is_good(std::string_view answer) const override {
     return answer.starts_with("HTTP/1.1 2");
   }
@@ -78,10 +71,7 @@ class HttpWire final : public QueueWire {
 
  private:
   static void post(const std::string& path, std::string_view body, std::string& out) {
-    out += "POST /v1/queues/" + path +
-           " HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: " + std::to_string(body.size()) +
-           "\r\n\r\n";
-    out += body;
+    out += http_request("POST", "/v1/queues/" + path, body);
   }
 };
 

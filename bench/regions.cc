@@ -200,7 +200,7 @@ class Regions {
     uint64_t found = 0;
     double longest = 0;
     for (uint64_t run = 1; run <= times; ++run) {
-      const auto millis = time_deadlock(store_.ports(), run, " DOMAIN " + std::to_string(run));
+      const auto millis = time_deadlock(store_.ports(), run, std::to_string(run));
       found += millis.has_value() ? 1 : 0;
       longest = std::max(longest, millis.value_or(0));
     }

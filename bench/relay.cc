@@ -11,8 +11,6 @@
 #include <cerrno>
 #include <vector>
 
-#include "bench/link.h"
-
 namespace quorate::bench {
 
 Relay::Relay(std::chrono::milliseconds round_trip)
@@ -33,16 +31,7 @@ Relay::~Relay() {
 uint16_t Relay::port_to(uint16_t target) {
   const std::lock_guard lock(mutex_);
   if (!doors_.contains(target)) {
-    const int descriptor = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-    sockaddr_in address{};
-    address.sin_family = AF_INET;
-    address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-    socklen_t size = sizeof(address);
-    auto* const any = reinterpret_cast<sockaddr*>(&address);
-    require(bind(descriptor, any, size) == 0 && listen(descriptor, SOMAXCONN) == 0 &&
-                getsockname(descriptor, any, &size) == 0,
-            "the relay gets no port");
-    doors_.emplace(target, Door{descriptor, ntohs(address.sin_port)});
+    doors_.emplace(target, listen_anywhere(SOCK_NONBLOCK));
   }
   return doors_.at(target).port;
 }

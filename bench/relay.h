@@ -16,6 +16,7 @@
 #include <thread>
 
 #include "base/prng.h"
+#include "bench/link.h"
 #include "bench/report.h"
 
 namespace quorate::bench {
@@ -31,10 +32,6 @@ class Relay {
   void set_late(uint32_t ppm) { late_ppm_ = ppm; }
 
  private:
-  struct Door {
-    int descriptor;
-    uint16_t port;
-  };
   struct Direction {
     int source = -1;
     int target = -1;
@@ -57,8 +54,8 @@ class Relay {
   const std::chrono::microseconds round_trip_;
   std::atomic<uint32_t> late_ppm_ = 0;
   std::atomic<bool> ends_ = false;
-  std::mutex mutex_;                // guards doors_
-  std::map<uint16_t, Door> doors_;  // by the target
+  std::mutex mutex_;                    // guards doors_
+  std::map<uint16_t, Listener> doors_;  // by the target
   std::list<Connection> connections_;
   Prng prng_{1};
   std::string buffer_ = std::string(1 << 18, '\0');

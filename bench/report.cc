@@ -88,6 +88,18 @@ double micros_since(Time::time_point begin) {
   return std::chrono::duration<double, std::micro>(Time::now() - begin).count();
 }
 
+uint64_t nanos_between(Time::time_point begin, Time::time_point end) {
+  return end < begin ? 0 : static_cast<uint64_t>(std::chrono::nanoseconds(end - begin).count());
+}
+
+double seconds_between(Time::time_point begin, Time::time_point end) {
+  return static_cast<double>(nanos_between(begin, end)) / 1e9;
+}
+
+double millis_at(const Histogram& took, uint32_t ppm) {
+  return static_cast<double>(took.quantile(ppm)) / 1e6;
+}
+
 void Report::fact(const std::string& name, const std::string& value) {
   facts_.emplace_back(name, value);
   std::printf("  %-24s %s\n", name.c_str(), value.c_str());

@@ -19,6 +19,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/histogram.h"
 #include "bench/proof.h"
 
 namespace quorate::bench {
@@ -66,6 +67,11 @@ using Time = std::chrono::steady_clock;
 // Zero if there are no values.
 [[nodiscard]] double median(std::vector<double> values);
 [[nodiscard]] double micros_since(Time::time_point begin);
+// Zero if `end` is the earlier one.
+[[nodiscard]] uint64_t nanos_between(Time::time_point begin, Time::time_point end);
+[[nodiscard]] double seconds_between(Time::time_point begin, Time::time_point end);
+// A quantile of a histogram of nanoseconds.
+[[nodiscard]] double millis_at(const Histogram& took, uint32_t ppm);
 
 class Report {
  public:

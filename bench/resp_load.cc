@@ -85,7 +85,8 @@ Measured median_of(std::vector<Turn> turns, const Side& side) {
   }
   std::ranges::sort(turns, {}, [](const Turn& turn) { return turn.ran.per_second(); });
   const auto& [ran, cpu_seconds] = turns[turns.size() / 2];
-  return {ran.per_second() * side.pipeline, ran.millis(500'000), ran.millis(990'000),
+  return {ran.per_second() * side.pipeline, millis_at(ran.took, 500'000),
+          millis_at(ran.took, 990'000),
           cpu_seconds * 1e6 / static_cast<double>(ran.operations * side.pipeline),
           side.check(requests)};
 }

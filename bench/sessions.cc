@@ -2,7 +2,6 @@
 #include "bench/sessions.h"
 
 #include <sys/epoll.h>
-#include <sys/socket.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -157,10 +156,7 @@ class Sessions {
   }
 
   void hear(Session& session) {
-    std::array<char, 1024> bytes;
-    const ssize_t size = recv(session.descriptor, bytes.data(), bytes.size(), MSG_DONTWAIT);
-    require(size > 0, "a session has lost its connection");
-    session.answer.append(bytes.data(), static_cast<size_t>(size));
+    require(read_more(session.descriptor, session.answer), "a session has lost its connection");
     if (resp_size(session.answer) == 0) {
       return;
     }

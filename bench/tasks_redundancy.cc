@@ -131,7 +131,7 @@ class RedundancyBench {
       const uint64_t operations = std::max<uint64_t>(arguments_.operations, clients);
       const Ran ran = run_closed_loop({leader()}, clients, {operations}, conversation);
       rates.push_back(ran.per_second());
-      latencies.push_back(ran.millis(500'000));
+      latencies.push_back(millis_at(ran.took, 500'000));
     }
     return {median(rates), median(latencies)};
   }
