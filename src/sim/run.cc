@@ -97,7 +97,6 @@ class Simulation {
     report.committed = observer_.committed();
     report.simulated = world_.now() - Instant();
     report.counts = {world_.counts().begin(), world_.counts().end()};
-    report.timeline = world_.kept_lines();
   }
 
  private:
@@ -107,9 +106,7 @@ class Simulation {
   };
   // This is a member so that tracing is set before the constructors of the later members run.
   struct Tracing {
-    Tracing(World& world, const RunOptions& options) {
-      world.set_tracing(options.print_timeline, options.keep_lines);
-    }
+    Tracing(World& world, const RunOptions& options) { world.set_tracing(options.print_timeline); }
   };
 
   static uint64_t hash64_of(const std::string& text) {

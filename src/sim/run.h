@@ -30,17 +30,15 @@ struct Report {
   uint64_t committed = 0;
   Duration simulated;
   std::map<std::string, uint64_t> counts;
-  std::vector<std::string> timeline;  // its end, of a failed run
 };
 
 struct RunOptions {
   bool print_timeline = false;
-  size_t keep_lines = 0;
 };
 
 [[nodiscard]] Report run(const Plan& plan, uint64_t seed, const RunOptions& options = {});
 
-// One line, for the pipe between the runner and its workers; timeline excluded.
+// One line, for the pipe between the runner and its workers.
 [[nodiscard]] std::string encode(const Report& report);
 [[nodiscard]] bool decode(const std::string& line, Report& report);
 

@@ -61,7 +61,6 @@ void Registers::begin(Client& client) {
   client.op.client = client.number;
   client.mode = {};
   client.is_cached = false;
-  client.may_have_happened = false;
   if (finishing_) {
     if (to_read_.empty()) {
       return;
@@ -285,7 +284,6 @@ void Registers::on_failure(Client& client, const Status& status) {
   if (status.code() == Code::kPreconditionFailed) {
     world_.count("refused_by_release");
   }
-  client.may_have_happened = true;
   if (advice == Retry::kWithKey && (by_session(client) || by_key(client))) {
     world_.count(by_key(client) ? "retried_by_key" : "retried_by_session");
     retry(client);

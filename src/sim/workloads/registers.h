@@ -60,7 +60,6 @@ class Registers final : public Workload {
     service::ReadMode mode;
     bool is_cached = false;  // reads through the node's memory
     bool with_session = false;
-    bool may_have_happened = false;  // some attempt's outcome is not known
     bool final_read = false;
     Instant give_up;
     std::string body;

@@ -43,7 +43,6 @@ class File : public env::File {
     }
     if (image_.model_.read_fails_ppm != 0 &&
         image_.prng_.chance(image_.model_.read_fails_ppm, 1'000'000)) {
-      ++image_.stats_.failed;
       image_.world_.count("read_failed");
       return input_output_error();
     }
@@ -194,10 +193,9 @@ bool DiskImage::admit() {
 }
 
 Status DiskImage::check(bool sync) {
-  ++(sync ? stats_.syncs : stats_.writes);
+  stats_.syncs += sync ? 1 : 0;
   const uint32_t ppm = sync ? model_.sync_fails_ppm : model_.write_fails_ppm;
   if (ppm > 0 && prng_.chance(ppm, 1'000'000)) {
-    ++stats_.failed;
     world_.count(sync ? "sync_failed" : "write_failed");
     return input_output_error();
   }
@@ -328,11 +326,9 @@ void DiskImage::settle_change(Inode& inode, const Change& change) {
   }
   if (draw >= model_.crash_keeps_per_mille + model_.crash_tears_per_mille || change.truncate ||
       change.bytes.size() < 2) {
-    ++stats_.lost;
     world_.count("write_lost");
     return;
   }
-  ++stats_.torn;
   world_.count("write_torn");
   const size_t cut = prng_.below(change.bytes.size());
   const uint64_t shape = prng_.below(4);
@@ -364,7 +360,6 @@ void DiskImage::settle_names() {
   };
   for (const NameChange& change : names_unsynced_) {
     if (hit(change.source) || hit(change.target) || !prng_.chance(1, 2)) {
-      ++stats_.names_lost;
       world_.count("name_lost");
       lost.push_back(change.source);
       if (!change.target.empty()) {
@@ -421,7 +416,6 @@ std::string DiskImage::damage(const std::string& part, size_t bytes) {
       inode->durable[i] = static_cast<char>(inode->durable[i] ^ flip);
       inode->now[i] = inode->durable[i];
     }
-    ++stats_.bits_rotted;
     world_.count(bytes == 1 ? "bit_rotted" : "bytes_garbled");
     return path + "@" + std::to_string(at);
   }

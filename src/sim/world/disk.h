@@ -47,14 +47,8 @@ struct DiskModel {
 };
 
 struct DiskStats {
-  uint64_t writes = 0;
   uint64_t syncs = 0;
-  uint64_t failed = 0;
   uint64_t full = 0;
-  uint64_t lost = 0;
-  uint64_t torn = 0;
-  uint64_t names_lost = 0;
-  uint64_t bits_rotted = 0;
 };
 
 class DiskImage {

@@ -147,21 +147,17 @@ bool Net::send_first(NodeId peer, std::string frame) {
 bool Net::send(NodeId peer, std::string frame, bool first) {
   const auto it = links_.find(peer);
   if (silent_ || it == links_.end() || !it->second.up) {
-    ++network_.stats_.refused;
     return false;
   }
   Link& link = it->second;
   if (link.queued_bytes + frame.size() > network_.model_.queue_bytes_max) {
     world_.count("net_queue_full");
-    ++network_.stats_.refused;
     return false;
   }
   world_.fold(hash64(frame));
   if (network_.tap_) {
     network_.tap_(self_, peer, frame);
   }
-  ++network_.stats_.frames;
-  network_.stats_.bytes += frame.size();
   transmit(peer, link, first ? link.first : link.in_turn, std::move(frame));
   return true;
 }

@@ -40,12 +40,9 @@ struct LinkModel {
 };
 
 struct NetworkStats {
-  uint64_t frames = 0;
-  uint64_t bytes = 0;
   uint64_t lost = 0;
   uint64_t doubled = 0;
   uint64_t reordered = 0;
-  uint64_t refused = 0;
 };
 
 class Net;

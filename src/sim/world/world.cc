@@ -110,11 +110,6 @@ void World::count(std::string_view path, uint64_t times) {
   }
 }
 
-void World::set_tracing(bool print, size_t keep_lines) {
-  print_ = print;
-  keep_lines_ = keep_lines;
-}
-
 void World::trace(NodeId who, const std::string& what) {
   const std::string line = show(now_ - Instant()) +
                            (who.none() ? " world " : " n" + std::to_string(who.value()) + " ") +
@@ -122,13 +117,6 @@ void World::trace(NodeId who, const std::string& what) {
   if (print_) {
     std::puts(line.c_str());
   }
-  if (keep_lines_ == 0) {
-    return;
-  }
-  if (lines_.size() >= 2 * keep_lines_) {
-    lines_.erase(lines_.begin(), lines_.begin() + static_cast<std::ptrdiff_t>(keep_lines_));
-  }
-  lines_.push_back(line);
 }
 
 }  // namespace quorate::sim

@@ -77,12 +77,10 @@ class World {
   }
 
   // ---- timeline -----------------------------------------------------------------------------
-  // With a limit above zero the last lines are kept, to be shown with a failure.
-  void set_tracing(bool print, size_t keep_lines);
-  [[nodiscard]] bool tracing() const { return print_ || keep_lines_ > 0; }
+  void set_tracing(bool print) { print_ = print; }
+  [[nodiscard]] bool tracing() const { return print_; }
   // One line: the time, who (0 is the world), what. Build `what` only if tracing().
   void trace(NodeId who, const std::string& what);
-  [[nodiscard]] const std::vector<std::string>& kept_lines() const { return lines_; }
 
  private:
   struct Event {
@@ -119,8 +117,6 @@ class World {
   UniqueFunction<void(LifeId)> after_event_;
   std::map<std::string, uint64_t, std::less<>> counts_;
   bool print_ = false;
-  size_t keep_lines_ = 0;
-  std::vector<std::string> lines_;
 };
 
 }  // namespace quorate::sim
