@@ -46,4 +46,9 @@ Result<std::string> read_text(const std::string& path) {
   return std::string(std::istreambuf_iterator<char>(file), std::istreambuf_iterator<char>());
 }
 
+std::string text_or_nothing(const std::string& path) {
+  Result<std::string> text = read_text(path);
+  return text.ok() ? std::move(*text) : "";
+}
+
 }  // namespace quorate::runner

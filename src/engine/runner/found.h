@@ -27,5 +27,7 @@ struct Captured {
 [[nodiscard]] Result<Captured> capture(const Command& command);
 
 [[nodiscard]] Result<std::string> read_text(const std::string& path);
+// Empty if the file cannot be read.
+[[nodiscard]] std::string text_or_nothing(const std::string& path);
 
 }  // namespace quorate::runner

@@ -3,9 +3,8 @@
 
 #include <algorithm>
 #include <cstdio>
-#include <fstream>
-#include <iterator>
 
+#include "engine/runner/found.h"
 #include "engine/runner/gtest_report.h"
 
 namespace quorate::runner {
@@ -17,11 +16,6 @@ constexpr size_t kArgumentBytesMax = 120 * 1024;
 constexpr Duration kShortest = Duration::micros(100);
 
 std::string flags_path(const std::string& report_path) { return report_path + ".flags"; }
-
-std::string read_whole_file(const std::string& path) {
-  std::ifstream file(path, std::ios::binary);
-  return {std::istreambuf_iterator<char>(file), std::istreambuf_iterator<char>()};
-}
 
 }  // namespace
 
@@ -71,7 +65,7 @@ void GtestMonitor::take_output(std::string_view bytes, Instant now) {
 
 void GtestMonitor::end(Ending ending, Instant now) {
   // The report decides; the lines have the whole output of each test, and the reason of a skip.
-  for (auto& [name, report] : read_gtest_report(read_whole_file(report_path_))) {
+  for (auto& [name, report] : read_gtest_report(text_or_nothing(report_path_))) {
     const auto line = reports_.find(name);
     if (line == reports_.end()) {
       reports_.emplace(name, std::move(report));

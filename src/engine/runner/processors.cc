@@ -2,11 +2,18 @@
 #include "engine/runner/processors.h"
 
 #include <sched.h>
+#include <unistd.h>
 
 #include <algorithm>
+#include <array>
 #include <fstream>
 
 namespace quorate::runner {
+
+std::string host_name() {
+  std::array<char, 256> name = {};
+  return gethostname(name.data(), name.size() - 1) == 0 ? name.data() : "localhost";
+}
 
 uint32_t processors() {
   cpu_set_t set;

@@ -10,11 +10,11 @@
 #include <cstdlib>
 #include <filesystem>
 #include <fstream>
-#include <iterator>
 
 #include "base/text.h"
 #include "engine/runner/child.h"
 #include "engine/runner/fields.h"
+#include "engine/runner/found.h"
 #include "engine/runner/plan/result.h"
 #include "engine/runner/plan/words.h"
 
@@ -27,11 +27,6 @@ namespace {
 
 constexpr size_t kRunsKept = 20;
 constexpr int64_t kOldWeight = 3;  // of the old mean, against 1 for the new time
-
-std::string read_file(const fs::path& path) {
-  std::ifstream file(path, std::ios::binary);
-  return {std::istreambuf_iterator<char>(file), std::istreambuf_iterator<char>()};
-}
 
 // The file name of a project: readable, and different for each folder.
 std::string name_of_project(const std::string& project) {
@@ -98,7 +93,7 @@ Store::Store(const std::string& cache, const std::string& project)
 }
 
 void Store::load() {
-  for (const json::object& line : objects_of(read_file(fs::path(folder_) / "times.jsonl"))) {
+  for (const json::object& line : objects_of(text_or_nothing(fs::path(folder_) / "times.jsonl"))) {
     History& history = suites_[text_of(line, "suite")][text_of(line, "test")];
     history.mean = from_seconds(number_of(line, "seconds"));
     history.runs = static_cast<uint32_t>(number_of(line, "runs"));
@@ -220,7 +215,7 @@ Result<PastRun> Store::run(const std::string& id) const {
   PastRun run;
   run.id = id.empty() ? std::to_string(all.back()) : id;
   const std::vector<json::object> facts =
-      objects_of(read_file(fs::path(folder_) / (file_of_run(run.id) + ".json")));
+      objects_of(text_or_nothing(fs::path(folder_) / (file_of_run(run.id) + ".json")));
   if (facts.empty()) {
     return Status(Code::kNotFound,
                   "there is no run " + run.id + "; the last one is " + std::to_string(all.back()));
@@ -232,7 +227,7 @@ Result<PastRun> Store::run(const std::string& id) const {
   run.key = text_of(facts[0], "key");
   run.nodes = text_of(facts[0], "nodes");
   run.words = texts_of(array_of(facts[0], "words"));
-  for (const json::object& line : objects_of(read_file(path_of_results(run.id)))) {
+  for (const json::object& line : objects_of(text_or_nothing(path_of_results(run.id)))) {
     run.results.push_back({text_of(line, "test"), text_of(line, "outcome"), truth_of(line, "flaky"),
                            from_seconds(number_of(line, "seconds")), text_of(line, "place"),
                            text_of(line, "message"), text_of(line, "detail"),

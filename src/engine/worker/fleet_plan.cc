@@ -3,9 +3,9 @@
 
 #include <algorithm>
 #include <map>
-#include <numeric>
 #include <set>
 
+#include "engine/runner/plan/select.h"
 #include "engine/worker/payload.h"
 
 namespace quorate::cli {
@@ -24,26 +24,10 @@ std::string short_name(const std::string& name) {
 
 // The tests that share fixtures, directly or through others: each list is one task.
 std::vector<std::vector<TestId>> group_by_fixtures(const std::vector<Test>& tests) {
-  std::vector<TestId> parents(tests.size());
-  std::iota(parents.begin(), parents.end(), 0);
-  const auto first_of = [&parents](TestId id) {
-    while (parents[id] != id) {
-      id = parents[id] = parents[parents[id]];
-    }
-    return id;
-  };
-  for (TestId id = 0; id < tests.size(); ++id) {
-    for (const auto* others : {&tests[id].needs, &tests[id].cleans_up}) {
-      for (const TestId other : *others) {
-        const TestId a = first_of(id);
-        const TestId b = first_of(other);
-        parents[std::max(a, b)] = std::min(a, b);
-      }
-    }
-  }
+  const std::vector<TestId> firsts = runner::firsts_of_groups(tests, &Test::cleans_up);
   std::map<TestId, std::vector<TestId>> groups;
   for (TestId id = 0; id < tests.size(); ++id) {
-    groups[first_of(id)].push_back(id);
+    groups[firsts[id]].push_back(id);
   }
   std::vector<std::vector<TestId>> all;
   for (auto& [first, group] : groups) {

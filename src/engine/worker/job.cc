@@ -18,16 +18,7 @@ using runner::Report;
 using runner::Test;
 using tasks::TaskResult;
 
-namespace {
-
-Report failure(std::string message) {
-  Report report;
-  report.outcome = Outcome::kFailed;
-  report.message = std::move(message);
-  return report;
-}
-
-}  // namespace
+namespace {}  // namespace
 
 Job::Job(const tasks::Shared& shared, std::vector<tasks::Lease> leases,
          const std::vector<std::string>& environment)
@@ -278,13 +269,13 @@ const Record* Job::record_of(const Task& task) const {
 
 std::optional<TaskResult> Job::result_of(const Task& task, Instant now) const {
   if (!task.error.empty()) {
-    return single_result(task, failure(task.error));
+    return single_result(task, runner::failure(task.error));
   }
   if (!run_) {
     if (!is_over()) {
       return std::nullopt;
     }
-    return single_result(task, report_ ? *report_ : failure("the command was not started"));
+    return single_result(task, report_ ? *report_ : runner::failure("the command was not started"));
   }
   if (task.payload.has_many_results()) {
     return is_over() ? std::optional(whole_result(task, now)) : std::nullopt;
@@ -297,7 +288,7 @@ std::optional<TaskResult> Job::result_of(const Task& task, Instant now) const {
     return std::nullopt;
   }
   // The record of the file says why, if pytest could not start or could not import it.
-  Report report = failure("pytest does not find this test here");
+  Report report = runner::failure("pytest does not find this test here");
   for (const Record& other : run_->ledger().records()) {
     if (other.name == task.payload.file && other.has_failed()) {
       report.message += ": " + other.report().message;

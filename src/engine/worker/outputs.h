@@ -65,7 +65,6 @@ class Outputs {
 
 // Five bytes: 1 for the standard output or 2 for the standard error, and the size of the piece, the
 // lowest byte first.
-inline constexpr size_t kFrameHeadBytes = 5;
 [[nodiscard]] std::string frame_head(runner::Stream stream, size_t size);
 
 }  // namespace quorate::worker

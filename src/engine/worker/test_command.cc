@@ -17,6 +17,7 @@
 #include "engine/runner/plan/result.h"
 #include "engine/runner/plan/screen.h"
 #include "engine/runner/plan/words.h"
+#include "engine/runner/processors.h"
 #include "engine/worker/audit.h"
 #include "engine/worker/drive.h"
 #include "engine/worker/fleet_choice.h"
@@ -128,11 +129,6 @@ std::string now_as_text() {
   return {text.data(), std::strftime(text.data(), text.size(), "%Y-%m-%d %H:%M:%S", &parts)};
 }
 
-std::string host_name() {
-  std::array<char, 256> name = {};
-  return gethostname(name.data(), name.size() - 1) == 0 ? name.data() : "localhost";
-}
-
 // ---- one run ------------------------------------------------------------------------------------
 
 // Writes a report that a flag requested; "-" is the standard output.
@@ -199,7 +195,7 @@ runner::RunFacts facts_of(const TestOptions& options, const Store& store) {
   for (const std::string& word : options.given) {
     facts.command += " " + word;
   }
-  facts.machine = host_name();
+  facts.machine = runner::host_name();
   facts.date = now_as_text();
   return facts;
 }

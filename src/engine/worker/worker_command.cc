@@ -4,7 +4,6 @@
 #include <sys/utsname.h>
 #include <unistd.h>
 
-#include <array>
 #include <cerrno>
 #include <cstdlib>
 #include <cstring>
@@ -46,11 +45,6 @@ Examples:
   quorate worker
   quorate worker --node build-1:8001 --pool gpu --slots gpu=2 --labels cuda12)";
 
-std::string machine_name() {
-  std::array<char, 256> name = {};
-  return gethostname(name.data(), name.size() - 1) == 0 ? name.data() : "localhost";
-}
-
 fs::path state_folder() {
   const char* const state = std::getenv("XDG_STATE_HOME");
   const char* const home = std::getenv("HOME");
@@ -81,7 +75,7 @@ Result<runner::Descriptor> lock_folder(const fs::path& folder) {
 Result<runner::Descriptor> choose_name(const Arguments& arguments, worker::WorkerOptions& options) {
   const fs::path all = arguments.value("--dir").value_or(state_folder().string());
   const std::optional<std::string> given = arguments.value("--name");
-  const std::string first = given.value_or(machine_name());
+  const std::string first = given.value_or(runner::host_name());
   for (int number = 1;; ++number) {
     options.offer.name = first + (number == 1 ? "" : "-" + std::to_string(number));
     options.folder = fs::absolute(all / options.offer.name).string();

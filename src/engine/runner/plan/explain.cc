@@ -5,6 +5,8 @@
 #include <array>
 #include <vector>
 
+#include "engine/runner/plan/words.h"
+
 namespace quorate::runner {
 namespace {
 
@@ -13,16 +15,6 @@ constexpr size_t kMessageBytesMax = 300;
 // The text after "file:line: " where a check has failed.
 constexpr std::array<std::string_view, 5> kMarks = {"Failure", "FAILED:", "Assertion ",
                                                     "ERROR:", "error:"};
-
-std::vector<std::string_view> split(std::string_view text) {
-  std::vector<std::string_view> lines;
-  while (!text.empty()) {
-    const size_t end = text.find('\n');
-    lines.push_back(text.substr(0, end));
-    text.remove_prefix(end == std::string_view::npos ? text.size() : end + 1);
-  }
-  return lines;
-}
 
 std::string_view trim(std::string_view text) {
   const size_t begin = text.find_first_not_of(" \t\r");
@@ -75,7 +67,7 @@ void explain(Report& report) {
   if (!report.place.empty() || !report.detail.empty()) {
     return;
   }
-  const std::vector<std::string_view> lines = split(report.output);
+  const std::vector<std::string> lines = lines_of(report.output);
   for (size_t at = 0; at < lines.size(); ++at) {
     const size_t end = end_of_place(lines[at]);
     if (end == std::string_view::npos) {

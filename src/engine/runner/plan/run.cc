@@ -14,13 +14,6 @@ bool ended_well(const Ending& ending) {
   return ending.exit_code == 0 && ending.signal == 0 && !ending.timed_out;
 }
 
-Report failure(std::string message) {
-  Report report;
-  report.outcome = Outcome::kFailed;
-  report.message = std::move(message);
-  return report;
-}
-
 }  // namespace
 
 Run::Run(RunOptions options, Resources resources)

@@ -50,8 +50,9 @@ std::vector<Test> select(std::vector<Test> tests, std::vector<bool> wanted) {
   return selected;
 }
 
-std::vector<bool> shard_of(const std::vector<Test>& tests, uint32_t index, uint32_t count) {
-  // Each test points to another one of its group, and the first one of a group to itself.
+std::vector<TestId> firsts_of_groups(const std::vector<Test>& tests,
+                                     std::vector<TestId> Test::*joins) {
+  // Each test points to an earlier one of its group, and the first one of a group to itself.
   std::vector<TestId> parents(tests.size());
   std::iota(parents.begin(), parents.end(), 0);
   const auto first_of = [&parents](TestId id) {
@@ -61,7 +62,7 @@ std::vector<bool> shard_of(const std::vector<Test>& tests, uint32_t index, uint3
     return id;
   };
   for (TestId id = 0; id < tests.size(); ++id) {
-    for (const auto* list : {&tests[id].after, &tests[id].needs}) {
+    for (const auto* list : {&(tests[id].*joins), &tests[id].needs}) {
       for (const TestId other : *list) {
         const TestId a = first_of(id);
         const TestId b = first_of(other);
@@ -69,16 +70,24 @@ std::vector<bool> shard_of(const std::vector<Test>& tests, uint32_t index, uint3
       }
     }
   }
-  std::vector<size_t> sizes(tests.size());
   for (TestId id = 0; id < tests.size(); ++id) {
-    ++sizes[first_of(id)];
+    parents[id] = first_of(id);
+  }
+  return parents;
+}
+
+std::vector<bool> shard_of(const std::vector<Test>& tests, uint32_t index, uint32_t count) {
+  const std::vector<TestId> firsts = firsts_of_groups(tests, &Test::after);
+  std::vector<size_t> sizes(tests.size());
+  for (const TestId first : firsts) {
+    ++sizes[first];
   }
   // Each group goes to the part that has the fewest tests so far.
   std::vector<size_t> loads(count);
   std::vector<size_t> parts(tests.size());
   std::vector<bool> chosen(tests.size());
   for (TestId id = 0; id < tests.size(); ++id) {
-    const TestId first = first_of(id);
+    const TestId first = firsts[id];
     if (first == id) {
       parts[id] = static_cast<size_t>(std::min_element(loads.begin(), loads.end()) - loads.begin());
       loads[parts[id]] += sizes[id];

@@ -13,6 +13,11 @@ namespace quorate::runner {
 // new numbers; a test that only came after one that is gone does not wait for it.
 [[nodiscard]] std::vector<Test> select(std::vector<Test> tests, std::vector<bool> wanted);
 
+// Returns, for each test, the first test of its group. Tests are in one group if `needs` or the
+// list `joins` connects them, directly or through others.
+[[nodiscard]] std::vector<TestId> firsts_of_groups(const std::vector<Test>& tests,
+                                                   std::vector<TestId> Test::*joins);
+
 // Part `index` of `count`, counted from 0. It depends on the list alone, so that machines that do
 // not know each other agree. Tests that depend on each other stay together.
 [[nodiscard]] std::vector<bool> shard_of(const std::vector<Test>& tests, uint32_t index,

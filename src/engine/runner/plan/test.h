@@ -8,6 +8,7 @@
 #include <cstdint>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/time.h"
@@ -96,5 +97,12 @@ struct Report {
   std::string group;    // pytest's xdist_group: tests of one group never run at the same time
   uint32_t code = 0;    // of a command: its exit code, or 128 and the number of a signal
 };
+
+[[nodiscard]] inline Report failure(std::string message) {
+  Report report;
+  report.outcome = Outcome::kFailed;
+  report.message = std::move(message);
+  return report;
+}
 
 }  // namespace quorate::runner
