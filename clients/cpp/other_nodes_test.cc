@@ -2,7 +2,6 @@
 // Tests which nodes get a request, and above all a password, that no one has named to the client.
 #include "clients/cpp/other_nodes.h"
 
-#include <arpa/inet.h>
 #include <gtest/gtest.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -13,28 +12,20 @@
 #include <string>
 #include <thread>
 
+#include "testing/listener.h"
+
 namespace quorate::client {
 namespace {
 
 // Answers each request with the same body, and keeps the heads of the requests.
 class FakeNode {
  public:
-  FakeNode() : listener_(socket(AF_INET, SOCK_STREAM, 0)) {
-    sockaddr_in address = {};
-    address.sin_family = AF_INET;
-    address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-    socklen_t size = sizeof address;
-    EXPECT_EQ(bind(listener_, reinterpret_cast<sockaddr*>(&address), size), 0);
-    EXPECT_EQ(getsockname(listener_, reinterpret_cast<sockaddr*>(&address), &size), 0);
-    EXPECT_EQ(listen(listener_, 16), 0);
-    address_ = "127.0.0.1:" + std::to_string(ntohs(address.sin_port));
-  }
   ~FakeNode() { stop(); }
 
   void serve(const std::string& body) {
     thread_ = std::thread([this, body] {
-      for (int one = accept(listener_, nullptr, nullptr); one >= 0;
-           one = accept(listener_, nullptr, nullptr)) {
+      for (int one = accept(listener_.socket, nullptr, nullptr); one >= 0;
+           one = accept(listener_.socket, nullptr, nullptr)) {
         answer(one, body);
         close(one);
       }
@@ -42,12 +33,11 @@ class FakeNode {
   }
   void stop() {
     if (thread_.joinable()) {
-      shutdown(listener_, SHUT_RDWR);
+      shutdown(listener_.socket, SHUT_RDWR);
       thread_.join();
-      close(listener_);
     }
   }
-  [[nodiscard]] const std::string& address() const { return address_; }
+  [[nodiscard]] const std::string& address() const { return listener_.address; }
   [[nodiscard]] std::string heads() const {
     const std::lock_guard lock(mutex_);
     return heads_;
@@ -74,8 +64,7 @@ class FakeNode {
     (void)send(connection, response.data(), response.size(), MSG_NOSIGNAL);
   }
 
-  const int listener_;
-  std::string address_;
+  const testing::Listener listener_;
   std::thread thread_;
   mutable std::mutex mutex_;
   std::string heads_;

@@ -2,7 +2,6 @@
 // Tests the conversations of a worker with a node whose responses the test dictates.
 #include "engine/worker/link.h"
 
-#include <arpa/inet.h>
 #include <gtest/gtest.h>
 #include <poll.h>
 #include <sys/eventfd.h>
@@ -11,6 +10,8 @@
 
 #include <filesystem>
 #include <map>
+
+#include "testing/listener.h"
 
 namespace quorate::worker {
 namespace {
@@ -22,17 +23,9 @@ constexpr std::chrono::seconds kLongest(30);
 // and then an empty one; `next` waits for a planned one.
 class ToyNode {
  public:
-  ToyNode() : listener_(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0)) {
-    sockaddr_in address = {};
-    address.sin_family = AF_INET;
-    address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-    socklen_t size = sizeof address;
-    EXPECT_EQ(bind(listener_, reinterpret_cast<sockaddr*>(&address), size), 0);
-    EXPECT_EQ(getsockname(listener_, reinterpret_cast<sockaddr*>(&address), &size), 0);
-    EXPECT_EQ(listen(listener_, 16), 0);
-    address_ = "127.0.0.1:" + std::to_string(ntohs(address.sin_port));
+  ToyNode() {
     acceptor_ = std::thread([this] {
-      for (int one = 0; (one = accept(listener_, nullptr, nullptr)) >= 0;) {
+      for (int one = 0; (one = accept(listener_.socket, nullptr, nullptr)) >= 0;) {
         talks_.emplace_back([this, one] {
           talk(one);
           close(one);
@@ -46,12 +39,11 @@ class ToyNode {
       ends_ = true;
     }
     changed_.notify_all();
-    shutdown(listener_, SHUT_RDWR);
+    shutdown(listener_.socket, SHUT_RDWR);
     acceptor_.join();
     for (std::thread& talk : talks_) {
       talk.join();
     }
-    close(listener_);
   }
 
   static constexpr std::string_view kLost = "lost";  // the connection ends without a response
@@ -70,7 +62,7 @@ class ToyNode {
         changed_.wait_for(lock, kLongest, [&] { return heard_[verb].size() >= number; });
     return came ? heard_[verb][number - 1] : "nothing";
   }
-  [[nodiscard]] const std::string& address() const { return address_; }
+  [[nodiscard]] const std::string& address() const { return listener_.address; }
 
  private:
   void talk(int connection) {
@@ -118,8 +110,7 @@ class ToyNode {
     return said;
   }
 
-  const int listener_;
-  std::string address_;
+  const testing::Listener listener_;
   std::mutex mutex_;
   std::condition_variable changed_;
   std::map<std::string, std::deque<std::string>> planned_;

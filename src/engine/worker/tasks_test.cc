@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests that a worker reads the tasks that a client writes, and the reverse.
-#include <arpa/inet.h>
 #include <gtest/gtest.h>
 #include <sys/socket.h>
 
@@ -19,6 +18,7 @@
 #include "engine/worker/payload.h"
 #include "engine/worker/project_files.h"
 #include "engine/worker/texts.h"
+#include "testing/listener.h"
 #include "testing/seed.h"
 
 namespace quorate::tasks {
@@ -261,23 +261,6 @@ TEST(rest_of_output, continues_where_the_client_has_stopped) {
   }
 }
 
-// A socket that accepts connections, as that of a worker. The kernel accepts them even if the
-// worker is suspended.
-struct Listener {
-  Listener() : socket(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0)) {
-    sockaddr_in name = {};
-    name.sin_family = AF_INET;
-    name.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-    socklen_t size = sizeof(name);
-    EXPECT_EQ(bind(socket.get(), reinterpret_cast<sockaddr*>(&name), size), 0);
-    EXPECT_EQ(listen(socket.get(), 1), 0);
-    EXPECT_EQ(getsockname(socket.get(), reinterpret_cast<sockaddr*>(&name), &size), 0);
-    address = "127.0.0.1:" + std::to_string(ntohs(name.sin_port));
-  }
-  runner::Descriptor socket;
-  std::string address;
-};
-
 // Editors and builds replace files while the project is listed.
 TEST(project_files, a_file_that_has_gone_takes_no_room) {
   const BundleFile gone = describe("/no/such/file");
@@ -313,14 +296,14 @@ TEST(project_files, a_folder_that_vanishes_takes_no_others_with_it) {
 
 TEST(file_sender, a_suspended_worker_delays_neither_the_others_nor_the_end) {
   const KeyedServer server([](const std::string&) { return "key"; });
-  const Listener suspended;
-  const Listener awake;
+  const testing::Listener suspended;
+  const testing::Listener awake;
   FileSender sender("key", [] { return Result<Bundle>(Bundle()); });
   sender.serve(suspended.address, "3-1-50");
-  const runner::Descriptor first(accept4(suspended.socket.get(), nullptr, nullptr, SOCK_CLOEXEC));
+  const runner::Descriptor first(accept4(suspended.socket, nullptr, nullptr, SOCK_CLOEXEC));
   sender.serve(awake.address, "3-2-50");
-  const Result<KeyedStream> client = server.accept(
-      runner::Descriptor(accept4(awake.socket.get(), nullptr, nullptr, SOCK_CLOEXEC)));
+  const Result<KeyedStream> client =
+      server.accept(runner::Descriptor(accept4(awake.socket, nullptr, nullptr, SOCK_CLOEXEC)));
   ASSERT_TRUE(client.ok()) << client.status().message();
   EXPECT_EQ(client->run(), "3");
   EXPECT_EQ(*client->receive(), "wanted");
@@ -329,7 +312,7 @@ TEST(file_sender, a_suspended_worker_delays_neither_the_others_nor_the_end) {
 
 TEST(file_sender, a_suspended_worker_delays_the_end_of_a_run_by_seconds) {
   const runner::Signals signals;  // they block SIGPIPE, as in `quorate test`
-  const Listener suspended;
+  const testing::Listener suspended;
   FileSender sender("key", [] { return Result<Bundle>(Bundle()); });
   sender.serve(suspended.address, "3-1-50");
   const auto began = std::chrono::steady_clock::now();
@@ -340,7 +323,7 @@ TEST(file_sender, a_suspended_worker_delays_the_end_of_a_run_by_seconds) {
 // A server that runs beside the tests may write its log into the project.
 TEST(file_sender, sends_a_file_that_grows_as_it_was_listed) {
   const KeyedServer server([](const std::string&) { return "key"; });
-  const Listener worker;
+  const testing::Listener worker;
   const std::string file = ::testing::TempDir() + "quorate_log_" + std::to_string(getpid());
   std::ofstream(file) << "12";
   const std::string digest = digest_of_file(file, 1);
@@ -350,8 +333,8 @@ TEST(file_sender, sends_a_file_that_grows_as_it_was_listed) {
     return Result<Bundle>(Bundle{{::testing::TempDir()}, {{file, digest, 1, false, ""}}});
   });
   sender.serve(worker.address, "3-1-50");
-  const Result<KeyedStream> client = server.accept(
-      runner::Descriptor(accept4(worker.socket.get(), nullptr, nullptr, SOCK_CLOEXEC)));
+  const Result<KeyedStream> client =
+      server.accept(runner::Descriptor(accept4(worker.socket, nullptr, nullptr, SOCK_CLOEXEC)));
   ASSERT_TRUE(client.ok()) << client.status().message();
   EXPECT_EQ(*client->receive(), "wanted");
   EXPECT_TRUE(client->send("yes"));
@@ -365,7 +348,7 @@ TEST(file_sender, sends_a_file_that_grows_as_it_was_listed) {
 
 TEST(file_sender, looks_at_the_files_again_after_a_worker_has_refused_one) {
   const KeyedServer server([](const std::string&) { return "key"; });
-  const Listener worker;
+  const testing::Listener worker;
   const std::string file = ::testing::TempDir() + "quorate_file_sender";
   std::ofstream(file) << "1";
   int lists = 0;
@@ -375,8 +358,8 @@ TEST(file_sender, looks_at_the_files_again_after_a_worker_has_refused_one) {
   });
   sender.serve(worker.address, "3-1-50");
   for (const std::string digest : {"digest1", "digest2"}) {
-    const Result<KeyedStream> client = server.accept(
-        runner::Descriptor(accept4(worker.socket.get(), nullptr, nullptr, SOCK_CLOEXEC)));
+    const Result<KeyedStream> client =
+        server.accept(runner::Descriptor(accept4(worker.socket, nullptr, nullptr, SOCK_CLOEXEC)));
     ASSERT_TRUE(client.ok()) << client.status().message();
     EXPECT_EQ(*client->receive(), "wanted");
     EXPECT_TRUE(client->send("yes"));
