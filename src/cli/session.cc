@@ -14,6 +14,7 @@
 #include "cli/verb_commands.h"
 #include "cli/wrap.h"
 #include "clients/cpp/other_nodes.h"
+#include "verb/refusals.h"
 
 namespace quorate::cli {
 namespace {
@@ -222,7 +223,7 @@ std::string_view hint_for(std::string_view message) {
        "QUORATE_TLS_AUTHORITY."},
       {"may not open '",
        "\nYou need rights over the name of the owner, too: choose one with --owner NAME."},
-      {"show who you are", "\nUse --token @FILE, or set QUORATE_TOKEN."}};
+      {service::kNoCredentials, "\nUse --token @FILE, or set QUORATE_TOKEN."}};
   for (const auto& [part, hint] : kHints) {
     if (message.find(part) != std::string_view::npos) {
       return hint;

@@ -342,7 +342,7 @@ class Cluster {
       std::cout << name << " | " << text << "\n";
     }
     std::cout.flush();
-    port_taken_ |= line.find("Address already in use") != std::string_view::npos;
+    port_taken_ |= line.find(std::strerror(EADDRINUSE)) != std::string_view::npos;
     if (line.find(" info  ready ") != std::string_view::npos) {
       child.ready = child.was_ready = true;
       welcome();

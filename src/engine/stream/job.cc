@@ -22,6 +22,8 @@ using Kind = kernel::Statement::Kind;
 // Rows that wait must not wait for much longer because a window closes.
 constexpr int kRestPerCatchUp = 4;
 
+constexpr const char* kAtTheEnd = "when the input ends";
+
 // Says what a node waits for before it gives rows; empty if it does not.
 std::string waits_for(const kernel::Node& node) {
   const bool gathers =
@@ -33,10 +35,10 @@ std::string waits_for(const kernel::Node& node) {
   if (window.is_whole) {
     return "when a session has ended";
   }
-  return window.is_timed() ? "when a window closes" : "when the input ends";
+  return window.is_timed() ? "when a window closes" : kAtTheEnd;
 }
 
-bool waits_for_end(const kernel::Node& node) { return waits_for(node) == "when the input ends"; }
+bool waits_for_end(const kernel::Node& node) { return waits_for(node) == kAtTheEnd; }
 
 // Returns this node, or one whose rows reach it, for which `is_wanted` is true. Null: there is
 // none.
