@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""HTTP servers between a client and a node, which do what a node does too rarely for a test."""
+"""Servers between a client and a node, which do what a node does too rarely for a test."""
 import http.client
 import http.server
 import itertools
@@ -20,6 +20,9 @@ class Proxy:
             protocol_version = "HTTP/1.1"
 
             def handle_one_request(self):
+                proxy.take(self)
+
+            def take_http(self):
                 self.raw_requestline = self.rfile.readline(65537)
                 if not self.raw_requestline or not self.parse_request():
                     self.close_connection = True
@@ -55,6 +58,9 @@ class Proxy:
         self.works = False
         self._server.shutdown()
         self._server.server_close()
+
+    def take(self, client):
+        client.take_http()
 
     def serve(self, client, body):
         if self.works:
@@ -99,7 +105,8 @@ class ForgetfulProxy(Proxy):
             response = self.send(client, body, headers).getresponse()
             answer = response.read()
             if client.path.startswith("/v1/lock-owners/") and client.command == "GET":
-                self.grow_old(client.path, answer)
+                owner = urllib.parse.unquote(urllib.parse.urlsplit(client.path).path.split("/")[3])
+                self.grow_old(owner, json.loads(answer).get("wait", {}).get("state") == "waiting")
             if "release" in client.path and next(self.releases) % 3 == 0:
                 self.forget(client, key)
             else:
@@ -121,13 +128,11 @@ class ForgetfulProxy(Proxy):
         client.close_connection = True
         client.connection.shutdown(socket.SHUT_RDWR)
 
-    def grow_old(self, path, answer):
-        """Waits a while for the end of the wait that the answer describes, if it does."""
-        owner = urllib.parse.unquote(urllib.parse.urlsplit(path).path.split("/")[3])
+    def grow_old(self, owner, waited):
+        """Waits a while for the end of the wait that an answer describes, if it does."""
         end = time.monotonic() + 0.2
-        if json.loads(answer).get("wait", {}).get("state") == "waiting":
-            while self.is_waiting(owner) and time.monotonic() < end:
-                time.sleep(0.002)
+        while waited and self.is_waiting(owner) and time.monotonic() < end:
+            time.sleep(0.002)
 
     def is_waiting(self, owner):
         owner = urllib.parse.quote(owner, safe="")
@@ -136,6 +141,57 @@ class ForgetfulProxy(Proxy):
         wait = json.loads(connection.getresponse().read())
         connection.close()
         return wait.get("state") == "waiting"
+
+
+class ForgetfulRedisProxy(ForgetfulProxy):
+    """The same for the Redis protocol, in which the C++ library sends LOCK.CALL."""
+
+    def take(self, client):
+        words = read_resp(client.rfile)[1]
+        client.close_connection = not words
+        if words == [b"CLUSTER", b"SLOTS"]:
+            client.wfile.write(b"-ERR no way leads around this proxy\r\n")
+        elif words:
+            self.serve(client, words)
+
+    def serve(self, client, words):
+        key = words[1] if words[0] == b"ONCE" else None
+        if key in self.forgotten:
+            if words[2] == b"AGE":
+                self.refused += 1
+                client.wfile.write(b"-UNKNOWN sent first so long ago that it may be done already"
+                                   b"\r\n")
+                return
+            words[1] = uuid.uuid4().hex.encode()
+        verb = words[-3] if b"LOCK.CALL" in words else None
+        owner = json.loads(words[-1]).get("owner") if verb else None
+        time.sleep(self.keeps if verb == b"release" else 0)
+        with socket.create_connection(("127.0.0.1", self.node.resp), timeout=300) as node:
+            node.sendall(b"*%d\r\n" % len(words)
+                         + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words))
+            while verb == b"acquire" and not select.select([node], [], [], self.at_once)[0]:
+                if self.is_waiting(owner):
+                    self.forget(client, key)
+                    break
+            reply = read_resp(node.makefile("rb"))[0]
+        self.grow_old(owner, verb == b"owner" and b"\r\nwaiting\r\n" in reply)
+        if verb == b"release" and next(self.releases) % 3 == 0:
+            self.forget(client, key)
+        if not client.close_connection:
+            client.wfile.write(reply)
+
+
+def read_resp(file):
+    """Returns the bytes of one command or reply, and the texts in it."""
+    raw, texts = file.readline(), []
+    size = int(raw[1:]) if raw[:1] in (b"*", b"$") else -1
+    if raw[:1] == b"$" and size >= 0:
+        text = file.read(size + 2)
+        return raw + text, [text[:-2]]
+    for _ in range(size):
+        more, inner = read_resp(file)
+        raw, texts = raw + more, texts + inner
+    return raw, texts
 
 
 def error(code, retry, details=None):

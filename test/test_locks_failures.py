@@ -14,7 +14,7 @@ import pytest
 
 from cluster import BINARY
 from locking import PACKAGE, nodes_of, quorate
-from proxy import ForgetfulProxy
+from proxy import ForgetfulProxy, ForgetfulRedisProxy
 
 LOCK = "guarded"
 
@@ -302,8 +302,7 @@ def take_turns(kind, node, proxy):
     """Four clients, each of which needs the same lock several times."""
     if kind == "cpp":
         program = pathlib.Path(BINARY).parent / "clients/cpp/examples/example-remote_locks"
-        addresses = [proxy.address, f"127.0.0.1:{node.resp}"]
-        subprocess.run([program, "-", *addresses], check=True, timeout=120)
+        subprocess.run([program, "-", proxy.address], check=True, timeout=120)
         return
 
     def by_command():
@@ -332,8 +331,8 @@ def test_waits_that_last_longer_than_their_keys_are_granted_once(cluster, kind):
     """A lock that was granted twice would stay with its owner, and the others would not get it."""
     node = cluster.nodes[1]
     # The turns of the example in C++ are short, and on a quick machine nobody would wait.
-    times = {"at_once": 0.005, "keeps": 0.02} if kind == "cpp" else {}
-    with ForgetfulProxy(node, **times) as proxy:
+    with (ForgetfulRedisProxy(node, at_once=0.005, keeps=0.02) if kind == "cpp"
+          else ForgetfulProxy(node)) as proxy:
         take_turns(kind, node, proxy)
         print(f"{proxy.refused} repetitions were refused")
         assert proxy.refused > 5, "no repetition said how old it was"

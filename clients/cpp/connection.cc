@@ -18,6 +18,7 @@
 
 #include "base/limits.h"
 #include "base/text.h"
+#include "clients/cpp/tls.h"
 
 namespace quorate::client {
 namespace {
@@ -173,7 +174,6 @@ class SocketConnection : public Connection {
   }
 
   virtual Error handshake() { return {}; }
-  // The fault of the node's certificate, after a handshake that failed: ": it has expired".
   [[nodiscard]] virtual std::string verdict() { return {}; }
 
   asio::io_context loop_;
@@ -290,30 +290,14 @@ class Tls final : public SocketConnection<asio::ssl::stream<beast::tcp_stream>> 
 
  private:
   Error handshake() override {
-    if (!expect_host(host_of(node_))) {
+    if (!expect_host(stream_.native_handle(), host_of(node_))) {
       return asio::error::invalid_argument;
     }
     return wait(
         [this](Done done) { stream_.async_handshake(asio::ssl::stream_base::client, done); });
   }
 
-  [[nodiscard]] std::string verdict() override {
-    const long code = SSL_get_verify_result(stream_.native_handle());
-    return code == X509_V_OK ? "" : std::string(": ") + X509_verify_cert_error_string(code);
-  }
-
-  // The certificate must be for this host: a name, or an address, which SNI must not contain.
-  bool expect_host(std::string host) {
-    SSL* const tls = stream_.native_handle();
-    Error no_address;
-    (void)asio::ip::make_address(host, no_address);
-    if (!no_address) {
-      return X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(tls), host.c_str()) == 1;
-    }
-    return SSL_ctrl(tls, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, host.data()) ==
-               1 &&
-           SSL_set1_host(tls, host.c_str()) == 1;
-  }
+  [[nodiscard]] std::string verdict() override { return verdict_on(stream_.native_handle()); }
 
   std::shared_ptr<asio::ssl::context> context_;
 };
@@ -332,35 +316,17 @@ class Unusable final : public Connection {
   std::string problem_;
 };
 
-std::shared_ptr<asio::ssl::context> make_context(const Options& options, Error& error) {
-  auto context = std::make_shared<asio::ssl::context>(asio::ssl::context::tls_client);
-  context->set_verify_mode(asio::ssl::verify_peer, error);
-  if (options.tls_authority.empty()) {
-    context->set_default_verify_paths(error);
-  } else {
-    context->load_verify_file(options.tls_authority, error);
-  }
-  if (!error && !options.tls_certificate.empty()) {
-    context->use_certificate_chain_file(options.tls_certificate, error);
-  }
-  if (!error && !options.tls_key.empty()) {
-    context->use_private_key_file(options.tls_key, asio::ssl::context::pem, error);
-  }
-  return context;
-}
-
 }  // namespace
 
 std::unique_ptr<Connection> make_connection(const Options& options, const std::string& node) {
   if (!options.tls) {
     return std::make_unique<Plain>(node, credentials_of(options));
   }
-  Error error;
-  std::shared_ptr<asio::ssl::context> context = make_context(options, error);
-  if (error) {
-    return std::make_unique<Unusable>("TLS: " + error.message());
+  const Result<std::shared_ptr<asio::ssl::context>> context = make_tls(options);
+  if (!context.ok()) {
+    return std::make_unique<Unusable>(context.status().message());
   }
-  return std::make_unique<Tls>(node, credentials_of(options), std::move(context));
+  return std::make_unique<Tls>(node, credentials_of(options), *context);
 }
 
 }  // namespace quorate::client

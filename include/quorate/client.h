@@ -36,6 +36,11 @@
 
 namespace quorate {
 
+namespace wire {
+class Core;
+}  // namespace wire
+
+// The options of a Client, and of a LockSession (locks.h).
 struct ClientOptions {
   std::vector<std::string> nodes = {"127.0.0.1:7001"};  // host:port of RESP; the rest are learned
   Duration timeout = Duration::seconds(10);             // of a call with all its tries
@@ -163,10 +168,9 @@ class Client {
 
  private:
   friend class Queue;
-  class Core;
-  explicit Client(std::unique_ptr<Core> core);
+  explicit Client(std::unique_ptr<wire::Core> core);
 
-  std::unique_ptr<Core> core_;
+  std::unique_ptr<wire::Core> core_;
 };
 
 }  // namespace quorate

@@ -3,7 +3,7 @@
 // barriers. They work with a Database, which is a node in this process, or with a cluster in other
 // processes.
 //
-//   auto session = quorate::LockSession::connect({.nodes = {"10.0.0.1:8001"}}, {});
+//   auto session = quorate::LockSession::connect({.nodes = {"10.0.0.1:7001"}}, {});
 //   auto held = (*session)->acquire("reports/daily");
 //   if (held.ok()) {
 //      write_report(held->token());
@@ -29,27 +29,13 @@
 
 #include "base/status.h"
 #include "base/time.h"
+#include "quorate/client.h"
 #include "quorate/database.h"
 #include "quorate/fence.h"
 
 namespace quorate {
 
-class Client;
 class LockSession;
-
-// A cluster in other processes, reached over HTTP.
-struct LockCluster {
-  std::vector<std::string> nodes = {"127.0.0.1:8001"};  // host:port of HTTP
-  Duration timeout =
-      Duration::seconds(10);  // of a call with all its tries, beside a wait for a lock
-  std::string token = {};     // if the cluster controls access; or else:
-  std::string user = {};
-  std::string password = {};
-  bool tls = false;
-  std::string tls_authority = {};    // PEM file; empty: those that the system trusts
-  std::string tls_certificate = {};  // PEM files, if the servers ask for them
-  std::string tls_key = {};
-};
 
 struct LockSessionOptions {
   // The name of the owner. If it is empty, a unique one is generated. A name that is already in use
@@ -134,7 +120,10 @@ class LockSession {
  public:
   [[nodiscard]] static Result<std::unique_ptr<LockSession>> open(Database& database,
                                                                  LockSessionOptions options);
-  [[nodiscard]] static Result<std::unique_ptr<LockSession>> connect(const LockCluster& cluster,
+  // Takes the addresses and options of a Client; locks have no keyspace. The session has its own
+  // connections, so that no other call delays its renewals. A wait for a lock is added to
+  // `timeout`.
+  [[nodiscard]] static Result<std::unique_ptr<LockSession>> connect(const ClientOptions& cluster,
                                                                     LockSessionOptions options);
   ~LockSession();  // gives back all that it holds
   LockSession(const LockSession&) = delete;

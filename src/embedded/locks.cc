@@ -42,9 +42,6 @@ class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
         database_(database),
         patience_(std::min(Duration::nanos(options.lease.nanos() / 3), kTimeout)) {}
 
-  Result<locks::Owner> look(const std::string& after, locks::Asker) override {
-    return ask<locks::Owner>(lock::OwnerOf{who(), after}, {}, locks::owner_of);
-  }
   // If there is no leader for long, the request is repeated under its key, for as long as it may
   // wait.
   Result<uint64_t> acquire(locks::Claim& claim, const IsOver& is_over) override {
@@ -52,7 +49,7 @@ class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
     bool is_repeated = false;
     for (;;) {
       const Result<uint64_t> token = wait_for(claim, is_repeated, is_over);
-      if (is_forgotten(token.status())) {
+      if (locks::is_forgotten(token.status())) {
         const Result<uint64_t> granted = resume(claim, end, is_over);
         if (!granted.ok() || *granted != 0) {
           return granted;
@@ -69,35 +66,19 @@ class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
       std::this_thread::sleep_for(kPause);
     }
   }
-  Status send_back(const locks::Return& what, bool& is_forgotten_now) override {
-    const auto key = service::repeated(service::CommandKey::of(what.key), what.age());
-    const Result<uint64_t> left =
-        ask<uint64_t>(lock::Release{.who = who(), .name = what.name, .count = what.count},
-                      {.timeout = patience_, .key = key},
-                      [](const lock::Released& released) { return released.left; });
-    is_forgotten_now = is_forgotten(left.status());
-    return left.status();
-  }
 
  private:
   friend VerbDoor;
 
-  // With a key, a command survives a change of leader and counts once. The keeper thread settles
-  // too, so such a call must not cost the lease if it hangs.
+  // Calls on the node's thread and waits for the answer. The keeper thread settles too, so such a
+  // call must not cost the lease if it hangs.
   template <class T, class V, class Take>
-  Result<T> call(const V& verb, locks::Asker asker, Take take) {
+  Result<T> call(const V& verb, locks::Asker asker, const locks::Once& once, Take take) {
     service::CallOptions options;
     options.timeout = asker == locks::Asker::kSettler ? patience_ : options.timeout;
     if constexpr (!lock::Api::kIsQuery<V>) {
-      options.key = service::CommandKey::of(locks::new_key());
+      options.key = key_of(once, once.sent != Clock::time_point());
     }
-    return ask<T>(verb, options, take);
-  }
-
-  // Calls on the node's thread and waits for the answer. `take` converts it to T while its views
-  // are valid.
-  template <class T, class V, class Take>
-  Result<T> ask(const V& verb, const service::CallOptions& options, Take take) {
     std::promise<Result<T>> promise;
     database_.run_with_locks([&](lock::Api& api) {
       api.call(
@@ -109,22 +90,11 @@ class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
     return promise.get_future().get();
   }
 
-  // If the command is repeated under its key, it returns at once: granted, or with the ticket of
-  // its wait.
-  Result<Fate> ask_again(const locks::Claim& claim) {
-    const Result<Fate> fate = with_verb(claim, [&](auto verb) {
-      verb.background = true;
-      return ask<Fate>(verb, {.timeout = patience_, .key = key_of(claim, true)}, fate_in);
-    });
-    return is_forgotten(fate.status()) ? fate_of(claim, locks::Asker::kSettler) : fate;
-  }
-  static bool is_forgotten(const Status& status) {
-    return status.code() == Code::kUnknownOutcome && status.message() == service::kForgotten;
-  }
   // A repeated command may wait for as long as its time-out before it is applied.
-  static service::CommandKey key_of(const locks::Claim& claim, bool is_repeated) {
-    const auto key = service::CommandKey::of(claim.key);
-    return is_repeated ? service::repeated(key, claim.age() + kTimeout) : key;
+  static service::CommandKey key_of(const locks::Once& once, bool is_repeated) {
+    const auto key = service::CommandKey::of(once.key);
+    const Duration age = Duration::nanos((Clock::now() - once.sent).count());
+    return is_repeated ? service::repeated(key, age + kTimeout) : key;
   }
 
   // The callback may come after this function has given up, so it shares ownership of the promise.
@@ -133,7 +103,8 @@ class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
     std::future<Result<uint64_t>> token = promise->get_future();
     std::promise<uint64_t> begun;
     database_.run_with_locks([&](lock::Api& api) {
-      const service::CallOptions options = {.timeout = kTimeout, .key = key_of(claim, is_repeated)};
+      const service::CallOptions options = {.timeout = kTimeout,
+                                            .key = key_of(claim.once, is_repeated)};
       const auto done = [promise](const Result<lock::Acquired>& acquired, const service::Origin&) {
         promise->set_value(acquired.ok() ? Result<uint64_t>(acquired->token.value())
                                          : Result<uint64_t>(acquired.status()));

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The common parts of a client's calls: a request, and a place for its answer. `Core` is a
-// parameter because that of Client is private.
+// The common parts of a client's calls: a request, and a place for its answer.
 #pragma once
 
 #include <chrono>
@@ -10,8 +9,7 @@
 #include <vector>
 
 #include "base/hash.h"
-#include "clients/cpp/remote/request.h"
-#include "quorate/client.h"
+#include "clients/cpp/remote/core.h"
 
 namespace quorate::wire {
 
@@ -22,8 +20,36 @@ using Words = std::vector<std::string_view>;
                                      (reply.text.empty() ? "" : ": " + reply.text.substr(0, 100)));
 }
 
-[[nodiscard]] inline Time after(Duration timeout) {
-  return std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos());
+template <class T>
+[[nodiscard]] Result<T> as_number(Reply reply) {
+  if (reply.kind != Reply::Kind::kInteger) {
+    return not_expected(reply);
+  }
+  return static_cast<T>(reply.integer);
+}
+
+[[nodiscard]] inline Time after(Duration timeout) { return now() + client::nanos(timeout); }
+
+// Writes the command, behind its fence and its id if it has them.
+inline void set_command(const Words& words, const Fence* fence, std::string_view id,
+                        Request& request) {
+  std::string token;
+  std::string domain;
+  Words front;
+  if (fence != nullptr) {
+    token = std::to_string(fence->token);
+    domain = std::to_string(fence->domain);
+    front = {"FENCE", fence->lock, token, "DOMAIN", domain};
+  }
+  if (!id.empty()) {
+    front.insert(front.end(), {"ONCE", id});
+  }
+  request.writes = !id.empty();
+  request.words = front.size() + words.size();
+  append_head(request.words, request.bytes);
+  append_words(front, request.bytes);
+  request.behind_id = id.empty() ? 0 : request.bytes.size();
+  append_words(words, request.bytes);
 }
 
 // A request, and a slot for the answer, to which `read` converts the reply.
@@ -42,7 +68,7 @@ struct Call {
 };
 
 // Sends a read that any replica may answer to the next node in turn.
-template <class T, class Core>
+template <class T>
 Pending<T> read_at(Core& core, const Words& words, int slot, const GetOptions& how,
                    Result<T> (*read)(Reply)) {
   const Call<T> call(read, how.timeout == Duration() ? core.timeout() : how.timeout);
@@ -61,7 +87,7 @@ Pending<T> read_at(Core& core, const Words& words, int slot, const GetOptions& h
   return call.pending();
 }
 
-template <class T, class Core>
+template <class T>
 Pending<T> read_of(Core& core, const Words& words, std::string_view key, const GetOptions& how,
                    Result<T> (*read)(Reply)) {
   return read_at(core, words, slot_of(key), how, read);
@@ -73,37 +99,21 @@ struct Target {
   const Fence* fence;
 };
 
-template <class T, class Core>
+template <class T>
 Pending<T> write_of(Core& core, const Words& words, const Target& target,
                     Result<T> (*read)(Reply)) {
   const Call<T> call(read, core.timeout());
   call.request->slot = target.key.empty() ? -1 : slot_of(target.key);
-  call.request->writes = true;
-  const std::string id = core.next_id();
-  std::string token;
-  std::string domain;
-  Words all;
-  if (target.fence != nullptr) {
-    token = std::to_string(target.fence->token);
-    domain = std::to_string(target.fence->domain);
-    all = {"FENCE", target.fence->lock, token, "DOMAIN", domain};
-  }
-  all.insert(all.end(), {"ONCE", id});
-  Request& request = *call.request;
-  request.words = all.size() + words.size();
-  append_head(request.words, request.bytes);
-  append_words(all, request.bytes);
-  request.behind_id = request.bytes.size();
-  append_words(words, request.bytes);
+  set_command(words, target.fence, core.next_id(), *call.request);
   core.submit(call.request);
   return call.pending();
 }
 
 // Returns an error for a call that can never succeed: nothing is sent.
 template <class T>
-Pending<T> refused(const char* why) {
+Pending<T> refused(std::string why) {
   auto slot = std::make_shared<typename Pending<T>::Slot>();
-  slot->fill(Status(Code::kInvalidArgument, why));
+  slot->fill(Status(Code::kInvalidArgument, std::move(why)));
   return Pending<T>(std::move(slot));
 }
 

@@ -1,60 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// Converts the calls of a client to commands, and its options to those of the core.
+// Converts the calls of a client to commands.
 #include "quorate/client.h"
 
 #include "clients/cpp/remote/calls.h"
-#include "clients/cpp/remote/core.h"
 
 namespace quorate {
 namespace {
 
-namespace ssl = boost::asio::ssl;
+using wire::as_number;
 using wire::Call;
 using wire::not_expected;
 using wire::read_of;
 using wire::refused;
 using wire::Words;
 using wire::write_of;
-
-Result<std::shared_ptr<ssl::context>> make_tls(const ClientOptions& options) {
-  auto context = std::make_shared<ssl::context>(ssl::context::tls_client);
-  boost::system::error_code error;
-  context->set_verify_mode(ssl::verify_peer, error);
-  if (options.tls_authority.empty()) {
-    context->set_default_verify_paths(error);
-  } else {
-    context->load_verify_file(options.tls_authority, error);
-  }
-  if (!error && !options.tls_certificate.empty()) {
-    context->use_certificate_chain_file(options.tls_certificate, error);
-  }
-  if (!error && !options.tls_key.empty()) {
-    context->use_private_key_file(options.tls_key, ssl::context::pem, error);
-  }
-  if (error) {
-    return Status(Code::kInvalidArgument, "TLS: " + error.message());
-  }
-  return context;
-}
-
-void greet_with(const Words& words, wire::Link::Settings& settings) {
-  wire::append_command(words, settings.greeting);
-  ++settings.greetings;
-}
-
-// Adds the commands that log in and choose the keyspace.
-void read_greetings(const ClientOptions& options, wire::Link::Settings& settings) {
-  if (!options.token.empty()) {
-    greet_with({"AUTH", options.token}, settings);
-  } else if (!options.user.empty()) {
-    greet_with({"AUTH", options.user, options.password}, settings);
-  }
-  if (!options.keyspace.empty()) {
-    greet_with({"KV.USE", options.keyspace}, settings);
-  }
-}
-
-// ---- replies as what the calls promise --------------------------------------------------------
 
 Result<std::optional<std::string>> as_value(Reply reply) {
   if (reply.kind == Reply::Kind::kText) {
@@ -73,49 +32,17 @@ Result<bool> as_done(Reply reply) {
   return reply.kind == Reply::Kind::kText;
 }
 
-Result<bool> as_any(Reply reply) {
-  if (reply.kind != Reply::Kind::kInteger) {
-    return not_expected(reply);
-  }
-  return reply.integer != 0;
-}
-
-Result<int64_t> as_number(Reply reply) {
-  if (reply.kind != Reply::Kind::kInteger) {
-    return not_expected(reply);
-  }
-  return reply.integer;
-}
-
 Result<Reply> as_reply(Reply reply) { return reply; }
 
 }  // namespace
 
-Client::Client(std::unique_ptr<Core> core) : core_(std::move(core)) {}
+Client::Client(std::unique_ptr<wire::Core> core) : core_(std::move(core)) {}
 Client::~Client() = default;
 
 Result<std::unique_ptr<Client>> Client::connect(const ClientOptions& options) {
-  std::vector<wire::Address> seeds;
-  for (const std::string& node : options.nodes) {
-    const std::optional<wire::Address> address = wire::parse_address(node);
-    if (!address.has_value()) {
-      return Status(Code::kInvalidArgument, "'" + node + "' is not host:port");
-    }
-    seeds.push_back(*address);
-  }
-  if (seeds.empty()) {
-    return Status(Code::kInvalidArgument, "a client needs a node to begin with");
-  }
-  wire::Link::Settings settings;
-  settings.silence_max = std::chrono::nanoseconds(options.silence_max.nanos());
-  read_greetings(options, settings);
-  if (options.tls) {
-    Result<std::shared_ptr<ssl::context>> tls = make_tls(options);
-    RETURN_IF_ERROR(tls);
-    settings.tls = std::move(*tls);
-  }
-  auto core = std::make_unique<Core>(options, std::move(seeds), settings);
-  return std::unique_ptr<Client>(new Client(std::move(core)));
+  Result<std::unique_ptr<wire::Core>> core = wire::Core::open(options, false);
+  RETURN_IF_ERROR(core);
+  return std::unique_ptr<Client>(new Client(std::move(*core)));
 }
 
 std::vector<std::string> Client::nodes() const {
@@ -149,15 +76,16 @@ Pending<bool> Client::set(std::string_view key, std::string_view value, const Se
 }
 
 Pending<bool> Client::remove(std::string_view key, const Fence* fence) {
-  return write_of(*core_, {"DEL", key}, {key, fence}, as_any);
+  return write_of(*core_, {"DEL", key}, {key, fence}, as_number<bool>);
 }
 
 Pending<bool> Client::touch(std::string_view key, Duration ttl) {
-  return write_of(*core_, {"PEXPIRE", key, std::to_string(ttl.millis())}, {key, nullptr}, as_any);
+  return write_of(*core_, {"PEXPIRE", key, std::to_string(ttl.millis())}, {key, nullptr},
+                  as_number<bool>);
 }
 
 Pending<int64_t> Client::increment(std::string_view key, int64_t by, const Fence* fence) {
-  return write_of(*core_, {"INCRBY", key, std::to_string(by)}, {key, fence}, as_number);
+  return write_of(*core_, {"INCRBY", key, std::to_string(by)}, {key, fence}, as_number<int64_t>);
 }
 
 Pending<Reply> Client::read(const std::vector<std::string>& words, size_t key_at) {

@@ -3,11 +3,11 @@
 // in pages, by indexes.
 #include "clients/cpp/remote/calls.h"
 #include "clients/cpp/remote/command.h"
-#include "clients/cpp/remote/core.h"
 
 namespace quorate {
 namespace {
 
+using wire::as_number;
 using wire::Command;
 using wire::not_expected;
 using wire::read_at;
@@ -87,15 +87,6 @@ Result<bool> as_removed(Reply reply) {
   return expected(is_map(reply), number_of(reply, "count") > 0, reply);
 }
 
-Result<uint64_t> as_count(Reply reply) {
-  const auto count = static_cast<uint64_t>(reply.integer);
-  return expected(reply.kind == Reply::Kind::kInteger, count, reply);
-}
-
-Result<bool> as_changed(Reply reply) {
-  return expected(reply.kind == Reply::Kind::kInteger, reply.integer != 0, reply);
-}
-
 // PTTL: -2 for no key, -1 for no end.
 Result<std::optional<Duration>> as_ttl(Reply reply) {
   if (reply.kind != Reply::Kind::kInteger) {
@@ -170,7 +161,7 @@ std::string_view key_of(const Txn& txn) {
 // ---- one key -----------------------------------------------------------------------------------
 
 Pending<bool> Client::persist(std::string_view key) {
-  return write_of(*core_, {"PERSIST", key}, {key, nullptr}, as_changed);
+  return write_of(*core_, {"PERSIST", key}, {key, nullptr}, as_number<bool>);
 }
 
 Pending<std::optional<Duration>> Client::ttl(std::string_view key) {
@@ -224,7 +215,8 @@ Pending<uint64_t> Client::put_many(const Pairs& pairs, const ManyOptions& option
   }
   command.add_ttl(options.ttl);
   command.add_if("NX", options.if_absent);
-  return write_of(*core_, command.words(), {pairs.front().first, options.fence}, as_count);
+  return write_of(*core_, command.words(), {pairs.front().first, options.fence},
+                  as_number<uint64_t>);
 }
 
 Pending<std::vector<std::optional<Entry>>> Client::get_many(const Keys& keys,
@@ -243,7 +235,7 @@ Pending<uint64_t> Client::remove_many(const Keys& keys, const Fence* fence) {
   }
   Words words = {"KV.MDEL"};
   words.insert(words.end(), keys.begin(), keys.end());
-  return write_of(*core_, words, {keys.front(), fence}, as_count);
+  return write_of(*core_, words, {keys.front(), fence}, as_number<uint64_t>);
 }
 
 Pending<uint64_t> Client::touch_many(const Keys& keys, Duration ttl) {
@@ -253,7 +245,7 @@ Pending<uint64_t> Client::touch_many(const Keys& keys, Duration ttl) {
   const std::string millis = std::to_string(ttl.millis());
   Words words = {"KV.MTOUCH", millis};
   words.insert(words.end(), keys.begin(), keys.end());
-  return write_of(*core_, words, {keys.front(), nullptr}, as_count);
+  return write_of(*core_, words, {keys.front(), nullptr}, as_number<uint64_t>);
 }
 
 Pending<Page> Client::scan(const ScanOptions& options, const GetOptions& how) {
@@ -270,11 +262,11 @@ Pending<Page> Client::scan(const ScanOptions& options, const GetOptions& how) {
 Pending<bool> Client::create_index(std::string_view index, std::string_view field, bool unique) {
   Command command = {"KV.CREATEINDEX", index, field};
   command.add_if("UNIQUE", unique);
-  return write_of(*core_, command.words(), {{}, nullptr}, as_changed);
+  return write_of(*core_, command.words(), {{}, nullptr}, as_number<bool>);
 }
 
 Pending<bool> Client::drop_index(std::string_view index) {
-  return write_of(*core_, {"KV.DROPINDEX", index}, {{}, nullptr}, as_changed);
+  return write_of(*core_, {"KV.DROPINDEX", index}, {{}, nullptr}, as_number<bool>);
 }
 
 Pending<std::vector<IndexInfo>> Client::indexes() {

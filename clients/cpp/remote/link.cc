@@ -6,6 +6,8 @@
 #include <boost/asio/ssl/error.hpp>
 #include <boost/asio/write.hpp>
 
+#include "clients/cpp/tls.h"
+
 namespace quorate::wire {
 namespace {
 
@@ -16,44 +18,28 @@ constexpr size_t kReadBytes = 64u << 10;
 constexpr size_t kWriteBytesMax = 1u << 20;  // at once; larger commands go alone
 constexpr auto kRest = std::chrono::milliseconds(100);
 
-Time now() { return std::chrono::steady_clock::now(); }
-
-// The certificate must be for this host: a name, or an address, which SNI must not contain.
-bool expect_host(SSL* tls, std::string host) {
-  boost::system::error_code no_address;
-  (void)asio::ip::make_address(host, no_address);
-  if (!no_address) {
-    return X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(tls), host.c_str()) == 1;
-  }
-  return SSL_ctrl(tls, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, host.data()) == 1 &&
-         SSL_set1_host(tls, host.c_str()) == 1;
-}
-
-// The fault of the node's certificate, after a handshake that failed.
-std::string verdict_on(const SSL* tls) {
-  const long code = SSL_get_verify_result(tls);
-  return code == X509_V_OK ? "" : std::string(": ") + X509_verify_cert_error_string(code);
-}
-
-}  // namespace
-
-void append_attempt(Request& request, Time now, std::string& out) {
-  const bool is_first = request.begun == Time();
+// Appends the command for the next attempt. A cluster may have forgotten the id of a write, so a
+// repetition says how old it is: then it is refused rather than done twice.
+void append_attempt(Request& request, std::string& out) {
+  const client::LeaseClock::time_point time = client::LeaseClock::now();
+  const bool is_first = request.begun == client::LeaseClock::time_point();
   if (is_first) {
-    request.begun = now;
+    request.begun = time;
   }
   if (is_first || request.behind_id == 0) {
     out += request.bytes;
     return;
   }
   const std::string age = std::to_string(
-      std::chrono::duration_cast<std::chrono::milliseconds>(now - request.begun).count());
+      std::chrono::duration_cast<std::chrono::milliseconds>(time - request.begun).count());
   const size_t first_word = request.bytes.find('$');
   append_head(request.words + 2, out);
   out.append(request.bytes, first_word, request.behind_id - first_word);
   append_words({"AGE", age}, out);
   out.append(request.bytes, request.behind_id);
 }
+
+}  // namespace
 
 Link::Link(asio::io_context& loop, std::string host, std::string port, const Settings& settings,
            Owner& owner)
@@ -74,7 +60,11 @@ auto Link::guarded(Then then) {
   };
 }
 
-void Link::add(RequestRef request) { waiting_.push_back(std::move(request)); }
+void Link::add(RequestRef request) {
+  const bool is_idle = waiting_.empty() && owed_.empty();
+  silence_max_ = std::min(is_idle ? settings_.silence_max : silence_max_, request->silence_max);
+  waiting_.push_back(std::move(request));
+}
 
 void Link::flush() {
   if (waiting_.empty()) {
@@ -96,10 +86,12 @@ void Link::close() {
 
 void Link::check(Time time) {
   const bool owes = state_ == State::kConnecting || !owed_.empty() || writing_;
-  if (state_ != State::kIdle && owes && !is_resting_ && time - heard_ > settings_.silence_max) {
+  if (state_ != State::kIdle && owes && !is_resting_ && time - heard_ > silence_max_) {
     fail("it says nothing");
   }
 }
+
+void Link::note_alive() { heard_ = state_ == State::kOpen ? now() : heard_; }
 
 void Link::connect() {
   state_ = State::kConnecting;
@@ -124,7 +116,7 @@ void Link::on_connected() {
     return greet();
   }
   wire_->tls.emplace(wire_->socket, *settings_.tls);
-  if (!expect_host(wire_->tls->native_handle(), host_)) {
+  if (!client::expect_host(wire_->tls->native_handle(), host_)) {
     return fail("TLS: no certificate can be for this host", Code::kUnauthenticated);
   }
   wire_->tls->async_handshake(
@@ -132,7 +124,8 @@ void Link::on_connected() {
         // A refused certificate is not retried.
         const bool refused = error.category() == asio::error::get_ssl_category();
         const Code code = refused ? Code::kUnauthenticated : Code::kUnavailable;
-        error ? fail("TLS: " + error.message() + verdict_on(wire_->tls->native_handle()), code)
+        error ? fail("TLS: " + error.message() + client::verdict_on(wire_->tls->native_handle()),
+                     code)
               : greet();
       }));
 }
@@ -156,7 +149,7 @@ void Link::write() {
     if (!request->done) {
       continue;  // its time is over
     }
-    append_attempt(*request, now(), wire_->out);
+    append_attempt(*request, wire_->out);
     request->reached = true;
     owed_.push_back(std::move(request));
   }

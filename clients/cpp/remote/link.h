@@ -49,7 +49,9 @@ class Link : public std::enable_shared_from_this<Link> {
   // Reads on, if a stream had no room.
   void resume();
   // Looks whether the node has been silent for too long.
-  void check(Time now);
+  void check(Time time);
+  // The node has responded on another connection, so its silence begins again.
+  void note_alive();
   [[nodiscard]] Time rests_until() const { return rests_until_; }
 
  private:
@@ -99,7 +101,8 @@ class Link : public std::enable_shared_from_this<Link> {
   bool writing_ = false;
   bool is_resting_ = false;  // a stream has no room
   ReplyParser parser_;
-  Time heard_;  // or, if nothing was owed, when that began
+  Time heard_;                              // or, if nothing was owed, when that began
+  std::chrono::nanoseconds silence_max_{};  // the least of its requests, since it was idle
   Time rests_until_;
 };
 

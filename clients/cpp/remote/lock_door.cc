@@ -5,10 +5,16 @@
 #include <thread>
 
 #include "clients/cpp/http_client.h"
+#include "state/sessions.h"
 
 namespace quorate::locks {
 
 std::string new_key() { return client::new_idempotency_key(); }
+
+// A Redis reply has the code in front of the text.
+bool is_forgotten(const Status& status) {
+  return status.code() == Code::kUnknownOutcome && status.message().ends_with(service::kForgotten);
+}
 
 // The session had `item.held` of a lock before the claim, so whatever is more comes from it.
 Result<Door::Fate> Door::fate_of(const Claim& claim, Asker asker) {
@@ -37,9 +43,8 @@ Result<Door::Fate> Door::fate_of(const Claim& claim, Asker asker) {
 }
 
 Status Door::give_back(const Return& what) {
-  bool is_forgotten = false;
-  const Status status = send_back(what, is_forgotten);
-  if (!is_forgotten) {
+  const Status status = send_back(what);
+  if (!is_forgotten(status)) {
     return status;
   }
   uint64_t left = 0;

@@ -29,24 +29,27 @@ struct Item {
 
 // A new unique key for a claim or a return.
 [[nodiscard]] std::string new_key();
+// True if the cluster may have done the command and has forgotten its key.
+[[nodiscard]] bool is_forgotten(const Status& status);
+
+// The key under which a command counts once.
+struct Once {
+  std::string key = new_key();
+  client::LeaseClock::time_point sent = {};  // first with this key; zero: this is the first time
+};
 
 // An acquire or an upgrade in a form that can be repeated: with one key it counts once.
 struct Claim {
   std::vector<Item> items;
   Duration wait = {};
-  bool is_upgrade = false;                   // of the one item
-  std::string key = {};                      // of the newest try
-  client::LeaseClock::time_point sent = {};  // first with this key
-  uint64_t ticket = 0;                       // of the wait that it continues; 0: of none
+  bool is_upgrade = false;  // of the one item
+  Once once = {.key = {}};  // of the newest try
+  uint64_t ticket = 0;      // of the wait that it continues; 0: of none
 
   void begin(Duration the_wait, uint64_t the_ticket = 0) {
     wait = the_wait;
     ticket = the_ticket;
-    key = new_key();
-    sent = client::LeaseClock::now();
-  }
-  [[nodiscard]] Duration age() const {
-    return Duration::nanos((client::LeaseClock::now() - sent).count());
+    once = {.sent = client::LeaseClock::now()};
   }
 };
 
@@ -56,12 +59,7 @@ struct Return {
   uint64_t count = 1;
   uint64_t kept =
       0;  // how often the owner has the lock afterwards, if that is known; else UINT64_MAX
-  std::string key = new_key();
-  client::LeaseClock::time_point since = client::LeaseClock::now();
-
-  [[nodiscard]] Duration age() const {
-    return Duration::nanos((client::LeaseClock::now() - since).count());
-  }
+  Once once = {.sent = client::LeaseClock::now()};
 };
 
 // The locks that an owner holds at the moment, and its wait.
@@ -113,7 +111,7 @@ class Door {
                                                     const std::string& owner) = 0;
 
  protected:
-  [[nodiscard]] virtual Status send_back(const Return& what, bool& is_forgotten) = 0;
+  [[nodiscard]] virtual Status send_back(const Return& what) = 0;
   // The cluster forgets the key of a claim after a while, but the owner shows what became of it.
   struct Fate {
     uint64_t token = 0;   // 0: it was not granted

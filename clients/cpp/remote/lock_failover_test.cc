@@ -41,8 +41,8 @@ class LeaderIsKilled : public ::testing::Test {
     for (uint32_t node = 1; node <= kNodes; ++node) {
       members += (node == 1 ? "" : ",") + std::to_string(node) + "=" + at(ports[node - 1]) +
                  ",http=" + at(ports[kNodes + node - 1]);
-      cluster_.nodes.push_back(at(ports[kNodes + node - 1]));
-      keys_.nodes.push_back(at(ports[2 * kNodes + node - 1]));
+      http_.push_back(at(ports[kNodes + node - 1]));
+      cluster_.nodes.push_back(at(ports[2 * kNodes + node - 1]));
     }
     EXPECT_EQ(pipe(gate_.data()), 0);
     std::vector<DatabaseOptions> options;
@@ -51,8 +51,8 @@ class LeaderIsKilled : public ::testing::Test {
                          .node = node,
                          .settings = {{"cluster.nodes", members},
                                       {"raft.listen", at(ports[node - 1])},
-                                      {"http.listen", cluster_.nodes[node - 1]},
-                                      {"resp.listen", keys_.nodes[node - 1]}},
+                                      {"http.listen", http_[node - 1]},
+                                      {"resp.listen", cluster_.nodes[node - 1]}},
                          .http = true});
       // The processes are started before this one has threads, which a fork would not copy.
       processes_[node - 1] = node == here ? 0 : start(options.back());
@@ -63,7 +63,7 @@ class LeaderIsKilled : public ::testing::Test {
       EXPECT_TRUE(opened.ok()) << opened.status().to_string();
       database_ = std::move(*opened);
     }
-    cluster_.timeout = keys_.timeout = Duration::seconds(60);
+    cluster_.timeout = Duration::seconds(60);
   }
   ~LeaderIsKilled() override {
     database_.reset();
@@ -112,7 +112,7 @@ class LeaderIsKilled : public ::testing::Test {
   }
   // The leader of the group that answers this read.
   [[nodiscard]] uint32_t leader_of(const std::string& target) const {
-    client::HttpClient http({.nodes = cluster_.nodes, .timeout = cluster_.timeout});
+    client::HttpClient http({.nodes = http_, .timeout = cluster_.timeout});
     const Result<client::Answer> answer = http.call({.target = target, .idempotent = true});
     EXPECT_TRUE(answer.ok()) << answer.status().to_string();
     const std::string text(answer.ok() ? answer->header("Quorate-Node").value_or("") : "");
@@ -129,8 +129,8 @@ class LeaderIsKilled : public ::testing::Test {
   void exclude_each_other(const Open& open, const std::string& stats);
 
   std::string directory_;
-  LockCluster cluster_ = {.nodes = {}};
-  ClientOptions keys_ = {.nodes = {}};
+  std::vector<std::string> http_;
+  ClientOptions cluster_ = {.nodes = {}};
   std::array<pid_t, kNodes> processes_ = {};
   std::array<pid_t, kNodes> spares_ = {};  // each begins when it can read from the gate
   std::array<int, 2> gate_ = {};
@@ -208,7 +208,7 @@ TEST_F(LeaderIsKilled, readers_and_writers_exclude_each_other_still) {
 
 // A session asks for the addresses of the other nodes, though not in its first second.
 TEST_F(LeaderIsKilled, a_session_goes_on_at_a_node_that_it_was_not_given) {
-  LockCluster given = cluster_;
+  ClientOptions given = cluster_;
   given.nodes.resize(1);
   const auto session = LockSession::connect(given, {.lease = Duration::seconds(60)});
   ASSERT_TRUE(session.ok()) << session.status().to_string();
@@ -249,7 +249,7 @@ TEST_F(LeaderIsKilled, a_barrier_counts_each_once_still) {
   std::vector<std::thread> threads;
   for (uint32_t party = 0; party < kParties; ++party) {
     threads.emplace_back([&] {
-      const auto client = Client::connect(keys_);
+      const auto client = Client::connect(cluster_);
       ASSERT_TRUE(client.ok()) << client.status().to_string();
       Barrier barrier(**client, "start", kParties);
       for (uint32_t round = 0; round < kRounds; ++round) {

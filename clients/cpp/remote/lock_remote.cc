@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-// The lock interface to a cluster in other processes, over HTTP.
+// The lock interface to a cluster in other processes. Each verb is one LOCK.CALL
+// (service/lock/edge/resp.cc), which a core of the session's own sends and repeats.
 #include <unistd.h>
 
 #include <algorithm>
-#include <optional>
+#include <future>
 #include <thread>
 
-#include "clients/cpp/other_nodes.h"
+#include "clients/cpp/remote/calls.h"
 #include "clients/cpp/remote/lock_state.h"
 #include "clients/cpp/remote/lock_verbs.h"
-#include "clients/cpp/verbs.h"
+#include "clients/cpp/remote/verbs.h"
 
 namespace quorate {
 namespace {
@@ -19,44 +20,39 @@ using Clock = client::LeaseClock;
 using client::left_until;
 using client::nanos;
 
-// The pause before another node is asked, after a node ended a wait together with its connection.
+// The pause before a new wait, after a node ended one together with its connection.
 constexpr std::chrono::milliseconds kPause(50);
+// How often a waiting call checks whether it may continue.
+constexpr std::chrono::milliseconds kBetweenChecks(100);
 
 std::string new_owner() {
   char host[129] = {};
   (void)gethostname(host, sizeof host - 1);
-  return std::string(host) + ":" + std::to_string(getpid()) + ":" +
-         client::new_idempotency_key().substr(0, 8);
+  return std::string(host) + ":" + std::to_string(getpid()) + ":" + locks::new_key().substr(0, 8);
 }
 
-client::Options options_of(const LockCluster& cluster) {
-  client::Options options;
-  options.nodes = cluster.nodes;
-  options.timeout = cluster.timeout;
-  options.try_timeout = std::min(options.try_timeout, cluster.timeout);
-  options.tls = cluster.tls;
-  options.tls_authority = cluster.tls_authority;
-  options.tls_certificate = cluster.tls_certificate;
-  options.tls_key = cluster.tls_key;
-  options.token = cluster.token;
-  options.user = cluster.user;
-  options.password = cluster.password;
-  options.others = std::make_shared<client::OtherNodes>();
-  return options;
+bool passes_for_call(const Status& error) {
+  return row_of(error.code()).retry != Retry::kNo && !locks::is_forgotten(error);
+}
+
+// A timeout or a deadlock is the result of a claim, and no error of the environment.
+bool passes_for_claim(const Status& error) {
+  return passes_for_call(error) && error.code() != Code::kTimeout &&
+         error.code() != Code::kDeadlock;
+}
+
+// An owner that was made for the wait ends with it.
+bool says_cancelled(const Status& error) {
+  return error.message() == lock::kWaitCancelled || error.message() == lock::kOwnerEnded;
 }
 
 class RemoteDoor final : public locks::VerbDoor<RemoteDoor> {
  public:
-  RemoteDoor(const LockCluster& cluster, const LockSessionOptions& session)
+  RemoteDoor(std::unique_ptr<wire::Core> core, const LockSessionOptions& session)
       : VerbDoor(session),
-        options_(options_of(cluster)),
-        client_(options_),
-        heart_(patience_of(options_, session.lease)),
-        back_(patience_of(options_, session.lease)) {}
-
-  Result<locks::Owner> look(const std::string& after, locks::Asker asker) override {
-    return call<locks::Owner>(lock::OwnerOf{who(), after}, asker, locks::owner_of);
-  }
+        domain_word_(std::to_string(session.domain)),
+        lease_(session.lease),
+        core_(std::move(core)) {}
 
   // If an answer is lost, the request is repeated under its key, so that it counts once and its
   // wait continues. If a node ended the wait with the connection, a new wait begins with the
@@ -64,109 +60,127 @@ class RemoteDoor final : public locks::VerbDoor<RemoteDoor> {
   Result<uint64_t> acquire(locks::Claim& claim, const IsOver& is_over) override {
     const Clock::time_point end = Clock::now() + nanos(claim.wait);
     for (;;) {
-      client::Call how = client::with_key(claim.key);
-      how.waits = true;
-      how.is_over = is_over;
-      std::optional<client::HttpClient> patient;
-      if (claim.wait > Duration()) {
-        patient.emplace(patience_for(claim.wait));
+      const wire::RequestRef request =
+          with_verb(claim, [&](const auto& verb) { return request_of(verb, claim.once.key); });
+      request->waits = std::chrono::ceil<std::chrono::milliseconds>(nanos(claim.wait));
+      request->deadline += request->waits;
+      request->passes = passes_for_claim;
+      const Response response = exchange(request, is_over);
+      const auto said = client::received<lock::Acquired>(response.body);
+      if (said.ok()) {
+        // Missing fields read as zero, which must not pass for a grant.
+        return said->token.none() ? Result<uint64_t>(wire::not_expected({})) : said->token.value();
       }
-      client::HttpClient& http = patient.has_value() ? *patient : client_;
-      const Result<Fate> fate = send_claim(http, claim, how, false);
-      if (http.is_forgotten()) {
+      if (locks::is_forgotten(said.status())) {
         const Result<uint64_t> token = resume(claim, end, is_over);
         if (!token.ok() || *token != 0) {
           return token;
         }
-        continue;
+      } else if (response.was_cut && says_cancelled(said.status()) &&
+                 left_until(end) > Duration()) {
+        std::this_thread::sleep_for(kPause);
+        claim.begin(left_until(end));
+      } else {
+        return said.status();
       }
-      if (!http.is_wait_cut() || left_until(end) == Duration()) {
-        RETURN_IF_ERROR(fate);
-        return fate->token;
-      }
-      std::this_thread::sleep_for(kPause);
-      claim.begin(left_until(end));
     }
-  }
-  Status send_back(const locks::Return& what, bool& is_forgotten) override {
-    client::Call how = client::with_key(what.key);
-    how.age = what.age();
-    const Status status = client::ask(back_, lock::Release{who(), what.name, what.count}, how);
-    is_forgotten = back_.is_forgotten();
-    return status;
   }
 
  private:
   friend VerbDoor;
 
+  struct Response {
+    Result<std::shared_ptr<client::Body>> body;
+    bool was_cut = false;  // an earlier attempt reached a node, and got no result
+  };
+
   template <class T, class V, class Take>
-  Result<T> call(const V& verb, locks::Asker asker, Take take) {
-    client::HttpClient& http = asker == locks::Asker::kKeeper    ? heart_
-                               : asker == locks::Asker::kSettler ? back_
-                                                                 : client_;
+  Result<T> call(const V& verb, locks::Asker asker, const locks::Once& once, Take take) {
     const bool is_query = V::kVerb.http.starts_with("GET");
-    const auto answer =
-        client::ask(http, verb, is_query ? client::Call{.idempotent = true} : client::with_key());
+    const wire::RequestRef request = request_of(verb, is_query ? "" : once.key);
+    request->begun = once.sent;
+    if (asker != locks::Asker::kSession) {  // an attempt that hangs must not cost the lease
+      request->deadline = std::min(request->deadline, wire::after(lease_ / 3));
+      request->silence_max = nanos(lease_ / 6);
+    }
+    const auto answer = client::received<client::AnswerOf<V>>(exchange(request, {}).body);
     RETURN_IF_ERROR(answer);
     return take(*answer);
   }
 
-  Result<Fate> send_claim(client::HttpClient& http, const locks::Claim& claim,
-                          const client::Call& how, bool in_background) {
-    const auto said = with_verb(claim, [&](auto verb) {
-      verb.background = in_background;
-      return client::ask(http, verb, how);
-    });
-    RETURN_IF_ERROR(said);
-    // Missing fields read as zero, which must not pass for a grant.
-    const Fate fate = fate_in(*said);
-    if (fate.token == 0 && (!in_background || fate.ticket == 0)) {
-      return Status(Code::kCorrupted, "the answer holds no token");
+  // A route without fields in its path has all of them in the body, except for the domain.
+  template <class V>
+  wire::RequestRef request_of(const V& verb, std::string_view key) {
+    static constexpr service::Verb kBareRoute = {.name = {}, .text = {}, .http = "POST /"};
+    const std::string body = client::call_of(kBareRoute, client::Fields(verb), {}).body;
+    const auto request = std::make_shared<wire::Request>();
+    request->deadline = wire::after(core_->timeout());
+    request->passes = passes_for_call;
+    const std::lock_guard guard(mutex_);
+    wire::set_command({"LOCK.CALL", cluster_, V::kVerb.name, domain_word_, body}, nullptr, key,
+                      *request);
+    return request;
+  }
+
+  Response exchange(const wire::RequestRef& request, const IsOver& is_over) {
+    std::promise<Response> promise;
+    std::future<Response> response = promise.get_future();
+    request->done = [this, &tried = *request,
+                     promise = std::move(promise)](wire::Parsed reply) mutable {
+      promise.set_value({read(std::move(reply), tried), tried.doubtful});
+    };
+    core_->submit(request);
+    while (is_over && response.wait_for(kBetweenChecks) != std::future_status::ready) {
+      if (is_over()) {
+        core_->drop(request);
+        break;
+      }
     }
-    return fate;
+    return response.get();
   }
 
-  // An attempt that hangs must not cost the lease.
-  static client::Options patience_of(client::Options options, Duration lease) {
-    options.timeout = std::min(options.timeout, Duration::nanos(lease.nanos() / 3));
-    options.try_timeout = std::min(options.try_timeout, Duration::nanos(lease.nanos() / 6));
-    return options;
+  // The reply has the identity of the cluster, and the fields of the answer.
+  Result<std::shared_ptr<client::Body>> read(wire::Parsed reply, const wire::Request& tried) {
+    if (!reply.ok()) {
+      const Code code = reply.status().code();
+      const std::string word = std::string(row_of(code).resp) + " ";
+      const std::string& text = reply.status().message();
+      // To the caller of a claim, kTimeout would say that the lock is taken.
+      return Status(code == Code::kTimeout && !tried.reached ? Code::kUnavailable : code,
+                    text.substr(text.starts_with(word) ? word.size() : 0));
+    }
+    if (reply->items.size() != 2) {
+      return wire::not_expected(*reply);
+    }
+    if (const std::lock_guard guard(mutex_); cluster_ == kAnyCluster) {
+      cluster_ = reply->items[0].text;
+    }
+    return wire::body_of({}, std::move(reply->items[1]));
   }
 
-  // If the request is repeated under its key, it returns at once: granted, or with the ticket of
-  // its wait.
-  Result<Fate> ask_again(const locks::Claim& claim) {
-    client::Call how = client::with_key(claim.key);
-    how.age = claim.age();
-    const Result<Fate> fate = send_claim(back_, claim, how, true);
-    return back_.is_forgotten() ? fate_of(claim, locks::Asker::kSettler) : fate;
-  }
+  static constexpr std::string_view kAnyCluster = "any";
 
-  // For a client whose calls may take so long.
-  [[nodiscard]] client::Options patience_for(Duration wait) const {
-    client::Options options = options_;
-    options.timeout = options.try_timeout = wait + options_.timeout;
-    return options;
-  }
-
-  const client::Options options_;
-  client::HttpClient client_;
-  client::HttpClient heart_;  // the keeper's
-  client::HttpClient back_;   // for what is given back, by either thread
+  const std::string domain_word_;
+  const Duration lease_;
+  std::mutex mutex_;
+  // The cluster that responded first; guarded by mutex_. Nodes of any other one refuse the session.
+  std::string cluster_{kAnyCluster};
+  const std::unique_ptr<wire::Core> core_;  // its thread uses the members above
 };
 
 }  // namespace
 
-Result<std::unique_ptr<LockSession>> LockSession::connect(const LockCluster& cluster,
+Result<std::unique_ptr<LockSession>> LockSession::connect(const ClientOptions& cluster,
                                                           LockSessionOptions options) {
-  if (cluster.nodes.empty()) {
-    return Status(Code::kInvalidArgument, "a session needs a node to begin with");
-  }
+  ClientOptions own = cluster;
+  own.keyspace.clear();
+  Result<std::unique_ptr<wire::Core>> core = wire::Core::open(own, true);
+  RETURN_IF_ERROR(core);
   const bool is_named = !options.owner.empty();
   if (!is_named) {
     options.owner = new_owner();
   }
-  auto door = std::make_unique<RemoteDoor>(cluster, options);
+  auto door = std::make_unique<RemoteDoor>(std::move(*core), options);
   return State::open(std::make_unique<State>(std::move(door), std::move(options), is_named));
 }
 

@@ -2,9 +2,10 @@
 // VerbDoor: the part of a Door that is the same wherever the cluster is: which declared verb a call
 // becomes, and what its answer means. `Self` carries the verbs, and decides on waits and retries:
 //
-//   Result<T> call<T>(verb, asker, take)   sends a query, or a command with a new key. `take`
-//                                          converts the answer to T while its views are valid
-//   Result<Fate> ask_again(claim)          repeats a claim under its key, without waiting
+//   Result<T> call<T>(verb, asker, once, take)
+//
+// sends a query, or a command under the key `once`. `take` converts the answer to T while its views
+// are valid.
 #pragma once
 
 #include <string>
@@ -33,6 +34,9 @@ class VerbDoor : public Door {
   Result<Duration> lease() override {
     return send(lock::OwnerOf{who()}, [](const lock::OwnerDetails& owner) { return owner.lease; });
   }
+  Result<Owner> look(const std::string& after, Asker asker) override {
+    return send(lock::OwnerOf{who(), after}, owner_of, asker);
+  }
   Result<bool> open(Duration lease) override {
     return send(lock::Open{who(), lease}, [](const lock::Owned& owned) { return owned.opened; });
   }
@@ -44,7 +48,7 @@ class VerbDoor : public Door {
     (void)send(lock::Close{who()}, [](const lock::Closed&) { return true; });
   }
   Result<uint64_t> settle(const Claim& claim) override {
-    const Result<Fate> fate = static_cast<Self&>(*this).ask_again(claim);
+    const Result<Fate> fate = ask_again(claim);
     RETURN_IF_ERROR(fate);
     if (fate->ticket == 0) {
       return fate->token;
@@ -79,21 +83,36 @@ class VerbDoor : public Door {
   }
 
  protected:
+  Status send_back(const Return& what) override {
+    const auto left = [](const lock::Released& released) { return released.left; };
+    return send(lock::Release{who(), what.name, what.count}, left, Asker::kSettler, what.once)
+        .status();
+  }
   [[nodiscard]] lock::OwnerRef who() const { return {domain_, owner_}; }
   // Returns what `use` returns for the verb of the claim.
   template <class Use>
   auto with_verb(const Claim& claim, Use use) const {
     return claim.is_upgrade ? use(upgrade_of(claim, who())) : use(acquire_of(claim, who()));
   }
-  static Fate fate_in(const lock::Acquired& said) {
-    return said.granted ? Fate{.token = said.token.value()} : Fate{.ticket = said.ticket.value()};
-  }
 
  private:
   template <class V, class Take>
-  auto send(const V& verb, Take take, Asker asker = Asker::kSession) {
+  auto send(const V& verb, Take take, Asker asker = Asker::kSession, const Once& once = {})
+      -> Result<std::invoke_result_t<Take, const typename V::Answer&>> {
     using T = std::invoke_result_t<Take, const typename V::Answer&>;
-    return static_cast<Self&>(*this).template call<T>(verb, asker, take);
+    return static_cast<Self&>(*this).template call<T>(verb, asker, once, take);
+  }
+  // If a claim is repeated under its key in the background, it returns at once: granted, or with
+  // the ticket of its wait.
+  Result<Fate> ask_again(const Claim& claim) {
+    const auto fate_in = [](const lock::Acquired& said) {
+      return said.granted ? Fate{.token = said.token.value()} : Fate{.ticket = said.ticket.value()};
+    };
+    const Result<Fate> fate = with_verb(claim, [&](auto verb) {
+      verb.background = true;
+      return send(verb, fate_in, Asker::kSettler, claim.once);
+    });
+    return is_forgotten(fate.status()) ? fate_of(claim, Asker::kSettler) : fate;
   }
 
   const lock::DomainId domain_;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the locks of a cluster that is reached over HTTP, and of the recipes that use them.
+// Tests of the locks of a cluster that is reached over its Redis port, and of the recipes that use
+// them.
 #include <arpa/inet.h>
 #include <gtest/gtest.h>
 #include <sys/socket.h>
@@ -40,16 +41,16 @@ class RemoteLocks : public ::testing::Test {
     std::filesystem::remove_all(directory_);
     // Some tests open it again, and nobody else must have taken its port.
     start("127.0.0.1:" + std::to_string(free_ports(1).front()));
-    cluster_.nodes = {"127.0.0.1:" + std::to_string(database_->http_port())};
+    cluster_.nodes = {"127.0.0.1:" + std::to_string(database_->resp_port())};
   }
   ~RemoteLocks() override {
     database_.reset();
     std::filesystem::remove_all(directory_);
   }
-  void start(const std::string& http) {
+  void start(const std::string& resp) {
     Result<std::unique_ptr<Database>> opened =
         Database::open({.directory = directory_,
-                        .settings = {{"http.listen", http}, {"resp.listen", "127.0.0.1:0"}},
+                        .settings = {{"http.listen", "127.0.0.1:0"}, {"resp.listen", resp}},
                         .http = true});
     EXPECT_TRUE(opened.ok()) << opened.status().to_string();
     database_ = std::move(*opened);
@@ -65,7 +66,7 @@ class RemoteLocks : public ::testing::Test {
   static constexpr LockOptions kNow = {.shared = false, .wait = Duration()};
   std::string directory_;
   std::unique_ptr<Database> database_;
-  LockCluster cluster_;
+  ClientOptions cluster_;
 };
 
 TEST_F(RemoteLocks, what_is_held_is_given_back_when_it_goes) {
@@ -159,7 +160,7 @@ TEST_F(RemoteLocks, who_lost_a_lock_to_a_break_is_told_and_keeps_the_rest) {
   const Result<Held> two = a->acquire("two");
   ASSERT_TRUE(one.ok() && two.ok());
   const auto breaks = [this](const char* name) {
-    (void)client::HttpClient({.nodes = cluster_.nodes})
+    (void)client::HttpClient({.nodes = {"127.0.0.1:" + std::to_string(database_->http_port())}})
         .call({.method = "POST", .target = std::string("/v1/locks/") + name + "/break"});
   };
   const auto wait_until_told = [&told](int times) {
@@ -370,6 +371,42 @@ TEST_F(RemoteLocks, who_waits_does_not_wait_for_a_machine_that_takes_no_connecti
   EXPECT_LT(std::chrono::steady_clock::now() - begun, std::chrono::seconds(30));
   close(first);
   close(full);
+}
+
+TEST_F(RemoteLocks, a_session_is_not_served_by_another_cluster_at_its_address) {
+  cluster_.timeout = Duration::millis(500);
+  const auto a = session({.owner = "worker", .lease = Duration::seconds(600)});
+  database_.reset();
+  std::filesystem::remove_all(directory_);
+  start(cluster_.nodes.front());
+  const auto b = session({.owner = "worker"});
+  EXPECT_FALSE(a->acquire("x", kNow).ok());
+  EXPECT_EQ(b->holder("x").status().code(), Code::kNotFound);
+}
+
+// The connection of a wait is silent. If the client gave it up, the second waiter would come first.
+TEST_F(RemoteLocks, a_long_wait_keeps_its_place_while_its_node_lives) {
+  const auto a = session();
+  const auto c = session();
+  cluster_.silence_max = Duration::seconds(1);  // the wait may be silent for 7 s more
+  const auto b = session();
+  Result<Held> held = a->acquire("x");
+  ASSERT_TRUE(held.ok());
+  const auto wait_for = [&a](uint64_t waiters) {
+    while (a->info("x").value().waiter_count < waiters) {
+      std::this_thread::sleep_for(std::chrono::milliseconds(5));
+    }
+  };
+  std::thread first([&b] { EXPECT_TRUE(b->acquire("x").ok()); });
+  wait_for(1);
+  std::this_thread::sleep_for(std::chrono::seconds(1));
+  std::thread second([&c] { EXPECT_TRUE(c->acquire("x").ok()); });
+  wait_for(2);
+  std::this_thread::sleep_for(std::chrono::milliseconds(7'700));
+  EXPECT_EQ(a->info("x").value().waiters.front().owner, b->owner());
+  held->release();
+  first.join();
+  second.join();
 }
 
 TEST_F(RemoteLocks, who_slept_through_its_lease_has_lost_its_locks) {

@@ -1,81 +1,47 @@
 // SPDX-License-Identifier: Apache-2.0
+// A Queue sends the declared verbs of queues, and copies their answers into the public structs.
 #include "quorate/queue.h"
 
 #include <algorithm>
-#include <deque>
 
 #include "clients/cpp/remote/calls.h"
-#include "clients/cpp/remote/command.h"
-#include "clients/cpp/remote/core.h"
+#include "clients/cpp/remote/verbs.h"
+#include "service/queue/partition_verbs.h"
 
 namespace quorate {
-
-using wire::Call;
-using wire::not_expected;
-using wire::Words;
-using wire::write_of;
-
 namespace {
 
+namespace queue = service::queue;
 using Messages = Queue::Messages;
 
 // A node that falls silent is noticed after so long, however long the client waits.
 constexpr std::chrono::seconds kWaitSliceMax(5);
 
-// Stores one field of a message by its name. The reply has names and values in turns.
-void take_field(const std::string& name, Reply& value, QueueMessage& message) {
-  const std::pair<std::string_view, std::string*> texts[] = {
-      {"receipt", &message.receipt}, {"body", &message.body}, {"key", &message.key}};
-  const std::pair<std::string_view, uint64_t*> numbers[] = {
-      {"id", &message.id}, {"priority", &message.priority}, {"deliveries", &message.deliveries}};
-  for (const auto& [known, text] : texts) {
-    if (name == known) {
-      *text = std::move(value.text);
-    }
-  }
-  for (const auto& [known, number] : numbers) {
-    if (name == known) {
-      *number = static_cast<uint64_t>(value.integer);
-    }
-  }
-  if (name == "produced_at_ms") {
-    message.produced_at_ms = value.integer;
-  }
-  if (name == "headers") {
-    for (size_t at = 0; at + 1 < value.items.size(); at += 2) {
-      message.headers.emplace_back(std::move(value.items[at].text),
-                                   std::move(value.items[at + 1].text));
-    }
-  }
-}
-
 Result<Messages> as_messages(Reply reply) {
-  if (reply.kind != Reply::Kind::kArray) {
-    return not_expected(reply);
-  }
-  Messages messages(reply.items.size());
-  for (size_t each = 0; each < messages.size(); ++each) {
-    std::vector<Reply>& fields = reply.items[each].items;
-    for (size_t at = 0; at + 1 < fields.size(); at += 2) {
-      take_field(fields[at].text, fields[at + 1], messages[each]);
+  const auto delivered = wire::answer_of<queue::Consume>(std::move(reply));
+  RETURN_IF_ERROR(delivered);
+  Messages messages;
+  for (const queue::Delivered::Delivery& each : delivered->messages) {
+    if (each.receipt == queue::Receipt()) {
+      return wire::not_expected({});
     }
-    if (messages[each].receipt.empty()) {
-      return not_expected(reply);
+    messages.push_back({.receipt = queue::text_of(each.receipt),
+                        .id = each.id.value(),
+                        .body = std::string(each.body),
+                        .key = std::string(each.key),
+                        .priority = each.priority,
+                        .deliveries = each.deliveries,
+                        .produced_at_ms = each.produced_at.millis()});
+    for (const queue::Header& header : each.headers) {
+      messages.back().headers.emplace_back(header.name, header.value);
     }
   }
   return messages;
 }
 
-Result<uint64_t> as_queue_count(Reply reply) {
-  if (reply.kind != Reply::Kind::kInteger) {
-    return not_expected(reply);
-  }
-  return static_cast<uint64_t>(reply.integer);
-}
-
 Result<std::vector<uint64_t>> as_ids(Reply reply) {
   if (reply.kind != Reply::Kind::kArray) {
-    return not_expected(reply);
+    return wire::not_expected(reply);
   }
   std::vector<uint64_t> ids;
   for (const Reply& id : reply.items) {
@@ -85,187 +51,154 @@ Result<std::vector<uint64_t>> as_ids(Reply reply) {
 }
 
 Result<bool> as_configured(Reply reply) {
-  return reply.text == "OK" ? Result<bool>(true) : Result<bool>(not_expected(reply));
+  return reply.text == "OK" ? Result<bool>(true) : Result<bool>(wire::not_expected(reply));
 }
 
-// The reply has "partitions" and the list, each item of which has names and values in turns.
 Result<std::vector<QueuePartition>> as_partitions(Reply reply) {
-  if (reply.kind == Reply::Kind::kNull) {
+  const auto places = wire::answer_of<queue::Partitions>(std::move(reply));
+  if (!places.ok()) {  // the reply is a null
     return Status(Code::kNotFound, "no such queue");
   }
-  if (reply.items.size() != 2) {
-    return not_expected(reply);
-  }
   std::vector<QueuePartition> partitions;
-  for (const Reply& item : reply.items[1].items) {
-    QueuePartition& partition = partitions.emplace_back();
-    const std::pair<std::string_view, uint64_t*> numbers[] = {{"partition", &partition.partition},
-                                                              {"group", &partition.group},
-                                                              {"node", &partition.node},
-                                                              {"waiting", &partition.waiting},
-                                                              {"in_flight", &partition.in_flight}};
-    for (size_t at = 0; at + 1 < item.items.size(); at += 2) {
-      for (const auto& [name, number] : numbers) {
-        if (item.items[at].text == name) {
-          *number = static_cast<uint64_t>(item.items[at + 1].integer);
-        }
-      }
-    }
+  for (const queue::Places::Place& each : places->partitions) {
+    partitions.push_back({each.partition, each.group.value(), each.node.value(),
+                          each.counts.waiting, each.counts.in_flight});
   }
   return partitions;
 }
 
-wire::Command of_receipts(std::string_view verb, const std::string& queue,
-                          const Messages& messages) {
-  wire::Command command = {verb, queue};
-  for (const QueueMessage& message : messages) {
-    command.add(message.receipt);
-  }
-  return command;
+template <class V>
+std::vector<std::string> queue_words(const V& verb) {
+  return client::words_of("queue", V::kVerb, client::Fields(verb));
 }
 
-void add_duration(std::string_view name, Duration duration, wire::Command& command) {
-  if (duration != Duration()) {
-    command.add(name, static_cast<uint64_t>(duration.millis()));
+wire::Words views_of(const std::vector<std::string>& words) { return {words.begin(), words.end()}; }
+
+// Sends an Ack, a Nack or an Extend with the receipts of the messages.
+template <class V>
+Pending<uint64_t> settle(wire::Core& core, V verb, std::span<const QueueMessage> messages,
+                         const Fence* fence) {
+  for (const QueueMessage& message : messages) {
+    const Result<queue::Receipt> receipt = queue::Receipt::parse(message.receipt);
+    if (!receipt.ok()) {
+      return wire::refused<uint64_t>(receipt.status().message());
+    }
+    verb.receipts.push_back(*receipt);
   }
+  return wire::write_of(core, views_of(queue_words(verb)), {verb.queue, fence},
+                        wire::as_number<uint64_t>);
 }
 
 // Asks once like any other call; then, if there was nothing, by requests that wait at the node.
-template <class Core>
-class Receiving : public std::enable_shared_from_this<Receiving<Core>> {
+class Receiving : public std::enable_shared_from_this<Receiving> {
  public:
-  using Slot = Pending<Messages>::Slot;
-
-  Receiving(Core& core, std::string queue, const ReceiveOptions& options)
-      : core_(core), queue_(std::move(queue)), options_(options) {
-    if (options.fence != nullptr) {
-      fence_ = *options.fence;
-    }
-    until_ = wire::after(options.wait);
-  }
+  Receiving(wire::Core& core, std::string_view name, const ReceiveOptions& options)
+      : core_(core),
+        key_slot_(slot_of(name)),
+        words_(queue_words(queue::Consume{name, options.limit, options.lease})),
+        fence_(options.fence == nullptr ? Fence() : *options.fence),
+        until_(wire::after(options.wait)) {}
 
   void ask(std::chrono::milliseconds wait) {
     const auto request = std::make_shared<wire::Request>();
-    request->slot = slot_of(queue_);
+    request->slot = key_slot_;
     request->waits = wait;
     request->deadline = wire::after(core_.timeout()) + wait;
-    request->done = [self = this->shared_from_this()](wire::Parsed reply) {
+    request->done = [self = shared_from_this()](wire::Parsed reply) {
       self->hear(reply.ok() ? as_messages(std::move(*reply)) : Result<Messages>(reply.status()));
     };
-    wire::Command command = {};
-    if (!fence_.lock.empty()) {
-      command.add("FENCE", fence_.lock);
-      command.add_number(fence_.token);
-      command.add("DOMAIN", uint64_t{fence_.domain});
+    const std::string millis = std::to_string(wait.count());
+    wire::Words words = views_of(words_);
+    if (wait.count() != 0) {
+      words.insert(words.end(), {"WAIT", millis});
     }
-    command.add("QUEUE.CONSUME", queue_);
-    command.add("COUNT", options_.limit);
-    add_duration("LEASE", options_.lease, command);
-    add_duration("WAIT", Duration::millis(wait.count()), command);
-    wire::append_command(command.words(), request->bytes);
+    wire::set_command(words, fence_.lock.empty() ? nullptr : &fence_, {}, *request);
     core_.submit(request);
   }
 
-  const std::shared_ptr<Slot> slot = std::make_shared<Slot>();
+  const std::shared_ptr<Pending<Messages>::Slot> slot = std::make_shared<Pending<Messages>::Slot>();
 
  private:
   void hear(Result<Messages> messages) {
-    const auto left =
-        std::chrono::ceil<std::chrono::milliseconds>(until_ - std::chrono::steady_clock::now());
+    const auto left = std::chrono::ceil<std::chrono::milliseconds>(until_ - wire::now());
     if (!messages.ok() || !messages->empty() || left.count() <= 0) {
       return slot->fill(std::move(messages));
     }
     ask(std::min<std::chrono::milliseconds>(left, kWaitSliceMax));
   }
 
-  Core& core_;
-  const std::string queue_;
-  const ReceiveOptions options_;  // but for its fence, which the caller owns
-  Fence fence_;
-  wire::Time until_;
+  wire::Core& core_;
+  const int key_slot_;
+  const std::vector<std::string> words_;
+  const Fence fence_;
+  const wire::Time until_;
 };
 
 }  // namespace
 
+// QUEUE.PRODUCE has one message: its body, and then its other fields as options.
 Pending<uint64_t> Queue::send(std::string_view body, const SendOptions& options) {
-  wire::Command command = {"QUEUE.PRODUCE", name_, body};
-  command.add_if("KEY", options.key);
-  command.add_if("ID", options.id);
-  if (options.priority != 0) {
-    command.add("PRIORITY", options.priority);
-  }
-  add_duration("DELAY", options.delay, command);
-  add_duration("TTL", options.ttl, command);
+  queue::Produce::Message message{.key = options.key,
+                                  .priority = options.priority,
+                                  .delay = options.delay,
+                                  .ttl = options.ttl,
+                                  .dedup = options.id};
   if (options.headers != nullptr) {
     for (const auto& [name, value] : *options.headers) {
-      command.add("HEADER");
-      command.add(name, value);
+      message.headers.push_back({name, value});
     }
   }
-  return write_of(*client_.core_, command.words(), {name_, options.fence}, as_queue_count);
+  const std::vector<std::string> own =
+      client::words_of("queue", queue::Produce::kVerb, client::Fields(message));
+  wire::Words words = views_of(own);
+  words.insert(words.begin() + 1, {name_, body});
+  return wire::write_of(*client_.core_, words, {name_, options.fence}, wire::as_number<uint64_t>);
 }
 
 Pending<std::vector<uint64_t>> Queue::send_many(const std::vector<std::string>& bodies,
                                                 const Fence* fence) {
-  wire::Command command = {"QUEUE.PRODUCEMANY", name_};
-  for (const std::string& body : bodies) {
-    command.add(body);
-  }
-  return write_of(*client_.core_, command.words(), {name_, fence}, as_ids);
+  wire::Words words = {"QUEUE.PRODUCEMANY", name_};
+  words.insert(words.end(), bodies.begin(), bodies.end());
+  return wire::write_of(*client_.core_, words, {name_, fence}, as_ids);
 }
 
 Pending<Messages> Queue::receive(const ReceiveOptions& options) {
-  const auto receiving = std::make_shared<Receiving<Client::Core>>(*client_.core_, name_, options);
+  const auto receiving = std::make_shared<Receiving>(*client_.core_, name_, options);
   receiving->ask({});
   return Pending<Messages>(receiving->slot);
 }
 
 Pending<uint64_t> Queue::ack(const Messages& messages, const Fence* fence) {
-  return write_of(*client_.core_, of_receipts("QUEUE.ACK", name_, messages).words(), {name_, fence},
-                  as_queue_count);
+  return settle(*client_.core_, queue::Ack{name_}, messages, fence);
 }
 
 Pending<uint64_t> Queue::ack(const QueueMessage& message, const Fence* fence) {
-  return write_of(*client_.core_, {"QUEUE.ACK", name_, message.receipt}, {name_, fence},
-                  as_queue_count);
+  return settle(*client_.core_, queue::Ack{name_}, {&message, 1}, fence);
 }
 
 Pending<uint64_t> Queue::nack(const Messages& messages, Duration delay, const Fence* fence) {
-  wire::Command command = of_receipts("QUEUE.NACK", name_, messages);
-  add_duration("DELAY", delay, command);
-  return write_of(*client_.core_, command.words(), {name_, fence}, as_queue_count);
-}
-
-Pending<bool> Queue::configure(const QueueSettings& settings) {
-  wire::Command command = {"QUEUE.SET", name_};
-  const std::pair<std::string_view, std::optional<uint64_t>> numbers[] = {
-      {"PARTITIONS", settings.partitions},
-      {"DELIVERIES", settings.deliveries_max},
-      {"MESSAGES", settings.messages_max}};
-  for (const auto& [name, number] : numbers) {
-    if (number.has_value()) {
-      command.add(name, *number);
-    }
-  }
-  for (const auto& [name, duration] : {std::pair("LEASE", settings.lease), {"TTL", settings.ttl}}) {
-    if (duration.has_value()) {
-      command.add(name, static_cast<uint64_t>(duration->millis()));
-    }
-  }
-  if (settings.paused.has_value()) {
-    command.add("PAUSED", *settings.paused ? "yes" : "no");
-  }
-  return write_of(*client_.core_, command.words(), {name_, nullptr}, as_configured);
-}
-
-Pending<std::vector<QueuePartition>> Queue::partitions() {
-  return wire::read_of(*client_.core_, {"QUEUE.PARTITIONS", name_}, name_, {}, as_partitions);
+  return settle(*client_.core_, queue::Nack{.queue = name_, .delay = delay}, messages, fence);
 }
 
 Pending<uint64_t> Queue::extend(const Messages& messages, Duration lease, const Fence* fence) {
-  wire::Command command = of_receipts("QUEUE.EXTEND", name_, messages);
-  add_duration("LEASE", lease, command);
-  return write_of(*client_.core_, command.words(), {name_, fence}, as_queue_count);
+  return settle(*client_.core_, queue::Extend{.queue = name_, .lease = lease}, messages, fence);
+}
+
+Pending<bool> Queue::configure(const QueueSettings& settings) {
+  const queue::Configure verb{.queue = name_,
+                              .lease = settings.lease,
+                              .deliveries_max = settings.deliveries_max,
+                              .ttl = settings.ttl,
+                              .messages_max = settings.messages_max,
+                              .paused = settings.paused,
+                              .partitions = settings.partitions};
+  return wire::write_of(*client_.core_, views_of(queue_words(verb)), {name_, nullptr},
+                        as_configured);
+}
+
+Pending<std::vector<QueuePartition>> Queue::partitions() {
+  return wire::read_of(*client_.core_, views_of(queue_words(queue::Partitions{name_})), name_, {},
+                       as_partitions);
 }
 
 }  // namespace quorate

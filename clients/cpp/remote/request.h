@@ -9,11 +9,13 @@
 #include <string>
 
 #include "base/function.h"
+#include "clients/cpp/lease_clock.h"
 #include "clients/cpp/remote/reply.h"
 
 namespace quorate::wire {
 
 using Time = std::chrono::steady_clock::time_point;
+[[nodiscard]] inline Time now() { return std::chrono::steady_clock::now(); }
 
 class Link;
 
@@ -45,20 +47,23 @@ struct Request {
   std::shared_ptr<Stream> stream;     // of a watch; then `done` tells only how it ended
   // How long it may wait at the node, which answers nothing else on its connection meanwhile.
   std::chrono::milliseconds waits{};
+  // Applies to its connection if it is shorter than that of the client.
+  std::chrono::nanoseconds silence_max = std::chrono::nanoseconds::max();
+  // If set, it decides instead of the core whether an error is worth another attempt.
+  bool (*passes)(const Status& error) = nullptr;
 
   // ---- the state of its tries
   int tries = 0;
-  Time begun;             // when it was sent first; else zero
+  size_t node = 0;  // of the last one
+  // When its id was sent first; else zero. The age of an id grows while the machine sleeps.
+  client::LeaseClock::time_point begun;
   bool reached = false;   // some node may have had it
   bool doubtful = false;  // ... and nobody said what came of an earlier try
   Time next_try;
+  Time next_probe;                                      // of a long wait
   std::list<std::shared_ptr<Request>>::iterator place;  // among all that are under way
   std::shared_ptr<Link> link;                           // of its own
 };
 using RequestRef = std::shared_ptr<Request>;
-
-// Appends the command for the next attempt. A cluster may have forgotten the id of a write, so a
-// repetition says how old it is: then it is refused rather than done twice.
-void append_attempt(Request& request, Time now, std::string& out);
 
 }  // namespace quorate::wire

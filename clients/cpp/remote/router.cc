@@ -13,15 +13,16 @@ bool is_slot(const Reply& reply) {
          reply.integer < static_cast<int64_t>(kSlots);
 }
 
-// One line of the map: first slot, last slot, the node that leads them, other nodes.
-bool is_range(const Reply& range) {
-  if (range.items.size() < 3 || !is_slot(range.items[0]) || !is_slot(range.items[1])) {
-    return false;
-  }
-  const Reply& node = range.items[2];
+bool is_node(const Reply& node) {
   return node.items.size() >= 2 && node.items[0].kind == Reply::Kind::kText &&
          node.items[1].kind == Reply::Kind::kInteger && node.items[1].integer > 0 &&
          node.items[1].integer < 65536;
+}
+
+// One line of the map: first slot, last slot, the node that leads them, other nodes.
+bool is_range(const Reply& range) {
+  return range.items.size() >= 3 && is_slot(range.items[0]) && is_slot(range.items[1]) &&
+         is_node(range.items[2]);
 }
 
 }  // namespace
@@ -66,19 +67,26 @@ bool Router::learn(const Reply& slots) {
   // A slot without a leader keeps the last known one, which is as good as any other.
   leaders_.resize(kSlots, static_cast<uint16_t>(kNodesMax));
   for (const Reply& range : slots.items) {
-    const Reply& node = range.items[2];
-    if (node.items[0].text.empty() || nodes_.size() >= kNodesMax) {
-      continue;  // a node that does not say where it is found
-    }
-    const size_t leader = number_of({node.items[0].text, std::to_string(node.items[1].integer)});
-    for (int64_t slot = range.items[0].integer; slot <= range.items[1].integer; ++slot) {
-      leaders_[static_cast<size_t>(slot)] = static_cast<uint16_t>(leader);
+    // A router that stays may need any node, also one that leads nothing.
+    for (size_t at = 2; at < (stays_ ? range.items.size() : 3); ++at) {
+      const Reply& node = range.items[at];
+      if (!is_node(node) || node.items[0].text.empty() || nodes_.size() >= kNodesMax) {
+        continue;  // a node that does not say where it is found
+      }
+      const size_t number = number_of({node.items[0].text, std::to_string(node.items[1].integer)});
+      for (int64_t slot = range.items[0].integer; at == 2 && slot <= range.items[1].integer;
+           ++slot) {
+        leaders_[static_cast<size_t>(slot)] = static_cast<uint16_t>(number);
+      }
     }
   }
   return true;
 }
 
 size_t Router::pick(int slot, int tries) {
+  if (stays_) {
+    return current_;
+  }
   if (slot >= 0 && tries == 0 && !leaders_.empty()) {
     const uint16_t leader = leaders_[static_cast<size_t>(slot)];
     if (leader < nodes_.size()) {
@@ -86,6 +94,16 @@ size_t Router::pick(int slot, int tries) {
     }
   }
   return next_++ % nodes_.size();
+}
+
+void Router::leave(size_t node) {
+  if (stays_ && node == current_) {
+    const size_t others = nodes_.size() - seeds_;
+    const bool is_last_seed = current_ + 1 == seeds_;
+    current_ = current_ + 1 < seeds_         ? current_ + 1
+               : is_last_seed && others != 0 ? seeds_ + next_++ % others
+                                             : 0;
+  }
 }
 
 }  // namespace quorate::wire

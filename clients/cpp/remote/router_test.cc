@@ -53,6 +53,21 @@ TEST(wire_router, what_is_tried_again_or_has_no_key_goes_to_one_after_the_other)
   EXPECT_NE(router.pick(-1, 0), router.pick(-1, 0));
 }
 
+TEST(wire_router, one_that_stays_tries_all_seeds_before_each_other_node) {
+  Router router(kSeeds, true);
+  Reply line = range(0, 16383, "c", 3);
+  line.items.push_back(array({text("d"), integer(4)}));  // it leads nothing
+  ASSERT_TRUE(router.learn(array({line})));
+  std::vector<size_t> visited;
+  for (int failures = 0; failures < 7; ++failures) {
+    visited.push_back(router.pick(5, 0));
+    EXPECT_EQ(router.pick(-1, 3), visited.back());
+    router.leave(visited.back());
+    router.leave(visited.back());  // another call has failed there, too
+  }
+  EXPECT_EQ(visited, (std::vector<size_t>{0, 1, 2, 0, 1, 3, 0}));
+}
+
 TEST(wire_router, without_a_map_any_seed_will_do) {
   Router router(kSeeds);
   EXPECT_LT(router.pick(5, 0), 2u);

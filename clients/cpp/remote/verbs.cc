@@ -8,6 +8,7 @@ namespace {
 boost::json::value tree_of(const Reply& reply) {
   if (reply.kind == Reply::Kind::kArray) {
     boost::json::array items;
+    items.reserve(reply.items.size());
     for (const Reply& item : reply.items) {
       items.push_back(tree_of(item));
     }

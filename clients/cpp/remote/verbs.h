@@ -16,6 +16,11 @@ namespace quorate::wire {
 [[nodiscard]] Result<std::shared_ptr<client::Body>> body_of(const service::Verb& verb,
                                                             const Result<Reply>& reply);
 
+template <service::Declared V>
+[[nodiscard]] client::Answered<V> answer_of(const Result<Reply>& reply) {
+  return client::received<client::AnswerOf<V>>(body_of(V::kVerb, reply));
+}
+
 // Asked: a verb that was sent. Like Client::command(), it is retried only if it cannot have been
 // carried out.
 template <service::Declared V>
@@ -28,9 +33,7 @@ class Asked {
   }
 
   [[nodiscard]] bool ready() const { return reply_.ready(); }
-  [[nodiscard]] client::Answered<V> wait() {
-    return client::received<client::AnswerOf<V>>(body_of(V::kVerb, reply_.wait()));
-  }
+  [[nodiscard]] client::Answered<V> wait() { return answer_of<V>(reply_.wait()); }
 
  private:
   static std::vector<std::string> with(std::vector<std::string> words, Duration wait) {

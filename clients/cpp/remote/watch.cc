@@ -6,7 +6,6 @@
 
 #include "clients/cpp/remote/calls.h"
 #include "clients/cpp/remote/changes.h"
-#include "clients/cpp/remote/core.h"
 
 namespace quorate {
 
@@ -38,8 +37,7 @@ Change change_of(Reply& event) {
   return change;
 }
 
-// Lives as long as the request or the watch. `Core` is a parameter, as of the calls.
-template <class Core>
+// Lives as long as the request or the watch.
 class RemoteWatch final : public Watch::State, public wire::Stream {
  public:
   RemoteWatch(std::string_view prefix, std::string_view after, Begun begun)
@@ -82,7 +80,7 @@ class RemoteWatch final : public Watch::State, public wire::Stream {
   }
 
   // ---- on any thread ----------------------------------------------------------------------------
-  void begin(Core& core, const std::shared_ptr<RemoteWatch>& self, wire::RequestRef request) {
+  void begin(wire::Core& core, const std::shared_ptr<RemoteWatch>& self, wire::RequestRef request) {
     self_ = self;
     core_ = &core;
     request_ = std::move(request);
@@ -107,8 +105,8 @@ class RemoteWatch final : public Watch::State, public wire::Stream {
   std::weak_ptr<RemoteWatch> self_;
   Begun begun_;  // until the watch is there
 
-  std::mutex mutex_;      // of what follows
-  Core* core_ = nullptr;  // null: it is over
+  std::mutex mutex_;            // of what follows
+  wire::Core* core_ = nullptr;  // null: it is over
   wire::RequestRef request_;
 };
 
@@ -116,7 +114,7 @@ class RemoteWatch final : public Watch::State, public wire::Stream {
 
 Pending<std::unique_ptr<Watch>> Client::watch(std::string_view prefix, std::string_view after) {
   auto begun = std::make_shared<Pending<std::unique_ptr<Watch>>::Slot>();
-  const auto state = std::make_shared<RemoteWatch<Core>>(prefix, after, begun);
+  const auto state = std::make_shared<RemoteWatch>(prefix, after, begun);
   const auto request = std::make_shared<wire::Request>();
   request->slot = core_->slot_of_all(prefix);
   request->deadline = wire::after(core_->timeout());

@@ -51,9 +51,10 @@ std::optional<Traffic> traffic_of_command(std::string_view command) {
     const std::string_view word = command.substr(service.name.one.size() + 1);
     const std::span<const service::VerbInfo> verbs = service.verbs();
     // The command of a verb for many names begins with the word of the verb: lock.acquiremany.
+    // The command lock.call may be any verb.
     return Traffic{service.id, std::any_of(verbs.begin(), verbs.end(), [&](const auto& verb) {
                      return (verb.may_wait || verb.verb.waits) &&
-                            word.starts_with(service::word_of(verb.verb));
+                            (word == "call" || word.starts_with(service::word_of(verb.verb)));
                    })};
   }
   return Traffic{ServiceId::kKv};  // the other commands are those of Redis

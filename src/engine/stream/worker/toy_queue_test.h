@@ -116,7 +116,7 @@ class ToyQueue {
   // All from one partition, as a node delivers them.
   std::string messages(uint64_t count) {
     const uint64_t partition = turns_++ % partitions_;
-    const uint64_t first = turns_ / partitions_ * count;
+    const uint64_t first = turns_ / partitions_ * count + 1;  // no receipt has a 0
     held_ += count;
     std::string text = "*" + std::to_string(count) + "\r\n";
     for (uint64_t number = first; number < first + count; ++number) {

@@ -3,208 +3,181 @@
 // (verb_commands.h).
 #include "service/cache/edge/cli.h"
 
-#include <array>
-#include <boost/json/array.hpp>
 #include <boost/json/serialize.hpp>
 #include <string>
-#include <utility>
 #include <vector>
 
 #include "base/limits.h"
-#include "base/text.h"
 #include "cli/requests.h"
 #include "cli/table.h"
+#include "cli/typed.h"
 #include "cli/verb_commands.h"
 #include "service/cache/edge/describe.h"
+#include "service/cache/verbs.h"
 #include "service/kv/edge/cli_keyspace_list.h"
 
 namespace quorate::cli {
 
+namespace cache = service::cache;
 namespace json = boost::json;
 
 namespace {
 
+std::string printed(Session& session, std::string_view value) {
+  return std::string(value) + (session.io().out_is_terminal ? "\n" : "");
+}
+
 Exit get(Session& session) {
   const std::vector<std::string>& words = session.arguments().words;
-  json::object body;
-  put_bytes(body, "key", words[1]);
-  const Result<client::Answer> answer =
-      session.call({.method = "POST",
-                    .target = "/v1/caches/" + percent_encode(words[0]) + "/get",
-                    .body = json::serialize(body)});
-  return show(session, answer, [&session](const json::object& entry) {
-    return get_bytes(entry, "value") + (session.io().out_is_terminal ? "\n" : "");
-  });
+  return show(session, client::ask(session, cache::Get{words[0], words[1]}),
+              [&session](const cache::Entry& entry) { return printed(session, entry.value); });
 }
 
 Exit get_many(Session& session) {
   const std::vector<std::string>& words = session.arguments().words;
-  const json::object body = {{"keys", json::array(words.begin() + 1, words.end())}};
-  const Result<client::Answer> answer =
-      session.call({.method = "POST",
-                    .target = "/v1/caches/" + percent_encode(words[0]) + "/get_many",
-                    .body = json::serialize(body)});
-  return show(session, answer, [&session](const json::object& found) {
+  const cache::GetMany verb{words[0], {words.begin() + 1, words.end()}};
+  const auto safe = [&session](std::string_view bytes) {
+    return session.io().out_is_terminal ? shown(bytes) : std::string(bytes);
+  };
+  return show(session, client::ask(session, verb), [&safe](const cache::Entries::Shown& found) {
     std::string lines;
-    for (const json::value& each : found.at("entries").as_array()) {
-      for (const char* const part : {"key", "value"}) {
-        const std::string bytes = get_bytes(each.as_object(), part);
-        lines += session.io().out_is_terminal ? shown(bytes) : bytes;
-        lines += part == std::string_view("key") ? "\t" : "\n";
-      }
+    for (const cache::Entry& entry : found.entries) {
+      lines += safe(entry.key) + "\t" + safe(entry.value) + "\n";
     }
     return lines;
   });
 }
 
 Exit load(Session& session) {
-  const Arguments& arguments = session.arguments();
-  json::object body;
-  put_bytes(body, "key", arguments.words[1]);
-  if (const auto lease = arguments.value("--lease")) {
-    body["lease"] = *lease;
-  }
+  const std::vector<std::string>& words = session.arguments().words;
   // Another client may load the value. It has it soon, or its lease ends.
   constexpr Duration kPatience = Duration::seconds(20);
-  body["wait"] = std::to_string(kPatience.millis()) + "ms";
-  client::HttpClient client = session.client_for(kPatience);
+  client::HttpClient http = session.client_for(kPatience);
   while (true) {
-    const Result<client::Answer> answer =
-        client.call({.method = "POST",
-                     .target = "/v1/caches/" + percent_encode(arguments.words[0]) + "/load",
-                     .body = json::serialize(body),
-                     .idempotent = true,
-                     .waits = true});
-    if (!answer.ok()) {
-      return session.fail(answer.status());
+    const auto answer =
+        client::ask(http, cache::Load{words[0], words[1]}, {.idempotent = true, .waits = true},
+                    passed(session, {"--lease"}, client::waiting_for(kPatience)));
+    if (!answer.ok() || !cache::Load::is_empty(*answer)) {
+      const Exit exit = show(session, answer, [&session](const cache::Loaded& loaded) {
+        return loaded.load.none() ? printed(session, loaded.value)
+                                  : std::to_string(loaded.load.value()) + "\n";
+      });
+      return answer.ok() && !answer->load.none() ? Exit::kRefused : exit;
     }
-    const json::object loaded = object_of(answer);
-    const uint64_t number = get_number(loaded, "load");  // to store a value with; 0: there is one
-    if (number == 0 && !get_flag(loaded, "found")) {
-      continue;
-    }
-    const Exit exit = show(session, answer, [&session, number](const json::object& found) {
-      return number == 0 ? get_bytes(found, "value") + (session.io().out_is_terminal ? "\n" : "")
-                         : std::to_string(number) + "\n";
-    });
-    return number == 0 ? exit : Exit::kRefused;
   }
 }
 
-// REGION KEY [VALUE|-], and numbers and texts from flags.
-Exit write_value(Session& session, std::string_view verb, json::object body) {
-  const Arguments& arguments = session.arguments();
+// Completes the verb from REGION KEY [VALUE|-], and sends it.
+template <class V>
+Exit write_value(Session& session, V verb) {
   const Result<std::string> value = read_value(session, 2);
   if (!value.ok()) {
     return session.fail_input(value.status());
   }
-  put_bytes(body, "key", arguments.words[1]);
-  put_bytes(body, "value", *value);
-  if (const auto ttl = arguments.value("--ttl")) {
-    body["ttl"] = *ttl;
-  }
-  const Result<client::Answer> answer = post(
-      session, "/v1/caches/" + percent_encode(arguments.words[0]) + "/" + std::string(verb), body);
-  const Exit exit = show(session, answer, [](const json::object& written) {
-    return get_number(written, "version") == 0 ? "not stored: the key has another version\n"
-                                               : "stored\n";
+  verb.region = session.arguments().words[0];
+  verb.key = session.arguments().words[1];
+  verb.value = *value;
+  const auto answer = ask(session, verb, {"--ttl"});
+  const Exit exit = show(session, answer, [](const auto& written) {
+    return written.version == 0 ? "not stored: the key has another version\n" : "stored\n";
   });
-  const bool is_stored = get_number(object_of(answer), "version") != 0;
-  return exit == Exit::kDone && !is_stored ? Exit::kRefused : exit;
+  return answer.ok() && answer->version == 0 ? Exit::kRefused : exit;
 }
 
-Exit put(Session& session) { return write_value(session, "put", {}); }
-
-// The flag as a number in the body; 0 if it is not there.
-Exit write_with(Session& session, std::string_view verb, std::string_view flag) {
-  const Result<uint64_t> number = parse_whole(session.arguments().value(flag).value_or("0"), flag);
-  return number.ok() ? write_value(session, verb, {{flag.substr(2), *number}})
-                     : session.usage_error(number.status().message());
+Result<uint64_t> number_in(const Session& session, std::string_view flag) {
+  return parse_whole(session.arguments().value(flag).value_or("0"), flag);
 }
-Exit cas(Session& session) { return write_with(session, "cas", "--version"); }
-Exit store(Session& session) { return write_with(session, "store", "--load"); }
+
+Exit put(Session& session) { return write_value(session, cache::Put()); }
+
+Exit cas(Session& session) {
+  const Result<uint64_t> version = number_in(session, "--version");
+  return version.ok() ? write_value(session, cache::Cas{.version = *version})
+                      : session.fail_input(version.status());
+}
+
+Exit store(Session& session) {
+  const Result<uint64_t> number = number_in(session, "--load");
+  return number.ok() ? write_value(session, cache::Store{.load = cache::LoadNumber(*number)})
+                     : session.fail_input(number.status());
+}
 
 Exit put_many(Session& session) {
   const std::vector<std::string>& words = session.arguments().words;
   if (words.size() % 2 == 0) {
     return session.usage_error("each key needs a value");
   }
-  json::array items;
+  cache::PutMany verb{words[0]};
   for (size_t at = 1; at < words.size(); at += 2) {
-    json::object item;
-    put_bytes(item, "key", words[at]);
-    put_bytes(item, "value", words[at + 1]);
-    items.emplace_back(std::move(item));
+    verb.items.push_back({words[at], words[at + 1]});
   }
-  const Result<client::Answer> answer =
-      post(session, "/v1/caches/" + percent_encode(words[0]) + "/put_many",
-           {{"items", std::move(items)}});
-  return show(session, answer, [](const json::object& stored) {
-    return "stored " + std::to_string(get_number(stored, "count")) + "\n";
+  return show(session, ask(session, verb), [](const cache::Counted& stored) {
+    return "stored " + std::to_string(stored.count) + "\n";
   });
 }
 
-std::string describe_backing(const json::object& region) {
-  const std::string backing = get_bytes(region, "backing");
-  const uint64_t delay = get_number(region, "write_back_ms");
-  std::string text = backing == "none" ? "values are only in the memory of the nodes"
-                     : backing == "redis"
-                         ? "values are in the Redis server " + get_bytes(region, "redis")
+std::string describe_backing(const cache::RegionInfo& region) {
+  using Kind = cache::BackingKind;
+  const Duration delay = region.write_back;
+  std::string text = region.backing == Kind::kNone ? "values are only in the memory of the nodes"
+                     : region.backing == Kind::kRedis
+                         ? "values are in the Redis server " + std::string(region.redis)
                          : "values are in the keyspace of the same name";
-  return text + (delay == 0 ? "\n" : ", where they are saved after " + shown_span(delay) + "\n");
+  return text +
+         (delay == Duration() ? "\n" : ", where they are saved after " + shown_span(delay) + "\n");
 }
 
 std::string shown_rate(uint64_t hits, uint64_t misses) {
   return hits + misses == 0 ? "-" : std::to_string(hits * 100 / (hits + misses)) + " %";
 }
 
-std::string describe(const json::object& region) {
-  std::string text = get_flag(region, "configured")
-                         ? ""
-                         : "this keyspace has no cache settings; these are the defaults\n";
+void add_counts(std::initializer_list<uint64_t> counts, std::vector<std::string>& row) {
+  for (const uint64_t count : counts) {
+    row.push_back(std::to_string(count));
+  }
+}
+
+std::string describe(const cache::RegionInfo& region) {
+  std::string text =
+      region.configured ? "" : "this keyspace has no cache settings; these are the defaults\n";
   text += describe_backing(region);
-  text += "each node keeps at most " + std::to_string(get_number(region, "entries_max")) +
-          " values and " + std::to_string(get_number(region, "bytes_max")) + " bytes, evicted by " +
-          get_bytes(region, "eviction") + "\n";
-  const uint64_t ttl = get_number(region, "ttl_ms");
-  text += ttl == 0 ? "values without a TTL are valid for ever\n"
-                   : "values without a TTL are valid for " + shown_span(ttl) + "\n";
+  text += "each node keeps at most " + std::to_string(region.entries_max) + " values and " +
+          std::to_string(region.bytes_max) + " bytes, evicted by " + word_for(region.eviction) +
+          "\n";
+  text += region.ttl == Duration()
+              ? "values without a TTL are valid for ever\n"
+              : "values without a TTL are valid for " + shown_span(region.ttl) + "\n";
   std::vector<std::vector<std::string>> rows = {{"NODE", "VALUES", "M", "E", "S", "I", "BYTES",
                                                  "HITS", "MISSES", "HIT RATE", "EVICTED",
                                                  "INVALIDATED", "MESSAGES"}};
-  for (const json::value& each : get_list(region, "nodes")) {
-    const json::object& node = each.as_object();
+  for (const cache::Usage& node : region.nodes) {
     std::vector<std::string>& row = rows.emplace_back();
-    for (const char* count : {"node", "entries", "modified", "exclusive", "shared", "invalid",
-                              "bytes", "hits", "misses"}) {
-      row.push_back(std::to_string(get_number(node, count)));
-    }
-    row.push_back(shown_rate(get_number(node, "hits"), get_number(node, "misses")));
-    for (const char* count : {"evictions", "invalidations", "messages"}) {
-      row.push_back(std::to_string(get_number(node, count)));
-    }
+    add_counts({node.node, node.entries, node.modified, node.exclusive, node.shared, node.invalid,
+                node.bytes, node.hits, node.misses},
+               row);
+    row.push_back(shown_rate(node.hits, node.misses));
+    add_counts({node.evictions, node.invalidations, node.messages}, row);
   }
   return text + table(rows, 1);
 }
 
 Exit info(Session& session) {
-  const std::string& region = session.arguments().words[0];
-  return show(session, session.call({.target = "/v1/caches/" + percent_encode(region)}), describe);
+  return show(session, ask(session, cache::Info{session.arguments().words[0]}), describe);
 }
 
 // A row of the list: what all nodes keep and did for a region.
-std::vector<std::string> summary_of(const std::string& name, const json::object& region) {
-  std::vector<std::string> row = {name, get_bytes(region, "backing"),
-                                  get_flag(region, "configured") ? "own" : "default"};
-  std::array<uint64_t, 4> sums = {};
-  constexpr std::array<const char*, 4> kCounts = {"entries", "bytes", "hits", "misses"};
-  for (size_t at = 0; at < sums.size(); ++at) {
-    for (const json::value& node : get_list(region, "nodes")) {
-      sums[at] += get_number(node.as_object(), kCounts[at]);
-    }
-    row.push_back(std::to_string(sums[at]));
+std::vector<std::string> summary_of(const std::string& name, const cache::RegionInfo& region) {
+  std::vector<std::string> row = {name, word_for(region.backing),
+                                  region.configured ? "own" : "default"};
+  cache::Usage all;
+  for (const cache::Usage& node : region.nodes) {
+    all.entries += node.entries;
+    all.bytes += node.bytes;
+    all.hits += node.hits;
+    all.misses += node.misses;
   }
-  row.push_back(shown_rate(sums[2], sums[3]));
+  add_counts({all.entries, all.bytes, all.hits, all.misses}, row);
+  row.push_back(shown_rate(all.hits, all.misses));
   return row;
 }
 
@@ -222,15 +195,14 @@ Exit list(Session& session) {
   std::vector<std::vector<std::string>> rows = {
       {"REGION", "BACKING", "SETTINGS", "VALUES", "BYTES", "HITS", "MISSES", "HIT RATE"}};
   for (const std::string& name : names) {
-    const Result<client::Answer> answer =
-        session.call({.target = "/v1/caches/" + percent_encode(name)});
+    const auto answer = ask(session, cache::Info{name});
     if (!answer.ok() && answer.status().code() != Code::kNotFound) {  // or it was dropped meanwhile
       return session.fail(answer.status());
     }
-    json::object region = object_of(answer);
     if (!session.json() && answer.ok()) {
-      rows.push_back(summary_of(name, region));
+      rows.push_back(summary_of(name, *answer));
     } else if (answer.ok()) {
+      json::object region = answer->body->tree.get_object();
       region["region"] = name;
       session.print(json::serialize(region) + "\n");
     }

@@ -2,9 +2,16 @@
 // LOCK commands that do not fit the convention of verb_rows.h. A lock that is not free is a
 // null, as with SET NX; what a client did wrong, a deadlock and a lost lease are errors.
 #include "service/lock/edge/resp.h"
+
+#include <cinttypes>
+#include <cstdio>
+
 #include "base/limits.h"
 #include "base/text.h"
+#include "edge/http/json_source.h"
+#include "edge/resp/reply_sink.h"
 #include "edge/resp/words_source.h"
+#include "meta/state.h"
 #include "service/kv/edge/resp/place.h"
 #include "service/kv/edge/resp/verb_rows.h"
 #include "service/lock/api.h"
@@ -226,6 +233,70 @@ void start_owner(Client& client, Arguments arguments, Ticket ticket) {
   }
 }
 
+// Returns an empty text while this node does not know its cluster.
+std::string identity_of(service::Proposer& proposer) {
+  namespace meta = service::meta;
+  const service::LocalRead here = proposer.read_here(meta::kMetaGroup, service::ServiceId::kMeta,
+                                                     {service::Consistency::kEventual, {}});
+  const meta::State* const state = service::typed<meta::State>(here.machine);
+  char text[17] = {};
+  if (state != nullptr && state->map().settings.cluster_id != 0) {
+    std::snprintf(text, sizeof(text), "%016" PRIx64, state->map().settings.identity);
+  }
+  return text;
+}
+
+// LOCK.CALL cluster verb domain json: any verb with all its fields and its whole answer, as over
+// HTTP. Sessions of the C++ library need that, and must not be served by another cluster.
+void start_call(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  lock::Api& locks = client.context().of<lock::State>();
+  const service::AnyApi api(locks);
+  const auto verb = std::ranges::find_if(api.verbs(), [&](const service::VerbInfo& each) {
+    return is_word(arguments[2], each.verb.name);
+  });
+  if (verb == api.verbs().end()) {
+    return place.fail("ERR locks have no such verb");
+  }
+  std::string own = identity_of(locks.proposer());
+  if (own.empty() || (arguments[1] != "any" && arguments[1] != own)) {
+    return place.fail(Status(Code::kUnavailable,
+                             own.empty() ? "this node does not know yet which cluster it belongs to"
+                                         : "this node belongs to another cluster"));
+  }
+  if (verb->administers()) {  // before the call, whose outcome may never be known
+    client.audit("lock." + std::string(verb->verb.name) + " " +
+                     std::string(arguments[4].substr(0, limits::kNameBytesMax)),
+                 "asked");
+  }
+  http::Request request;
+  request.query.emplace_back("domain", arguments[3]);
+  request.body = arguments[4];
+  http::JsonSource source(request, http::JsonSource::In::kBody);
+  const auto ended = std::make_shared<bool>(false);
+  const auto done = [place, ended, own = std::move(own)](const Result<service::Printable>& answer,
+                                                         const service::Origin&) {
+    *ended = true;
+    place.client().end_wait();
+    place.finish([&](Reply& reply) {
+      if (!answer.ok()) {
+        const Status& error = answer.status();
+        return reply.error(std::string(row_of(error.code()).resp) + " " + error.message());
+      }
+      reply.array(2);
+      reply.bulk(own);
+      ReplySink::write(*answer, {}, reply);
+    });
+  };
+  const uint64_t wait = api.call(*verb, source, call_options(client), done);
+  if (verb->verb.waits && wait != 0 && !*ended) {
+    client.begin_wait([&locks, wait, place] {
+      locks.give_up(wait);
+      place.fail(Status(Code::kUnknownOutcome, "the wait was given up"));
+    });
+  }
+}
+
 constexpr std::string_view kGroup = "lock";
 constexpr std::string_view kSince = "7.0.15";
 constexpr uint32_t kBeat = kWrite | kNoScript | kNoMulti;
@@ -260,6 +331,10 @@ constexpr Row kLockCommands[] = {
      "Takes a lock from its holders, who are not asked; gives how many there were.", start_break},
     {"lock.owner", -2, kLook, 0, 0, 0, kGroup, kSince, "What an owner holds and waits for.",
      start_owner},
+    {"lock.call", 5, kChange, 0, 0, 0, kGroup, kSince,
+     "Calls any verb of locks: the identity of the cluster or 'any', the verb, the domain, and the "
+     "fields as JSON. Returns the identity and the answer.",
+     start_call},
 };
 
 }  // namespace

@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+// The client's side of TLS, for connections of both protocols.
+#pragma once
+
+#include <boost/asio/ip/address.hpp>
+#include <boost/asio/ssl/context.hpp>
+#include <memory>
+#include <string>
+
+#include "base/status.h"
+
+namespace quorate::client {
+
+// `options` names the PEM files. Fails if one of them cannot be read.
+template <class AnyOptions>
+[[nodiscard]] Result<std::shared_ptr<boost::asio::ssl::context>> make_tls(
+    const AnyOptions& options) {
+  namespace ssl = boost::asio::ssl;
+  auto context = std::make_shared<ssl::context>(ssl::context::tls_client);
+  boost::system::error_code error;
+  context->set_verify_mode(ssl::verify_peer, error);
+  if (options.tls_authority.empty()) {
+    context->set_default_verify_paths(error);
+  } else {
+    context->load_verify_file(options.tls_authority, error);
+  }
+  if (!error && !options.tls_certificate.empty()) {
+    context->use_certificate_chain_file(options.tls_certificate, error);
+  }
+  if (!error && !options.tls_key.empty()) {
+    context->use_private_key_file(options.tls_key, ssl::context::pem, error);
+  }
+  if (error) {
+    return Status(Code::kInvalidArgument, "TLS: " + error.message());
+  }
+  return context;
+}
+
+// The certificate must be for this host: a name, or an address, which SNI must not contain.
+[[nodiscard]] inline bool expect_host(SSL* tls, std::string host) {
+  boost::system::error_code no_address;
+  (void)boost::asio::ip::make_address(host, no_address);
+  if (!no_address) {
+    return X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(tls), host.c_str()) == 1;
+  }
+  return SSL_ctrl(tls, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, host.data()) == 1 &&
+         SSL_set1_host(tls, host.c_str()) == 1;
+}
+
+// The fault of the node's certificate, after a handshake that failed: ": it has expired".
+[[nodiscard]] inline std::string verdict_on(const SSL* tls) {
+  const long code = SSL_get_verify_result(tls);
+  return code == X509_V_OK ? "" : std::string(": ") + X509_verify_cert_error_string(code);
+}
+
+}  // namespace quorate::client
