@@ -6,6 +6,9 @@ import pathlib
 import subprocess
 import time
 
+import pytest
+import redis
+
 from cluster import BINARY
 from locking import nodes_of, quorate
 
@@ -55,3 +58,20 @@ def test_a_barrier_of_one_name_is_one_in_python_and_in_cpp(cluster):
         mine = quorate.Barrier(client, "start", parties=2).wait(timeout=ENDS_WITHIN)
         said, _ = other.communicate(timeout=ENDS_WITHIN)
     assert sorted([mine, int(said)]) == [0, 1]
+
+
+def test_the_command_of_lock_sessions_takes_declared_verbs_of_its_own_cluster(cluster):
+    node = cluster.nodes[1]
+    identity = node.status()["cluster"].encode()
+    claim = '{"owner":"a","locks":[{"name":"x"}]}'
+    with redis.Redis(port=node.resp, protocol=2) as client:
+        said, answer = client.execute_command("LOCK.CALL", "any", "acquire", 7, claim)
+        assert said == identity and answer[:3] == [b"granted", 1, b"token"]
+        assert node.client().insist("GET", "/v1/locks/x?domain=7").ok
+        for words, error in [(("0" * 16, "acquire", 7, claim), "another cluster"),
+                             ((identity, "heartbeat", 7, "{}"), "no such verb"),
+                             ((identity, "acquire", "seven", claim), "domain"),
+                             ((identity, "acquire", 7, "{"), "JSON"),
+                             ((identity, "acquire", 7, claim.replace('"a"', '"b"')), "not free")]:
+            with pytest.raises(redis.RedisError, match=error):
+                client.execute_command("LOCK.CALL", *words)

@@ -148,10 +148,12 @@ Pending<uint64_t> Queue::send(std::string_view body, const SendOptions& options)
       message.headers.push_back({name, value});
     }
   }
-  const std::vector<std::string> own =
-      client::words_of("queue", queue::Produce::kVerb, client::Fields(message));
-  wire::Words words = views_of(own);
-  words.insert(words.begin() + 1, {name_, body});
+  wire::Words words = {"QUEUE.PRODUCE", name_, body};
+  std::vector<std::string> own;
+  if (message != queue::Produce::Message()) {  // most have no options, and save this work
+    own = client::words_of("queue", queue::Produce::kVerb, client::Fields(message));
+    words.insert(words.end(), own.begin() + 1, own.end());
+  }
   return wire::write_of(*client_.core_, words, {name_, options.fence}, wire::as_number<uint64_t>);
 }
 

@@ -1,22 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "clients/cpp/remote/verbs.h"
 
+#include <boost/json/monotonic_resource.hpp>
+
 namespace quorate::wire {
 namespace {
 
 // The strings of this tree hold any bytes; it is never written as JSON.
-boost::json::value tree_of(const Reply& reply) {
+void fill_tree(const Reply& reply, boost::json::value& tree) {
   if (reply.kind == Reply::Kind::kArray) {
-    boost::json::array items;
-    items.reserve(reply.items.size());
-    for (const Reply& item : reply.items) {
-      items.push_back(tree_of(item));
+    boost::json::array& items = tree.emplace_array();
+    items.resize(reply.items.size());
+    for (size_t at = 0; at < items.size(); ++at) {
+      fill_tree(reply.items[at], items[at]);
     }
-    return items;
+  } else if (reply.kind == Reply::Kind::kInteger) {
+    tree.emplace_int64() = reply.integer;
+  } else if (reply.kind == Reply::Kind::kText) {
+    tree.emplace_string().assign(reply.text);
   }
-  return reply.kind == Reply::Kind::kInteger ? boost::json::value(reply.integer)
-         : reply.kind == Reply::Kind::kText  ? boost::json::value(reply.text)
-                                             : boost::json::value();
 }
 
 }  // namespace
@@ -27,12 +29,10 @@ Result<std::shared_ptr<client::Body>> body_of(const service::Verb& verb,
   if (reply->kind == Reply::Kind::kNull) {
     return Status(Code::kNotFound, "not found");
   }
-  const auto body = std::make_shared<client::Body>();
-  if (verb.reply.empty()) {
-    body->tree = tree_of(*reply);
-  } else {
-    body->tree.emplace_object()[verb.reply] = tree_of(*reply);
-  }
+  // A batch of messages has thousands of values, which are freed together.
+  const auto body = std::make_shared<client::Body>(client::Body{
+      boost::json::value(boost::json::make_shared_resource<boost::json::monotonic_resource>())});
+  fill_tree(*reply, verb.reply.empty() ? body->tree : body->tree.emplace_object()[verb.reply]);
   return body;
 }
 
