@@ -193,7 +193,7 @@ void add_option(const Given& field, std::vector<std::string>& words) {
     const size_t middle = choice.find('|');
     words.emplace_back(field.number != 0 ? choice.substr(middle + 1) : choice.substr(0, middle));
   } else {
-    ASSERT(field.number != 0, "words cannot turn off a flag that is on by default");
+    ASSERT(field.number != 0, "a Redis command has no word that sets this flag to false");
   }
 }
 

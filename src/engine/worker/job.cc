@@ -18,8 +18,6 @@ using runner::Report;
 using runner::Test;
 using tasks::TaskResult;
 
-namespace {}  // namespace
-
 Job::Job(const tasks::Shared& shared, std::vector<tasks::Lease> leases,
          const std::vector<std::string>& environment)
     : shared_(shared), environment_(environment), batch_(runner::batch_of(leases.front().attempt)) {
