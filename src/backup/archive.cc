@@ -156,6 +156,15 @@ Result<Archive> Archive::open(const std::string& directory) {
   };
   std::sort(archive.bases_.begin(), archive.bases_.end(), by_number);
   std::sort(archive.changes_.begin(), archive.changes_.end(), by_number);
+  // Readers skip files that they cannot read. Without this check, they would take the files of a
+  // newer release for damage, and use an older state.
+  const auto check_newest = [](const auto& files) {
+    const Status opened =
+        files.empty() ? Status::success() : BackupReader::open(files.back().path).status();
+    return opened.code() == Code::kPreconditionFailed ? opened : Status::success();
+  };
+  RETURN_IF_ERROR(check_newest(archive.bases_));
+  RETURN_IF_ERROR(check_newest(archive.changes_));
   return archive;
 }
 

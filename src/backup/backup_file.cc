@@ -9,6 +9,8 @@
 
 #include "base/codec.h"
 #include "base/crc.h"
+#include "cli/requests.h"
+#include "cli/session.h"
 
 namespace quorate::cli {
 namespace {
@@ -116,7 +118,29 @@ Result<BackupReader> BackupReader::open(const std::string& path) {
   if (magic != kBackupMagic && magic != kChangeMagic) {
     return Status(Code::kCorrupted, path + " is no backup");
   }
-  return BackupReader(std::move(file), path, magic == kChangeMagic);
+  BackupReader reader(std::move(file), path, magic == kChangeMagic);
+  RETURN_IF_ERROR(reader.check_format());
+  return reader;
+}
+
+// A header that is damaged or missing is left to the caller of next().
+Status BackupReader::check_format() {
+  const Result<std::optional<Block>> first = next();
+  if (std::fseek(file_.get(), kBackupMagic.size(), SEEK_SET) != 0) {
+    return Status(Code::kInvalidArgument, "cannot read " + path_ + ": it must be a regular file");
+  }
+  if (!first.ok() || !first->has_value() || (*first)->kind != BlockKind::kHeader) {
+    return Status::success();
+  }
+  const boost::json::value header = parse_json((*first)->body);
+  const uint64_t format = header.is_object() ? get_number(header.get_object(), "format") : 0;
+  if (format <= kBackupFormat) {
+    return Status::success();
+  }
+  return Status(Code::kPreconditionFailed, path_ + " has format " + std::to_string(format) +
+                                               ", and this release reads format " +
+                                               std::to_string(kBackupFormat) +
+                                               ": use the release that wrote it");
 }
 
 Status BackupReader::damaged(uint64_t at) const {

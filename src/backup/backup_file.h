@@ -15,6 +15,9 @@
 
 namespace quorate::cli {
 
+// The `format` in the header of each file.
+inline constexpr uint64_t kBackupFormat = 1;
+
 enum class BlockKind : char {
   kHeader = 'H',
   kKeyspace = 'K',
@@ -83,6 +86,7 @@ class ChangeWriter {
 
 class BackupReader {
  public:
+  // Returns kPreconditionFailed if the file has a format that this release does not know.
   [[nodiscard]] static Result<BackupReader> open(const std::string& path);
   // Returns nothing at the end of the file, and kCorrupted if a block is damaged or cut off;
   // reading ends there.
@@ -93,6 +97,7 @@ class BackupReader {
  private:
   BackupReader(File file, std::string path, bool is_of_changes)
       : file_(std::move(file)), path_(std::move(path)), is_of_changes_(is_of_changes) {}
+  [[nodiscard]] Status check_format();
   [[nodiscard]] Status damaged(uint64_t at) const;
 
   File file_;

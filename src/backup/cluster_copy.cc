@@ -97,8 +97,9 @@ Result<bool> ClusterCopy::step() {
 
 Status ClusterCopy::begin_group() {
   if (group_ == 0) {
-    RETURN_IF_ERROR(write(BlockKind::kHeader,
-                          {{"format", 1}, {"cluster", shape_.cluster}, {"groups", shape_.groups}}));
+    RETURN_IF_ERROR(
+        write(BlockKind::kHeader,
+              {{"format", kBackupFormat}, {"cluster", shape_.cluster}, {"groups", shape_.groups}}));
   }
   ++group_;
   tries_ = 0;

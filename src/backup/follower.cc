@@ -179,7 +179,8 @@ Status Follower::begin_file() {
   const std::string path = archive_.change_path(++last_number_);
   Result<ChangeWriter> file = ChangeWriter::open(path);
   RETURN_IF_ERROR(file);
-  const json::object header = {{"format", 1}, {"cluster", shape_.cluster}, {"groups", groups()}};
+  const json::object header = {
+      {"format", kBackupFormat}, {"cluster", shape_.cluster}, {"groups", groups()}};
   const Status written = file->write(BlockKind::kHeader, json::serialize(header));
   const Status synced = written.ok() ? file->sync() : written;
   if (!synced.ok()) {
