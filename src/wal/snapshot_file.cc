@@ -140,7 +140,9 @@ Result<SnapshotInfo> read_snapshot_head(env::File& file) {
   }
   // This comes after the checksum, so that damage is not reported as an unknown version.
   if (version != kSnapshotVersion) {
-    return Status{Code::kInvalidArgument, "a snapshot of an unknown version"};
+    return Status{Code::kPreconditionFailed,
+                  "a snapshot has version " + std::to_string(version) +
+                      ", which this release does not know: start the release that wrote it"};
   }
   return info;
 }

@@ -172,7 +172,8 @@ Status Store::load() {
       const auto file = disk_.open(path(name), env::OpenMode::kRead);
       return file.ok() ? read_snapshot_head(**file) : Result<SnapshotInfo>(file.status());
     });
-    if (is_of_process(info.status())) {
+    // A file of another version is not damaged, so its group must not begin again without it.
+    if (is_of_process(info.status()) || info.status().code() == Code::kPreconditionFailed) {
       return info.status();
     }
     if (info.ok() && name_of(*info) == name) {
