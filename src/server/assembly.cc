@@ -437,12 +437,13 @@ void Assembly::tell_refusals(Instant now) {
   }
   refusals_told_ = refused;
   refusals_at_ = now + kRefusalInterval;
-  log_.warning("refused", {{"links", refused},
-                           {"without_certificate", net.refused_tls},
-                           {"of_two_processes", net.refused_twins},
-                           {"what",
-                            "a node of another cluster, with a number that is not its own or runs "
-                            "already, or without the right certificate calls or is called"}});
+  log_.warning("refused",
+               {{"links", refused},
+                {"without_certificate", net.refused_tls},
+                {"of_two_processes", net.refused_twins},
+                {"what",
+                 "the other node belongs to another cluster, speaks another version of the "
+                 "protocol, has a wrong or duplicate number, or lacks the right certificate"}});
 }
 
 void Assembly::tell_lost_writes() {
