@@ -363,7 +363,9 @@ bool NodeAdmin::serves(std::string& why) {
           "of the nodes that still have their data. Do not delete their directories";
       return false;
     }
-    why = "the cluster has not been created yet";
+    why = parts_.node.founding().awaited().empty()
+              ? "this node has not loaded the map of the cluster yet"
+              : "the cluster has not been created yet";
     const char* before = "; it still waits for node ";
     for (const NodeId silent : parts_.node.founding().awaited()) {
       why += std::exchange(before, ", ") + std::to_string(silent.value());
