@@ -9,9 +9,11 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <chrono>
 #include <csignal>
 #include <fstream>
 #include <sstream>
+#include <thread>
 
 #include "clients/cpp/http_client.h"
 
@@ -25,6 +27,8 @@ constexpr int kOffsetStep = 10;
 constexpr int kOffsetMax = 900;
 constexpr Duration kStartMax = Duration::seconds(60);  // on a machine with much else to do
 constexpr size_t kLogBytes = 1'500;                    // of a node that does not start
+constexpr int kReportTries = 50;
+constexpr std::chrono::milliseconds kReportPause(100);
 
 std::string address(int port) { return "127.0.0.1:" + std::to_string(port); }
 
@@ -113,6 +117,17 @@ void LocalCluster::kill_node(int node) {
 Status LocalCluster::restart_node(int node) {
   RETURN_IF_ERROR(start_node(node));
   return await_node(node);
+}
+
+void LocalCluster::await_reports() const {
+  client::HttpClient http({.nodes = {addresses().front()}});
+  for (int tries = 0; tries < kReportTries && !HeldSignals::came(); ++tries) {
+    const Result<client::Answer> status = http.call({.target = "/cluster/status"});
+    if (!status.ok() || status->body.find(R"("ready":false)") == std::string::npos) {
+      return;
+    }
+    std::this_thread::sleep_for(kReportPause);
+  }
 }
 
 Status LocalCluster::start_node(int node) {

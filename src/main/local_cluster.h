@@ -35,6 +35,8 @@ class LocalCluster {
   void kill_node(int node);
   // Returns when the node serves.
   [[nodiscard]] Status restart_node(int node);
+  // Waits for a few seconds at most until node 1 has learned that all nodes are ready.
+  void await_reports() const;
 
  private:
   static size_t index_of(int node) { return static_cast<size_t>(node - 1); }

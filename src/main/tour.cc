@@ -109,6 +109,7 @@ class Tour {
           (show_page() ? ".\nYour browser shows them live at http://" + nodes_[0]
                        : ".\nTo watch them, open http://" + nodes_[0] + " in a browser") +
           ".");
+      cluster_->await_reports();
     } else {
       nodes_ = session_.client_options().nodes;
       say("This tour uses the cluster at " + join(nodes_) + ".");
@@ -177,6 +178,7 @@ class Tour {
     if (!restarted.ok()) {
       return HeldSignals::came() || fail(restarted.message() + "\n");
     }
+    cluster_->await_reports();
     return step({.text = "The node was started again, and has received what it missed.",
                  .command = "quorate cluster status",
                  .output = "have a leader"});
