@@ -29,6 +29,8 @@ TEST(cache_messages, come_back_as_they_were) {
       EXPECT_FALSE(decode_message(std::string_view(bytes).substr(0, size)).ok());
     }
     EXPECT_FALSE(decode_message(bytes + "x").ok());
+    ++bytes.front();
+    EXPECT_FALSE(decode_message(bytes).ok()) << "a later version";
   }
 }
 

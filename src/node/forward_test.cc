@@ -84,6 +84,9 @@ TEST(forward_codec, damaged_bytes_are_refused) {
   for (size_t size = 0; size < answer.size(); ++size) {
     EXPECT_FALSE(decode_answer(answer.substr(0, size)).ok());
   }
+  const std::string later_version = "\x7f";
+  EXPECT_FALSE(decode_request(later_version + request.substr(1), Instant()).ok());
+  EXPECT_FALSE(decode_answer(later_version + answer.substr(1)).ok());
   for (int i = 0; i < 20'000; ++i) {
     std::string bytes(prng.below(60), ' ');
     for (char& byte : bytes) {

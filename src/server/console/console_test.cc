@@ -101,6 +101,7 @@ TEST(sample, it_survives_the_trip_and_damaged_bytes_are_refused) {
   for (size_t size = 0; size < bytes.size(); ++size) {
     EXPECT_FALSE(decode_sample(bytes.substr(0, size)).ok());
   }
+  EXPECT_FALSE(decode_sample("\x7f" + bytes.substr(1)).ok()) << "a later version";
   Prng prng(testing::seed(7));
   for (int round = 0; round < 2'000; ++round) {
     std::string damaged = bytes;

@@ -13,6 +13,13 @@
 namespace quorate::service::cache {
 namespace {
 
+TEST(region_settings, a_later_version_is_refused) {
+  std::string bytes = encode(Settings());
+  EXPECT_TRUE(decode_settings(bytes).ok());
+  ++bytes.front();
+  EXPECT_FALSE(decode_settings(bytes).ok());
+}
+
 class CachesTest : public ::testing::Test {
  protected:
   // The answer, or the code of the refusal as text.

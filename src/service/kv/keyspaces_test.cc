@@ -14,6 +14,13 @@ namespace {
 
 using Stage = KeyspaceSettings::Stage;
 
+TEST(keyspace_settings, a_later_version_is_refused) {
+  std::string bytes = encode(KeyspaceSettings());
+  EXPECT_TRUE(decode_settings(bytes).ok());
+  ++bytes.front();
+  EXPECT_FALSE(decode_settings(bytes).ok());
+}
+
 class KeyspacesTest : public ::testing::TestWithParam<bool> {
  protected:
   KeyspacesTest() { cluster.reads_here = GetParam(); }
