@@ -295,6 +295,26 @@ def test_a_job_of_the_builder_runs_in_a_cluster(tmp_path, fleet):
     run_example(tmp_path, "latency", f"127.0.0.1:{fleet[0].running()[0].http}")
 
 
+def test_a_job_begins_with_a_savepoint_that_the_client_has_made(fleet):
+    nodes = f"127.0.0.1:{fleet[0].running()[0].http}"
+    script = """
+      CREATE TABLE numbers (n BIGINT)
+        WITH (connector = 'generator', values = 'n', rows_per_second = 100);
+      CREATE TABLE saved (n BIGINT) WITH (connector = 'keys');
+      INSERT INTO saved SELECT n FROM numbers;"""
+    with streams.SubmittedJob("old", nodes) as old, streams.SubmittedJob("new", nodes) as new:
+        old.submit(script)
+        wait_until(lambda: old.status().get("checkpoint"))
+        kept = old.savepoint()
+        wait_until(lambda: old.status()["checkpoint"] > kept)
+        old.drop_savepoint(old.savepoint())
+        old.cancel()
+        assert len(old.status()["savepoints"]) == 1
+        new.submit(script, state_of="old", savepoint=kept)
+        wait_until(lambda: new.status()["state"] == "running")
+        new.cancel()
+
+
 @pytest.mark.parametrize("name, body, said", [
     ("raises", "raise KeyError('no such thing')", "Traceback.*line 5, in f.*no such thing"),
     ("crashes", "os.abort()", "died of signal 6"),

@@ -10,6 +10,7 @@ from .errors import (AlreadyExists, Corrupted, Deadlock, Error, InvalidArgument,
 from .executor import Executor, Future, connect
 from .held import Held
 from .locks import LockSession
+from .messages import Peeked
 from .queues import Message, Queue
 from .recipes import Barrier, Election, ReadWriteLock, Semaphore
 from .tasks import Run, Tasks
@@ -20,7 +21,7 @@ from .workers import TaskWorker, current_task
 __all__ = ["Cache", "Client", "Error", "AlreadyExists", "Change", "Corrupted", "Deadlock",
            "InvalidArgument", "Item", "Barrier", "Election", "Held", "LeaseLost", "LockSession",
            "Message", "Queue", "ReadWriteLock", "Run", "RunEnd", "Semaphore", "Task", "TaskResult",
-           "TaskWorker", "Tasks", "command", "task",
+           "Peeked", "TaskWorker", "Tasks", "command", "task",
            "Executor", "Future", "TaskFailed", "connect", "current_task",
            "NotFound", "PermissionDenied", "PreconditionFailed", "QuotaExceeded", "Rated",
            "ResourceExhausted", "TimedOut", "TooLarge", "TxnResult", "Unauthenticated",

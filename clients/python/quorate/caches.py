@@ -94,6 +94,11 @@ class Cache(Connected):
         """Settings of the region, and what each node keeps and did for it."""
         return self._transport.ask(self._region.info())
 
+    def drop(self, *, force: bool = False) -> None:
+        """Forgets the settings of the region; values that were saved stay. `force` gives up values
+        that write_back cannot save."""
+        self._transport.ask(self._region.drop(force))
+
     def configure(self, **settings: Any) -> bool:
         """Sets entries_max, bytes_max, eviction ("s3-fifo" or "lru"), ttl ("10m"), backing
         ("keyspace", "none" or "redis"), redis or write_back ("1s"); returns whether the region is

@@ -6,10 +6,12 @@ import time
 from typing import (TYPE_CHECKING, Any, Dict, Generator, Iterable, Iterator, List, Mapping,
                     Optional, TypeVar, Union, overload)
 
+from . import listings
 from .calls import Lost, Patience
 from .connected import Connected
 from .errors import Unavailable
-from .keys import Changes, Options, Pages, expiry
+from .keys import Changes, Options, expiry
+from .listings import Quota
 from .nodes import Nodes
 from .types import (Change, Condition, Fence, Finding, Item, Rated, Scanning, Text, TxnResult,
                     fence_query)
@@ -86,21 +88,29 @@ class Client(Connected):
         """Overwrites a part, fills a gap before it with zeros, and returns the new length."""
         return self._ask(self._keys.set_range(key, offset, value, fence))
 
+    def elements(self, key: Text) -> Iterator[Any]:
+        """Reads a collection that Redis clients have written: the values of a list or set, (value,
+        score) of a sorted set, (field, value) of a hash, (id, fields) of a stream. It reads in
+        pages, so it may skip or repeat elements of a key that changes meanwhile."""
+        return self._pages(self._keys.elements(key))
+
     # ---- many keys ------------------------------------------------------------------------------
 
-    def put_many(self, items: Mapping[Any, Text], *, ttl: Optional[float] = None) -> int:
-        """Writes a mapping of keys to values and returns how many there are."""
-        return self._ask(self._keys.put_many(items, ttl)) if items else 0
+    def put_many(self, items: Mapping[Any, Text], *, ttl: Optional[float] = None,
+                 fence: Optional[Fence] = None) -> int:
+        """Writes a mapping of keys to values and returns how many there are. With a fence, here and
+        in the other writes of many keys, all keys must live in one group (use a {tag})."""
+        return self._ask(self._keys.put_many(items, ttl, fence)) if items else 0
 
     def get_many(self, keys: Iterable[Text]) -> List[Optional[Item]]:
         """Items in the order of the keys; None for a key that does not exist."""
         keys = list(keys)
         return self._ask(self._keys.get_many(keys)) if keys else []
 
-    def delete_many(self, keys: Iterable[Text]) -> int:
+    def delete_many(self, keys: Iterable[Text], *, fence: Optional[Fence] = None) -> int:
         """Returns how many existed."""
         keys = list(keys)
-        return self._ask(self._keys.delete_many(keys)) if keys else 0
+        return self._ask(self._keys.delete_many(keys, fence)) if keys else 0
 
     def touch_many(self, keys: Iterable[Text], ttl: Optional[float] = None) -> int:
         """Lets them expire in `ttl` seconds, or never; returns how many exist."""
@@ -113,12 +123,12 @@ class Client(Connected):
         Options: `reverse`, `keys_only`, and `page`, how many are fetched at once (1000)."""
         return self._pages(self._keys.scan(prefix, start, end, how))
 
-    def delete_prefix(self, prefix: Text) -> int:
+    def delete_prefix(self, prefix: Text, *, fence: Optional[Fence] = None) -> int:
         """Returns how many existed. It works in steps, so a key that is written meanwhile may stay
         or go."""
         total, has_more = 0, True
         while has_more:
-            count, has_more = self._ask(self._keys.delete_range(prefix))
+            count, has_more = self._ask(self._keys.delete_range(prefix, fence))
             total += count
         return total
 
@@ -179,6 +189,38 @@ class Client(Connected):
                 patience.failed(error)
             time.sleep(0.05)
 
-    def _pages(self, pages: Pages) -> Iterator[Item]:
-        while (call := pages.next_call()) is not None:
-            yield from self._ask(call)
+    # ---- keyspaces, and what else the cluster has -----------------------------------------------
+
+    def create_keyspace(self, name: str, *, partitions: int = 1,
+                        **quota: Unpack[Quota]) -> Dict[str, Any]:
+        """Returns its settings; AlreadyExists if the name is taken. Client(keyspace=name) works in
+        it. Options: `keys_max`, `bytes_max` and `compress_above`."""
+        return self._ask(listings.create_keyspace(name, partitions, quota))
+
+    def configure_keyspace(self, name: str, **quota: Unpack[Quota]) -> Dict[str, Any]:
+        """Changes the settings that are given, and returns all. None removes a limit."""
+        return self._ask(listings.configure_keyspace(name, quota))
+
+    def drop_keyspace(self, name: str) -> None:
+        """Removes it with all its keys."""
+        self._ask(listings.drop_keyspace(name))
+
+    def keyspace(self, name: str) -> Dict[str, Any]:
+        """Its settings, and how many "keys" and "bytes" it holds."""
+        return self._ask(listings.keyspace(name))
+
+    def keyspaces(self) -> Iterator[Dict[str, Any]]:
+        """All keyspaces in the order of their names, with their settings."""
+        return self._pages(listings.keyspaces())
+
+    def queues(self, prefix: Text = b"") -> Iterator[Dict[str, Any]]:
+        """Queues in the order of their names, with their counts."""
+        return self._pages(listings.queues(prefix))
+
+    def caches(self) -> Iterator[Dict[str, Any]]:
+        """The regions of the cache that have settings."""
+        return self._pages(listings.caches())
+
+    def jobs(self, prefix: Text = b"") -> List[Dict[str, Any]]:
+        """The stream jobs of all pools, in the order of their names."""
+        return self._ask(listings.jobs(prefix))

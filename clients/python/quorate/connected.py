@@ -2,15 +2,17 @@
 """What the clients of all services have in common. Its twin is aio/connected.py."""
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Iterator, TypeVar
 
 from .calls import Settings
-from .keys import Keys, Options, split
+from .keys import Keys, Options, Pages, split
 from .nodes import Nodes
 from .transport import Transport
 
 if TYPE_CHECKING:
     from typing_extensions import Self
+
+T = TypeVar("T")
 
 
 class Connected:
@@ -30,3 +32,7 @@ class Connected:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def _pages(self, pages: Pages[T]) -> Iterator[T]:
+        while (call := pages.next_call()) is not None:
+            yield from self._transport.ask(call)

@@ -29,10 +29,12 @@ class SubmittedJob(Connected):
         self.name, self._pool = name, pool
         self._path = "/v1/jobs/" + urllib.parse.quote(name, safe="")
 
-    def submit(self, script: str, *, parallel: int = 1, state_of: Optional[str] = None) -> None:
-        """Starts the job with a script of SQL. A mistake in it shows in the status."""
-        self._post("submit", {"script": script, "parallel": parallel,
-                              **({} if state_of is None else {"from": state_of})})
+    def submit(self, script: str, *, parallel: int = 1, state_of: Optional[str] = None,
+               savepoint: Optional[int] = None) -> None:
+        """Starts the job with a script of SQL. A mistake in it shows in the status. It begins with
+        the state of the job `state_of`: the newest one, or that of a `savepoint`."""
+        body = {"script": script, "parallel": parallel, "from": state_of, "savepoint": savepoint}
+        self._post("submit", {name: value for name, value in body.items() if value is not None})
 
     def status(self) -> Dict[str, Any]:
         """All that the cluster knows of the job, for example "state" and "error"."""
@@ -53,6 +55,22 @@ class SubmittedJob(Connected):
     def cancel(self) -> None:
         self._post("cancel", {})
 
-    def _post(self, verb: str, body: Dict[str, Any]) -> None:
+    def rescale(self, parallel: int) -> None:
+        """Changes how many threads read the sources. The job keeps its state."""
+        self._post("rescale", {"parallel": parallel})
+
+    def savepoint(self) -> int:
+        """Keeps the state as it is now, and returns a number for submit(savepoint=)."""
+        return int(self._post("savepoint", {})["savepoint"])
+
+    def drop_savepoint(self, savepoint: int) -> None:
+        self._post("savepoint", {"drop": savepoint})
+
+    def drop(self) -> None:
+        """Forgets the job with its state; PreconditionFailed if it has not ended."""
+        self._transport.ask(self._keys.write("DELETE", self._path, json_of, {"pool": self._pool}))
+
+    def _post(self, verb: str, body: Dict[str, Any]) -> Any:
         text = json.dumps({**body, "pool": self._pool}).encode()
-        self._transport.ask(self._keys.write("POST", f"{self._path}/{verb}", json_of, None, text))
+        return self._transport.ask(
+            self._keys.write("POST", f"{self._path}/{verb}", json_of, None, text))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import os
-from typing import (Any, Callable, Dict, Iterable, List, Mapping, Optional, Tuple, TypedDict,
-                    TypeVar, Union, cast)
+from typing import (Any, Callable, Dict, Generic, Iterable, List, Mapping, Optional, Tuple,
+                    TypedDict, TypeVar, Union, cast)
 from urllib.parse import quote, urlencode
 
 from .calls import Call, Connecting
@@ -100,31 +100,43 @@ class Keys:
         return self.write("POST", _path(key) + "/set_range", _number("bytes"), query,
                           to_bytes(value))
 
+    def elements(self, key: Text) -> Pages[Any]:
+        def get(more: Query, parse: Callable[[Answer], List[Any]]) -> Call[List[Any]]:
+            call = self.read("GET", path, parse, query={"limit": 1000, **more})
+            call.headers["Accept"] = "application/json"
+            call.may_miss = True
+            return call
+
+        path = _path(key)
+        return Pages(get, _element_page)
+
     # ---- many keys ------------------------------------------------------------------------------
 
-    def put_many(self, items: Mapping[Any, Text], ttl: Optional[float]) -> Call[int]:
+    def put_many(self, items: Mapping[Any, Text], ttl: Optional[float],
+                 fence: Optional[Fence]) -> Call[int]:
         rows = [{**put_bytes(put_bytes({}, "key", key), "value", value), **expiry(ttl)}
                 for key, value in items.items()]
-        return self.write_json("put_many", {"items": rows}, _number("count"))
+        return self.write_json("put_many", {"items": rows}, _number("count"), fence_query(fence))
 
     def get_many(self, keys: Iterable[Text]) -> Call[List[Optional[Item]]]:
         return self.read_json("get_many", _keys(keys), lambda answer: [
             None if row is None else Item.of(row) for row in answer.json()["items"]])
 
-    def delete_many(self, keys: Iterable[Text]) -> Call[int]:
-        return self.write_json("delete_many", _keys(keys), _number("count"))
+    def delete_many(self, keys: Iterable[Text], fence: Optional[Fence]) -> Call[int]:
+        return self.write_json("delete_many", _keys(keys), _number("count"), fence_query(fence))
 
     def touch_many(self, keys: Iterable[Text], ttl: Optional[float]) -> Call[int]:
         body = {**_keys(keys), **({"persist": True} if ttl is None else {"ttl": duration(ttl)})}
         return self.write_json("touch_many", body, _number("count"))
 
-    def delete_range(self, prefix: Text) -> Call[Tuple[int, bool]]:
+    def delete_range(self, prefix: Text, fence: Optional[Fence]) -> Call[Tuple[int, bool]]:
         """How many there were, and whether there are more."""
         return self.write_json("delete_range", put_bytes({}, "prefix", prefix),
-                               lambda answer: (answer.json()["count"], answer.json()["more"]))
+                               lambda answer: (answer.json()["count"], answer.json()["more"]),
+                               fence_query(fence))
 
     def scan(self, prefix: Text, start: Optional[Text], end: Optional[Text],
-             how: Scanning) -> Pages:
+             how: Scanning) -> Pages[Item]:
         only(how, Scanning.__optional_keys__)
         if start is None and end is None:
             body = put_bytes({}, "prefix", prefix)
@@ -134,7 +146,7 @@ class Keys:
                 put_bytes(body, "end", end)
         body.update({"limit": how.get("page", 1000), "reverse": bool(how.get("reverse")),
                      "keys_only": bool(how.get("keys_only"))})
-        return Pages(self, "scan", body)
+        return self._items("scan", body)
 
     # ---- indexes, transactions, limits ----------------------------------------------------------
 
@@ -148,11 +160,11 @@ class Keys:
     def indexes(self) -> Call[List[Dict[str, Any]]]:
         return self.read("GET", "/v1/kv:indexes", lambda answer: list(answer.json()["indexes"]))
 
-    def find(self, index: str, how: Finding) -> Pages:
+    def find(self, index: str, how: Finding) -> Pages[Item]:
         only(how, Finding.__optional_keys__)
         body = {name.rstrip("_"): value for name, value in how.items() if name != "page"}
         body.update({"index": index, "limit": how.get("page", 1000)})
-        return Pages(self, "find", body)
+        return self._items("find", body)
 
     def txn(self, compare: Iterable[Any], then: Iterable[Any], otherwise: Iterable[Any],
             fence: Optional[Fence]) -> Call[TxnResult]:
@@ -190,27 +202,25 @@ class Keys:
                   parse: Callable[[Answer], T]) -> Call[T]:
         return self.read("POST", "/v1/kv:" + verb, parse, json.dumps(body).encode())
 
+    def _items(self, verb: str, body: Mapping[str, Any]) -> Pages[Item]:
+        return Pages(lambda more, parse: self.read_json(verb, {**body, **more}, parse), _item_page)
 
-class Pages:
-    """Results that come page by page: next_call() until it is None."""
 
-    def __init__(self, keys: Keys, verb: str, body: Dict[str, Any]) -> None:
-        self._keys, self._verb, self._body = keys, verb, body
-        self._has_more = True
+class Pages(Generic[T]):
+    """Results that come page by page: next_call() until it is None. `read` returns the rows of a
+    page, and what asks for the next page if there is one."""
 
-    def next_call(self) -> Optional[Call[List[Item]]]:
-        return self._keys.read_json(self._verb, self._body, self._take) if self._has_more else None
+    def __init__(self, get: Callable[[Query, Callable[[Answer], List[T]]], Call[List[T]]],
+                 read: Callable[[Answer], Tuple[List[T], Optional[Query]]]) -> None:
+        self._get, self._read = get, read
+        self._next: Optional[Query] = {}
 
-    def _take(self, answer: Answer) -> List[Item]:
-        page = answer.json()
-        resume = take_bytes(page, "resume")
-        for name in ("resume", "resume_base64"):   # one place is text, the next one may not be
-            self._body.pop(name, None)
-        if resume is None:
-            self._has_more = False
-        else:
-            put_bytes(self._body, "resume", resume)
-        return [Item.of(row) for row in page["items"]]
+    def next_call(self) -> Optional[Call[List[T]]]:
+        return None if self._next is None else self._get(self._next, self._take)
+
+    def _take(self, answer: Answer) -> List[T]:
+        rows, self._next = self._read(answer)
+        return rows
 
 
 class Changes:
@@ -239,7 +249,7 @@ def once_only() -> Dict[str, str]:
 
 def _string(item: Item) -> Item:
     if item.type != "string":
-        raise PreconditionFailed(f"the key holds a {item.type}; read it with a Redis client")
+        raise PreconditionFailed(f"the key holds a {item.type}; read it with elements()")
     return item
 
 
@@ -272,6 +282,32 @@ def _any_of_them(answer: Answer) -> bool:
 
 def _changed(answer: Answer) -> bool:
     return bool(answer.json()["changed"])
+
+
+def _item_page(answer: Answer) -> Tuple[List[Item], Optional[Query]]:
+    page = answer.json()
+    resume = take_bytes(page, "resume")
+    return ([Item.of(row) for row in page["items"]],
+            None if resume is None else put_bytes({}, "resume", resume))
+
+
+def _element_page(answer: Answer) -> Tuple[List[Any], Optional[Query]]:
+    if answer.status == 404:
+        return [], None
+    page = answer.json()
+    if "elements" not in page:
+        raise PreconditionFailed("the key holds a string; read it with get()")
+    return ([_element(row) for row in page["elements"]],
+            {"cursor": page["next"]} if "next" in page else None)
+
+
+def _element(row: Mapping[str, Any]) -> Any:
+    if "fields" in row:
+        return row["id"], dict(map(_element, row["fields"]))
+    value, field = take_bytes(row, "value"), take_bytes(row, "field")
+    if field is not None:
+        return field, value
+    return (value, float(row["score"])) if "score" in row else value
 
 
 def _txn_result(answer: Answer) -> TxnResult:

@@ -5,16 +5,18 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass, field
 from typing import (Any, Callable, Dict, Generic, Iterable, List, Mapping, Optional, Sequence,
-                    TypedDict, TypeVar, Union, cast)
+                    Tuple, TypedDict, TypeVar, Union, cast)
 from urllib.parse import quote
 
 from .calls import Call
 from .http import Answer
-from .keys import Keys, json_of, only
+from .keys import Keys, Pages, Query, json_of, only
 from .types import Fence, Text, duration, fence_query, put_bytes, take_bytes, to_bytes
 
 T = TypeVar("T")
 Q = TypeVar("Q")
+
+_PEEKED_AT_ONCE = 100
 
 
 class Sending(TypedDict, total=False):
@@ -61,6 +63,22 @@ class Delivery(Generic[Q]):
         return self.body.decode()
 
 
+@dataclass(frozen=True)
+class Peeked:
+    """A message that was looked at, and stays in its queue."""
+    state: str                     # waiting, delayed, in_flight or dead
+    id: int
+    body: bytes
+    key: Optional[bytes] = None
+    headers: Dict[str, str] = field(default_factory=dict)
+    priority: int = 0
+    deliveries: int = 0
+
+    @property
+    def text(self) -> str:
+        return self.body.decode()
+
+
 class Messages:
     """The calls on one queue."""
 
@@ -94,6 +112,20 @@ class Messages:
         return self._post(verb, {"receipts": list(receipts), **fields}, fence,
                           lambda answer: list(answer.json()["stale"]))
 
+    def peek(self, dead: bool) -> Pages[Peeked]:
+        query = {"limit": _PEEKED_AT_ONCE, **_only_dead(dead)}
+        return Pages(lambda more, parse: self._keys.read("GET", self._path + "/messages", parse,
+                                                         query={**query, **more}), _peeked_page)
+
+    def redrive(self) -> Call[int]:
+        return self._post("redrive", {}, None, _count)
+
+    def purge(self, dead: bool) -> Call[int]:
+        return self._keys.write("DELETE", self._path + "/messages", _count, _only_dead(dead))
+
+    def drop(self) -> Call[None]:
+        return self._keys.write("DELETE", self._path, lambda _: None)
+
     def configure(self, settings: Configuration) -> Call[bool]:
         """Whether the queue is new."""
         only(settings, Configuration.__optional_keys__)
@@ -116,11 +148,28 @@ class Messages:
                                 json.dumps(body).encode())
 
 
+def _only_dead(dead: bool) -> Query:
+    return {"dead": "true"} if dead else {}
+
+
+def _count(answer: Answer) -> int:
+    return int(answer.json()["count"])
+
+
+def _fields(row: Mapping[str, Any]) -> Dict[str, Any]:
+    return {"id": row["id"], "body": take_bytes(row, "body"), "key": take_bytes(row, "key"),
+            "headers": row.get("headers", {}), "priority": row["priority"],
+            "deliveries": row["deliveries"]}
+
+
 def _deliveries(answer: Answer) -> List[Dict[str, Any]]:
-    return [{"receipt": row["receipt"], "id": row["id"], "body": take_bytes(row, "body"),
-             "key": take_bytes(row, "key"), "headers": row.get("headers", {}),
-             "priority": row["priority"], "deliveries": row["deliveries"]}
-            for row in answer.json()["messages"]]
+    return [{"receipt": row["receipt"], **_fields(row)} for row in answer.json()["messages"]]
+
+
+def _peeked_page(answer: Answer) -> Tuple[List[Peeked], Optional[Query]]:
+    page = answer.json()
+    found = [Peeked(row["state"], **_fields(row)) for row in page["messages"]]
+    return found, {"after": found[-1].id} if found and page["more"] else None
 
 
 def _row(message: Union[Text, Sent]) -> Dict[str, Any]:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any, Dict, Iterable, List, Optional, Union
+from typing import TYPE_CHECKING, Any, Dict, Iterable, Iterator, List, Optional, Union
 
 from .connected import Connected
 from .errors import Unavailable, UnknownOutcome
 from .keys import Options
-from .messages import Configuration, Delivery, Messages, Sending, Sent
+from .messages import Configuration, Delivery, Messages, Peeked, Sending, Sent
 from .nodes import Nodes
 from .types import Fence, Text, duration
 
@@ -80,6 +80,22 @@ class Queue(Connected):
     def ack(self, *receipts: str, fence: Optional[Fence] = None) -> List[str]:
         """Returns the receipts that were stale; LeaseLost if all were."""
         return self.settle("ack", *receipts, fence=fence)
+
+    def peek(self, *, dead: bool = False) -> Iterator[Peeked]:
+        """Looks at the messages without taking them; with `dead`, only at the dead ones."""
+        return self._pages(self._messages.peek(dead))
+
+    def redrive(self) -> int:
+        """Sends all dead messages again, behind all others; returns how many."""
+        return self._transport.ask(self._messages.redrive())
+
+    def purge(self, *, dead: bool = False) -> int:
+        """Removes all messages, or only the dead ones; returns how many."""
+        return self._transport.ask(self._messages.purge(dead))
+
+    def drop(self) -> None:
+        """Removes the queue with its settings; PreconditionFailed while it has messages."""
+        self._transport.ask(self._messages.drop())
 
     def configure(self, **settings: Unpack[Configuration]) -> bool:
         """Changes settings, and makes the queue if it is not there; returns whether it did. With

@@ -101,6 +101,10 @@ class Region:
         return self._keys.write("PUT", self._path, _field("created"), {},
                                 json.dumps(settings).encode())
 
+    def drop(self, force: bool) -> Call[None]:
+        return self._keys.write("DELETE", self._path, lambda _: None,
+                                {"force": "true"} if force else {})
+
     def _path_of(self, key: Text) -> str:
         return f"{self._path}/{quote(to_bytes(key), safe='')}"
 

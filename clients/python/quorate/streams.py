@@ -201,11 +201,12 @@ class Job:
         self._execute(self.sql(), program, words, None)
 
     def submit(self, nodes: Nodes = "127.0.0.1:8001", *, pool: str = "default", parallel: int = 1,
-               state_of: Optional[str] = None, **options: Unpack[Options]) -> SubmittedJob:
+               state_of: Optional[str] = None, savepoint: Optional[int] = None,
+               **options: Unpack[Options]) -> SubmittedJob:
         """Gives the job to a cluster, whose workers must allow Python. `state_of`: the job whose
-        state this one begins with."""
+        state this one begins with; `savepoint`: one of that job, instead of its newest state."""
         job = SubmittedJob(self.name, nodes, pool=pool, **options)
-        job.submit(self.sql(), parallel=parallel, state_of=state_of)
+        job.submit(self.sql(), parallel=parallel, state_of=state_of, savepoint=savepoint)
         return job
 
     def _execute(self, script: str, program: str, words: List[str],

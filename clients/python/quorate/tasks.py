@@ -75,6 +75,11 @@ class Run:
         """State and counts; NotFound before the first task."""
         return self._tasks.ask(self._tasks.calls.info(self.name))
 
+    def configure(self, **plan: Unpack[Plan]) -> None:
+        """Changes settings of the run, for example its priority, or creates it without tasks."""
+        self._tasks.ask(self._tasks.calls.configure(self.name, plan))
+        self._plan = {**self._plan, **plan}
+
     def cancel(self, *places: int, reason: str = "") -> int:
         """Cancels these tasks, or all; returns how many had not ended."""
         return self._tasks.ask(self._tasks.calls.cancel(self.name, places, reason))
@@ -110,6 +115,16 @@ class Tasks(Connected):
     def run(self, name: Text, **plan: Unpack[Plan]) -> Run:
         """The run of that name, new or not. The plan goes with each submission."""
         return Run(self, name, plan)
+
+    def runs(self, prefix: Text = b"", *, which: str = "all",
+             limit: int = BATCH) -> List[Dict[str, Any]]:
+        """The newest runs of the pool, the newest first; `which`: running, failed, passed,
+        cancelled or all."""
+        return self.ask(self.calls.runs(prefix, which, limit))
+
+    def drain(self, worker: str, *, undo: bool = False) -> int:
+        """Gives the worker no more tasks; returns how many it still runs."""
+        return self.ask(self.calls.drain(worker, undo))
 
     def workers(self) -> List[Dict[str, Any]]:
         return self.ask(self.calls.workers())

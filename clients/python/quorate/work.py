@@ -270,6 +270,10 @@ class Runs:
         return self.post(_path(run, "retry"), {"tasks": list(places)},
                          lambda answer: take_bytes(answer.json(), "run") or b"")
 
+    def configure(self, run: Text, plan: Plan) -> Call[None]:
+        only(plan, Plan.__optional_keys__)
+        return self._keys.write("PUT", _path(run), lambda _: None, None, self._body(shown(plan)))
+
     def drop(self, run: Text) -> Call[None]:
         return self._keys.write("DELETE", _path(run), lambda _: None, {"pool": self._pool})
 
@@ -290,6 +294,14 @@ class Runs:
         query = {"after": after, "only_ends": "true", "values": "true", "wait": duration(wait)}
         return self.get(_path(run, "events"), query, lambda answer: (
             [TaskResult.of(row) for row in answer.json()["tasks"]], answer.json()["ended"]))
+
+    def runs(self, prefix: Text, which: str, limit: int) -> Call[List[Dict[str, Any]]]:
+        return self.get("/v1/runs", {"prefix": to_bytes(prefix), "which": which, "limit": limit},
+                        lambda answer: list(answer.json()["runs"]))
+
+    def drain(self, worker: str, undo: bool) -> Call[int]:
+        return self.post(f"/v1/workers/{quote(worker, safe='')}/drain", {"undo": undo},
+                         lambda answer: int(answer.json()["running"]))
 
     def workers(self) -> Call[List[Dict[str, Any]]]:
         return self.get("/v1/workers", {}, lambda answer: list(answer.json()["workers"]))

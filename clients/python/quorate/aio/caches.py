@@ -79,5 +79,8 @@ class Cache(Connected):
     async def stats(self) -> Dict[str, Any]:
         return await self._transport.ask(self._region.info())
 
+    async def drop(self, *, force: bool = False) -> None:
+        await self._transport.ask(self._region.drop(force))
+
     async def configure(self, **settings: Any) -> bool:
         return await self._transport.ask(self._region.configure(settings))

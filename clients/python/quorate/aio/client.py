@@ -6,9 +6,11 @@ import asyncio
 from typing import (TYPE_CHECKING, Any, AsyncGenerator, AsyncIterator, Dict, Iterable, List,
                     Mapping, Optional, TypeVar, Union, overload)
 
+from .. import listings
 from ..calls import Lost, Patience
 from ..errors import Unavailable
-from ..keys import Changes, Options, Pages, expiry
+from ..keys import Changes, Options, expiry
+from ..listings import Quota
 from ..nodes import Nodes
 from ..types import (Change, Condition, Fence, Finding, Item, Rated, Scanning, Text, TxnResult,
                      fence_query)
@@ -65,16 +67,20 @@ class Client(Connected):
                         fence: Optional[Fence] = None) -> int:
         return await self._ask(self._keys.set_range(key, offset, value, fence))
 
-    async def put_many(self, items: Mapping[Any, Text], *, ttl: Optional[float] = None) -> int:
-        return await self._ask(self._keys.put_many(items, ttl)) if items else 0
+    def elements(self, key: Text) -> AsyncIterator[Any]:
+        return self._pages(self._keys.elements(key))
+
+    async def put_many(self, items: Mapping[Any, Text], *, ttl: Optional[float] = None,
+                       fence: Optional[Fence] = None) -> int:
+        return await self._ask(self._keys.put_many(items, ttl, fence)) if items else 0
 
     async def get_many(self, keys: Iterable[Text]) -> List[Optional[Item]]:
         keys = list(keys)
         return await self._ask(self._keys.get_many(keys)) if keys else []
 
-    async def delete_many(self, keys: Iterable[Text]) -> int:
+    async def delete_many(self, keys: Iterable[Text], *, fence: Optional[Fence] = None) -> int:
         keys = list(keys)
-        return await self._ask(self._keys.delete_many(keys)) if keys else 0
+        return await self._ask(self._keys.delete_many(keys, fence)) if keys else 0
 
     async def touch_many(self, keys: Iterable[Text], ttl: Optional[float] = None) -> int:
         keys = list(keys)
@@ -85,10 +91,10 @@ class Client(Connected):
         """async for item in db.scan("user:"): ..."""
         return self._pages(self._keys.scan(prefix, start, end, how))
 
-    async def delete_prefix(self, prefix: Text) -> int:
+    async def delete_prefix(self, prefix: Text, *, fence: Optional[Fence] = None) -> int:
         total, has_more = 0, True
         while has_more:
-            count, has_more = await self._ask(self._keys.delete_range(prefix))
+            count, has_more = await self._ask(self._keys.delete_range(prefix, fence))
             total += count
         return total
 
@@ -135,7 +141,27 @@ class Client(Connected):
                 patience.failed(error)
             await asyncio.sleep(0.05)
 
-    async def _pages(self, pages: Pages) -> AsyncIterator[Item]:
-        while (call := pages.next_call()) is not None:
-            for item in await self._ask(call):
-                yield item
+    async def create_keyspace(self, name: str, *, partitions: int = 1,
+                              **quota: Unpack[Quota]) -> Dict[str, Any]:
+        return await self._ask(listings.create_keyspace(name, partitions, quota))
+
+    async def configure_keyspace(self, name: str, **quota: Unpack[Quota]) -> Dict[str, Any]:
+        return await self._ask(listings.configure_keyspace(name, quota))
+
+    async def drop_keyspace(self, name: str) -> None:
+        await self._ask(listings.drop_keyspace(name))
+
+    async def keyspace(self, name: str) -> Dict[str, Any]:
+        return await self._ask(listings.keyspace(name))
+
+    def keyspaces(self) -> AsyncIterator[Dict[str, Any]]:
+        return self._pages(listings.keyspaces())
+
+    def queues(self, prefix: Text = b"") -> AsyncIterator[Dict[str, Any]]:
+        return self._pages(listings.queues(prefix))
+
+    def caches(self) -> AsyncIterator[Dict[str, Any]]:
+        return self._pages(listings.caches())
+
+    async def jobs(self, prefix: Text = b"") -> List[Dict[str, Any]]:
+        return await self._ask(listings.jobs(prefix))

@@ -2,15 +2,17 @@
 """What the clients of all services have in common, for asyncio. Its twin is ../connected.py."""
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, AsyncIterator, TypeVar
 
 from ..calls import Settings
-from ..keys import Keys, Options, split
+from ..keys import Keys, Options, Pages, split
 from ..nodes import Nodes
 from .transport import Transport
 
 if TYPE_CHECKING:
     from typing_extensions import Self
+
+T = TypeVar("T")
 
 
 class Connected:
@@ -30,3 +32,8 @@ class Connected:
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+    async def _pages(self, pages: Pages[T]) -> AsyncIterator[T]:
+        while (call := pages.next_call()) is not None:
+            for row in await self._transport.ask(call):
+                yield row

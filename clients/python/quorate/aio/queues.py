@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from typing import TYPE_CHECKING, Any, Dict, Iterable, List, Optional, Union
+from typing import TYPE_CHECKING, Any, AsyncIterator, Dict, Iterable, List, Optional, Union
 
 from ..errors import Unavailable, UnknownOutcome
 from ..keys import Options
-from ..messages import Configuration, Delivery, Messages, Sending, Sent
+from ..messages import Configuration, Delivery, Messages, Peeked, Sending, Sent
 from ..nodes import Nodes
 from ..types import Fence, Text, duration
 from .connected import Connected
@@ -63,6 +63,18 @@ class Queue(Connected):
 
     async def ack(self, *receipts: str, fence: Optional[Fence] = None) -> List[str]:
         return await self.settle("ack", *receipts, fence=fence)
+
+    def peek(self, *, dead: bool = False) -> AsyncIterator[Peeked]:
+        return self._pages(self._messages.peek(dead))
+
+    async def redrive(self) -> int:
+        return await self._transport.ask(self._messages.redrive())
+
+    async def purge(self, *, dead: bool = False) -> int:
+        return await self._transport.ask(self._messages.purge(dead))
+
+    async def drop(self) -> None:
+        await self._transport.ask(self._messages.drop())
 
     async def configure(self, **settings: Unpack[Configuration]) -> bool:
         return await self._transport.ask(self._messages.configure(settings))

@@ -70,6 +70,10 @@ class Run:
     async def info(self) -> Dict[str, Any]:
         return await self._tasks.ask(self._tasks.calls.info(self.name))
 
+    async def configure(self, **plan: Unpack[Plan]) -> None:
+        await self._tasks.ask(self._tasks.calls.configure(self.name, plan))
+        self._plan = {**self._plan, **plan}
+
     async def cancel(self, *places: int, reason: str = "") -> int:
         return await self._tasks.ask(self._tasks.calls.cancel(self.name, places, reason))
 
@@ -91,6 +95,13 @@ class Tasks(Connected):
 
     def run(self, name: Text, **plan: Unpack[Plan]) -> Run:
         return Run(self, name, plan)
+
+    async def runs(self, prefix: Text = b"", *, which: str = "all",
+                   limit: int = BATCH) -> List[Dict[str, Any]]:
+        return await self.ask(self.calls.runs(prefix, which, limit))
+
+    async def drain(self, worker: str, *, undo: bool = False) -> int:
+        return await self.ask(self.calls.drain(worker, undo))
 
     async def workers(self) -> List[Dict[str, Any]]:
         return await self.ask(self.calls.workers())

@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The calls that list what a cluster has, and those on keyspaces. Both twins use them.
+
+They concern the whole cluster, so a client's keyspace and consistency do not apply to them."""
+from __future__ import annotations
+
+import json
+from typing import Any, Callable, Dict, List, Mapping, Optional, Tuple, TypedDict
+from urllib.parse import quote, urlencode
+
+from .calls import Call
+from .http import Answer
+from .keys import Pages, Query, json_of, once_only, only
+from .types import Text, take_bytes, to_bytes
+
+Row = Dict[str, Any]
+
+
+class Quota(TypedDict, total=False):
+    """Settings of a keyspace that can change. None removes one."""
+    keys_max: Optional[int]
+    bytes_max: Optional[int]
+    compress_above: Optional[int]  # values of so many bytes or more are compressed (1024)
+
+
+def keyspaces() -> Pages[Row]:
+    return _by_name("keyspaces", "keyspaces", "name", {})
+
+
+def queues(prefix: Text) -> Pages[Row]:
+    return _by_name("queues", "queues", "name", {"prefix": to_bytes(prefix)})
+
+
+def caches() -> Pages[Row]:
+    return _by_name("caches", "regions", "region", {})
+
+
+def jobs(prefix: Text) -> Call[List[Row]]:
+    return Call("GET", "/v1/jobs?" + urlencode({"prefix": to_bytes(prefix)}),
+                parse=lambda answer: list(answer.json()["jobs"]))
+
+
+def create_keyspace(name: str, partitions: int, quota: Quota) -> Call[Row]:
+    only(quota, Quota.__optional_keys__)
+    return _write("POST", "/v1/keyspaces", {"name": name, "partitions": partitions, **quota})
+
+
+def configure_keyspace(name: str, quota: Quota) -> Call[Row]:
+    only(quota, Quota.__optional_keys__)
+    return _write("PUT", _keyspace(name), quota)
+
+
+def keyspace(name: str) -> Call[Row]:
+    return Call("GET", _keyspace(name), parse=json_of)
+
+
+def drop_keyspace(name: str) -> Call[None]:
+    return Call("DELETE", _keyspace(name), None, once_only(), parse=lambda _: None)
+
+
+def _keyspace(name: str) -> str:
+    if not name:
+        raise ValueError("the name of a keyspace must not be empty")
+    return "/v1/keyspaces/" + quote(name, safe="")
+
+
+def _write(method: str, path: str, body: Mapping[str, Any]) -> Call[Row]:
+    return Call(method, path, json.dumps(body).encode(), once_only(), parse=json_of)
+
+
+def _by_name(route: str, field: str, name: str, query: Query) -> Pages[Row]:
+    def read(answer: Answer) -> Tuple[List[Row], Optional[Query]]:
+        page = answer.json()
+        rows = page[field]
+        has_more = rows and page.get("more", True)  # keyspaces end with an empty page
+        return rows, {"after": take_bytes(rows[-1], name)} if has_more else None
+
+    def get(more: Query, parse: Callable[[Answer], List[Row]]) -> Call[List[Row]]:
+        return Call("GET", f"/v1/{route}?{urlencode({**query, **more})}".rstrip("?"), parse=parse)
+
+    return Pages(get, read)
