@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a release consists of. That the .deb installs on a bare Debian: tools/package_test."""
+"""What a release consists of. That it works on a bare Debian: tools/package_test."""
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import sys
@@ -40,7 +41,8 @@ def test_the_debian_package(packages, tmp_path):
     run("dpkg-deb", "--extract", package, tmp_path)
     version = run("dpkg-deb", "--field", package, "Version").strip()
     assert run(tmp_path / "usr/bin/quorate", "--version") == f"quorate {version}\n"
-    for name in ("lib/systemd/system/quorate.service",
+    for name in ("lib/systemd/system/quorate.service", "lib/systemd/system/quorate-worker.service",
+                 "usr/bin/quorate-bench",
                  "usr/share/doc/quorate/examples/quorate.conf",
                  "usr/share/bash-completion/completions/quorate"):
         assert (tmp_path / name).stat().st_size > 0, name
@@ -57,6 +59,17 @@ def test_the_package_of_the_stream_engine_brings_its_libraries(packages, tmp_pat
     assert done == '{"answer":42}\n'
     libraries = run("ldd", tmp_path / "usr/bin/quorate-stream")
     assert f"{tmp_path}/usr/lib/quorate/libduckdb.so" in libraries.replace("/bin/../", "/")
+
+
+@pytest.mark.soak
+@pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
+def test_the_container_file_has_the_programs_and_libraries_of_the_packages(packages):
+    words = set(re.split(r"[\s/]+", (ROOT / "deploy/container/Containerfile").read_text()))
+    for package in packages.glob("*.deb"):
+        files = re.findall(r"usr/(?:bin|lib/quorate)/(\S+)", run("dpkg-deb", "--contents", package))
+        libraries = re.findall(r"\b\S*lib[^\s,]+", run("dpkg-deb", "--field", package, "Depends"))
+        assert files and libraries
+        assert {*files, *libraries} - words <= {"libc6", "libgcc-s1"}  # every Debian has these
 
 
 @pytest.mark.soak

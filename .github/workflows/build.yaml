@@ -44,10 +44,10 @@ jobs:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: ./dev package
-      - name: the package installs on a machine that has nothing else
+      - name: the packages work on a machine that has nothing else
         run: |
-          apt-get install -y --no-install-recommends debootstrap
-          tools/package_test build/package/quorate_*.deb
+          apt-get install -y --no-install-recommends debootstrap iproute2
+          tools/package_test build/package
       - uses: actions/upload-artifact@v4
         with:
           name: packages
