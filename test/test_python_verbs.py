@@ -7,6 +7,7 @@ import fnmatch
 import json
 import pathlib
 import re
+import time
 
 import pytest
 import redis
@@ -17,7 +18,8 @@ from locking import nodes_of, quorate
 from quorate import aio, calls, streams  # found by locking  # isort: skip
 
 API = json.loads((pathlib.Path(__file__).resolve().parent.parent / "docs/openapi.json").read_text())
-ROUTES = [f"{method.upper()} {path}" for path, methods in API["paths"].items() for method in methods]
+ROUTES = [f"{method.upper()} {path}" for path, methods in API["paths"].items()
+          for method in methods]
 
 WITHOUT_SCENE = {
     "for browsers and monitors": [
@@ -62,6 +64,8 @@ def keys(db, _):
     assert db.get("n").text == "30" and db.get_many(["a"])[0].text == "1"
     assert [item.key for item in db.scan(page=2)] == [b"a", b"b", b"n"]
     assert db.create_index("ages", "age") and names(db.indexes(), "index") == ["ages"]
+    while db.indexes()[0]["state"] != "ready":
+        time.sleep(0.05)
     assert not list(db.find("ages", above=17)) and db.drop_index("ages")
     assert db.txn(then=[{"op": "put", "key": "t", "value": "1"}]).succeeded
     assert db.delete("n") and db.delete_many(["a"]) == 1 and db.delete_prefix("b") == 1
@@ -139,7 +143,7 @@ def runs(_, nodes):
         assert len(list(run.results())) == len(list(run.follow())) == 2
         assert run.retry(1).cancel() == 1
         run.drop()
-        tasks.ask(tasks.calls.register("w", {}))
+        tasks.ask(tasks.calls.register("w", {"lease": "5m"}))
         for undo in (False, True):
             assert tasks.drain("w", undo=undo) == 0 and tasks.workers()[0]["draining"] != undo
 
