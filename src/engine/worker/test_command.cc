@@ -475,7 +475,9 @@ int run_recognised(Store& store, Words flags) {
     return fail(found.status());
   }
   if (found->empty()) {
-    std::cerr << kHelp << describe_flags(test_flags()) << kCodes;
+    std::cerr << kHelp << describe_flags(test_flags()) << kCodes
+              << "\nquorate: no file of this folder shows which tool runs its tests.\n"
+                 "Name the tool, for example: quorate test pytest\n";
     return static_cast<int>(TestExit::kUsage);
   }
   const Result<TestOptions> own = parse_test_options(found->front(), flags);

@@ -150,7 +150,7 @@ void Worker::prepare() {
 Status Worker::start(Assignment assignment) {
   const Result<Process> process = next_.id != 0 ? std::exchange(next_, {}) : spawn();
   RETURN_IF_ERROR(process);
-  say("runs " + assignment.job + ", attempt " + std::to_string(assignment.token));
+  say("runs " + assignment.job + " with token " + std::to_string(assignment.token));
   // The nodes that this worker was given may be gone, so the job gets the others too.
   assignment.worker.nodes.clear();
   for (const std::string& node : client_->nodes()) {
