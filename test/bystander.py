@@ -61,6 +61,8 @@ class _Client:
         if not body:
             return False
         is_done = head.startswith((b"HTTP/1.1 200", b"HTTP/1.1 201"))
+        if not is_done:
+            print(f"a bystander got {body[:200]}", file=sys.stderr)
         self.longest = max(self.longest, self.wait() if is_done else PATIENCE)
         self.count += 1
         return True

@@ -195,12 +195,12 @@ def cached(region, *settings):
     return send
 
 
-def hashed(*words, lines=1):
+def hashed(*words):
     """A short request for one field, many times over."""
     def send(cluster):
         resp(cluster.running()[0], ("HSET", "{t}hash", "f", "x" * (BIG // 9)))
         for node in cluster.running():
-            assert b"-TOOLARGE" in resp(node, words, lines=lines)
+            assert b"-TOOLARGE" in resp(node, words)
     return send
 
 
@@ -398,7 +398,7 @@ KINDS = {
         "HMGET": hashed("HMGET", "{t}hash", *FIELDS),
         "HRANDFIELD": hashed("HRANDFIELD", "{t}hash", "-10000", "WITHVALUES"),
         "HSCAN": compared,
-        "KV.TXN": hashed("KV.TXN", "THEN", "10002", "HMGET", "{t}hash", *FIELDS, lines=5),
+        "KV.TXN": hashed("KV.TXN", "THEN", "10002", "HMGET", "{t}hash", *FIELDS),
     },
     "watchers": {"by HTTP": watched(watch_lines), "by RESP": watched(watch_resp)},
     "JSON": {"many keys": zeros("/v1/kv:get_many", "keys"), "a txn": zeros("/v1/kv:txn", "then")},

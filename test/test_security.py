@@ -245,6 +245,7 @@ def check_redis_port(node, token):
     asks_in_one_breath(node)
     sends_much_as_a_stranger(node)
     ada, ci = ("AUTH", "ada", PASSWORD), ("AUTH", token)
+    call, claim = ("LOCK.CALL", "any"), '{"owner":"app/me","locks":[{"name":"app/1"}]}'
     rows = [
         # what, commands, error
         ("no credentials", [("GET", "app/1")], "Authentication required"),
@@ -259,6 +260,10 @@ def check_redis_port(node, token):
         ("another key", [ada, ("SET", "b", "x")], "ada may not"),
         ("write only", [ada, ("GET", "drop/1")], "ada may not"),
         ("another queue", [ada, ("QUEUE.PRODUCE", "b", "x")], "ada may not"),
+        ("a stranger calls a verb", [(*call, "list", "0", "{}")], "Authentication required"),
+        ("all locks", [ada, (*call, "list", "0", "{}")], "ada may not"),
+        ("a reader locks", [ci, (*call, "acquire", "0", claim)], "ci may not"),
+        ("a writer breaks", [ada, (*call, "break", "0", '{"name":"app/1"}')], "ada may not"),
         ("a reader writes", [ci, ("SET", "app/1", "y")], "ci may not"),
         ("all keys", [ci, ("KEYS", "*")], "ci may not"),
         ("who is connected", [ada, ("CLIENT", "LIST")], "administer"),

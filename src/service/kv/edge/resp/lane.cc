@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "service/kv/edge/resp/client.h"
+#include "state/overload.h"
 #include "state/slots.h"
 
 namespace quorate::edge::resp {
@@ -22,10 +23,18 @@ constexpr Duration kRetryPauseMax = Duration::millis(50);
 
 bool is_short_of_memory(const Status& status) { return status == service::short_of_memory(); }
 
+// The command was not run. A closed connection would hide that, and its client would send it again.
+bool is_overload(const Status& status) {
+  const std::string_view text = status.message();
+  return row_of(status.code()).retry == Retry::kSafe &&
+         (text == service::kTooManyLarge || text == service::kBehindLarge || text == kv::kBusy);
+}
+
 }  // namespace
 
 bool is_unanswered(const Status& status) {
-  return row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status);
+  return row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status) &&
+         !is_overload(status);
 }
 
 // A script always needs a trial; a read with a sine in it only needs one beside a write.
