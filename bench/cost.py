@@ -33,8 +33,8 @@ ALLOCATORS = {"malloc", "calloc", "realloc", "aligned_alloc", "posix_memalign"}
 # These run by the clock, so a slower machine would count more of them for each request.
 PERIODIC = ["quorate::server::Console::publish*", "quorate::server::Console::sample*",
             "quorate::server::Assembly::watch*", "quorate::node::Node::tick*"]
-# Each timer also costs a turn of the loop. So there are few heartbeats, and the next file of the log
-# is soon ready.
+# Each timer also costs a turn of the loop. So there are few heartbeats, and the next file of the
+# log is soon ready.
 SETTINGS = {"loop.spin": "0us", "storage.engine": "plain", "storage.segment_bytes": "4MiB",
             "consensus.election_timeout_min": "4s", "consensus.election_timeout_max": "5s",
             "consensus.heartbeat_interval": "500ms", "consensus.lease": "3s"}
