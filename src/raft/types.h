@@ -8,6 +8,7 @@
 
 #include "base/bytes.h"
 #include "base/ids.h"
+#include "base/limits.h"
 #include "base/time.h"
 #include "raft/few.h"
 
@@ -131,11 +132,11 @@ struct Options {
   // The group goes quiet after this long without a proposal if every follower has everything. Zero:
   // never.
   Duration quiet_after = Duration::seconds(0);
-  size_t append_bytes_max = 1024 * 1024;
-  size_t inflight_bytes_max = 8 * 1024 * 1024;
-  size_t inflight_messages_max = 256;
-  size_t uncommitted_bytes_max = 64 * 1024 * 1024;
-  size_t snapshot_chunk_bytes = 256 * 1024;  // at first; see snapshot.cc
+  size_t append_bytes_max = limits::kAppendBytesMax;
+  size_t inflight_bytes_max = limits::kInflightBytesMax;
+  size_t inflight_messages_max = limits::kInflightMessagesMax;
+  size_t uncommitted_bytes_max = limits::kUncommittedBytesMax;
+  size_t snapshot_chunk_bytes = limits::kSnapshotChunkBytes;  // at first; see snapshot.cc
   // Entries kept in memory after they are durable and applied, for followers that lag a little.
   // Entries that every follower has may use a sixteenth of it.
   size_t cached_bytes_max = 4 * 1024 * 1024;

@@ -64,7 +64,7 @@ struct Condition {
     kValue = 5,
   };
   Kind kind = Kind::kNone;
-  uint64_t number = 0;
+  uint64_t number = 0;  // the version for kVersion, the revision for kModified
   std::string_view value = {};
   static void fields(auto& self, auto& io) {
     io("kind", self.kind);

@@ -90,7 +90,8 @@ struct Touch {
   };
   static constexpr Rule kWhen = {
       .text =
-          "By the present expiry: always (default), if_forever, if_ending, if_later, if_sooner."};
+          "When to change the expiry: always (default); if_forever, if the key has none; "
+          "if_ending, if it has one; if_later or if_sooner, if the new one is later or sooner."};
   KeyspaceId keyspace = {};
   std::string_view key = {};
   Lifetime lifetime = {};  // for ever: persist
@@ -191,7 +192,10 @@ struct RateLimit {
   static constexpr Rule kBurst = {
       .min = 1, .max = kTokensMax, .text = "Tokens that the bucket holds (1).", .example = "10"};
   static constexpr Rule kTokens = {
-      .min = 1, .max = kTokensMax, .text = "Tokens that it gains per period (1).", .example = "5"};
+      .min = 1,
+      .max = kTokensMax,
+      .text = "Tokens that are added to the bucket in each period (1).",
+      .example = "5"};
   static constexpr Rule kPeriod = {.text = "1s, 1m, ... (1s).", .example = R"("1s")"};
   static constexpr Rule kCost = {.text = "Tokens to take (1).", .example = "1"};
   KeyspaceId keyspace = {};
