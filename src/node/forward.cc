@@ -17,6 +17,7 @@ constexpr uint8_t kForwardVersion = 1;
 constexpr int64_t kMicrosMax = int64_t{24} * 3600 * 1'000'000;
 // The value lies outside those of ForwardKind.
 constexpr uint8_t kQuestion = 4;
+constexpr uint8_t kWantsNotice = 0x80;  // a bit in the byte of the consistency
 constexpr Duration kRetryPause = Duration::millis(20);
 constexpr uint32_t kImmediateRetries = 3;
 // A node that does not lead answers at once, so its silence means a lost frame and not a slow
@@ -110,7 +111,8 @@ std::string encode_request(const Forwarded& request, Duration left) {
   writer.varint(request.sequence);
   writer.raw(request.key.view());
   writer.u8(request.level);
-  writer.u8(static_cast<uint8_t>(request.mode.consistency));
+  writer.u8(static_cast<uint8_t>(request.mode.consistency) |
+            (request.mode.wants_notice ? kWantsNotice : 0));
   writer.varint(static_cast<uint64_t>(std::min(request.mode.bound.micros(), kMicrosMax)));
   writer.varint(static_cast<uint64_t>(std::clamp<int64_t>(left.micros(), 1, kMicrosMax)));
   writer.bytes(request.body);
@@ -130,12 +132,14 @@ Result<Forwarded> decode_request(std::string_view bytes, Instant now) {
   request.sequence = reader.varint();
   const std::string_view key = reader.raw(service::CommandKey::kBytes);
   request.level = reader.u8();
-  const uint8_t consistency = reader.u8();
+  const uint8_t mode = reader.u8();
+  const uint8_t consistency = mode & ~kWantsNotice;
+  request.mode.wants_notice = mode != consistency;
   request.mode.consistency = static_cast<service::Consistency>(consistency);
   const uint64_t bound = reader.varint();
   const uint64_t left = reader.varint();
   request.body = std::string(reader.bytes());
-  const bool sane = version_known && kind >= 1 && kind <= 7 && service < service::kServicesMax &&
+  const bool sane = version_known && kind >= 1 && kind <= 8 && service < service::kServicesMax &&
                     consistency <= static_cast<uint8_t>(service::Consistency::kEventual) &&
                     bound <= uint64_t{kMicrosMax} && left <= uint64_t{kMicrosMax};
   if (!reader.done() || !sane) {

@@ -58,6 +58,7 @@ enum class ForwardKind : uint8_t {
       5,  // a linearizable query whose answer the sender may keep: it is behind a coherence::Fill
   kLook = 6,    // the same of a value that lives in the leader's memory (coherence/home_request.h)
   kChange = 7,  // of such a value
+  kNotice = 8,  // the group has applied an entry (notices.h); for a node, and never repeated
 };
 
 // A request on its way. It owns its bytes, because it may have to be sent again.

@@ -69,7 +69,7 @@ Node::Node(const World& world, Options settings)
       peers_(shell_, lanes_, incarnation_at(world.clock), world.registry.level()),
       ticks_(shell_, [this] { tick(); }),
       turns_(shell_, {*this, ticks_, listeners_, flushes_, storage_.failure()}),
-      requests_(world, shell_, founding_, incarnation_at(world.clock)),
+      requests_(world, shell_, founding_, listeners_, incarnation_at(world.clock)),
       ports_(make_caching_ports(shell_)),
       caching_(*ports_, *this, caching_settings(world, options_)) {
   for (const Peer& peer : options_.initial) {
@@ -293,7 +293,7 @@ void Node::on_link(NodeId peer, bool up) {
     peers_.greet(peer, founding_.has_lived());
     turns_.schedule();
   }
-  up ? requests_.calls().on_link_up(peer) : requests_.calls().on_link_down(peer);
+  requests_.on_link(peer, up);
   peers_.set_link(peer, up);
   replicas_.on_link(peer, up);
   if (!up) {

@@ -12,7 +12,8 @@
 
 namespace quorate::node {
 
-Requests::Requests(const World& world, Shell& shell, const Founding& founding, uint64_t incarnation)
+Requests::Requests(const World& world, Shell& shell, const Founding& founding, Listeners& listeners,
+                   uint64_t incarnation)
     : shell_(shell),
       founding_(founding),
       calls_(world.clock, world.timer, shell.lanes.ordered()),
@@ -20,7 +21,8 @@ Requests::Requests(const World& world, Shell& shell, const Founding& founding, u
       repeater_(*this, world.registry, shell.counters,
                 {shell.options.id,
                  service::session_of_node(mix64(incarnation) + mix64(shell.options.id.value()))}),
-      pacer_(shell, *this) {
+      pacer_(shell, *this),
+      notices_(listeners, [this](NodeId peer, GroupId id) { send_notice(peer, id); }) {
   calls_.set_handler([this](NodeId from, std::string_view request, rpc::Calls::Answer answer) {
     on_call(from, request, std::move(answer));
   });
@@ -37,6 +39,9 @@ void Requests::propose(const service::Command& command, service::Done&& done) {
 }
 
 void Requests::query(const service::Query& query, service::Done done) {
+  if (query.mode.wants_notice) {
+    notices_.expect(query.group);
+  }
   if (!pacer_.take(query, done)) {
     read(ForwardKind::kQuery, query, std::move(done));
   }
@@ -167,6 +172,9 @@ bool Requests::serve_here(Forwarded& request) {
       !here->leads()) {
     return false;
   }
+  if (request.mode.wants_notice && !request.asked_by.none()) {
+    notices_.promise(request.group, request.asked_by);
+  }
   WaitingRead read;
   read.service = request.service;
   read.body = std::move(request.body);
@@ -253,6 +261,23 @@ void Requests::call(NodeId target, std::string request, Duration timeout,
   shell_.turns.schedule();
 }
 
+void Requests::send_notice(NodeId peer, GroupId id) {
+  constexpr Duration kTimeout = Duration::seconds(1);
+  Forwarded notice;
+  notice.kind = ForwardKind::kNotice;
+  notice.group = id;
+  call(peer, encode_request(notice, kTimeout), kTimeout, [](const Status&, std::string_view) {});
+}
+
+void Requests::on_link(NodeId peer, bool up) {
+  if (up) {
+    return calls_.on_link_up(peer);
+  }
+  calls_.on_link_down(peer);
+  notices_.on_link_down();
+  shell_.turns.schedule();
+}
+
 void Requests::ask(NodeId peer, std::string_view question, Duration timeout, Told done) {
   call(peer, encode_question(question), timeout,
        [done = std::move(done)](const Status& status, std::string_view bytes) mutable {
@@ -273,6 +298,12 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
   if (!decoded.ok()) {
     ++shell_.counters.messages_bad;
     answer(encode_answer({decoded.status(), {}, {}, {}}));
+    return;
+  }
+  if (decoded->kind == ForwardKind::kNotice) {
+    notices_.take(decoded->group);
+    shell_.turns.schedule();
+    answer(encode_answer({}));
     return;
   }
   ++shell_.counters.forwarded_served;

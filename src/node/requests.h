@@ -15,6 +15,7 @@
 
 #include "node/forward.h"
 #include "node/founding.h"
+#include "node/notices.h"
 #include "node/pacer.h"
 #include "node/reads.h"
 #include "node/repeater.h"
@@ -27,7 +28,8 @@ class Group;
 
 class Requests final : private ForwardRoutes, private Pacer::Host {
  public:
-  Requests(const World& world, Shell& shell, const Founding& founding, uint64_t incarnation);
+  Requests(const World& world, Shell& shell, const Founding& founding, Listeners& listeners,
+           uint64_t incarnation);
 
   // ---- from the clients of this node; see service::Proposer -------------------------------------
   void propose(const service::Command& command, service::Done&& done);
@@ -71,6 +73,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
     routes_ = std::move(routes);
   }
   [[nodiscard]] rpc::Calls& calls() { return calls_; }
+  void on_link(NodeId peer, bool up);
   void leader_changed() {
     forwarder_.leader_changed();
     repeater_.leader_changed();
@@ -110,6 +113,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   [[nodiscard]] Group* taker_of(const service::Command& command) const;
   void on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer);
   void forward(std::unique_ptr<Forwarded> command);
+  void send_notice(NodeId peer, GroupId id);
   // Like serve_here(), for a value that lives in this node's memory.
   [[nodiscard]] bool serve_at_home(Forwarded& request);
   // The mode in which the replica here serves a read: see Options::minority_reads.
@@ -122,6 +126,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   Forwarder forwarder_;
   Repeater repeater_;
   Pacer pacer_;
+  Notices notices_;
   UniqueFunction<std::vector<NodeId>(GroupId)> routes_;
   UniqueFunction<std::string(std::string_view)> answerer_;
 };

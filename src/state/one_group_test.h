@@ -55,6 +55,7 @@ class OneGroup final : public Proposer, public AnswerSink {
   }
   void query(const service::Query& query, Done done) override {
     ++queries;
+    owes_notice = owes_notice || query.mode.wants_notice;
     std::string answer;
     ASSERT_TRUE(machine_->query(query.service, query.body, now, answer).ok());
     done(weather, weather.ok() ? answer : "", {query.group, index, {}, NodeId(1)});
@@ -75,7 +76,12 @@ class OneGroup final : public Proposer, public AnswerSink {
   void add_listener(AppliedListener& listener) override { listener_ = &listener; }
   void remove_listener(AppliedListener&) override { listener_ = nullptr; }
   // Notifies the listener, as at the end of a turn in which an entry was applied.
-  void tell() { listener_->on_applied(GroupId(1)); }
+  // Without a replica, only a query that has asked for a notice causes that, and only once.
+  void tell() {
+    if (listener_ != nullptr && (reads_here || std::exchange(owes_notice, false))) {
+      listener_->on_applied(GroupId(1));
+    }
+  }
   LocalRead read_here(GroupId group, ServiceId service, ReadMode) override {
     if (!reads_here) {
       return {};
@@ -101,6 +107,7 @@ class OneGroup final : public Proposer, public AnswerSink {
   Index index;
   uint64_t behind = 0;
   bool reads_here = true;
+  bool owes_notice = true;  // the first one stands for the removal of the replica
   size_t queries = 0;
   size_t heartbeats = 0;
   Duration heartbeat_timeout;

@@ -50,7 +50,12 @@ enum class Consistency : uint8_t {
 struct ReadMode {
   Consistency consistency = Consistency::kLinearizable;
   Duration bound;
+  // If another node answers, the listeners of this one are notified of the group's next entry.
+  bool wants_notice = false;
 };
+
+// For a query that is repeated when its group has changed.
+inline constexpr ReadMode kWithNotice = {Consistency::kLinearizable, {}, true};
 
 struct Query {
   GroupId group;
@@ -68,7 +73,7 @@ struct LocalRead {
 };
 
 // Is notified when a replica of this node has applied an entry, was replaced by a snapshot, or was
-// removed.
+// removed. For other groups, see ReadMode::wants_notice.
 class AppliedListener {
  public:
   virtual ~AppliedListener() = default;

@@ -10,8 +10,11 @@
 namespace quorate::service {
 namespace {
 
-// A question goes over the network, so it is not asked for every poll.
-constexpr Duration kAskInterval = Duration::millis(20);
+// The least time between two questions to a leader, so that a busy group is not asked for each
+// entry.
+constexpr Duration kAskPause = Duration::millis(20);
+// The longest time between them, because a notice may be lost.
+constexpr Duration kAskPauseMax = Duration::seconds(1);
 // A wait outlives a leader that is gone, but does not run against it.
 constexpr Duration kRetryPause = Duration::millis(100);
 // Subjects of a group that one look is at. A machine may need a tenth of a millisecond for each.
@@ -24,13 +27,20 @@ constexpr uint32_t kPassesMax = 100;
 }  // namespace
 
 Waiters::Waiters(Proposer& proposer, ServiceId service, size_t most)
-    : proposer_(proposer), service_(service), most_(most) {
-  proposer_.add_listener(*this);
-}
+    : proposer_(proposer), service_(service), most_(most) {}
 
 Waiters::~Waiters() {
   *alive_ = false;
-  proposer_.remove_listener(*this);
+  if (last_id_ != 0) {
+    proposer_.remove_listener(*this);
+  }
+}
+
+uint64_t Waiters::next_id() {
+  if (last_id_ == 0) {
+    proposer_.add_listener(*this);
+  }
+  return ++last_id_;
 }
 
 void Waiters::wake() {
@@ -41,7 +51,7 @@ void Waiters::wake() {
 
 uint64_t Waiters::add(Wait wait) {
   ASSERT(!is_full());
-  const uint64_t id = ++last_id_;
+  const uint64_t id = next_id();
   const auto waiting = std::make_shared<Waiting>();
   waiting->wait = std::move(wait);
   waits_.emplace(id, waiting);
@@ -54,7 +64,7 @@ uint64_t Waiters::add(Wait wait) {
 
 uint64_t Waiters::add_any(std::vector<Wait> waits) {
   ASSERT(!is_full());
-  const uint64_t client = ++last_id_;
+  const uint64_t client = next_id();
   begin(client, std::move(waits));
   return client;
 }
@@ -81,7 +91,7 @@ void Waiters::begin(uint64_t client, std::vector<Wait> waits) {
   std::stable_partition(waits.begin(), waits.end(),
                         [this](const Wait& wait) { return !passes_over(wait.group); });
   for (Wait& wait : waits) {
-    const uint64_t id = choice->waits.empty() ? client : ++last_id_;
+    const uint64_t id = choice->waits.empty() ? client : next_id();
     const auto waiting = std::make_shared<Waiting>();
     waiting->wait = std::move(wait);
     waiting->choice = choice;
@@ -156,6 +166,9 @@ void Waiters::release(Waiting& waiting) {
   waiting.is_asked = false;
   if (waiting.choice != nullptr) {
     waiting.choice->is_asked = false;
+  }
+  if (group.is_remote) {
+    ask_soon(group);  // the last response of the leader may have met this reservation
   }
 }
 
@@ -273,7 +286,7 @@ void Waiters::on_applied(GroupId id) {
     group->second.unseen = group->second.lines.size();
     look(id);
     if (group->second.is_remote) {
-      wake();  // the replica may have been removed, and then the leader must be asked
+      wake();  // the leader must be asked
     }
   }
 }
@@ -288,7 +301,9 @@ LocalRead Waiters::replica_of(GroupId id) {
 void Waiters::look_at(GroupId id, const std::string& subject) {
   const LocalRead here = replica_of(id);
   const auto line = groups_[id].lines.find(subject);
-  if (here.machine != nullptr && line != groups_[id].lines.end() && !line->second.idle.empty()) {
+  if (here.machine == nullptr) {
+    ask_soon(groups_[id]);
+  } else if (line != groups_[id].lines.end() && !line->second.idle.empty()) {
     serve(id, subject, here.machine->ready(subject), here.origin.index);
   }
 }
@@ -408,44 +423,55 @@ void Waiters::poll(Instant now) {
   }
   for (const GroupId id : groups) {
     look(id);
-    if (groups_[id].is_remote) {
-      ask_leader(id);
-    }
+    ask_leader(id);
   }
 }
 
 Instant Waiters::next_poll() const {
   Instant next = ends_.empty() ? Instant::never() : ends_.begin()->first;
-  bool asks = false;
   for (const auto& [id, group] : groups_) {
     if (group.unseen != 0 && !group.is_remote && !group.lines.empty()) {
       return now_;  // at once, but others have their turn before
     }
-    asks = asks || (group.is_remote && !group.lines.empty());
+    next = std::min(next, next_question(group));
   }
-  return failed_ != 0 || asks ? std::min(next, now_ + kAskInterval) : next;
+  return failed_ != 0 ? std::min(next, now_ + kAskPause) : next;
+}
+
+void Waiters::ask_soon(Group& group) {
+  group.unseen = group.lines.size();
+  wake();
+}
+
+Instant Waiters::next_question(const Group& group) {
+  if (!group.is_remote || group.lines.empty() || group.is_asked) {
+    return Instant::never();
+  }
+  return group.asked_at + (group.unseen != 0 ? kAskPause : kAskPauseMax);
 }
 
 void Waiters::ask_leader(GroupId id) {
   Group& group = groups_[id];
-  if (group.is_asked || now_ < group.ask_again) {
+  if (now_ < next_question(group)) {
     return;
   }
+  group.asked_at = now_;
+  group.unseen -= std::min(group.unseen, kAskedAtOnce);
   const auto subjects =
       std::make_shared<std::vector<std::string>>(next_subjects(group, kAskedAtOnce));
   if (subjects->empty()) {
     return;
   }
   group.is_asked = true;
-  group.ask_again = now_ + kAskInterval;
   const std::string query = encode_ready_query(*subjects);
-  proposer_.query({.group = id, .service = service_, .mode = {}, .body = query},
+  proposer_.query({.group = id, .service = service_, .mode = kWithNotice, .body = query},
                   [this, id, subjects, alive = alive_](
                       const Status& status, std::string_view answer, const Origin& origin) {
                     if (!*alive) {
                       return;
                     }
                     groups_[id].is_asked = false;
+                    status.ok() ? wake() : ask_soon(groups_[id]);
                     const std::vector<uint64_t> ready =
                         status.ok() ? decode_ready_answer(answer, subjects->size())
                                     : std::vector<uint64_t>();

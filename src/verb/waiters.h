@@ -6,7 +6,7 @@
 // entries, Waiters asks the machine how many waiters of the subject may go on (Hosted::ready()) and
 // lets that many repeat their verb, the oldest first. What those under way may take is reserved, so
 // that no two repeat it for the same message. Where this node has no replica of the group, the
-// leader is asked instead (registry.h), every kAskInterval.
+// leader is asked instead (registry.h), and again after its notice of an entry.
 //
 //   add() --> attempt --> settle(kEmpty) --> idle --> attempt --> settle(kServed)
 //                                              \--> its time is over: expire()
@@ -112,7 +112,7 @@ class Waiters final : public Polled, private AppliedListener {
     std::map<std::string, Line, std::less<>> lines = {};
     bool is_remote = false;  // there is no replica here
     bool is_asked = false;   // its leader
-    Instant ask_again = {};
+    Instant asked_at = {};
     // Thousands of clients may wait for different subjects, so each look is only at some of them.
     std::string next_subject = {};  // where the next look begins
     size_t unseen = 0;              // subjects that no look was at since the last entry
@@ -138,7 +138,10 @@ class Waiters final : public Polled, private AppliedListener {
   // Null if this node has no replica of the group.
   [[nodiscard]] LocalRead replica_of(GroupId group);
   void serve(GroupId group, const std::string& subject, uint64_t ready, Index index);
+  void ask_soon(Group& group);
+  [[nodiscard]] static Instant next_question(const Group& group);
   void ask_leader(GroupId group);
+  [[nodiscard]] uint64_t next_id();
   void forget_if_unused(GroupId group, const std::string& subject);
   void wake();
 
@@ -152,8 +155,8 @@ class Waiters final : public Polled, private AppliedListener {
   size_t failed_ = 0;     // waits whose last attempt failed
   size_t more_ends_ = 0;  // those of ends_ whose ids no client knows
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
-  uint64_t last_id_ = 0;
-  Instant now_ = {};  // of the last poll
+  uint64_t last_id_ = 0;  // zero until the first wait; only then does this object listen
+  Instant now_ = {};      // of the last poll
 };
 
 }  // namespace quorate::service

@@ -26,11 +26,13 @@ Watch::Watch(const std::vector<GroupId>& groups, std::shared_ptr<WatchClient> cl
 }
 
 WatchLoop::WatchLoop(Proposer& proposer, ServiceId service, Duration heartbeat_interval)
-    : proposer_(proposer), service_(service), heartbeat_interval_(heartbeat_interval) {
-  proposer_.add_listener(*this);
-}
+    : proposer_(proposer), service_(service), heartbeat_interval_(heartbeat_interval) {}
 
-WatchLoop::~WatchLoop() { proposer_.remove_listener(*this); }
+WatchLoop::~WatchLoop() {
+  if (last_id_ != 0) {
+    proposer_.remove_listener(*this);
+  }
+}
 
 Status WatchLoop::admit() const {
   // Clients that have left are only forgotten once a second.
@@ -46,6 +48,9 @@ Status WatchLoop::admit() const {
 }
 
 uint64_t WatchLoop::add(std::shared_ptr<Watch> watch) {
+  if (last_id_ == 0) {
+    proposer_.add_listener(*this);
+  }
   watch->id_ = ++last_id_;
   watches_.emplace(last_id_, std::move(watch));
   return last_id_;
@@ -148,6 +153,7 @@ void WatchLoop::poll(Instant now) {
     std::erase_if(followers_[group], [this](const Place& place) {
       const std::shared_ptr<Watch> watch = place.watch.lock();
       if (watch != nullptr) {
+        watch->set_stale(place.number, true);
         resume(*watch, place.number);
       }
       return watch == nullptr;

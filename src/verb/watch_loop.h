@@ -5,7 +5,7 @@
 //
 // A watch has a place in each of its groups. A place gets a turn when
 //
-//   - this node's replica has applied an entry, or was replaced or removed (AppliedListener),
+//   - its group has applied an entry, or the replica was replaced or removed (AppliedListener),
 //   - a client that had no room has read something,
 //   - the time has come that the watch has asked for, such as for a question to a leader.
 //
@@ -73,12 +73,18 @@ class Watch : public std::enable_shared_from_this<Watch> {
   // never if an event will cause it.
   [[nodiscard]] virtual Instant advance(size_t place, const LocalRead& here, Instant now) = 0;
 
+ protected:
+  // For a group without a replica here: it may have changed since the last set_stale(false).
+  [[nodiscard]] bool is_stale(size_t place) const { return places_[place].is_stale; }
+  void set_stale(size_t place, bool is_stale) { places_[place].is_stale = is_stale; }
+
  private:
   friend class WatchLoop;
   enum class Phase : uint8_t { kStarting, kRunning, kOver };
   struct Schedule {
     GroupId group = {};
-    bool is_ready = false;          // it is in the queue for a turn
+    bool is_ready = false;  // it is in the queue for a turn
+    bool is_stale = true;
     Instant at = Instant::never();  // the earliest turn that is planned
   };
 
@@ -146,7 +152,7 @@ class WatchLoop final : public Polled, private AppliedListener {
   std::deque<Place> ready_;
   std::multimap<Instant, Place> planned_;
   std::map<GroupId, LocalRead> replicas_;  // as found in the present poll
-  uint64_t last_id_ = 0;
+  uint64_t last_id_ = 0;   // zero until the first watch; only then does this object listen
   size_t bytes_left_ = 0;  // that the present poll may still send
   Instant now_ = {};       // of the last poll
   // These are never while there is no watch.

@@ -20,8 +20,8 @@ constexpr uint64_t kPageBytes = limits::kHttpStreamBytesMax / 8;
 constexpr size_t kChangeBytes = 100;  // besides its strings
 // With more places than this a page has fewer changes: each comes with a cursor that names all.
 constexpr uint64_t kPlacesOfFullPage = 64;
-// A group without a replica on this node announces nothing here, so its leader is asked.
-constexpr Duration kLeaderAskInterval = Duration::millis(100);
+// The least time between two questions to the leader of a group that has no replica here.
+constexpr Duration kLeaderAskPause = Duration::millis(100);
 
 Status compacted(GroupId group, Revision begin) {
   return Status(Code::kPreconditionFailed,
@@ -214,8 +214,9 @@ bool Watches::PrefixWatch::has_news(size_t place, const LocalRead& here) const {
   const State* const state = typed<State>(here.machine);
   const Revision after = sink_.positions_[place].after;
   return !sources_[place].is_asked && !sources_[place].is_dropped &&
-         (state == nullptr || state->revision() > after ||
-          (state->revision() == after && state->is_removed(spec_.keyspace)));
+         (state == nullptr ? is_stale(place)
+                           : state->revision() > after ||
+                                 (state->revision() == after && state->is_removed(spec_.keyspace)));
 }
 
 Instant Watches::PrefixWatch::advance(size_t place, const LocalRead& here, Instant now) {
@@ -229,7 +230,7 @@ Instant Watches::PrefixWatch::advance(size_t place, const LocalRead& here, Insta
     if (now < sources_[place].ask_at) {
       return sources_[place].ask_at;
     }
-    sources_[place].ask_at = now + kLeaderAskInterval;
+    sources_[place].ask_at = now + kLeaderAskPause;
     ask_leader(place);
     return Instant::never();
   }
@@ -253,8 +254,9 @@ Changes Watches::PrefixWatch::next_page(size_t place) const {
 
 void Watches::PrefixWatch::ask_leader(size_t place) {
   sources_[place].is_asked = true;
+  set_stale(place, false);
   api_.changes(
-      sink_.positions_[place].group, next_page(place), {},
+      sink_.positions_[place].group, next_page(place), {.mode = kWithNotice},
       [this, weak = weak_from_this(), place](const Result<ChangeList>& list, const Origin&) {
         if (const std::shared_ptr<Watch> held = weak.lock()) {
           take_page(place, list);
@@ -268,8 +270,11 @@ void Watches::PrefixWatch::take_page(size_t place, const Result<ChangeList>& lis
   if (!list.ok() && row_of(list.status().code()).retry == Retry::kNo) {
     loop_.end(*this, list.status());
   } else if (list.ok() && loop_.may_send(*this) && sink_.has_room()) {
+    set_stale(place, is_stale(place) || list->through < list->revision);
     hand_over(place, *list);
-  }  // else other groups have filled the room, or there is no leader: the group is asked again
+  } else {
+    set_stale(place, true);  // other groups have filled the room, or there is no leader
+  }
 }
 
 void Watches::PrefixWatch::hand_over(size_t place, const ChangeList& list) {

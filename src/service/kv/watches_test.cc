@@ -293,9 +293,7 @@ TEST_P(WatchesTest, a_watch_follows_its_replica_away_and_back) {
     run(watches, now, {});
     put(key, "1");
     expected.push_back(std::string(key) + "=1");
-    if (cluster.reads_here) {
-      cluster.notify();
-    }
+    cluster.notify();
     run(watches, now, cluster.reads_here ? Duration() : Duration::millis(100));
     EXPECT_EQ(notes->said, expected);
   }

@@ -11,9 +11,10 @@
 namespace quorate::service::lock {
 namespace {
 
-// A group without a replica on this node announces nothing here, so its leader is asked.
-constexpr Duration kWaitAskInterval = Duration::millis(20);
-// All waits are checked for their deadlines, and because a replica may have been replaced.
+// The least time between two questions to the leader of a group that has no replica here.
+constexpr Duration kWaitAskPause = Duration::millis(20);
+// All waits are checked for their deadlines, because a replica may have been replaced, and
+// because a notice may be lost.
 constexpr Duration kWaitCheckInterval = Duration::seconds(1);
 // A heartbeat that is lost on the way blocks those behind it, and a lease may last only a second.
 constexpr Duration kHeartbeatTimeout = Duration::millis(300);
@@ -46,13 +47,13 @@ Status failure_of(const WaitStatus& status) {
 
 }  // namespace
 
-Api::Api(Proposer& proposer) : service::Api<State>(proposer) {
-  this->proposer().add_listener(*this);
-}
+Api::Api(Proposer& proposer) : service::Api<State>(proposer) {}
 
 Api::~Api() {
   *alive_ = false;
-  proposer().remove_listener(*this);
+  if (last_id_ != 0) {
+    proposer().remove_listener(*this);
+  }
 }
 
 // ---- waits --------------------------------------------------------------------------------------
@@ -82,6 +83,9 @@ uint64_t Api::wait(const Upgrade& upgrade, const CallOptions& options, WaitDone 
 
 template <class V>
 uint64_t Api::start(const V& verb, const CallOptions& options, const Kept& waiting) {
+  if (last_id_ == 0) {
+    proposer().add_listener(*this);
+  }
   const uint64_t id = ++last_id_;
   waits_.emplace(id, waiting);
   (void)service::Api<State>::call(
@@ -112,9 +116,7 @@ void Api::begin(uint64_t id, const Result<Acquired>& answer, const Origin& origi
   const GroupId group = group_of(found->second->domain);
   groups_[group].ids.emplace(answer->ticket, id);
   groups_[group].unseen.push_back(id);
-  if (wake_) {
-    wake_();
-  }
+  wake();
   look(group, false);  // it may be over, and nothing follow
 }
 
@@ -229,8 +231,9 @@ void Api::poll(Instant now) {
   }
   for (const GroupId group : groups) {
     look(group, is_check);
-    if (groups_[group].is_remote) {
-      ask_leaders(group);
+    if (GroupWaits& waits = groups_[group]; waits.is_remote) {
+      waits.is_stale = waits.is_stale || is_check;
+      ask_leader(waits);
     }
   }
 }
@@ -239,10 +242,18 @@ Instant Api::next_poll() const {
   Instant next = Instant::never();
   for (const auto& [group, waits] : groups_) {
     if (!waits.ids.empty()) {
-      next = std::min(next, waits.is_remote ? now_ + kWaitAskInterval : check_at_);
+      const bool asks = waits.is_remote && (waits.is_stale || !waits.unseen.empty());
+      next = std::min({next, check_at_, asks ? waits.ask_at : Instant::never()});
     }
   }
   return next;
+}
+
+void Api::on_applied(GroupId group) {
+  if (const auto found = groups_.find(group); found != groups_.end()) {
+    found->second.is_stale = true;
+    look(group, false);
+  }
 }
 
 // The end of a wait is final, so a replica that knows the wait need not be up to date.
@@ -257,10 +268,7 @@ void Api::look(GroupId group, bool at_all) {
   const State* const state = typed<State>(here.machine);
   waits.is_remote = state == nullptr;
   if (waits.is_remote) {
-    if (wake_) {
-      wake_();
-    }
-    return;
+    return wake();
   }
   std::vector<uint64_t> ids;
   std::vector<Ticket> tickets;
@@ -319,32 +327,35 @@ void Api::look_at(uint64_t id, const State& state, const LocalRead& here) {
   }
 }
 
-void Api::ask_leaders(GroupId group) {
-  std::vector<uint64_t> ids;
-  for (const auto& [ticket, id] : groups_[group].ids) {
-    ids.push_back(id);
+void Api::ask_leader(GroupWaits& waits) {
+  if (now_ < waits.ask_at || (!waits.is_stale && waits.unseen.empty())) {
+    return;
+  }
+  waits.ask_at = now_ + kWaitAskPause;
+  std::vector<uint64_t> ids = std::exchange(waits.unseen, {});
+  if (std::exchange(waits.is_stale, false)) {
+    ids.clear();
+    for (const auto& [ticket, id] : waits.ids) {
+      ids.push_back(id);
+    }
   }
   for (const uint64_t id : ids) {
     const auto found = waits_.find(id);
-    if (found != waits_.end()) {
-      const Kept waiting = found->second;
-      ask_leader(id, *waiting);
+    if (found == waits_.end()) {
+      continue;
     }
+    const Kept waiting = found->second;
+    if (std::exchange(waiting->asked, true)) {
+      waits.unseen.push_back(id);  // the response that is under way may be too old
+      continue;
+    }
+    call(WaitOf{waiting->who()}, {.mode = kWithNotice},
+         [this, id, alive = alive_](const Result<WaitStatus>& answer, const Origin& origin) {
+           if (*alive && waits_.contains(id)) {
+             on_leader(id, answer, origin);
+           }
+         });
   }
-}
-
-void Api::ask_leader(uint64_t id, Waiting& waiting) {
-  if (waiting.asked || now_ < waiting.ask_again) {
-    return;
-  }
-  waiting.asked = true;
-  waiting.ask_again = now_ + kWaitAskInterval;
-  call(WaitOf{waiting.who()}, {},
-       [this, id, alive = alive_](const Result<WaitStatus>& answer, const Origin& origin) {
-         if (*alive && waits_.contains(id)) {
-           on_leader(id, answer, origin);
-         }
-       });
 }
 
 void Api::on_leader(uint64_t id, const Result<WaitStatus>& answer, const Origin& origin) {
@@ -353,6 +364,9 @@ void Api::on_leader(uint64_t id, const Result<WaitStatus>& answer, const Origin&
     take(id, *answer, origin, {});  // as the leader has just said it
   } else if (answer.status().code() == Code::kLeaseLost) {
     end(id, lost_while_waiting(), origin);
+  } else {
+    groups_[group_of(waits_.at(id)->domain)].unseen.push_back(id);
+    wake();
   }
 }
 

@@ -11,9 +11,9 @@
 // the group says nothing for longer than the wait and the time-out together.
 //
 // The wait itself is state of the group: an acquire that is queued has a ticket. When the replica
-// of this node has applied entries, the Api looks at those of its waits that have ended. poll() is
-// for what has no event: it asks the leaders of groups that have no replica here, and ends waits
-// that are overdue.
+// of this node has applied entries, the Api looks at those of its waits that have ended. If there
+// is no replica here, poll() asks the leader after each notice of an entry. It also ends waits that
+// are overdue.
 #pragma once
 
 #include <concepts>
@@ -72,7 +72,6 @@ class Api final : public service::Api<State>, private AppliedListener {
     Duration patience = {};                              // with the wait and its command
     Stamp overdue = {};                                  // after that, since the first look of all
     bool asked = false;                                  // the leader, over the network
-    Instant ask_again = {};
     [[nodiscard]] OwnerRef who() const { return {domain, owner}; }
   };
   using Kept = std::shared_ptr<Waiting>;
@@ -80,9 +79,11 @@ class Api final : public service::Api<State>, private AppliedListener {
   // The waits in one group, except those whose command is on its way.
   struct GroupWaits {
     std::multimap<Ticket, uint64_t> ids;  // a call that was repeated under its key has one ticket
-    std::vector<uint64_t> unseen;         // no replica was looked at since they began
+    std::vector<uint64_t> unseen;         // nobody was asked since they began or may have ended
     uint64_t news = 0;                    // State::news(), as of the last look
     bool is_remote = false;               // the last look found no replica here
+    bool is_stale = false;                // and all waits may have ended
+    Instant ask_at = {};                  // the leader is not asked before
   };
   struct Beat {
     DomainId domain = {};
@@ -100,7 +101,12 @@ class Api final : public service::Api<State>, private AppliedListener {
   template <class V>
   [[nodiscard]] uint64_t start(const V& verb, const CallOptions& options, const Kept& waiting);
 
-  void on_applied(GroupId group) override { look(group, false); }
+  void on_applied(GroupId group) override;
+  void wake() {
+    if (wake_) {
+      wake_();
+    }
+  }
   void begin(uint64_t id, const Result<Acquired>& answer, const Origin& origin);
   void leave(const Kept& waiting, const Result<Acquired>& answer);
   void cancel(const Kept& waiting);
@@ -109,8 +115,7 @@ class Api final : public service::Api<State>, private AppliedListener {
   void give_back(const Kept& waiting, Token granted, std::string_view after = {});
   void look(GroupId group, bool at_all);
   void look_at(uint64_t id, const State& state, const LocalRead& here);
-  void ask_leaders(GroupId group);
-  void ask_leader(uint64_t id, Waiting& waiting);
+  void ask_leader(GroupWaits& waits);
   void on_leader(uint64_t id, const Result<WaitStatus>& answer, const Origin& origin);
   void take(uint64_t id, const WaitStatus& status, const Origin& origin, Stamp now);
   void confirm(uint64_t id, Acquired granted);
@@ -132,7 +137,7 @@ class Api final : public service::Api<State>, private AppliedListener {
   std::map<GroupId, GroupWaits> groups_;
   std::map<GroupId, Beats> beats_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
-  uint64_t last_id_ = 0;
+  uint64_t last_id_ = 0;   // zero until the first wait; only then does this object listen
   Instant now_ = {};       // of the last poll
   Instant check_at_ = {};  // when all waits are looked at next
 };

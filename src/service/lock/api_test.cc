@@ -99,9 +99,9 @@ TEST_F(LockApiTest, a_wait_is_polled_once_a_second_until_its_replica_is_removed)
   group.reads_here = false;
   group.tell();
   EXPECT_EQ(woken, 1u);
-  EXPECT_EQ(api.next_poll(), now + Duration::millis(20));
+  EXPECT_LE(api.next_poll(), now);
   release("a");
-  api.poll(api.next_poll());
+  api.poll(now);
   EXPECT_EQ(b, "token 2");
 }
 
@@ -215,13 +215,16 @@ TEST_F(LockApiTest, a_replica_that_is_behind_does_not_call_a_wait_lost) {
   EXPECT_EQ(b, "token 2");
 }
 
-TEST_F(LockApiTest, without_a_replica_the_leader_is_asked_now_and_then) {
-  group.reads_here = false;
+TEST_F(LockApiTest, without_a_replica_the_leader_is_asked_after_a_notice_and_once_a_second) {
+  group.reads_here = group.owes_notice = false;
   (void)wait("a", a);
   (void)wait("b", b);
+  poll(200);
+  EXPECT_EQ(group.queries, 1u);
   poll(8);
   EXPECT_EQ(group.queries, 2u);
   release("a");
+  group.tell();
   group.weather = Status(Code::kUnavailable, "no leader");
   poll(4);
   EXPECT_EQ(b, "");

@@ -204,16 +204,17 @@ TEST_F(QueueApiTest, a_wait_outlives_a_leader_that_is_gone) {
   EXPECT_EQ(a, "x");
 }
 
-TEST_F(QueueApiTest, where_there_is_no_replica_the_leader_is_asked_now_and_then) {
-  group.reads_here = false;
-  (void)consume(a);
+TEST_F(QueueApiTest, without_a_replica_the_leader_is_asked_after_a_notice_and_once_a_second) {
+  group.reads_here = group.owes_notice = false;
+  (void)consume(a, 1, Instant::never());
   Instant now;
-  for (int polls = 0; polls < 40; ++polls) {
+  for (int polls = 0; polls < 300; ++polls) {
     poll(now);
     now = now + Duration::millis(5);
   }
-  EXPECT_EQ(group.queries, 10u);
+  EXPECT_EQ(group.queries, 2u);
   send("x");
+  group.tell();
   poll(now);
   EXPECT_EQ(a, "x");
 }

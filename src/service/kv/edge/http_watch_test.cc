@@ -14,9 +14,10 @@ class WatchOverHttp : public KvOverHttp {
   std::shared_ptr<CaughtExchange> watch(std::string query, TestHeaders headers = {}) {
     return begin(router_, Method::kGet, "/v1/kv:watch" + query, "", std::move(headers));
   }
-  // This node has no replicas, so each call waits for the next question to the leaders.
+  // This node has no replicas, so a notice leads to the next question to the leaders.
   std::string seen(const CaughtExchange& exchange) {
     clock_.monotonic = clock_.monotonic + Duration::millis(100);
+    groups_.notify();
     timer_.fire(3);
     return exchange.caught == nullptr ? "no stream" : exchange.caught->read();
   }

@@ -22,14 +22,15 @@ namespace {
 
 // The least time between two pages, so that a busy lock does not cause an event for each entry.
 constexpr Duration kPagePause = Duration::millis(10);
-// If this node has no replica of the group, it has to ask another node.
-constexpr Duration kAskInterval = Duration::millis(250);
+// The least time between two looks if this node has no replica of the group, and asks another node.
+constexpr Duration kAskPause = Duration::millis(250);
 // A look at many locks takes long, so a pause that grows with their number follows it.
 constexpr Duration kRestPerPage = Duration::millis(50);
 // The memory of a lock that a watch knows, besides its name.
 constexpr size_t kKnownBytes = 96;
 
-constexpr service::ReadMode kHere = {.consistency = service::Consistency::kEventual, .bound = {}};
+constexpr service::ReadMode kHere = {
+    .consistency = service::Consistency::kEventual, .bound = {}, .wants_notice = true};
 
 }  // namespace
 
@@ -70,7 +71,8 @@ class LockWatches::LockWatch final : public service::Watch {
   }
   [[nodiscard]] bool has_news(size_t, const service::LocalRead& here) const override {
     return !is_asking_ &&
-           (!next_page_.empty() || here.machine == nullptr || here.origin.index != looked_at_);
+           (!next_page_.empty() ||
+            (here.machine == nullptr ? is_stale(0) : here.origin.index != looked_at_));
   }
   [[nodiscard]] Instant advance(size_t, const service::LocalRead& here, Instant now) override {
     const bool is_first_page = next_page_.empty();
@@ -81,7 +83,8 @@ class LockWatches::LockWatch final : public service::Watch {
     }
     if (is_first_page) {
       looked_at_ = is_here ? std::optional(here.origin.index) : std::nullopt;
-      ask_at_ = now + kAskInterval;
+      ask_at_ = now + kAskPause;
+      set_stale(0, false);
       ++look_;
     }
     const std::string after = std::exchange(next_page_, {});
@@ -203,6 +206,7 @@ class LockWatches::LockWatch final : public service::Watch {
   void retry() {
     pages_ = 0;
     looked_at_.reset();
+    set_stale(0, true);
   }
 
   void say(std::string_view type, const std::string& body) {

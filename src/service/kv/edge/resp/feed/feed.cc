@@ -17,10 +17,11 @@ constexpr uint64_t kPageBytes = 1024 * 1024;
 // The listeners get no more changes in this turn of the loop after so much time.
 constexpr Duration kTurnTime = Duration::millis(5);
 constexpr uint64_t kChangesPerClock = 16;
-// Nothing announces that a snapshot has begun to replace a replica.
+// Nothing announces that a snapshot has begun to replace a replica, or that a notice was lost.
 constexpr Duration kCheckInterval = Duration::seconds(1);
-constexpr Duration kPauseMin = Duration::millis(1);
-constexpr Duration kPauseMax = Duration::millis(50);
+// After a response of the leader, so that a busy group is not asked for each entry.
+constexpr Duration kAskPause = Duration::millis(1);
+constexpr Duration kRetryPause = Duration::millis(50);
 
 bool is_message(kv::Change::Kind kind) {
   return kind == kv::Change::Kind::kMessage || kind == kv::Change::Kind::kShardMessage;
@@ -78,7 +79,8 @@ Feed::Follower* Feed::find(GroupId group, const Listener& listener) {
 void Feed::on_applied(GroupId group) {
   const auto found = sources_.find(group);
   if (found != sources_.end() && !found->second.followers.empty()) {
-    read(group);
+    const Duration rest = found->second.rested_at - clock_.now();
+    rest > Duration() ? read_within(group, rest) : read(group);
   }
 }
 
@@ -154,7 +156,9 @@ void Feed::read_replica(GroupId group, const kv::History& history, Revision afte
 }
 
 void Feed::ask_leader(GroupId group, Revision after) {
-  if (std::exchange(sources_[group].is_asking, true)) {
+  Source& source = sources_[group];
+  source.is_stale = std::exchange(source.is_asking, true);
+  if (source.is_stale) {
     return;
   }
   const auto take = [this, group, after](const Result<kv::Trailed>& page, const service::Origin&) {
@@ -164,9 +168,10 @@ void Feed::ask_leader(GroupId group, Revision after) {
     if (page.ok()) {
       deliver(group, after, *page);
     }
-    end_question(group, page.ok() && page->through > after);
+    end_question(group, page.ok());
   };
-  kv_.trail(group, {after, kPageChanges, kPageBytes, true}, {}, lifetime_.guard(take));
+  kv_.trail(group, {after, kPageChanges, kPageBytes, true}, {.mode = service::kWithNotice},
+            lifetime_.guard(take));
 }
 
 void Feed::skip_lost(GroupId group) {
@@ -177,16 +182,17 @@ void Feed::skip_lost(GroupId group) {
         follower->has_gap = true;
       }
     }
+    sources_[group].is_stale = true;
     end_question(group, usage.ok());
   };
   kv_.stats_of(group, {}, {}, lifetime_.guard(take));
 }
 
-void Feed::end_question(GroupId group, bool has_news) {
+void Feed::end_question(GroupId group, bool is_answered) {
   Source& source = sources_[group];
   source.is_asking = false;
-  source.pause = has_news ? kPauseMin : std::min(source.pause + kPauseMin, kPauseMax);
-  read_within(group, source.pause);
+  source.rested_at = clock_.now() + kAskPause;
+  read_within(group, !is_answered ? kRetryPause : source.is_stale ? kAskPause : kCheckInterval);
 }
 
 void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {

@@ -2,7 +2,8 @@
 // Feed: reads the changes of groups for blocked clients, subscribers and tracking.
 //
 // It reads this node's replica after each applied entry. If there is none, or its history does not
-// reach back far enough, it asks the leader. A group that nobody follows costs nothing.
+// reach back far enough, it asks the leader, which sends a notice of the next entry. A group that
+// nobody follows costs nothing.
 //
 //   1. A listener gets the changes of a group in the order of their revisions: those of keys,
 //      without their values, messages, and kForgotten.
@@ -57,7 +58,8 @@ class Feed final : private service::AppliedListener {
     std::vector<std::unique_ptr<Follower>> followers;
     bool is_deferred = false;
     bool is_asking = false;  // the leader
-    Duration pause;          // between two questions; grows while nothing changes
+    bool is_stale = false;   // the response that is under way may be too old
+    Instant rested_at;       // a notice of an entry leads to no question before
     Instant timer_at = Instant::never();
   };
 
@@ -69,7 +71,7 @@ class Feed final : private service::AppliedListener {
   void read_replica(GroupId group, const service::kv::History& history, Revision after);
   void ask_leader(GroupId group, Revision after);
   void skip_lost(GroupId group);
-  void end_question(GroupId group, bool has_news);
+  void end_question(GroupId group, bool is_answered);
   void deliver(GroupId group, Revision after, const service::kv::Trailed& page);
   void report(GroupId group);
 

@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/notices.h"
+
+#include <gtest/gtest.h>
+
+#include <optional>
+#include <vector>
+
+#include "node/placement_cluster_test.h"
+
+namespace quorate::node {
+namespace {
+
+// Four nodes, of which `asker_` has no replica of the group of `key_`.
+class NoticesTest : public ::testing::Test,
+                    protected TestCluster,
+                    private service::AppliedListener {
+ protected:
+  NoticesTest() : TestCluster(17, 4) { writing_ = false; }
+  ~NoticesTest() override { asker().node->remove_listener(*this); }
+
+  void SetUp() override {
+    ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
+    group_ = asker().kv->group_of("key");
+    while (asker().node->group(group_) != nullptr) {
+      asker_ = NodeId(asker_.value() + 1);
+    }
+    asker().node->add_listener(*this);
+  }
+
+  Machine& asker() { return *machines_.at(asker_); }
+  void on_applied(GroupId group) override { notices_ += group == group_ ? 1 : 0; }
+  size_t notices_within(Duration time) {
+    world_.run_until(world_.now() + time);
+    return std::exchange(notices_, 0);
+  }
+  size_t notices_after_a_read(service::ReadMode mode) {
+    asker().kv->get({.key = "key"}, {.mode = mode}, [](const auto&...) {});
+    return notices_within(Duration::millis(100));
+  }
+  size_t notices_after_a_write() {
+    asker().kv->write(service::kv::Put{.key = "key", .value = "v"}, {}, [](const auto&...) {});
+    return notices_within(Duration::millis(100));
+  }
+
+  NodeId asker_ = NodeId(1);
+  GroupId group_;
+  size_t notices_ = 0;
+};
+
+TEST_F(NoticesTest, one_notice_follows_the_next_entry_and_only_if_it_was_wanted) {
+  EXPECT_EQ(notices_after_a_read({}), 0u);
+  EXPECT_EQ(notices_after_a_write(), 0u);
+  for (const auto consistency :
+       {service::Consistency::kLinearizable, service::Consistency::kEventual}) {
+    EXPECT_EQ(notices_after_a_read({consistency, {}, true}), 0u);
+    EXPECT_EQ(notices_after_a_read({consistency, {}, true}), 0u);
+    EXPECT_EQ(notices_after_a_write(), 1u);
+    EXPECT_EQ(notices_after_a_write(), 0u);
+  }
+}
+
+TEST_F(NoticesTest, the_end_of_the_node_that_owes_a_notice_counts_as_one) {
+  EXPECT_EQ(notices_after_a_read(service::kWithNotice), 0u);
+  stop(map(asker_)->groups[group_.value()].reported.leader);
+  EXPECT_GE(notices_within(Duration::seconds(3)), 1u);
+}
+
+}  // namespace
+}  // namespace quorate::node
