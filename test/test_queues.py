@@ -128,6 +128,8 @@ def test_the_command_line_works_as_its_help_says(shared):
     assert late.returncode == 1 and "stale" in late.stderr
     assert run("consume", "cli", "--ack").stdout == "a\n"
     assert run("ls", "cli").stdout.split()[-6:-1] == ["cli", "1", "0", "0", "0"]
+    # An empty value is what a variable of the shell gives that is not set.
+    assert "--id is empty" in run("produce", "cli", "x", "--id", "").stderr
     assert run("set", "cli", "--paused", "yes").stdout == "changed\n"
     empty = run("consume", "cli")
     assert empty.returncode == 1 and "no message" in empty.stderr

@@ -35,10 +35,16 @@ Status unknown(std::string_view name, std::span<const Flag> own, std::span<const
 
 // A list that is given twice has the items of both. Of any other flag the last value counts, so
 // that one can override the flags of an alias or a script.
-void set_flag(const Flag& flag, std::string_view value, Arguments& arguments) {
+Status set_flag(const Flag& flag, std::string_view value, Arguments& arguments) {
+  // Any other empty value is probably a variable of the shell that was not set.
+  constexpr std::string_view kMayBeEmpty[] = {"TEXT", "PREFIX", "CURSOR"};
+  if (value.empty() && std::ranges::count(kMayBeEmpty, flag.value) == 0) {
+    return Status(Code::kInvalidArgument, "the value of " + std::string(flag.name) + " is empty");
+  }
   std::string& kept = arguments.flags[std::string(flag.name)];
   const bool adds = flag.value.ends_with(",...") && !kept.empty();
   kept = (adds ? kept + "," : "") + std::string(value);
+  return Status::success();
 }
 
 }  // namespace
@@ -79,9 +85,9 @@ Result<Arguments> parse_arguments(const std::vector<std::string>& words, std::sp
     if (flag->value.empty()) {
       arguments.flags[name] = "";
     } else if (equals != std::string::npos) {
-      set_flag(*flag, word.substr(equals + 1), arguments);
+      RETURN_IF_ERROR(set_flag(*flag, word.substr(equals + 1), arguments));
     } else if (i + 1 < words.size()) {
-      set_flag(*flag, words[++i], arguments);
+      RETURN_IF_ERROR(set_flag(*flag, words[++i], arguments));
     } else {
       return Status(Code::kInvalidArgument, name + " needs a value");
     }

@@ -20,7 +20,7 @@ Target& Target::add(std::string_view name, std::string_view value) {
 
 Target& Target::pass(const Arguments& arguments, std::string_view flag, std::string_view name) {
   if (const auto value = arguments.value(flag)) {
-    add(name, value->empty() ? "true" : *value);
+    add(name, *value);
   }
   return *this;
 }

@@ -173,8 +173,8 @@ Status read_call(const VerbCommand& command, const Session& session, client::Cal
   }
   Target target(std::move(path));
   for (const FieldInfo& field : command.fields) {
-    if (command.route.asks(field) && !field.is_required) {
-      target.pass(arguments, flag_of(field), field.name);
+    if (command.route.asks(field) && !field.is_required && arguments.has(flag_of(field))) {
+      target.add(field.name, value_of(field).empty() ? "true" : *arguments.value(flag_of(field)));
     }
   }
   target.pass(arguments, "--fence", "fence").pass(arguments, "--fence-domain", "fence_domain");

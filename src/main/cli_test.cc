@@ -58,6 +58,8 @@ struct WrongRow {
 TEST(arguments, what_is_wrong_is_named) {
   const WrongRow rows[] = {{{"--tl", "5s"}, "no such flag: --tl; did you mean --ttl?"},
                            {{"--ttl"}, "--ttl needs a value"},
+                           {{"--ttl", ""}, "the value of --ttl is empty"},
+                           {{"--ttl="}, "the value of --ttl is empty"},
                            {{"--force=yes"}, "--force takes no value"}};
   for (const WrongRow& row : rows) {
     EXPECT_EQ(parse_arguments(row.words, kFlags, {}).status().message(), row.error);
