@@ -308,6 +308,8 @@ def test_only_who_may_gets_in(directory, root_token):
             {"service": "kv", "prefix": "drop/", "rights": ["write"]},
             {"service": "queue", "prefix": "jobs/", "rights": ["write"]}]}
         assert ask(first, "PUT", "/access/users/ada", json.dumps(user), headers=root)[0] == 200
+        assert ask(first, "POST", "/access/tokens", json.dumps(
+            {"name": "ci", "ttl": "0s", "grants": user["grants"]}), headers=root)[0] == 400
         status, body = ask(first, "POST", "/access/tokens", json.dumps(
             {"name": "ci", "ttl": "1h", "grants": [
                 {"service": "kv", "prefix": "app/", "rights": ["read"]}]}), headers=root)

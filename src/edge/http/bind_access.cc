@@ -185,16 +185,20 @@ Status create_token(AccessAdmin& access, const Request& request, const Responder
   Reading read;
   const json::object body = read(read_body(request, {"name", "grants", "ttl"}));
   const std::string name = read(text_field(body, "name")).value_or("");
-  const Duration ttl = read(duration_field(body, "ttl")).value_or(Duration());
+  const std::optional<Duration> ttl = read(duration_field(body, "ttl"));
   const AccessAdmin::Grants grants = read(read_grants(body));
   RETURN_IF_ERROR(read.status());
-  access.create_token(name, grants, ttl, [responder](const Result<std::string>& token) {
-    if (!token.ok()) {
-      responder.fail(token.status());
-      return;
-    }
-    send_object(responder, [&](JsonWriter& json) { json.field("token", *token); });
-  });
+  if (ttl == Duration()) {
+    return wrong("'ttl' must be at least 1ms; without it, the token does not expire");
+  }
+  access.create_token(
+      name, grants, ttl.value_or(Duration()), [responder](const Result<std::string>& token) {
+        if (!token.ok()) {
+          responder.fail(token.status());
+          return;
+        }
+        send_object(responder, [&](JsonWriter& json) { json.field("token", *token); });
+      });
   return Status::success();
 }
 
