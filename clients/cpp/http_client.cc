@@ -340,8 +340,12 @@ Result<Answer> HttpClient::call(const Call& call) {
     }
     was_heard |= attempt.reached >= Reached::kSent;
     state_->go_elsewhere(attempt.reached == Reached::kAnswered ? &attempt.answer : nullptr);
-    state_->pause(call, deadline);
-    if (now() >= deadline || is_over(call)) {
+    // A try with too little time would turn a definite refusal into an unknown outcome.
+    const bool is_refused = was_told && !maybe_done && !changes_nothing(call);
+    const Duration least = std::min(state_->options.timeout / 5, kPauseMost);
+    const Instant last_try = is_refused ? deadline - least : deadline;
+    state_->pause(call, last_try);
+    if (now() >= last_try || is_over(call)) {
       return unknown_if(maybe_done, last);
     }
     set_age(call.age, first, sent);

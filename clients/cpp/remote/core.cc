@@ -318,8 +318,10 @@ void Core::retry(const RequestRef& request, const Status& why) {
   const auto pause = kPauseMin * (1 << std::min(request->tries, kPauseDoublingsMax));
   ++request->tries;
   request->next_try = now() + pause;
-  if (request->next_try >= request->deadline) {
-    const bool unknown = request->writes && request->reached;
+  const bool unknown = request->writes && request->reached;
+  // A write with too little time would turn a definite refusal into an unknown outcome.
+  const Time latest = request->deadline - (request->writes && !unknown ? pause / 2 : pause.zero());
+  if (request->next_try >= latest) {
     return end(request,
                Status(unknown ? Code::kUnknownOutcome : Code::kUnavailable,
                       why.message() + ", after " + std::to_string(request->tries) + " tries"));
