@@ -176,6 +176,12 @@ Status Plan::read_trail(const Archive& archive, const Moment& moment) {
     damage = damage.ok() ? read : damage;
     damage_ = read;
   }
+  // No later file shows a gap behind the newest one.
+  if (moment.is_newest() && !damage_.ok() && goes_on_behind_damage(changes_.back())) {
+    return Status(Code::kCorrupted, damage_.message() +
+                                        ", and later changes are lost with it; --at " +
+                                        time_text(known_ms()) + " restores what came before");
+  }
   return check_reached(moment, damage);
 }
 

@@ -247,6 +247,19 @@ TEST_F(PlanOfArchive, damage_anywhere_is_told_unless_nothing_needs_what_lies_beh
   }
 }
 
+TEST_F(PlanOfArchive, the_newest_file_may_be_cut_off_but_not_damaged_before_its_last_block) {
+  write_archive();
+  const std::string whole = read("changes-00000003.ql");
+  const size_t last_block = whole.rfind(R"({"group)") - 1 - 4 - 4;
+  for (size_t at = 0; at < last_block; ++at) {
+    write("changes-00000003.ql", whole.substr(0, at));
+    EXPECT_TRUE(plan("").ok()) << at;
+    write("changes-00000003.ql", std::string(whole).replace(at, 1, 1, char(whole[at] ^ 4)));
+    EXPECT_EQ(text(""), "corrupted") << at;
+    EXPECT_EQ(text("@1"), "0:a=1 0:b=1 default ages ") << at;
+  }
+}
+
 TEST_F(PlanOfArchive, a_file_that_was_cut_off_is_made_up_for_by_the_next_one) {
   write_archive();
   const std::string whole = read("changes-00000003.ql");
