@@ -87,6 +87,11 @@ def test_sighup_loads_a_new_certificate_and_keeps_the_old_one_if_that_is_bad(dir
         (tmp_path / "node-1.pem").write_text("another file, which the node has not loaded")
         hang_up("nothing was reloaded")
         assert served() == first
+        subprocess.run([BINARY, "certs", "node", "2", "--dir", tmp_path], check=True)
+        for ending in ("pem", "key"):
+            (tmp_path / f"node-2.{ending}").replace(tmp_path / f"node-1.{ending}")
+        hang_up("does not name node-1")
+        assert served() == first
         with urllib.request.urlopen(f"https://127.0.0.1:{node.http}/metrics", context=trust) as got:
             days = re.search(r"^quorate_tls_certificate_days (\d+)$", got.read().decode(), re.M)
         assert days and int(days[1]) > 800

@@ -18,4 +18,7 @@ namespace quorate::os {
 // alternatives, or as its common name.
 [[nodiscard]] bool certificate_names(SSL* connection, NodeId node);
 
+// Fails if the other nodes would refuse this node with the certificate of the context.
+[[nodiscard]] Status check_own_certificate(boost::asio::ssl::context& context, NodeId node);
+
 }  // namespace quorate::os

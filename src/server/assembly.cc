@@ -460,8 +460,9 @@ Status Assembly::reload_certificates() {
   if (tls_ == nullptr) {
     return Status(Code::kPreconditionFailed, "this node has no certificate");
   }
-  RETURN_IF_ERROR(check_files(
-      {config_.data, config_.tls_authority, config_.tls_certificate, config_.tls_key, {}}));
+  StartFiles files{config_.data, config_.tls_authority, config_.tls_certificate, config_.tls_key};
+  files.node = NodeId(config_.node);
+  RETURN_IF_ERROR(check_files(files));
   RETURN_IF_ERROR(net_->reload_tls());
   RETURN_IF_ERROR(tls_->reload());
   admin_->note_certificate();

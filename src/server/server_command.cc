@@ -194,7 +194,8 @@ int run_processes(const Config& machine, const std::vector<std::string>& doubts)
 }
 
 StartFiles files_of(const Config& config) {
-  StartFiles files{config.data, config.tls_authority, config.tls_certificate, config.tls_key, {}};
+  StartFiles files{config.data, config.tls_authority, config.tls_certificate, config.tls_key};
+  files.node = NodeId(config.node);
   if (config.access_control) {
     files.root_token = config.access_root_token_file;
   }
@@ -213,6 +214,10 @@ std::vector<std::string> doubts_of(const Config& config, const ConfigSources& so
                      (*days < 0 ? " has expired: other nodes and clients refuse it. Create"
                                 : " expires in " + std::to_string(*days) + " days: create") +
                      " a new one with 'quorate certs', and send SIGHUP to the node");
+  }
+  if (const Status status = check_acceptance(files_of(config));
+      !status.ok() && days.ok() && *days >= 0) {
+    doubts.push_back(status.message());
   }
   return doubts;
 }

@@ -31,6 +31,15 @@ Status check_directory(const std::string& data) {
 
 }  // namespace
 
+Status check_acceptance(const StartFiles& files) {
+  const auto context = os::make_tls({files.authority, files.certificate, files.key});
+  const Status status = context.ok() ? os::check_own_certificate(**context, files.node) : Status();
+  return status.ok()
+             ? status
+             : Status(status.code(), "other nodes refuse the certificate " + files.certificate +
+                                         ", because " + status.message());
+}
+
 Status check_files(const StartFiles& files) {
   std::string problems;
   const auto look = [&problems](const Status& status, const std::string& prefix) {
@@ -43,11 +52,11 @@ Status check_files(const StartFiles& files) {
     const Status between = os::make_tls({files.authority, files.certificate, files.key}).status();
     look(between, "tls: ");
     const Result<int64_t> days = days_left(files.certificate);
-    if (days.ok() && *days < 0) {
-      look(Status(Code::kInvalidArgument,
-                  files.certificate + " has expired: other nodes and clients refuse it"),
-           "tls: ");
-    }
+    look(days.ok() && *days < 0
+             ? Status(Code::kInvalidArgument,
+                      files.certificate + " has expired: other nodes and clients refuse it")
+             : check_acceptance(files),
+         "tls: ");
     if (between.ok()) {
       look(edge::Tls::load({files.certificate, files.key, files.authority}).status(), "tls: ");
     }

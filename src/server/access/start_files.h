@@ -6,6 +6,7 @@
 #include <optional>
 #include <string>
 
+#include "base/ids.h"
 #include "base/status.h"
 
 namespace quorate::server {
@@ -16,10 +17,13 @@ struct StartFiles {
   std::string certificate = {};
   std::string key = {};
   std::optional<std::string> root_token = {};  // if access is controlled; may be empty
+  NodeId node = NodeId(1);                     // that the certificate must name
 };
 
-// Certificates that can be read and fit their key, a root token that only its owner may read, a
+// A certificate that other nodes accept, with its key; a root token that only its owner may read; a
 // directory that can be written. All problems at once, one per line. Changes nothing.
 [[nodiscard]] Status check_files(const StartFiles& files);
+// The part of that which does not keep a node from starting: other nodes would refuse it.
+[[nodiscard]] Status check_acceptance(const StartFiles& files);
 
 }  // namespace quorate::server

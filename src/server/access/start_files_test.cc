@@ -56,6 +56,24 @@ TEST_F(Files, each_that_is_wrong_is_named) {
   EXPECT_NE(check_files(files).message().find("is no directory"), std::string::npos);
 }
 
+TEST_F(Files, a_certificate_of_another_node_or_authority_is_refused) {
+  StartFiles files = whole();
+  files.node = NodeId(1001);
+  EXPECT_EQ(check_files(files).message(), "") << "a further process of node 1";
+  files.node = NodeId(2);
+  EXPECT_TRUE(check_files(files).message().ends_with("because it does not name node-2"));
+  files = whole();
+  ASSERT_TRUE(ensure_authority(folder_ + "/other").ok());
+  files.authority = folder_ + "/other/ca.pem";
+  EXPECT_NE(check_files(files).message().find("the authority does not confirm it"),
+            std::string::npos);
+  ASSERT_TRUE(make_certificate(folder_, {"client", "node-1", {}, false}).ok());
+  files = whole();
+  files.certificate = folder_ + "/client.pem";
+  files.key = folder_ + "/client.key";
+  EXPECT_NE(check_files(files).message().find("purpose"), std::string::npos);
+}
+
 TEST_F(Files, all_that_is_wrong_is_told_at_once) {
   StartFiles files = whole();
   files.data = folder_ + "/token";
