@@ -8,10 +8,12 @@ The run fails if a figure is more than 5 % above its value in bench/cost.json.
 """
 import argparse
 import collections
+import http.client
 import json
 import pathlib
 import platform
 import re
+import socket
 import subprocess
 import sys
 import tempfile
@@ -47,12 +49,18 @@ class Requests:
     """Each method is one row. It fails unless the node has done the work."""
 
     def __init__(self, node):
-        self.redis, self.http = connect(node.resp), node.client(timeout=60)
+        self.redis = connect(node.resp)
+        self.http = socket.create_connection(("127.0.0.1", node.http), timeout=60)
 
     def call(self, method, path, body):
-        response = self.http.call(method, path, body if body is VALUE else json.dumps(body))
-        assert response.ok, response
-        return response.json()
+        """Head and body go in one write. The node would else read them in one or two, by chance."""
+        text = body if body is VALUE else json.dumps(body)
+        self.http.sendall(f"{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept-Encoding: identity"
+                          f"\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode())
+        with http.client.HTTPResponse(self.http) as response:
+            response.begin()
+            assert response.status < 300, response.read()
+            return json.load(response)
 
     def set(self, number):
         assert self.redis.set(f"key:{number % 100}", VALUE)
@@ -115,11 +123,22 @@ ROWS = {
 
 
 def read_profile(path):
-    """Returns the instructions and the calls of the allocator in a file of callgrind."""
+    """Returns the instructions and the allocations in a file of callgrind.
+
+    Its counts of calls include those of the PERIODIC functions, but its counts of instructions do
+    not. So an allocation is an execution of the first instruction of an allocator.
+    """
     text = path.read_text(errors="replace")
-    calls = re.findall(r"^cfn=(\w+)(?:@.*)?\ncalls=(\d+)", text, re.MULTILINE)
+    entries = {address for name, address in
+               re.findall(r"^cfn=(\w+)(?:@.*)?\ncalls=\d+ (\w+)", text, re.MULTILINE)
+               if name in ALLOCATORS}
+    allocations = 0
+    for name, body in re.findall(r"^fn=(\w+)(?:@.*)?\n((?:.+\n)*)", text, re.MULTILINE):
+        if name in ALLOCATORS:
+            own = re.findall(r"^(0x\w+) (\d+)$", re.sub(r"calls=.*\n.*\n", "", body), re.MULTILINE)
+            allocations += sum(int(count) for address, count in own if address in entries)
     return {"instructions": int(re.search(r"^(?:summary|totals): (\d+)", text, re.MULTILINE)[1]),
-            "allocations": sum(int(count) for name, count in calls if name in ALLOCATORS)}
+            "allocations": allocations}
 
 
 def measure(node, requests, name, folder):
@@ -145,6 +164,7 @@ def measure_all(names, folder):
     with Cluster(folder / "cluster", 1, SETTINGS) as cluster:
         node = cluster.nodes[1]
         node.wrapper = ["valgrind", "--tool=callgrind", "--compress-strings=no",
+                        "--compress-pos=no", "--dump-instr=yes", "--dump-line=no",
                         *(f"--toggle-collect={name}" for name in PERIODIC),
                         "--collect-atstart=yes", f"--callgrind-out-file={folder}/profile"]
         cluster.start()
