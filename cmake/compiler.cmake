@@ -12,6 +12,8 @@ option(QUORATE_JOIN "compile the sources of a folder as one" ON)
 # Cold code is code in which no request spends its time: commands, set-up, tests. The compiler
 # needs about half as long for it with these options.
 set(QUORATE_COLD $<$<CONFIG:Release>:-Og> $<$<CONFIG:Release>:-g0>)
+# ./dev build optimized builds the hot code twice: to record a profile, and then with it.
+set(QUORATE_PROFILE "" CACHE STRING "record or use")
 option(QUORATE_COVERAGE "instrument for gcov" OFF)
 option(QUORATE_MUTANTS "build the deliberate bugs of the mutation table (never ship this)" OFF)
 
@@ -39,6 +41,14 @@ if(QUORATE_COVERAGE)
   add_compile_options(--coverage)
   add_link_options(--coverage)
 endif()
+if(QUORATE_PROFILE STREQUAL "record")
+  set(QUORATE_HOT -fprofile-generate)
+elseif(QUORATE_PROFILE STREQUAL "use")
+  # Threads lose some counts. Code that the training has not reached is still made fast, not small.
+  set(QUORATE_HOT -fprofile-use -fprofile-correction -fprofile-partial-training
+                  -Wno-missing-profile -flto=auto)
+endif()
+add_link_options(${QUORATE_HOT})
 if(QUORATE_MUTANTS)
   add_compile_definitions(QUORATE_MUTANTS=1)
 endif()

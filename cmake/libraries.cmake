@@ -28,6 +28,7 @@ add_compile_definitions(BOOST_ASIO_SEPARATE_COMPILATION BOOST_ASIO_NO_DEPRECATED
 quorate_joined_source(source boost boost/asio/impl/src.hpp boost/asio/ssl/impl/src.hpp
                       boost/beast/src.hpp boost/json/src.hpp)
 add_library(boost STATIC EXCLUDE_FROM_ALL ${source})
+target_compile_options(boost PRIVATE ${QUORATE_HOT})
 target_link_libraries(boost PUBLIC OpenSSL::SSL OpenSSL::Crypto)
 
 # Precompiled headers hold only the headers of others. They can hide a missing #include, so the

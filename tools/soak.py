@@ -54,6 +54,7 @@ PARTS = {
     "cost": Part("no request may cost 5 % more than it did", "./dev bench cost"),
     "fuzzers": Part("each coverage-guided fuzzer, for a minute", "./dev fuzz",
                     r"^FAILED fuzzer (\w+)", "./dev fuzz {}"),
+    "coverage": Part("the unit tests must execute 90 % of each pure folder", "./dev coverage"),
     "alone": Part("each source and each header compiled alone", "./dev build alone"),
     "asan": Part("the unit tests under the address and undefined-behaviour sanitizers",
                  "./dev test --preset asan", UNIT_TEST, "./dev test --preset asan {}"),

@@ -37,7 +37,7 @@ jobs:
     container:
       image: debian:bookworm
       options: --privileged        # debootstrap makes devices, and the test mounts /proc
-    timeout-minutes: 60
+    timeout-minutes: 120
     steps:
       - name: what the checkout needs
         run: apt-get update && apt-get install -y --no-install-recommends git ca-certificates
