@@ -78,20 +78,37 @@ def test_threads_that_find_a_node_gone_move_on_together():
     assert route.node == first
 
 
-def test_a_try_in_the_last_moment_does_not_hide_why_the_others_failed(monkeypatch):
-    def refused(message):
-        error = {"code": "unavailable", "message": message, "retry": "yes"}
-        return Answer(503, b"", json.dumps({"error": error}).encode())
-
+def tries(monkeypatch, timeout, outcome_of, oversleeps=0.0):
+    """Repeats a write on a simulated clock until it raises. `outcome_of` takes the time that a try
+    may take, and returns how long it took and its outcome."""
     now = [0.0]
     monkeypatch.setattr(calls, "time", types.SimpleNamespace(monotonic=lambda: now[0]))
     settings = calls.Settings(["127.0.0.1:1"], {})
     route = Route(settings.nodes)
-    effort = calls.Effort(calls.Call("GET", "/", parse=bool), settings, route, 3)
-    effort.patience()
-    effort.failed(route.node, refused("the password is wrong"))
-    now[0] = 2.999
-    effort.patience()
-    now[0] = 3
-    with pytest.raises(quorate.Unavailable, match="password"):
-        effort.failed(route.node, refused("no leader for the group in time"))
+    effort = calls.Effort(calls.Call("PUT", "/", parse=bool), settings, route, timeout)
+    while True:
+        took, outcome = outcome_of(effort.patience())
+        now[0] += took
+        assert now[0] <= timeout + oversleeps
+        now[0] += effort.failed(route.node, outcome) + oversleeps
+
+
+def full(patience):
+    """A node that needs 50 ms to refuse."""
+    if patience < 0.05:
+        return patience, calls.Lost(True, "no response", silent=True)
+    error = {"code": "resource_exhausted", "message": "the queue is full", "retry": "safe"}
+    return 0.05, Answer(429, b"", json.dumps({"error": error}).encode())
+
+
+@pytest.mark.parametrize("oversleeps", [0, 0.7])
+def test_a_try_in_the_last_moment_does_not_hide_why_the_others_failed(monkeypatch, oversleeps):
+    for tenths in range(3, 100):
+        with pytest.raises(quorate.ResourceExhausted):
+            tries(monkeypatch, tenths / 10, full, oversleeps)
+
+
+def test_a_try_without_a_response_leaves_the_outcome_unknown(monkeypatch):
+    outcomes = [full(0.01), full(1)]
+    with pytest.raises(quorate.UnknownOutcome):
+        tries(monkeypatch, 3, lambda patience: outcomes.pop() if outcomes else full(patience))

@@ -19,7 +19,9 @@ T = TypeVar("T")
 
 _PAUSE_FIRST = 0.01
 _PAUSE_MOST = 0.5
-_HURRIED = 0.25  # seconds
+# A try with less time than this could go without a response although the node works, and would turn
+# a clear refusal into an unknown outcome. A call with a short timeout uses a quarter of that.
+_TRY_LEAST = 0.5  # seconds
 # A stream is silent for less than this, since the server sends a sign of life in between.
 WATCH_SILENCE = 45.0
 # A call that waits long asks whether the node is still alive: how often it asks, how long the node
@@ -110,17 +112,17 @@ class Effort:
     The transport tries; after each failure, failed() says how long to pause before the next try, or
     raises what the call ends with."""
     __slots__ = ("_call", "_route", "_begun", "_deadline", "_try_timeout", "_pause", "_maybe_done",
-                 "_told", "_is_hurried")
+                 "_told", "_least")
 
     def __init__(self, call: Call[Any], settings: Settings, route: Route,
                  timeout: Optional[float]) -> None:
         self._call, self._route, self._try_timeout = call, route, settings.try_timeout
         self._begun = time.monotonic()
-        self._deadline = self._begun + (settings.timeout if timeout is None else timeout)
+        timeout = settings.timeout if timeout is None else timeout
+        self._deadline, self._least = self._begun + timeout, min(_TRY_LEAST, timeout / 4)
         self._pause = _PAUSE_FIRST
         self._maybe_done = False   # an earlier try may have done it
         self._told: Optional[Error] = None
-        self._is_hurried = False   # the present try had hardly any time
         if call.age:
             call.headers["Idempotency-Age"] = str(int(call.age * 1000))
 
@@ -128,9 +130,8 @@ class Effort:
         """Seconds for the next try, which the node is told: then it says why it cannot do it in
         time, while somebody still listens."""
         self._call.headers["Quorate-Cluster"] = self._route.cluster
-        left = self._deadline - time.monotonic()
+        left = max(self._deadline - time.monotonic(), self._least)  # a pause may have been longer
         timeout = max(left if self._call.once else min(left, self._try_timeout), 0.001)
-        self._is_hurried = left < _HURRIED
         if not self._call.once and "timeout=" not in self._call.path:
             patience = timeout - min(timeout / 5, 0.5)
             self._call.headers["Quorate-Timeout"] = f"{max(1, int(patience * 1000))}ms"
@@ -140,10 +141,10 @@ class Effort:
         last = (self._after_loss(node, outcome) if isinstance(outcome, Lost)
                 else self._after_refusal(node, outcome))
         self._route.leave(node)
-        left = self._deadline - time.monotonic()
-        if left <= 0:
+        spare = self._deadline - self._least - time.monotonic()
+        if spare <= 0:
             raise UnknownOutcome(str(last)) if self._maybe_done else last
-        pause = min(self._pause * random.uniform(0.5, 1), left)
+        pause = min(self._pause * random.uniform(0.5, 1), spare)
         self._pause = min(self._pause * 2, _PAUSE_MOST)
         # With its age a repetition is never done twice, even if the cluster has forgotten its key.
         age = int((self._call.age + time.monotonic() + pause - self._begun) * 1000)
@@ -166,10 +167,8 @@ class Effort:
             self._route.leave(node)
         if retry == "no" or self._call.once or is_forgotten(last):
             raise last  # the cluster has decided, also about the tries before
-        # That the last moment was too short says less than why the earlier tries failed.
-        if self._told is None or not self._is_hurried:
-            self._told = last
-        return self._told
+        self._told = last
+        return last
 
 
 def is_forgotten(error: Error) -> bool:
