@@ -56,7 +56,7 @@ class Call(Generic[T]):
         self.headers = {} if headers is None else headers
         self.once = False          # the result of the first try is the result; it may wait long
         self.reads = method == "GET"
-        self.may_miss = False      # "not found" is a response like others
+        self.may_miss = False      # "no such key" is a response like others
         self.stop: Optional[threading.Event] = None  # see Transport.interrupt()
         self.age = 0.0             # seconds since an earlier call with the same key was sent
 
@@ -179,7 +179,11 @@ def is_forgotten(error: Error) -> bool:
 def is_good(call: Call[Any], answer: Answer) -> bool:
     if answer.status < 400:
         return True
-    return answer.status == 404 and call.may_miss and isinstance(refusal(answer)[0], NotFound)
+    if answer.status != 404 or not call.may_miss:
+        return False
+    # Only the message tells a missing key from a keyspace that is missing or was dropped.
+    error = refusal(answer)[0]
+    return isinstance(error, NotFound) and str(error) == "no such key"
 
 
 def refusal(answer: Answer) -> Tuple[Error, str]:

@@ -6,13 +6,13 @@ import json
 import os
 from typing import (Any, Callable, Dict, Generic, Iterable, List, Mapping, Optional, Tuple,
                     TypedDict, TypeVar, Union, cast)
-from urllib.parse import quote, urlencode
+from urllib.parse import urlencode
 
 from .calls import Call, Connecting
 from .errors import PreconditionFailed
 from .http import Answer
 from .types import (Change, Condition, Fence, Finding, Item, Rated, Scanning, Text, TxnResult,
-                    duration, fence_query, put_bytes, take_bytes, to_bytes)
+                    duration, fence_query, put_bytes, segment, take_bytes, to_bytes)
 
 T = TypeVar("T")
 D = TypeVar("D")
@@ -263,9 +263,7 @@ def _with(common: Query, path: str, query: Query) -> str:
 
 
 def _path(key: Text) -> str:
-    if not key:
-        raise ValueError("the key must not be empty")
-    return "/v1/kv/" + quote(to_bytes(key), safe="")
+    return "/v1/kv/" + segment(key, "the key")
 
 
 def _keys(keys: Iterable[Text]) -> Dict[str, Any]:

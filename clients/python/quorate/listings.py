@@ -6,12 +6,12 @@ from __future__ import annotations
 
 import json
 from typing import Any, Callable, Dict, List, Mapping, Optional, Tuple, TypedDict
-from urllib.parse import quote, urlencode
+from urllib.parse import urlencode
 
 from .calls import Call
 from .http import Answer
 from .keys import Pages, Query, json_of, once_only, only
-from .types import Text, take_bytes, to_bytes
+from .types import Text, segment, take_bytes, to_bytes
 
 Row = Dict[str, Any]
 
@@ -59,9 +59,7 @@ def drop_keyspace(name: str) -> Call[None]:
 
 
 def _keyspace(name: str) -> str:
-    if not name:
-        raise ValueError("the name of a keyspace must not be empty")
-    return "/v1/keyspaces/" + quote(name, safe="")
+    return "/v1/keyspaces/" + segment(name, "the name of a keyspace")
 
 
 def _write(method: str, path: str, body: Mapping[str, Any]) -> Call[Row]:

@@ -13,7 +13,7 @@ from collections import Counter
 from contextlib import contextmanager
 from typing import (TYPE_CHECKING, Any, Callable, Dict, Generator, Iterator, List, Mapping,
                     NamedTuple, Optional, Sequence, Set, Tuple, TypedDict, cast)
-from urllib.parse import quote, urlencode
+from urllib.parse import urlencode
 
 from .calls import Call, Connecting, Lost, Patience, Settings, is_forgotten
 from .claims import Claim, Holds, now
@@ -24,7 +24,7 @@ from .held import Held
 from .keys import json_of, once_only
 from .nodes import Nodes
 from .transport import Transport
-from .types import Text, put_bytes, take_bytes, to_bytes
+from .types import Text, put_bytes, segment, take_bytes, to_bytes
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -247,8 +247,7 @@ class LockSession:
         held: Holds = {}
         ticket: Optional[int] = None
         while True:
-            path = "/v1/lock-owners/" + quote(to_bytes(self.owner), safe="") + self._query(
-                {"after": max(held)} if held else {})
+            path = self._owner_path("", {"after": max(held)} if held else {})
             owner = transport.ask(Call("GET", path, parse=json_of))
             if ticket is None:
                 wait = owner["wait"]
@@ -463,10 +462,10 @@ class LockSession:
         return "?" + urlencode(known) if known else ""
 
     def _lock_path(self, name: Text, verb: str) -> str:
-        return "/v1/locks/" + quote(to_bytes(name), safe="") + verb + self._query()
+        return "/v1/locks/" + segment(name, "the name of a lock") + verb + self._query()
 
-    def _owner_path(self, verb: str) -> str:
-        return "/v1/lock-owners/" + quote(to_bytes(self.owner), safe="") + verb + self._query()
+    def _owner_path(self, verb: str, query: Optional[Mapping[str, Any]] = None) -> str:
+        return "/v1/lock-owners/" + segment(self.owner, "the owner") + verb + self._query(query)
 
     def _who(self) -> Dict[str, Any]:
         return put_bytes({}, "owner", self.owner)

@@ -6,12 +6,11 @@ import json
 from dataclasses import dataclass, field
 from typing import (Any, Callable, Dict, Generic, Iterable, List, Mapping, Optional, Sequence,
                     Tuple, TypedDict, TypeVar, Union, cast)
-from urllib.parse import quote
 
 from .calls import Call
 from .http import Answer
 from .keys import Keys, Pages, Query, json_of, only
-from .types import Fence, Text, duration, fence_query, put_bytes, take_bytes, to_bytes
+from .types import Fence, Text, duration, fence_query, put_bytes, segment, take_bytes
 
 T = TypeVar("T")
 Q = TypeVar("Q")
@@ -83,10 +82,8 @@ class Messages:
     """The calls on one queue."""
 
     def __init__(self, name: Text, keys: Keys) -> None:
-        if not name:
-            raise ValueError("the name of a queue must not be empty")
         self._keys = keys
-        self._path = "/v1/queues/" + quote(to_bytes(name), safe="")
+        self._path = "/v1/queues/" + segment(name, "the name of a queue")
 
     def send(self, messages: Iterable[Union[Text, Sent]],
              fence: Optional[Fence]) -> Call[List[int]]:

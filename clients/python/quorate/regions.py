@@ -6,12 +6,11 @@ import base64
 import json
 from dataclasses import dataclass
 from typing import Any, Callable, Dict, Iterable, List, Mapping, Optional, Tuple, TypeVar
-from urllib.parse import quote
 
 from .calls import Call
 from .http import Answer
 from .keys import Keys, expiry, json_of
-from .types import Item, Text, duration, put_bytes, take_bytes, to_bytes
+from .types import Item, Text, duration, put_bytes, segment, take_bytes, to_bytes
 
 T = TypeVar("T")
 
@@ -27,10 +26,8 @@ class Region:
     """The calls on one region."""
 
     def __init__(self, name: str, keys: Keys) -> None:
-        if not name:
-            raise ValueError("the name of a region must not be empty")
         self._keys = keys
-        self._path = "/v1/caches/" + quote(name, safe="")
+        self._path = "/v1/caches/" + segment(name, "the name of a region")
 
     def get(self, key: Text) -> Call[Optional[bytes]]:
         call: Call[Optional[bytes]] = self._keys.read(
@@ -106,7 +103,7 @@ class Region:
                                 {"force": "true"} if force else {})
 
     def _path_of(self, key: Text) -> str:
-        return f"{self._path}/{quote(to_bytes(key), safe='')}"
+        return f"{self._path}/{segment(key, 'the key')}"
 
     def _post(self, verb: str, body: Mapping[str, Any],
               parse: Callable[[Answer], T]) -> Call[T]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 from dataclasses import dataclass, field
 from typing import Any, Dict, List, Mapping, Optional, Tuple, TypedDict, Union, cast
+from urllib.parse import quote
 
 Text = Union[str, bytes, bytearray, memoryview]
 
@@ -15,6 +16,14 @@ def to_bytes(value: Text) -> bytes:
     if isinstance(value, (bytes, bytearray, memoryview)):
         return bytes(value)
     raise TypeError(f"keys and values must be bytes or str, not {type(value).__name__}")
+
+
+def segment(name: Text, what: str) -> str:
+    """A name as a part of a path. With an empty one, the path would be that of another route."""
+    data = to_bytes(name)
+    if not data:
+        raise ValueError(f"{what} must not be empty")
+    return quote(data, safe="")
 
 
 def put_bytes(record: Dict[str, Any], name: str, value: Text) -> Dict[str, Any]:
