@@ -11,11 +11,16 @@ import time
 from dataclasses import dataclass
 from typing import Any, Callable, Dict, Generic, List, Optional, Tuple, TypedDict, TypeVar, Union
 
-from .errors import Error, NotFound, Unavailable, UnknownOutcome, error_of
+from .errors import Error, NotFound, TooLarge, Unavailable, UnknownOutcome, error_of
 from .http import Answer, Reader, request
 from .nodes import Node, Nodes, Route, parse_nodes
 
 T = TypeVar("T")
+
+# A node refuses a larger request and closes the connection while the client still sends. That would
+# look like a lost connection, so the client refuses such a request itself.
+BODY_BYTES_MAX = 16 << 20
+PATH_BYTES_MAX = 16 << 10
 
 _PAUSE_FIRST = 0.01
 _PAUSE_MOST = 0.5
@@ -52,6 +57,12 @@ class Call(Generic[T]):
     def __init__(self, method: str, path: str, body: Optional[bytes] = None,
                  headers: Optional[Dict[str, str]] = None, *,
                  parse: Callable[[Answer], T]) -> None:
+        if body is not None and len(body) > BODY_BYTES_MAX:
+            raise TooLarge(f"the request has {len(body)} bytes, and must have at most "
+                           f"{BODY_BYTES_MAX}")
+        if len(path) > PATH_BYTES_MAX:
+            raise TooLarge(f"the URL of the request, with its key and condition, has {len(path)} "
+                           f"bytes, and must have at most {PATH_BYTES_MAX}")
         self.method, self.path, self.body, self.parse = method, path, body, parse
         self.headers = {} if headers is None else headers
         self.once = False          # the result of the first try is the result; it may wait long
