@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any, Callable, Dict, Iterable, List, Mapping, 
 
 from .connected import Connected
 from .errors import PreconditionFailed, TimedOut, Unavailable, UnknownOutcome
-from .keys import Options
+from .keys import Options, expiry
 from .nodes import Nodes
 from .regions import Region
-from .types import Item, Text, to_bytes
+from .types import Item, Text, many, seconds, to_bytes
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -57,7 +57,7 @@ class Cache(Connected):
 
     def get_many(self, keys: Iterable[Text]) -> Dict[bytes, bytes]:
         """The values of those keys that have one."""
-        keys = list(keys)
+        keys = many(keys, "keys")
         return self._transport.ask(self._region.get_many(keys)) if keys else {}
 
     def put_many(self, items: Mapping[Any, Text], *, ttl: Optional[float] = None) -> int:
@@ -72,7 +72,8 @@ class Cache(Connected):
         """The value; or else what `loader` returns, which is stored. In the whole cluster only one
         client at a time loads a key; the others wait for its value, or for the end of its `lease`
         in seconds. TimedOut after the timeout of this cache and a lease."""
-        end = time.monotonic() + self._settings.timeout + lease
+        expiry(ttl)  # refuses a wrong one before other clients wait for this load
+        end = time.monotonic() + self._settings.timeout + seconds(lease)
         while time.monotonic() < end:
             try:
                 found = self._transport.ask(self._region.load(key, lease, lease), lease + 5)

@@ -14,6 +14,7 @@ from typing import Any, Callable, Dict, Generic, List, Optional, Tuple, TypedDic
 from .errors import Error, NotFound, TooLarge, Unavailable, UnknownOutcome, error_of
 from .http import Answer, Reader, request
 from .nodes import Node, Nodes, Route, parse_nodes
+from .types import seconds
 
 T = TypeVar("T")
 
@@ -91,8 +92,8 @@ class Settings:
         authority, certificate = options.get("authority"), options.get("certificate")
         self.nodes, secure = parse_nodes(
             nodes, bool(options.get("tls") or authority or certificate))
-        self.timeout = float(options.get("timeout", 10.0))
-        self.try_timeout = float(options.get("try_timeout", 5.0))
+        self.timeout = seconds(options.get("timeout", 10.0))
+        self.try_timeout = seconds(options.get("try_timeout", 5.0))
         self.tls: Optional[ssl.SSLContext] = None
         if secure:
             self.tls = ssl.create_default_context(cafile=authority)

@@ -8,6 +8,7 @@ from typing import Any, Callable, Dict, Mapping
 
 from .calls import Call
 from .keys import json_of, once_only
+from .types import duration
 
 # A lease is reckoned by a clock that goes on while the machine sleeps, as the cluster does.
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
@@ -36,7 +37,7 @@ class Claim:
         self._continued = {"ticket": ticket} if ticket and not self._is_upgrade else {}
 
     def call(self, **more: Any) -> Call[Any]:
-        body = {**self._body, "wait": f"{int(self.wait * 1000)}ms", **self._continued, **more}
+        body = {**self._body, "wait": duration(self.wait), **self._continued, **more}
         call = Call("POST", self._path, json.dumps(body).encode(), dict(self._headers),
                     parse=json_of)
         call.once = not more

@@ -14,7 +14,7 @@ from .keys import Changes, Options, expiry
 from .listings import Quota
 from .nodes import Nodes
 from .types import (Change, Condition, Fence, Finding, Item, Rated, Scanning, Text, TxnResult,
-                    fence_query)
+                    fence_query, many)
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -104,17 +104,17 @@ class Client(Connected):
 
     def get_many(self, keys: Iterable[Text]) -> List[Optional[Item]]:
         """Items in the order of the keys; None for a key that does not exist."""
-        keys = list(keys)
+        keys = many(keys, "keys")
         return self._ask(self._keys.get_many(keys)) if keys else []
 
     def delete_many(self, keys: Iterable[Text], *, fence: Optional[Fence] = None) -> int:
         """Returns how many existed."""
-        keys = list(keys)
+        keys = many(keys, "keys")
         return self._ask(self._keys.delete_many(keys, fence)) if keys else 0
 
     def touch_many(self, keys: Iterable[Text], ttl: Optional[float] = None) -> int:
         """Lets them expire in `ttl` seconds, or never; returns how many exist."""
-        keys = list(keys)
+        keys = many(keys, "keys")
         return self._ask(self._keys.touch_many(keys, ttl)) if keys else 0
 
     def scan(self, prefix: Text = b"", *, start: Optional[Text] = None,

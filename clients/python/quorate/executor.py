@@ -33,7 +33,7 @@ from .errors import (Error, PreconditionFailed, ResourceExhausted, TaskFailed, U
 from .keys import Options, only
 from .nodes import Nodes
 from .tasks import Tasks
-from .types import Text, put_bytes
+from .types import Text, deadline_of, put_bytes, whole
 from .values import PICKLE_LABEL, Definitions, cloudpickle, pickle_call, summary
 from .work import AFTER, BATCH, Needs, Plan, Task, TaskResult, Work, complete, shown, with_label
 
@@ -181,9 +181,9 @@ class Executor(concurrent.futures.Executor):
             chunksize: int = 1) -> Iterator[R]:
         """Submits a thousand calls with each request. `chunksize` calls of a function that is
         pickled are one task."""
-        if chunksize < 1:
+        if whole(chunksize, "chunksize") < 1:
             raise ValueError("chunksize must be >= 1.")
-        end = None if timeout is None else time.monotonic() + timeout
+        end = deadline_of(timeout)
         calls = zip(*iterables)
         is_chunked = chunksize > 1 and not isinstance(fn, Task)
         if is_chunked:

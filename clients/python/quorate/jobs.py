@@ -11,6 +11,7 @@ from .connected import Connected
 from .errors import TimedOut
 from .keys import Options, json_of
 from .nodes import Nodes
+from .types import deadline_of
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -43,7 +44,7 @@ class SubmittedJob(Connected):
 
     def wait(self, timeout: Optional[float] = None) -> Dict[str, Any]:
         """The status when the job has finished or was cancelled; JobFailed if it has failed."""
-        deadline = None if timeout is None else time.monotonic() + timeout
+        deadline = deadline_of(timeout)
         while (status := self.status())["state"] not in ("finished", "cancelled"):
             if status["state"] == "failed":
                 raise JobFailed(status["error"])

@@ -12,7 +12,7 @@ from .calls import Call, Connecting
 from .errors import PreconditionFailed
 from .http import Answer
 from .types import (Change, Condition, Fence, Finding, Item, Rated, Scanning, Text, TxnResult,
-                    duration, fence_query, put_bytes, segment, take_bytes, to_bytes)
+                    duration, fence_query, many, put_bytes, segment, take_bytes, to_bytes, whole)
 
 T = TypeVar("T")
 D = TypeVar("D")
@@ -89,14 +89,14 @@ class Keys:
 
     def increment(self, key: Text, by: int, query: Query) -> Call[int]:
         return self.write("POST", _path(key) + "/increment", _number("value"),
-                          {"by": str(int(by)), **query})
+                          {"by": whole(by, "by"), **query})
 
     def append(self, key: Text, value: Text, fence: Optional[Fence]) -> Call[int]:
         return self.write("POST", _path(key) + "/append", _number("bytes"), fence_query(fence),
                           to_bytes(value))
 
     def set_range(self, key: Text, offset: int, value: Text, fence: Optional[Fence]) -> Call[int]:
-        query = {"offset": str(int(offset)), **fence_query(fence)}
+        query = {"offset": whole(offset, "offset"), **fence_query(fence)}
         return self.write("POST", _path(key) + "/set_range", _number("bytes"), query,
                           to_bytes(value))
 
@@ -168,7 +168,8 @@ class Keys:
 
     def txn(self, compare: Iterable[Any], then: Iterable[Any], otherwise: Iterable[Any],
             fence: Optional[Fence]) -> Call[TxnResult]:
-        body = {"compare": list(compare), "then": list(then), "else": list(otherwise)}
+        body = {"compare": many(compare, "compare"), "then": many(then, "then"),
+                "else": many(otherwise, "otherwise")}
         return self.write_json("txn", body, _txn_result, fence_query(fence))
 
     def rate_limit(self, name: Text, bucket: Mapping[str, int], period: float) -> Call[Rated]:
@@ -331,5 +332,5 @@ def _condition(given: Condition) -> Query:
         if name in ("if_absent", "if_present") and value:
             query[name] = "true"
         elif name in ("if_version", "if_modified"):
-            query[name] = str(int(cast(int, value)))
+            query[name] = whole(value, name)
     return query

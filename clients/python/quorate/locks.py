@@ -24,7 +24,8 @@ from .held import Held
 from .keys import json_of, once_only
 from .nodes import Nodes
 from .transport import Transport
-from .types import Text, put_bytes, segment, take_bytes, to_bytes
+from .types import (Text, many, milliseconds, put_bytes, seconds, segment, take_bytes, to_bytes,
+                    whole)
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -106,7 +107,7 @@ class LockSession:
                  **options: Unpack[SessionOptions]) -> None:
         owner, self._on_lost = options.get("owner"), options.get("on_lost")
         self.owner = owner or f"{socket.gethostname()}:{os.getpid()}:{uuid.uuid4().hex[:8]}"
-        self.lease, self.domain = float(lease), options.get("domain", 0)
+        self.lease, self.domain = seconds(lease), whole(options.get("domain", 0), "domain")
         connecting = cast(Connecting, {name: value for name, value in options.items()
                                        if name not in Owning.__optional_keys__})
         self.settings = Settings(nodes, connecting)
@@ -120,11 +121,10 @@ class LockSession:
         self._good_until = 0.0
         self._taken: Counter[bytes] = Counter()  # by name; to release what a joined owner holds
         self._held: Set[Held] = set()  # each that was not released
-        self._guard = threading.Lock()
+        self._guard, self._debts = threading.Lock(), Debts()
         self.caller: Callable[[], Caller] = _this_thread
         self._waiter: object = None  # whose calls wait for a lock, if any do
         self._calls = 0              # how many these are
-        self._debts = Debts()
         self._upgrading: Optional[bytes] = None
         self._broken_seen = 0
         self._joined = self._open(owner is not None, options.get("join", False))
@@ -170,7 +170,7 @@ class LockSession:
     def _open(self, named: bool, join: bool) -> bool:
         """True if another session had opened the owner. The session looks first, since opening an
         owner again would change its lease."""
-        lease_ms = int(self.lease * 1000)
+        lease_ms = milliseconds(self.lease)
         taken = AlreadyExists(f"another session goes by the name {self.owner!r}, or did and its "
                               "lease is not over; see join")
         if named:
@@ -310,6 +310,7 @@ class LockSession:
                      wait: Optional[float] = None) -> Held:
         """All of `names`, and of `shared` in shared mode, or none. Clients that take several locks
         with one such call do not deadlock."""
+        names, shared = many(names, "names"), many(shared, "shared")
         items = [put_bytes({}, "name", name) for name in names]
         items += [put_bytes({"mode": "shared"}, "name", name) for name in shared]
         path = "/v1/locks:acquire" + self._query()
@@ -348,7 +349,7 @@ class LockSession:
     def release(self, name: Text, count: int = 1, *, quiet: bool = False) -> Optional[int]:
         """Returns how often it is still held; None if no node responds: then the session's thread
         releases it as soon as one does. `quiet`: no error if it is already gone."""
-        self._lower(to_bytes(name), count)
+        self._lower(to_bytes(name), whole(count, "count"))
         debt = self._debt(name, count)
         try:
             return cast(int, debt(self._transport))
@@ -502,7 +503,7 @@ class LockSession:
 
     def _claim(self, path: str, body: Mapping[str, Any], wait: Optional[float],
                token_in: Callable[[Holds], int], is_upgrade: bool = False) -> Claim:
-        most = 86_400.0 if wait is None else float(wait)
+        most = 86_400.0 if wait is None else milliseconds(wait) / 1000
         return Claim(path, {**self._who(), **body}, most, token_in, is_upgrade)
 
     def _take(self, claim: Claim, on_late_grant: Callable[[int], None]) -> int:

@@ -10,7 +10,7 @@ from typing import (Any, Callable, Dict, Generic, Iterable, List, Mapping, Optio
 from .calls import Call
 from .http import Answer
 from .keys import Keys, Pages, Query, json_of, only
-from .types import Fence, Text, duration, fence_query, put_bytes, segment, take_bytes
+from .types import Fence, Text, duration, fence_query, many, put_bytes, segment, take_bytes
 
 T = TypeVar("T")
 Q = TypeVar("Q")
@@ -145,6 +145,12 @@ class Messages:
                                 json.dumps(body).encode())
 
 
+def batch_of(messages: Iterable[Union[Text, Sent]]) -> List[Union[Text, Sent]]:
+    if isinstance(messages, Mapping):  # the names of its fields would be sent as bodies
+        raise TypeError(f"messages must be a list, not one {type(messages).__name__}")
+    return many(messages, "messages")
+
+
 def _only_dead(dead: bool) -> Query:
     return {"dead": "true"} if dead else {}
 
@@ -174,11 +180,11 @@ def _row(message: Union[Text, Sent]) -> Dict[str, Any]:
         return put_bytes({}, "body", message)
     only(message, Sent.__optional_keys__)
     given: Mapping[str, Any] = message
-    row = {name: given[name] for name in ("headers", "priority") if given.get(name)}
+    row = {name: given[name] for name in ("headers", "priority") if given.get(name) is not None}
     for name in ("body", "key", "id"):
         if given.get(name) is not None:
             put_bytes(row, name, given[name])
     for name in ("delay", "ttl"):
-        if given.get(name):
+        if given.get(name) is not None:
             row[name] = duration(given[name])
     return row

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Dict, Iterable, Iterator, List, Optional,
 from .connected import Connected
 from .errors import Unavailable, UnknownOutcome
 from .keys import Options
-from .messages import Configuration, Delivery, Messages, Peeked, Sending, Sent
+from .messages import Configuration, Delivery, Messages, Peeked, Sending, Sent, batch_of
 from .nodes import Nodes
-from .types import Fence, Text, duration
+from .types import Fence, Text, duration, seconds
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -59,13 +59,13 @@ class Queue(Connected):
     def send_many(self, messages: Iterable[Union[Text, Sent]], *,
                   fence: Optional[Fence] = None) -> List[int]:
         """All or none: bodies, or dictionaries with "body" and the options of send()."""
-        messages = list(messages)
+        messages = batch_of(messages)
         return self._transport.ask(self._messages.send(messages, fence)) if messages else []
 
     def receive(self, limit: int = 1, *, wait: float = 0, lease: Optional[float] = None,
                 fence: Optional[Fence] = None) -> List[Message]:
         """Up to `limit` messages, or none if there is none within `wait` seconds."""
-        patience, end = self._settings.timeout, time.monotonic() + wait
+        patience, end = self._settings.timeout, time.monotonic() + seconds(wait)
         while True:
             left = max(end - time.monotonic(), 0)
             call = self._messages.receive(limit, left, lease, fence)

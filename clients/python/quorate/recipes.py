@@ -9,7 +9,7 @@ from .client import Client
 from .errors import LeaseLost, NotFound, TimedOut
 from .held import Held
 from .locks import LockSession
-from .types import Fencing, Text, take_bytes, to_bytes
+from .types import Fencing, Text, deadline_of, take_bytes, to_bytes, whole
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -111,7 +111,7 @@ class Barrier:
     arrived. Each party has a Barrier of its own."""
 
     def __init__(self, client: Client, name: Text, parties: int) -> None:
-        if parties < 1:
+        if whole(parties, "parties") < 1:
             raise ValueError("parties must be at least 1")
         self._client, self._parties = client, parties
         self._key = to_bytes(name) + b"/arrived"
@@ -120,10 +120,10 @@ class Barrier:
     def wait(self, timeout: Optional[float] = None) -> int:
         """The number of this party in its round, from 0; TimedOut if the others do not arrive.
         After an error this party still counts as arrived, and the next call goes on waiting."""
+        deadline = deadline_of(timeout)
         self._arrival = self._arrival or self._client.increment(self._key)
         number = (self._arrival - 1) % self._parties
         full = self._arrival - 1 - number + self._parties
-        deadline = None if timeout is None else time.monotonic() + timeout
         pause = 0.002
         while self._count() < full:
             if deadline is not None and time.monotonic() >= deadline:

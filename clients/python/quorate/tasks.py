@@ -11,7 +11,7 @@ from .connected import Connected
 from .errors import TimedOut, Unavailable, UnknownOutcome
 from .keys import Options
 from .nodes import Nodes
-from .types import Text
+from .types import Text, deadline_of, many
 from .work import BATCH, Plan, RunEnd, Runs, TaskResult, Work
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ class Run:
 
     def wait(self, timeout: Optional[float] = None) -> RunEnd:
         """The end of the run; TimedOut if it does not come within `timeout` seconds."""
-        deadline = None if timeout is None else time.monotonic() + timeout
+        deadline = deadline_of(timeout)
         while True:
             left = _WAIT if deadline is None else min(deadline - time.monotonic(), _WAIT)
             wait = max(left, 0)
@@ -133,7 +133,7 @@ class Tasks(Connected):
         """Submits a whole run, waits for it, and returns what the functions returned, in order.
         Raises the exception of the first task that did not pass."""
         run = self.run(name, **plan)
-        run.submit(*works, last=True)
+        run.submit(*many(works, "works"), last=True)
         run.wait()
         return [result.value for result in run.results()]
 

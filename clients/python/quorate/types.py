@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 import base64
+import numbers
+import time
 from dataclasses import dataclass, field
-from typing import Any, Dict, List, Mapping, Optional, Tuple, TypedDict, Union, cast
+from typing import (Any, Dict, Iterable, List, Mapping, Optional, Tuple, TypedDict, TypeVar, Union,
+                    cast)
 from urllib.parse import quote
 
+T = TypeVar("T")
 Text = Union[str, bytes, bytearray, memoryview]
+
+_SECONDS_MAX = 1 << 32  # more than the hundred years of the server; a socket can still wait so long
 
 
 def to_bytes(value: Text) -> bytes:
@@ -46,8 +52,41 @@ def take_bytes(record: Mapping[str, Any], name: str) -> Optional[bytes]:
     return None if encoded is None else base64.b64decode(encoded)
 
 
-def duration(seconds: float) -> str:
-    return f"{int(seconds * 1000)}ms"
+def many(values: Iterable[T], name: str) -> List[T]:
+    """The values as a list. Python would take one string for a list of its characters."""
+    if isinstance(values, (str, bytes, bytearray, memoryview)):
+        raise TypeError(f"{name} must be a list, not one {type(values).__name__}")
+    return list(values)
+
+
+def whole(value: object, name: str) -> int:
+    if isinstance(value, bool) or not isinstance(value, numbers.Integral):
+        raise TypeError(f"{name} must be an int, not {value!r}")
+    return int(value)
+
+
+def seconds(value: object) -> float:
+    """Each time that a caller gives passes through here before anything is computed from it."""
+    if isinstance(value, bool) or not isinstance(value, numbers.Real):
+        raise TypeError(f"a time must be a number of seconds, not {value!r}")
+    if not (value < _SECONDS_MAX and -value < _SECONDS_MAX):  # also true of NaN
+        raise ValueError(f"a time must be finite and below {_SECONDS_MAX} seconds, not {value!r}")
+    return float(value)
+
+
+def milliseconds(value: float) -> int:
+    """Rounds seconds, but never down to 0, which can mean "no limit"."""
+    if seconds(value) < 0:
+        raise ValueError(f"a time must not be negative, but is {value!r}")
+    return max(round(float(value) * 1000), 1) if value else 0
+
+
+def duration(value: float) -> str:
+    return f"{milliseconds(value)}ms"
+
+
+def deadline_of(timeout: Optional[float]) -> Optional[float]:
+    return None if timeout is None else time.monotonic() + seconds(timeout)
 
 
 class Fencing:
@@ -76,8 +115,8 @@ def fence_query(given: Optional[Fence]) -> Dict[str, Any]:
     if not isinstance(given, tuple) or not 2 <= len(given) <= 3 or not isinstance(given[1], int):
         raise TypeError("fence must be a lock that is held, an Election, or a pair of a lock's "
                         f"name and its token, not {given!r}")
-    query: Dict[str, Any] = {"fence": to_bytes(given[0]) + b"=%d" % given[1]}
-    domain = given[2] if len(given) == 3 else 0
+    query: Dict[str, Any] = {"fence": to_bytes(given[0]) + b"=%d" % whole(given[1], "a token")}
+    domain = whole(given[2], "a domain") if len(given) == 3 else 0
     return {**query, "fence_domain": str(domain)} if domain else query
 
 

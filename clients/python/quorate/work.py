@@ -15,7 +15,7 @@ from .calls import Call
 from .errors import TaskFailed, TooLarge
 from .http import Answer
 from .keys import Keys, json_of, only
-from .types import Text, duration, put_bytes, take_bytes, to_bytes
+from .types import Text, duration, many, put_bytes, take_bytes, to_bytes, whole
 from .values import BYTES_MOST, Inputs, decode_error, decode_value, summary, to_json
 
 if TYPE_CHECKING:
@@ -64,6 +64,7 @@ class Plan(TypedDict, total=False):
 
 
 _TIMES = ("expected", "time_limit", "backoff", "keep", "seal_after")
+_LISTS = ("locks", "labels", *AFTER)
 
 
 @dataclass(frozen=True)
@@ -145,7 +146,7 @@ def complete(value: Any) -> Any:
 
 
 def with_label(needs: Needs, label: str) -> Needs:
-    return {**needs, "labels": [*needs.get("labels", ()), label]}
+    return {**needs, "labels": [*many(needs.get("labels", ()), "labels"), label]}
 
 
 @overload
@@ -242,7 +243,7 @@ def shown(options: Mapping[str, Any]) -> Dict[str, Any]:
                            for name, value in options.items()}
     if "slots" in row:
         row["slots"] = [{"name": name, "count": count} for name, count in row["slots"].items()]
-    return {name: list(value) if isinstance(value, tuple) else value for name, value in row.items()}
+    return {name: many(value, name) if name in _LISTS else value for name, value in row.items()}
 
 
 class Runs:
@@ -296,8 +297,8 @@ class Runs:
             [TaskResult.of(row) for row in answer.json()["tasks"]], answer.json()["ended"]))
 
     def runs(self, prefix: Text, which: str, limit: int) -> Call[List[Dict[str, Any]]]:
-        return self.get("/v1/runs", {"prefix": to_bytes(prefix), "which": which, "limit": limit},
-                        lambda answer: list(answer.json()["runs"]))
+        query = {"prefix": to_bytes(prefix), "which": which, "limit": whole(limit, "limit")}
+        return self.get("/v1/runs", query, lambda answer: list(answer.json()["runs"]))
 
     def drain(self, worker: str, undo: bool) -> Call[int]:
         return self.post(f"/v1/workers/{quote(worker, safe='')}/drain", {"undo": undo},

@@ -27,7 +27,7 @@ from .keys import Keys, Options, split
 from .nodes import Nodes
 from .slots import Outcome, Slot
 from .transport import Transport
-from .types import Text, duration, put_bytes, take_bytes
+from .types import Text, duration, many, put_bytes, take_bytes
 from .work import BATCH, Errors, Runs, Task, complete, shown
 
 if TYPE_CHECKING:
@@ -102,9 +102,10 @@ class TaskWorker:
         self._lease = options.pop("lease", 10.0)
         self._functions = _Functions(tasks, options.pop("pickle", False),
                                      options.pop("initializer", None))
+        labels = many(options.pop("labels", ()), "labels")
         self._offer = shown({"cpu": self._cpu, "lease": duration(self._lease),
                              "memory": options.pop("memory", 0), "slots": options.pop("slots", {}),
-                             "labels": [*options.pop("labels", ()), *self._functions.labels()]})
+                             "labels": [*labels, *self._functions.labels()]})
         pool = options.pop("pool", "default")
         nodes = nodes if isinstance(nodes, str) else list(nodes)
         self._functions.cluster = {"nodes": nodes, "pool": pool, **options}

@@ -8,10 +8,10 @@ from typing import (TYPE_CHECKING, Any, Awaitable, Callable, Dict, Iterable, Lis
                     Optional, Tuple)
 
 from ..errors import PreconditionFailed, TimedOut, Unavailable, UnknownOutcome
-from ..keys import Options
+from ..keys import Options, expiry
 from ..nodes import Nodes
 from ..regions import Region
-from ..types import Item, Text, to_bytes
+from ..types import Item, Text, many, seconds, to_bytes
 from .connected import Connected
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ class Cache(Connected):
         return await self._transport.ask(self._region.cas_many(items, ttl)) if items else []
 
     async def get_many(self, keys: Iterable[Text]) -> Dict[bytes, bytes]:
-        keys = list(keys)
+        keys = many(keys, "keys")
         return await self._transport.ask(self._region.get_many(keys)) if keys else {}
 
     async def put_many(self, items: Mapping[Any, Text], *, ttl: Optional[float] = None) -> int:
@@ -58,7 +58,8 @@ class Cache(Connected):
 
     async def get_or_load(self, key: Text, loader: Callable[[], Awaitable[Text]], *,
                           ttl: Optional[float] = None, lease: float = 10.0) -> bytes:
-        end = time.monotonic() + self._settings.timeout + lease
+        expiry(ttl)  # refuses a wrong one before other clients wait for this load
+        end = time.monotonic() + self._settings.timeout + seconds(lease)
         while time.monotonic() < end:
             try:
                 found = await self._transport.ask(self._region.load(key, lease, lease), lease + 5)

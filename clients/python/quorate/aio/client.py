@@ -13,7 +13,7 @@ from ..keys import Changes, Options, expiry
 from ..listings import Quota
 from ..nodes import Nodes
 from ..types import (Change, Condition, Fence, Finding, Item, Rated, Scanning, Text, TxnResult,
-                     fence_query)
+                     fence_query, many)
 from .connected import Connected
 
 if TYPE_CHECKING:
@@ -75,15 +75,15 @@ class Client(Connected):
         return await self._ask(self._keys.put_many(items, ttl, fence)) if items else 0
 
     async def get_many(self, keys: Iterable[Text]) -> List[Optional[Item]]:
-        keys = list(keys)
+        keys = many(keys, "keys")
         return await self._ask(self._keys.get_many(keys)) if keys else []
 
     async def delete_many(self, keys: Iterable[Text], *, fence: Optional[Fence] = None) -> int:
-        keys = list(keys)
+        keys = many(keys, "keys")
         return await self._ask(self._keys.delete_many(keys, fence)) if keys else 0
 
     async def touch_many(self, keys: Iterable[Text], ttl: Optional[float] = None) -> int:
-        keys = list(keys)
+        keys = many(keys, "keys")
         return await self._ask(self._keys.touch_many(keys, ttl)) if keys else 0
 
     def scan(self, prefix: Text = b"", *, start: Optional[Text] = None,

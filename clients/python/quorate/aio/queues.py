@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, AsyncIterator, Dict, Iterable, List, Opti
 
 from ..errors import Unavailable, UnknownOutcome
 from ..keys import Options
-from ..messages import Configuration, Delivery, Messages, Peeked, Sending, Sent
+from ..messages import Configuration, Delivery, Messages, Peeked, Sending, Sent, batch_of
 from ..nodes import Nodes
-from ..types import Fence, Text, duration
+from ..types import Fence, Text, duration, seconds
 from .connected import Connected
 
 if TYPE_CHECKING:
@@ -44,12 +44,12 @@ class Queue(Connected):
 
     async def send_many(self, messages: Iterable[Union[Text, Sent]], *,
                         fence: Optional[Fence] = None) -> List[int]:
-        messages = list(messages)
+        messages = batch_of(messages)
         return await self._transport.ask(self._messages.send(messages, fence)) if messages else []
 
     async def receive(self, limit: int = 1, *, wait: float = 0, lease: Optional[float] = None,
                       fence: Optional[Fence] = None) -> List[Message]:
-        patience, end = self._settings.timeout, time.monotonic() + wait
+        patience, end = self._settings.timeout, time.monotonic() + seconds(wait)
         while True:
             left = max(end - time.monotonic(), 0)
             call = self._messages.receive(limit, left, lease, fence)

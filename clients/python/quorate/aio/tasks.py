@@ -11,7 +11,7 @@ from ..calls import Call
 from ..errors import TimedOut, Unavailable, UnknownOutcome
 from ..keys import Options
 from ..nodes import Nodes
-from ..types import Text
+from ..types import Text, deadline_of, many
 from ..work import BATCH, Plan, RunEnd, Runs, TaskResult, Work
 from .connected import Connected
 
@@ -40,7 +40,7 @@ class Run:
         return places
 
     async def wait(self, timeout: Optional[float] = None) -> RunEnd:
-        deadline = None if timeout is None else time.monotonic() + timeout
+        deadline = deadline_of(timeout)
         while True:
             left = _WAIT if deadline is None else min(deadline - time.monotonic(), _WAIT)
             wait = max(left, 0)
@@ -108,7 +108,7 @@ class Tasks(Connected):
 
     async def map(self, name: Text, works: Iterable[Work], **plan: Unpack[Plan]) -> List[Any]:
         run = self.run(name, **plan)
-        await run.submit(*works, last=True)
+        await run.submit(*many(works, "works"), last=True)
         await run.wait()
         return [result.value async for result in run.results()]
 
