@@ -1,7 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """The examples of the Python client run, and their types are right, as are those of the package."""
+import asyncio
+import itertools
 import os
 import pathlib
+import re
+import runpy
 import signal
 import subprocess
 import sys
@@ -11,6 +15,8 @@ import pytest
 
 from cluster import STEADY, Cluster
 from locking import PACKAGE, nodes_of, quorate
+
+from quorate import aio  # found by locking  # isort: skip
 
 EXAMPLES = pathlib.Path(PACKAGE) / "examples"
 
@@ -43,6 +49,25 @@ def test_types(tmp_path):
                           env={**os.environ, "MYPYPATH": PACKAGE})
     errors = [line for line in done.stdout.splitlines() if ": error:" in line]
     assert len(errors) == 2 and all("wrong.py:2: " in error for error in errors), done.stdout
+
+
+def test_the_code_of_the_readme_runs(shared, monkeypatch, tmp_path):
+    """All blocks in their order, except that of tasks, which needs a worker."""
+    async def first_change(*arguments):
+        async for change in watch_async(*arguments):
+            yield change
+            return
+
+    watch, watch_async = quorate.Client.watch, aio.Client.watch  # they have no end
+    monkeypatch.setattr(quorate.Client, "watch", lambda *given: itertools.islice(watch(*given), 1))
+    monkeypatch.setattr(aio.Client, "watch", first_change)
+    page = re.sub(r"127\.0\.0\.1:800(\d)", lambda port: nodes_of(shared)[int(port[1]) - 1],
+                  (EXAMPLES.parent / "README.md").read_text())
+    blocks = re.findall(r"^```python\n(.*?)^```$", page, re.M | re.S)
+    program = tmp_path / "readme.py"  # a stream job needs the source of its functions
+    program.write_text("".join(block for block in blocks if "@quorate.task" not in block))
+    names = runpy.run_path(str(program), {"build": list, "read_from_database": str, "resize": str})
+    asyncio.run(names["main"]())
 
 
 def test_sessions(shared, monkeypatch):
