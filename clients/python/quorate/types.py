@@ -69,7 +69,7 @@ def seconds(value: object) -> float:
     """Each time that a caller gives passes through here before anything is computed from it."""
     if isinstance(value, bool) or not isinstance(value, numbers.Real):
         raise TypeError(f"a time must be a number of seconds, not {value!r}")
-    if not (value < _SECONDS_MAX and -value < _SECONDS_MAX):  # also true of NaN
+    if not abs(cast(float, value)) < _SECONDS_MAX:  # also true of NaN
         raise ValueError(f"a time must be finite and below {_SECONDS_MAX} seconds, not {value!r}")
     return float(value)
 
