@@ -319,6 +319,31 @@ TEST_F(AtHome, an_access_that_others_have_overtaken_is_repeated) {
   EXPECT_EQ(get("redis", "none"), "unavailable");
 }
 
+TEST_F(AtHome, a_node_that_stops_saves_at_once_and_knows_when_it_is_done) {
+  size_t wakes = 0;
+  caches.on_wait([&wakes] { ++wakes; });
+  EXPECT_EQ(put("later", "v"), "stored");
+  pass({});
+  EXPECT_FALSE(caches.is_saved());
+  EXPECT_GT(caches.next_poll(), polled);
+  wakes = 0;
+  caches.save_all();
+  EXPECT_EQ(wakes, 1u);
+  EXPECT_LE(caches.next_poll(), polled);
+  pass({});
+  EXPECT_TRUE(caches.is_saved());
+  caches.on_wait([] {});
+}
+
+TEST_F(AtHome, info_has_the_settings_and_the_usage_of_each_node) {
+  const auto shown = [](const RegionInfo& info) {
+    return std::to_string(info.write_back.millis()) + " ms, " + std::to_string(info.nodes.size());
+  };
+  EXPECT_EQ(ask(Info{"later"}, shown), "1000 ms, 1");
+  caches.set_gather([](kv::KeyspaceId, auto tell) { tell({{.node = 1}, {.node = 2}}); });
+  EXPECT_EQ(ask(Info{"plain"}, shown), "0 ms, 2");
+}
+
 TEST_F(AtHome, write_back_saves_after_its_delay) {
   EXPECT_EQ(put("later", "1"), "stored");
   const size_t before = cluster.proposals;
