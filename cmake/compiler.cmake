@@ -47,6 +47,7 @@ elseif(QUORATE_PROFILE STREQUAL "use")
   # Threads lose some counts. Code that the training has not reached is still made fast, not small.
   set(QUORATE_HOT -fprofile-use -fprofile-correction -fprofile-partial-training
                   -Wno-missing-profile -flto=auto)
+  add_link_options(-Wno-stringop-overflow)  # as above; the compiler now runs in the link
 endif()
 add_link_options(${QUORATE_HOT})
 if(QUORATE_MUTANTS)

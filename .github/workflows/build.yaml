@@ -43,7 +43,7 @@ jobs:
         run: apt-get update && apt-get install -y --no-install-recommends git ca-certificates
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: ./dev package
+      - run: ./dev package --optimized
       - name: the packages work on a machine that has nothing else
         run: |
           apt-get install -y --no-install-recommends debootstrap iproute2
