@@ -55,8 +55,8 @@ class Requests:
     def call(self, method, path, body):
         """Head and body go in one write. The node would else read them in one or two, by chance."""
         text = body if body is VALUE else json.dumps(body)
-        self.http.sendall(f"{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept-Encoding: identity"
-                          f"\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode())
+        self.http.sendall(f"{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept-Encoding: "
+                          f"identity\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode())
         with http.client.HTTPResponse(self.http) as response:
             response.begin()
             assert response.status < 300, response.read()

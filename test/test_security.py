@@ -193,6 +193,8 @@ def test_with_tls_only_those_who_belong_get_in(directory, certificates):
 
 def revoke_and_look_back(first, last, token):
     root = bearer("r" * 48)
+    never = {"name": "never", "ttl": "0s", "grants": [{"rights": ["read"]}]}
+    assert ask(first, "POST", "/access/tokens", json.dumps(never), headers=root)[0] == 400
     link = http.client.HTTPConnection("127.0.0.1", last.http, timeout=60)
     link.request("GET", "/v1/kv:watch?prefix=app/", headers=token)
     watch = link.getresponse()
@@ -308,8 +310,6 @@ def test_only_who_may_gets_in(directory, root_token):
             {"service": "kv", "prefix": "drop/", "rights": ["write"]},
             {"service": "queue", "prefix": "jobs/", "rights": ["write"]}]}
         assert ask(first, "PUT", "/access/users/ada", json.dumps(user), headers=root)[0] == 200
-        assert ask(first, "POST", "/access/tokens", json.dumps(
-            {"name": "ci", "ttl": "0s", "grants": user["grants"]}), headers=root)[0] == 400
         status, body = ask(first, "POST", "/access/tokens", json.dumps(
             {"name": "ci", "ttl": "1h", "grants": [
                 {"service": "kv", "prefix": "app/", "rights": ["read"]}]}), headers=root)

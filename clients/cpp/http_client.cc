@@ -240,7 +240,12 @@ struct HttpClient::State {
   }
 
   // A pause between half and all of what it has doubled to, so that clients do not march in step.
-  void pause(const Call& call, Instant deadline) {
+  // Returns whether there is time for another try. If all tries of a write were refused, one with
+  // too little time would turn that into an unknown outcome.
+  [[nodiscard]] bool pause(const Call& call, Instant deadline, bool was_refused) {
+    if (was_refused && !changes_nothing(call)) {
+      deadline = deadline - std::min(options.timeout / 5, kPauseMost);
+    }
     const Duration most = std::max(std::min(next_pause, deadline - now()), Duration());
     next_pause = std::min(next_pause * 2, kPauseMost);
     const int64_t half = most.nanos() / 2;
@@ -248,6 +253,7 @@ struct HttpClient::State {
     for (Duration left = end - now(); left > Duration() && !is_over(call); left = end - now()) {
       std::this_thread::sleep_for(std::chrono::nanoseconds(std::min(left, kPausePiece).nanos()));
     }
+    return now() < deadline;
   }
 
   const Options options;
@@ -340,12 +346,7 @@ Result<Answer> HttpClient::call(const Call& call) {
     }
     was_heard |= attempt.reached >= Reached::kSent;
     state_->go_elsewhere(attempt.reached == Reached::kAnswered ? &attempt.answer : nullptr);
-    // A try with too little time would turn a definite refusal into an unknown outcome.
-    const bool is_refused = was_told && !maybe_done && !changes_nothing(call);
-    const Duration least = std::min(state_->options.timeout / 5, kPauseMost);
-    const Instant last_try = is_refused ? deadline - least : deadline;
-    state_->pause(call, last_try);
-    if (now() >= last_try || is_over(call)) {
+    if (!state_->pause(call, deadline, was_told && !maybe_done) || is_over(call)) {
       return unknown_if(maybe_done, last);
     }
     set_age(call.age, first, sent);
