@@ -73,7 +73,6 @@ std::optional<uint64_t> Home::keep(GroupId id, LineId line, NodeId reader, Insta
   group.kept_at = now;
   Peer& peer = peers_[*place];
   peer.is_in_use = true;
-  ++stats_.fills;
   return peer.session;
 }
 

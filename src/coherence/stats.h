@@ -39,7 +39,6 @@ struct RegionStats {
 // Statistics of the groups that a node leads.
 struct HomeStats {
   uint64_t lines = 0;          // that somebody may hold, as far as this home knows
-  uint64_t fills = 0;          // answers that were given to be kept
   uint64_t invalidations = 0;  // messages, repeated ones included
   uint64_t given_up = 0;       // holders whose lease a write had to wait out
   uint64_t delayed = 0;        // writes that waited for somebody
@@ -49,7 +48,6 @@ struct HomeStats {
 struct NodeStats {
   std::map<uint32_t, RegionStats> regions;
   HomeStats home;
-  uint64_t home_reads = 0;        // answered from the state of a group that this node leads
   uint64_t acknowledgements = 0;  // invalidations that this node received and answered
   uint64_t lost_writes = 0;  // not saved before this node stopped leading their group, or after
 };

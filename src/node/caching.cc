@@ -30,7 +30,6 @@ void Caching::read(const coherence::Read& read, service::Done done) {
     if (read.query.service == coherence::State::kService) {
       return read_home(read.query, std::move(done));
     }
-    ++home_reads_;
     service::Query query = read.query;
     query.mode = {};
     proposer_.query(query, std::move(done));
@@ -281,7 +280,6 @@ coherence::NodeStats Caching::stats() const {
   }
   calls_.store().add_stats(stats.regions);
   stats.home = home_.stats();
-  stats.home_reads = home_reads_;
   stats.acknowledgements = acknowledgements_;
   stats.lost_writes = calls_.store().lost_writes();
   return stats;

@@ -127,7 +127,6 @@ class Caching final : public coherence::Front {
   UniqueFunction<void()> wake_;
   std::unordered_map<coherence::Holder::ReaderId, Reader> readers_;
   coherence::Holder::ReaderId next_reader_ = 1;
-  uint64_t home_reads_ = 0;
   uint64_t acknowledgements_ = 0;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };

@@ -21,7 +21,6 @@ struct Counters {
   uint64_t reads_local = 0;
   uint64_t reads_by_round = 0;
   uint64_t forwarded = 0;
-  uint64_t forwarded_served = 0;
   uint64_t displaced = 0;  // commands whose entry another leader's displaced: once more
   uint64_t repeated = 0;   // commands sent again although they may have been applied
   uint64_t pauses = 0;     // of long commands and trials, until the next turn

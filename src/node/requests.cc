@@ -306,7 +306,6 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
     answer(encode_answer({}));
     return;
   }
-  ++shell_.counters.forwarded_served;
   shell_.peers.note_partner(from);
   Forwarded& request = *decoded;
   request.asked_by = from;

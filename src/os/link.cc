@@ -224,10 +224,7 @@ void Link::give_out_frames() {
   std::string_view frame;
   while (state_ == State::kUp) {
     switch (received_.next(frame)) {
-      case FrameBuffer::Step::kFrame:
-        ++setup_.counters.frames_received;
-        owner_->on_frame(*this, frame);
-        break;
+      case FrameBuffer::Step::kFrame: owner_->on_frame(*this, frame); break;
       case FrameBuffer::Step::kMore: read(); return;
       case FrameBuffer::Step::kOversized: end(LinkEnd::kOversized); return;
       case FrameBuffer::Step::kCorrupt: end(LinkEnd::kCorrupt); return;
@@ -252,7 +249,6 @@ bool Link::is_certified_as(NodeId node) {
 
 void Link::push(std::string frame, Order order) {
   ASSERT(state_ == State::kUp);
-  ++setup_.counters.frames_sent;
   const Buffer whole = Buffer::take(std::move(frame));
   if (whole.size() <= kPartBytes || order == Order::kFirst) {
     queue(Outgoing{frame_header(whole.view()), kFrameHeaderBytes, whole, order});

@@ -147,7 +147,6 @@ void Loop::run_posts() {
     }
     running_.swap(posts_);
   }
-  counters_.posts += running_.size();
   for (Callback& callback : running_) {
     callback();
   }
@@ -245,7 +244,6 @@ bool Loop::spin() {
     found = handlers > 0 || anything_posted();
   } while (!found && yield() && clock_.now() < end);
   spin_permit().clear(std::memory_order_release);
-  counters_.spins_found += found ? 1 : 0;
   spin_luck_ = found ? std::min(spin_luck_ + 1, kSpinLuckMax) : std::max(spin_luck_ - 1, 0);
   return found || timers_.next() <= end;  // a timer is no luck: it would have woken us in time
 }

@@ -50,13 +50,11 @@ class Loop final : public env::Timer {
 
   struct Counters {
     uint64_t turns = 0;
-    uint64_t waits = 0;        // turns that ended asleep in the kernel
-    uint64_t spins = 0;        // turns that ended by polling
-    uint64_t spins_found = 0;  // of these, the ones that found work
-    uint64_t yields = 0;       // of the processor, for give_way()
-    uint64_t handlers = 0;     // of sockets and descriptors
+    uint64_t waits = 0;     // turns that ended asleep in the kernel
+    uint64_t spins = 0;     // turns that ended by polling
+    uint64_t yields = 0;    // of the processor, for give_way()
+    uint64_t handlers = 0;  // of sockets and descriptors
     uint64_t timers = 0;
-    uint64_t posts = 0;
     uint64_t wakes = 0;  // system calls by posts to wake a sleeping loop
     // The time in turns, without that for the disk: a sync takes as long for one write as for many.
     Duration busy;

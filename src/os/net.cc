@@ -293,7 +293,6 @@ void Net::Core::dial(NodeId id) {
     redial(id, peer);
     return;
   }
-  ++counters_.dials;
   peer.dialing = std::make_shared<Link>(setup(id), tcp::socket(loop_.context()), true);
   const std::shared_ptr<Link> link = peer.dialing;
   link->dial(address->host, address->port, id);

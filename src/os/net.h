@@ -53,15 +53,12 @@ class Net final : public env::Net {
   };
 
   struct Counters {
-    uint64_t frames_sent = 0;
-    uint64_t frames_received = 0;
     uint64_t bytes_sent = 0;
     uint64_t bytes_received = 0;
     uint64_t writes = 0;           // system calls, or records of TLS
     uint64_t dropped_no_link = 0;  // frames
     uint64_t dropped_full = 0;
     uint64_t dropped_size = 0;  // empty, or above the bound
-    uint64_t dials = 0;
     uint64_t links_up = 0;
     uint64_t links_down = 0;
     uint64_t links_replaced = 0;  // by a newer connection, or never used beside an older one

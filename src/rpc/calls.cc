@@ -197,7 +197,6 @@ void Calls::end_unsent(NodeId peer, uint64_t frame) {
     unsent.push_back(std::move(current->second.done));
     last = pending_.erase(current);
   }
-  counters_.unavailable += unsent.size();
   for (auto done = unsent.rbegin(); done != unsent.rend(); ++done) {
     end_later(std::move(*done), Status(Code::kUnavailable, "no link to the node"));
   }

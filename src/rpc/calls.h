@@ -66,7 +66,6 @@ class Calls {
   struct Counters {
     uint64_t calls = 0;
     uint64_t answered = 0;
-    uint64_t unavailable = 0;
     uint64_t unknown = 0;
     uint64_t refused = 0;  // by the bounds, here or for others
     uint64_t served = 0;
