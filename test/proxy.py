@@ -97,7 +97,7 @@ class ForgetfulProxy(Proxy):
         if key in self.forgotten:
             if "Idempotency-Age" in headers:
                 self.refused += 1
-                client.answer(504, error("unknown_outcome", "with_key", {"forgotten": True}))
+                client.answer(504, error("unknown_outcome", "with_key", "forgotten"))
                 return
             headers["Idempotency-Key"] = uuid.uuid4().hex
         if "acquire" not in client.path:
@@ -159,7 +159,7 @@ class ForgetfulRedisProxy(ForgetfulProxy):
         if key in self.forgotten:
             if words[2] == b"AGE":
                 self.refused += 1
-                client.wfile.write(b"-UNKNOWN sent first so long ago that it may be done already"
+                client.wfile.write(b"-UNKNOWN it may be done already [forgotten]"
                                    b"\r\n")
                 return
             words[1] = uuid.uuid4().hex.encode()
@@ -194,6 +194,6 @@ def read_resp(file):
     return raw, texts
 
 
-def error(code, retry, details=None):
-    return json.dumps({"error": {"code": code, "message": code, "retry": retry,
-                                 "details": details or {}}}).encode()
+def error(code, retry, reason=None):
+    return json.dumps({"error": {"code": code, "reason": reason, "message": code, "retry": retry,
+                                 "details": {}}}).encode()

@@ -97,6 +97,8 @@ FAULTS = [
     ("two rows for one folder", "ARCHITECTURE.md", TABLE + "| `raft` | env | | | pure |\n",
      f"ARCHITECTURE.md:{TABLE.count(chr(10)) + 1}: raft has a row already [layers]"),
 
+    ("a refusal known by its words", "src/node/votes.cc", LICENCE + 'bool b = s.message() == k;\n',
+     "src/node/votes.cc:2: compare the Reason of a Status, not its message [errors]"),
     ("a clock in a pure folder", "src/raft/votes.cc", LICENCE + "#include <chrono>\n",
      "src/raft/votes.cc:2: <chrono> in a pure folder [pure]"),
     ("a thread in a pure folder", "src/service/kv/expiry.cc", LICENCE + "#include <thread>\n",

@@ -134,8 +134,8 @@ class SocketConnection : public Connection {
       if (const Error error = open(call.waits ? std::min(deadline, patience) : deadline)) {
         const bool is_tls = error.category() == asio::error::get_ssl_category();
         attempt.refusal = is_tls ? Code::kUnauthenticated : Code::kOk;
-        attempt.problem = is_tls ? "TLS: " + error.message() + verdict()
-                                 : std::string(kCannotConnect) + error.message();
+        attempt.problem =
+            is_tls ? "TLS: " + error.message() + verdict() : "cannot connect: " + error.message();
         return attempt;
       }
       connected_ = true;

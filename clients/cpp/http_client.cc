@@ -58,12 +58,16 @@ Status status_of(const Answer& answer) {
     const json::object& fields = found->get_object();
     const json::value* name = fields.if_contains("code");
     const json::value* message = fields.if_contains("message");
+    const json::value* reason = fields.if_contains("reason");
     for (const CodeRow& row : code_table()) {
       if (name != nullptr && name->is_string() && row.code != Code::kOk &&
           std::string_view(name->get_string()) == row.name) {
-        return Status(row.code, message != nullptr && message->is_string()
-                                    ? std::string(message->get_string())
-                                    : std::string(row.meaning));
+        return Status(row.code,
+                      message != nullptr && message->is_string()
+                          ? std::string(message->get_string())
+                          : std::string(row.meaning),
+                      reason != nullptr && reason->is_string() ? reason_named(reason->get_string())
+                                                               : Reason::kNone);
       }
     }
   }
@@ -71,24 +75,6 @@ Status status_of(const Answer& answer) {
   const bool is_page = answer.body.starts_with('<');
   text += answer.body.empty() || is_page ? "" : ": " + answer.body;
   return Status(answer.status >= 500 ? Code::kUnavailable : Code::kInvalidArgument, text);
-}
-
-// True if the cluster may have done the request and forgotten its key.
-bool says_forgotten(const Answer& answer) {
-  boost::system::error_code error;
-  const json::value body = json::parse(answer.body, error);
-  const json::value* const found =
-      error ? nullptr : body.find_pointer("/error/details/forgotten", error);
-  return found != nullptr && found->is_bool() && found->get_bool();
-}
-
-// The words are those of service/lock/hold_answers.h. An owner that was made for the wait ends with
-// it.
-bool says_cancelled(const Status& status) {
-  return (status.code() == Code::kPreconditionFailed &&
-          status.message() == "the wait was cancelled") ||
-         (status.code() == Code::kLeaseLost &&
-          status.message().starts_with("the owner ended while it waited"));
 }
 
 bool changes_nothing(const Call& call) {
@@ -131,6 +117,14 @@ bool is_over(const Call& call) { return call.is_over && call.is_over(); }
 Status unknown_if(bool maybe_done, const Status& last) {
   const bool decided = row_of(last.code()).retry == Retry::kNo;
   return maybe_done && !decided ? Status(Code::kUnknownOutcome, last.message()) : last;
+}
+
+Status failure_of(const Attempt& attempt, const std::string& node) {
+  if (attempt.refusal != Code::kOk) {
+    return Status(attempt.refusal, node + ": " + attempt.problem);
+  }
+  return Status(Code::kUnavailable, node + ": " + attempt.problem,
+                attempt.reached == Reached::kNothing ? Reason::kCannotConnect : Reason::kNone);
 }
 
 }  // namespace
@@ -266,7 +260,6 @@ struct HttpClient::State {
   std::unique_ptr<Connection> connection;
   std::unique_ptr<Connection> probe;  // of the node of the call that waits
   bool is_wait_cut = false;           // by a node, in the last call
-  bool is_forgotten = false;          // the key of the last call
   int silences = 0;                   // one after the other, of its answers
   Instant probed_at;
   Duration next_pause = kPauseFirst;
@@ -281,7 +274,6 @@ HttpClient::HttpClient(Options options) : state_(std::make_unique<State>(std::mo
 HttpClient::~HttpClient() = default;
 
 bool HttpClient::is_wait_cut() const { return state_->is_wait_cut; }
-bool HttpClient::is_forgotten() const { return state_->is_forgotten; }
 
 Result<Answer> HttpClient::call(const Call& call) {
   if (state_->options.nodes.empty()) {
@@ -295,7 +287,6 @@ Result<Answer> HttpClient::call(const Call& call) {
   bool maybe_done = false;  // some try of this write may have had an effect
   bool was_told = false;    // `last` is a node's own word
   bool was_heard = false;   // by some node, in an earlier try
-  state_->is_forgotten = false;
   state_->is_wait_cut = false;
   const LeaseClock::time_point first = LeaseClock::now();
   if (call.age > Duration()) {
@@ -317,9 +308,8 @@ Result<Answer> HttpClient::call(const Call& call) {
       }
       last = status_of(attempt.answer);
       was_told = last.code() != Code::kNotLeader;
-      state_->is_forgotten = last.code() == Code::kUnknownOutcome && says_forgotten(attempt.answer);
-      state_->is_wait_cut = was_heard && says_cancelled(last);
-      if (state_->is_forgotten || state_->is_wait_cut) {
+      state_->is_wait_cut = was_heard && is_wait_given_up(last);
+      if (last.reason() == Reason::kForgotten || state_->is_wait_cut) {
         return last;
       }
       const Retry retry = row_of(last.code()).retry;
@@ -331,11 +321,11 @@ Result<Answer> HttpClient::call(const Call& call) {
     } else {
       maybe_done |= attempt.reached == Reached::kSent && !changes_nothing(call);
       if (attempt.refusal != Code::kOk) {
-        return unknown_if(maybe_done, Status(attempt.refusal, asked + ": " + attempt.problem));
+        return unknown_if(maybe_done, failure_of(attempt, asked));
       }
       // The error of a node that answered is more useful than that of one that is down.
       if (!was_told) {
-        last = Status(Code::kUnavailable, asked + ": " + attempt.problem);
+        last = failure_of(attempt, asked);
       }
     }
     if (!repeat) {
@@ -378,9 +368,7 @@ Status HttpClient::stream(const Call& call, Duration silence, const OnPiece& pie
     if (attempt.reached == Reached::kAnswered) {
       last = attempt.answer.status < 400 ? Status::success() : status_of(attempt.answer);
     } else {
-      const bool is_refused = attempt.refusal != Code::kOk;
-      last =
-          Status(is_refused ? attempt.refusal : Code::kUnavailable, asked + ": " + attempt.problem);
+      last = failure_of(attempt, asked);
     }
     if (last.ok() || row_of(last.code()).retry == Retry::kNo) {
       return last;

@@ -27,8 +27,10 @@ namespace quorate::client {
 
 class OtherNodes;
 
-// The message of a failure contains this if no connection to the node could be opened.
-inline constexpr std::string_view kCannotConnect = "cannot connect: ";
+// True if a node has ended a wait for a lock. An owner that was made for the wait ends with it.
+[[nodiscard]] inline bool is_wait_given_up(const Status& status) {
+  return status.reason() == Reason::kWaitCancelled || status.reason() == Reason::kOwnerEnded;
+}
 
 struct Options {
   std::vector<std::string> nodes = {"127.0.0.1:8001"};  // host:port of HTTP
@@ -93,9 +95,6 @@ class HttpClient {
   // True if a node gave up the last call's wait for a lock, because the connection broke or the
   // node stopped. Nobody else has cancelled it, so the caller may begin a new wait.
   [[nodiscard]] bool is_wait_cut() const;
-  // True if the last call ended with kUnknownOutcome because the cluster has forgotten its key. No
-  // repetition can tell whether it was done.
-  [[nodiscard]] bool is_forgotten() const;
   // Reads a body without a known end, from the first node that answers. Succeeds if the body ended
   // or the caller ended it. Never retried: after kUnavailable the caller knows how far it came. The
   // connection counts as lost after a `silence`.

@@ -162,9 +162,9 @@ class QueueRestore {
                                       .body = std::move(body)})
                               .status();
     return status.ok() ? status
-                       : Status(status.code(), status.message() + "; the queue " + shown(name_) +
-                                                   " is incomplete and paused. Restore into an "
-                                                   "empty cluster again");
+                       : status.saying(status.message() + "; the queue " + shown(name_) +
+                                       " is incomplete and paused. Restore into an "
+                                       "empty cluster again");
   }
 
   Session& session_;

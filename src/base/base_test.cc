@@ -228,6 +228,15 @@ TEST(status, each_code_has_its_row_and_its_own_name) {
   EXPECT_EQ(Status(Code::kTimeout, "too slow").to_string(), "timeout: too slow");
 }
 
+TEST(status, each_reason_has_its_row_and_its_own_name) {
+  for (const ReasonRow& row : reason_table()) {
+    EXPECT_EQ(&row_of(row.reason), &row);
+    EXPECT_EQ(reason_named(row.name), row.reason);
+    EXPECT_EQ(Status(row.reason).saying("other words").reason(), row.reason);
+  }
+  EXPECT_EQ(reason_named("of_a_later_release"), Reason::kNone);
+}
+
 TEST(bytes, a_slice_outlives_the_buffer_it_was_cut_from) {
   Buffer slice;
   {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "base/status.h"
 
+#include <algorithm>
 #include <array>
 
 namespace quorate {
@@ -43,6 +44,32 @@ constexpr std::array<CodeRow, 18> kCodes = {{
      "A quota or a capacity is used up; nothing changed, and only making room helps."},
 }};
 
+constexpr std::array<ReasonRow, 14> kReasons = {{
+    {Reason::kNone, "", Code::kOk, ""},
+    {Reason::kNoSuchKey, "no_such_key", Code::kNotFound, "no such key"},
+    {Reason::kKeyspaceDropped, "keyspace_dropped", Code::kNotFound, "the keyspace was dropped"},
+    {Reason::kWrongType, "wrong_type", Code::kPreconditionFailed,
+     "the key holds a value of another kind"},
+    {Reason::kNotUnique, "not_unique", Code::kAlreadyExists,
+     "another key has this value, and the index is unique"},
+    {Reason::kShortOfMemory, "short_of_memory", Code::kResourceExhausted,
+     "this node is short of memory and takes no writes that need more; delete data, or try later"},
+    {Reason::kOverloaded, "overloaded", Code::kResourceExhausted,
+     "the group has more to write at once than it may; try again"},
+    {Reason::kSettingsChanged, "settings_changed", Code::kUnavailable,
+     "the settings have just changed; send the request again"},
+    {Reason::kForgotten, "forgotten", Code::kUnknownOutcome,
+     "the request was first sent so long ago that it may be done already"},
+    {Reason::kLockNotFree, "lock_not_free", Code::kPreconditionFailed, "it is not free"},
+    {Reason::kWaitCancelled, "wait_cancelled", Code::kPreconditionFailed, "the wait was cancelled"},
+    {Reason::kOwnerEnded, "owner_ended", Code::kLeaseLost,
+     "the owner ended while it waited: by a cancel or close, or its lease is over"},
+    {Reason::kNoCredentials, "no_credentials", Code::kUnauthenticated,
+     "show who you are: Authorization: Bearer TOKEN, or Basic"},
+    {Reason::kCannotConnect, "cannot_connect", Code::kUnavailable,
+     "the client could not connect to a node"},
+}};
+
 }  // namespace
 
 std::span<const CodeRow> code_table() { return kCodes; }
@@ -61,6 +88,20 @@ std::optional<Code> code_from_number(uint64_t number) {
   return static_cast<Code>(number);
 }
 
+std::span<const ReasonRow> reason_table() { return kReasons; }
+
+const ReasonRow& row_of(Reason reason) {
+  const auto number = static_cast<size_t>(reason);
+  ASSERT(number < kReasons.size());
+  ASSERT(kReasons[number].reason == reason, "the table is in the order of the numbers");
+  return kReasons[number];
+}
+
+Reason reason_named(std::string_view name) {
+  const auto row = std::ranges::find(kReasons, name, &ReasonRow::name);
+  return row == kReasons.end() ? Reason::kNone : row->reason;
+}
+
 std::string_view name_of(Retry retry) {
   switch (retry) {
     case Retry::kNo: return "no";
@@ -73,6 +114,11 @@ std::string_view name_of(Retry retry) {
 // Status(code, {}) comes here, with a null pointer.
 Status::Status(Code code, const char* message)
     : code_(code), message_(message == nullptr ? "" : message) {}
+
+Status::Status(Reason reason)
+    : code_(row_of(reason).code), reason_(reason), message_(row_of(reason).message) {}
+
+Status Status::saying(std::string message) const { return {code_, std::move(message), reason_}; }
 
 std::string Status::to_string() const {
   std::string text(row_of(code_).name);

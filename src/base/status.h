@@ -40,6 +40,25 @@ enum class Code : uint8_t {
   kQuotaExceeded = 17,
 };
 
+// A cause that programs must tell from others with the same code. No program reads a message: its
+// words may change, and an answer that is kept for a retry has none. Append only, as above.
+enum class Reason : uint8_t {
+  kNone = 0,
+  kNoSuchKey = 1,
+  kKeyspaceDropped = 2,
+  kWrongType = 3,
+  kNotUnique = 4,
+  kShortOfMemory = 5,
+  kOverloaded = 6,
+  kSettingsChanged = 7,
+  kForgotten = 8,
+  kLockNotFree = 9,
+  kWaitCancelled = 10,
+  kOwnerEnded = 11,
+  kNoCredentials = 12,
+  kCannotConnect = 13,
+};
+
 enum class Retry : uint8_t {
   kNo,       // the same request will get the same answer
   kSafe,     // nothing happened; try again, after a pause
@@ -55,28 +74,45 @@ struct CodeRow {
   std::string_view meaning;  // one sentence for the docs
 };
 
-// One row per code, in the order of the numbers.
+struct ReasonRow {
+  Reason reason;
+  std::string_view name;     // as clients see it
+  Code code;                 // of Status(reason)
+  std::string_view message;  // likewise
+};
+
+// One row per code or reason, in the order of the numbers.
 [[nodiscard]] std::span<const CodeRow> code_table();
 [[nodiscard]] const CodeRow& row_of(Code code);
 [[nodiscard]] std::optional<Code> code_from_number(uint64_t number);
+[[nodiscard]] std::span<const ReasonRow> reason_table();
+[[nodiscard]] const ReasonRow& row_of(Reason reason);
+// Returns kNone for an unknown name: a newer node may know more reasons than its client.
+[[nodiscard]] Reason reason_named(std::string_view name);
 [[nodiscard]] std::string_view name_of(Retry retry);
 
 class [[nodiscard]] Status {
  public:
   Status() = default;
-  Status(Code code, std::string message) : code_(code), message_(std::move(message)) {}
+  Status(Code code, std::string message, Reason reason = Reason::kNone)
+      : code_(code), reason_(reason), message_(std::move(message)) {}
   // Not inline: thousands of places would each get the code that builds a string.
   Status(Code code, const char* message);
+  explicit Status(Reason reason);
   [[nodiscard]] static Status success() { return {}; }
 
   [[nodiscard]] bool ok() const { return code_ == Code::kOk; }
   [[nodiscard]] Code code() const { return code_; }
+  [[nodiscard]] Reason reason() const { return reason_; }
   [[nodiscard]] const std::string& message() const { return message_; }
+  // The same failure with another message.
+  [[nodiscard]] Status saying(std::string message) const;
   [[nodiscard]] std::string to_string() const;
   bool operator==(const Status&) const = default;
 
  private:
   Code code_ = Code::kOk;
+  Reason reason_ = Reason::kNone;
   std::string message_;
 };
 

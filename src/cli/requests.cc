@@ -119,14 +119,6 @@ std::string shown_span(uint64_t millis) {
   return text;
 }
 
-std::string describe_expiry(const json::object& object) {
-  const json::value* ttl = object.if_contains("ttl_ms");
-  if (ttl == nullptr || ttl->is_null()) {
-    return "no expiry";
-  }
-  return "expires in " + shown_span(get_number(object, "ttl_ms"));
-}
-
 Result<std::string> read_value(Session& session, size_t word) {
   const Arguments& arguments = session.arguments();
   const std::optional<std::string> file = arguments.value("--file");

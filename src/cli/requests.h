@@ -57,8 +57,6 @@ Target& pass_read_flags(const Session& session, Target& target);
 [[nodiscard]] Result<uint64_t> parse_whole(std::string_view text, std::string_view flag);
 // Formats a time as "5 s", to the nearest second; below ten seconds as "4200 ms".
 [[nodiscard]] std::string shown_span(uint64_t millis);
-// Formats the field ttl_ms as "expires in 5 s".
-[[nodiscard]] std::string describe_expiry(const boost::json::object& object);
 // Reads the value that the word or --file names; standard input for "-" and if both are missing.
 [[nodiscard]] Result<std::string> read_value(Session& session, size_t word);
 

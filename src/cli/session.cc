@@ -14,7 +14,6 @@
 #include "cli/verb_commands.h"
 #include "cli/wrap.h"
 #include "clients/cpp/other_nodes.h"
-#include "verb/refusals.h"
 
 namespace quorate::cli {
 namespace {
@@ -83,7 +82,7 @@ Status read_tls(const Arguments& arguments, client::Options& options) {
         arguments.value(flag).value_or(has_variable ? environment("QUORATE_TLS_AUTHORITY") : "");
     const Status readable = path->empty() ? Status() : check_readable(*path);
     if (!readable.ok()) {
-      return Status(readable.code(), std::string(flag) + ": " + readable.message());
+      return readable.saying(std::string(flag) + ": " + readable.message());
     }
   }
   options.tls = arguments.has("--tls") || !options.tls_authority.empty();
@@ -147,7 +146,7 @@ constexpr std::pair<std::string_view, std::string_view> kSynonyms[] = {
 std::function<void(const Status&, Duration)> notice_of(const client::Options& options, Io& io) {
   return [&io, said = false, refused = size_t{0}, nodes = options.nodes.size(),
           most = options.timeout](const Status& last, Duration since) mutable {
-    refused += last.message().find(client::kCannotConnect) != std::string::npos ? 1 : 0;
+    refused += last.reason() == Reason::kCannotConnect ? 1 : 0;
     if (!said && (since >= kSilence || refused >= nodes)) {
       io.error("waiting for up to " + shown_span(static_cast<uint64_t>(most.millis())) + ": " +
                last.message() + "\n");
@@ -204,13 +203,18 @@ Exit run_found(std::string_view group, const Command& command,
 }
 
 // Advice for errors that new users often meet.
-std::string_view hint_for(std::string_view message) {
+std::string_view hint_for(const Status& status) {
+  if (status.reason() == Reason::kCannotConnect) {
+    return "\nIs a node running there? 'quorate dev' starts a cluster; --node names the address of "
+           "one.";
+  }
+  if (status.reason() == Reason::kNoCredentials) {
+    return "\nUse --token @FILE, or set QUORATE_TOKEN.";
+  }
+  // Most of these are words of OpenSSL. If they change, only the advice is lost.
   constexpr std::string_view kOtherHost =
       "\nThe node's certificate does not name this host: create it again with --hosts.";
   constexpr std::pair<std::string_view, std::string_view> kHints[] = {
-      {client::kCannotConnect,
-       "\nIs a node running there? 'quorate dev' starts a cluster; --node names the address of "
-       "one."},
       {"not for HTTP", "\nBy default, a node serves HTTP on port 8001."},
       {"certificate has expired",
        "\nThe node needs a new certificate: 'quorate certs' creates one, where ca.key is."},
@@ -222,10 +226,9 @@ std::string_view hint_for(std::string_view message) {
        "\nThis port does not use TLS: leave out --tls and --tls-authority, and unset "
        "QUORATE_TLS_AUTHORITY."},
       {"may not open '",
-       "\nYou need rights over the name of the owner, too: choose one with --owner NAME."},
-      {service::kNoCredentials, "\nUse --token @FILE, or set QUORATE_TOKEN."}};
+       "\nYou need rights over the name of the owner, too: choose one with --owner NAME."}};
   for (const auto& [part, hint] : kHints) {
-    if (message.find(part) != std::string_view::npos) {
+    if (status.message().find(part) != std::string::npos) {
       return hint;
     }
   }
@@ -337,11 +340,14 @@ void Session::tell_done(std::string_view verb, uint64_t count) {
 
 Exit Session::fail(const Status& status) {
   if (json()) {
-    const boost::json::object error = {{"code", std::string(row_of(status.code()).name)},
-                                       {"message", status.message()}};
+    boost::json::object error = {{"code", std::string(row_of(status.code()).name)},
+                                 {"message", status.message()}};
+    if (status.reason() != Reason::kNone) {
+      error["reason"] = std::string(row_of(status.reason()).name);
+    }
     io_.out(boost::json::serialize(boost::json::object{{"error", error}}) + "\n");
   } else {
-    io_.error("quorate: " + status.to_string() + std::string(hint_for(status.message())) + "\n");
+    io_.error("quorate: " + status.to_string() + std::string(hint_for(status)) + "\n");
   }
   return exit_of(status.code());
 }

@@ -184,7 +184,8 @@ Status HomeStore::refusal(GroupId group, const HomeRequest& request, Place place
   const Place wanted{request.epoch,
                      request.verb == Step::kDrain ? Place::Stage::kClosing : Place::Stage::kOpen};
   if (place != wanted) {
-    return Status(Code::kPreconditionFailed, service::misrouted().message());
+    return Status(Code::kPreconditionFailed, std::string(row_of(Reason::kSettingsChanged).message),
+                  Reason::kSettingsChanged);
   }
   if (request.is_dirty() && check(group, request, now) == Readiness::kUnsavable) {
     return Status(Code::kPreconditionFailed,

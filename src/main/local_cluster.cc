@@ -165,11 +165,10 @@ Status LocalCluster::await_node(int node) const {
   };
   const Result<client::Answer> answer =
       http.call({.target = "/readyz", .idempotent = true, .is_over = is_over});
-  return answer.ok()
-             ? Status::success()
-             : Status(answer.status().code(), "node " + std::to_string(node) +
-                                                  " does not start: " + answer.status().message() +
-                                                  "\nThe end of its log:\n" + end_of(log_of(node)));
+  return answer.ok() ? Status::success()
+                     : answer.status().saying("node " + std::to_string(node) +
+                                              " does not start: " + answer.status().message() +
+                                              "\nThe end of its log:\n" + end_of(log_of(node)));
 }
 
 }  // namespace quorate::cli

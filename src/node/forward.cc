@@ -12,7 +12,7 @@
 namespace quorate::node {
 namespace {
 
-constexpr uint8_t kForwardVersion = 1;
+constexpr uint8_t kForwardVersion = 2;
 // The longest time in a request. A longer one is shortened, which only makes the request stricter.
 constexpr int64_t kMicrosMax = int64_t{24} * 3600 * 1'000'000;
 // The value lies outside those of ForwardKind.
@@ -157,6 +157,7 @@ std::string encode_answer(const ForwardAnswer& answer) {
   Writer writer(bytes);
   writer.u8(kForwardVersion);
   writer.u8(static_cast<uint8_t>(answer.status.code()));
+  writer.u8(static_cast<uint8_t>(answer.status.reason()));
   writer.bytes(answer.status.message());
   writer.id(answer.leader);
   writer.id(answer.origin.group);
@@ -172,6 +173,7 @@ Result<ForwardAnswer> decode_answer(std::string_view bytes) {
   ForwardAnswer answer;
   const bool version_known = reader.u8() == kForwardVersion;
   const std::optional<Code> code = code_from_number(reader.u8());
+  const uint8_t reason = reader.u8();
   std::string message(reader.bytes());
   answer.leader = reader.id<NodeId>();
   answer.origin.group = reader.id<GroupId>();
@@ -179,11 +181,11 @@ Result<ForwardAnswer> decode_answer(std::string_view bytes) {
   answer.origin.staleness = Duration::nanos(static_cast<int64_t>(reader.varint()));
   answer.origin.node = reader.id<NodeId>();
   answer.answer = reader.bytes();
-  if (!reader.done() || !version_known || !code.has_value()) {
+  if (!reader.done() || !version_known || !code.has_value() || reason >= reason_table().size()) {
     return Status(Code::kCorrupted, "the answer to a forwarded request cannot be read");
   }
   if (*code != Code::kOk) {
-    answer.status = Status(*code, std::move(message));
+    answer.status = Status(*code, std::move(message), static_cast<Reason>(reason));
   }
   return answer;
 }

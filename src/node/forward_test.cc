@@ -53,7 +53,7 @@ TEST(forward_codec, a_time_of_more_than_a_day_is_sent_as_a_day) {
 }
 
 TEST(forward_codec, an_answer_survives_the_trip) {
-  const ForwardAnswer answer{Status(Code::kNotLeader, "no"),
+  const ForwardAnswer answer{Status(Reason::kOverloaded),
                              NodeId(3),
                              {GroupId(1), Index(5), Duration::millis(2), NodeId(2)},
                              "bytes"};

@@ -138,10 +138,9 @@ void GroupLog::answer_reads(Instant now) {
 // none, the next start reads them again.
 void GroupLog::on_unreadable(Index index, const Status& status, Instant now) {
   if (status.code() == Code::kUnavailable) {
-    shell_.storage.fail(Status(
-        status.code(), "entry " + std::to_string(index.value()) + " of group " +
-                           std::to_string(id_.value()) +
-                           " cannot be read, and no other node has it: " + status.message()));
+    shell_.storage.fail(status.saying(
+        "entry " + std::to_string(index.value()) + " of group " + std::to_string(id_.value()) +
+        " cannot be read, and no other node has it: " + status.message()));
   }
   if (status.code() == Code::kCorrupted) {
     ++shell_.counters.holes_found;

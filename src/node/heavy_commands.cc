@@ -5,7 +5,6 @@
 #include <utility>
 
 #include "base/limits.h"
-#include "state/overload.h"
 
 namespace quorate::node {
 namespace {
@@ -13,8 +12,11 @@ namespace {
 // The unit in which a pause is divided.
 constexpr uint64_t kPartBytes = 64 * 1024;
 
-const Status kFull(Code::kResourceExhausted, service::kTooManyLarge);
-const Status kLate(Code::kTimeout, service::kBehindLarge);
+const Status kFull(Code::kResourceExhausted, "too many large commands wait at this node",
+                   Reason::kOverloaded);
+const Status kLate(Code::kTimeout,
+                   "other large commands were before this one for too long; nothing changed",
+                   Reason::kOverloaded);
 
 bool share_a_line(const coherence::TouchedLines& one, const coherence::TouchedLines& other) {
   if (one.everything || other.everything) {

@@ -146,11 +146,10 @@ Status explained(const Status& refused, GroupId id, env::Disk& disk, const std::
   const std::string writer = last.empty()      ? "another version"
                              : last == program ? "another build of version " + last
                                                : "version " + last;
-  return Status(refused.code(),
-                "the data of group " + std::to_string(id.value()) + " was written by " + writer +
-                    " and this version cannot read it (" + refused.message() +
-                    "). The checksums of the file are good, and nothing was changed: start the "
-                    "version that wrote it, make a backup, and restore it into a new cluster");
+  return refused.saying("the data of group " + std::to_string(id.value()) + " was written by " +
+                        writer + " and this version cannot read it (" + refused.message() +
+                        "). The checksums of the file are good, and nothing was changed: start the "
+                        "version that wrote it, make a backup, and restore it into a new cluster");
 }
 
 // Makes replicas of the logs and the snapshots.

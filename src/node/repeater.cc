@@ -153,7 +153,8 @@ void Repeater::refuse_waiting(const Status& status) {
 
 void Repeater::refuse(uint32_t number, const Status& status) {
   const Forwarded& request = *slots_[number].request;
-  const Status outcome(request.in_doubt ? Code::kUnknownOutcome : status.code(), status.message());
+  const Status outcome =
+      request.in_doubt ? service::recoded(status, Code::kUnknownOutcome) : status;
   end(number, {outcome, {}, {request.group, {}, {}, self_.node}, {}});
 }
 

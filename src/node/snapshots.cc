@@ -379,10 +379,10 @@ void SnapshotInstaller::step() {
     if (++attempts_ < kRestoreAttempts && begin_restore(meta_)) {
       return;
     }
-    shell_.storage.fail(Status(piece.status().code(),
-                               "a snapshot that is being installed cannot be "
-                               "read: " +
-                                   piece.status().message()));
+    shell_.storage.fail(
+        piece.status().saying("a snapshot that is being installed cannot be "
+                              "read: " +
+                              piece.status().message()));
     return;
   }
   if (piece->empty()) {

@@ -78,7 +78,7 @@ Status check_own_certificate(ssl::context& context, NodeId node) {
         ::X509_STORE_CTX_set_purpose(check.get(), purpose) != 1 ||
         ::X509_verify_cert(check.get()) != 1) {
       return Status(Code::kInvalidArgument,
-                    std::string("the authority does not confirm it: ") +
+                    std::string("it does not verify against the authority: ") +
                         ::X509_verify_cert_error_string(::X509_STORE_CTX_get_error(check.get())));
     }
   }

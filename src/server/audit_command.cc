@@ -57,7 +57,7 @@ Status add(const std::string& path, AuditCheck& check) {
     RETURN_IF_ERROR(text);
     const Status status = check.add(*text);
     if (!status.ok()) {
-      return Status(status.code(), file + ": " + status.message());
+      return status.saying(file + ": " + status.message());
     }
   }
   return Status::success();

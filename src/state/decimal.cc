@@ -181,4 +181,15 @@ bool parse_whole(std::string_view text, int64_t& value) {
   return digits == "0" ? !is_negative : digits.front() != '0';
 }
 
+Result<int64_t> add_whole(std::string_view text, int64_t delta, std::string_view error) {
+  int64_t sum = 0;
+  if (!parse_whole(text, sum)) {
+    return Status(Code::kPreconditionFailed, std::string(error));
+  }
+  if (__builtin_add_overflow(sum, delta, &sum)) {
+    return Status(Code::kPreconditionFailed, "increment or decrement would overflow");
+  }
+  return sum;
+}
+
 }  // namespace quorate::service

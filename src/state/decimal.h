@@ -10,6 +10,8 @@
 #include <string>
 #include <string_view>
 
+#include "base/status.h"
+
 namespace quorate::service {
 
 class Decimal {
@@ -34,5 +36,10 @@ class Decimal {
 // A whole number as it is written by itself: without a plus sign, blanks or leading zeros. False
 // for anything else, and for what is out of range.
 [[nodiscard]] bool parse_whole(std::string_view text, int64_t& value);
+// Adds to the number in `text`. Fails with kPreconditionFailed and the words of Redis, if the sum
+// is too large or if the text is no such number; `error` is the message for that.
+inline constexpr std::string_view kNotWhole = "value is not an integer or out of range";
+[[nodiscard]] Result<int64_t> add_whole(std::string_view text, int64_t delta,
+                                        std::string_view error = kNotWhole);
 
 }  // namespace quorate::service

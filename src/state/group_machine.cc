@@ -234,7 +234,7 @@ Status GroupMachine::apply_one(BatchCommand& command, const Moment& moment, bool
     }
   }
   if (!is_paused_ && !routing.none() && !is_current(routing)) {
-    encode_status(misrouted(), answer_);
+    encode_status(Status(Reason::kSettingsChanged), answer_);
   } else if (command.service == ServiceId::kNode) {
     sessions_.apply(command.body, moment, answer_);
   } else {
@@ -335,7 +335,7 @@ Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
     return Status(Code::kInvalidArgument, "this group has no such service");
   }
   if (!is_current(take_routing(query))) {
-    encode_status(misrouted(), answer);
+    encode_status(Status(Reason::kSettingsChanged), answer);
   } else if (!answer_ready_query(query, *machine, answer)) {
     machine->query(query, now, answer);
   }

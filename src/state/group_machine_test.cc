@@ -119,7 +119,6 @@ TEST(group_machine, a_release_with_other_words_comes_to_the_same_state) {
     return group.machine.digest();
   };
   EXPECT_EQ(digest_with("that is no word"), digest_with("use another word"));
-  EXPECT_NE(digest_with("it is not free"), digest_with("use another word")) << "programs know it";
 }
 
 TEST(group_machine, a_command_that_this_release_does_not_know_is_a_failure_and_not_an_answer) {

@@ -8,10 +8,16 @@ namespace quorate::service {
 
 // In the place of code ok: the words of refusals that stand in the answer come first.
 static constexpr uint8_t kOkWithWords = 0x40;
+// Added to the code of a refusal: its reason follows.
+static constexpr uint8_t kWithReason = 0x80;
 
 void encode_status(const Status& status, std::string& out) {
   Writer writer(out);
-  writer.u8(static_cast<uint8_t>(status.code()));
+  const bool has_reason = status.reason() != Reason::kNone;
+  writer.u8(static_cast<uint8_t>(status.code()) | (has_reason ? kWithReason : 0));
+  if (has_reason) {
+    writer.u8(static_cast<uint8_t>(status.reason()));
+  }
   if (!status.ok()) {
     writer.bytes(status.message());
   }
@@ -24,24 +30,22 @@ Status decode_status(Reader& reader) {
     reader.bytes();
     return reader.ok() ? Status::success() : Status(Code::kCorrupted, "an encoded answer is cut");
   }
-  const std::optional<Code> code = code_from_number(first);
-  if (!reader.ok() || !code.has_value()) {
-    return Status(Code::kCorrupted, "not an encoded answer");
-  }
-  if (*code == Code::kOk) {
+  if (first == static_cast<uint8_t>(Code::kOk) && reader.ok()) {
     return Status::success();
   }
-  const std::string_view message = reader.bytes();
-  if (!reader.ok()) {
-    return Status(Code::kCorrupted, "an encoded answer is cut short");
+  const std::optional<Code> code = code_from_number(first & ~kWithReason);
+  const bool has_reason = (first & kWithReason) != 0;
+  const uint8_t number = has_reason ? reader.u8() : 0;
+  std::string_view message = reader.bytes();
+  if (!reader.ok() || code.value_or(Code::kOk) == Code::kOk || has_reason != (number != 0) ||
+      number >= reason_table().size()) {
+    return Status(Code::kCorrupted, "not an encoded answer");
   }
-  return Status(*code, std::string(message.empty() ? row_of(*code).meaning : message));
-}
-
-bool are_fixed(std::string_view words) {
-  constexpr std::array<std::string_view, 2> kFixed = {"the key holds a value of another kind",
-                                                      "it is not free"};
-  return std::find(kFixed.begin(), kFixed.end(), words) != kFixed.end();
+  const auto reason = static_cast<Reason>(number);
+  if (message.empty()) {
+    message = has_reason ? row_of(reason).message : row_of(*code).meaning;
+  }
+  return Status(*code, std::string(message), reason);
 }
 
 void encode_ok(std::string_view words, std::string& out) {
@@ -59,19 +63,18 @@ std::string_view words_of(std::string_view answer) {
 
 Code code_of(std::string_view answer) {
   const auto first = static_cast<uint8_t>(answer.empty() ? '\0' : answer.front());
-  return first == kOkWithWords ? Code::kOk : static_cast<Code>(first);
+  return first == kOkWithWords ? Code::kOk : static_cast<Code>(first & ~kWithReason);
 }
 
 std::string_view without_words(std::string_view answer, std::string& room) {
-  const Code code = code_of(answer);
-  Reader reader(answer);
-  if (reader.u8() == static_cast<uint8_t>(Code::kOk)) {
+  if (answer.empty() || answer.front() == static_cast<char>(Code::kOk)) {
     return answer;
   }
-  const std::string_view words = reader.bytes();
-  ASSERT(reader.ok(), "words follow what is no plain success");
+  Reader reader(answer);
+  const Status status = decode_status(reader);
+  ASSERT(status.code() == code_of(answer), "a machine's answer begins with its status");
   room.clear();
-  encode_status(Status(code, std::string(are_fixed(words) ? words : std::string_view())), room);
+  encode_status(status.saying({}), room);
   room.append(reader.rest());
   return room;
 }

@@ -5,8 +5,8 @@
 // host<M>() converts a typed machine to Hosted: decode the command, apply, encode the answer. Every
 // service's encoded answer begins with its status, so that refusals have the same form everywhere:
 //
-//   answer = code u8, then if the code is kOk the bytes of the service, else message bytes and
-//            perhaps bytes of the service
+//   answer = code u8, then if the code is kOk the bytes of the service, else perhaps a reason u8,
+//            message bytes and perhaps bytes of the service
 #pragma once
 
 #include <array>
@@ -103,8 +103,6 @@ void encode_status(const Status& status, std::string& out);
 // behind it.
 [[nodiscard]] Status decode_status(Reader& reader);
 
-// Some refusals are known to protocols by their words. These are part of the format, and are kept.
-[[nodiscard]] bool are_fixed(std::string_view words);
 // Opens an encoded answer of code ok with the words of refusals that stand in it.
 void encode_ok(std::string_view words, std::string& out);
 // Empty if the answer has none, or has lost them.

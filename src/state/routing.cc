@@ -8,7 +8,6 @@ namespace {
 
 // No verb has this tag: it would be the 63rd of its service.
 constexpr uint8_t kRoutedMark = 0xfe;
-constexpr char kMisrouted[] = "the settings have just changed; send the request again";
 
 }  // namespace
 
@@ -36,10 +35,9 @@ Routing take_routing(std::string_view& body) {
   return routing;
 }
 
-Status misrouted() { return Status(Code::kUnavailable, kMisrouted); }
-
-bool is_misrouted(const Status& status) {
-  return !status.ok() && std::string_view(status.message()).ends_with(kMisrouted);
+Status recoded(const Status& failure, Code code, std::string_view prefix) {
+  return Status(code, std::string(prefix) + failure.message(),
+                is_misrouted(failure) ? failure.reason() : Reason::kNone);
 }
 
 }  // namespace quorate::service

@@ -36,9 +36,12 @@ void begin_routed(const Routing& routing, std::string& out);
   return body;
 }
 
-// The refusal of a request with another epoch. Nothing was done, and it may be sent again.
-[[nodiscard]] Status misrouted();
-// Also true for the status of a batch in which some part was refused so.
-[[nodiscard]] bool is_misrouted(const Status& status);
+// True for the refusal of a request with another epoch, and of a batch with such a part. Nothing
+// was done, and it may be sent again.
+[[nodiscard]] inline bool is_misrouted(const Status& status) {
+  return status.reason() == Reason::kSettingsChanged;
+}
+// The failure with another code. It stays misrouted if it was; other reasons belong to their code.
+[[nodiscard]] Status recoded(const Status& failure, Code code, std::string_view prefix = {});
 
 }  // namespace quorate::service

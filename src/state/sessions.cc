@@ -212,7 +212,7 @@ Sessions::Verdict Sessions::admit_key(const BatchCommand& command, const Moment&
     const Duration age = age_of(command.key);
     return age == Duration() || !may_have_forgotten(moment.measured() - age, moment.measured())
                ? Verdict{}
-               : refuse(Code::kUnknownOutcome, std::string(kForgotten));
+               : Verdict{Gate::kRefuse, Status(Reason::kForgotten)};
   }
   Reader reader(*kept);
   reader.stamp();

@@ -71,9 +71,6 @@ namespace quorate::service {
 // applied. The time is in the last three bytes, which are zero in CommandKey::of(). A key that has
 // a longer time already keeps it.
 [[nodiscard]] CommandKey repeated(const CommandKey& key, Duration since);
-// The message of kUnknownOutcome for a repeated request whose key may have been forgotten. Another
-// repetition has the same result.
-inline constexpr std::string_view kForgotten = "sent first so long ago that it may be done already";
 
 class Sessions : private Table::RestoreObserver {
  public:

@@ -225,7 +225,7 @@ Result<Checked<V>> Api<M>::admit(const V& verb, const CallOptions& options) cons
     RETURN_IF_ERROR(check(options.fence));
   }
   if (may_grow(verb) && proposer_.is_short_of_memory(M::kService)) {
-    return short_of_memory();
+    return Status(Reason::kShortOfMemory);
   }
   return Checked<V>::of(verb);
 }

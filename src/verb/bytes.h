@@ -110,8 +110,8 @@ class FromBytes {
   static constexpr uint64_t kMicrosMax = INT64_MAX / 1'000;
 
   [[nodiscard]] Status with_words(Status refusal) {
-    const std::string_view words = are_fixed(refusal.message()) ? "" : words_.bytes();
-    return words.empty() ? std::move(refusal) : Status(refusal.code(), std::string(words));
+    const std::string_view words = words_.bytes();
+    return words.empty() ? std::move(refusal) : refusal.saying(std::string(words));
   }
 
   [[nodiscard]] uint64_t value_within(uint64_t value, uint64_t most) {

@@ -61,11 +61,6 @@ template <class V>
     return requires { V::kMayGrow; };
   }
 }
-[[nodiscard]] inline Status short_of_memory() {
-  return Status(Code::kResourceExhausted,
-                "this node is short of memory and takes no writes that need more; delete data, or "
-                "try later");
-}
 
 template <class V>
 concept Stepwise = requires(V& verb, const typename V::Answer& step, typename V::Answer& total) {

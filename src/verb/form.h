@@ -79,6 +79,9 @@ class FieldSink {
   // A text follows for each pair.
   virtual void begin_pairs(const Field& field, size_t size) = 0;
   virtual void end_pairs() = 0;
+  // Only the responses of keys have these two, and only JSON shows those.
+  virtual void signed_number(const Field&, int64_t) { ASSERT(false, "this sink has no sign"); }
+  virtual void null(const Field&) { ASSERT(false, "this sink has no null"); }
   // Rule::omit_default leaves fields out.
   [[nodiscard]] virtual bool omits() const { return true; }
   // A list without items shows what an item would look like.
@@ -245,6 +248,8 @@ class FieldOutput {
       sink_.duration(field, value);
     } else if constexpr (std::same_as<T, Stamp>) {
       sink_.stamp(field, value);
+    } else if constexpr (std::same_as<T, int64_t>) {
+      sink_.signed_number(field, value);
     } else if constexpr (NumberValue<T> || kIsId<T>) {
       sink_.number(field, size_of(value));
     } else if constexpr (std::is_enum_v<T>) {
@@ -254,6 +259,11 @@ class FieldOutput {
     } else if constexpr (kIsList<T>) {
       put_list(field, value);
     } else {
+      if constexpr (requires { value.is_null; }) {
+        if (value.is_null) {
+          return sink_.null(field);
+        }
+      }
       sink_.begin_object(field);
       T::fields(value, *this);
       sink_.end_object();

@@ -131,9 +131,8 @@ class ToBytes {
   void put_chosen(const T& chosen) {
     if constexpr (std::same_as<T, Status>) {
       ASSERT(!chosen.ok(), "success is one of the other kinds");
-      const bool has_own = words_ != nullptr && !are_fixed(chosen.message());
-      encode_status(has_own ? Status(chosen.code(), {}) : chosen, writer_.out());
-      if (has_own) {
+      encode_status(words_ != nullptr ? chosen.saying({}) : chosen, writer_.out());
+      if (words_ != nullptr) {
         Writer(*words_).bytes(chosen.message());
       }
     } else {

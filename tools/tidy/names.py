@@ -18,6 +18,9 @@ TEST_CASE = re.compile(r"^(?:TEST|TEST_F|TEST_P|TYPED_TEST)\(\s*(\w+)\s*,\s*(\w+
 UNFINISHED = re.compile(r"\b(?:TO" "DO|FIX" "ME|XX" "X|HA" "CK)\\b")
 MUTANT = re.compile(r"\bMUTANT\((\w+)\)")
 MUTANT_ROW = re.compile(r"^\s*\{\"(\w+)\",", re.M)
+READ_MESSAGE = re.compile(r"[.>]message\(\)\)?(?: [=!]= |\.(?:find|starts_with|ends_with)\()")
+# These run or call other programs, whose errors are only texts.
+MEETS_OTHERS = re.compile(r"clients/|bench/|src/engine/|src/cli/|.*/cli[^/]*$")
 MUTANT_TABLE = "src/sim/mutants.cc"
 LINK = re.compile(r"\]\(([^)\s]+)\)")  # the text before it may begin on an earlier line
 LINK_TEXT = re.compile(r"\[([^\]]*)\]\([^)]*\)")
@@ -29,6 +32,7 @@ def check_file(file, root):
         yield from _check_unfinished(file)
     if file.is_cpp:
         yield from _check_types(file)
+        yield from _check_messages(file)
     if file.suffix == ".md":
         yield from _check_links(file, root)
 
@@ -142,3 +146,11 @@ def _headings(page):
     text = re.sub(r"^```.*?^```", "", page.read_text(encoding="utf-8"), flags=re.M | re.S)
     titles = (LINK_TEXT.sub(r"\1", title) for title in re.findall(r"^#+ +(.*)$", text, re.M))
     return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
+
+
+def _check_messages(file):
+    if file.is_test or MEETS_OTHERS.match(file.path):
+        return
+    for number, line in enumerate(file.text.splitlines(), 1):
+        if READ_MESSAGE.search(line):
+            yield file.finding(number, "errors", "compare the Reason of a Status, not its message")

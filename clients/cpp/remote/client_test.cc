@@ -166,7 +166,7 @@ TEST(wire_client, what_a_node_cannot_do_for_now_is_tried_again) {
 TEST(wire_client, a_refusal_is_the_answer) {
   FakeNode node(in_order({"-WRONGTYPE no\r\n"}));
   const auto client = client_of(node);
-  EXPECT_EQ(client->increment("n").wait().status().code(), Code::kInvalidArgument);
+  EXPECT_EQ(client->increment("n").wait().status().reason(), Reason::kWrongType);
   EXPECT_EQ(node.heard().size(), 1u);
 }
 

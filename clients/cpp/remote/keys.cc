@@ -78,7 +78,7 @@ Result<Written> as_written(Reply reply) {
 
 Result<Entry> as_entry(Reply reply) {
   if (reply.kind == Reply::Kind::kNull) {
-    return Status(Code::kNotFound, "no such key");
+    return Status(Reason::kNoSuchKey);
   }
   return expected(is_map(reply), entry_of(reply), reply);
 }
@@ -93,7 +93,7 @@ Result<std::optional<Duration>> as_ttl(Reply reply) {
     return not_expected(reply);
   }
   if (reply.integer == -2) {
-    return Status(Code::kNotFound, "no such key");
+    return Status(Reason::kNoSuchKey);
   }
   return reply.integer < 0 ? std::optional<Duration>() : Duration::millis(reply.integer);
 }

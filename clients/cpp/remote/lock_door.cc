@@ -11,10 +11,7 @@ namespace quorate::locks {
 
 std::string new_key() { return client::new_idempotency_key(); }
 
-// A Redis reply has the code in front of the text.
-bool is_forgotten(const Status& status) {
-  return status.code() == Code::kUnknownOutcome && status.message().ends_with(service::kForgotten);
-}
+bool is_forgotten(const Status& status) { return status.reason() == Reason::kForgotten; }
 
 // The session had `item.held` of a lock before the claim, so whatever is more comes from it.
 Result<Door::Fate> Door::fate_of(const Claim& claim, Asker asker) {

@@ -41,11 +41,6 @@ bool passes_for_claim(const Status& error) {
          error.code() != Code::kDeadlock;
 }
 
-// An owner that was made for the wait ends with it.
-bool says_cancelled(const Status& error) {
-  return error.message() == lock::kWaitCancelled || error.message() == lock::kOwnerEnded;
-}
-
 class RemoteDoor final : public locks::VerbDoor<RemoteDoor> {
  public:
   RemoteDoor(std::unique_ptr<wire::Core> core, const LockSessionOptions& session)
@@ -76,7 +71,7 @@ class RemoteDoor final : public locks::VerbDoor<RemoteDoor> {
         if (!token.ok() || *token != 0) {
           return token;
         }
-      } else if (response.was_cut && says_cancelled(said.status()) &&
+      } else if (response.was_cut && client::is_wait_given_up(said.status()) &&
                  left_until(end) > Duration()) {
         std::this_thread::sleep_for(kPause);
         claim.begin(left_until(end));
@@ -147,7 +142,7 @@ class RemoteDoor final : public locks::VerbDoor<RemoteDoor> {
       const std::string& text = reply.status().message();
       // To the caller of a claim, kTimeout would say that the lock is taken.
       return Status(code == Code::kTimeout && !tried.reached ? Code::kUnavailable : code,
-                    text.substr(text.starts_with(word) ? word.size() : 0));
+                    text.substr(text.starts_with(word) ? word.size() : 0), reply.status().reason());
     }
     if (reply->items.size() != 2) {
       return wire::not_expected(*reply);

@@ -35,7 +35,15 @@ Status status_of_error(std::string_view text) {
   if (word == "WRONGPASS") {
     code = Code::kUnauthenticated;
   }
-  return Status(code, std::string(text));
+  if (word == "WRONGTYPE") {
+    return Status(Code::kPreconditionFailed, std::string(text), Reason::kWrongType);
+  }
+  // A reason ends the text: "PRECONDITION it is not free [lock_not_free]".
+  const size_t open = text.ends_with(']') ? text.rfind(" [") : text.npos;
+  const Reason reason = open == text.npos || code == Code::kInvalidArgument
+                            ? Reason::kNone
+                            : reason_named(text.substr(open + 2, text.size() - open - 3));
+  return Status(code, std::string(reason == Reason::kNone ? text : text.substr(0, open)), reason);
 }
 
 ReplyParser::Step ReplyParser::take(std::string_view& bytes, Parsed& out) {

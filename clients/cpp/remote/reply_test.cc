@@ -21,6 +21,16 @@ std::string show(const Reply& reply) {
   return text + "]";
 }
 
+TEST(reply, an_error_ends_with_its_reason) {
+  const Status busy = status_of_error("PRECONDITION it is not free [lock_not_free]");
+  EXPECT_EQ(busy, Status(Reason::kLockNotFree).saying("PRECONDITION it is not free"));
+  EXPECT_EQ(status_of_error("WRONGTYPE Operation against a key").reason(), Reason::kWrongType);
+  for (const char* text : {"NOTFOUND [later]", "ERR a script says [forgotten]", "NOTFOUND ]"}) {
+    EXPECT_EQ(status_of_error(text).reason(), Reason::kNone);
+    EXPECT_EQ(status_of_error(text).message(), text);
+  }
+}
+
 // All replies in `bytes`, of which `piece` come at a time.
 std::string parse(std::string_view bytes, size_t piece) {
   ReplyParser parser;
@@ -64,7 +74,7 @@ TEST(wire_reply, every_kind_is_read_whole_or_byte_by_byte) {
       {"-ERR syntax error\r\n", "invalid_argument: ERR syntax error;"},
       {"-CLUSTERDOWN no leader\r\n", "unavailable: CLUSTERDOWN no leader;"},
       {"-UNKNOWN who knows\r\n", "unknown_outcome: UNKNOWN who knows;"},
-      {"-WRONGTYPE Operation\r\n", "invalid_argument: WRONGTYPE Operation;"},
+      {"-WRONGTYPE Operation\r\n", "precondition_failed: WRONGTYPE Operation;"},
       {"-WRONGPASS no\r\n", "unauthenticated: WRONGPASS no;"},
   };
   for (const auto& row : kRows) {

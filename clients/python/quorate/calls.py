@@ -185,17 +185,13 @@ class Effort:
 
 def is_forgotten(error: Error) -> bool:
     """The cluster may have done the request and forgotten its key: no repetition can tell."""
-    return bool(error.details.get("forgotten"))
+    return error.reason == "forgotten"
 
 
 def is_good(call: Call[Any], answer: Answer) -> bool:
     if answer.status < 400:
         return True
-    if answer.status != 404 or not call.may_miss:
-        return False
-    # Only the message tells a missing key from a keyspace that is missing or was dropped.
-    error = refusal(answer)[0]
-    return isinstance(error, NotFound) and str(error) == "no such key"
+    return answer.status == 404 and call.may_miss and refusal(answer)[0].reason == "no_such_key"
 
 
 def refusal(answer: Answer) -> Tuple[Error, str]:
@@ -203,6 +199,7 @@ def refusal(answer: Answer) -> Tuple[Error, str]:
     try:
         error = json.loads(answer.body)["error"]
         made = error_of(error["code"], error["message"], error.get("details"))
+        made.reason = error.get("reason")
         return made, error.get("retry", "no")
     except (ValueError, KeyError, TypeError):
         text = answer.body[:200].decode(errors="replace")

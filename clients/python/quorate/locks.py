@@ -540,7 +540,7 @@ class LockSession:
                 raise
             except PreconditionFailed as error:
                 left = deadline - time.monotonic()
-                if claim.wait == 0 and "not free" in str(error):
+                if claim.wait == 0 and error.reason == "lock_not_free":
                     raise TimedOut(str(error)) from error
                 if not repeated or left <= 0:
                     raise

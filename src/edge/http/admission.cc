@@ -4,7 +4,6 @@
 #include "edge/http/credentials.h"
 #include "edge/http/live_exchange.h"
 #include "edge/http/shared.h"
-#include "verb/refusals.h"
 
 namespace quorate::edge::http {
 
@@ -29,7 +28,7 @@ namespace {
 Result<Credentials> shown_in(std::string_view authorization) {
   Result<Credentials> credentials = read_credentials(authorization);
   if (credentials.ok() && credentials->none()) {
-    return Status(Code::kUnauthenticated, service::kNoCredentials);
+    return Status(Reason::kNoCredentials);
   }
   return credentials;
 }

@@ -491,8 +491,6 @@ void fail_from(const Responder& responder, const Status& status, const service::
   if (status.code() == Code::kDeadlock) {  // its message says who waits for whom
     JsonWriter json(details);
     json.begin_object().field("cycle", status.message()).end_object();
-  } else if (status.code() == Code::kUnknownOutcome && status.message() == service::kForgotten) {
-    details = R"({"forgotten":true})";
   }
   Response response = error_response(status, details);
   if (!origin.node.none()) {

@@ -120,11 +120,7 @@ void run(const Route& route, const Request& request, const Responder& responder)
 void bind(std::shared_ptr<Route> route, Router& router) {
   const std::vector<FieldInfo> fields = service::fields_of(route->verb);
   add_parameters(*route, fields);
-  JsonWriter json(route->answer);
-  JsonSink sink(json, Stamp(), JsonSink::Kind::kExample);
-  json.begin_object();
-  route->verb.show(sink);
-  json.end_object();
+  route->answer = example_of_answer(route->verb);
   const service::Verb& verb = route->verb.verb;
   route->summary.append(verb.text).append(verb.details.empty() ? "" : " ").append(verb.details);
   const RouteText text = {.method = method_named(route->http.method),
@@ -153,6 +149,16 @@ void bind_verbs(const service::AnyApi& api, const env::Clock& clock, Router& rou
                                        .http = service::http_route_of(api.name(), verb)}),
          router);
   }
+}
+
+std::string example_of_answer(const VerbInfo& verb) {
+  std::string example;
+  JsonWriter json(example);
+  JsonSink sink(json, Stamp(), JsonSink::Kind::kExample);
+  json.begin_object();
+  verb.show(sink);
+  json.end_object();
+  return example;
 }
 
 Result<service::CallOptions> read_options(const Request& request, const VerbInfo& verb) {

@@ -47,4 +47,7 @@ template <class Answer>
 // Gives up a call that waits when the client leaves or the server stops.
 void give_up_if_gone(const service::AnyApi& api, uint64_t call, const Responder& responder);
 
+// The response of a verb with all its fields, for the documentation.
+[[nodiscard]] std::string example_of_answer(const service::VerbInfo& verb);
+
 }  // namespace quorate::edge::http

@@ -249,6 +249,13 @@ void write_error_schema(JsonWriter& json) {
     }
   }
   json.end_array().end_object();
+  json.key("reason").begin_object().field("type", "string");
+  json.field("description", "Only in some errors. Later releases may add more.");
+  json.key("enum").begin_array();
+  for (const ReasonRow& row : reason_table().subspan(1)) {
+    json.text(row.name);
+  }
+  json.end_array().end_object();
   json.key("message").begin_object().field("type", "string").end_object();
   json.key("retry").begin_object().field("type", "string").key("enum").begin_array();
   json.text("no").text("safe").text("with_key").end_array().end_object();
@@ -430,6 +437,14 @@ std::string docs_page(const Router& router, std::string_view version) {
       out.append(std::to_string(row.http)).append("<td>").append(name_of(row.retry));
       out.append("<td>").append(escape_html(row.meaning));
     }
+  }
+  out +=
+      "</table></section><p>Some errors also have a <code>reason</code>. Programs should compare "
+      "it and the code, but never the message, which may change.</p>"
+      "<section><table><tr><th>reason<th>usual code<th>message";
+  for (const ReasonRow& row : reason_table().subspan(1)) {
+    out.append("<tr><td><code>").append(row.name).append("</code><td><code>");
+    out.append(row_of(row.code).name).append("</code><td>").append(escape_html(row.message));
   }
   return out + "</table></section></html>\n";
 }

@@ -35,6 +35,16 @@ void JsonSink::number(const Field& field, uint64_t value) {
   json_.number(value);
 }
 
+void JsonSink::signed_number(const Field& field, int64_t value) {
+  name(field);
+  json_.signed_number(value);
+}
+
+void JsonSink::null(const Field& field) {
+  name(field);
+  json_.null();
+}
+
 void JsonSink::flag(const Field& field, bool value) {
   name(field);
   json_.boolean(value);
@@ -48,6 +58,9 @@ void JsonSink::duration(const Field& field, Duration value) { millis(field.name,
 
 void JsonSink::stamp(const Field& field, Stamp value) {
   const service::Rule& rule = field.rule;
+  if (value == Stamp::never() && is_example()) {
+    value = now_;  // a null would not show the type
+  }
   if (value == Stamp::never()) {
     json_.key(std::string(field.name) + "_ms").null();
     if (!rule.left.empty()) {
@@ -57,7 +70,8 @@ void JsonSink::stamp(const Field& field, Stamp value) {
   }
   millis(field.name, value.millis());
   if (!rule.left.empty()) {
-    millis(rule.left, std::max<int64_t>((value - now_).millis(), 0));
+    // A key may expire in the year 9999, and a Duration ends after 292 years.
+    millis(rule.left, std::max<int64_t>(value.millis() - now_.millis(), 0));
   }
   if (!rule.age.empty()) {
     millis(rule.age, std::max<int64_t>((now_ - value).millis(), 0));

@@ -20,6 +20,8 @@ class JsonSink final : public service::FieldSink {
 
   void text(const service::Field& field, std::string_view value) override;
   void number(const service::Field& field, uint64_t value) override;
+  void signed_number(const service::Field& field, int64_t value) override;
+  void null(const service::Field& field) override;
   void duration(const service::Field& field, Duration value) override;
   void stamp(const service::Field& field, Stamp value) override;
   void flag(const service::Field& field, bool value) override;

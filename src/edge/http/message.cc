@@ -73,7 +73,11 @@ Response error_response(const Status& status, std::string_view details) {
   }
   JsonWriter json(response.body);
   json.begin_object().key("error").begin_object();
-  json.field("code", row.name).field("message", message.empty() ? row.meaning : message);
+  json.field("code", row.name);
+  if (status.reason() != Reason::kNone) {
+    json.field("reason", row_of(status.reason()).name);
+  }
+  json.field("message", message.empty() ? row.meaning : message);
   json.field("retry", name_of(row.retry));
   json.key("details").raw(details.empty() ? "{}" : details);
   json.end_object().end_object();

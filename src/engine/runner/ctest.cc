@@ -301,7 +301,7 @@ Result<Found> find_ctest(const CtestOptions& options) {
     RETURN_IF_ERROR(text);
     const Status read = read_resources(*text, found->resources);
     if (!read.ok()) {
-      return Status(read.code(), options.resource_file + ": " + read.message());
+      return read.saying(options.resource_file + ": " + read.message());
     }
   }
   const Result<std::string> costs =

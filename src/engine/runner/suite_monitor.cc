@@ -134,7 +134,7 @@ Status SuiteMonitor::read_reports() {
     const Result<std::string> text = read_text(path);
     const Status status = text.ok() ? reader_->take_report(*text) : text.status();
     if (!status.ok()) {
-      return Status(status.code(), report + " is not valid: " + status.message());
+      return status.saying(report + " is not valid: " + status.message());
     }
   }
   return has_any ? Status() : Status(Code::kNotFound, "the command has written no new report");

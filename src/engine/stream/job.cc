@@ -137,7 +137,7 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Outpu
   for (const Script& script : scripts) {
     auto statements = job->engine_->read(script.name, script.text);
     if (const std::string hint = hint_for(statements.status().message()); !hint.empty()) {
-      return Status(statements.status().code(), statements.status().message() + "\n" + hint);
+      return statements.status().saying(statements.status().message() + "\n" + hint);
     }
     RETURN_IF_ERROR(statements);
     size_t position = 0;
@@ -146,8 +146,8 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Outpu
       usable = usable.ok() ? job->claim(statement) : usable;
       usable = usable.ok() ? job->prepare(statement) : usable;
       if (!usable.ok()) {
-        return Status(usable.code(),
-                      kernel::show_error(usable.message(), script.name, script.text, position));
+        return usable.saying(
+            kernel::show_error(usable.message(), script.name, script.text, position));
       }
       if (statement.kind == Kind::kTable) {
         job->tables_[statement.table.name] = statement.table;

@@ -99,9 +99,7 @@ Status Job::check_memory() {
       all += bytes;
     }
   }
-  return all > engine_->memory_limit()
-             ? Status(Code::kResourceExhausted, std::string(kernel::kNoMemory))
-             : Status::success();
+  return all > engine_->memory_limit() ? kernel::no_memory() : Status::success();
 }
 
 Status Job::blame_memory(const Status& status) const {
@@ -119,15 +117,13 @@ Status Job::blame_memory(const Status& status) const {
       node = &one.plan->nodes[static_cast<size_t>(largest - bytes.begin())];
     }
   }
-  if (query == nullptr || status.message().find(kernel::kNoMemory) == std::string::npos) {
+  if (query == nullptr || status.reason() != Reason::kShortOfMemory) {
     return status;
   }
-  return query->at(Status(Code::kResourceExhausted,
-                          std::string(kernel::kNoMemory) + " of " +
-                              megabytes(engine_->memory_limit()) + ". The step '" +
-                              shortened(node->text.substr(0, node->text.find('\n'))) +
-                              "' keeps the most, " + megabytes(most) + ". " +
-                              std::string(advice_for(*node)) + ", or raise the limit"));
+  return query->at(status.saying(
+      kernel::no_memory().message() + " of " + megabytes(engine_->memory_limit()) + ". The step '" +
+      shortened(node->text.substr(0, node->text.find('\n'))) + "' keeps the most, " +
+      megabytes(most) + ". " + std::string(advice_for(*node)) + ", or raise the limit"));
 }
 
 }  // namespace quorate::stream

@@ -94,7 +94,7 @@ Result<Found> find_list(const TestOptions& options) {
   }
   const Result<Found> found = runner::read_list(*text, options.time_limit);
   if (!found.ok()) {
-    return Status(found.status().code(), options.words[0] + ", " + found.status().message());
+    return found.status().saying(options.words[0] + ", " + found.status().message());
   }
   return found;
 }

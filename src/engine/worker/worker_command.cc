@@ -118,7 +118,7 @@ Status read_slots(const Arguments& arguments, worker::WorkerOptions& options) {
     RETURN_IF_ERROR(text);
     const Status read = runner::read_resources(*text, options.resources);
     if (!read.ok()) {
-      return Status(read.code(), *path + ": " + read.message());
+      return read.saying(*path + ": " + read.message());
     }
   }
   for (const auto& [type, total] : options.resources.totals()) {

@@ -40,7 +40,7 @@ void hdel(Call& call) {
 void hincrby(Call& call) {
   const int64_t delta = call.integer(3);
   Hash hash(call, call[1]);
-  const int64_t sum = add_integer(hash.find(call[2]), delta, "ERR hash value is not an integer");
+  const int64_t sum = add_integer(hash.find(call[2]), delta, "hash value is not an integer");
   hash.put(call[2], std::to_string(sum));
   save_changed(call, hash, Event::kHash, "hincrby");
   call.reply.integer(sum);

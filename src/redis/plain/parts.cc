@@ -55,11 +55,11 @@ Span span_of(int64_t first, int64_t last, uint64_t size) {
 }
 
 int64_t add_integer(Value value, int64_t delta, std::string_view error) {
-  int64_t sum = 0;
-  Call::require(!value.has_value() || service::parse_whole(*value, sum), error);
-  Call::require(!__builtin_add_overflow(sum, delta, &sum),
-                "ERR increment or decrement would overflow");
-  return sum;
+  const Result<int64_t> sum = service::add_whole(value.value_or("0"), delta, error);
+  if (!sum.ok()) {
+    Call::fail("ERR " + sum.status().message());
+  }
+  return *sum;
 }
 
 // Redis has a wider range, so a number beyond ours is a limit.

@@ -142,7 +142,7 @@ void incrby(Call& call) {
   const int64_t amount = call.size() == 2 ? 1 : call.integer(2);
   Call::require(kSign > 0 || amount != INT64_MIN, "ERR decrement would overflow");
   const Key key = call.find_string(call[1]);
-  const int64_t sum = add_integer(value_of(key), kSign * amount, kNotAnInteger);
+  const int64_t sum = add_integer(value_of(key), kSign * amount);
   call.put_string(call[1], std::to_string(sum), key.expires);
   call.notify(Event::kString, "incrby", call[1]);
   call.reply.integer(sum);

@@ -34,10 +34,9 @@ Status check_directory(const std::string& data) {
 Status check_acceptance(const StartFiles& files) {
   const auto context = os::make_tls({files.authority, files.certificate, files.key});
   const Status status = context.ok() ? os::check_own_certificate(**context, files.node) : Status();
-  return status.ok()
-             ? status
-             : Status(status.code(), "other nodes refuse the certificate " + files.certificate +
-                                         ", because " + status.message());
+  return status.ok() ? status
+                     : status.saying("other nodes refuse the certificate " + files.certificate +
+                                     ", because " + status.message());
 }
 
 Status check_files(const StartFiles& files) {

@@ -23,7 +23,7 @@ struct StartFiles {
 // A certificate that other nodes accept, with its key; a root token that only its owner may read; a
 // directory that can be written. All problems at once, one per line. Changes nothing.
 [[nodiscard]] Status check_files(const StartFiles& files);
-// The part of that which does not keep a node from starting: other nodes would refuse it.
+// Checks only that other nodes accept the certificate. A node starts without that, and warns.
 [[nodiscard]] Status check_acceptance(const StartFiles& files);
 
 }  // namespace quorate::server

@@ -65,7 +65,7 @@ TEST_F(Files, a_certificate_of_another_node_or_authority_is_refused) {
   files = whole();
   ASSERT_TRUE(ensure_authority(folder_ + "/other").ok());
   files.authority = folder_ + "/other/ca.pem";
-  EXPECT_NE(check_files(files).message().find("the authority does not confirm it"),
+  EXPECT_NE(check_files(files).message().find("it does not verify against the authority"),
             std::string::npos);
   ASSERT_TRUE(make_certificate(folder_, {"client", "node-1", {}, false}).ok());
   files = whole();

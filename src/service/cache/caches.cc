@@ -78,16 +78,16 @@ Caches::Caches(Proposer& proposer)
 
 uint64_t Caches::run(const Get& verb, const Region& region, const CallOptions& options,
                      Done<Get> done) {
-  keys_.get({region.keyspace, verb.key}, reading(region, options),
-            [done = std::move(done)](const Result<kv::Found>& found, const Origin& origin) mutable {
-              if (!found.ok()) {
-                return done(found.status(), origin);
-              }
-              const Entry entry = entry_of({}, found->item);
-              done(entry.version != 0 ? Result<Entry>(entry)
-                                      : Result<Entry>(Status(Code::kNotFound, "no such key")),
-                   origin);
-            });
+  keys_.get(
+      {region.keyspace, verb.key}, reading(region, options),
+      [done = std::move(done)](const Result<kv::Found>& found, const Origin& origin) mutable {
+        if (!found.ok()) {
+          return done(found.status(), origin);
+        }
+        const Entry entry = entry_of({}, found->item);
+        done(entry.version != 0 ? Result<Entry>(entry) : Result<Entry>(Status(Reason::kNoSuchKey)),
+             origin);
+      });
   return 0;
 }
 
@@ -176,9 +176,8 @@ uint64_t Caches::run(const CasMany& verb, const Region& region, const CallOption
               return;
             }
             if (!all->failure.ok() && all->is_partly_done) {
-              all->failure =
-                  Status(Code::kUnknownOutcome,
-                         "some keys were written, and others were not: " + all->failure.message());
+              all->failure = recoded(all->failure, Code::kUnknownOutcome,
+                                     "some keys were written, and others were not: ");
             }
             all->done(all->failure.ok() ? Result<SwappedMany>(std::move(all->answer))
                                         : Result<SwappedMany>(all->failure),

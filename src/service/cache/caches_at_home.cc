@@ -55,8 +55,8 @@ struct Joined {
       return;
     }
     if (!failure.ok() && is_partly_done) {
-      failure = Status(Code::kUnknownOutcome,
-                       "some keys were written, and others were not: " + failure.message());
+      failure =
+          recoded(failure, Code::kUnknownOutcome, "some keys were written, and others were not: ");
     }
     done(failure.ok() ? Result<Answer>(answer) : Result<Answer>(failure), origin);
   }
@@ -121,7 +121,7 @@ void Caches::run_at_home(const Get& verb, const Region& region, const CallOption
                                       const Origin& origin) mutable {
                done(!status.ok()        ? Result<Entry>(status)
                     : has_value(answer) ? Result<Entry>(home_entry({}, answer))
-                                        : Result<Entry>(Status(Code::kNotFound, "no such key")),
+                                        : Result<Entry>(Status(Reason::kNoSuchKey)),
                     origin);
              });
 }

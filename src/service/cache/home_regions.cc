@@ -26,8 +26,7 @@ bool is_late(const Status& status, int overtaken) {
 }
 // A load changes nothing, whatever its outcome.
 Status outcome_of_load(const Status& status) {
-  return status.code() == Code::kPreconditionFailed ? Status(Code::kUnavailable, status.message())
-                                                    : status;
+  return status.code() == Code::kPreconditionFailed ? recoded(status, Code::kUnavailable) : status;
 }
 
 // Nothing is left to do after the first step of a write: it was refused, or done before.
@@ -64,8 +63,9 @@ void HomeRegions::ask(const PlaceRef& place, HomeRequest request, Done done) {
   auto decode = [done = std::move(done)](const Status& status, std::string_view bytes,
                                          const Origin& origin) mutable {
     const Result<HomeAnswer> answer =
-        status.ok() ? coherence::decode_home_answer(bytes)
-                    : Result<HomeAnswer>(is_misrouted(status) ? misrouted() : status);
+        status.ok()
+            ? coherence::decode_home_answer(bytes)
+            : Result<HomeAnswer>(is_misrouted(status) ? Status(Reason::kSettingsChanged) : status);
     done(answer.status(), answer.ok() ? *answer : HomeAnswer(), origin);
   };
   if (request.changes()) {
@@ -155,8 +155,7 @@ void HomeRegions::keep(const PlaceRef& place, const Write& write, uint64_t claim
        done = std::move(done)](const Status& status, const HomeAnswer& kept,
                                const Origin& origin) mutable {
         if (is_misrouted(status)) {
-          return done(is_loaded ? status : Status(Code::kUnknownOutcome, status.message()), {},
-                      origin);
+          return done(is_loaded ? status : recoded(status, Code::kUnknownOutcome), {}, origin);
         }
         const bool is_kept = status.ok() && kept.is_done;
         done(Status(),
@@ -327,7 +326,7 @@ void HomeRegions::save_again(const PlaceRef& place, const Write& write, uint64_t
         // Nothing was written.
         done(status.ok() ? Status(Code::kPreconditionFailed,
                                   "a later access to the key came before this one")
-                         : Status(Code::kUnavailable, status.message()),
+                         : recoded(status, Code::kUnavailable),
              {}, origin);
       });
 }

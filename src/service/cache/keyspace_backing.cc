@@ -41,7 +41,7 @@ void KeyspaceBacking::load(const Access& access, Loaded done) {
                 const bool is_answer = removed.ok() || removed.status().code() == Code::kNotFound ||
                                        removed.status().code() == Code::kPreconditionFailed;
                 if (!is_answer) {
-                  done(Status(Code::kUnavailable, removed.status().message()), {});
+                  done(recoded(removed.status(), Code::kUnavailable), {});
                   return;
                 }
                 raised_[part] = token;

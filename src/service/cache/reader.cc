@@ -40,16 +40,16 @@ class Gathering final : public ManyReads, public std::enable_shared_from_this<Ga
     kv::encode(each, body);
     service::Query single = query_;
     single.body = body;
-    front_.read(read_of(single, each),
-                [all = shared_from_this(), at](const Status& status, std::string_view answer,
-                                               const Origin& origin) {
-                  const bool is_refused = status.ok() && code_of(answer) == Code::kUnavailable;
-                  if (all->take(is_refused ? misrouted() : status, answer.size())) {
-                    all->answers_[at] = answer;
-                    all->origin_ = origin;
-                  }
-                  all->ended();
-                });
+    front_.read(read_of(single, each), [all = shared_from_this(), at](const Status& status,
+                                                                      std::string_view answer,
+                                                                      const Origin& origin) {
+      const bool is_refused = status.ok() && code_of(answer) == Code::kUnavailable;
+      if (all->take(is_refused ? Status(Reason::kSettingsChanged) : status, answer.size())) {
+        all->answers_[at] = answer;
+        all->origin_ = origin;
+      }
+      all->ended();
+    });
   }
   void finish(const Status& failure) override {
     if (!failure.ok() && failure.code() != Code::kTooLarge) {

@@ -180,12 +180,11 @@ void Regions::refresh(const std::string& name, kv::KeyspaceId keyspace) {
     if (status.ok() && region.settings.is_leaving) {
       remove(region, false, [this, name, keyspace = region.keyspace](const Status& removed, bool) {
         removed.ok() ? refresh(name, keyspace)
-                     : tell_found(name, Status(Code::kUnavailable, removed.message()), {});
+                     : tell_found(name, recoded(removed, Code::kUnavailable), {});
       });
     } else if (status.ok() && region.epoch() != 0 && doubted_.contains(region.keyspace)) {
       moves_.open(region, [this, region](const Status& opened) {
-        tell_found(region.name, opened.ok() ? opened : Status(Code::kUnavailable, opened.message()),
-                   region);
+        tell_found(region.name, opened.ok() ? opened : recoded(opened, Code::kUnavailable), region);
       });
     } else {
       tell_found(name, status, region);

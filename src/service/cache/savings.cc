@@ -91,7 +91,7 @@ void Savings::note(const Unsaved& write, const Status& status) {
     paused_until_[write.region] = now_ + kPauseAfterRefusal;
   }
   node_.note_retry(kSavingWork,
-                   Status(status.code(), "region " + write.region_name + ": " + status.message()));
+                   status.saying("region " + write.region_name + ": " + status.message()));
   front_->store().saved(write, is_refused ? Saving::kRefused : Saving::kFailed, status.message());
 }
 
@@ -122,7 +122,7 @@ void Savings::save_orphan(const Unsaved& write, int tries_left) {
 void Savings::save(const Region& region, const Unsaved& write, Backing::Saved done) {
   // Only a node that has yet to learn that it leads no more has writes of earlier settings.
   if (write.epoch != region.epoch()) {
-    return done(misrouted(), false);
+    return done(Status(Reason::kSettingsChanged), false);
   }
   const bool is_forever = write.expires == Stamp::never();
   const Duration left = is_forever ? Duration() : write.expires - regions_.now();

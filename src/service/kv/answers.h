@@ -58,7 +58,7 @@ struct Touched {       // touch, touch_many
   Stamp expires = Stamp::never();
   static void fields(auto& self, auto& io) {
     io("count", self.count);
-    io("expires", self.expires);
+    io("expires_at", self.expires, kExpiry);
   }
   bool operator==(const Touched&) const = default;
 };
@@ -69,8 +69,8 @@ struct Counted {  // increment
   uint64_t version = 0;
   static void fields(auto& self, auto& io) {
     io("value", self.value);
-    io("revision", self.revision);
     io("version", self.version);
+    io("revision", self.revision);
   }
   bool operator==(const Counted&) const = default;
 };
@@ -169,19 +169,10 @@ using Answer =
     std::variant<Status, Found, Written, Removed, Touched, Counted, Stored, Items, Page, TxnDone,
                  Rated, ChangeList, Usage, Expired, Settled, Dumped, Hits, IndexList, Ran, Trailed>;
 
-// The refusal for a collection where a string is needed.
-inline constexpr char kWrongKind[] = "the key holds a value of another kind";
-[[nodiscard]] inline Status wrong_kind() { return Status(Code::kPreconditionFailed, kWrongKind); }
-
-// Two refusals with the code of a failed condition, which have other causes: a value that a unique
-// index already has, and a dropped keyspace.
-inline constexpr std::string_view kNotUnique = "another key has this value";  // begins it
-inline constexpr char kDropped[] = "the keyspace was dropped";
-inline constexpr char kBusy[] = "the group has more to write at once than it may; try again";
+// True if a key was there that must not be, or the other way round.
 [[nodiscard]] inline bool is_of_condition(const Status& status) {
-  const std::string_view message = status.message();
-  return (status.code() == Code::kAlreadyExists && !message.starts_with(kNotUnique)) ||
-         (status.code() == Code::kNotFound && message != kDropped);
+  return status.reason() == Reason::kNoSuchKey ||
+         (status.code() == Code::kAlreadyExists && status.reason() == Reason::kNone);
 }
 
 void encode(const Answer& answer, std::string& out);

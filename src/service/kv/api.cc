@@ -220,9 +220,10 @@ struct Api::Join {
     if (!failure.ok() && succeeded > 0 && !std::is_same_v<Verb, Stats>) {
       // A permanent refusal would also meet a retry, but the other parts may still succeed.
       const bool is_final = row_of(failure.code()).retry == Retry::kNo;
-      failure = is_final ? Status(failure.code(), failure.message() + "; the other parts were done")
-                         : Status(Code::kUnknownOutcome,
-                                  "only a part of the batch was done: " + failure.to_string());
+      failure = is_final ? failure.saying(failure.message() + "; the other parts were done")
+                         : recoded(failure, Code::kUnknownOutcome,
+                                   "only a part of the batch was done: " +
+                                       std::string(row_of(failure.code()).name) + ": ");
     }
     done(whole_or(failure, sum), origin);
   }

@@ -108,10 +108,9 @@ class Api {
       found.item.value = {};
     }
     if (query.with_value && found.item.is_collection()) {
-      return done(Result<Found>(wrong_kind()), here.origin);
+      return done(Result<Found>(Status(Reason::kWrongType)), here.origin);
     }
-    done(found.item.found() ? Result<Found>(found)
-                            : Result<Found>(Status(Code::kNotFound, "no such key")),
+    done(found.item.found() ? Result<Found>(found) : Result<Found>(Status(Reason::kNoSuchKey)),
          here.origin);
   }
 
@@ -225,7 +224,7 @@ class Api {
     const V& command = *checked;
     if (proposer_.is_short_of_memory(ServiceId::kKv) && may_grow(command) &&
         !shrinks(group, checked)) {
-      return done(Result<typename V::Answer>(short_of_memory()), Origin{});
+      return done(Result<typename V::Answer>(Status(Reason::kShortOfMemory)), Origin{});
     }
     std::string body = std::exchange(scratch_, {});  // a callback may come back in meanwhile
     body.clear();

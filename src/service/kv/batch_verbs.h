@@ -58,6 +58,7 @@ struct PutMany {
 
 struct DeleteMany {
   using Answer = Removed;
+  using Response = CountResponse;
   static constexpr Verb kVerb = {.name = "delete_many",
                                  .text = "Delete many keys.",
                                  .rights = rights::kWrite,
@@ -74,6 +75,7 @@ struct DeleteMany {
 
 struct TouchMany {
   using Answer = Touched;
+  using Response = CountResponse;
   static constexpr Verb kVerb = {.name = "touch_many",
                                  .text = "Change when many keys expire.",
                                  .rights = rights::kWrite,
@@ -94,6 +96,7 @@ struct TouchMany {
 // Removes at most `limit` keys from the front of the range; the answer says if more are left.
 struct DeleteRange {
   using Answer = Removed;
+  using Response = RangeResponse;
   static constexpr Verb kVerb = {
       .name = "delete_range",
       .text = "Delete keys by prefix or range, in small steps.",
@@ -214,6 +217,7 @@ struct DropKeyspace {
 // there is another one of that name.
 struct CreateIndex {
   using Answer = Settled;
+  using Response = ChangedResponse;
   static constexpr Verb kVerb = {
       .name = "create_index",
       .text = "Create an index on a field of JSON values.",
@@ -245,6 +249,7 @@ struct CreateIndex {
 // At once for who asks it, step by step in memory.
 struct DropIndex {
   using Answer = Settled;
+  using Response = ChangedResponse;
   static constexpr Verb kVerb = {.name = "drop_index",
                                  .text = "Drop an index.",
                                  .rights = rights::kAdmin,

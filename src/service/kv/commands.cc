@@ -211,6 +211,9 @@ Result<FindBounds> bounds_of(const ValueRange& range) {
   if (!equals->empty()) {
     return FindBounds{*equals, prefix_end(*equals)};
   }
+  if (!begin.empty() && !end.empty() && begin_of_kind(begin) != begin_of_kind(end)) {
+    return Status(Code::kInvalidArgument, "both ends of the range must have the same type");
+  }
   FindBounds bounds;
   if (!begin.empty()) {
     bounds.begin = from->empty() ? prefix_end(*above) : *from;

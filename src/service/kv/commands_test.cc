@@ -108,7 +108,7 @@ std::vector<Answer> answers() {
   const Item forever{"k", "", 1, Revision(1), Revision(1), Stamp::never(), 99};
   Item forever_key = forever;
   forever_key.key = "key";
-  return {Status(Code::kNotFound, "no such key"),
+  return {Status(Reason::kNoSuchKey),
           Found{item},
           Written{Revision(9), 3, 10, item},
           Removed{2, Revision(10), true, forever},
@@ -177,7 +177,7 @@ TEST(kv_codec, an_answer_without_its_words_has_the_same_codes) {
   const auto kept = [](std::string words) {
     TxnDone done;
     done.answers = {Status(Code::kNotFound, std::move(words)), Written{Revision(5), 1, 3, {}},
-                    wrong_kind()};
+                    Status(Reason::kWrongType)};
     std::string room;
     return std::string(without_words(bytes_of(Answer(done)), room));
   };
@@ -187,7 +187,8 @@ TEST(kv_codec, an_answer_without_its_words_has_the_same_codes) {
   EXPECT_EQ(std::get<Status>(answers[0]),
             Status(Code::kNotFound, std::string(row_of(Code::kNotFound).meaning)));
   EXPECT_TRUE(std::holds_alternative<Written>(answers[1]));
-  EXPECT_EQ(std::get<Status>(answers[2]), wrong_kind()) << "protocols know it by its words";
+  EXPECT_EQ(std::get<Status>(answers[2]), Status(Reason::kWrongType))
+      << "protocols know it by its words";
 }
 
 TEST(kv_codec, the_short_ways_give_the_same_bytes) {

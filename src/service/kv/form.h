@@ -83,13 +83,16 @@ class Form {
 
 // A verb as documentation and the command line see it; fields_of() lists its fields.
 template <class V>
-inline constexpr VerbInfo kInfoOf = {.verb = V::kVerb,
-                                     .is_query = kIsAlternative<V, Query>,
-                                     .can_be_fenced = !kIsAlternative<V, Query> && kMayBeFenced<V>,
-                                     .ask = [](FieldSource& source) {
-                                       Texts texts;
-                                       (void)Form(source, {}, texts).read<V>();
-                                     }};
+inline constexpr VerbInfo kInfoOf = {
+    .verb = V::kVerb,
+    .is_query = kIsAlternative<V, Query>,
+    .can_be_fenced = !kIsAlternative<V, Query> && kMayBeFenced<V>,
+    .ask =
+        [](FieldSource& source) {
+          Texts texts;
+          (void)Form(source, {}, texts).read<V>();
+        },
+    .show = [](FieldSink& sink) { Printable(ResponseOf<V>()).print(sink); }};
 
 // True if the fields are a JSON body. A verb on one key has the key in its path, the value as its
 // body, and all other fields in the query string.

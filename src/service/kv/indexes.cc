@@ -37,7 +37,8 @@ std::string ordered_of(const IndexRecord& index, std::string_view value) {
 
 Status not_unique(std::string_view name) {
   return Status(Code::kAlreadyExists,
-                std::string(kNotUnique) + ", and the index '" + std::string(name) + "' is unique");
+                "another key has this value, and the index '" + std::string(name) + "' is unique",
+                Reason::kNotUnique);
 }
 
 // The smallest number that no index of the keyspace has. An index that is being dropped keeps its

@@ -18,8 +18,7 @@ Status check_condition(const Condition& condition, const Item& item) {
     case Condition::Kind::kNone: break;
     case Condition::Kind::kAbsent:
       return item.found() ? Status(Code::kAlreadyExists, "the key exists") : Status();
-    case Condition::Kind::kPresent:
-      return item.found() ? Status() : Status(Code::kNotFound, "no such key");
+    case Condition::Kind::kPresent: return item.found() ? Status() : Status(Reason::kNoSuchKey);
     case Condition::Kind::kVersion:
       return item.version == condition.number
                  ? Status()
@@ -66,7 +65,7 @@ inline Status KeyCommands::find_if(Spot& spot, const Condition& condition, bool 
                                    Stamp at) {
   keys_.find(spot, at);
   if (with_previous && spot.item.is_collection()) {
-    return wrong_kind();
+    return Status(Reason::kWrongType);
   }
   if (with_previous || condition.kind == Condition::Kind::kValue) {
     keys_.open(spot);
@@ -127,7 +126,7 @@ Answer KeyCommands::run(const Touch& command, const Moment& moment) {
   Spot spot(command.keyspace, command.key);
   keys_.find(spot, moment.at);
   if (!spot.item.found()) {
-    return Status(Code::kNotFound, "no such key");
+    return Status(Reason::kNoSuchKey);
   }
   const Stamp expires = command.lifetime.end(moment.at, spot.item.expires);
   const bool is_new = keys_.touch(spot, expires, command.when);
@@ -137,13 +136,9 @@ Answer KeyCommands::run(const Touch& command, const Moment& moment) {
 Answer KeyCommands::run(const Increment& command, const Moment& moment) {
   Spot spot(command.keyspace, command.key);
   RETURN_IF_ERROR(find_string(spot, moment.at));
-  int64_t value = 0;
-  if (spot.item.found() && !parse_whole(spot.item.value, value)) {
-    return Status(Code::kPreconditionFailed, "value is not an integer or out of range");
-  }
-  if (__builtin_add_overflow(value, command.delta, &value)) {
-    return Status(Code::kPreconditionFailed, "increment or decrement would overflow");
-  }
+  const Result<int64_t> sum = add_whole(spot.item.found() ? spot.item.value : "0", command.delta);
+  RETURN_IF_ERROR(sum);
+  const int64_t value = *sum;
   char text[24];
   const auto end = std::to_chars(text, text + sizeof(text), value).ptr;
   const std::string_view digits(text, static_cast<size_t>(end - text));
@@ -156,7 +151,7 @@ Answer KeyCommands::run(const Increment& command, const Moment& moment) {
 Status KeyCommands::find_string(Spot& spot, Stamp at) {
   keys_.find(spot, at);
   keys_.open(spot);
-  return spot.item.is_collection() ? wrong_kind() : Status::success();
+  return spot.item.is_collection() ? Status(Reason::kWrongType) : Status::success();
 }
 
 Answer KeyCommands::write_grown(Spot& spot, Stamp at) {

@@ -72,9 +72,9 @@ Item KeyQueries::get_more(const Get& query, Stamp now) const {
 Answer KeyQueries::answer(const Get& query, Stamp now) const {
   const Item item = get_more(query, now);
   if (query.with_value && item.is_collection()) {
-    return wrong_kind();
+    return Status(Reason::kWrongType);
   }
-  return item.found() ? Answer(Found{item}) : Status(Code::kNotFound, "no such key");
+  return item.found() ? Answer(Found{item}) : Status(Reason::kNoSuchKey);
 }
 
 Answer KeyQueries::answer(const GetMany& query, Stamp now) const {

@@ -19,6 +19,7 @@ inline constexpr Rule kWithPrevious = {.text = "Return the value that was there 
 
 struct Put {
   using Answer = Written;
+  using Response = PutResponse;
   static constexpr Verb kVerb = {
       .name = "put",
       .text = "Store a value, byte for byte.",
@@ -50,6 +51,7 @@ struct Put {
 
 struct Delete {
   using Answer = Removed;
+  using Response = DeleteResponse;
   static constexpr Verb kVerb = {.name = "delete",
                                  .text = "Delete a key.",
                                  .rights = rights::kWrite,
@@ -132,6 +134,7 @@ struct Increment {
 
 struct Append {
   using Answer = Written;
+  using Response = SizeResponse;
   static constexpr Verb kVerb = {.name = "append",
                                  .text = "Append to a value.",
                                  .rights = rights::kWrite,
@@ -152,6 +155,7 @@ struct Append {
 // Overwrites a part of the value; what lies between its end and the offset becomes zeros.
 struct SetRange {
   using Answer = Written;
+  using Response = SizeResponse;
   static constexpr Verb kVerb = {.name = "set_range",
                                  .text = "Overwrite a part of a value.",
                                  .rights = rights::kWrite,

@@ -19,6 +19,7 @@ namespace quorate::service::kv {
 using KeyspaceId = Strong<struct KeyspaceTag, uint32_t>;
 
 inline constexpr Rule kNotForClients = {.internal = true};
+inline constexpr Rule kExpiry = {.left = "ttl"};
 
 // A key with its value and what is known about it.
 struct Item {

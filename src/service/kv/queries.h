@@ -16,7 +16,7 @@
 #include "base/ids.h"
 #include "base/limits.h"
 #include "base/status.h"
-#include "service/kv/answers.h"
+#include "service/kv/responses.h"
 #include "verb/rules.h"
 
 namespace quorate::service::kv {
@@ -53,7 +53,7 @@ struct Range {
   bool operator==(const Range&) const = default;
 };
 
-// With the value, it refuses a collection (kWrongKind).
+// With the value, it refuses a collection (Reason::kWrongType).
 struct Get {
   using Answer = Found;
   static constexpr Verb kVerb = {"get", "Get a key.", rights::kRead};
@@ -70,6 +70,7 @@ struct Get {
 
 struct GetMany {
   using Answer = Items;
+  using Response = ItemsResponse;
   static constexpr Verb kVerb = {
       .name = "get_many",
       .text = "Get many keys in one request.",
@@ -94,6 +95,7 @@ struct GetMany {
 
 struct Scan {
   using Answer = Page;
+  using Response = PageResponse;
   static constexpr Verb kVerb = {
       .name = "scan",
       .text = "List keys in order, by prefix or from start to before end.",
@@ -204,6 +206,7 @@ struct Trail {
 // Bounds are encoded by service/kv/ordered.h, and may be incremented by prefix_end().
 struct Find {
   using Answer = Hits;
+  using Response = PageResponse;
   static constexpr Verb kVerb = {
       .name = "find",
       .text = "Find keys by a field of their JSON values; needs an index.",
@@ -271,6 +274,7 @@ struct FindBounds {
 
 struct Indexes {
   using Answer = IndexList;
+  using Response = IndexesResponse;
   static constexpr Verb kVerb = {
       .name = "indexes",
       .text = "List the indexes of a keyspace, and whether they are ready.",

@@ -176,7 +176,7 @@ Answer RedisPart::run(const Run& command, const Moment& moment) {
   undo_.undo(breath_);
   effects_.clear();
   if (!refusal.ok()) {
-    return Status(refusal.code(), refusal.message() + "; the transaction was undone");
+    return refusal.saying(refusal.message() + "; the transaction was undone");
   }
   return is_tried && interpreter_ == nullptr
              ? Status(Code::kInvalidArgument, "this node runs no scripts")
@@ -440,7 +440,8 @@ Status RedisStore::check_growth() const {
   const Amount used = has_quota() ? keys_.spaces().against_quota(home_) : Amount();
   const int64_t bytes = used.bytes - used_before_.bytes;
   if (bytes > 0 && run_->must_not_grow) {
-    return Status(Code::kQuotaExceeded, short_of_memory().message());
+    return Status(Code::kQuotaExceeded, std::string(row_of(Reason::kShortOfMemory).message),
+                  Reason::kShortOfMemory);
   }
   if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
     RETURN_IF_ERROR(keys_.spaces().check_room(home_, has_more_keys ? 1 : 0, bytes, true));

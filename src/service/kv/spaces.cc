@@ -84,7 +84,7 @@ const SpaceRecord& Spaces::record(KeyspaceId keyspace) const {
 }
 
 Status Spaces::check_lives(KeyspaceId keyspace) const {
-  return lives(keyspace) ? Status::success() : Status(Code::kNotFound, kDropped);
+  return lives(keyspace) ? Status::success() : Status(Reason::kKeyspaceDropped);
 }
 
 std::vector<KeyspaceId> Spaces::being_removed() const {
@@ -110,7 +110,7 @@ Status Spaces::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, boo
   }
   const SpaceRecord& quota = found->second.record;
   if (quota.fate != SpaceRecord::Fate::kLives) {
-    return Status(Code::kNotFound, kDropped);
+    return Status(Reason::kKeyspaceDropped);
   }
   Amount used = against_quota(found->first);
   if (!has_grown) {

@@ -62,7 +62,7 @@ Answer State::run(const V& command, const Moment& moment) {
 
 Answer State::apply(const Command& command, const Moment& moment) {
   if (!begin(moment)) {
-    return Status(Code::kResourceExhausted, kBusy);
+    return Status(Reason::kOverloaded);
   }
   RETURN_IF_ERROR(check_work(keys_, command, moment.at));
   return std::visit([&](const auto& fields) { return run(fields, moment); }, command);
@@ -76,8 +76,8 @@ bool State::apply_quickly(std::string_view bytes, const Moment& moment, std::str
     return false;
   }
   Written written;
-  const Status refusal = begin(moment) ? key_commands_.put(put, moment, written)
-                                       : Status(Code::kResourceExhausted, kBusy);
+  const Status refusal =
+      begin(moment) ? key_commands_.put(put, moment, written) : Status(Reason::kOverloaded);
   if (answer != nullptr) {
     refusal.ok() ? kv::encode(written, *answer) : encode_status(refusal, *answer);
   }

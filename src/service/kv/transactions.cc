@@ -286,7 +286,7 @@ Status check_work(const Keys& keys, const Command& command, Stamp at) {
                   "the command would write or copy too much at once; do it in "
                   "several steps");
   }
-  return keys.work() + work > limits::kKvEntryWorkBytesMax ? Status(Code::kResourceExhausted, kBusy)
+  return keys.work() + work > limits::kKvEntryWorkBytesMax ? Status(Reason::kOverloaded)
                                                            : Status::success();
 }
 
@@ -385,7 +385,7 @@ Answer KeyCommands::run(const Txn& command, const Moment& moment) {
       const Status* const error = std::get_if<Status>(&each);
       if (error != nullptr && error->code() == Code::kQuotaExceeded) {
         undo_.undo(nullptr);  // a short command must not pause
-        return Status(error->code(), error->message() + "; the transaction was undone");
+        return error->saying(error->message() + "; the transaction was undone");
       }
     }
     undo_.end();
@@ -398,10 +398,10 @@ Answer KeyCommands::run(const Txn& command, const Moment& moment) {
 Answer KeyCommands::run(const Get& query, const Moment& moment) {
   const KeyRecord record = keys_.read(query.keyspace, query.key, moment.at);
   if (!record.item.found()) {
-    return Status(Code::kNotFound, "no such key");
+    return Status(Reason::kNoSuchKey);
   }
   if (query.with_value && record.item.is_collection()) {
-    return wrong_kind();
+    return Status(Reason::kWrongType);
   }
   std::string unpacked;
   Item item = query.with_value ? opened(record, unpacked) : record.item;

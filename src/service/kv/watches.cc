@@ -299,7 +299,7 @@ void Watches::PrefixWatch::note_dropped(size_t place) {
   sources_[place].is_dropped = true;
   if (std::all_of(sources_.begin(), sources_.end(),
                   [](const Source& source) { return source.is_dropped; })) {
-    loop_.end(*this, Status(Code::kNotFound, kDropped));
+    loop_.end(*this, Status(Reason::kKeyspaceDropped));
   }
 }
 

@@ -27,7 +27,7 @@ Status lost() {
 
 // An owner that was created by its acquire ends with its wait, so a cancelled wait looks like this,
 // too.
-Status lost_while_waiting() { return Status(Code::kLeaseLost, std::string(kOwnerEnded)); }
+Status lost_while_waiting() { return Status(Reason::kOwnerEnded); }
 
 // The error for a client whose wait is over without a grant.
 Status failure_of(const WaitStatus& status) {
@@ -35,8 +35,7 @@ Status failure_of(const WaitStatus& status) {
     case WaitState::kDeadlock: return Status(Code::kDeadlock, std::string(status.cycle));
     case WaitState::kTimedOut:
       return Status(Code::kTimeout, "the lock did not become free in time");
-    case WaitState::kCancelled:
-      return Status(Code::kPreconditionFailed, std::string(kWaitCancelled));
+    case WaitState::kCancelled: return Status(Reason::kWaitCancelled);
     case WaitState::kBroken: return Status(Code::kLeaseLost, "a lock it was built on was broken");
     case WaitState::kNone:
     case WaitState::kWaiting:

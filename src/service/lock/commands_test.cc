@@ -104,13 +104,6 @@ TEST(lock_codec, no_field_is_forgotten) {
 }
 
 // These stand in logs and snapshots of the past.
-// An answer that is kept for a retry has no others.
-TEST(lock_codec, the_words_that_protocols_know_are_fixed) {
-  EXPECT_TRUE(are_fixed(kNotFree));
-  EXPECT_EQ(kWaitCancelled, "the wait was cancelled");
-  EXPECT_TRUE(kOwnerEnded.starts_with("the owner ended while it waited"));
-}
-
 TEST(lock_codec, the_bytes_of_version_0_stay) {
   const OwnerRef who{DomainId(), "o"};
   const Duration second = Duration::seconds(1);

@@ -26,13 +26,6 @@ enum class WaitState : uint8_t {
   kDeadlock = 6,  // it was the victim of one, through several domains
 };
 
-// The message of a precondition_failed that says only this: others hold it, or are before.
-inline constexpr std::string_view kNotFree = "it is not free";
-// Our clients know a wait that a node gave up by these words (clients/cpp/http_client.cc).
-inline constexpr std::string_view kWaitCancelled = "the wait was cancelled";
-inline constexpr std::string_view kOwnerEnded =
-    "the owner ended while it waited: by a cancel or close, or its lease is over";
-
 // Ends of leases and waits are shown with what is left until then.
 inline constexpr Rule kLeaseEnd = {.left = "lease_left"};
 inline constexpr Rule kDeadline = {.left = "wait_left"};

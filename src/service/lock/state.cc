@@ -13,7 +13,7 @@
 namespace quorate::service::lock {
 namespace {
 
-Status not_free() { return Status(Code::kPreconditionFailed, std::string(kNotFree)); }
+Status not_free() { return Status(Reason::kLockNotFree); }
 Status not_held() { return Status(Code::kNotFound, "this owner does not hold the lock"); }
 
 Status waits_already() {

@@ -179,9 +179,8 @@ std::string option(const kernel::Table& table, std::string_view name) {
 Status error_of(const std::string& table, const Status& status) {
   const bool is_named =
       table.empty() || status.message().find("table " + table) != std::string::npos;
-  return status.ok() || is_named
-             ? status
-             : Status(status.code(), "table " + table + ": " + status.message());
+  return status.ok() || is_named ? status
+                                 : status.saying("table " + table + ": " + status.message());
 }
 
 Status check_options(const kernel::Table& table) {

@@ -180,8 +180,8 @@ Status check_expressions(kernel::Engine& engine, const kernel::Table& table) {
       status = chain->push(first, [](kernel::Batch&) { return Status::success(); });
     }
     if (!status.ok()) {
-      return Status(status.code(),
-                    "table " + table.name + ": the option " + name + ": " + status.message());
+      return status.saying("table " + table.name + ": the option " + name + ": " +
+                           status.message());
     }
   }
   return Status::success();

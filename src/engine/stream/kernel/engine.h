@@ -88,7 +88,7 @@ struct Statement {
 
 // The same error behind the place of its statement: for a job that runs.
 [[nodiscard]] inline Status error_at(const std::string& place, const Status& status) {
-  return status.ok() ? status : Status(status.code(), place + ": " + status.message());
+  return status.ok() ? status : status.saying(place + ": " + status.message());
 }
 
 class Engine {

@@ -43,8 +43,9 @@ template <class Function>
     return Status::success();
   } catch (const std::exception& error) {
     const duckdb::ErrorData data(error);
-    const bool is_full = data.Type() == duckdb::ExceptionType::OUT_OF_MEMORY;
-    return Status(code_of(data), is_full ? std::string(kNoMemory) : data.RawMessage());
+    return data.Type() == duckdb::ExceptionType::OUT_OF_MEMORY
+               ? no_memory()
+               : Status(code_of(data), data.RawMessage());
   }
 }
 

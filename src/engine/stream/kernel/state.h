@@ -35,7 +35,9 @@ using Visit = std::function<Status(Batch&)>;
 using Produce = std::function<Status(const Visit& visit)>;
 
 // The message of a status that says so.
-inline constexpr std::string_view kNoMemory = "the job needs more memory than its limit";
+[[nodiscard]] inline Status no_memory() {
+  return Status(Reason::kShortOfMemory).saying("the job needs more memory than its limit");
+}
 
 // Scope: what a snapshot holds. Changes are those since the last one, whatever that one held.
 enum class Scope : uint8_t { kAll, kChanges, kNothing };

@@ -77,8 +77,9 @@ Fence fence_of(const Assignment& assignment) {
 }
 
 Status under_fence(const Status& status) {
-  return status.code() == Code::kPreconditionFailed ? Status(Code::kLeaseLost, status.message())
-                                                    : status;
+  const bool is_fenced =
+      status.code() == Code::kPreconditionFailed && status.reason() != Reason::kWrongType;
+  return is_fenced ? Status(Code::kLeaseLost, status.message()) : status;
 }
 
 Status end_assignment(Client& client, const Assignment& assignment, verbs::Outcome outcome,

@@ -211,12 +211,11 @@ Result<Checkpoint> read_checkpoint(uint64_t number, const std::string& place,
   checkpoint.read = [folder = folder_of(place)](const std::string& file) {
     auto bytes = CheckpointStore(folder).read(folder + "/" + file);
     if (!bytes.ok()) {
-      bytes =
-          Status(bytes.status().code(),
-                 bytes.status().message() +
-                     ". The newest checkpoint needs this file. All workers must share the place "
-                     "that --checkpoints names. If the file is lost, cancel the job, and submit "
-                     "it with a savepoint, or from the start");
+      bytes = bytes.status().saying(
+          bytes.status().message() +
+          ". The newest checkpoint needs this file. All workers must share the place "
+          "that --checkpoints names. If the file is lost, cancel the job, and submit "
+          "it with a savepoint, or from the start");
     }
     return bytes;
   };

@@ -159,9 +159,8 @@ class KeySink final : public Sink {
         send_items(std::move(rows), send,
                    fence == nullptr ? Clock::duration::max() : Clock::duration(kPatienceWithKeys));
     return status.code() == Code::kQuotaExceeded
-               ? Status(status.code(), "the keys of table " + table_ +
-                                           " have no room: " + status.message() +
-                                           ". The job continues when there is room")
+               ? status.saying("the keys of table " + table_ + " have no room: " +
+                               status.message() + ". The job continues when there is room")
                : status;
   }
 
@@ -360,7 +359,7 @@ Result<Client*> ClusterTables::client_of(const std::string& keyspace) {
     RETURN_IF_ERROR(client);
     // Without this, a wrong name would be found only when the first rows are written.
     if (const Status status = (*client)->command({"PING"}).wait().status(); !status.ok()) {
-      return Status(status.code(), "keyspace " + keyspace + ": " + status.message());
+      return status.saying("keyspace " + keyspace + ": " + status.message());
     }
     keyspaces_[keyspace] = std::move(*client);
   }
@@ -380,7 +379,7 @@ Result<kernel::Outside::Values> ClusterTables::look_up(const std::string& keyspa
   for (auto& call : calls) {
     const auto entries = call.wait();
     if (!entries.ok()) {
-      return Status(entries.status().code(), "get_key(): " + entries.status().message());
+      return entries.status().saying("get_key(): " + entries.status().message());
     }
     for (const std::optional<Entry>& entry : *entries) {
       if (entry && entry->is_collection()) {

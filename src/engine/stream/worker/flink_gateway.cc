@@ -67,7 +67,7 @@ Result<json::object> Gateway::call(const std::string& method, const std::string&
                                   .body = has_body ? json::serialize(body) : "",
                                   .headers = {{"Content-Type", "application/json"}}});
   if (!answer.ok()) {
-    return Status(answer.status().code(), "Flink: " + cause_in(answer.status().message()));
+    return answer.status().saying("Flink: " + cause_in(answer.status().message()));
   }
   boost::system::error_code error;
   json::value value = json::parse(answer->body, error);
@@ -101,7 +101,7 @@ Result<std::string> Gateway::submit(const std::vector<std::string>& statements) 
   for (const std::string& statement : statements) {
     const auto result = run(statement, Code::kInvalidArgument);
     if (!result.ok()) {
-      return Status(result.status().code(), result.status().message() + "\nin: " + statement);
+      return result.status().saying(result.status().message() + "\nin: " + statement);
     }
     job = text_at(*result, "jobID");
   }

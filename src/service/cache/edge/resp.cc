@@ -51,7 +51,7 @@ Taken get(Client& client, Arguments arguments) {
                                  reply.integer(static_cast<int64_t>(entry->version));
                                }
                              });
-                           } else if (entry.status().code() == Code::kNotFound) {
+                           } else if (entry.status().reason() == Reason::kNoSuchKey) {
                              place.finish([](Reply& reply) { reply.null(); });
                            } else {
                              place.fail(entry.status());

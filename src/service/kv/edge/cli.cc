@@ -336,7 +336,7 @@ Result<client::Answer> send_verb(Session& session, const VerbInfo& verb, const j
   return verb.is_query ? session.call(std::move(call)) : session.write(std::move(call));
 }
 
-Exit run_declared(Session& session, const VerbInfo& verb, AnswerLine line) {
+Exit run_declared(Session& session, const VerbInfo& verb) {
   const Result<json::object> fields = fields_given(session, verb);
   if (!fields.ok()) {
     return session.usage_error(fields.status().message());
@@ -351,9 +351,7 @@ Exit run_declared(Session& session, const VerbInfo& verb, AnswerLine line) {
     return session.fail_input(value.status());
   }
   return show(session, send_verb(session, verb, *fields, std::move(*value)),
-              [&](const json::object& answer) {
-                return line != nullptr ? line(answer) : said_of(verb.verb, answer);
-              });
+              [&](const json::object& answer) { return said_of(verb.verb, answer); });
 }
 
 std::span<const Command> kv_commands() { return kKvCommands; }

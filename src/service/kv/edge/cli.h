@@ -25,10 +25,8 @@ namespace quorate::cli {
 [[nodiscard]] Result<client::Answer> send_verb(Session& session, const service::VerbInfo& verb,
                                                const boost::json::object& fields,
                                                std::string value = {});
-// Does both, and prints the response by `line`; without one, as Verb::said has it.
-using AnswerLine = std::string (*)(const boost::json::object& answer);
-[[nodiscard]] Exit run_declared(Session& session, const service::VerbInfo& verb,
-                                AnswerLine line = nullptr);
+// Does both, and prints the response as Verb::said has it.
+[[nodiscard]] Exit run_declared(Session& session, const service::VerbInfo& verb);
 
 // ---- commands that do more than that ------------------------------------------------------------
 
@@ -52,9 +50,6 @@ using AnswerLine = std::string (*)(const boost::json::object& answer);
 [[nodiscard]] Exit kv_find(Session& session);
 [[nodiscard]] Exit kv_delete_range(Session& session);
 [[nodiscard]] Exit kv_indexes(Session& session);
-
-// The value of an item or an event; for a collection, its type and count: "(list of 3)".
-[[nodiscard]] std::string value_or_type(const boost::json::object& item);
 
 // Whole keyspaces; cli_transfer.cc.
 [[nodiscard]] Exit kv_export(Session& session);

@@ -10,8 +10,7 @@
 #include "cli/requests.h"
 #include "cli/table.h"
 #include "cli/verb_commands.h"
-#include "service/kv/edge/cli.h"
-#include "service/kv/form.h"
+#include "service/kv/edge/cli_typed.h"
 
 namespace quorate::cli {
 
@@ -77,16 +76,16 @@ void set_ttl(const std::string& ttl, json::array& items) {
 }
 
 // Prints the exact bytes, except on a terminal, which would interpret some of them.
-std::string line_of(Session& session, const json::object& item, bool keys_only) {
+std::string line_of(Session& session, const kv::ShownItem& item, bool keys_only) {
   const auto text = [&session](const std::string& bytes) {
     return session.io().out_is_terminal ? shown(bytes) : bytes;
   };
-  return text(get_bytes(item, "key")) + (keys_only ? "" : "\t" + text(value_or_type(item))) + "\n";
+  return text(std::string(item.key)) + (keys_only ? "" : "\t" + text(value_or_type(item))) + "\n";
 }
 
-Result<Answer> ask_for(Session& session, bool keys_only) {
-  return send_verb(session, kv::kInfoOf<kv::GetMany>,
-                   {{"keys", key_list(session.arguments().words)}, {"keys_only", keys_only}});
+auto ask_for(Session& session, bool keys_only) {
+  return ask_about_keys<kv::GetMany>(
+      session, {{"keys", key_list(session.arguments().words)}, {"keys_only", keys_only}});
 }
 
 // Reads the fields of a verb on a range, whose prefix may also be a word.
@@ -107,25 +106,18 @@ Result<json::object> range_given(const Session& session, const service::VerbInfo
 Result<bool> print_page(Session& session, const service::VerbInfo& verb, json::object& query,
                         uint64_t& left) {
   query["limit"] = std::min<uint64_t>(left, limits::kBatchItemsMax);
-  const Result<Answer> answer = send_verb(session, verb, query);
-  RETURN_IF_ERROR(answer);
-  const json::object page = object_of(answer);
-  if (!page.contains("items")) {
-    return Status(Code::kInternal, "the answer is no page of keys");
+  const auto page =
+      client::received<kv::PageResponse>(client::body_of(send_verb(session, verb, query)));
+  RETURN_IF_ERROR(print_items(session, page, "items"));
+  for (const kv::ShownItem& item : page->items) {
+    session.print(session.json() ? ""
+                                 : line_of(session, item, session.arguments().has("--keys-only")));
   }
-  const json::array& items = get_list(page, "items");
-  for (const json::value& item : items) {
-    session.print(
-        session.json() || !item.is_object()
-            ? json::serialize(item) + "\n"
-            : line_of(session, item.get_object(), session.arguments().has("--keys-only")));
-  }
-  left -= std::min<uint64_t>(left, items.size());
-  const std::string after = get_bytes(page, "resume");
+  left -= std::min<uint64_t>(left, page->items.size());
   query.erase("resume");
   query.erase("resume_base64");
-  put_bytes(query, "resume", after);
-  return !after.empty();
+  put_bytes(query, "resume", page->resume);
+  return !page->resume.empty();
 }
 
 // The limit counts for all pages together; without one, all keys are printed.
@@ -150,23 +142,14 @@ Exit print_count(Session& session, const service::Verb& verb, uint64_t count) {
   return Exit::kDone;
 }
 
-std::string index_line(const json::object& index) {
-  std::string line = get_bytes(index, "index") + " on " + get_bytes(index, "field");
-  line += get_flag(index, "unique") ? ", unique: " : ": ";
-  line +=
-      get_bytes(index, "state") + ", " + std::to_string(get_number(index, "entries")) + " entries";
-  const std::string conflict = get_bytes(index, "conflict");
-  return line + (conflict.empty() ? "" : "; not unique at " + conflict) + "\n";
+std::string index_line(const kv::IndexesResponse::Index& index) {
+  return std::string(index.name) + " on " + std::string(index.path) +
+         (index.unique ? ", unique: " : ": ") + word_for(index.stage) + ", " +
+         std::to_string(index.entries) + " entries" +
+         (index.conflict.empty() ? "" : "; not unique at " + std::string(index.conflict)) + "\n";
 }
 
 }  // namespace
-
-std::string value_or_type(const json::object& item) {
-  const std::string type = get_bytes(item, item.contains("key_type") ? "key_type" : "type");
-  return item.contains("count")
-             ? "(" + type + " of " + std::to_string(get_number(item, "count")) + ")"
-             : get_bytes(item, "value");
-}
 
 // Sends batches of a size that the server accepts. Each is one request, stored atomically per
 // group.
@@ -210,10 +193,10 @@ Exit kv_put_many(Session& session) {
 }
 
 Exit kv_get_many(Session& session) {
-  return show(session, ask_for(session, false), [&session](const json::object& answer) {
+  return show(session, ask_for(session, false), [&session](const kv::ItemsResponse& found) {
     std::string lines;
-    for (const json::value& item : get_list(answer, "items")) {
-      lines += item.is_object() ? line_of(session, item.get_object(), false) : "";
+    for (const kv::ShownItem& item : found.items) {
+      lines += item.version != 0 ? line_of(session, item, false) : "";
     }
     return lines;
   });
@@ -221,17 +204,19 @@ Exit kv_get_many(Session& session) {
 
 Exit kv_exists(Session& session) {
   const std::vector<std::string>& keys = session.arguments().words;
-  const Result<Answer> answer = ask_for(session, true);
-  const json::object found = object_of(answer);
-  const json::array& items = get_list(found, "items");
-  size_t absent = 0;
-  std::string lines;
-  for (size_t at = 0; at < items.size() && at < keys.size(); ++at) {
-    absent += items[at].is_object() ? 0 : 1;
-    lines += keys[at] + "\t" + (items[at].is_object() ? "yes" : "no") + "\n";
+  const auto found = ask_for(session, true);
+  if (!found.ok()) {
+    return session.fail(found.status());
   }
-  const Exit shown = show(session, answer, [&](const json::object&) { return lines; });
-  return absent > 0 ? Exit::kRefused : shown;
+  bool all_exist = true;
+  std::string lines;
+  for (size_t at = 0; at < keys.size(); ++at) {
+    const bool exists = at < found->items.size() && found->items[at].version != 0;
+    all_exist = all_exist && exists;
+    lines += keys[at] + (exists ? "\tyes\n" : "\tno\n");
+  }
+  session.print(session.json() ? found->body->text : lines);
+  return all_exist ? Exit::kDone : Exit::kRefused;
 }
 
 Exit kv_scan(Session& session) {
@@ -254,23 +239,22 @@ Exit kv_delete_range(Session& session) {
   }
   uint64_t count = 0;
   for (bool more = true; more;) {
-    const Result<Answer> answer = send_verb(session, verb, *fields);
+    const auto answer = ask_about_keys<kv::DeleteRange>(session, *fields);
     if (!answer.ok()) {
       session.tell_done("deleted", count);
       return session.fail(answer.status());
     }
-    const json::object deleted = object_of(answer);
-    count += get_number(deleted, "count");
-    more = get_flag(deleted, "more");
+    count += answer->count;
+    more = answer->more;
   }
   return print_count(session, verb.verb, count);
 }
 
 Exit kv_indexes(Session& session) {
-  return run_declared(session, kv::kInfoOf<kv::Indexes>, [](const json::object& answer) {
+  return show(session, ask_about_keys<kv::Indexes>(session, {}), [](const auto& list) {
     std::string lines;
-    for (const json::value& index : get_list(answer, "indexes")) {
-      lines += index.is_object() ? index_line(index.get_object()) : "";
+    for (const kv::IndexesResponse::Index& index : list.indexes) {
+      lines += index_line(index);
     }
     return lines;
   });

@@ -6,8 +6,7 @@
 #include "cli/requests.h"
 #include "cli/table.h"
 #include "cli/verb_commands.h"
-#include "service/kv/edge/cli.h"
-#include "service/kv/form.h"
+#include "service/kv/edge/cli_typed.h"
 
 namespace quorate::cli {
 
@@ -23,11 +22,20 @@ auto count_conditions(const Session& session) {
                                [](const auto& flag) { return flag.first.starts_with("--if-"); });
 }
 
-std::string describe_item(const json::object& body, const Answer& answer) {
-  return value_or_type(body) + "\nversion " + std::to_string(get_number(body, "version")) +
-         ", created at " + std::to_string(get_number(body, "created")) + ", modified at " +
-         std::to_string(get_number(body, "modified")) + ", " + describe_expiry(body) +
-         "\nfrom node " + std::string(answer.header("Quorate-Node").value_or("?")) + ", group " +
+// The node says how long it is until then, because the clock of this machine may be wrong.
+template <class T>
+std::string describe_expiry(const Received<T>& answer) {
+  if (answer.expires == Stamp::never()) {
+    return "no expiry";
+  }
+  return "expires in " + shown_span(get_number(answer.body->tree.get_object(), "ttl_ms"));
+}
+
+std::string describe_item(const Received<kv::ShownItem>& item, const Answer& answer) {
+  return value_or_type(item) + "\nversion " + std::to_string(item.version) + ", created at " +
+         std::to_string(item.created.value()) + ", modified at " +
+         std::to_string(item.modified.value()) + ", " + describe_expiry(item) + "\nfrom node " +
+         std::string(answer.header("Quorate-Node").value_or("?")) + ", group " +
          std::string(answer.header("Quorate-Group").value_or("?")) + ", index " +
          std::string(answer.header("Quorate-Index").value_or("?")) + ", stale by " +
          std::string(answer.header("Quorate-Staleness-Ms").value_or("?")) + " ms\n";
@@ -84,8 +92,17 @@ Exit increment(Session& session, bool down) {
               [&verb](const json::object& answer) { return said_of(verb.verb, answer); });
 }
 
-std::string touched_line(const json::object& body) {
-  return (get_number(body, "count") == 0 ? "unchanged, " : "ok, ") + describe_expiry(body) + "\n";
+Exit touch(Session& session, const Result<json::object>& fields) {
+  if (!fields.ok()) {
+    return session.usage_error(fields.status().message());
+  }
+  return show(session, ask_about_keys<kv::Touch>(session, *fields), [](const auto& touched) {
+    return (touched.count == 0 ? "unchanged, " : "ok, ") + describe_expiry(touched) + "\n";
+  });
+}
+
+Result<Received<kv::ShownItem>> item_in(const Result<Answer>& answer) {
+  return client::received<kv::ShownItem>(client::body_of(answer));
 }
 
 }  // namespace
@@ -117,16 +134,15 @@ Exit kv_get(Session& session) {
     session.print(session.io().out_is_terminal && !answer->body.ends_with('\n') ? "\n" : "");
     return Exit::kDone;
   }
-  return show(session, answer,
-              [&answer](const json::object& body) { return describe_item(body, *answer); });
+  return show(session, item_in(answer),
+              [&answer](const auto& item) { return describe_item(item, *answer); });
 }
 
 Exit kv_ttl(Session& session) {
   Target target = target_of_key(session, session.arguments().words[0]);
   pass_read_flags(session, target).add("meta", "true");
-  return show(session,
-              session.call({.target = target.text(), .headers = {{"Accept", "application/json"}}}),
-              [](const json::object& body) { return describe_expiry(body) + "\n"; });
+  return show(session, item_in(session.call({.target = target.text()})),
+              [](const auto& item) { return describe_expiry(item) + "\n"; });
 }
 
 Exit kv_del(Session& session) {
@@ -138,12 +154,11 @@ Exit kv_del(Session& session) {
 }
 
 Exit kv_touch(Session& session) {
-  return run_declared(session, kv::kInfoOf<kv::Touch>, touched_line);
+  return touch(session, fields_given(session, kv::kInfoOf<kv::Touch>));
 }
 
 Exit kv_persist(Session& session) {
-  const json::object fields = {{"key", session.arguments().words[0]}, {"persist", true}};
-  return show(session, send_verb(session, kv::kInfoOf<kv::Touch>, fields), touched_line);
+  return touch(session, json::object{{"key", session.arguments().words[0]}, {"persist", true}});
 }
 
 Exit kv_incr(Session& session) { return increment(session, false); }
@@ -155,14 +170,12 @@ Exit kv_rate_limit(Session& session) {
   if (!fields.ok()) {
     return session.usage_error(fields.status().message());
   }
-  const Result<Answer> answer = send_verb(session, kv::kInfoOf<kv::RateLimit>, *fields);
-  const Exit shown = show(session, answer, [](const json::object& rated) {
-    if (get_flag(rated, "allowed")) {
-      return "allowed, " + std::to_string(get_number(rated, "tokens_left")) + " left\n";
-    }
-    return "refused, try again in " + shown_span(get_number(rated, "retry_after_ms")) + "\n";
+  const auto answer = ask_about_keys<kv::RateLimit>(session, *fields);
+  const Exit shown = show(session, answer, [](const kv::Rated& rated) {
+    return rated.allowed ? "allowed, " + std::to_string(rated.tokens_left) + " left\n"
+                         : "refused, try again in " + shown_span(rated.retry_after) + "\n";
   });
-  return answer.ok() && !get_flag(object_of(answer), "allowed") ? Exit::kRefused : shown;
+  return answer.ok() && !answer->allowed ? Exit::kRefused : shown;
 }
 
 }  // namespace quorate::cli

@@ -5,7 +5,7 @@
 
 #include "base/text.h"
 #include "cli/requests.h"
-#include "service/kv/edge/cli.h"
+#include "service/kv/edge/cli_typed.h"
 
 namespace quorate::cli {
 
@@ -80,7 +80,10 @@ class Follower {
 
   static std::string describe(const std::string& type, const json::object& event) {
     std::string text = type + "\t" + get_bytes(event, "key");
-    return text + (type == "put" ? "\t" + value_or_type(event) : "") + "\n";
+    const std::string value = value_or_type({.value = get_bytes(event, "value"),
+                                             .type = get_bytes(event, "key_type"),
+                                             .count = get_number(event, "count")});
+    return text + (type == "put" ? "\t" + value : "") + "\n";
   }
 
   Session& session_;

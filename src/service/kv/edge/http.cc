@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The table of the routes of keys. A declared verb needs one row, with an example of its response;
-// its path, fields and documentation follow from the declaration (service/kv/form.h).
+// The table of the routes of keys. A declared verb needs one row. Its path, fields, response and
+// documentation follow from the declaration (service/kv/form.h, service/kv/responses.h).
 #include "service/kv/edge/http.h"
 
 #include <algorithm>
@@ -9,7 +9,6 @@
 
 #include "base/text.h"
 #include "edge/http/bind_verbs.h"
-#include "edge/http/json_sink.h"
 #include "service/kv/edge/http_rows.h"
 
 namespace quorate::edge::http {
@@ -18,122 +17,12 @@ namespace kv = service::kv;
 
 namespace {
 
-// ---- responses ----------------------------------------------------------------------------------
-// writer_of(verb) returns the function that writes the fields of the response. By default, they are
-// the declared fields of the answer. Verbs that share an answer, or return items, have their own.
-
+// Returns the function that writes the fields of the response.
 template <class V>
-auto writer_of(const V&) {
-  return [](const typename V::Answer& answer, JsonWriter& json, Stamp now) {
-    JsonSink sink(json, now);
-    service::Printable(answer).print(sink);
-  };
-}
-
-auto writer_of(const kv::Put&) {
-  return [](const kv::Written& written, JsonWriter& json, Stamp now) {
-    json.field("version", written.version).field("revision", written.revision.value());
-    write_previous(written.previous, now, json);
-  };
-}
-
-void write_grown(const kv::Written& written, JsonWriter& json, Stamp) {
-  json.field("version", written.version).field("bytes", written.value_bytes);
-  json.field("revision", written.revision.value());
-}
-auto writer_of(const kv::Append&) { return write_grown; }
-auto writer_of(const kv::SetRange&) { return write_grown; }
-
-auto writer_of(const kv::Delete&) {
-  return [](const kv::Removed& removed, JsonWriter& json, Stamp now) {
-    json.field("count", removed.count).field("revision", removed.revision.value());
-    write_previous(removed.previous, now, json);
-  };
-}
-
-auto writer_of(const kv::Touch&) { return write_touched; }
-auto writer_of(const kv::Increment&) { return write_counted; }
-
-constexpr auto write_count = [](const auto& answer, JsonWriter& json, Stamp) {
-  json.field("count", answer.count);
-};
-auto writer_of(const kv::DeleteMany&) { return write_count; }
-auto writer_of(const kv::TouchMany&) { return write_count; }
-
-auto writer_of(const kv::DeleteRange&) {
-  return [](const kv::Removed& removed, JsonWriter& json, Stamp) {
-    json.field("count", removed.count).field("more", removed.more);
-  };
-}
-
-void write_changed(const kv::Settled& settled, JsonWriter& json, Stamp) {
-  json.field("changed", settled.steps > 0);
-}
-auto writer_of(const kv::CreateIndex&) { return write_changed; }
-auto writer_of(const kv::DropIndex&) { return write_changed; }
-
-void write_with_key(std::string_view key, const kv::Item& item, bool with_value, Stamp now,
-                    JsonWriter& json) {
-  json.begin_object();
-  write_bytes("key", key, json);
-  write_item(item, with_value, now, json);
-  json.end_object();
-}
-
-// The items are in the order of the request and do not repeat its keys.
-auto writer_of(const kv::GetMany& query) {
-  using Keys = std::vector<std::string>;
-  return [keys = std::make_shared<const Keys>(query.keys.begin(), query.keys.end()),
-          with_values = query.with_values](const kv::Items& found, JsonWriter& json, Stamp now) {
-    json.key("items").begin_array();
-    for (size_t at = 0; at < found.items.size() && at < keys->size(); ++at) {
-      const kv::Item& item = found.items[at];
-      item.found() ? write_with_key((*keys)[at], item, with_values, now, json) : void(json.null());
-    }
-    json.end_array();
-  };
-}
-
-void end_page(std::string_view resume, JsonWriter& json) {
-  json.end_array();
-  if (!resume.empty()) {
-    write_bytes("resume", resume, json);
-  }
-}
-
-auto writer_of(const kv::Scan& query) {
-  return [with_values = query.with_values](const kv::Page& page, JsonWriter& json, Stamp now) {
-    json.key("items").begin_array();
-    for (const kv::Item& item : page.items) {
-      write_with_key(item.key, item, with_values, now, json);
-    }
-    end_page(page.resume, json);
-  };
-}
-
-auto writer_of(const kv::Find& query) {
-  return [with_values = query.with_values](const kv::Hits& page, JsonWriter& json, Stamp now) {
-    json.key("items").begin_array();
-    for (const kv::Hit& hit : page.hits) {
-      write_with_key(hit.key(), hit.item, with_values, now, json);
-    }
-    end_page(page.resume, json);
-  };
-}
-
-auto writer_of(const kv::Indexes&) {
-  return [](const kv::IndexList& list, JsonWriter& json, Stamp) {
-    json.key("indexes").begin_array();
-    for (const kv::IndexList::Index& index : list.indexes) {
-      json.begin_object().field("index", index.name).field("field", index.path);
-      json.field("unique", index.unique).field("state", name_of(index.stage));
-      json.field("entries", index.entries);
-      if (name_of(index.stage) == "failed") {
-        write_bytes("conflict", index.cursor, json);
-      }
-      json.end_object();
-    }
-    json.end_array();
+auto writer_of(const V& verb) {
+  return [wanted = kv::wanted_by(verb)](const typename V::Answer& answer, JsonWriter& json,
+                                        Stamp now) {
+    write_fields(kv::response_of<V>(answer, wanted), now, json);
   };
 }
 
@@ -218,15 +107,14 @@ namespace {
 using KvRun = Status (KvRows::*)(const Asked&, const Responder&);
 
 struct KvRoute {
-  RouteText text;  // of a declared verb: only the example of its response
+  RouteText text;  // empty for a declared verb
   KvRun run;
   const service::VerbInfo* verb = nullptr;
 };
 
 template <class V, auto kCall = nullptr>
-constexpr KvRoute declared(std::string_view answer, KvRun run = &KvRows::declared<V, kCall>) {
-  return {
-      {.method = Method::kOther, .pattern = {}, .answer_example = answer}, run, &kv::kInfoOf<V>};
+constexpr KvRoute declared(KvRun run = &KvRows::declared<V, kCall>) {
+  return {{.method = Method::kOther, .pattern = {}}, run, &kv::kInfoOf<V>};
 }
 
 constexpr std::string_view kKvGroup = "Keys and values";
@@ -272,31 +160,25 @@ constexpr Parameter kDump[] = {kConsistency, kBound, kTimeoutParameter};
 constexpr std::string_view kItem =
     R"({"key":"a","value":"1","version":1,"created":7,"modified":7,"bytes":1,)"
     R"("expires_at_ms":null,"ttl_ms":null})";
-constexpr std::string_view kItemsOrNone =
-    R"({"items":[{"key":"a","value":"1","version":1,"created":7,"modified":7,"bytes":1,)"
-    R"("expires_at_ms":null,"ttl_ms":null},null]})";
-constexpr std::string_view kPage =
-    R"({"items":[{"key":"a","value":"1","version":1,"created":7,"modified":7,"bytes":1,)"
-    R"("expires_at_ms":null,"ttl_ms":null}],"resume":"a"})";
 
 constexpr KvRoute kKvRoutes[] = {
-    declared<kv::Put>(R"({"version":1,"revision":7})", &KvRows::put),
+    declared<kv::Put>(&KvRows::put),
     {{Method::kGet, "/v1/kv/{key...}", kKvGroup,
       "The value, byte for byte; with Accept: application/json all that is known. A list, set, "
       "zset, hash or stream is always JSON: type, count, a page of elements, and next if more may "
       "follow.",
       kGet, Body::kNone, "", kItem, Access::kKnown, "", true},
      &KvRows::get},
-    declared<kv::Delete>(R"({"count":1,"revision":8})"),
-    declared<kv::Touch>(R"({"count":1,"expires_at_ms":1700000000000,"ttl_ms":30000})"),
-    declared<kv::Increment>(R"({"value":5,"version":3,"revision":9})"),
-    declared<kv::Append>(R"({"version":2,"bytes":11,"revision":8})"),
-    declared<kv::SetRange>(R"({"version":3,"bytes":11,"revision":9})"),
-    declared<kv::PutMany, &kv::Api::put_many>(R"({"count":2})"),
-    declared<kv::GetMany, &kv::Api::get_many>(kItemsOrNone),
-    declared<kv::DeleteMany, &kv::Api::delete_many>(R"({"count":2})"),
-    declared<kv::TouchMany, &kv::Api::touch_many>(R"({"count":2})"),
-    declared<kv::DeleteRange, &kv::Api::delete_range>(R"({"count":2,"more":false})"),
+    declared<kv::Delete>(),
+    declared<kv::Touch>(),
+    declared<kv::Increment>(),
+    declared<kv::Append>(),
+    declared<kv::SetRange>(),
+    declared<kv::PutMany, &kv::Api::put_many>(),
+    declared<kv::GetMany, &kv::Api::get_many>(),
+    declared<kv::DeleteMany, &kv::Api::delete_many>(),
+    declared<kv::TouchMany, &kv::Api::touch_many>(),
+    declared<kv::DeleteRange, &kv::Api::delete_range>(),
     {{Method::kPost, "/v1/kv:txn", kKvGroup,
       "Compare keys, then do one list of operations or the other, with nothing in between. All "
       "keys must live in one group: give them one {tag}. A compare names version, created, "
@@ -323,7 +205,7 @@ constexpr KvRoute kKvRoutes[] = {
           R"({"type":"put","key":"a","value":"2","version":2,"previous":"1","revision":8,)"
           R"("group":3,"cursor":"3:8"})"}),
      &KvRows::watch},
-    declared<kv::Scan, &kv::Api::scan>(kPage),
+    declared<kv::Scan, &kv::Api::scan>(),
     {reading(
          {Method::kPost, "/v1/kv:dump", kKvGroup,
           "A page of all that one group holds, of every keyspace, for backups: go on with the "
@@ -352,15 +234,12 @@ constexpr KvRoute kKvRoutes[] = {
       "order. Send again those whose reply is the error NOTRUN.",
       kCommands, Body::kRaw, "*2\r\n$4\r\nTYPE\r\n$1\r\na\r\n", "", Access::kKnown, "", true},
      &KvRows::commands},
-    declared<kv::Find, &kv::Api::find>(kPage),
-    declared<kv::Indexes, &kv::Api::indexes>(
-        R"({"indexes":[{"index":"ages","field":"user.age","unique":false,"state":"ready",)"
-        R"("entries":2}]})"),
-    declared<kv::CreateIndex, &kv::Api::create_index>(R"({"changed":true})"),
-    declared<kv::DropIndex, &kv::Api::drop_index>(R"({"changed":true})"),
-    declared<kv::RateLimit>(
-        R"({"allowed":true,"tokens_left":9,"retry_after_ms":0,"full_after_ms":200})"),
-    declared<kv::Stats, &kv::Api::stats>(R"({"keys":2,"bytes":4,"expiring":1,"saved_bytes":0})"),
+    declared<kv::Find, &kv::Api::find>(),
+    declared<kv::Indexes, &kv::Api::indexes>(),
+    declared<kv::CreateIndex, &kv::Api::create_index>(),
+    declared<kv::DropIndex, &kv::Api::drop_index>(),
+    declared<kv::RateLimit>(),
+    declared<kv::Stats, &kv::Api::stats>(),
 };
 
 // ---- from a row to a route ----------------------------------------------------------------------
@@ -436,6 +315,7 @@ void describe_route(const service::VerbInfo& info, BoundRoute& route) {
                            .append(verb.details.empty() ? "" : " ")
                            .append(verb.details);
   (kv::has_json_body(verb) ? describe_body : describe_query)(service::fields_of(info), route);
+  route.text.answer_example = route.texts.emplace_back(example_of_answer(info));
   std::vector<Parameter>& parameters = route.parameters;
   if (info.can_be_fenced) {
     parameters.insert(parameters.end(), {kFence, kFenceDomain});

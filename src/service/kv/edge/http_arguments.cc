@@ -57,16 +57,6 @@ Result<kv::Condition> tag_condition(std::string_view text) {
   return kv::Condition{kv::Condition::Kind::kModified, *modified};
 }
 
-void write_expiry(Stamp expires, Stamp now, JsonWriter& json) {
-  if (expires == Stamp::never()) {
-    json.key("expires_at_ms").null().key("ttl_ms").null();
-    return;
-  }
-  json.field("expires_at_ms", expires.millis());
-  // This does not use a Duration, whose maximum is 292 years.
-  json.field("ttl_ms", expires > now ? expires.millis() - now.millis() : int64_t{0});
-}
-
 }  // namespace
 
 // ---- the query string ---------------------------------------------------------------------------
@@ -265,37 +255,6 @@ Status refuse_tags(const Request& request) {
   return request.header("If-Match") || request.header("If-None-Match")
              ? wrong("If-Match and If-None-Match go with PUT and DELETE only; see /v1/kv:txn")
              : Status::success();
-}
-
-// ---- responses ----------------------------------------------------------------------------------
-
-void write_touched(const kv::Touched& touched, JsonWriter& json, Stamp now) {
-  json.field("count", touched.count);
-  write_expiry(touched.expires, now, json);
-}
-
-void write_counted(const kv::Counted& counted, JsonWriter& json, Stamp) {
-  json.field("value", counted.value).field("version", counted.version);
-  json.field("revision", counted.revision.value());
-}
-
-void write_item(const kv::Item& item, bool with_value, Stamp now, JsonWriter& json) {
-  if (item.is_collection()) {
-    json.field("type", redis::name_of(item.type)).field("count", item.count);
-  } else if (with_value) {
-    write_bytes("value", item.value, json);
-  }
-  json.field("version", item.version).field("created", item.created.value());
-  json.field("modified", item.modified.value()).field("bytes", item.value_bytes);
-  write_expiry(item.expires, now, json);
-}
-
-void write_previous(const kv::Item& previous, Stamp now, JsonWriter& json) {
-  if (previous.found()) {
-    json.key("previous").begin_object();
-    write_item(previous, true, now, json);
-    json.end_object();
-  }
 }
 
 }  // namespace quorate::edge::http

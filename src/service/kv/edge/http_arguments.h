@@ -10,7 +10,7 @@
 #include "base/status.h"
 #include "base/time.h"
 #include "edge/http/arguments.h"
-#include "edge/http/json.h"
+#include "edge/http/json_sink.h"
 #include "edge/http/message.h"
 #include "service/kv/api.h"
 #include "service/kv/form.h"
@@ -77,11 +77,10 @@ class KvBody final : public service::FieldSource {
 // Refuses conditional headers in a write that supports no condition.
 [[nodiscard]] Status refuse_tags(const Request& request);
 
-void write_touched(const service::kv::Touched& touched, JsonWriter& json, Stamp now);
-void write_counted(const service::kv::Counted& counted, JsonWriter& json, Stamp now);
-// Writes the fields of an item, without braces. A collection has a type and a count, and no value.
-void write_item(const service::kv::Item& item, bool with_value, Stamp now, JsonWriter& json);
-// Writes "previous" if the request asked for it and there was a previous value.
-void write_previous(const service::kv::Item& previous, Stamp now, JsonWriter& json);
+// Writes the fields of a response, without braces.
+void write_fields(const service::FieldsValue auto& response, Stamp now, JsonWriter& json) {
+  JsonSink sink(json, now);
+  service::Printable(response).print(sink);
+}
 
 }  // namespace quorate::edge::http

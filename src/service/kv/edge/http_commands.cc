@@ -97,8 +97,7 @@ struct Browsing {
     Response response;
     JsonWriter json(response.body);
     json.begin_object();
-    write_bytes("key", paging.key, json);
-    write_item(item, false, clock.wall(), json);
+    write_fields(kv::ShownItem::of(paging.key, item, false), clock.wall(), json);
     json.key("elements").begin_array();
     for (const Strings& element : elements) {
       write_element(item.type, element, json);

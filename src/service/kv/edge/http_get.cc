@@ -44,8 +44,7 @@ Response value_response(const Request& request, const kv::Item& item, bool meta,
   } else if (is_json) {
     JsonWriter json(response.body);
     json.begin_object();
-    write_bytes("key", request.parameter("key"), json);
-    write_item(item, !meta, now, json);
+    write_fields(kv::ShownItem::of(request.parameter("key"), item, !meta), now, json);
     json.end_object();
     response.body += '\n';
   } else {
@@ -93,7 +92,7 @@ Status KvRows::get(const Asked& asked, const Responder& responder) {
   api_.get(get, options,
            [this, responder, get, options](const Result<kv::Found>& found,
                                            const service::Origin& origin) {
-             found.status().code() == Code::kPreconditionFailed
+             found.status().reason() == Reason::kWrongType
                  ? get_any(get, options, responder)
                  : send_item(get, responder, found.status(), found.ok() ? found->item : kv::Item(),
                              origin);
@@ -116,7 +115,7 @@ void KvRows::send_item(const kv::Get& get, const Responder& responder, Status st
                        const kv::Item& item, const service::Origin& origin) {
   const Request& request = responder.request();
   if (status.ok() && !item.found()) {
-    status = Status(Code::kNotFound, "no such key");
+    status = Status(Reason::kNoSuchKey);
   } else if (status.ok() && item.is_collection() && get.with_value) {
     status = browse({request, get.keyspace}, item, responder);
   } else if (status.ok()) {

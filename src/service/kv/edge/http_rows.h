@@ -64,7 +64,8 @@ class KvRows {
 
 template <class T, class Write>
 auto KvRows::answer(const Responder& responder, Write write) const {
-  return [responder, write, this](const Result<T>& fields, const service::Origin& origin) {
+  return [responder, write = std::move(write), this](const Result<T>& fields,
+                                                     const service::Origin& origin) {
     if (!fields.ok()) {
       fail_from(responder, fields.status(), origin);
       return;

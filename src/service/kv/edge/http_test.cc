@@ -114,6 +114,14 @@ TEST(idempotency_keys, identify_a_request_of_one_user_method_and_path) {
   EXPECT_NE(key("ann", Method::kPost, "/v1/kv/a/c/increment"), first);
 }
 
+TEST_F(KvOverHttp, a_repeated_refusal_has_the_reason_of_the_first) {
+  for (int round = 0; round < 2; ++round) {
+    const Response missing =
+        say(Method::kPost, "/v1/kv/none/touch?ttl=1s", "", {{"Idempotency-Key", "touch"}});
+    EXPECT_NE(missing.body.find(R"("reason":"no_such_key")"), std::string::npos) << missing.body;
+  }
+}
+
 TEST_F(KvOverHttp, a_repetition_that_may_have_been_forgotten_is_not_done) {
   const auto repeat = [this](std::string_view age) {
     return say(Method::kPost, "/v1/kv/n/increment", "",
@@ -121,8 +129,7 @@ TEST_F(KvOverHttp, a_repetition_that_may_have_been_forgotten_is_not_done) {
   };
   const Response refused = repeat("600000");
   EXPECT_EQ(refused.status, 504);
-  EXPECT_NE(refused.body.find(R"("details":{"forgotten":true})"), std::string::npos)
-      << refused.body;
+  EXPECT_NE(refused.body.find(R"("reason":"forgotten")"), std::string::npos) << refused.body;
   EXPECT_EQ(repeat("soon").status, 400);
   EXPECT_EQ(repeat("3000").status, 200) << "so young that its answer would be here";
   EXPECT_EQ(repeat("600000").status, 200) << "the answer of the first time";
@@ -314,6 +321,7 @@ TEST_F(KvOverHttp, keys_are_found_by_a_field_of_their_values_over_both_groups) {
   } while (!resume.empty());
   EXPECT_EQ(walked, "k0 k5 k1 k6 k2 k7 k3 k8 k4 k9 ");
   EXPECT_EQ(find(R"("equals":[1])").status, 400);
+  EXPECT_EQ(find(R"("from":1,"to":"9")").status, 400) << "no value lies between two types";
   EXPECT_EQ(find(R"("equals":1,"from":1)").status, 400);
   EXPECT_EQ(
       say(Method::kPost, "/v1/kv:create_index", R"({"index":"mails","field":"mail","unique":true})")

@@ -86,20 +86,22 @@ struct OpAnswerWriter {
 
   void operator()(const Status& refusal) {
     out.key("error").begin_object().field("code", row_of(refusal.code()).name);
+    if (refusal.reason() != Reason::kNone) {
+      out.field("reason", row_of(refusal.reason()).name);
+    }
     out.field("message", std::string_view(refusal.message())).end_object();
   }
-  void operator()(const kv::Found& found) { write_item(found.item, true, now, out); }
+  void operator()(const kv::Found& found) {
+    write_fields(kv::ShownItem::of({}, found.item, true), now, out);
+  }
   void operator()(const kv::Written& written) {
-    out.field("version", written.version).field("revision", written.revision.value());
-    out.field("bytes", written.value_bytes);
-    write_previous(written.previous, now, out);
+    write_fields(kv::PutResponse::of(written, {}), now, out);
+    out.field("bytes", written.value_bytes);  // it may be that of an append
   }
   void operator()(const kv::Removed& removed) {
-    out.field("count", removed.count);
-    write_previous(removed.previous, now, out);
+    write_fields(kv::DeleteResponse::of(removed, {}), now, out);
   }
-  void operator()(const kv::Touched& touched) { write_touched(touched, out, now); }
-  void operator()(const kv::Counted& counted) { write_counted(counted, out, now); }
+  void operator()(const auto& answer) { write_fields(answer, now, out); }
 };
 
 }  // namespace

@@ -43,8 +43,9 @@ Result<uint64_t> Claim::acquire(Duration wait, const IsOver& is_over) {
     const auto said = send(http, verb, call);
     const Result<uint64_t> answer =
         said.ok() ? Result<uint64_t>(said->token.value()) : Result<uint64_t>(said.status());
-    const bool goes_on = http.is_wait_cut() || http.is_forgotten();
-    if (http.is_forgotten()) {
+    const bool is_forgotten = said.status().reason() == Reason::kForgotten;
+    const bool goes_on = http.is_wait_cut() || is_forgotten;
+    if (is_forgotten) {
       const Result<Fate> fate = fate_of(http, is_over);
       if (!fate.ok()) {
         return answer;
@@ -92,7 +93,7 @@ Result<Claim::Fate> Claim::ask_again(client::HttpClient& http, Request request) 
   client::Call call = client::with_key(request.key);
   call.age = Duration::nanos((Clock::now() - request.sent).count());
   const auto said = send(http, request.verb, call);
-  if (http.is_forgotten()) {
+  if (said.status().reason() == Reason::kForgotten) {
     return fate_of(http, {});
   }
   RETURN_IF_ERROR(said);

@@ -72,7 +72,7 @@ Exit fail_to_take(Session& session, const Status& status, Names names) {
           "; " + (names.size() == 1 ? std::string() : shown(name) + " is ") + "held by " + holders;
     }
   }
-  const Exit exit = session.fail(Status(status.code(), std::move(text)));
+  const Exit exit = session.fail(status.saying(std::move(text)));
   const bool is_refusal = status.code() == Code::kTimeout || status.code() == Code::kDeadlock;
   return is_refusal ? Exit::kRefused : exit;
 }

@@ -24,8 +24,7 @@ namespace lock = service::lock;
 
 // True if the lock did not become free in time. That is no error, because the client set the limit.
 bool is_busy(const Status& status) {
-  return status.code() == Code::kTimeout ||
-         (status.code() == Code::kPreconditionFailed && status.message() == lock::kNotFree);
+  return status.code() == Code::kTimeout || status.reason() == Reason::kLockNotFree;
 }
 
 // An Acquire or an Upgrade. While it waits, the connection goes no further, as in any command that
@@ -280,8 +279,7 @@ void start_call(Client& client, Arguments arguments, Ticket ticket) {
     place.client().end_wait();
     place.finish([&](Reply& reply) {
       if (!answer.ok()) {
-        const Status& error = answer.status();
-        return reply.error(std::string(row_of(error.code()).resp) + " " + error.message());
+        return write_refusal(answer.status(), reply);
       }
       reply.array(2);
       reply.bulk(own);

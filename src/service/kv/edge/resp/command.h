@@ -131,6 +131,8 @@ using redis::kWrongType;
 inline constexpr char kTransactionsBusy[] =
     "BUSY too many unfinished transactions wait at this node; try again later";
 
+// "CODE message", and " [reason]" if the failure has one for which Redis has no word.
+[[nodiscard]] std::string error_text(const Status& status);
 // Writes a refusal or an environment error. If Redis has no text for it, that of the code table is
 // used.
 void write_failure(const Status& status, Reply& reply);

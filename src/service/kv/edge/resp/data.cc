@@ -35,9 +35,7 @@ bool Client::may(uint8_t rights, std::string_view key) const {
                       key);
 }
 
-std::string Client::dropped_error() {
-  return std::string(row_of(Code::kNotFound).resp) + " " + kv::kDropped;
-}
+std::string Client::dropped_error() { return error_text(Status(Reason::kKeyspaceDropped)); }
 
 std::string Client::fault_of(const redis::Command& command, Arguments arguments) {
   if (is_dropped_) {
@@ -54,7 +52,7 @@ std::string Client::fault_of(const redis::Command& command, Arguments arguments)
   if (redis::may_grow(command) && (command.flags & redis::kTried) == 0 &&
       context_.kv.proposer().is_short_of_memory(service::ServiceId::kKv) &&
       !is_word(arguments[0], "set")) {
-    return "OOM " + service::short_of_memory().message();
+    return error_text(Status(Reason::kShortOfMemory));
   }
   return {};
 }

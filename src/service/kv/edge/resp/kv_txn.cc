@@ -68,7 +68,7 @@ Taken limit(Client& client, Arguments arguments) {
   command.period = Duration::millis(static_cast<int64_t>(millis));
   command.cost = words.cost;
   if (const Status status = service::check(command); error.empty() && !status.ok()) {
-    error = std::string(row_of(status.code()).resp) + " " + status.message();
+    error = error_text(status);
   }
   if (!error.empty()) {
     return client.refuse(error);

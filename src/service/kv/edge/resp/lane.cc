@@ -5,7 +5,6 @@
 #include <utility>
 
 #include "service/kv/edge/resp/client.h"
-#include "state/overload.h"
 #include "state/slots.h"
 
 namespace quorate::edge::resp {
@@ -21,20 +20,15 @@ constexpr Duration kPatience = Duration::seconds(10);
 constexpr Duration kRetryPauseStep = Duration::millis(2);
 constexpr Duration kRetryPauseMax = Duration::millis(50);
 
-bool is_short_of_memory(const Status& status) { return status == service::short_of_memory(); }
-
-// The command was not run. A closed connection would hide that, and its client would send it again.
-bool is_overload(const Status& status) {
-  const std::string_view text = status.message();
-  return row_of(status.code()).retry == Retry::kSafe &&
-         (text == service::kTooManyLarge || text == service::kBehindLarge || text == kv::kBusy);
-}
+bool is_short_of_memory(const Status& status) { return status.reason() == Reason::kShortOfMemory; }
 
 }  // namespace
 
+// An overloaded node has not run the command. A closed connection would hide that, and its client
+// would send it again.
 bool is_unanswered(const Status& status) {
   return row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status) &&
-         !is_overload(status);
+         status.reason() != Reason::kOverloaded;
 }
 
 // A script always needs a trial; a read with a sine in it only needs one beside a write.

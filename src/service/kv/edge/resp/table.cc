@@ -13,29 +13,28 @@ constexpr size_t kNameBytesMax = 32;
 
 }  // namespace
 
-void write_failure(const Status& status, Reply& reply) {
-  if (status == service::kv::wrong_kind()) {
-    reply.error(kWrongType);
-    return;
+std::string error_text(const Status& status) {
+  switch (status.reason()) {
+    // Redis has words for these two, by which its clients know them.
+    case Reason::kWrongType: return std::string(kWrongType);
+    case Reason::kShortOfMemory: return "OOM " + status.message();
+    default: break;
   }
-  // The Api and the machine give this refusal different codes, so only its text identifies it.
-  if (status.message() == service::short_of_memory().message()) {
-    reply.error("OOM " + status.message());
-    return;
+  std::string text = std::string(row_of(status.code()).resp) + " " + status.message();
+  if (status.reason() != Reason::kNone) {
+    text.append(" [").append(row_of(status.reason()).name).append("]");
   }
-  // The condition that failed is that of an increment, whose error already has Redis's text.
-  const std::string_view word =
-      status.code() == Code::kPreconditionFailed ? "ERR" : row_of(status.code()).resp;
-  reply.error(std::string(word) + " " + status.message());
+  return text;
 }
 
-void write_refusal(const Status& status, Reply& reply) {
-  if (status.code() == Code::kPreconditionFailed) {
-    reply.error(std::string(row_of(status.code()).resp) + " " + status.message());
-  } else {
-    write_failure(status, reply);
-  }
+void write_failure(const Status& status, Reply& reply) {
+  // The condition that failed is that of an increment, whose error already has Redis's text.
+  const bool is_of_redis =
+      status.code() == Code::kPreconditionFailed && status.reason() == Reason::kNone;
+  reply.error(is_of_redis ? "ERR " + status.message() : error_text(status));
 }
+
+void write_refusal(const Status& status, Reply& reply) { reply.error(error_text(status)); }
 
 Table::Table(Families families, Metrics* metrics) : metrics_(metrics) {
   for (const std::span<const Row> family : families) {

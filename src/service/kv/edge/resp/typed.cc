@@ -42,7 +42,7 @@ struct Finish {
     } else if constexpr (std::is_same_v<T, kv::Items>) {
       for (const kv::Item& item : answer->items) {
         answers.push_back(item.found() ? kv::OpAnswer(kv::Found{item})
-                                       : Status(Code::kNotFound, "no such key"));
+                                       : Status(Reason::kNoSuchKey));
       }
     }
     writer.write({writer, answers, staleness}, reply);
