@@ -351,7 +351,13 @@ def test_damage_is_named_and_what_needs_it_is_not_restored(source, directory, tm
         assert verified.returncode == 1 and middle.name.encode() in verified.stderr
     middle.write_bytes(whole)
     assert run(source, "backup", "verify", str(archive)).returncode == 0
-    last.unlink()  # a whole file is missing, and what comes before it is there
+    whole = last.read_bytes()
+    third = whole[:len(whole) // 3]
+    for content in (third, third.ljust(len(whole), b"\0"), None):
+        last.write_bytes(content) if content else last.unlink()
+        for words in (["backup", "verify"], ["restore", "--force"]):
+            refused = run(source, *words, str(archive))
+            assert refused.returncode == 1 and b"are missing" in refused.stderr, refused
     assert restored(f"{directory}/early", archive, "--at", early)["default"] == {"a": ("2", True)}
 
 

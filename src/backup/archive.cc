@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <array>
+#include <boost/json/serialize.hpp>
 #include <charconv>
 #include <cstdio>
 #include <filesystem>
@@ -21,6 +22,8 @@ constexpr std::string_view kBaseName = "base-";
 constexpr std::string_view kBaseEnd = ".qb";
 constexpr std::string_view kChangeName = "changes-";
 constexpr std::string_view kChangeEnd = ".ql";
+// It sorts first, so that a tool that copies a growing archive in order copies it first.
+constexpr char kArchivedName[] = "/archived";
 
 std::optional<uint64_t> number_of(std::string_view name, std::string_view begin,
                                   std::string_view end) {
@@ -107,6 +110,21 @@ void take_block(const Block& block, size_t number, const json::object& body, Con
   }
 }
 
+Result<Revisions> read_archived(const std::string& path) {
+  if (std::error_code error; !fs::exists(path, error)) {
+    return Status(Code::kNotFound, path + " is missing");
+  }
+  std::optional<Revisions> revisions;
+  RETURN_IF_ERROR(read_changes(path, [&revisions](BlockKind, const json::object& body) {
+    revisions = revisions_of(body);
+    return Status::success();
+  }));
+  if (!revisions.has_value()) {
+    return Status(Code::kCorrupted, path + " is cut off");
+  }
+  return *revisions;
+}
+
 }  // namespace
 
 Result<Contents> read_contents(const std::string& path) {
@@ -138,6 +156,8 @@ Result<Archive> Archive::open(const std::string& directory) {
   std::error_code error;
   Archive archive;
   archive.directory_ = directory;
+  // An archiver may be running. The files that are listed after this have all that it promises.
+  archive.archived_ = read_archived(directory + kArchivedName);
   for (fs::directory_iterator at(directory, error), end; !error && at != end; at.increment(error)) {
     const std::string name = at->path().filename().string();
     if (const auto base = number_of(name, kBaseName, kBaseEnd)) {
@@ -166,6 +186,27 @@ Result<Archive> Archive::open(const std::string& directory) {
   RETURN_IF_ERROR(check_newest(archive.bases_));
   RETURN_IF_ERROR(check_newest(archive.changes_));
   return archive;
+}
+
+Status Archive::note_archived(const Revisions& revisions) {
+  Revisions raised = archived_.ok() ? *archived_ : Revisions();
+  for (const auto& [group, revision] : revisions) {
+    raised[group] = std::max(raised[group], revision);
+  }
+  if (archived_.ok() && raised == *archived_) {
+    return Status::success();
+  }
+  json::array groups;
+  for (const auto& [group, revision] : raised) {
+    groups.push_back({{"group", group}, {"revision", revision}});
+  }
+  Result<BackupWriter> file = BackupWriter::open(directory_ + kArchivedName);
+  RETURN_IF_ERROR(file);
+  const json::object header = {{"format", kBackupFormat}, {"groups", std::move(groups)}};
+  RETURN_IF_ERROR(file->write(BlockKind::kHeader, json::serialize(header)));
+  RETURN_IF_ERROR(file->finish());
+  archived_ = std::move(raised);
+  return Status::success();
 }
 
 std::string Archive::base_path(uint64_t number) const {

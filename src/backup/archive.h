@@ -3,11 +3,13 @@
 //
 //   base-00000001.qb       a backup as of backup_file.h
 //   changes-00000002.ql    header, then the changes of groups, each block with where it begins
+//   archived               the revision of each group that has reached the disk
 //
 // Every block of changes has the revision of its group after which it begins and the one with which
 // it ends. So the order of blocks follows from revisions, not from a list of files. A file may be
 // cut off anywhere (an archiver that was killed begins a new one), and a missing or damaged part
-// shows as a gap, unless another file has the same changes.
+// shows as a gap, unless another file has the same changes. No file follows the newest one, so
+// only `archived` shows a gap at the end.
 #pragma once
 
 #include <boost/json/object.hpp>
@@ -73,6 +75,10 @@ class Archive {
 
   [[nodiscard]] const std::vector<Base>& bases() const { return bases_; }
   [[nodiscard]] const std::vector<ChangeFile>& changes() const { return changes_; }
+  // Returns kNotFound if the archive does not say it, and kCorrupted if that file is damaged.
+  [[nodiscard]] const Result<Revisions>& archived() const { return archived_; }
+  // Raises these revisions. Before: all changes up to them are durable.
+  [[nodiscard]] Status note_archived(const Revisions& revisions);
   [[nodiscard]] uint64_t last_number() const { return last_number_; }
   [[nodiscard]] std::string base_path(uint64_t number) const;
   [[nodiscard]] std::string change_path(uint64_t number) const;
@@ -95,6 +101,7 @@ class Archive {
   std::vector<Base> bases_;          // in order of number
   std::vector<ChangeFile> changes_;  // likewise
   uint64_t last_number_ = 0;
+  Result<Revisions> archived_ = Revisions();
 };
 
 // The header of a file of changes; nothing if it is cut off before its end.

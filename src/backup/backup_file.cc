@@ -6,8 +6,6 @@
 #include <unistd.h>
 
 #include <filesystem>
-#include <fstream>
-#include <iterator>
 
 #include "base/codec.h"
 #include "base/crc.h"
@@ -45,34 +43,7 @@ Status make_durable(std::FILE* file, const std::string& path) {
                                                                 : write_error(path);
 }
 
-// The size of the block with which `bytes` begin; zero if there is none.
-size_t size_of_block(std::string_view bytes) {
-  Reader reader(bytes);
-  (void)reader.u8();
-  const uint32_t length = reader.u32();
-  const uint32_t told = reader.u32();
-  const bool is_whole = reader.ok() && length != 0 && length <= bytes.size() - kHeadBytes &&
-                        checksum(bytes.substr(0, 1 + 4), bytes.substr(kHeadBytes, length)) == told;
-  return is_whole ? kHeadBytes + length : 0;
-}
-
 }  // namespace
-
-bool goes_on_behind_damage(const std::string& path) {
-  std::ifstream file(path, std::ios::binary);
-  const std::string bytes(std::istreambuf_iterator<char>(file), {});
-  std::string_view rest = bytes;
-  if (rest.starts_with(kChangeMagic)) {
-    rest.remove_prefix(kChangeMagic.size());
-    while (const size_t size = size_of_block(rest)) {
-      rest.remove_prefix(size);
-    }
-  }
-  while (!rest.empty() && size_of_block(rest) == 0) {
-    rest.remove_prefix(1);
-  }
-  return !rest.empty();
-}
 
 Result<BackupWriter> BackupWriter::open(const std::string& path) {
   RETURN_IF_ERROR(check_no_directory(path));

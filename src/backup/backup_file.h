@@ -105,10 +105,6 @@ class BackupReader {
   bool is_of_changes_ = false;
 };
 
-// True if a whole block follows bytes that are none. An archiver that is killed leaves no such
-// file.
-[[nodiscard]] bool goes_on_behind_damage(const std::string& path);
-
 // Makes a file durable, or changes to the names in a directory.
 [[nodiscard]] Status sync_path(const std::string& path);
 

@@ -221,7 +221,7 @@ Status Follower::write_times() {
 Status Follower::sync() {
   RETURN_IF_ERROR(file_->sync());
   synced_ = {positions_, times_, {}};
-  return Status::success();
+  return archive_.note_archived(positions_);
 }
 
 // ---- bases -------------------------------------------------------------------------------------

@@ -158,6 +158,7 @@ void Plan::name_databases() {
 
 Status Plan::read_trail(const Archive& archive, const Moment& moment) {
   Status damage;
+  Status newest;
   for (size_t at = archive.first_after(base_.complete); at < archive.changes().size(); ++at) {
     const std::string& path = archive.changes()[at].path;
     changes_.push_back(path);
@@ -174,15 +175,23 @@ Status Plan::read_trail(const Archive& archive, const Moment& moment) {
       return Status::success();
     });
     damage = damage.ok() ? read : damage;
-    damage_ = read;
+    newest = read;
   }
-  // No later file shows a gap behind the newest one.
-  if (moment.is_newest() && !damage_.ok() && goes_on_behind_damage(changes_.back())) {
-    return Status(Code::kCorrupted, damage_.message() +
-                                        ", and later changes are lost with it; --at " +
-                                        time_text(known_ms()) + " restores what came before");
+  const Result<Revisions>& archived = archive.archived();
+  for (const auto& [group, revision] : archived.ok() ? *archived : Revisions()) {
+    take_stretch({group, revision, revision, 0}, {}, moment);
   }
-  return check_reached(moment, damage);
+  Status reached = check_reached(moment, damage);
+  if (!moment.is_newest()) {
+    return reached;
+  }
+  // An archiver that is killed cuts off its file. Only `archived` tells that from a loss.
+  if (reached.ok() && !archived.ok()) {
+    reached = archived.status().code() == Code::kNotFound ? newest : archived.status();
+  }
+  return reached.ok() ? reached
+                      : reached.saying(reached.message() + "; --at " + time_text(known_ms()) +
+                                       " restores the earlier changes");
 }
 
 // Uses a block only if it begins no later than the present position of its group; otherwise there

@@ -51,8 +51,6 @@ class Plan {
   [[nodiscard]] uint64_t known_ms() const;
   // The reason why the plan ends before the moment, if the caller accepts that.
   [[nodiscard]] const Status& shortfall() const { return shortfall_; }
-  // The reason why later changes are unknown, if the last file is damaged or cut off.
-  [[nodiscard]] const Status& damage() const { return damage_; }
 
   // Visits every entry, so that a later one of a key replaces an earlier one: with "key", "value"
   // and "expires_at_ms", or with "key" and "gone". A collection has "head" instead of "value", and
@@ -103,7 +101,6 @@ class Plan {
   std::map<uint64_t, std::vector<boost::json::object>> begun_;
   uint64_t to_ms_ = 0;
   Status shortfall_;
-  Status damage_;
   std::map<uint64_t, Named> keyspaces_;
   std::map<PlacedKey, boost::json::object> indexes_;
   std::map<PlacedKey, Touched> touched_;  // keys whose last change before the moment was a touch

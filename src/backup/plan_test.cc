@@ -247,16 +247,39 @@ TEST_F(PlanOfArchive, damage_anywhere_is_told_unless_nothing_needs_what_lies_beh
   }
 }
 
-TEST_F(PlanOfArchive, the_newest_file_may_be_cut_off_but_not_damaged_before_its_last_block) {
+TEST_F(PlanOfArchive, the_newest_file_must_have_all_that_was_archived) {
   write_archive();
   const std::string whole = read("changes-00000003.ql");
-  const size_t last_block = whole.rfind(R"({"group)") - 1 - 4 - 4;
-  for (size_t at = 0; at < last_block; ++at) {
+  Result<Archive> archive = Archive::open(directory_.string());
+  ASSERT_TRUE(archive->note_archived({{1, 13}, {2, 24}}).ok());
+  ASSERT_TRUE(archive->note_archived({{1, 12}}).ok()) << "it never goes back";
+  for (size_t at = 0; at < whole.size(); ++at) {
+    const std::string cut = whole.substr(0, at);
+    for (const std::string& damaged : {cut, cut + std::string(whole.size() - at, '\0'),
+                                       cut + char(whole[at] ^ 4) + whole.substr(at + 1)}) {
+      write("changes-00000003.ql", damaged);
+      EXPECT_EQ(text(""), "corrupted") << at;
+      EXPECT_EQ(text("@1"), "0:a=1 0:b=1 default ages ") << at;
+    }
+  }
+  fs::remove(path("changes-00000003.ql"));
+  EXPECT_EQ(text(""), "corrupted");
+}
+
+TEST_F(PlanOfArchive, the_newest_file_may_be_cut_off_only_where_that_is_known_to_do_no_harm) {
+  write_archive();
+  const std::string whole = read("changes-00000003.ql");
+  write("changes-00000003.ql", whole.substr(0, whole.size() - 1));
+  EXPECT_EQ(text(""), "corrupted");
+  ASSERT_TRUE(Archive::open(directory_.string())->note_archived({{1, 12}, {2, 20}}).ok());
+  for (size_t at = 0; at <= whole.size(); ++at) {
     write("changes-00000003.ql", whole.substr(0, at));
     EXPECT_TRUE(plan("").ok()) << at;
-    write("changes-00000003.ql", std::string(whole).replace(at, 1, 1, char(whole[at] ^ 4)));
+  }
+  const std::string archived = read("archived");
+  for (size_t at = 0; at < archived.size(); ++at) {
+    write("archived", archived.substr(0, at));
     EXPECT_EQ(text(""), "corrupted") << at;
-    EXPECT_EQ(text("@1"), "0:a=1 0:b=1 default ages ") << at;
   }
 }
 

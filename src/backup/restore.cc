@@ -376,10 +376,6 @@ Exit restore(Session& session) {
     session.tell_done("stored", restored.keys);
     return session.fail(status);
   }
-  if (!plan->damage().ok() && wishes->moment.is_newest()) {
-    session.io().error("quorate: " + plan->damage().message() +
-                       "; what came behind is not known\n");
-  }
   json::object said = {{"stored", restored.keys},          {"kept", restored.kept},
                        {"as_of_ms", plan->to_ms()},        {"cursor", cursor_of(plan->through())},
                        {"queues", restored.queues.queues}, {"messages", restored.queues.messages}};
