@@ -71,12 +71,21 @@ Status export_json(Session& session, const ExportOutput& output, uint64_t& expor
 
 // A field that is not read would be lost in silence: an end, for one.
 Status check_line(const json::object& entry) {
-  constexpr std::string_view kKnown[] = {"key",     "key_base64",    "value", "value_base64",
-                                         "version", "expires_at_ms", "ttl",   "gone"};
-  for (const auto& [name, value] : entry) {
-    if (std::find(std::begin(kKnown), std::end(kKnown), std::string_view(name)) ==
-        std::end(kKnown)) {
-      return Status(Code::kInvalidArgument, "unknown field '" + std::string(name) + "'");
+  constexpr std::string_view kTexts[] = {"key", "key_base64", "value", "value_base64", "ttl"};
+  for (const auto& [field, value] : entry) {
+    const std::string name(field);
+    const auto wrong = [&name](const char* expected) {
+      return Status(Code::kInvalidArgument, "'" + name + "' must be " + expected);
+    };
+    if (std::ranges::count(kTexts, name) != 0) {
+      RETURN_IF_ERROR(value.is_string() ? Status() : wrong("a string"));
+    } else if (name == "version" || name == "expires_at_ms") {
+      const bool is_positive = value.is_int64() && value.get_int64() > 0;
+      RETURN_IF_ERROR(is_positive || value.is_null() ? Status() : wrong("a whole number above 0"));
+    } else if (name == "gone") {
+      RETURN_IF_ERROR(value == true ? Status() : wrong("true, or must be left out"));
+    } else {
+      return Status(Code::kInvalidArgument, "unknown field '" + name + "'");
     }
   }
   const bool has_value = entry.contains("value") || entry.contains("value_base64");
@@ -107,7 +116,7 @@ Status import_lines(Lines& lines, Upload& upload) {
     }
     const Status status = add_line(line, upload);
     if (status.code() == Code::kInvalidArgument) {
-      return Status(status.code(), "line " + std::to_string(number) + ": " + status.message());
+      return status.saying("line " + std::to_string(number) + ": " + status.message());
     }
     RETURN_IF_ERROR(status);
   }
