@@ -128,3 +128,21 @@ def test_a_job_refuses_a_checkpoint_of_a_later_version(tmp_path):
             path.write_bytes(crc32c(body) + body)
     done = run(*words, cwd=tmp_path)
     assert done.returncode != 0 and "written by another release" in done.stderr, done.stderr
+
+
+def test_a_worker_refuses_a_journal_of_a_later_format(single, tmp_path):
+    (tmp_path / "w").mkdir()
+    (tmp_path / "w/journal").write_text("format 2\n")
+    done = run("worker", "--dir", tmp_path, "--name", "w",
+               "--node", f"127.0.0.1:{single.nodes[1].http}")
+    assert done.returncode != 0 and "journal was written by a later release" in done.stderr
+
+
+def test_a_run_of_a_later_format_is_not_shown(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    (tmp_path / "tests.txt").write_text("true\n")
+    assert run("test", "list", "tests.txt", cwd=tmp_path).returncode == 0
+    for path in tmp_path.rglob("run-*.json"):
+        path.write_text(path.read_text().replace('"format":1', '"format":2'))
+    done = run("test", "results", cwd=tmp_path)
+    assert done.returncode != 0 and "written by a later release" in done.stderr

@@ -26,6 +26,7 @@ namespace json = boost::json;
 namespace {
 
 constexpr size_t kRunsKept = 20;
+constexpr uint32_t kHistoryFormat = 1;
 constexpr int64_t kOldWeight = 3;  // of the old mean, against 1 for the new time
 
 // The file name of a project: readable, and different for each folder.
@@ -191,9 +192,13 @@ Status Store::add_run(const PastRun& run, const std::string& lines) {
   for (const std::string& word : run.words) {
     words.emplace_back(word);
   }
-  const json::object facts = {{"words", std::move(words)}, {"date", run.date},
-                              {"summary", run.summary},    {"cluster_run", run.cluster_run},
-                              {"pool", run.pool},          {"key", run.key},
+  const json::object facts = {{"format", kHistoryFormat},
+                              {"words", std::move(words)},
+                              {"date", run.date},
+                              {"summary", run.summary},
+                              {"cluster_run", run.cluster_run},
+                              {"pool", run.pool},
+                              {"key", run.key},
                               {"nodes", run.nodes}};
   RETURN_IF_ERROR(write(file_of_run(run.id) + ".jsonl", lines));
   RETURN_IF_ERROR(write(file_of_run(run.id) + ".json", json::serialize(facts) + "\n"));
@@ -219,6 +224,9 @@ Result<PastRun> Store::run(const std::string& id) const {
   if (facts.empty()) {
     return Status(Code::kNotFound,
                   "there is no run " + run.id + "; the last one is " + std::to_string(all.back()));
+  }
+  if (number_of(facts[0], "format") > kHistoryFormat) {
+    return Status(Code::kPreconditionFailed, "run " + run.id + " was written by a later release");
   }
   run.date = text_of(facts[0], "date");
   run.summary = text_of(facts[0], "summary");

@@ -17,9 +17,15 @@ namespace {
 // A longer file is rewritten with the open entries only.
 constexpr uint64_t kSizeMost = 4 * 1024 * 1024;
 constexpr int kJournalMode = 0600;
+constexpr uint32_t kJournalFormat = 1;
+constexpr std::string_view kFormatWord = "format ";
 constexpr std::string_view kBegan = "began ";
 constexpr std::string_view kResult = "result ";
 constexpr std::string_view kDone = "done ";
+
+std::string first_line() {
+  return std::string(kFormatWord) + std::to_string(kJournalFormat) + "\n";
+}
 
 Result<tasks::TaskResult> result_in(const std::string& text) {
   const auto result =
@@ -36,6 +42,10 @@ Result<Journal> Journal::open(const std::string& path) {
   std::ifstream file(path, std::ios::binary);
   const std::string text((std::istreambuf_iterator<char>(file)), std::istreambuf_iterator<char>());
   std::string_view rest = text;
+  if (rest.starts_with(kFormatWord) && !rest.starts_with(first_line())) {
+    return Status(Code::kPreconditionFailed,
+                  path + " was written by a later release: use that one, or remove the file");
+  }
   // The last line may be cut: the process died while it wrote it.
   for (size_t end = rest.find('\n'); end != std::string_view::npos; end = rest.find('\n')) {
     journal.take_line(rest.substr(0, end));
@@ -116,7 +126,7 @@ Status Journal::rewrite() {
   const std::string part = path_ + ".part";
   runner::Descriptor file(
       ::open(part.c_str(), O_CREAT | O_TRUNC | O_WRONLY | O_APPEND | O_CLOEXEC, kJournalMode));
-  std::string lines;
+  std::string lines = first_line();
   for (const auto& [attempt, text] : open_) {
     lines.append(text.empty() ? kBegan : kResult).append(text.empty() ? attempt : text) += '\n';
   }

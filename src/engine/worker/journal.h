@@ -3,6 +3,7 @@
 // worker that was killed reads it when it starts again.
 //
 // It is a file of lines, to which every change is appended:
+//   format 1              the first line
 //   began 3-17-4711
 //   result {"attempt":"3-17-4711","verdict":"passed",...}
 //   done 3-17-4711        the cluster knows the result, or does not want one

@@ -1,10 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "engine/worker/payload.h"
 
+#include <algorithm>
 #include <boost/json/array.hpp>
 #include <boost/json/parse.hpp>
 #include <boost/json/serialize.hpp>
+#include <span>
 
+#include "base/text.h"
 #include "clients/cpp/json_bytes.h"
 #include "engine/runner/fields.h"
 
@@ -133,14 +136,8 @@ json::array resources_array(const std::vector<runner::ResourceGroup>& groups) {
 
 // ---- reading: other programs may have written it ------------------------------------------------
 
-Result<json::object> parse_object(std::string_view text, std::string_view what) {
-  boost::system::error_code error;
-  json::value value = json::parse({text.data(), text.size()}, error);
-  if (error || !value.is_object()) {
-    return Status(Code::kInvalidArgument, std::string(what) + " is not a JSON object");
-  }
-  return std::move(value.get_object());
-}
+// A later release that changes the meaning of a field writes its "format", which is 1 otherwise.
+constexpr uint32_t kPayloadFormat = 1;
 
 uint32_t count_of(const json::object& object, std::string_view name, uint32_t usual) {
   const json::value* const value = object.if_contains(name);
@@ -148,6 +145,80 @@ uint32_t count_of(const json::object& object, std::string_view name, uint32_t us
                  value->get_int64() <= UINT32_MAX
              ? static_cast<uint32_t>(value->get_int64())
              : usual;
+}
+
+bool is_text(const json::value& value) { return value.is_string(); }
+bool is_truth(const json::value& value) { return value.is_bool(); }
+bool is_part(const json::value& value) { return value.is_object(); }
+bool is_list(const json::value& value) { return value.is_array(); }
+bool is_count(const json::value& value) { return value.is_int64() && value.get_int64() >= 0; }
+bool are_texts(const json::value& value) {
+  return value.is_array() && std::ranges::all_of(value.get_array(), is_text);
+}
+bool is_command(const json::value& value) { return is_text(value) || are_texts(value); }
+bool is_bytes(const json::value& value) {
+  return value.is_string() && base64_decode(std::string_view(value.get_string())).has_value();
+}
+bool is_environment(const json::value& value) {
+  return value.is_object() && std::ranges::all_of(value.get_object(), [](const auto& variable) {
+           return variable.value().is_string();
+         });
+}
+
+// The fields of one type. The names are separated by spaces.
+struct Shape {
+  std::string_view names;
+  bool (*fits)(const json::value&);
+  std::string_view expected;
+};
+constexpr Shape kEnvironment = {"environment", is_environment, "an object of strings"};
+constexpr Shape kPayloadShapes[] = {
+    {"command", is_command, "a string, or a list of strings"},
+    {"folder input adapter reports case file test", is_text, "a string"},
+    {"input_base64", is_bytes, "base64"},
+    kEnvironment,
+    {"modify required_files", are_texts, "a list of strings"},
+    {"format time_limit_ms slots retries", is_count, "a whole number"},
+    {"listed separate_errors", is_truth, "true or false"},
+    {"rules program", is_part, "an object"},
+    {"group resources", is_list, "a list"}};
+constexpr Shape kSharedShapes[] = {
+    {"folder marker key", is_text, "a string"},
+    kEnvironment,
+    {"pytest", are_texts, "a list of strings"},
+    {"format pytest_time_limit_millis", is_count, "a whole number"},
+    {"pytest_whole drop_output_of_successes", is_truth, "true or false"},
+    {"setup", is_part, "an object"}};
+
+// A field that is skipped would let the command run in another folder, or without an argument.
+Result<json::object> parse_object(std::string_view text, const std::string& what,
+                                  std::span<const Shape> shapes) {
+  const auto wrong = [&what](const std::string& why) {
+    return Status(Code::kInvalidArgument, what + " " + why);
+  };
+  boost::system::error_code error;
+  json::value value = json::parse({text.data(), text.size()}, error);
+  if (error || !value.is_object()) {
+    return wrong("is not a JSON object");
+  }
+  if (const uint32_t format = count_of(value.get_object(), "format", 1); format > kPayloadFormat) {
+    return wrong("has format " + std::to_string(format) + ", and this worker reads format " +
+                 std::to_string(kPayloadFormat) + ": upgrade the worker");
+  }
+  for (const json::key_value_pair& field : value.get_object()) {
+    const std::string name(field.key());
+    const auto shape = std::ranges::find_if(shapes, [&name](const Shape& each) {
+      return name.find(' ') == name.npos &&
+             (" " + std::string(each.names) + " ").find(" " + name + " ") != name.npos;
+    });
+    if (shape == shapes.end()) {
+      return wrong("has the unknown field \"" + name + "\"");
+    }
+    if (!shape->fits(field.value())) {
+      return wrong("is wrong: \"" + name + "\" must be " + std::string(shape->expected));
+    }
+  }
+  return std::move(value.get_object());
 }
 
 Duration duration_of(const json::object& object, std::string_view name) {
@@ -274,7 +345,7 @@ std::string to_json(const Payload& payload) {
 }
 
 Result<Payload> read_payload(std::string_view text) {
-  const Result<json::object> object = parse_object(text, "the payload of the task");
+  const Result<json::object> object = parse_object(text, "the payload of the task", kPayloadShapes);
   RETURN_IF_ERROR(object);
   Payload payload;
   payload.command = read_command(*object);
@@ -335,7 +406,8 @@ Result<Shared> read_shared(std::string_view text) {
   if (text.empty()) {
     return shared;
   }
-  const Result<json::object> object = parse_object(text, "what the tasks of the run share");
+  const Result<json::object> object =
+      parse_object(text, "the shared part of the run", kSharedShapes);
   RETURN_IF_ERROR(object);
   shared.folder = text_of(*object, "folder");
   shared.environment = environment_lines(*object);

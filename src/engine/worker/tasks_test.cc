@@ -75,6 +75,12 @@ TEST(payload, a_person_can_write_one) {
   for (const char* text : {"", "make", "[]", "{}", R"({"command": 7})", R"({"program": {}})"}) {
     EXPECT_FALSE(read_payload(text).ok()) << text;
   }
+  for (const std::string field :
+       {R"("foldr": "/tmp")", R"("folder": 7)", R"("environment": {"N": 5})", R"("format": 2)",
+        R"("command": ["rm", 5])", R"("input_base64": "?")", R"("time_limit_ms": "5s")"}) {
+    EXPECT_FALSE(read_payload(R"({"command": "true", )" + field + "}").ok()) << field;
+    EXPECT_FALSE(read_shared("{" + field + "}").ok()) << field;
+  }
   // References to tests that do not exist would crash the plan.
   const Result<Payload> group =
       read_payload(R"({"group": [{"name": "a", "command": ["a"], "needs": [0, 1, -1, "x"]}]})");
