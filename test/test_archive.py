@@ -359,6 +359,9 @@ def test_damage_is_named_and_what_needs_it_is_not_restored(source, directory, tm
             refused = run(source, *words, str(archive))
             assert refused.returncode == 1 and b"are missing" in refused.stderr, refused
     assert restored(f"{directory}/early", archive, "--at", early)["default"] == {"a": ("2", True)}
+    middle.unlink()
+    assert b"A new base is made" in run(source, "backup", "follow", str(archive), "--once").stdout
+    assert restored(f"{directory}/again", archive)["default"] == {"a": ("3", True)}
 
 
 def test_two_archivers_do_not_share_a_directory_nor_two_clusters_an_archive(source, directory,

@@ -112,7 +112,7 @@ void take_block(const Block& block, size_t number, const json::object& body, Con
 
 Result<Revisions> read_archived(const std::string& path) {
   if (std::error_code error; !fs::exists(path, error)) {
-    return Status(Code::kNotFound, path + " is missing");
+    return Status(Code::kCorrupted, path + " is missing");
   }
   std::optional<Revisions> revisions;
   RETURN_IF_ERROR(read_changes(path, [&revisions](BlockKind, const json::object& body) {

@@ -75,7 +75,7 @@ class Archive {
 
   [[nodiscard]] const std::vector<Base>& bases() const { return bases_; }
   [[nodiscard]] const std::vector<ChangeFile>& changes() const { return changes_; }
-  // Returns kNotFound if the archive does not say it, and kCorrupted if that file is damaged.
+  // Returns kCorrupted if that file is missing or damaged.
   [[nodiscard]] const Result<Revisions>& archived() const { return archived_; }
   // Raises these revisions. Before: all changes up to them are durable.
   [[nodiscard]] Status note_archived(const Revisions& revisions);

@@ -201,7 +201,8 @@ const Command kCommands[] = {
     {"create", "FILE", "Write all keys, queues and settings to one file, while the cluster serves.",
      "Each group is copied as it was at one moment. A queue is copied with the messages that were\n"
      "in it during the whole copy. The file appears when it is complete.\n"
-     "'quorate backup FILE' is the same. Example:\n  quorate backup monday.qb\n"
+     "If FILE has a dot or a slash, you can leave out 'create'. Example:\n  quorate backup "
+     "monday.qb\n"
      "If a majority of the nodes was lost for good, save what a node has that is left:\n"
      "  quorate backup rescue.qb --survivor --node 10.0.0.1:8001",
      kCreateFlags, 1, 1, create},
@@ -241,12 +242,11 @@ std::span<const Command> backup_commands() { return kCommands; }
 Exit backup_main(const std::vector<std::string>& words, Io& io) {
   constexpr std::string_view kIntro =
       "Backups of a running cluster: one file with checksums, or an archive of every change.";
-  const auto is_known = [](const std::string& word) {
-    return word.starts_with("-") || word == "help" ||
-           std::any_of(std::begin(kCommands), std::end(kCommands),
-                       [&word](const Command& command) { return command.name == word; });
+  // A bare word is more likely a misspelt command than the name of a file.
+  const auto is_command = [](const std::string& word) {
+    return word.starts_with("-") || word.find_first_of("./") == std::string::npos;
   };
-  if (words.empty() || is_known(words[0])) {
+  if (words.empty() || is_command(words[0])) {
     return run_command("backup", kIntro, kCommands, words, io);
   }
   std::vector<std::string> whole = {"create"};

@@ -9,6 +9,7 @@
 #include <thread>
 
 #include "backup/moment.h"
+#include "backup/plan.h"
 #include "base/assert.h"
 #include "cli/requests.h"
 #include "service/kv/edge/cli_upload.h"
@@ -154,6 +155,12 @@ Status Follower::take_up() {
       }
     }
   }
+  // Changes that follow a gap cannot be restored until there is a new base.
+  if (const Status whole = has_base_ ? Plan::make(options_.directory, {}).status() : Status();
+      whole.code() == Code::kCorrupted) {
+    say("damaged", whole.message() + ". A new base is made");
+    has_base_ = false;
+  }
   say("following", has_base_ ? options_.directory + " goes on" : options_.directory + " begins");
   is_taken_up_ = true;
   return Status::success();
@@ -235,6 +242,7 @@ Status Follower::begin_base() {
       fs::remove(at->path(), error);
     }
   }
+  RETURN_IF_ERROR(archive_.note_archived({}));  // no base is ever without that file
   Result<BackupWriter> file = BackupWriter::open(archive_.base_path(++last_number_));
   RETURN_IF_ERROR(file);
   copy_ = std::make_unique<ClusterCopy>(session_, std::move(*file), shape_);

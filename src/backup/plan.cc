@@ -158,7 +158,6 @@ void Plan::name_databases() {
 
 Status Plan::read_trail(const Archive& archive, const Moment& moment) {
   Status damage;
-  Status newest;
   for (size_t at = archive.first_after(base_.complete); at < archive.changes().size(); ++at) {
     const std::string& path = archive.changes()[at].path;
     changes_.push_back(path);
@@ -174,21 +173,18 @@ Status Plan::read_trail(const Archive& archive, const Moment& moment) {
       }
       return Status::success();
     });
-    damage = damage.ok() ? read : damage;
-    newest = read;
+    // An archiver that is killed cuts off its file. Only the last damage before a gap explains it.
+    damage = gaps_.empty() ? read : damage;
   }
   const Result<Revisions>& archived = archive.archived();
   for (const auto& [group, revision] : archived.ok() ? *archived : Revisions()) {
     take_stretch({group, revision, revision, 0}, {}, moment);
   }
-  Status reached = check_reached(moment, damage);
+  Status reached = check_reached(moment, gaps_.empty() && archived.ok() ? Status() : damage);
   if (!moment.is_newest()) {
     return reached;
   }
-  // An archiver that is killed cuts off its file. Only `archived` tells that from a loss.
-  if (reached.ok() && !archived.ok()) {
-    reached = archived.status().code() == Code::kNotFound ? newest : archived.status();
-  }
+  reached = reached.ok() ? archived.status() : reached;
   return reached.ok() ? reached
                       : reached.saying(reached.message() + "; --at " + time_text(known_ms()) +
                                        " restores the earlier changes");

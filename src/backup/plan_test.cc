@@ -26,6 +26,7 @@ class PlanOfArchive : public ::testing::Test {
                    ("quorate_plan_test_" + std::to_string(::getpid()))) {
     fs::remove_all(directory_);
     fs::create_directories(directory_);
+    EXPECT_TRUE(Archive::open(directory_.string())->note_archived({}).ok());
   }
   ~PlanOfArchive() override { fs::remove_all(directory_); }
 
@@ -269,8 +270,6 @@ TEST_F(PlanOfArchive, the_newest_file_must_have_all_that_was_archived) {
 TEST_F(PlanOfArchive, the_newest_file_may_be_cut_off_only_where_that_is_known_to_do_no_harm) {
   write_archive();
   const std::string whole = read("changes-00000003.ql");
-  write("changes-00000003.ql", whole.substr(0, whole.size() - 1));
-  EXPECT_EQ(text(""), "corrupted");
   ASSERT_TRUE(Archive::open(directory_.string())->note_archived({{1, 12}, {2, 20}}).ok());
   for (size_t at = 0; at <= whole.size(); ++at) {
     write("changes-00000003.ql", whole.substr(0, at));
@@ -281,6 +280,8 @@ TEST_F(PlanOfArchive, the_newest_file_may_be_cut_off_only_where_that_is_known_to
     write("archived", archived.substr(0, at));
     EXPECT_EQ(text(""), "corrupted") << at;
   }
+  fs::remove(path("archived"));
+  EXPECT_EQ(text(""), "corrupted");
 }
 
 TEST_F(PlanOfArchive, a_file_that_was_cut_off_is_made_up_for_by_the_next_one) {
