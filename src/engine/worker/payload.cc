@@ -147,7 +147,11 @@ uint32_t count_of(const json::object& object, std::string_view name, uint32_t us
              : usual;
 }
 
-bool is_text(const json::value& value) { return value.is_string(); }
+bool is_string(const json::value& value) { return value.is_string(); }
+// The system ends an argument, a path and a variable at a zero byte.
+bool is_text(const json::value& value) {
+  return value.is_string() && value.get_string().find('\0') == json::string::npos;
+}
 bool is_truth(const json::value& value) { return value.is_bool(); }
 bool is_part(const json::value& value) { return value.is_object(); }
 bool is_list(const json::value& value) { return value.is_array(); }
@@ -161,7 +165,8 @@ bool is_bytes(const json::value& value) {
 }
 bool is_environment(const json::value& value) {
   return value.is_object() && std::ranges::all_of(value.get_object(), [](const auto& variable) {
-           return variable.value().is_string();
+           return is_text(variable.value()) &&
+                  variable.key().find_first_of(json::string_view("=\0", 2)) == json::string::npos;
          });
 }
 
@@ -171,10 +176,12 @@ struct Shape {
   bool (*fits)(const json::value&);
   std::string_view expected;
 };
-constexpr Shape kEnvironment = {"environment", is_environment, "an object of strings"};
+constexpr Shape kEnvironment = {"environment", is_environment,
+                                "an object of strings without NUL, and without = in a name"};
 constexpr Shape kPayloadShapes[] = {
-    {"command", is_command, "a string, or a list of strings"},
-    {"folder input adapter reports case file test", is_text, "a string"},
+    {"command", is_command, "a string or a list of strings, without NUL"},
+    {"folder adapter reports file", is_text, "a string without NUL"},
+    {"input case test", is_string, "a string"},
     {"input_base64", is_bytes, "base64"},
     kEnvironment,
     {"modify required_files", are_texts, "a list of strings"},
@@ -183,7 +190,7 @@ constexpr Shape kPayloadShapes[] = {
     {"rules program", is_part, "an object"},
     {"group resources", is_list, "a list"}};
 constexpr Shape kSharedShapes[] = {
-    {"folder marker key", is_text, "a string"},
+    {"folder marker key", is_text, "a string without NUL"},
     kEnvironment,
     {"pytest", are_texts, "a list of strings"},
     {"format pytest_time_limit_millis", is_count, "a whole number"},
@@ -347,6 +354,9 @@ std::string to_json(const Payload& payload) {
 Result<Payload> read_payload(std::string_view text) {
   const Result<json::object> object = parse_object(text, "the payload of the task", kPayloadShapes);
   RETURN_IF_ERROR(object);
+  if (object->contains("input") && object->contains("input_base64")) {
+    return Status(Code::kInvalidArgument, "the payload of the task has its \"input\" twice");
+  }
   Payload payload;
   payload.command = read_command(*object);
   if (const json::value* const program = object->if_contains("program");

@@ -77,7 +77,9 @@ TEST(payload, a_person_can_write_one) {
   }
   for (const std::string field :
        {R"("foldr": "/tmp")", R"("folder": 7)", R"("environment": {"N": 5})", R"("format": 2)",
-        R"("command": ["rm", 5])", R"("input_base64": "?")", R"("time_limit_ms": "5s")"}) {
+        R"("command": ["rm", 5])", R"("input_base64": "?")", R"("time_limit_ms": "5s")",
+        R"("command": "a\u0000b")", R"("folder": "/\u0000b")", R"("environment": {"A=B": "c"})",
+        R"("input": "a", "input_base64": "Yg==")"}) {
     EXPECT_FALSE(read_payload(R"({"command": "true", )" + field + "}").ok()) << field;
     EXPECT_FALSE(read_shared("{" + field + "}").ok()) << field;
   }
