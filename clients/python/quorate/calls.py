@@ -165,7 +165,8 @@ class Effort:
 
     def _after_loss(self, node: Node, lost: Lost) -> Error:
         # That a node is gone says less than why another one could not do it.
-        last = self._told or Unavailable(f"{node}: {lost}")
+        last = self._told or Unavailable(f"{node}: {lost}",
+                                         reason=None if lost.sent else "cannot_connect")
         self._maybe_done = self._maybe_done or (lost.sent and not self._call.reads)
         if self._call.once:
             self._route.leave(node)

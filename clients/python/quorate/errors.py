@@ -9,10 +9,11 @@ class Error(Exception):
     """The cluster refused a call, or could not be reached. Some errors have a `reason` that tells
     them from others of their class, such as "keyspace_dropped"; a node lists them at /docs."""
     code = "internal"
-    reason: Optional[str] = None
 
-    def __init__(self, message: str, details: Optional[Dict[str, Any]] = None) -> None:
+    def __init__(self, message: str, details: Optional[Dict[str, Any]] = None, *,
+                 reason: Optional[str] = None) -> None:
         super().__init__(message)
+        self.reason = reason
         self.details = details or {}
 
 

@@ -250,7 +250,8 @@ def once_only() -> Dict[str, str]:
 
 def _string(item: Item) -> Item:
     if item.type != "string":
-        raise PreconditionFailed(f"the key holds a {item.type}; read it with elements()")
+        raise PreconditionFailed(f"the key holds a {item.type}; read it with elements()",
+                                 reason="wrong_type")
     return item
 
 
@@ -295,7 +296,7 @@ def _element_page(answer: Answer) -> Tuple[List[Any], Optional[Query]]:
         return [], None
     page = answer.json()
     if "elements" not in page:
-        raise PreconditionFailed("the key holds a string; read it with get()")
+        raise PreconditionFailed("the key holds a string; read it with get()", reason="wrong_type")
     return ([_element(row) for row in page["elements"]],
             {"cursor": page["next"]} if "next" in page else None)
 
