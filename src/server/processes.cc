@@ -207,12 +207,12 @@ Status check_process_directories(const Config& machine) {
     const Config config = config_of_process(machine, process);
     if (exists(config.data) && !exists(removal_mark(config))) {
       const std::string node = std::to_string(config.node);
-      return Status(Code::kInvalidArgument,
-                    config.data + " belongs to node " + node +
-                        ", which needs processes = " + std::to_string(process + 1) +
-                        ". To run fewer, first say 'quorate cluster " + "remove " + node +
-                        "' and wait until it has ended. If the cluster has " +
-                        "already removed it, delete that directory");
+      return Status(
+          Code::kInvalidArgument,
+          config.data + " belongs to node " + node + ", which needs processes = " +
+              std::to_string(process + 1) + ". To run fewer, first say 'quorate cluster " +
+              "remove " + node + "' and wait until it has ended. If the cluster has " +
+              "already removed it, delete that directory, and do not raise the setting again");
     }
   }
   return Status::success();
