@@ -261,6 +261,7 @@ def test_export_and_import_are_each_other_turned_round(source, directory, tmp_pa
                           (b'{"key":"b","value":1}', b"'value' must be a string"),
                           (b'{"key":"b","value":"1","expires_at_ms":"5"}', b"a whole number"),
                           (b'{"key":"a","gone":false}', b"'gone' must be true"),
+                          (b'{"key":"a","value":"1","gone":true}', b"only one of"),
                           (b'{"key":"b"}', b"without a value"),
                           (b'{"value":"1"}', b"without a key"),
                           (b'["b"]', b"no JSON object")]:

@@ -5,6 +5,7 @@ import subprocess
 import threading
 import time
 
+import httpx
 import pytest
 import redis
 
@@ -296,3 +297,15 @@ def test_a_client_goes_on_loading_when_the_node_dies_that_it_asked(tmp_path):
             assert cache.get("k") is None  # so that a connection is open
             cluster.nodes[1].kill()
             assert cache.get_or_load("k", lambda: "loaded", lease=5) == b"loaded"
+
+
+@pytest.mark.parametrize("header", [{"Quorate-Fence": "lock=5"}, {"If-Match": '"9"'},
+                                    {"If-None-Match": "*"}])
+def test_a_write_refuses_a_guard_that_it_cannot_obey(shared, header):
+    with httpx.Client(base_url=f"http://127.0.0.1:{shared.nodes[1].http}", timeout=30) as http:
+        for method, path, body in [("PUT", "guarded", b"1"), ("DELETE", "guarded", b""),
+                                   ("POST", "put_many", b'{"items":[{"key":"guarded"}]}')]:
+            refused = http.request(method, f"/v1/caches/default/{path}", content=body,
+                                   headers=header)
+            assert refused.status_code == 400 and "does not support" in refused.text
+        assert http.get("/v1/kv/guarded").status_code == 404

@@ -183,7 +183,41 @@ std::optional<std::string_view> argument(const Request& request, std::string_vie
   return header.empty() ? std::nullopt : request.header(header);
 }
 
+// A header that guards a write must not be ignored by a route that cannot obey it.
+static Status check_headers(const Request& request, std::span<const Parameter> known) {
+  struct Twin {
+    std::string_view header;
+    std::string_view parameter;  // a route that has it reads the header, too
+    bool is_guard;
+  };
+  constexpr Twin kTwins[] = {{"Quorate-Fence", "fence", true},
+                             {"If-Match", "if_present", true},
+                             {"If-None-Match", "if_present", true},
+                             {"Quorate-Keyspace", "keyspace", false},
+                             {"Quorate-Ttl", "ttl", false}};
+  const auto knows = [known](std::string_view name) {
+    return std::ranges::find(known, name, &Parameter::name) != known.end();
+  };
+  for (const Twin& twin : kTwins) {
+    const auto value = request.header(twin.header);
+    if (!value.has_value()) {
+      continue;
+    }
+    const std::string header(twin.header);
+    const bool may_write = request.method != Method::kGet && !knows("consistency");
+    if (twin.is_guard && may_write && !knows(twin.parameter)) {
+      return wrong("this route does not support the header " + header);
+    }
+    if (header.starts_with("Quorate-") &&
+        request.query_value(twin.parameter).value_or(*value) != *value) {
+      return wrong("'" + std::string(twin.parameter) + "' differs from the header " + header);
+    }
+  }
+  return Status::success();
+}
+
 Status check_query(const Request& request, std::span<const Parameter> known) {
+  RETURN_IF_ERROR(check_headers(request, known));
   for (const auto& [name, value] : request.query) {
     if (std::any_of(known.begin(), known.end(), [&name = name](const Parameter& parameter) {
           return parameter.in == In::kQuery && parameter.name == name;

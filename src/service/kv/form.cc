@@ -135,6 +135,7 @@ void Form::take(const Field&, Range& range) {
   const auto start = source_.text({"start", kRangeStart});
   const auto end = source_.text({"end", kRangeEnd});
   refuse_if(prefix && (start || end), "give 'prefix', or 'start' and 'end', not both");
+  has_empty_end_ = end == "";
   range = prefix ? Range{*prefix, texts_.emplace_front(prefix_end(*prefix))}
                  : Range{start.value_or(""), end.value_or("")};
 }
@@ -144,6 +145,7 @@ void Form::complete(DeleteRange& command) {
   const bool all = source_.flag({"all", kAllKeys}).value_or(false);
   refuse_if((command.range == Range()) != all,
             "give 'prefix', 'start' or 'end'; or 'all', to delete every key");
+  refuse_if(has_empty_end_, "'end' must not be empty; leave it out to delete up to the last key");
 }
 
 void Form::complete(Scan& query) {

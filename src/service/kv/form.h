@@ -71,6 +71,7 @@ class Form {
   FieldSource& source_;
   const KeyspaceId keyspace_;
   Texts& texts_;
+  bool has_empty_end_ = false;  // in a Range, that looks like no end
 };
 
 // The types of fields that FieldType does not tell apart. A name has the same meaning in all verbs.

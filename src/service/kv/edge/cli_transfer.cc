@@ -89,6 +89,12 @@ Status check_line(const json::object& entry) {
     }
   }
   const bool has_value = entry.contains("value") || entry.contains("value_base64");
+  const json::value* const end = entry.if_contains("expires_at_ms");
+  if ((has_value && entry.contains("gone")) ||
+      (entry.contains("ttl") && end != nullptr && !end->is_null())) {
+    return Status(Code::kInvalidArgument,
+                  "give only one of 'value' and 'gone', and of 'ttl' and 'expires_at_ms'");
+  }
   return has_value || entry.contains("gone")
              ? Status::success()
              : Status(Code::kInvalidArgument, "an entry without a value");

@@ -56,7 +56,7 @@ Status read_verb(const Asked& asked, boost::json::object& body, kv::Texts& texts
   if constexpr (requires { verb.condition; }) {
     return read_tags(request, verb.condition);
   } else {
-    return kv::kInfoOf<V>.can_be_fenced ? refuse_tags(request) : Status::success();
+    return Status::success();
   }
 }
 

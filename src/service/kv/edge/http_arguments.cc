@@ -251,10 +251,4 @@ Status read_tags(const Request& request, kv::Condition& condition) {
   return Status::success();
 }
 
-Status refuse_tags(const Request& request) {
-  return request.header("If-Match") || request.header("If-None-Match")
-             ? wrong("If-Match and If-None-Match go with PUT and DELETE only; see /v1/kv:txn")
-             : Status::success();
-}
-
 }  // namespace quorate::edge::http

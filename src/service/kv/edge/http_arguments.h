@@ -74,8 +74,6 @@ class KvBody final : public service::FieldSource {
 [[nodiscard]] Result<service::kv::ReadOptions> read_read_options(const Request& request);
 // Reads If-None-Match and If-Match into the condition that the query string gave.
 [[nodiscard]] Status read_tags(const Request& request, service::kv::Condition& condition);
-// Refuses conditional headers in a write that supports no condition.
-[[nodiscard]] Status refuse_tags(const Request& request);
 
 // Writes the fields of a response, without braces.
 void write_fields(const service::FieldsValue auto& response, Stamp now, JsonWriter& json) {

@@ -114,6 +114,11 @@ TEST(idempotency_keys, identify_a_request_of_one_user_method_and_path) {
   EXPECT_NE(key("ann", Method::kPost, "/v1/kv/a/c/increment"), first);
 }
 
+TEST_F(KvOverHttp, a_request_that_can_be_read_in_two_ways_is_refused) {
+  EXPECT_EQ(say(Method::kPost, "/v1/kv:delete_range", R"({"start":"b","end":""})").status, 400);
+  EXPECT_EQ(say(Method::kPut, "/v1/kv/a?ttl=1s", "", {{"Quorate-Ttl", "2s"}}).status, 400);
+}
+
 TEST_F(KvOverHttp, a_repeated_refusal_has_the_reason_of_the_first) {
   for (int round = 0; round < 2; ++round) {
     const Response missing =

@@ -107,7 +107,6 @@ struct OpAnswerWriter {
 }  // namespace
 
 Status KvRows::txn(const Asked& asked, const Responder& responder) {
-  RETURN_IF_ERROR(refuse_tags(asked.request));
   Reading read;
   kv::WriteOptions options = read(read_write_options(asked.request));
   const json::object object = read(parse_object(asked.request.body));
