@@ -95,7 +95,11 @@ Status KvRows::put(const Asked& asked, const Responder& responder) {
     return declared<kv::Put>(asked, responder);
   }
   const kv::Put put{asked.keyspace, request.parameter("key"), request.body};
-  api_.write(put, {.caller = request.caller.get()}, answer<kv::Written>(responder, writer_of(put)));
+  // Unlike writer_of(), this captures nothing, which saves the callback an allocation.
+  const auto write = [](const kv::Written& written, JsonWriter& json, Stamp now) {
+    write_fields(kv::PutResponse::of(written, {}), now, json);
+  };
+  api_.write(put, {.caller = request.caller.get()}, answer<kv::Written>(responder, write));
   return Status::success();
 }
 
