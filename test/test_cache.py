@@ -300,7 +300,7 @@ def test_a_client_goes_on_loading_when_the_node_dies_that_it_asked(tmp_path):
 
 
 @pytest.mark.parametrize("header", [{"Quorate-Fence": "lock=5"}, {"If-Match": '"9"'},
-                                    {"If-None-Match": "*"}])
+                                    {"If-None-Match": "*"}, {"Quorate-Keyspace": "other"}])
 def test_a_write_refuses_a_guard_that_it_cannot_obey(shared, header):
     with httpx.Client(base_url=f"http://127.0.0.1:{shared.nodes[1].http}", timeout=30) as http:
         for method, path, body in [("PUT", "guarded", b"1"), ("DELETE", "guarded", b""),

@@ -193,7 +193,7 @@ static Status check_headers(const Request& request, std::span<const Parameter> k
   constexpr Twin kTwins[] = {{"Quorate-Fence", "fence", true},
                              {"If-Match", "if_present", true},
                              {"If-None-Match", "if_present", true},
-                             {"Quorate-Keyspace", "keyspace", false},
+                             {"Quorate-Keyspace", "keyspace", true},
                              {"Quorate-Ttl", "ttl", false}};
   const auto knows = [known](std::string_view name) {
     return std::ranges::find(known, name, &Parameter::name) != known.end();
