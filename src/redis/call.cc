@@ -24,6 +24,10 @@ struct Ending {
 constexpr char kReplyTooLarge[] = "TOOLARGE the response would have more than 15 MiB; ask for less";
 constexpr char kWasStopped[] =
     "ERR the command was stopped, or ran for more than 5 seconds; it has changed nothing";
+constexpr char kTooManySteps[] =
+    "TOOLARGE the request needs too much work; nothing was changed. Split it into smaller ones";
+constexpr char kTooMuchMemory[] =
+    "TOOLARGE the request needs too much memory; nothing was changed. Split it into smaller ones";
 
 constexpr std::string_view kEmptyKey = "ERR a key must not be empty";
 constexpr std::string_view kSeveralPartitions =
@@ -58,6 +62,13 @@ void add_effect(Session& session, Arguments arguments) {
   append_command(arguments, *session.effects);
 }
 
+// A finished command does not fail for the size of its reply, but leaves less to the next ones.
+void charge_reply(Session& session, size_t bytes) {
+  if (session.store != nullptr) {
+    session.steps += std::min(bytes, limits::kRedisReplyBytesMax) / 64;
+  }
+}
+
 void perform(Session& session, const Command& command, Arguments arguments, Reply& reply) {
   const bool is_tried = (command.flags & kTried) != 0;
   if (is_tried && session.store != nullptr && session.effects == nullptr) {
@@ -73,6 +84,7 @@ void perform(Session& session, const Command& command, Arguments arguments, Repl
     add_effect(session, arguments);
   }
   if (session.store != nullptr && command.may_change()) {
+    call.charge_changes();
     check(session.store->commit());
   }
 }
@@ -82,6 +94,7 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
   const size_t effects = session.effects == nullptr ? 0 : session.effects->size();
   const Db effects_db = session.effects_db;
   const Db db = session.db;
+  const uint64_t temporary_bytes = session.temporary_bytes;
   const bool may_change = session.store != nullptr && command.may_change();
   if (may_change) {
     session.store->begin();
@@ -89,6 +102,8 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
   Ending ending;
   try {
     perform(session, command, arguments, reply);
+    session.temporary_bytes = temporary_bytes;
+    charge_reply(session, reply.weight() - mark.weight);
     return Outcome::kDone;
   } catch (Ending& thrown) {
     ending = std::move(thrown);  // the undo may pause, which a handler must not
@@ -101,6 +116,8 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
   }
   session.effects_db = effects_db;
   session.db = db;
+  session.temporary_bytes = temporary_bytes;
+  charge_reply(session, reply.weight() - mark.weight);
   reply.return_to(mark);
   if (session.limit.ok()) {
     session.limit = limit_in(ending.error);
@@ -222,11 +239,33 @@ uint64_t Call::chance() {
 void Call::pause() {
   require(!reply.is_full(), kReplyTooLarge);
   if (session.steps > session.steps_max) {
+    require(session.store == nullptr, kTooManySteps);
     end_like(Outcome::kTooLong);
   }
-  if (session.breath != nullptr && !session.breath->breathe()) {
-    end_like(Outcome::kStopped);
+  breathe_prepaid(kStepsPerBreath);
+}
+
+void Call::breathe_prepaid(uint64_t steps) {
+  prepaid_steps_ += steps;
+  if (prepaid_steps_ >= kStepsPerBreath) {
+    prepaid_steps_ = 0;
+    if (session.breath != nullptr && !session.breath->breathe()) {
+      end_like(Outcome::kStopped);
+    }
   }
+}
+
+void Call::allocate(uint64_t bytes) {
+  session.temporary_bytes += bytes;
+  require(session.changed_bytes + session.temporary_bytes <= session.memory_bytes_max,
+          kTooMuchMemory);
+}
+
+void Call::charge_changes() {
+  const Store::Cost cost = store().collect_cost();
+  session.changed_bytes = cost.memory_bytes;
+  allocate(0);
+  breathe(cost.steps);
 }
 
 // ---- keys ---------------------------------------------------------------------------------------
@@ -234,9 +273,12 @@ void Call::pause() {
 // No key has a wrong name, so it is missing for a read, and only a write is refused.
 Key Call::find(Address at, bool with_value) {
   const Key key = fault_of_key(at.key).empty() ? session.view.find(at, with_value) : Key();
-  // A read of one value, however large, is never too long.
+  // A value is not copied here, so it costs nothing. But a read cannot pause, and should not return
+  // many large values. A read of one value, however large, is never too long.
   constexpr size_t kCountedBytesMax = 1024 * 1024;
-  breathe_for(with_value ? std::min(key.value.size(), kCountedBytesMax) : 0);
+  const bool counts_value = key.was_decompressed || (with_value && session.store == nullptr);
+  const size_t bytes = counts_value ? std::min(key.value.size(), kCountedBytesMax) : 0;
+  breathe(kLookupSteps + (at.key.size() + bytes) / 128);
   return key;
 }
 
@@ -266,7 +308,7 @@ void Call::put(Address at, const Key& key) {
   if (is_new) {
     notify(Event::kNew, "new", at);
   }
-  breathe_for(4 * key.value.size());
+  charge_changes();
 }
 
 bool Call::remove(Address at) {
@@ -274,7 +316,7 @@ bool Call::remove(Address at) {
     return false;
   }
   store().remove(at, false);
-  breathe(4);
+  charge_changes();
   return true;
 }
 
@@ -285,7 +327,7 @@ bool Call::expire(std::string_view key, Stamp expires) {
   const Key found = find(key);
   if (found.found) {
     store().expire(address(key), expires);
-    breathe_for(found.value.size());
+    charge_changes();
   }
   return found.found;
 }
@@ -322,7 +364,7 @@ void Call::copy(Address source, Address target) {
 
 void Call::notify(Event event, std::string_view name, Address at) {
   if (session.view.has_listeners()) {
-    breathe(redis::notify(store(), event, name, at));
+    redis::notify(store(), event, name, at, [this](uint64_t steps) { breathe(steps); });
   }
 }
 

@@ -6,8 +6,12 @@
 // what it has written. So a refused command changes nothing, without any care of its own. That is
 // done with exceptions, which never leave execute().
 //
-// A function must not read a clock or other randomness than now() and chance(). Keys and rows count
-// their own work; a function that computes for long by itself calls breathe().
+// A function must not read a clock or other randomness than now() and chance().
+//
+// A command that exceeds its Budget fails with TOOLARGE. Keys and rows charge their own work and
+// memory. A function that computes for long by itself calls breathe(), and one that collects data
+// calls allocate(). The charges decide what a write does, so they must be the same on all replicas:
+// they must not depend on capacities, on sizeof, or on how the standard library sorts.
 #pragma once
 
 #include <cstdint>
@@ -76,6 +80,17 @@ struct Blocked {
   std::vector<std::string> again = {};  // the command to repeat; empty: the same one
 };
 
+// The cost of reaching a key or a row, which in a large table is not in the processor's cache.
+inline constexpr uint64_t kLookupSteps = 4;
+
+// The limits of one command, one transaction or one script.
+struct Budget {
+  // See Call::breathe().
+  uint64_t steps = 56'000'000;
+  // Undo records, growth of the state and temporary data together.
+  uint64_t memory_bytes = 448 * 1024 * 1024;
+};
+
 // The context of the commands of one pipeline, transaction or script.
 struct Session {
   const View& view;
@@ -86,6 +101,7 @@ struct Session {
   uint64_t seed = 0;                  // of the chance of reads
   service::Breath* breath = nullptr;  // may be null
   uint64_t steps_max = UINT64_MAX;
+  uint64_t memory_bytes_max = UINT64_MAX;
   bool may_block = false;  // false in transactions and scripts
   // These are set in a trial. `effects` gets each command that has changed something.
   Interpreter* interpreter = nullptr;
@@ -96,7 +112,9 @@ struct Session {
   // middle of a script or a transaction, so these are undone. The owner resets it before the next.
   Status limit = {};
   uint64_t steps = 0;
-  Db effects_db = 0;  // that the effects so far have selected
+  uint64_t changed_bytes = 0;    // the last Store::Cost::memory_bytes
+  uint64_t temporary_bytes = 0;  // of the commands that are running
+  Db effects_db = 0;             // that the effects so far have selected
 };
 
 enum class Outcome : uint8_t {
@@ -174,6 +192,14 @@ class Call {
     }
   }
   void breathe_for(size_t bytes) { breathe(1 + bytes / 256); }
+  // Like breathe(), for work that was charged in advance because its exact amount may differ
+  // between replicas.
+  void breathe_prepaid(uint64_t steps);
+  // Charges temporary memory, until deallocate() or the end of the command.
+  void allocate(uint64_t bytes);
+  void deallocate(uint64_t bytes) { session.temporary_bytes -= bytes; }
+  // Charges the changes of the store since the last call.
+  void charge_changes();
 
   // ---- keys -------------------------------------------------------------------------------------
   // A name is a key of the selected database; an Address may name another.
@@ -220,6 +246,7 @@ class Call {
   void pause();
 
   uint64_t chances_ = 0;
+  uint64_t prepaid_steps_ = 0;  // since the last pause
 };
 
 }  // namespace quorate::redis

@@ -24,6 +24,11 @@ std::string behind(std::string prefix) {
   return prefix;
 }
 
+// Each level of the index may compare the whole key.
+uint64_t steps_to_seek(size_t key_bytes) { return kSeekSteps + key_bytes / 64; }
+// A cursor that searches for its own place finds the way in the processor's cache.
+uint64_t steps_to_seek_again(size_t key_bytes) { return 2 + key_bytes / 64; }
+
 }  // namespace
 
 void append_big_endian(uint64_t number, std::string& out, size_t bytes) {
@@ -118,7 +123,7 @@ Rows::Rows(Call& call, Shelf shelf, std::string_view tag)
 // A name that is too long for a row keeps its place in the order, and equals none.
 std::string Rows::key_of(std::string_view name) const {
   name = name.substr(0, kRowNameBytesMax + 1);
-  call_->breathe_for(name.size());
+  call_->breathe_for(tag_.size() + name.size());
   std::string key;
   key.reserve((owner_ == nullptr ? 0 : owner_->prefix_.size()) + tag_.size() + name.size());
   if (owner_ != nullptr) {
@@ -129,6 +134,7 @@ std::string Rows::key_of(std::string_view name) const {
 }
 
 std::optional<std::string_view> Rows::find(std::string_view name) const {
+  call_->breathe(kLookupSteps);
   return table().find(key_of(name));
 }
 
@@ -149,7 +155,7 @@ bool Rows::put(std::string_view name, std::string_view value) const {
                                     : tag_.size() + name.size() + kRowOverheadBytes;
   }
   store.put_row(place, value);
-  call_->breathe(4 + value.size() / 64);
+  call_->charge_changes();
   return !place.found();
 }
 
@@ -164,15 +170,19 @@ bool Rows::erase(std::string_view name) const {
     owner_->bytes_ -= tag_.size() + name.size() + bytes + kRowOverheadBytes;
   }
   call_->store().erase_row(place);
-  call_->breathe(4 + bytes / 128);
+  call_->charge_changes();
   return true;
 }
 
 uint64_t Rows::rank(std::string_view name) const {
+  call_->breathe(2 * steps_to_seek(tag_.size() + name.size()));
   return table().rank(key_of(name)) - table().rank(key_of({}));
 }
 
-uint64_t Rows::size() const { return table().rank(behind(key_of({}))) - table().rank(key_of({})); }
+uint64_t Rows::size() const {
+  call_->breathe(2 * steps_to_seek(tag_.size()));
+  return table().rank(behind(key_of({}))) - table().rank(key_of({}));
+}
 
 Rows::Cursor Rows::first() const {
   std::string prefix = key_of({});
@@ -198,14 +208,18 @@ Rows::Cursor Rows::at_rank(uint64_t rank) const {
 Rows::Cursor::Cursor(Call& call, std::string prefix, service::Table::Cursor at)
     : call_(&call), at_(at), key_(std::move(prefix)), prefix_(key_.size()) {
   take();
+  call.breathe(steps_to_seek(key_.size()));
 }
 
 void Rows::Cursor::take() {
   is_valid_ = at_.valid() && at_.key().starts_with(std::string_view(key_).substr(0, prefix_));
   if (is_valid_) {
     key_.assign(at_.key());
+    if (key_.size() > charged_bytes_) {
+      call_->allocate(key_.size() - std::exchange(charged_bytes_, key_.size()));
+    }
     revision_ = call_->session.view.revision();
-    call_->breathe_for(key_.size() + at_.record().size());
+    call_->breathe(kLookupSteps + (key_.size() + at_.record().size()) / 256);
   }
 }
 
@@ -220,6 +234,7 @@ void Rows::Cursor::next() {
   if (revision_ == view.revision()) {
     at_.next();
   } else {
+    call_->breathe(steps_to_seek_again(key_.size()));
     key_.push_back('\0');
     at_ = view.table().at_or_after(key_);
   }
@@ -232,6 +247,7 @@ void Rows::Cursor::previous() {
   if (revision_ == view.revision()) {
     at_.previous();
   } else {
+    call_->breathe(steps_to_seek_again(key_.size()));
     at_ = view.table().before(key_);
   }
   take();

@@ -18,6 +18,9 @@ namespace quorate::redis {
 
 class Collection;
 
+// The cost of a search in the order of the table.
+inline constexpr uint64_t kSeekSteps = 6;
+
 // The rows whose names begin with a tag. All names here are without it. Arguments may be views of
 // rows, and must have at most limits::kRedisMemberBytesMax, values limits::kValueBytesMax: put()
 // fails for longer ones. This is a view that is cheap to copy; its collection must outlive it.
@@ -57,6 +60,7 @@ class Rows {
     uint64_t revision_ = 0;  // at_ is only valid while this is the store's
     std::string key_;
     size_t prefix_;
+    size_t charged_bytes_ = 128;  // a longer key is charged as temporary memory
     bool is_valid_ = false;
   };
   [[nodiscard]] Cursor first() const;

@@ -26,16 +26,16 @@ std::string member_row(std::string_view member) {
   return row;
 }
 
-Pattern::Pattern(Call& call, std::string_view text) : call_(&call), words_(1 + text.size() / 64) {
+Pattern::Pattern(Call& call, std::string_view text) : call_(&call), bytes_(text.size()) {
   Call::require(text.size() <= limits::kRedisPatternBytesMax, "TOOLARGE the pattern is too long");
   if (text != "*") {
-    call.breathe(text.size());
+    call.breathe(steps_to_compile(bytes_));
     glob_.emplace(text);
   }
 }
 
 bool Pattern::matches(std::string_view name) const {
-  call_->breathe(name.size() * words_ / 32);
+  call_->breathe(steps_to_match(bytes_, name.size()));
   return !glob_.has_value() || glob_->matches(name);
 }
 
@@ -115,7 +115,7 @@ std::vector<uint64_t> random_ranks(Call& call, uint64_t size, int64_t count) {
   // The first steps of a shuffle, which only stores the places that it has touched.
   std::map<uint64_t, uint64_t> moved;
   for (uint64_t at = 0; at < ranks.size(); ++at) {
-    call.breathe(2);
+    call.breathe(count < 0 ? 1 : 8);
     if (count < 0) {
       ranks[at] = call.chance() % size;
       continue;

@@ -31,9 +31,15 @@ class Pattern {
   Pattern(Call& call, std::string_view text);
   [[nodiscard]] bool matches(std::string_view name) const;
 
+  // The costs of a Glob.
+  [[nodiscard]] static uint64_t steps_to_compile(size_t bytes) { return 4 * bytes; }
+  [[nodiscard]] static uint64_t steps_to_match(size_t bytes, size_t name_bytes) {
+    return name_bytes * (1 + bytes / 64) / 32;
+  }
+
  private:
   Call* call_;
-  size_t words_;
+  size_t bytes_;
   std::optional<service::Glob> glob_;  // none: everything matches
 };
 

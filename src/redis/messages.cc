@@ -41,12 +41,14 @@ uint64_t count_subscribers(const View& view, Subscription kind, std::string_view
 // `work` gets the steps of each comparison.
 template <class Work>
 uint64_t count_receivers(const View& view, std::string_view channel, Work&& work) {
+  work(2 * kSeekSteps + channel.size() / 32);
   uint64_t sum = count_subscribers(view, Subscription::kChannel, channel);
   each_subscription(view, Subscription::kPattern, nullptr,
                     [&](std::string_view pattern, uint64_t count) {
-                      work(1);
+                      work(2 + pattern.size() / 32);
                       if (channel.starts_with(service::literal_prefix(pattern))) {
-                        work(pattern.size() + channel.size() * (1 + pattern.size() / 64) / 32);
+                        work(Pattern::steps_to_compile(pattern.size()) +
+                             Pattern::steps_to_match(pattern.size(), channel.size()));
                         sum += service::matches(pattern, channel) ? count : 0;
                       }
                     });
@@ -94,7 +96,7 @@ template <Subscription kKind>
 void count_channels(Call& call) {
   call.reply.array(2 * (call.size() - 2));
   for (const std::string_view channel : call.arguments.subspan(2)) {
-    call.breathe_for(channel.size());
+    call.breathe(kSeekSteps + channel.size() / 32);
     call.reply.field(channel, count_subscribers(call.session.view, kKind, channel));
   }
 }
@@ -197,17 +199,18 @@ std::string_view setting_of(const View& view, std::string_view name) {
   return view.table().find(key.append(name)).value_or("");
 }
 
-uint64_t notify(Store& store, Event event, std::string_view name, Address at) {
+void notify(Store& store, Event event, std::string_view name, Address at,
+            const std::function<void(uint64_t)>& charge) {
   const std::string flags(setting_of(store, kNotifySetting));
   const auto has = [&](char flag) { return flags.find(flag) != std::string::npos; };
-  uint64_t steps = 1;
+  charge(1);
   if (!has(static_cast<char>(event)) && (event == Event::kNew || !has('A'))) {
-    return steps;
+    return;
   }
   const std::string key(at.key);
   const auto send = [&](std::string channel, std::string_view subject, std::string_view message) {
     channel.append(std::to_string(at.db)).append("__:").append(subject);
-    if (count_receivers(store, channel, [&](uint64_t more) { steps += more; }) > 0) {
+    if (count_receivers(store, channel, charge) > 0) {
       store.emit(channel, message, false);
     }
   };
@@ -217,7 +220,6 @@ uint64_t notify(Store& store, Event event, std::string_view name, Address at) {
   if (has('E')) {
     send("__keyevent@", name, key);
   }
-  return steps;
 }
 
 }  // namespace quorate::redis

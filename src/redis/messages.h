@@ -8,6 +8,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <string>
 #include <string_view>
 
@@ -27,8 +28,9 @@ inline constexpr std::string_view kPolicySetting = "maxmemory-policy";
 // The value, or an empty text if it was never set.
 [[nodiscard]] std::string_view setting_of(const View& view, std::string_view name);
 
-// Publishes the notifications that the keyspace asks for. Returns its work in steps.
-uint64_t notify(Store& store, Event event, std::string_view name, Address at);
+// Publishes the notifications that the keyspace asks for. `charge` gets its work in steps.
+void notify(Store& store, Event event, std::string_view name, Address at,
+            const std::function<void(uint64_t steps)>& charge);
 // The listener of a subscription, from the table key of its row.
 [[nodiscard]] uint64_t listener_of(std::string_view table_key);
 

@@ -61,6 +61,7 @@ struct Key {
   Type type = Type::kString;
   std::string_view value = {};  // valid until the next change, or the next key that is looked up
   Stamp expires = Stamp::never();
+  bool was_decompressed = false;
 };
 
 struct Address {
@@ -109,6 +110,14 @@ class Store : public View {
   virtual void begin() = 0;
   [[nodiscard]] virtual Status commit() = 0;
   virtual void undo() = 0;
+
+  // The store measures its changes, including those that it makes by itself, such as the entries of
+  // indexes and the removal of expired keys. All replicas get the same numbers.
+  struct Cost {
+    uint64_t steps = 0;         // since the last call, or the last begin() or undo()
+    uint64_t memory_bytes = 0;  // undo records and growth since the outermost begin()
+  };
+  [[nodiscard]] virtual Cost collect_cost() = 0;
 };
 
 }  // namespace quorate::redis

@@ -172,6 +172,10 @@ bool Decimal::add(Decimal other) {
 }
 
 bool parse_whole(std::string_view text, int64_t& value) {
+  constexpr size_t kCharactersMax = 20;
+  if (text.size() > kCharactersMax) {
+    return false;  // from_chars() would read megabytes of digits
+  }
   const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), value);
   if (error != std::errc() || end != text.data() + text.size()) {
     return false;

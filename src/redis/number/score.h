@@ -24,6 +24,10 @@ class Score {
     kSortKey,  // of SORT: like a bound, but within the range of normal numbers
   };
   [[nodiscard]] static std::optional<Score> parse(std::string_view text, Syntax syntax = kValue);
+  // The cost of parse(), for Call::breathe().
+  [[nodiscard]] static uint64_t steps_to_parse(std::string_view text) {
+    return 1 + text.size() / 16;
+  }
   // The nearest one.
   [[nodiscard]] static Score of(int64_t whole);
   // Reads the first kBytes of what bytes() has written.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Unions, intersections and differences of sorted sets. A plain set counts with scores of 1.
 #include <algorithm>
+#include <bit>
 #include <deque>
 #include <functional>
 #include <map>
@@ -13,6 +14,9 @@
 
 namespace quorate::redis::ordered {
 namespace {
+
+// The memory for a source: its collection, its cursor and their places in the containers.
+constexpr uint64_t kSourceBytes = 640;
 
 Score or_zero(Score score) { return score.is_number() ? score : Score(); }
 
@@ -68,6 +72,7 @@ Combination::Combination(Call& call, Kind kind) : call_(call), kind_(kind) {
   }
   Call::require(static_cast<uint64_t>(keys) <= call.size() - keys_at, kSyntaxError);
   for (const std::string_view key : call.arguments.subspan(keys_at, static_cast<size_t>(keys))) {
+    call.allocate(kSourceBytes);
     const Type type = call.find(key).type == Type::kSet ? Type::kSet : Type::kSortedSet;
     Collection& collection = collections_.emplace_back(call, key, type);
     sources_.push_back({collection.rows(kMemberTag), collection.count});
@@ -77,7 +82,11 @@ Combination::Combination(Call& call, Kind kind) : call_(call), kind_(kind) {
   }
   // The smallest set leads an intersection. A union adds in this order, too, to round like Redis.
   if (kind != kDifference) {
-    std::ranges::stable_sort(sources_, {}, &Source::count);
+    call.breathe(sources_.size() * std::bit_width(sources_.size()));
+    std::ranges::stable_sort(sources_, [&call](const Source& a, const Source& b) {
+      call.breathe_prepaid(1);
+      return a.count < b.count;
+    });
   }
 }
 
@@ -104,21 +113,28 @@ size_t Combination::read_option(size_t at) {
 // All sets have their members in one order, so a union needs no memory for them.
 void Combination::merge(const Emit& emit) const {
   std::vector<Rows::Cursor> cursors;
-  std::set<std::pair<std::string, size_t>> heads;
-  for (const Source& source : sources_) {
-    if (cursors.emplace_back(source.members.first()).valid()) {
-      heads.emplace(cursors.back().name(), cursors.size() - 1);
-    }
-  }
-  std::optional<Score> total;
-  while (!heads.empty()) {
-    const auto [row, index] = std::move(heads.extract(heads.begin()).value());
-    Rows::Cursor& at = cursors[index];
-    const Score score = or_zero(sources_[index].weighted(at.value()));
-    total = total.has_value() ? aggregated(*total, score) : score;
-    if (at.next(); at.valid()) {
+  cursors.reserve(sources_.size());  // the heads are views of their names
+  std::set<std::pair<std::string_view, size_t>> heads;
+  const auto add_head = [&](size_t index) {
+    if (const Rows::Cursor& at = cursors[index]; at.valid()) {
+      call_.breathe(std::bit_width(heads.size() + 1) * (1 + at.name().size() / 256));
       heads.emplace(at.name(), index);
     }
+  };
+  for (const Source& source : sources_) {
+    cursors.push_back(source.members.first());
+    add_head(cursors.size() - 1);
+  }
+  std::optional<Score> total;
+  std::string row;
+  while (!heads.empty()) {
+    const size_t index = heads.extract(heads.begin()).value().second;
+    Rows::Cursor& at = cursors[index];
+    row = at.name();
+    const Score score = or_zero(sources_[index].weighted(at.value()));
+    total = total.has_value() ? aggregated(*total, score) : score;
+    at.next();
+    add_head(index);
     if (heads.empty() || heads.begin()->first != row) {
       emit({member_of(row), *std::exchange(total, std::nullopt)});
     }
@@ -146,7 +162,7 @@ void Combination::write_sorted() const {
     bytes += sorted.emplace(scored.row(), scored.score).first->first.size();
     Call::require(bytes <= limits::kRedisReplyBytesMax,
                   "TOOLARGE the response would be too large; store the result");
-    call_.breathe(4);
+    call_.breathe(12);
     return true;
   });
   const MemberList list(call_.reply, sorted.size(), with_scores_);

@@ -94,6 +94,8 @@ class Search {
     std::string row;
     Score distance;
   };
+  // The memory for a hit without its name, including its words in a _GEOSTORE.
+  static constexpr uint64_t kHitBytes = 192;
   // By their distance times `direction_`, and then in the order in which they were found.
   using Hits = std::multimap<Score, Hit>;
 
@@ -230,9 +232,12 @@ Search::Hits Search::hits() const {
          at.next()) {
       call_.breathe(4);
       if (const auto distance = area_.distance_of(Place::of(Score::from_bytes(at.name())))) {
+        call_.allocate(kHitBytes + at.name().size());
+        call_.breathe(kSeekSteps);
         found.emplace(*distance * Score::of(direction_), Hit{std::string(at.name()), *distance});
       }
       if (found.size() > most_) {
+        call_.deallocate(kHitBytes + found.rbegin()->second.row.size());
         found.erase(std::prev(found.end()));
       }
     }

@@ -76,7 +76,7 @@ Word word_at(Call& call, std::string_view value, Span span) {
     return {bit_at(value, span.begin), 1};
   }
   if (span.begin % 8192 < 64) {
-    call.breathe(4);
+    call.breathe(8);
   }
   Word word{0, 64};
   std::memcpy(&word.bits, &value[span.begin / 8], sizeof(word.bits));
@@ -142,7 +142,7 @@ void bitop(Call& call) {
                    [=](char a, char b) { return is_and  ? a & b
                                                 : is_or ? a | b
                                                         : a ^ b; });
-    call.breathe(size / 64);
+    call.breathe(size / 32);
   }
   result.resize(longest);
   if (result.empty()) {

@@ -49,7 +49,8 @@ void hincrby(Call& call) {
 void hincrbyfloat(Call& call) {
   Call::require(decimal_of(call[3], kNotAFloat).has_value(), "ERR value is NaN or Infinity");
   Hash hash(call, call[1]);
-  const std::string sum = add_decimal(hash.find(call[2]), call[3], "ERR hash value is not a float");
+  const std::string sum =
+      add_decimal(call, hash.find(call[2]), call[3], "ERR hash value is not a float");
   hash.put(call[2], sum);
   save_changed(call, hash, Event::kHash, "hincrbyfloat");
   call.reply.bulk(sum);

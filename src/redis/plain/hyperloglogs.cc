@@ -27,7 +27,7 @@ constexpr size_t kHeaderBytes = 16;
 constexpr size_t kDenseBytes = kHeaderBytes + kRegisters * 6 / 8;
 constexpr size_t kSparseBytesMax = 3'000;
 constexpr uint8_t kSparseRankMax = 32;
-constexpr uint64_t kStepsPerSketch = 200;
+constexpr uint64_t kStepsPerSketch = 512;
 
 // MurmurHash64A with Redis's seed.
 uint64_t murmur(std::string_view bytes) {

@@ -73,7 +73,8 @@ std::optional<service::Decimal> decimal_of(std::string_view text, std::string_vi
   return std::nullopt;
 }
 
-std::string add_decimal(Value value, std::string_view delta, std::string_view error) {
+std::string add_decimal(Call& call, Value value, std::string_view delta, std::string_view error) {
+  call.breathe(Score::steps_to_parse(value.value_or("")));
   std::optional<service::Decimal> sum = decimal_of(value.value_or("0"), error);
   const std::optional<service::Decimal> added = decimal_of(delta, kNotAFloat);
   Call::require(sum.has_value() && added.has_value(),

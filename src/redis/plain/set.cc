@@ -2,6 +2,7 @@
 #include "redis/plain/set.h"
 
 #include <algorithm>
+#include <bit>
 #include <deque>
 #include <set>
 
@@ -46,7 +47,7 @@ using Sets = std::deque<Set>;
 void open_sets(Call& call, Arguments keys, Sets& sets) {
   std::set<std::string_view> seen;
   for (const std::string_view key : keys) {
-    call.breathe(2);
+    call.breathe(kSeekSteps);
     if (seen.insert(key).second) {
       sets.emplace_back(call, key);
     }
@@ -56,7 +57,7 @@ void open_sets(Call& call, Arguments keys, Sets& sets) {
 // The rows of several sets as one sequence. All sets have the same order.
 class Merge {
  public:
-  Merge(Call& call, Arguments keys) {
+  Merge(Call& call, Arguments keys) : call_(call) {
     open_sets(call, keys, sets_);
     for (Set& each : sets_) {
       push({&each, each.members().first()});
@@ -87,11 +88,13 @@ class Merge {
   static bool is_later(const Source& a, const Source& b) { return a.at.name() > b.at.name(); }
   void push(Source source) {
     if (source.at.valid()) {
+      call_.breathe(std::bit_width(heap_.size() + 1) * (1 + source.at.name().size() / 256));
       heap_.push_back(std::move(source));
       std::ranges::push_heap(heap_, is_later);
     }
   }
 
+  Call& call_;
   Sets sets_;
   std::vector<Source> heap_;
 };

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // SORT and SORT_RO. Texts are compared by their bytes, as in Redis with the locale "C".
 #include <algorithm>
+#include <bit>
 #include <vector>
 
 #include "redis/families.h"
@@ -11,9 +12,8 @@
 namespace quorate::redis::plain {
 namespace {
 
-// The bytes that one command may copy. Patterns can fetch the same large value many times.
-constexpr uint64_t kSortBytesMax = 512 * 1024 * 1024;
-constexpr uint64_t kSortOverheadBytes = 96;
+// The memory for an item without its texts, including its share of the buffer for sorting.
+constexpr uint64_t kSortItemBytes = 128;
 // The positions of a new list (redis/README.md).
 constexpr uint64_t kFirstPosition = uint64_t{1} << 63;
 constexpr uint64_t kPositionStep = 256;
@@ -70,6 +70,10 @@ class Sort {
     std::string element;
     Score number = {};
     std::optional<std::string> text = {};  // with ALPHA and BY
+
+    [[nodiscard]] uint64_t steps_to_compare() const {
+      return 1 + (element.size() + (text.has_value() ? text->size() : 0)) / 256;
+    }
   };
 
   // The keys that a pattern names are not declared, so no node has checked them.
@@ -84,8 +88,6 @@ class Sort {
   }
 
   std::string_view counted(std::string_view text) {
-    bytes_ += text.size() + kSortOverheadBytes;
-    Call::require(bytes_ <= kSortBytesMax, "TOOLARGE SORT would need more than 512 MiB");
     call_.breathe_for(text.size());
     return text;
   }
@@ -102,6 +104,8 @@ class Sort {
       }
     }
     Collection source(call_, call_[1], type);
+    call_.allocate(source.count * kSortItemBytes);
+    items_.reserve(source.count);
     const Rows rows = source.rows(type == Type::kList  ? "p"
                                   : type == Type::kSet ? kMemberTag
                                                        : "s");
@@ -110,6 +114,7 @@ class Sort {
           {std::string(counted(type == Type::kList  ? at.value()
                                : type == Type::kSet ? member_of(at.name())
                                                     : at.name().substr(Score::kBytes)))});
+      call_.allocate(items_.back().element.size());
     }
     return type;
   }
@@ -137,22 +142,27 @@ class Sort {
   }
 
   void arrange() {
+    uint64_t steps_per_pass = 0;
     for (Item& item : items_) {
       item.text = by_.has_value() ? fetch(*by_, item.element) : std::nullopt;
+      call_.allocate(item.text.has_value() ? item.text->size() : 0);
+      steps_per_pass += item.steps_to_compare();
       if (!is_alpha_ && (item.text.has_value() || !by_.has_value())) {
-        const auto number = Score::parse(item.text.value_or(item.element), Score::kSortKey);
+        const std::string& text = item.text.has_value() ? *item.text : item.element;
+        call_.breathe(Score::steps_to_parse(text));
+        const auto number = Score::parse(text, Score::kSortKey);
         Call::require(number.has_value(), "ERR One or more scores can't be converted into double");
-        call_.breathe_for(item.element.size());
         item.number = *number;
       }
     }
+    call_.breathe(steps_per_pass * std::bit_width(items_.size()));
     std::ranges::stable_sort(items_, [this](const Item& a, const Item& b) {
       return descends_ ? is_less(b, a) : is_less(a, b);
     });
   }
 
   [[nodiscard]] bool is_less(const Item& a, const Item& b) const {
-    call_.breathe_for(a.element.size() + (a.text.has_value() ? a.text->size() : 0));
+    call_.breathe_prepaid(a.steps_to_compare());
     if (is_alpha_ && by_.has_value()) {
       return a.text < b.text;
     }
@@ -190,7 +200,6 @@ class Sort {
   std::vector<std::string_view> gets_;
   std::optional<std::string_view> target_;
   std::vector<Item> items_;
-  uint64_t bytes_ = 0;
 };
 
 void sort_key(Call& call) { Sort(call).run(); }

@@ -150,7 +150,7 @@ void incrby(Call& call) {
 
 void incrbyfloat(Call& call) {
   const Key key = call.find_string(call[1]);
-  const std::string sum = add_decimal(value_of(key), call[2], kNotAFloat);
+  const std::string sum = add_decimal(call, value_of(key), call[2], kNotAFloat);
   call.put_string(call[1], sum, key.expires);
   call.notify(Event::kString, "incrbyfloat", call[1]);
   call.reply.bulk(sum);
@@ -208,7 +208,7 @@ std::vector<Match> common_pieces(Call& call, std::string_view a, std::string_vie
   std::vector<bool> skips_a(a.size() * b.size());
   std::vector<uint32_t> lengths(b.size() + 1);
   for (size_t i = 0; i < a.size(); ++i) {
-    call.breathe(1 + b.size() / 32);
+    call.breathe(1 + b.size() / 8);
     uint32_t diagonal = 0;
     for (size_t j = 0; j < b.size(); ++j) {
       const uint32_t above = lengths[j + 1];
@@ -251,6 +251,7 @@ void lcs(Call& call) {
   const auto string_at = [&call](size_t at) {
     const Key key = call.find(call.address(call[at]), true);
     Call::require(key.type == Type::kString, "ERR The specified keys must contain string values");
+    call.breathe(key.value.size() / 64);
     return std::string(key.value);
   };
   const std::string a = string_at(1);

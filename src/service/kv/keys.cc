@@ -54,6 +54,7 @@ bool Keys::begin(const Moment& moment) {
   if (moment.index != entry_) {
     entry_ = moment.index;
     work_ = 0;
+    steps_ = 0;
     log_.begin_entry();
   }
   if (work_ >= limits::kKvEntryWorkBytesMax) {
@@ -358,6 +359,7 @@ void Keys::clear() {
   indexes_.clear();
   entry_ = {};
   work_ = 0;
+  steps_ = 0;
 }
 
 // A machine that was never used adds nothing to the digest of its group.

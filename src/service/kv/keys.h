@@ -32,6 +32,8 @@ inline constexpr uint64_t kPackingWork = 3;
 inline constexpr uint64_t kLargeWork = 4;
 inline constexpr uint64_t kIndexingWork = 2;
 inline constexpr uint64_t kRemovedPerWork = 8;
+// The work that takes as long as a step of a Redis command.
+inline constexpr uint64_t kWorkPerStep = 64;
 
 // A key and its record; an expired key has none. A compressed value is empty until open().
 struct Spot : KeyRecord {
@@ -52,7 +54,8 @@ class Keys {
   class Publisher {
    public:
     virtual ~Publisher() = default;
-    virtual void publish(redis::Event event, std::string_view name, const Spot& spot) = 0;
+    // Returns its work in steps.
+    virtual uint64_t publish(redis::Event event, std::string_view name, const Spot& spot) = 0;
   };
 
   Keys(Table& table, ChangeLog& log, Rows& rows, Spaces& spaces, SecondaryIndexes& indexes)
@@ -63,6 +66,7 @@ class Keys {
   [[nodiscard]] bool begin(const Moment& moment);
   // The next command counts as the first one of its entry.
   void end_entry() { entry_ = {}; }
+  void add_steps(uint64_t steps) { steps_ += steps; }
 
   // Fills the spot for a write. open() adds the value if it is compressed.
   void find(Spot& spot, Stamp at);
@@ -84,7 +88,7 @@ class Keys {
   void expire_first();
   void notify(redis::Event event, std::string_view name, const Spot& spot) {
     if (has_listeners()) {
-      publisher_->publish(event, name, spot);
+      work_ += kWorkPerStep * publisher_->publish(event, name, spot);
     }
   }
 
@@ -104,6 +108,8 @@ class Keys {
   [[nodiscard]] Stamp next_expiry() const { return due_.next(); }
   // The bytes that the commands of the current entry have written, copied, packed and parsed.
   [[nodiscard]] uint64_t work() const { return work_; }
+  // The steps of the Redis commands of the current entry (redis::Budget).
+  [[nodiscard]] uint64_t steps() const { return steps_; }
   // True if a command that works in steps must leave the rest to the next one.
   [[nodiscard]] bool must_stop() const { return work_ >= limits::kKvWorkBytesMax; }
   [[nodiscard]] uint64_t digest() const;
@@ -130,6 +136,7 @@ class Keys {
   Publisher* publisher_ = nullptr;
   Index entry_;  // that the current command came with
   uint64_t work_ = 0;
+  uint64_t steps_ = 0;
   std::string stored_;  // the value of the current write, if it is compressed or copied
   Due due_;
 };

@@ -37,6 +37,9 @@ void RedisPart::hold(const Run& run, redis::Db db, std::string_view command) {
 Answer RedisPart::run(const Release& command, const Moment& moment) {
   std::string record;
   for (const std::string_view holder : command.holders) {
+    if (command.gives_back && is_entry_full()) {
+      break;  // the leader gives the other holds back when they expire
+    }
     Rows::Hold hold;
     if (rows_.take_hold(holder, record, hold) && command.gives_back &&
         !MUTANT(holds_are_not_given_back)) {
@@ -75,9 +78,12 @@ Answer RedisPart::run(const Forget& command, const Moment&) {
   return Settled{count};
 }
 
-void RedisPart::publish(redis::Event event, std::string_view name, const Spot& spot) {
+uint64_t RedisPart::publish(redis::Event event, std::string_view name, const Spot& spot) {
   RedisStore store(*this, home_of(spot.keyspace), log_.at());
-  (void)redis::notify(store, event, name, {db_of(spot.keyspace), spot.name});
+  uint64_t steps = 0;
+  redis::notify(store, event, name, {db_of(spot.keyspace), spot.name},
+                [&steps](uint64_t more) { steps += more; });
+  return steps;
 }
 
 // ---- eviction -----------------------------------------------------------------------------------

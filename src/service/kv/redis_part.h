@@ -5,6 +5,11 @@
 //
 // It has no state of the machine: that is in Keys and Rows. It owns the interpreter, and the
 // buffers that its answers point to.
+//
+//   1. An atomic Run, and each command of any other Run, stays within the budget or is undone.
+//   2. A pipeline ends early, and the later Runs of an entry are refused as overloaded, once they
+//      have used a small part of the budget's steps. So an entry costs little more than one budget.
+//   3. Effects have no budget of their own: they repeat a part of a Run that stayed within it.
 #pragma once
 
 #include <functional>
@@ -21,8 +26,17 @@ namespace quorate::service::kv {
 class RedisPart final : private Keys::Publisher {
  public:
   using MakeInterpreter = std::unique_ptr<redis::Interpreter> (*)();
-  RedisPart(Keys& keys, ChangeLog& log, Rows& rows, Undo& undo, MakeInterpreter make)
-      : keys_(keys), log_(log), rows_(rows), undo_(undo), make_interpreter_(make) {
+  struct Options {
+    MakeInterpreter make_interpreter = nullptr;
+    redis::Budget budget = {};
+  };
+  RedisPart(Keys& keys, ChangeLog& log, Rows& rows, Undo& undo, const Options& options)
+      : keys_(keys),
+        log_(log),
+        rows_(rows),
+        undo_(undo),
+        make_interpreter_(options.make_interpreter),
+        budget_(options.budget) {
     keys.set_publisher(this);
   }
 
@@ -57,6 +71,8 @@ class RedisPart final : private Keys::Publisher {
 
   // Fails if an atomic Run has met a limit; the caller undoes it.
   [[nodiscard]] Result<Ran> perform(const Run& run, redis::Session& session);
+  [[nodiscard]] bool is_entry_full() const;
+  [[nodiscard]] uint64_t decompressed_by_compares(const Run& run, Stamp now) const;
   [[nodiscard]] bool conditions_hold(const Run& run, Stamp now) const;
   [[nodiscard]] redis::Outcome step(redis::Session& session, redis::Reply& reply);
   [[nodiscard]] Answer replay(const Run& effects, const Moment& moment);
@@ -64,7 +80,7 @@ class RedisPart final : private Keys::Publisher {
 
   void hold(const Run& run, redis::Db db, std::string_view command);
   void give_back(const Rows::Hold& hold, const Moment& moment);
-  void publish(redis::Event event, std::string_view name, const Spot& spot) override;
+  uint64_t publish(redis::Event event, std::string_view name, const Spot& spot) override;
   [[nodiscard]] bool must_evict(KeyspaceId home) const;
   [[nodiscard]] std::string choose_victims(KeyspaceId home, Stamp now) const;
 
@@ -73,6 +89,7 @@ class RedisPart final : private Keys::Publisher {
   Rows& rows_;
   Undo& undo_;
   const MakeInterpreter make_interpreter_;
+  const redis::Budget budget_;
   std::unique_ptr<redis::Interpreter> interpreter_;
 
   Breath* breath_ = nullptr;  // of the current command
@@ -108,10 +125,8 @@ class RedisStore final : public redis::Store {
   void hold(redis::Db db, std::string_view command) override;
   void begin() override;
   [[nodiscard]] Status commit() override;
-  void undo() override {
-    --depth_;
-    part_.undo_.undo(part_.breath_);
-  }
+  void undo() override;
+  [[nodiscard]] Cost collect_cost() override;
 
  private:
   // A spot that keeps its name when the table changes.
@@ -123,6 +138,9 @@ class RedisStore final : public redis::Store {
     return run_ != nullptr && (keys_.spaces().has_any_quota() || run_->must_not_grow);
   }
   [[nodiscard]] Status check_growth() const;
+  // Only the differences between two results of these have a meaning.
+  [[nodiscard]] uint64_t work() const;
+  [[nodiscard]] uint64_t table_memory_bytes() const;
 
   RedisPart& part_;
   Keys& keys_;
@@ -132,6 +150,10 @@ class RedisStore final : public redis::Store {
   size_t depth_ = 0;    // of the changes that have begun
   Amount used_before_;  // the outermost one; only if has_quota()
   uint64_t table_bytes_before_ = 0;
+  uint64_t table_memory_bytes_before_ = 0;
+  uint64_t journal_bytes_before_ = 0;
+  uint64_t written_bytes_ = 0;   // of rows and messages, which Keys does not count
+  uint64_t collected_work_ = 0;  // work() at the last collect_cost()
 };
 
 }  // namespace quorate::service::kv

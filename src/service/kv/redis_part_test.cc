@@ -36,7 +36,7 @@ class KvRedisPart : public KvParts {
     EXPECT_EQ(refusal_of(part.run(std::get<V>(*decode_command(bytes)), next())), Code::kOk);
   }
 
-  RedisPart part{keys, log, rows, undo, nullptr};
+  RedisPart part{keys, log, rows, undo, {}};
 };
 
 TEST_F(KvRedisPart, a_query_ends_at_the_first_write) {

@@ -18,10 +18,15 @@ constexpr size_t kPipelineReplyBytes = 1024 * 1024;
 constexpr size_t kTriedBytesMax = limits::kRequestBytesMax - 256 * 1024;
 // A buffer that has grown beyond this is not kept for the next command.
 constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
-// A few bytes may copy a large key, and a transaction or a script may do that again and again.
-constexpr uint64_t kGrowthBytesMax = limits::kRedisUndoBytesMax;
 // A pipeline goes on in another Run after so much work, so that its node can refuse it.
 constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
+// A pipeline ends, and an entry takes no further Run, after the budget's steps divided by these.
+constexpr uint64_t kPipelineStepsDivisor = 64;
+constexpr uint64_t kEntryStepsDivisor = 16;
+// The cost of one change of the table, including its undo.
+constexpr uint64_t kStepsPerChange = 10;
+// The memory for a record besides its bytes. The real number differs between replicas.
+constexpr uint64_t kRecordOverheadBytes = 32;
 
 void reuse(std::string& buffer) {
   buffer.clear();
@@ -42,26 +47,17 @@ bool can_be_undone(const Command& command) {
 
 Answer answer_of(Result<Ran> ran) { return ran.ok() ? Answer(std::move(*ran)) : ran.status(); }
 
-// Stops a script that has changed too much to be undone, besides what the node's Breath stops.
+// Stops a script whose effects do not fit into the log, besides what the node's Breath stops.
 class TrialBreath final : public Breath {
  public:
-  TrialBreath(Breath* outer, const Table& table, const Journal& journal, const std::string& effects)
-      : outer_(outer),
-        table_(table),
-        journal_(journal),
-        effects_(effects),
-        bytes_max_(table.bytes() + kGrowthBytesMax) {}
+  TrialBreath(Breath* outer, const std::string& effects) : outer_(outer), effects_(effects) {}
   bool breathe() override {
-    return (outer_ == nullptr || outer_->breathe()) && effects_.size() <= kTriedBytesMax &&
-           journal_.bytes() <= limits::kRedisUndoBytesMax && table_.bytes() <= bytes_max_;
+    return (outer_ == nullptr || outer_->breathe()) && effects_.size() <= kTriedBytesMax;
   }
 
  private:
   Breath* const outer_;
-  const Table& table_;
-  const Journal& journal_;
   const std::string& effects_;
-  const uint64_t bytes_max_;
 };
 
 // True if a watched key that was absent may have been written since. The state has no trace of a
@@ -137,6 +133,9 @@ Answer RedisPart::look(const Run& query, Stamp now) {
 }
 
 Answer RedisPart::run(const Run& command, const Moment& moment) {
+  if (is_entry_full()) {
+    return Status(Reason::kOverloaded);
+  }
   breath_ = moment.breath;
   if (command.kind == Run::Kind::kEffects) {
     return replay(command, moment);
@@ -149,12 +148,16 @@ Answer RedisPart::run(const Run& command, const Moment& moment) {
                          .store = &store,
                          .access = command.access,
                          .now = moment.at,
-                         .breath = moment.breath};
+                         .breath = moment.breath,
+                         .steps_max = budget_.steps,
+                         .memory_bytes_max = budget_.memory_bytes};
   const bool is_atomic = command.kind == Run::Kind::kAtomic;
   if (!is_tried && !is_atomic) {
-    return answer_of(perform(command, session));
+    Result<Ran> ran = perform(command, session);
+    keys_.add_steps(session.steps);
+    return answer_of(std::move(ran));
   }
-  TrialBreath breath(moment.breath, keys_.table(), undo_.journal(), effects_);
+  TrialBreath breath(moment.breath, effects_);
   if (is_tried) {
     if (interpreter_ == nullptr && make_interpreter_ != nullptr) {
       interpreter_ = make_interpreter_();
@@ -166,6 +169,7 @@ Answer RedisPart::run(const Run& command, const Moment& moment) {
   // A transaction is one change for the quota, and each command of a pipeline is one.
   is_atomic ? store.begin() : undo_.begin();
   Result<Ran> ran = perform(command, session);
+  keys_.add_steps(session.steps);
   Status refusal = ran.status();
   if (ran.ok() && ran->end == Ran::End::kDone) {
     is_atomic ? void(refusal = store.commit()) : undo_.end();
@@ -183,6 +187,20 @@ Answer RedisPart::run(const Run& command, const Moment& moment) {
              : Status(
                    Code::kTooLarge,
                    "the transaction was stopped, took too long or changed too much; it was undone");
+}
+
+bool RedisPart::is_entry_full() const { return keys_.steps() > budget_.steps / kEntryStepsDivisor; }
+
+uint64_t RedisPart::decompressed_by_compares(const Run& run, Stamp now) const {
+  uint64_t bytes = 0;
+  for (const Compare& compare : run.compares) {
+    const KeyRecord record =
+        keys_.read(keyspace_of(run.keyspace, run.keyspace.none() ? run.db : 0), compare.key, now);
+    if (compare.what == Compare::What::kValue && record.is_packed) {
+      bytes += record.item.value_bytes;
+    }
+  }
+  return bytes;
 }
 
 bool RedisPart::conditions_hold(const Run& run, Stamp now) const {
@@ -208,6 +226,11 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   session.seed = run.seed;
   session.may_block = run.kind == Run::Kind::kBlocking && session.effects == nullptr;
   is_holding_ = false;
+  const uint64_t decompressed_bytes = decompressed_by_compares(run, session.now);
+  if (decompressed_bytes > limits::kKvWorkBytesMax) {
+    return Status(Code::kTooLarge, "the conditions compare more than 64 MiB of compressed values");
+  }
+  session.steps += decompressed_bytes / kWorkPerStep;
   // Replicas have different histories, so a command that all of them apply must not read it.
   const bool is_only_here = session.store == nullptr || session.effects != nullptr;
   Ran ran{.held = conditions_hold(run, session.now) &&
@@ -215,13 +238,21 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   const bool is_atomic = run.kind == Run::Kind::kAtomic;
   const uint64_t work_max =
       keys_.work() + (is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes);
-  const uint64_t bytes_max =
-      keys_.table().bytes() + (is_atomic ? kGrowthBytesMax : kPipelineWorkBytes);
+  const uint64_t bytes_max = keys_.table().bytes() + kPipelineWorkBytes;
   for (Reader reader(ran.held ? run.commands : run.otherwise);
        redis::read_command(reader, words_);) {
-    if (keys_.work() > work_max || keys_.table().bytes() > bytes_max) {
+    if (keys_.work() > work_max) {
       ran.end = is_atomic ? Ran::End::kTooLong : ran.end;
       break;
+    }
+    if (!is_atomic && session.store != nullptr) {
+      if (session.steps > budget_.steps / kPipelineStepsDivisor ||
+          keys_.table().bytes() > bytes_max) {
+        break;
+      }
+      // Each command has the whole budget, so that its result does not depend on its neighbours.
+      session.steps_max = session.steps + budget_.steps;
+      session.changed_bytes = 0;
     }
     const size_t begin = replies_.size();
     const redis::Outcome outcome = step(session, reply);
@@ -305,6 +336,7 @@ void RedisPart::run_quietly(redis::Session& session, std::string_view commands) 
     outcome = redis::execute(session, words_, reply);
     session.limit = {};
   }
+  keys_.add_steps(session.steps);
 }
 
 // ---- trials -------------------------------------------------------------------------------------
@@ -367,7 +399,7 @@ redis::Key RedisStore::find(redis::Address at, bool with_value) const {
           opens              ? opened(record, part_.unpacked_).value
           : record.is_packed ? ""
                              : record.stored,
-          record.item.expires};
+          record.item.expires, opens};
 }
 
 std::string RedisStore::keys_prefix(redis::Db db) const {
@@ -396,6 +428,7 @@ void RedisStore::expire(redis::Address at, Stamp expires) {
 
 void RedisStore::put_row(const Table::Place& place, std::string_view value) {
   part_.log_.note(home_, {.kind = Change::Kind::kRow, .key = place.key(), .value = value});
+  written_bytes_ += value.size();
   part_.rows_.put(place, part_.copied_.assign(value));
 }
 
@@ -405,6 +438,7 @@ void RedisStore::erase_row(const Table::Place& place) {
 }
 
 void RedisStore::emit(std::string_view channel, std::string_view message, bool is_sharded) {
+  written_bytes_ += channel.size() + message.size();
   part_.log_.add_news();
   part_.log_.note(home_, {.kind = is_sharded ? Change::Kind::kShardMessage : Change::Kind::kMessage,
                           .key = channel,
@@ -421,8 +455,36 @@ void RedisStore::begin() {
   if (depth_++ == 0) {
     used_before_ = has_quota() ? keys_.spaces().against_quota(home_) : Amount();
     table_bytes_before_ = keys_.table().bytes();
+    table_memory_bytes_before_ = table_memory_bytes();
+    journal_bytes_before_ = part_.undo_.journal().bytes();
   }
   part_.undo_.begin();
+  collected_work_ = work();
+}
+
+void RedisStore::undo() {
+  --depth_;
+  part_.undo_.undo(part_.breath_);
+  collected_work_ = work();
+}
+
+RedisStore::Cost RedisStore::collect_cost() {
+  const uint64_t before = std::exchange(collected_work_, work());
+  const uint64_t growth =
+      std::max(table_memory_bytes(), table_memory_bytes_before_) - table_memory_bytes_before_;
+  return {.steps = (collected_work_ - before) / kWorkPerStep,
+          .memory_bytes = part_.undo_.journal().bytes() - journal_bytes_before_ + growth};
+}
+
+// The journal sees every change of the table, whichever part of the machine makes it.
+uint64_t RedisStore::work() const {
+  const Journal& journal = part_.undo_.journal();
+  return journal.size() * kStepsPerChange * kWorkPerStep + journal.bytes() + keys_.work() +
+         written_bytes_;
+}
+
+uint64_t RedisStore::table_memory_bytes() const {
+  return keys_.table().bytes() + keys_.table().size() * kRecordOverheadBytes;
 }
 
 // Only the sum of a script or a transaction counts. If one of its commands were refused, a job

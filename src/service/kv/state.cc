@@ -21,7 +21,8 @@ constexpr size_t kImageHeaderBytes = sizeof(uint8_t) + sizeof(uint64_t);
 State::State(const Options& options)
     : table_(options.hash_seed),
       log_(options.history_bytes_max),
-      redis_(std::make_unique<RedisPart>(keys_, log_, rows_, undo_, options.make_interpreter)),
+      redis_(std::make_unique<RedisPart>(
+          keys_, log_, rows_, undo_, RedisPart::Options{options.make_interpreter, options.budget})),
       tend_items_(options.tend_items) {}
 
 State::~State() = default;

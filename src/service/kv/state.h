@@ -16,6 +16,7 @@
 //      dropped one.
 //   2. No command costs more work than limits::kKvWorkBytesMax, and those of one entry of the log
 //      little more than kKvEntryWorkBytesMax together: further ones are refused and change nothing.
+//      For the commands of Redis, see redis_part.h.
 //
 //   image = version u8 (3), revision u64, image of the table (table.h)
 #pragma once
@@ -52,6 +53,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     uint64_t tend_items = limits::kExpireItemsMax;
     // Called at the first script that this replica tries. Without it, scripts are refused.
     std::unique_ptr<redis::Interpreter> (*make_interpreter)() = nullptr;
+    redis::Budget budget = {};  // must be the same on all replicas
   };
   State() : State(Options{}) {}
   explicit State(const Options& options);
