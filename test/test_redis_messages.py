@@ -304,43 +304,79 @@ def test_a_cache_that_obeys_invalidations_is_never_left_stale(shared):
 
 # ---- SENTINEL and rights ------------------------------------------------------------------------
 
-def put_user(node, prefix):
+def put_user(node, prefix, service="kv", rights=("read", "write")):
     user = {"password": "correct horse battery", "grants": [
-        {"service": "kv", "prefix": prefix, "rights": ["read", "write"]}]}
+        {"service": service, "prefix": prefix, "rights": rights}]}
     urllib.request.urlopen(urllib.request.Request(
         f"http://127.0.0.1:{node.http}/access/users/ada", json.dumps(user).encode(),
         {"Authorization": f"Bearer {ROOT}"}, method="PUT"), timeout=60).close()
 
 
-def test_channels_have_the_rights_of_keys(directory, tmp_path, keep):
+@pytest.fixture
+def guarded(directory, tmp_path, keep):
+    """One node with access control."""
     token = tmp_path / "root.token"
     token.write_text(ROOT)
     token.chmod(0o600)
     settings = {**STEADY, "access.control": True, "access.root_token_file": str(token)}
     with Cluster(directory, count=1, settings=settings) as cluster:
-        node = cluster.nodes[1]
-        node.start()
-        cluster.wait(lambda: "" if node.ready() else "not ready")
-        put_user(node, "app/")
-        root, ada, cache = Link(node, f"auth {ROOT}"), Link(node), Link(node)
-        assert ada.ask("sentinel masters").startswith("-NOAUTH")
-        for link in (ada, cache):
-            until(cluster, link, 'auth ada "correct horse battery"', "OK")
-        for command in ("subscribe app/a b", "psubscribe ap*", "config set pops once"):
-            assert ada.ask(command).startswith("-NOPERM"), command
-        assert "not exist" in cache.ask(f"client tracking on redirect {root.ask('client id')}")
-        cache.ask("hello 3")
-        cache.ask("client tracking on bcast")
-        root.ask("mset {app/}secret 1 app/{app/} 1")
-        assert cache.read() == ["invalidate", ["app/{app/}"]]
-        login = {"username": "ada", "password": "correct horse battery"}
-        found = redis.sentinel.Sentinel([("127.0.0.1", node.resp)], sentinel_kwargs=login, **login)
-        assert found.master_for("mymaster").get("app/{app/}") == b"1"
-        assert ada.ask("psubscribe app/*") == ["psubscribe", "app/*", 1]
-        assert ada.ask("subscribe +switch-master") == ["subscribe", "+switch-master", 2]
-        put_user(node, "other/")
-        ada.read_to_the_end()
+        cluster.nodes[1].start()
+        cluster.wait(lambda: "" if cluster.nodes[1].ready() else "not ready")
+        yield cluster
         keep(cluster)
+
+
+def test_commands_without_keys_need_a_grant_in_the_keyspace(guarded):
+    put_user(guarded.nodes[1], "x", "lock", ["read"])
+    ada = Link(guarded.nodes[1])
+    until(guarded, ada, 'auth ada "correct horse battery"', "OK")
+    for command in ("function list withcode", "function dump", "function stats", "script exists a",
+                    "pubsub numpat", "kv.txn then 1 ping"):
+        assert str(ada.ask(command)).startswith("-NOPERM"), command
+    assert ada.ask("ping") == "PONG"
+
+
+def test_a_reader_of_a_prefix_neither_sees_functions_nor_takes_the_room_for_scripts(guarded):
+    node = guarded.nodes[1]
+    put_user(node, "a/", "kv", ["read"])
+    link = Link(node)
+    until(guarded, link, 'auth ada "correct horse battery"', "OK")
+    assert link.ask("script exists a") == [0]
+    ada = redis.Redis(port=node.resp, username="ada", password="correct horse battery")
+    root = redis.Redis(port=node.resp, password=ROOT)
+    comment = " --" + "x" * 1_000_000
+    with pytest.raises(redis.OutOfMemoryError, match="8 MiB"):
+        for number in range(70):
+            ada.script_load(f"return {number}{comment}")
+    assert root.evalsha(root.script_load(f"return 100{comment}"), 0) == 100
+    assert ada.eval(f"return 101{comment}", 0) == 101
+    root.script_flush()
+    assert ada.evalsha(ada.script_load(f"return 102{comment}"), 0) == 102
+    for command in ("function list withcode", "function dump"):
+        assert str(link.ask(command)).startswith("-NOPERM"), command
+
+
+def test_channels_have_the_rights_of_keys(guarded):
+    node = guarded.nodes[1]
+    put_user(node, "app/")
+    root, ada, cache = Link(node, f"auth {ROOT}"), Link(node), Link(node)
+    assert ada.ask("sentinel masters").startswith("-NOAUTH")
+    for link in (ada, cache):
+        until(guarded, link, 'auth ada "correct horse battery"', "OK")
+    for command in ("subscribe app/a b", "psubscribe ap*", "config set pops once"):
+        assert ada.ask(command).startswith("-NOPERM"), command
+    assert "not exist" in cache.ask(f"client tracking on redirect {root.ask('client id')}")
+    cache.ask("hello 3")
+    cache.ask("client tracking on bcast")
+    root.ask("mset {app/}secret 1 app/{app/} 1")
+    assert cache.read() == ["invalidate", ["app/{app/}"]]
+    login = {"username": "ada", "password": "correct horse battery"}
+    found = redis.sentinel.Sentinel([("127.0.0.1", node.resp)], sentinel_kwargs=login, **login)
+    assert found.master_for("mymaster").get("app/{app/}") == b"1"
+    assert ada.ask("psubscribe app/*") == ["psubscribe", "app/*", 1]
+    assert ada.ask("subscribe +switch-master") == ["subscribe", "+switch-master", 2]
+    put_user(node, "other/")
+    ada.read_to_the_end()
 
 
 @pytest.mark.parametrize("the_last_leads", [True, False])

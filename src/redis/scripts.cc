@@ -3,6 +3,7 @@
 //
 //   Shelf::kScripts     `s` hash -> age u64, source. The age is 0 after SCRIPT LOAD: that one stays
 //                       `a` age u64 -> hash
+//                       `u` user -> the bytes that count against kUserBytesMax, u64
 //   Shelf::kFunctions   `l` library -> the words of its command `_library`
 //                       `f` function in lower case -> flags u8, name as bytes, library
 //   both                `b` -> the bytes that count against kShelfBytesMax, u64
@@ -17,6 +18,9 @@ namespace quorate::redis {
 namespace {
 
 constexpr uint64_t kShelfBytesMax = 64 * 1024 * 1024;
+// The scripts that a user may load who may not write all keys. Only SCRIPT FLUSH removes them, so
+// such a user must not be able to take all the room.
+constexpr uint64_t kUserBytesMax = 8 * 1024 * 1024;
 // Each script or function counts so much more, which bounds their number.
 constexpr uint64_t kShelfItemBytes = 256;
 constexpr size_t kHashDigits = 40;
@@ -199,12 +203,19 @@ void erase_script(Call& call, const std::string& hash) {
   }
 }
 
-// _script hash source eval|load
+// _script hash source eval|load [user]
 void put_script(Call& call) {
   Call::require(call[1].size() == kHashDigits, kSyntaxError);
   erase_script(call, std::string(call[1]));
   const Rows ages(call, Shelf::kScripts, "a");
   const uint64_t bytes = kAgeBytes + call[2].size() + kShelfItemBytes;
+  if (call.size() > 4) {
+    const Rows users(call, Shelf::kScripts, "u");
+    const uint64_t sum = read_big_endian(users.find(call[4]).value_or("")) + bytes;
+    Call::require(sum <= kUserBytesMax,
+                  "OOM a user who may not write all keys can load at most 8 MiB of scripts");
+    users.put(call[4], eight_bytes(sum));
+  }
   for (uint64_t added = bytes; account(call, Shelf::kScripts, added, 0) > kShelfBytesMax;) {
     const Rows::Cursor oldest = ages.first();
     Call::require(oldest.valid(), kShelfIsFull);
@@ -228,7 +239,11 @@ void load_script(Call& call) {
     std::string_view code = call[2];
     take_flags(code);
     interpreter_of(call).compile(call, {hash, code});
-    must_change(call, {"_script", hash, call[2], "load"});
+    Texts words = {"_script", hash, call[2], "load"};
+    if (const Access& access = call.session.access; !access.may(rights::kWrite, {})) {
+      words.push_back(access.user);
+    }
+    must_change(call, words);
   }
   call.reply.bulk(hash);
 }
@@ -494,14 +509,14 @@ constexpr Command kScriptSubcommands[] = {
 constexpr Command kFunctionSubcommands[] = {
     {"delete", 3, kManages | kAllKeys, kNoKey, "scripting", "7.0.0", "Removes a library.",
      delete_library},
-    {"dump", 2, kNoScript, kNoKey, "scripting", "7.0.0", "Returns all libraries, for RESTORE.",
-     dump_libraries},
+    {"dump", 2, kNoScript | kAllKeys, kNoKey, "scripting", "7.0.0",
+     "Returns all libraries, for RESTORE.", dump_libraries},
     {"flush", -2, kManages | kAllKeys, kNoKey, "scripting", "7.0.0", "Removes all libraries.",
      flush_sources<Shelf::kFunctions>},
     {"help", 2, kStale, kNoKey, "scripting", "7.0.0", "Shows this text.", help_function},
     {"kill", 2, kNoScript | kAllowBusy, kNoKey, "scripting", "7.0.0",
      "Stops the running function, and undoes it.", kill_nothing},
-    {"list", -2, kNoScript, kNoKey, "scripting", "7.0.0", "Describes the libraries.",
+    {"list", -2, kNoScript | kAllKeys, kNoKey, "scripting", "7.0.0", "Describes the libraries.",
      list_libraries},
     {"load", -3, kManages | kAllKeys | kTried, kNoKey, "scripting", "7.0.0",
      "Stores a library of functions.", load_library},
@@ -525,7 +540,7 @@ constexpr Command kScriptCommands[] = {
      kScriptSubcommands},
     {"function", -2, 0, kNoKey, "scripting", "7.0.0", "Manages libraries of functions.", nullptr,
      kFunctionSubcommands},
-    {"_script", 4, kInternal | kMayReplicate, kNoKey, "scripting", "", "", put_script},
+    {"_script", -4, kInternal | kMayReplicate, kNoKey, "scripting", "", "", put_script},
     {"_no_libraries", 1, kInternal | kMayReplicate, kNoKey, "scripting", "", "", erase_libraries},
     {"_library", -7, kInternal | kMayReplicate, kNoKey, "scripting", "", "", put_library},
 };

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The part of the Api for the commands of Redis: their rights, and their way to a group.
+#include <algorithm>
 #include <utility>
 
 #include "service/kv/api.h"
@@ -20,14 +21,15 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
   if ((command.flags & redis::kAllKeys) != 0) {
     uses.push_back({"", command.may_change() ? rights::kWrite : rights::kRead});
   }
-  // A script checks each of its commands, but a stranger must not even occupy the group with it.
-  const bool is_stranger = (command.may_change() || (command.flags & redis::kTried) != 0) &&
-                           caller->grants_in(place).empty();
   for (const redis::KeyUse& use : uses) {
     if (use.rights != 0 && !caller->may(use.rights, place, use.key)) {
       return not_permitted(*caller, command.name, use.key);
     }
   }
+  // Every command needs some grant in the keyspace. A right to a key has already shown one.
+  const bool is_stranger =
+      std::ranges::all_of(uses, [](const redis::KeyUse& use) { return use.rights == 0; }) &&
+      caller->grants_in(place).empty();
   return is_stranger ? not_permitted(*caller, command.name, "") : Status::success();
 }
 
