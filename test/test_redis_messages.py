@@ -172,6 +172,20 @@ def test_notifications_are_a_setting_of_the_keyspace(shared):
     assert first.ask('config set notify-keyspace-events ""') == "OK"
 
 
+def test_a_large_write_disconnects_no_subscriber(shared):
+    links = [Link(node, "subscribe {big}") for node in shared.running()]
+    client = redis.Redis(port=shared.running()[0].resp)
+    for _ in range(7):
+        client.rpush("{big}list", bytes(8_000_000))
+    pipeline = client.pipeline().publish("{big}", "before").copy("{big}list", "{big}copy")
+    assert pipeline.execute() == [len(links), True]
+    client.delete("{big}list", "{big}copy")
+    assert client.publish("{big}", "after") == len(links)
+    for link in links:
+        assert [link.read()[2], link.read()[2]] == ["before", "after"]
+        link.close()
+
+
 def test_a_subscriber_that_does_not_read_is_disconnected(shared):
     slow = Link(shared.nodes[1], "subscribe flood")
     sender = redis.Redis(port=shared.nodes[1].resp, socket_timeout=60)

@@ -351,6 +351,9 @@ Status Assembly::open_resp() {
     return edge::resp::ProcessFigures{usage.resident_bytes, usage.user, usage.system,
                                       memory_->bytes_max()};
   };
+  options.on_subscribers_dropped = [this](size_t count, std::string_view why) {
+    log_.warning("subscribers", {{"disconnected", count}, {"why", why}});
+  };
   options.gate = gate_.get();
   resp_topology_ =
       std::make_unique<RespTopology>(*node_, *placement_, resp_address(), siblings_of(config_));

@@ -18,9 +18,11 @@ constexpr uint8_t kPreviousIsPacked = 4;
 constexpr uint8_t kEnds = 8;
 constexpr uint8_t kBegins = 16;
 constexpr unsigned kTypeShift = 5;
+// In the byte of the kind: the number of revisions that are left out before the change follows.
+constexpr uint8_t kSkips = 128;
 
 // All of an entry but its strings: a tag, its kind, numbers, and an end.
-constexpr size_t kFieldsBytesMax = 2 + 8 * 10 + sizeof(uint64_t);
+constexpr size_t kFieldsBytesMax = 2 + 9 * 10 + sizeof(uint64_t);
 
 // Writes where there is room for whatever comes.
 class Pen {
@@ -79,7 +81,7 @@ char* History::Bytes::open_end(size_t room) {
 
 // A change without its revision, which follows from its place in the block; and with its distance
 // in time from the one before.
-void History::write(const Entry& entry, bool begins, Stamp before, Bytes& out) {
+void History::write(const Entry& entry, bool begins, uint64_t skipped, Stamp before, Bytes& out) {
   const Change& change = entry.change;
   const bool has_end = entry.expires != Stamp::never();
   unsigned tag = static_cast<unsigned>(change.type) << kTypeShift;
@@ -91,7 +93,10 @@ void History::write(const Entry& entry, bool begins, Stamp before, Bytes& out) {
   Pen pen(out.open_end(kFieldsBytesMax + change.key.size() + change.value.size() +
                        change.previous.size()));
   pen.u8(static_cast<uint8_t>(tag));
-  pen.u8(static_cast<uint8_t>(change.kind));
+  pen.u8(static_cast<uint8_t>(static_cast<uint8_t>(change.kind) | (skipped > 0 ? kSkips : 0)));
+  if (skipped > 0) {
+    pen.varint(skipped);
+  }
   write_signed(pen, (entry.at - before).micros());
   pen.varint(entry.keyspace.value());
   pen.value(change.key, 0);
@@ -106,10 +111,12 @@ void History::write(const Entry& entry, bool begins, Stamp before, Bytes& out) {
   out.close_end(pen.end());
 }
 
-History::Entry History::read_one(Reader& reader, Stamp before) {
+History::Entry History::read_one(Reader& reader, Revision last, Stamp before) {
   Entry entry;
   const uint8_t tag = reader.u8();
-  entry.change.kind = static_cast<Change::Kind>(reader.u8());
+  const uint8_t kind = reader.u8();
+  entry.change.kind = static_cast<Change::Kind>(kind & ~kSkips);
+  entry.change.revision = Revision(last.value() + 1 + ((kind & kSkips) != 0 ? reader.varint() : 0));
   entry.change.type = static_cast<redis::Type>(tag >> kTypeShift);
   entry.begins = (tag & kBegins) != 0;
   entry.change.had_previous = (tag & kHadPrevious) != 0;
@@ -135,7 +142,7 @@ History::Entry History::read_one(Reader& reader, Stamp before) {
 }
 
 void History::append(const Entry& entry) {
-  ASSERT(entry.change.revision == end_.next());
+  ASSERT(entry.change.revision > end_);
   if (entry.change.previous.size() > previous_left_) {
     Entry shorter = entry;
     shorter.change.previous = {};
@@ -150,7 +157,8 @@ void History::append(const Entry& entry) {
   }
   Block& block = blocks_.back();
   const size_t before = block.bytes.view().size();
-  write(entry, std::exchange(begins_, false), last_, block.bytes);
+  const uint64_t skipped = entry.change.revision.value() - end_.value() - 1;
+  write(entry, std::exchange(begins_, false), skipped, last_, block.bytes);
   const size_t size = block.bytes.view().size() - before;
   const size_t counted = std::min(size, countable_left_);
   countable_left_ -= counted;
@@ -218,9 +226,9 @@ void History::visit(Revision after, const std::function<bool(Entry&)>& see) cons
     Revision revision = block->before;
     Stamp at = block->begin;
     while (reader.left() > 0) {
-      Entry entry = read_one(reader, at);
+      Entry entry = read_one(reader, revision, at);
       at = entry.at;
-      entry.change.revision = ++revision;
+      revision = entry.change.revision;
       if (revision > after && !see(entry)) {
         return;
       }

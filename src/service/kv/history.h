@@ -86,7 +86,7 @@ class History {
     countable_left_ = kCommandCountedMax;
     begins_ = true;
   }
-  // Before: revisions grow by one.
+  // Before: revisions grow. They may leave out the changes that this history is not for.
   void append(const Entry& entry);
   // A position to which the history can return, if a command is undone.
   struct Mark {
@@ -157,8 +157,8 @@ class History {
   static constexpr size_t kBlockBytes = 64 * 1024;
   static constexpr size_t kUsualBytes = 192;  // of an entry
 
-  static void write(const Entry& entry, bool begins, Stamp before, Bytes& out);
-  [[nodiscard]] static Entry read_one(Reader& reader, Stamp before);
+  static void write(const Entry& entry, bool begins, uint64_t skipped, Stamp before, Bytes& out);
+  [[nodiscard]] static Entry read_one(Reader& reader, Revision last, Stamp before);
   void make_room();
 
   const size_t counted_max_;

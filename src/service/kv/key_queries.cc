@@ -139,10 +139,10 @@ Answer KeyQueries::answer(const Scan& scan, Stamp now) const {
 }
 
 // Checks that the history has all changes after a revision.
-Status KeyQueries::check_position(Revision after) const {
-  if (after < history().begin()) {
+Status KeyQueries::check_position(const History& source, Revision after) const {
+  if (after < source.begin()) {
     return Status(Code::kPreconditionFailed, "compacted: the history begins after revision " +
-                                                 std::to_string(history().begin().value()));
+                                                 std::to_string(source.begin().value()));
   }
   return after > revision()
              ? Status(Code::kInvalidArgument, "the group has not reached that revision")
@@ -150,8 +150,9 @@ Status KeyQueries::check_position(Revision after) const {
 }
 
 Answer KeyQueries::answer(const Changes& query, Stamp) const {
-  RETURN_IF_ERROR(check_position(
-      MUTANT(watch_ignores_compaction) ? std::max(query.after, history().begin()) : query.after));
+  RETURN_IF_ERROR(check_position(history(), MUTANT(watch_ignores_compaction)
+                                                ? std::max(query.after, history().begin())
+                                                : query.after));
   ChangeList list;
   history().read(query, list, unpacked_);
   list.through = MUTANT(watch_skips_what_is_left) ? revision() : list.through;
@@ -161,11 +162,12 @@ Answer KeyQueries::answer(const Changes& query, Stamp) const {
 }
 
 Answer KeyQueries::answer(const Trail& query, Stamp now) const {
-  RETURN_IF_ERROR(check_position(query.after));
+  const History& source = query.only_messages ? keys_.log().messages() : history();
+  RETURN_IF_ERROR(check_position(source, query.after));
   const uint64_t most = bounded(query.limit, limits::kScanItemsMax);
   Trailed trailed{.through = query.after, .revision = revision(), .at = now};
   PageRoom room(query.bytes_max);
-  history().visit(query.after, [&](History::Entry& entry) {
+  source.visit(query.after, [&](History::Entry& entry) {
     if (!trailed.entries.empty()) {
       trailed.entries.back().has_more = !entry.begins;
     }
@@ -186,6 +188,9 @@ Answer KeyQueries::answer(const Trail& query, Stamp now) const {
     trailed.entries.push_back({entry.keyspace, entry.change, entry.at, entry.expires});
     return true;
   });
+  if (trailed.through >= source.end()) {
+    trailed.through = revision();
+  }
   return trailed;
 }
 

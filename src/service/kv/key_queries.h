@@ -40,7 +40,7 @@ class KeyQueries {
   [[nodiscard]] Item shown(const KeyRecord& record, bool with_value) const;
   [[nodiscard]] Item dumped_item(const KeyRecord& record) const;
   [[nodiscard]] bool dump_changes(Stamp now, uint64_t bytes_max, Dumped& dumped) const;
-  [[nodiscard]] Status check_position(Revision after) const;
+  [[nodiscard]] Status check_position(const History& source, Revision after) const;
   [[nodiscard]] const History& history() const { return keys_.log().history(); }
   [[nodiscard]] Revision revision() const { return keys_.log().revision(); }
 

@@ -191,13 +191,16 @@ struct Trail {
   Revision after = {};
   uint64_t limit = 0;      // changes; 0: the greatest page
   uint64_t bytes_max = 0;  // as of Changes
-  // For the Redis clients of a node instead: changes of keys without their values, and messages.
+  // For the Redis clients of a node instead: changes of keys without their values, ...
   bool is_news = false;
+  // ... or, with both flags, the changes of ChangeLog::messages().
+  bool only_messages = false;
   static void fields(auto& self, auto& io) {
     io("after", self.after);
     io("limit", self.limit);
     io("bytes_max", self.bytes_max);
     io("is_news", self.is_news);
+    io("only_messages", self.only_messages);
   }
   bool operator==(const Trail&) const = default;
 };

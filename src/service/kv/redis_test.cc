@@ -173,6 +173,34 @@ TEST_F(KvRedis, the_subscriptions_of_a_silent_listener_go) {
   EXPECT_EQ(state().digest(), digest);
 }
 
+TEST_F(KvRedis, messages_outlast_large_writes_but_not_an_undo) {
+  rig_.checks_invariants = false;
+  rig_("_subscribe 7 c news 1");
+  const Revision before = state().revision();
+  rig_("publish news first");
+  const Revision first = state().revision();
+  for (int count = 0; count < 8; ++count) {
+    rig_("setrange large 8000000 x");
+  }
+  std::string commands;
+  redis::append_command(std::vector<std::string_view>{"publish", "news", "undone"}, commands);
+  redis::append_command(std::vector<std::string_view>{"set", "", "refused"}, commands);
+  rig_.apply(bytes_of(kv::Run{.kind = kv::Run::Kind::kAtomic, .commands = commands}));
+  rig_("publish news second");
+  const Revision second = state().revision();
+  rig_("set other value");
+  ASSERT_GT(state().history().begin(), first);
+
+  const Trail query{.after = before, .is_news = true, .only_messages = true};
+  const auto trailed = std::get<Trailed>(state().query(query, rig_.now));
+  ASSERT_EQ(trailed.entries.size(), 2u);
+  EXPECT_EQ(trailed.entries[0].change.value, "first");
+  EXPECT_EQ(trailed.entries[0].change.revision, first);
+  EXPECT_EQ(trailed.entries[1].change.value, "second");
+  EXPECT_EQ(trailed.entries[1].change.revision, second);
+  EXPECT_EQ(trailed.through, state().revision());
+}
+
 TEST_F(KvRedis, a_keyspace_that_evicts_keeps_the_keys_that_are_read) {
   rig_.checks_invariants = false;
   rig_.apply(bytes_of(SetKeyspace{.revision = 1, .keys_max = 100}));

@@ -227,8 +227,9 @@ void State::check_invariants() const {
 }
 
 size_t State::memory_bytes() const {
-  return table_.memory_bytes() + history().memory_bytes() + rows_.memory_bytes() +
-         keys_.memory_bytes() + key_commands_.memory_bytes() + redis_->memory_bytes();
+  return table_.memory_bytes() + history().memory_bytes() + messages().memory_bytes() +
+         rows_.memory_bytes() + keys_.memory_bytes() + key_commands_.memory_bytes() +
+         redis_->memory_bytes();
 }
 
 }  // namespace quorate::service::kv

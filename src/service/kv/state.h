@@ -92,6 +92,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   [[nodiscard]] Revision revision() const { return log_.revision(); }
   [[nodiscard]] const History& history() const { return log_.history(); }
+  [[nodiscard]] const History& messages() const { return log_.messages(); }
   // The usage of one keyspace: the same as the answer to Stats, without the values of the whole
   // group.
   [[nodiscard]] Usage usage(KeyspaceId keyspace) const { return spaces_.usage(keyspace); }

@@ -75,7 +75,8 @@ struct Context {
   Server& server;
   Table& table;
   Alive lifetime;
-  Feed feed{kv, clock, timer};
+  Feed feed{kv, clock, timer, Feed::Content::kKeys};
+  Feed message_feed{kv, clock, timer, Feed::Content::kMessages};
   Subscribers subscribers{*this};
   Tracking tracking{*this};
   Sentinel sentinel{*this};
@@ -89,6 +90,7 @@ struct Context {
   std::string host = "127.0.0.1";  // where it listens
   uint64_t process = 0;
   std::function<ProcessFigures()> process_figures;  // of it; may be empty
+  std::function<void(size_t count, std::string_view why)> on_subscribers_dropped;  // may be empty
   [[nodiscard]] uint64_t memory_limit() const {
     return process_figures ? process_figures().state_bytes_max : 0;
   }

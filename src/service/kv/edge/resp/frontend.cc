@@ -16,6 +16,7 @@ Frontend::Frontend(const Parts& parts, Options options)
   context_.version = std::move(options.version);
   context_.process = options.process;
   context_.process_figures = std::move(options.process_figures);
+  context_.on_subscribers_dropped = std::move(options.on_subscribers_dropped);
   context_.idle_timeout = options.server.idle_timeout;
   context_.gate = options.gate;
   context_.begun = parts.clock.now();

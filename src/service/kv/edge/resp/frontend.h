@@ -32,6 +32,8 @@ class Frontend {
     std::string version;
     uint64_t process = 0;
     std::function<ProcessFigures()> process_figures = {};  // empty: INFO does not show them
+    // Reports subscribers that were disconnected because they would have missed messages.
+    std::function<void(size_t count, std::string_view why)> on_subscribers_dropped = {};
   };
   Frontend(const Parts& parts, Options options);
   ~Frontend();

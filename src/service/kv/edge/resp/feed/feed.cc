@@ -121,18 +121,23 @@ void Feed::read(GroupId group) {
   const service::LocalRead here = kv_.proposer().read_here(group, service::ServiceId::kKv,
                                                            {service::Consistency::kEventual, {}});
   const kv::State* const state = service::typed<kv::State>(here.machine);
-  if (state == nullptr || state->history().begin() > after) {
+  if (state == nullptr || history_of(*state).begin() > after) {
     return ask_leader(group, after);
   }
   read_within(group, kCheckInterval);
   if (state->history().end() > after) {
-    read_replica(group, state->history(), after);
+    read_replica(group, *state, after);
   }
 }
 
 // The page is a copy, because a listener may run a command that changes the history.
-void Feed::read_replica(GroupId group, const kv::History& history, Revision after) {
-  kv::Trailed page{.through = after, .revision = history.end()};
+void Feed::read_replica(GroupId group, const kv::State& state, Revision after) {
+  const kv::History& history = history_of(state);
+  const Revision end = state.history().end();
+  if (history.end() <= after) {
+    return deliver(group, after, {.through = end, .revision = end});
+  }
+  kv::Trailed page{.through = after, .revision = end};
   std::deque<std::string> texts;
   kv::PageRoom room(kPageBytes);
   history.visit(after, [&](const kv::History::Entry& entry) {
@@ -163,21 +168,22 @@ void Feed::ask_leader(GroupId group, Revision after) {
   }
   const auto take = [this, group, after](const Result<kv::Trailed>& page, const service::Origin&) {
     if (page.status().code() == Code::kPreconditionFailed) {
-      return skip_lost(group);
+      return skip_lost(group, after);
     }
     if (page.ok()) {
       deliver(group, after, *page);
     }
     end_question(group, page.ok());
   };
-  kv_.trail(group, {after, kPageChanges, kPageBytes, true}, {.mode = service::kWithNotice},
-            lifetime_.guard(take));
+  kv_.trail(group, {after, kPageChanges, kPageBytes, true, only_messages_},
+            {.mode = service::kWithNotice}, lifetime_.guard(take));
 }
 
-void Feed::skip_lost(GroupId group) {
-  const auto take = [this, group](const Result<kv::Usage>& usage, const service::Origin&) {
+// The leader no longer has the changes after this revision.
+void Feed::skip_lost(GroupId group, Revision after) {
+  const auto take = [this, group, after](const Result<kv::Usage>& usage, const service::Origin&) {
     for (const std::unique_ptr<Follower>& follower : sources_[group].followers) {
-      if (usage.ok() && follower->after < usage->history_begin) {
+      if (usage.ok() && follower->after <= after) {
         follower->after = usage->revision;
         follower->has_gap = true;
       }

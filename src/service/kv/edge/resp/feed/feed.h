@@ -6,7 +6,7 @@
 // nobody follows costs nothing.
 //
 //   1. A listener gets the changes of a group in the order of their revisions: those of keys,
-//      without their values, messages, and kForgotten.
+//      without their values, or those of ChangeLog::messages().
 //   2. If changes are lost, it gets on_gap() instead, and then the changes after that moment.
 //   3. No callback runs inside a call of the Feed, and each may call it.
 #pragma once
@@ -19,6 +19,7 @@
 #include "env/timer.h"
 #include "service/kv/api.h"
 #include "service/kv/edge/resp/feed/alive.h"
+#include "service/kv/state.h"
 
 namespace quorate::edge::resp {
 
@@ -32,9 +33,11 @@ class Feed final : private service::AppliedListener {
     virtual void on_gap(GroupId) = 0;
   };
 
+  enum class Content : uint8_t { kKeys, kMessages };
+
   // All must outlive it.
-  Feed(service::kv::Api& kv, const env::Clock& clock, env::Timer& timer)
-      : kv_(kv), clock_(clock), timer_(timer) {}
+  Feed(service::kv::Api& kv, const env::Clock& clock, env::Timer& timer, Content content)
+      : kv_(kv), clock_(clock), timer_(timer), only_messages_(content == Content::kMessages) {}
   ~Feed() override;
 
   // The listener gets every change after the revision. If it has passed that revision already, it
@@ -68,9 +71,12 @@ class Feed final : private service::AppliedListener {
   void read(GroupId group);
   void read_soon(GroupId group);
   void read_within(GroupId group, Duration time);
-  void read_replica(GroupId group, const service::kv::History& history, Revision after);
+  void read_replica(GroupId group, const service::kv::State& state, Revision after);
+  [[nodiscard]] const service::kv::History& history_of(const service::kv::State& state) const {
+    return only_messages_ ? state.messages() : state.history();
+  }
   void ask_leader(GroupId group, Revision after);
-  void skip_lost(GroupId group);
+  void skip_lost(GroupId group, Revision after);
   void end_question(GroupId group, bool is_answered);
   void deliver(GroupId group, Revision after, const service::kv::Trailed& page);
   void report(GroupId group);
@@ -78,6 +84,7 @@ class Feed final : private service::AppliedListener {
   service::kv::Api& kv_;
   const env::Clock& clock_;
   env::Timer& timer_;
+  const bool only_messages_;
   std::map<GroupId, Source> sources_;  // never shrinks
   bool is_listening_ = false;
   Alive lifetime_;

@@ -37,7 +37,7 @@ Roll::Roll(Context& context, kv::KeyspaceId keyspace, OnMessage on_message)
 
 Roll::~Roll() {
   for (const auto& [group, at] : renewed_) {
-    context_.feed.leave(group, *this);
+    context_.message_feed.leave(group, *this);
   }
 }
 
@@ -80,8 +80,9 @@ void Roll::send_to(GroupId group) {
     } else if (!ran.ok() || ran->replies.find('-') != std::string_view::npos) {
       is_lost_ = true;
     } else {
-      context_.feed.reach(group, ran->revision, *this,
-                          [this, group, revision = ran->revision] { on_reached(group, revision); });
+      context_.message_feed.reach(
+          group, ran->revision, *this,
+          [this, group, revision = ran->revision] { on_reached(group, revision); });
     }
   };
   const kv::Run run = {

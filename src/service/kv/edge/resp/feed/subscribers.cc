@@ -59,6 +59,12 @@ void push_bytes(Connection& connection, std::string_view bytes) {
   connection.push([bytes](Reply& reply) { reply.out().append(bytes); });
 }
 
+void report_dropped(const Context& context, size_t count, std::string_view why) {
+  if (count > 0 && context.on_subscribers_dropped) {
+    context.on_subscribers_dropped(count, why);
+  }
+}
+
 }  // namespace
 
 // ---- commands -----------------------------------------------------------------------------------
@@ -283,6 +289,7 @@ void Subscribers::send(Client& client, const std::string& key, GroupId group,
   const size_t size = sizeof(Held) + key.size() + message.key.size() + message.value.size();
   const size_t wanted = size + (pending == nullptr ? 0 : pending->held_bytes);
   if (connection.output_bytes() + wanted > kUnreadBytesMax || !connection.has_room_for(wanted)) {
+    report_dropped(context_, 1, "the client does not read its messages");
     return disconnect(client);
   }
   const auto write = [&, kind = kind_of(key)](Reply& reply) {
@@ -344,6 +351,11 @@ void Subscribers::beat() {
     const bool is_idle = audience.topics.empty() && (roll == nullptr || roll->batches() == 0);
     if (is_idle || (roll != nullptr && roll->is_lost())) {
       over.push_back(keyspace);
+      const auto is_affected = [lost = keyspace](const auto& entry) {
+        return entry.second.keyspace == lost && !entry.second.topics.empty();
+      };
+      report_dropped(context_, static_cast<size_t>(std::ranges::count_if(members_, is_affected)),
+                     "this node has missed messages or reaches no leader, or the keyspace is gone");
     }
   }
   std::ranges::for_each(over, [this](kv::KeyspaceId keyspace) { dismiss(keyspace, nullptr); });
