@@ -172,6 +172,27 @@ def test_notifications_are_a_setting_of_the_keyspace(shared):
     assert first.ask('config set notify-keyspace-events ""') == "OK"
 
 
+def test_a_script_or_a_transaction_publishes_only_in_the_partition_of_the_channel(shared):
+    link = Link(shared.running()[1], "subscribe ordered")
+    client = redis.Redis(port=shared.running()[0].resp)
+    script = "redis.call('set', KEYS[1], 1) return redis.pcall('publish', 'ordered', KEYS[1])"
+    ways = {"only publish": lambda key: client.eval(script, 1, key),
+            "hash to the same slot":
+            lambda key: client.pipeline().set(key, 1).publish("ordered", key).execute()}
+    for error, send in ways.items():
+        keys = [f"{error} {number}" for number in range(40)]
+        for key in keys:
+            try:
+                send(key)
+                assert link.read() == ["message", "ordered", key]
+            except redis.ResponseError as refusal:
+                assert error in str(refusal)
+        assert 0 < sum(client.delete(key) for key in keys) < len(keys)
+        send("{ordered}key")
+        assert link.read() == ["message", "ordered", "{ordered}key"]
+    link.close()
+
+
 def test_a_large_write_disconnects_no_subscriber(shared):
     links = [Link(node, "subscribe {big}") for node in shared.running()]
     client = redis.Redis(port=shared.running()[0].resp)

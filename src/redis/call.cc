@@ -32,6 +32,9 @@ constexpr char kTooMuchMemory[] =
 constexpr std::string_view kEmptyKey = "ERR a key must not be empty";
 constexpr std::string_view kSeveralPartitions =
     "ERR this keyspace has several partitions, and a script only sees one of them";
+constexpr std::string_view kForeignChannel =
+    "ERR this keyspace has several partitions, and a script can only publish to the channels of "
+    "its own; give the channel the hash tag of its keys";
 
 // The error as a status if it is one of Session::limit; otherwise ok. A command that refuses what
 // Redis accepts must begin its error with one of these words.
@@ -42,7 +45,7 @@ Status limit_in(std::string_view error) {
       return Status(code, std::string(error.substr(end + 1)));
     }
   }
-  return error == kEmptyKey || error == kSeveralPartitions
+  return error == kEmptyKey || error == kSeveralPartitions || error == kForeignChannel
              ? Status(Code::kInvalidArgument, std::string(error.substr(end + 1)))
              : Status();
 }
@@ -147,9 +150,16 @@ std::string_view fault_of_access(const Access& access, const Command& command,
     if (!access.may(use.rights, use.key)) {
       return kNoRight;
     }
-    if (!access.has_all_slots() && command.group != kMessageGroup &&
-        (slot_of(use.key) < access.first_slot || slot_of(use.key) >= access.end_slot)) {
+    if (access.has_all_slots() ||
+        (slot_of(use.key) >= access.first_slot && slot_of(use.key) < access.end_slot)) {
+      continue;
+    }
+    if (command.group != kMessageGroup) {
       return "ERR Script attempted to access a non local key in a cluster node";
+    }
+    // In another partition, the message could overtake earlier ones of its channel.
+    if (command.may_change()) {
+      return kForeignChannel;
     }
   }
   return {};

@@ -16,7 +16,7 @@
 
 namespace quorate::redis {
 
-// The group of the commands whose "keys" are channels: those have rights, but belong to no slot.
+// The group of the commands whose "keys" are channels: those need a slot only to publish.
 inline constexpr std::string_view kMessageGroup = "pubsub";
 
 enum class Subscription : char { kChannel = 'c', kPattern = 'p', kShard = 's' };

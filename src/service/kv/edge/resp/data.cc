@@ -57,7 +57,8 @@ std::string Client::fault_of(const redis::Command& command, Arguments arguments)
   return {};
 }
 
-// A channel belongs to no group, but its messages keep their order if they use the same one.
+// The messages of a channel keep their order because all go through the group of its slot. Any
+// group can count its subscribers.
 bool Client::add_route(const redis::Command& command, Arguments arguments, Route& route) {
   uses_.clear();
   command.add_keys(arguments, uses_);
@@ -65,7 +66,7 @@ bool Client::add_route(const redis::Command& command, Arguments arguments, Route
     route = {.group = only, .slot = 0, .has_keys = true};
     return true;
   }
-  const bool has_channels = command.group == redis::kMessageGroup;
+  const bool has_channels = command.group == redis::kMessageGroup && !command.may_change();
   for (const redis::KeyUse& use : uses_) {
     const uint16_t slot = slot_of(use.key);
     const GroupId group = context_.kv.group_of_slot(keyspace_, slot);
