@@ -17,11 +17,19 @@ SECONDS_MAX = 10
 EXTRA_BYTES_MAX = 1 << 30
 MILLION = 1_000_000
 LONG_NAME = "n" * 4096
+ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
 
 
 @pytest.fixture
 def single(directory, keep):
-    with Cluster(directory, count=1, settings=STEADY) as made:
+    with Cluster(directory, count=1, settings=ONE_PARTITION) as made:
+        yield made.start()
+        keep(made)
+
+
+@pytest.fixture
+def three(directory, keep):
+    with Cluster(directory, settings=ONE_PARTITION) as made:
         yield made.start()
         keep(made)
 
@@ -159,18 +167,18 @@ def test_a_request_for_hours_is_refused(single, bomb):
     expect_refusal(single, bomb, timed=True)
 
 
-def test_all_replicas_refuse_alike_and_again_after_a_restart(steady):
-    client = client_of(steady.running()[0])
+def test_all_replicas_refuse_alike_and_again_after_a_restart(three):
+    client = client_of(three.running()[0])
     client.set("t", "0" * 11_400)
     with pytest.raises(redis.ResponseError, match="TOOLARGE.*work"):
         client.execute_command("KV.TXN", "THEN", 3, "SET", "d", 1,
                                *["THEN", 4, "LCS", "t", "t", "LEN"] * 100)
-    steady.wait_caught_up()
-    node = steady.running()[0]
+    three.wait_caught_up()
+    node = three.running()[0]
     node.kill()
     node.start()
-    steady.wait_healthy()
-    steady.wait_caught_up()
+    three.wait_healthy()
+    three.wait_caught_up()
     assert not client_of(node).exists("d")
 
 
