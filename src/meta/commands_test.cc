@@ -25,12 +25,12 @@ Group group() {
   group.id = GroupId(3);
   group.slot_begin = 100;
   group.slot_end = 16384;
-  group.birth = {{NodeId(1), Role::kVoter}, {NodeId(2), Role::kWitness}};
-  group.wanted = {{NodeId(4), Role::kVoter}};
+  group.birth = {NodeId(1), NodeId(2)};
+  group.wanted = {NodeId(4)};
   group.learners = {NodeId(7)};
   group.preferred = NodeId(4);
   group.epoch = 9;
-  group.reported = {Term(5), NodeId(1), Index(77), {{NodeId(1)}, {NodeId(2)}, {NodeId(3)}, {}}};
+  group.reported = {Term(5), NodeId(1), Index(77), {{NodeId(1)}, {NodeId(2)}, {NodeId(3)}}};
   return group;
 }
 

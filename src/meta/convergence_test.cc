@@ -45,10 +45,10 @@ class Cluster {
     apply(bootstrap);
     for (const Group& group : map().groups) {
       ModelGroup model;
-      for (const Replica& replica : group.birth) {
-        model.config.voters.push_back(replica.node);
-        model.caught_up.insert(replica.node);
-        local_[replica.node].insert(group.id);
+      for (const NodeId replica : group.birth) {
+        model.config.voters.push_back(replica);
+        model.caught_up.insert(replica);
+        local_[replica].insert(group.id);
       }
       groups_.push_back(model);
     }
@@ -120,12 +120,8 @@ class Cluster {
   [[nodiscard]] std::string unfinished() const {
     for (const Group& group : map().groups) {
       const ModelGroup& model = groups_[group.id.value()];
-      std::vector<NodeId> wanted;
-      for (const Replica& replica : group.wanted) {
-        wanted.push_back(replica.node);
-      }
       const std::string name = "group " + std::to_string(group.id.value());
-      if (model.config.voters != wanted || model.config.learners != group.learners) {
+      if (model.config.voters != group.wanted || model.config.learners != group.learners) {
         return name + " is not where it is wanted";
       }
       if (!group.preferred.none() && model.leader != group.preferred) {
@@ -142,7 +138,7 @@ class Cluster {
       if (node.state != NodeState::kRemoved && is_up(node.id)) {
         std::set<GroupId> wanted;
         for (const Group& group : map().groups) {
-          if (find_replica(group.wanted, node.id) != nullptr || contains(group.learners, node.id)) {
+          if (contains(group.wanted, node.id) || contains(group.learners, node.id)) {
             wanted.insert(group.id);
           }
         }

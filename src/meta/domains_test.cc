@@ -40,8 +40,8 @@ size_t stopped_by_worst(const Map& map, std::string Site::*domain) {
   std::map<std::string, size_t> stopped = {{"", 0}};
   for (const Group& group : map.groups) {
     std::map<std::string, size_t> voters;
-    for (const Replica& replica : group.wanted) {
-      ++voters[map.node(replica.node)->site.*domain];
+    for (const NodeId replica : group.wanted) {
+      ++voters[map.node(replica)->site.*domain];
     }
     for (const auto& [name, count] : voters) {
       stopped[name] += !name.empty() && 2 * count >= group.wanted.size() ? 1 : 0;
@@ -55,7 +55,7 @@ std::string loads_in(const Map& map, bool of_leaders) {
   std::string text;
   for (const Node& node : map.nodes) {
     const auto count = std::count_if(map.groups.begin() + 1, map.groups.end(), [&](const Group& g) {
-      return of_leaders ? g.preferred == node.id : find_replica(g.wanted, node.id) != nullptr;
+      return of_leaders ? g.preferred == node.id : contains(g.wanted, node.id);
     });
     text += (text.empty() ? "" : " ") + std::to_string(count);
   }
@@ -120,11 +120,11 @@ TEST(domains, an_evicted_node_that_returns_gets_its_share_back_unless_it_is_to_l
 void expect_within_limits(const PlacementRules& rules, const Placement& placement) {
   const Domains domains(rules.nodes, std::min<size_t>(rules.replication, rules.nodes.size()));
   std::vector<uint32_t> loads(rules.nodes.size());
-  for (const std::vector<Replica>& group : placement) {
+  for (const std::vector<NodeId>& group : placement) {
     std::vector<size_t> members;
-    for (const Replica& replica : group) {
+    for (const NodeId replica : group) {
       const auto node = static_cast<size_t>(
-          std::ranges::find(rules.nodes, replica.node, &Candidate::node) - rules.nodes.begin());
+          std::ranges::find(rules.nodes, replica, &Candidate::node) - rules.nodes.begin());
       EXPECT_TRUE(domains.admits(members, node));
       members.push_back(node);
       ++loads.at(node);

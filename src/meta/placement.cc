@@ -40,9 +40,9 @@ class ReplicaSpread {
         load_(nodes_),
         together_(nodes_) {
     for (size_t group = 0; group < groups_.size(); ++group) {
-      for (const Replica& replica : current[group]) {
-        if (const size_t node = position_of(rules.nodes, replica.node); node < nodes_) {
-          enter(group, node, replica.role);
+      for (const NodeId replica : current[group]) {
+        if (const size_t node = position_of(rules.nodes, replica); node < nodes_) {
+          enter(group, node);
         }
       }
     }
@@ -67,14 +67,10 @@ class ReplicaSpread {
     return placement_score(rules_.seed, group_at(group), rules_.nodes[node].node);
   }
   [[nodiscard]] bool holds(size_t group, size_t node) const {
-    return find_replica(groups_[group], rules_.nodes[node].node) != nullptr;
+    return contains(groups_[group], rules_.nodes[node].node);
   }
   [[nodiscard]] int64_t excess(size_t node) const {
     return static_cast<int64_t>(load_[node]) - static_cast<int64_t>(quota_[node]);
-  }
-  [[nodiscard]] bool has_witness(size_t group) const {
-    return std::any_of(groups_[group].begin(), groups_[group].end(),
-                       [](const Replica& replica) { return replica.role == Role::kWitness; });
   }
 
   // True if the limits of zones and hosts let the group have `node` in place of `giver`. The two
@@ -84,8 +80,8 @@ class ReplicaSpread {
       return true;
     }
     std::vector<size_t> others;
-    for (const Replica& replica : groups_[group]) {
-      others.push_back(position_of(rules_.nodes, replica.node));
+    for (const NodeId replica : groups_[group]) {
+      others.push_back(position_of(rules_.nodes, replica));
     }
     std::erase(others, giver);
     return domains_.admits(others, node);
@@ -107,25 +103,22 @@ class ReplicaSpread {
 
   void set_quotas() { quota_ = domains_.shares(static_cast<uint32_t>(groups_.size()), load_); }
 
-  void enter(size_t group, size_t node, Role role) {
+  void enter(size_t group, size_t node) {
     count_company(group, node, true);
-    groups_[group].push_back({rules_.nodes[node].node, role});
+    groups_[group].push_back(rules_.nodes[node].node);
     ++load_[node];
   }
 
-  Role leave(size_t group, size_t node) {
-    const Replica* replica = find_replica(groups_[group], rules_.nodes[node].node);
-    ASSERT(replica != nullptr);
-    const Role role = replica->role;
-    groups_[group].erase(groups_[group].begin() + (replica - groups_[group].data()));
+  void leave(size_t group, size_t node) {
+    const size_t erased = std::erase(groups_[group], rules_.nodes[node].node);
+    ASSERT(erased == 1);
     count_company(group, node, false);
     --load_[node];
-    return role;
   }
 
   void count_company(size_t group, size_t node, bool more) {
-    for (const Replica& replica : groups_[group]) {
-      const size_t other = position_of(rules_.nodes, replica.node);
+    for (const NodeId replica : groups_[group]) {
+      const size_t other = position_of(rules_.nodes, replica);
       together_.add(node, other, more);
       together_.add(other, node, more);
     }
@@ -140,16 +133,14 @@ class ReplicaSpread {
   }
 
   // The replica to remove, or nodes_ if there is none too many. Those in crowded zones and hosts go
-  // first, then those on the fullest nodes, and of these the lowest scores. A witness stays while
-  // there are three replicas, and is removed first below that.
+  // first, then those on the fullest nodes, and of these the lowest scores.
   [[nodiscard]] size_t surplus_of(size_t group) const {
-    const Role spared = replicas_ >= 3 ? Role::kWitness : Role::kVoter;
     size_t victim = nodes_;
-    std::tuple<bool, bool, int64_t, uint64_t> worst;
-    for (const Replica& replica : groups_[group]) {
-      const size_t node = position_of(rules_.nodes, replica.node);
+    std::tuple<bool, int64_t, uint64_t> worst;
+    for (const NodeId replica : groups_[group]) {
+      const size_t node = position_of(rules_.nodes, replica);
       const bool is_crowded = !admits(group, node, node);
-      const std::tuple rank(is_crowded, replica.role != spared, excess(node), ~score(group, node));
+      const std::tuple rank(is_crowded, excess(node), ~score(group, node));
       if ((is_crowded || groups_[group].size() > replicas_) && (victim == nodes_ || rank > worst)) {
         victim = node;
         worst = rank;
@@ -168,10 +159,7 @@ class ReplicaSpread {
             best = node;
           }
         }
-        const bool last = groups_[group].size() + 1 == replicas_;
-        const bool witness = rules_.witness && replicas_ >= 3 && last && !has_witness(group);
-        enter(group, best == nodes_ ? make_room(group) : best,
-              witness ? Role::kWitness : Role::kVoter);
+        enter(group, best == nodes_ ? make_room(group) : best);
       }
     }
   }
@@ -204,7 +192,8 @@ class ReplicaSpread {
       for (const auto& [unused, group] : offers) {
         const size_t giver = fullest(group, taker);
         if (excess(taker) < 0 && giver < nodes_) {
-          enter(group, taker, leave(group, giver));
+          leave(group, giver);
+          enter(group, taker);
         }
       }
     }
@@ -214,8 +203,8 @@ class ReplicaSpread {
   // none.
   [[nodiscard]] size_t fullest(size_t group, size_t taker) const {
     size_t found = nodes_;
-    for (const Replica& replica : groups_[group]) {
-      const size_t node = position_of(rules_.nodes, replica.node);
+    for (const NodeId replica : groups_[group]) {
+      const size_t node = position_of(rules_.nodes, replica);
       if (excess(node) > 0 && may_move(group, node, taker) &&
           (found == nodes_ || excess(node) > excess(found))) {
         found = node;
@@ -253,7 +242,8 @@ class ReplicaSpread {
       }
     }
     ASSERT(best < groups_.size());
-    enter(best, taker, leave(best, giver));
+    leave(best, giver);
+    enter(best, taker);
   }
 
   const PlacementRules& rules_;
@@ -316,12 +306,12 @@ class LeaderSpread {
   [[nodiscard]] int64_t excess(size_t node) const {
     return static_cast<int64_t>(load_[node]) - static_cast<int64_t>(quota_[node]);
   }
-  [[nodiscard]] std::vector<size_t> choices_of(const std::vector<Replica>& replicas) const {
+  [[nodiscard]] std::vector<size_t> choices_of(const std::vector<NodeId>& replicas) const {
     std::vector<size_t> choices;
     size_t rank = SIZE_MAX;
-    for (const Replica& replica : replicas) {
-      const size_t node = position_of(rules_.nodes, replica.node);
-      if (node < nodes_ && replica.role == Role::kVoter && rules_.nodes[node].may_lead) {
+    for (const NodeId replica : replicas) {
+      const size_t node = position_of(rules_.nodes, replica);
+      if (node < nodes_ && rules_.nodes[node].may_lead) {
         choices.push_back(node);
         rank = std::min(rank, rules_.nodes[node].leader_rank);
       }

@@ -35,11 +35,10 @@ struct Candidate {
 struct PlacementRules {
   uint64_t seed = 0;  // of the cluster: two clusters place differently
   uint32_t replication = 3;
-  bool witness = false;
   std::vector<Candidate> nodes;  // sorted by node, not empty
 };
 
-using Placement = std::vector<std::vector<Replica>>;  // by group, each sorted by node
+using Placement = std::vector<std::vector<NodeId>>;  // by group, each sorted by node
 
 [[nodiscard]] uint64_t placement_score(uint64_t seed, GroupId group, NodeId node);
 

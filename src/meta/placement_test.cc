@@ -38,8 +38,8 @@ std::map<uint32_t, int> loads(const PlacementRules& rules, const Placement& plac
     count[node.node.value()] = 0;
   }
   for (const auto& group : placement) {
-    for (const Replica& replica : group) {
-      ++count[replica.node.value()];
+    for (const NodeId replica : group) {
+      ++count[replica.value()];
     }
   }
   return count;
@@ -72,8 +72,8 @@ int spread(const std::map<uint32_t, int>& count) {
 int moved(const Placement& before, const Placement& after) {
   int count = 0;
   for (size_t group = 0; group < after.size(); ++group) {
-    for (const Replica& replica : after[group]) {
-      count += group < before.size() && find_replica(before[group], replica.node) ? 0 : 1;
+    for (const NodeId replica : after[group]) {
+      count += group < before.size() && contains(before[group], replica) ? 0 : 1;
     }
   }
   return count;
@@ -91,7 +91,7 @@ void check(const PlacementRules& rules, const Placement& placement) {
   for (const auto& group : placement) {
     ASSERT_EQ(group.size(), std::min<size_t>(rules.replication, rules.nodes.size()));
     for (size_t i = 1; i < group.size(); ++i) {
-      ASSERT_LT(group[i - 1].node, group[i].node) << "sorted, each node once";
+      ASSERT_LT(group[i - 1], group[i]) << "sorted, each node once";
     }
   }
 }
@@ -211,46 +211,6 @@ TEST(placement, quotas_are_shares_rounded_to_who_holds_more_then_to_who_lost_mos
       claims.push_back({weight, row.cap, row.held[claims.size()]});
     }
     EXPECT_EQ(quotas(claims, row.total), row.quota);
-  }
-}
-
-TEST(placement, each_group_has_one_witness_which_moves_as_one) {
-  PlacementRules rules = rules_for({1, 2, 3, 4});
-  rules.witness = true;
-  const Placement before = place(rules, Placement(40));
-  PlacementRules more = rules_for({1, 2, 3, 4, 5});
-  more.witness = true;
-  const Placement after = place(more, before);
-  for (const Placement* placement : {&before, &after}) {
-    for (const auto& group : *placement) {
-      EXPECT_EQ(std::count_if(group.begin(), group.end(),
-                              [](const Replica& r) { return r.role == Role::kWitness; }),
-                1);
-    }
-  }
-  for (size_t group = 0; group < after.size(); ++group) {
-    for (const Replica& replica : after[group]) {
-      const Replica* old = find_replica(before[group], replica.node);
-      EXPECT_TRUE(old == nullptr || old->role == replica.role) << "a role never changes in place";
-    }
-  }
-  for (size_t group = 0; group < after.size(); ++group) {
-    const NodeId leader = spread_leaders(more, after, {})[group];
-    EXPECT_EQ(find_replica(after[group], leader)->role, Role::kVoter);
-  }
-}
-
-TEST(placement, two_nodes_have_no_witness_and_a_cut_to_two_lets_the_witness_go) {
-  PlacementRules rules = rules_for({1, 2, 3});
-  rules.witness = true;
-  const Placement three = place(rules, Placement(9));
-  rules.replication = 2;
-  for (const Placement& placement : {place(rules, Placement(9)), place(rules, three)}) {
-    for (const auto& group : placement) {
-      for (const Replica& replica : group) {
-        EXPECT_EQ(replica.role, Role::kVoter);
-      }
-    }
   }
 }
 

@@ -17,13 +17,13 @@ size_t majority(size_t voters) { return voters / 2 + 1; }
 class Planner {
  public:
   Planner(const Group& group, const LeaderView& view) : group_(group), view_(view) {
-    for (const Replica& replica : group.wanted) {
-      if (!votes(replica.node)) {
+    for (const NodeId replica : group.wanted) {
+      if (!votes(replica)) {
         missing_.push_back(replica);
       }
     }
     for (const NodeId voter : view.config.voters) {
-      if (find_replica(group.wanted, voter) == nullptr) {
+      if (!contains(group.wanted, voter)) {
         leaving_.push_back(voter);
       }
     }
@@ -75,9 +75,7 @@ class Planner {
     const PeerState* state = peer(node);
     return live(node) && (state == nullptr || !state->doubted);
   }
-  [[nodiscard]] bool can_lead(NodeId node) const {
-    return votes(node) && caught_up(node) && !contains(view_.config.witnesses, node);
-  }
+  [[nodiscard]] bool can_lead(NodeId node) const { return votes(node) && caught_up(node); }
   [[nodiscard]] bool quorum_votes(const std::vector<NodeId>& voters) const {
     const auto votes = std::count_if(voters.begin(), voters.end(),
                                      [this](NodeId node) { return would_vote(node); });
@@ -93,14 +91,14 @@ class Planner {
         step.changes.push_back({MemberKind::kLearner, node});
       }
     };
-    for (const Replica& replica : missing_) {
-      add(replica.node);
+    for (const NodeId replica : missing_) {
+      add(replica);
     }
     for (const NodeId node : group_.learners) {
       add(node);
     }
     for (const NodeId node : view_.config.learners) {
-      if (find_replica(group_.wanted, node) == nullptr && !contains(group_.learners, node) &&
+      if (!contains(group_.wanted, node) && !contains(group_.learners, node) &&
           step.changes.size() < limits::kReplicasMax) {
         step.changes.push_back({MemberKind::kRemove, node});
       }
@@ -118,25 +116,25 @@ class Planner {
   // A voter that stays and could lead at once; the preferred one if possible.
   [[nodiscard]] NodeId find_heir() const {
     NodeId heir;
-    for (const Replica& replica : group_.wanted) {
-      if (replica.node != view_.self && can_lead(replica.node) &&
-          (heir.none() || replica.node == group_.preferred)) {
-        heir = replica.node;
+    for (const NodeId replica : group_.wanted) {
+      if (replica != view_.self && can_lead(replica) &&
+          (heir.none() || replica == group_.preferred)) {
+        heir = replica;
       }
     }
     return heir;
   }
 
   [[nodiscard]] Step swap() const {
-    std::vector<Replica> entering;
+    std::vector<NodeId> entering;
     Reason obstacle = Reason::kAsWanted;
-    for (const Replica& replica : missing_) {
-      if (learns(replica.node) && caught_up(replica.node)) {
+    for (const NodeId replica : missing_) {
+      if (learns(replica) && caught_up(replica)) {
         entering.push_back(replica);
-      } else if (learns(replica.node) && live(replica.node)) {
+      } else if (learns(replica) && live(replica)) {
         return balance(Reason::kCatchingUp);  // one change for all is one joint phase less
       } else {
-        obstacle = live(replica.node) ? Reason::kNoTurn : Reason::kTargetDown;
+        obstacle = live(replica) ? Reason::kNoTurn : Reason::kTargetDown;
       }
     }
     const std::vector<NodeId> going = choose_going(entering.size());
@@ -151,11 +149,9 @@ class Planner {
     }
     std::vector<NodeId> after = view_.config.voters;
     Step step{StepKind::kChange, {}, NodeId(), Reason::kSwap};
-    for (const Replica& replica : entering) {
-      after.push_back(replica.node);
-      step.changes.push_back(
-          {replica.role == Role::kWitness ? MemberKind::kWitness : MemberKind::kVoter,
-           replica.node});
+    for (const NodeId replica : entering) {
+      after.push_back(replica);
+      step.changes.push_back({MemberKind::kVoter, replica});
     }
     for (const NodeId node : going) {
       std::erase(after, node);
@@ -190,20 +186,13 @@ class Planner {
 
   const Group& group_;
   const LeaderView& view_;
-  std::vector<Replica> missing_;  // wanted, and not voting yet
-  std::vector<NodeId> leaving_;   // voting, and not wanted
+  std::vector<NodeId> missing_;  // wanted, and not voting yet
+  std::vector<NodeId> leaving_;  // voting, and not wanted
 };
 
 // The members according to the meta group.
 std::vector<NodeId> known_voters(const Group& group) {
-  if (!group.reported.term.none()) {
-    return group.reported.members.voters;
-  }
-  std::vector<NodeId> voters;
-  for (const Replica& replica : group.birth) {
-    voters.push_back(replica.node);
-  }
-  return voters;
+  return group.reported.term.none() ? group.birth : group.reported.members.voters;
 }
 
 bool lives(const Map& map, NodeId node) {
@@ -220,16 +209,16 @@ std::vector<NodeId> movers(const Map& map, const Group& group) {
     return {};
   }
   std::vector<NodeId> nodes;
-  for (const Replica& replica : group.wanted) {
-    if (!contains(voters, replica.node) && lives(map, replica.node)) {
-      nodes.push_back(replica.node);
+  for (const NodeId replica : group.wanted) {
+    if (!contains(voters, replica) && lives(map, replica)) {
+      nodes.push_back(replica);
     }
   }
   if (nodes.empty()) {
     return {};
   }
   for (const NodeId voter : voters) {
-    if (find_replica(group.wanted, voter) == nullptr && lives(map, voter)) {
+    if (!contains(group.wanted, voter) && lives(map, voter)) {
       nodes.push_back(voter);
     }
   }
@@ -237,7 +226,7 @@ std::vector<NodeId> movers(const Map& map, const Group& group) {
 }
 
 bool wants(const Group& group, NodeId node) {
-  return find_replica(group.wanted, node) != nullptr || contains(group.learners, node);
+  return contains(group.wanted, node) || contains(group.learners, node);
 }
 
 }  // namespace
@@ -293,8 +282,8 @@ ReplicaWork replica_work(const Map& map, NodeId self, const std::vector<LocalRep
     }
     const bool here = at != local.end() && at->group == group.id;
     const Reported& reported = group.reported;
-    const bool member = reported.term.none() ? find_replica(group.birth, self) != nullptr
-                                             : names(reported.members, self);
+    const bool member =
+        reported.term.none() ? contains(group.birth, self) : names(reported.members, self);
     const bool needed = (member && !MUTANT(destroys_members)) || wants(group, self);
     if (needed && !here) {
       work.create.push_back(group.id);

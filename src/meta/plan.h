@@ -15,7 +15,7 @@
 //   2. no change is begun unless a majority of the old and of the new voters is alive, and would
 //      vote even after a restart;
 //   3. there are never fewer voters than the lesser of what was there and what is wanted;
-//   4. who leads does not leave, and a witness is never asked to lead;
+//   4. who leads does not leave;
 //   5. a replica is destroyed only when the group itself has said that it is no member.
 #pragma once
 
@@ -46,7 +46,7 @@ struct LeaderView {
 };
 
 // The same numbers as in raft::ChangeKind.
-enum class MemberKind : uint8_t { kVoter = 1, kLearner = 2, kRemove = 3, kWitness = 4 };
+enum class MemberKind : uint8_t { kVoter = 1, kLearner = 2, kRemove = 3 };
 
 struct MemberChange {
   MemberKind kind = MemberKind::kVoter;

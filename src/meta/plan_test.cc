@@ -18,21 +18,13 @@ std::vector<NodeId> nodes(const std::string& digits) {
   return out;
 }
 
-std::vector<Replica> voters(const std::string& digits, const std::string& witnesses = "") {
-  std::vector<Replica> out;
-  for (const NodeId node : nodes(digits)) {
-    out.push_back({node, contains(nodes(witnesses), node) ? Role::kWitness : Role::kVoter});
-  }
-  return out;
-}
-
 std::string say_step(const Step& step) {
   std::string out;
   if (step.kind == StepKind::kTransfer) {
     out = "transfer " + std::to_string(step.target.value()) + " ";
   }
   for (const MemberChange& change : step.changes) {
-    constexpr const char* kVerbs[] = {"", "voter ", "learner ", "remove ", "witness "};
+    constexpr const char* kVerbs[] = {"", "voter ", "learner ", "remove "};
     out += kVerbs[static_cast<int>(change.kind)] + std::to_string(change.node.value()) + " ";
   }
   return out + "(" + std::string(name_of(step.reason)) + ")";
@@ -93,7 +85,7 @@ TEST(plan, one_step_at_a_time) {
   for (const PlanRow& row : rows) {
     Group group;
     group.id = GroupId(1);
-    group.wanted = voters(row.wanted);
+    group.wanted = nodes(row.wanted);
     EXPECT_EQ(say_step(next_step(group, view_of(row))), row.expected) << row.what;
   }
 }
@@ -101,7 +93,7 @@ TEST(plan, one_step_at_a_time) {
 TEST(plan, leadership_moves_to_the_preferred_one_only_when_it_can_and_may) {
   Group group;
   group.id = GroupId(1);
-  group.wanted = voters("123");
+  group.wanted = nodes("123");
   group.preferred = NodeId(3);
   const PlanRow row{"", "123", "123", "", 1, "23", "23", ""};
   LeaderView view = view_of(row);
@@ -112,9 +104,6 @@ TEST(plan, leadership_moves_to_the_preferred_one_only_when_it_can_and_may) {
   view.peers[1].caught_up = false;
   EXPECT_EQ(say_step(next_step(group, view)), "(as_wanted)");
   view.peers[1] = {NodeId(3), true, true};
-  view.config.witnesses = nodes("3");
-  EXPECT_EQ(say_step(next_step(group, view)), "(as_wanted)") << "a witness never leads";
-  view.config.witnesses.clear();
   view.self = NodeId(3);
   EXPECT_EQ(say_step(next_step(group, view)), "(as_wanted)");
 }
@@ -122,7 +111,7 @@ TEST(plan, leadership_moves_to_the_preferred_one_only_when_it_can_and_may) {
 TEST(plan, nobody_is_counted_on_who_would_not_vote_after_a_restart) {
   Group group;
   group.id = GroupId(1);
-  group.wanted = voters("124");
+  group.wanted = nodes("124");
   LeaderView view = view_of({"", "", "123", "4", 1, "234", "234", ""});
   view.peers[2].doubted = true;
   EXPECT_EQ(say_step(next_step(group, view)), "(catching_up)");
@@ -133,7 +122,7 @@ TEST(plan, nobody_is_counted_on_who_would_not_vote_after_a_restart) {
   view.peers[1].live = false;
   EXPECT_EQ(say_step(next_step(group, view)), "(no_quorum)") << "of 1 2 3 only 1 is sure to vote";
 
-  group.wanted = voters("12");
+  group.wanted = nodes("12");
   view = view_of({"", "", "123", "", 1, "23", "23", ""});
   EXPECT_EQ(say_step(next_step(group, view)), "remove 3 (swap)");
   view.peers.push_back({view.self, true, true, true});
@@ -143,7 +132,7 @@ TEST(plan, nobody_is_counted_on_who_would_not_vote_after_a_restart) {
 TEST(plan, without_its_turn_a_group_invites_nobody_but_finishes_what_it_began) {
   Group group;
   group.id = GroupId(1);
-  group.wanted = voters("124");
+  group.wanted = nodes("124");
   LeaderView view = view_of({"", "", "123", "", 1, "234", "234", ""});
   view.has_turn = false;
   EXPECT_EQ(say_step(next_step(group, view)), "(no_turn)");
@@ -153,18 +142,10 @@ TEST(plan, without_its_turn_a_group_invites_nobody_but_finishes_what_it_began) {
   EXPECT_EQ(say_step(next_step(group, view)), "(changing)");
 }
 
-TEST(plan, a_witness_enters_as_one) {
-  Group group;
-  group.id = GroupId(1);
-  group.wanted = voters("124", "4");
-  EXPECT_EQ(say_step(next_step(group, view_of({"", "", "123", "4", 1, "234", "234", ""}))),
-            "witness 4 remove 3 (swap)");
-}
-
 TEST(plan, in_the_meta_group_all_others_learn_and_a_voter_that_yields_stays_as_learner) {
   Group group;
   group.id = kMetaGroup;
-  group.wanted = voters("123");
+  group.wanted = nodes("123");
   group.learners = nodes("45");
   EXPECT_EQ(say_step(next_step(group, view_of({"", "", "123", "", 1, "2345", "23", ""}))),
             "learner 4 learner 5 (learners)");
@@ -175,7 +156,7 @@ TEST(plan, in_the_meta_group_all_others_learn_and_a_voter_that_yields_stays_as_l
 TEST(plan, a_wanted_learner_that_does_not_answer_yet_is_waited_for) {
   Group group;
   group.id = kMetaGroup;
-  group.wanted = voters("123");
+  group.wanted = nodes("123");
   group.learners = nodes("4");
   EXPECT_EQ(say_step(next_step(group, view_of({"", "", "123", "", 1, "23", "23", ""}))),
             "(target_down)");
@@ -210,7 +191,7 @@ Combination combination(int number, uint32_t leader) {
       made.view.config.voters.push_back(node);
     }
     if ((code / 3) % 2 == 1) {
-      made.group.wanted.push_back({node, Role::kVoter});
+      made.group.wanted.push_back(node);
     }
     if (n != leader) {
       made.view.peers.push_back({node, code / 6 > 0, code / 6 > 1});
@@ -239,11 +220,11 @@ void check_rules(const Combination& made, const Step& step) {
     if (change.kind == MemberKind::kVoter) {
       ASSERT_TRUE(contains(old.learners, change.node)) << "nobody votes before it has learnt";
       ASSERT_TRUE(is_live(made.view, change.node, true)) << "nor before it has caught up";
-      ASSERT_NE(find_replica(made.group.wanted, change.node), nullptr);
+      ASSERT_TRUE(contains(made.group.wanted, change.node));
       after.push_back(change.node);
     } else if (change.kind == MemberKind::kRemove) {
       ASSERT_NE(change.node, made.view.self) << "who leads does not leave";
-      ASSERT_EQ(find_replica(made.group.wanted, change.node), nullptr);
+      ASSERT_FALSE(contains(made.group.wanted, change.node));
       std::erase(after, change.node);
     }
   }
@@ -290,8 +271,8 @@ TEST(plan, every_combination_of_four_nodes_keeps_the_rules) {
 Group moving(uint32_t id, const std::string& wanted, const std::string& has) {
   Group group;
   group.id = GroupId(id);
-  group.wanted = voters(wanted);
-  group.reported = {Term(1), NodeId(1), Index(10), {nodes(has), {}, {}, {}}};
+  group.wanted = nodes(wanted);
+  group.reported = {Term(1), NodeId(1), Index(10), {nodes(has), {}, {}}};
   return group;
 }
 
@@ -338,7 +319,7 @@ TEST(plan, a_group_that_cannot_move_holds_up_nobody) {
 TEST(plan, a_replica_is_created_where_it_is_wanted_and_destroyed_where_the_group_let_it_go) {
   Group unreported = moving(4, "124", "");
   unreported.reported = Reported();
-  unreported.birth = voters("126");
+  unreported.birth = nodes("126");
   const Map map = map_of(
       6, {moving(1, "124", "123"), moving(2, "124", "124"), moving(3, "123", "126"), unreported});
   const auto work = [&](uint32_t node, const std::vector<LocalReplica>& local) {

@@ -19,7 +19,6 @@ PlacementRules rules_of(const Map& map, bool meta) {
   PlacementRules rules;
   rules.seed = map.settings.cluster_id;
   rules.replication = map.settings.replication;
-  rules.witness = map.settings.witness;
   for (const Node& node : map.nodes) {
     if (node.state == NodeState::kActive && (meta || node.weight > 0)) {
       const std::vector<std::string>& zones = map.settings.leader_zones;
@@ -32,24 +31,15 @@ PlacementRules rules_of(const Map& map, bool meta) {
   return rules;
 }
 
-std::vector<NodeId> nodes_of(const std::vector<Replica>& replicas) {
-  std::vector<NodeId> nodes;
-  for (const Replica& replica : replicas) {
-    nodes.push_back(replica.node);
-  }
-  return nodes;
-}
-
 }  // namespace
 
 bool needs(const Group& group, NodeId node) {
-  if (find_replica(group.wanted, node) != nullptr ||
-      contains(group.reported.members.voters, node) ||
+  if (contains(group.wanted, node) || contains(group.reported.members.voters, node) ||
       contains(group.reported.members.outgoing, node)) {
     return true;
   }
   if (group.reported.term.none()) {
-    return find_replica(group.birth, node) != nullptr;
+    return contains(group.birth, node);
   }
   return group.id != kMetaGroup && contains(group.reported.members.learners, node);
 }
@@ -144,7 +134,7 @@ Status Topology::may_replace(NodeId source, NodeId target) const {
     }
   }
   for (const Group& group : map_.groups) {
-    if (group.id != kMetaGroup && find_replica(group.wanted, target) != nullptr) {
+    if (group.id != kMetaGroup && contains(group.wanted, target)) {
       return refuse(Code::kPreconditionFailed,
                     text(target) + " has a share of its own; only a fresh node can take another's");
     }
@@ -220,9 +210,9 @@ void Topology::make_groups(uint32_t count) {
 void Topology::hand_share(Node& source, Node& target, Stamp at) {
   for (Group& group : map_.groups) {
     bool changed = false;
-    for (Replica& replica : group.wanted) {
-      if (replica.node == source.id && find_replica(group.wanted, target.id) == nullptr) {
-        replica.node = target.id;
+    for (NodeId& replica : group.wanted) {
+      if (replica == source.id && !contains(group.wanted, target.id)) {
+        replica = target.id;
         changed = true;
       }
     }
@@ -273,14 +263,10 @@ void Topology::replan_meta() {
     return;
   }
   Group& group = map_.groups.front();
-  std::vector<Replica> wanted;
-  for (const NodeId node :
-       place_meta(rules, map_.settings.meta_voters_max, nodes_of(group.wanted))) {
-    wanted.push_back({node, Role::kVoter});
-  }
+  std::vector<NodeId> wanted = place_meta(rules, map_.settings.meta_voters_max, group.wanted);
   std::vector<NodeId> learners;
   for (const Node& node : map_.nodes) {
-    if (node.state != NodeState::kRemoved && find_replica(wanted, node.id) == nullptr) {
+    if (node.state != NodeState::kRemoved && !contains(wanted, node.id)) {
       learners.push_back(node.id);
     }
   }
@@ -307,8 +293,8 @@ Placed Topology::replan_data() {
   leaders = spread_leaders(rules, wanted, std::move(leaders));
   for (size_t i = 1; i < map_.groups.size(); ++i) {
     Group& group = map_.groups[i];
-    for (const Replica& replica : wanted[i - 1]) {
-      placed.replicas_moved += find_replica(group.wanted, replica.node) == nullptr ? 1 : 0;
+    for (const NodeId replica : wanted[i - 1]) {
+      placed.replicas_moved += !contains(group.wanted, replica) ? 1 : 0;
     }
     placed.leaders_moved += group.preferred != leaders[i - 1] ? 1 : 0;
     if (group.wanted != wanted[i - 1] || group.preferred != leaders[i - 1]) {
@@ -352,10 +338,10 @@ void Topology::check_invariants() const {
     const Group& group = map_.groups[i];
     ASSERT(group.id == GroupId(static_cast<uint32_t>(i)) && group.slot_begin == slot);
     slot = group.slot_end;
-    ASSERT(ascending(nodes_of(group.wanted)) && ascending(group.learners));
-    for (const Replica& replica : group.wanted) {
-      const Node* node = map_.node(replica.node);
-      ASSERT(node != nullptr && !contains(group.learners, replica.node));
+    ASSERT(ascending(group.wanted) && ascending(group.learners));
+    for (const NodeId replica : group.wanted) {
+      const Node* node = map_.node(replica);
+      ASSERT(node != nullptr && !contains(group.learners, replica));
       ASSERT(node->state == NodeState::kActive, "wanted on a node that is not active");
     }
     for (const NodeId learner : group.learners) {
@@ -363,8 +349,7 @@ void Topology::check_invariants() const {
       ASSERT(map_.node(learner)->state != NodeState::kRemoved);
     }
     if (!group.preferred.none()) {
-      const Replica* leader = find_replica(group.wanted, group.preferred);
-      ASSERT(leader != nullptr && leader->role == Role::kVoter);
+      ASSERT(contains(group.wanted, group.preferred));
       ASSERT(!map_.node(group.preferred)->dead, "a dead node cannot lead");
     }
     ASSERT(i < 2 || group.wanted.size() == map_.groups[1].wanted.size());

@@ -290,7 +290,7 @@ size_t State::memory_bytes() const {
   size_t bytes = sizeof(State);
   bytes += map().nodes.size() * sizeof(Node);
   for (const Group& group : map().groups) {
-    bytes += sizeof(Group) + (group.wanted.size() + group.birth.size()) * sizeof(Replica) +
+    bytes += sizeof(Group) + (group.wanted.size() + group.birth.size()) * sizeof(NodeId) +
              (group.learners.size() + group.reported.members.voters.size() +
               group.reported.members.learners.size()) *
                  sizeof(NodeId);

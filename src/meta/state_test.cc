@@ -36,15 +36,6 @@ std::string text_of(const std::vector<NodeId>& nodes) {
   return out.empty() ? "-" : out;
 }
 
-std::string text_of(const std::vector<Replica>& replicas) {
-  std::string out;
-  for (const Replica& replica : replicas) {
-    out += (out.empty() ? "" : ",") + std::to_string(replica.node.value());
-    out += replica.role == Role::kWitness ? "w" : "";
-  }
-  return out.empty() ? "-" : out;
-}
-
 NodeSpec spec_of(NodeId id, const Line& line) {
   NodeSpec spec;
   spec.id = id;
@@ -274,7 +265,6 @@ class MetaScript final : public Script {
     Bootstrap command;
     command.settings.cluster_id = line.option_number("id");
     command.settings.replication = static_cast<uint32_t>(line.option_number("replication", 3));
-    command.settings.witness = line.option_number("witness", 0) != 0;
     command.groups = static_cast<uint32_t>(line.option_number("groups", 12));
     for (const NodeId node : ids(line.option("nodes"))) {
       command.nodes.push_back(spec_of(node, line));
@@ -289,7 +279,7 @@ class MetaScript final : public Script {
     report.reported.leader = NodeId(static_cast<uint32_t>(line.option_number("leader")));
     report.reported.config_index = Index(line.option_number("index"));
     report.reported.members = {ids(line.option("voters")), ids(line.option("outgoing", "")),
-                               ids(line.option("learners", "")), ids(line.option("witnesses", ""))};
+                               ids(line.option("learners", ""))};
     return ReportGroups{{report}};
   }
 
@@ -329,7 +319,7 @@ class MetaScript final : public Script {
       int replicas = 0;
       int leaders = 0;
       for (size_t i = 1; i < map().groups.size(); ++i) {
-        replicas += find_replica(map().groups[i].wanted, node.id) != nullptr ? 1 : 0;
+        replicas += contains(map().groups[i].wanted, node.id) ? 1 : 0;
         leaders += map().groups[i].preferred == node.id ? 1 : 0;
       }
       out += std::to_string(node.id.value()) + ": " + std::to_string(replicas) + " replicas, " +
@@ -346,11 +336,9 @@ class MetaScript final : public Script {
       report.group = group.id;
       report.reported.term = group.reported.term.next();
       report.reported.config_index = Index(1000 + ++index_);
-      for (const Replica& replica : group.wanted) {
-        report.reported.members.voters.push_back(replica.node);
-      }
+      report.reported.members.voters = group.wanted;
       report.reported.members.learners = group.learners;
-      report.reported.leader = group.preferred.none() ? group.wanted.front().node : group.preferred;
+      report.reported.leader = group.preferred.none() ? group.wanted.front() : group.preferred;
       command.reports.push_back(report);
     }
     const Answer answer = apply(command);

@@ -83,8 +83,7 @@ Status check_bootstrap(const Bootstrap& command) {
 }
 
 Status check_members(const Members& members) {
-  for (const auto* part :
-       {&members.voters, &members.outgoing, &members.learners, &members.witnesses}) {
+  for (const auto* part : {&members.voters, &members.outgoing, &members.learners}) {
     if (part->size() > limits::kNodesMax || !ascending(*part)) {
       return refuse(Code::kInvalidArgument, "the members of a group must ascend");
     }

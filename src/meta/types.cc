@@ -46,15 +46,6 @@ bool names(const Members& members, NodeId node) {
          contains(members.learners, node);
 }
 
-const Replica* find_replica(const std::vector<Replica>& replicas, NodeId node) {
-  for (const Replica& replica : replicas) {
-    if (replica.node == node) {
-      return &replica;
-    }
-  }
-  return nullptr;
-}
-
 std::string_view name_of(NodeState state) {
   return kNamesOf<NodeState>[static_cast<size_t>(state)];
 }

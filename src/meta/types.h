@@ -34,11 +34,6 @@ enum class NodeState : uint8_t {
   kRemoved = 4,   // belongs no more
 };
 
-enum class Role : uint8_t {
-  kVoter = 1,
-  kWitness = 2,  // votes and keeps the log, but no state; never leads
-};
-
 enum class PrincipalKind : uint8_t { kUser = 1, kToken = 2 };
 
 // Bits of Grant::rights.
@@ -102,30 +97,17 @@ struct Node {
   }
 };
 
-struct Replica {
-  NodeId node;
-  Role role = Role::kVoter;
-
-  auto operator<=>(const Replica&) const = default;
-  static void fields(auto& self, auto& io) {
-    io("node", self.node);
-    io("role", self.role);
-  }
-};
-
 // A group's configuration as its leader knows it; sorted like raft::Config.
 struct Members {
   std::vector<NodeId> voters;
   std::vector<NodeId> outgoing;  // not empty: joint
   std::vector<NodeId> learners;
-  std::vector<NodeId> witnesses;  // subset of the voters
 
   bool operator==(const Members&) const = default;
   static void fields(auto& self, auto& io) {
     io("voters", self.voters);
     io("outgoing", self.outgoing);
     io("learners", self.learners);
-    io("witnesses", self.witnesses);
   }
 };
 
@@ -149,8 +131,8 @@ struct Group {
   GroupId id;
   uint32_t slot_begin = 0;  // owns the hash slots [begin, end); the meta group owns none
   uint32_t slot_end = 0;
-  std::vector<Replica> birth;    // sorted by node
-  std::vector<Replica> wanted;   // sorted by node
+  std::vector<NodeId> birth;     // sorted by node
+  std::vector<NodeId> wanted;    // sorted by node
   std::vector<NodeId> learners;  // wanted learners: in the meta group all other nodes
   NodeId preferred;              // none: whoever is elected
   uint64_t epoch = 0;            // grows when wanted, learners or preferred change
@@ -173,7 +155,6 @@ struct Group {
 struct Settings {
   uint64_t cluster_id = 0;       // zero: not bootstrapped
   uint32_t replication = 3;      // a group has this many replicas, or as many as there are nodes
-  bool witness = false;          // one of three or more replicas is a witness
   uint32_t meta_voters_max = 5;  // of the meta group; further nodes learn
   // Chosen at random by the founder. Most clusters have the same cluster_id, but never this.
   uint64_t identity = 0;
@@ -183,7 +164,6 @@ struct Settings {
   static void fields(auto& self, auto& io) {
     io("cluster_id", self.cluster_id);
     io("replication", self.replication);
-    io("witness", self.witness);
     io("meta_voters_max", self.meta_voters_max);
     io("identity", self.identity);
     io("leader_zones", self.leader_zones);
@@ -271,7 +251,6 @@ struct Principal {
 // True if any part of the configuration has the node.
 [[nodiscard]] bool names(const Members& members, NodeId node);
 [[nodiscard]] bool contains(const std::vector<NodeId>& nodes, NodeId node);
-[[nodiscard]] const Replica* find_replica(const std::vector<Replica>& replicas, NodeId node);
 [[nodiscard]] std::string_view name_of(NodeState state);
 [[nodiscard]] std::string_view name_of(ServiceId service);
 
@@ -282,8 +261,6 @@ namespace quorate::service {
 template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<meta::NodeState> = {
     "", "joining", "active", "draining", "removed"};
-template <>
-inline constexpr std::array<std::string_view, 3> kNamesOf<meta::Role> = {"", "voter", "witness"};
 template <>
 inline constexpr std::array<std::string_view, 3> kNamesOf<meta::PrincipalKind> = {"", "user",
                                                                                   "token"};

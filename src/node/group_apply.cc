@@ -49,11 +49,6 @@ bool Group::apply(Instant now) {
   if (state_.is_rebuilding() || state_.is_halted() || (trial != nullptr && !trial->is_over())) {
     return false;
   }
-  if (state_.is_witness()) {
-    state_.skip_to(log_.commit());
-    log_.raft().on_applied(applied());
-    return false;
-  }
   const Index before = applied();
   const Instant begun = shell_.clock.now();
   state_.slices().begin(begun);
@@ -178,7 +173,7 @@ std::optional<StateMark> Group::state_mark() {
 }
 
 void Group::on_state_mark(const StateMark& mark, NodeId from) {
-  if (leads() || state_.is_witness() || mark.term != raft().term() || raft().leader() != from) {
+  if (leads() || mark.term != raft().term() || raft().leader() != from) {
     return;
   }
   if (!state_check_.expect(mark)) {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // GroupState: the machine of one replica, how far it has applied the log, and who may look at it.
 //
-//   whole               there is a machine: this is no witness, not halted, not being rebuilt
+//   whole               there is a machine: it is neither halted nor being rebuilt
 //   between entries     it is exactly at applied(); otherwise it has a part of the next entry
 //   occupied            a command has paused, or a trial is open: no client may see it
 #pragma once
@@ -30,11 +30,7 @@ class GroupState {
 
   GroupState(GroupId id, Context& context, std::unique_ptr<service::GroupMachine> machine,
              Position at)
-      : id_(id),
-        is_witness_(context.options.raft.witness),
-        context_(context),
-        machine_(std::move(machine)),
-        slices_(context) {
+      : id_(id), context_(context), machine_(std::move(machine)), slices_(context) {
     jump_to(at, context.clock.now());
   }
 
@@ -62,8 +58,6 @@ class GroupState {
   }
   // The time of the group continues from the newest stamp, which this replica has learned `now`.
   void learn_time(Instant now) { time_.learn(stamp_, now); }
-  // A witness applies nothing.
-  void skip_to(Index index) { applied_ = index; }
   // The machine was restored from a snapshot.
   void jump_to(Position at, Instant now) {
     applied_ = at.applied;
@@ -99,14 +93,13 @@ class GroupState {
   [[nodiscard]] service::Origin origin(Duration staleness = {}) const {
     return {id_, applied_, staleness, context_.options.id};
   }
-  [[nodiscard]] bool is_witness() const { return is_witness_; }
   // A committed entry or a snapshot is of a newer release, or does not decode. The replica applies
   // nothing more, serves nothing and does not lead, until its process restarts with a release that
   // knows the entry. It still votes and stores the log, so the group keeps its majority.
   [[nodiscard]] bool is_halted() const { return is_halted_; }
   // A snapshot is replacing the machine, which is incomplete meanwhile.
   [[nodiscard]] bool is_rebuilding() const { return is_rebuilding_; }
-  [[nodiscard]] bool is_whole() const { return !is_witness_ && !is_halted_ && !is_rebuilding_; }
+  [[nodiscard]] bool is_whole() const { return !is_halted_ && !is_rebuilding_; }
   [[nodiscard]] bool is_occupied() const { return slices_.is_paused(); }
   // Some commands of the next entry are applied already.
   [[nodiscard]] bool is_in_entry() const { return in_entry_ != 0; }
@@ -121,7 +114,6 @@ class GroupState {
 
  private:
   const GroupId id_;
-  const bool is_witness_;
   bool is_halted_ = false;
   bool is_rebuilding_ = false;
   uint32_t in_entry_ = 0;  // commands of the next entry that are applied already

@@ -127,11 +127,10 @@ bool Peers::is_partner(NodeId peer, bool has_lived) const {
          (partner != partners_.end() && context_.now < partner->second);
 }
 
-// A witness applies nothing, so its release does not matter.
 uint8_t Peers::level_of(const raft::Config& members) const {
   uint8_t level = level_;
   for (const NodeId node : raft::members(members)) {
-    if (node != context_.options.id && !raft::is_witness(members, node)) {
+    if (node != context_.options.id) {
       level = std::min(level, liveness_.level_of(node));
     }
   }

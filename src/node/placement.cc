@@ -27,7 +27,7 @@ bool is_settled(const raft::Node& raft) {
 }
 
 meta::Members members_of(const raft::Config& config) {
-  return {config.voters, config.outgoing, config.learners, config.witnesses};
+  return {config.voters, config.outgoing, config.learners};
 }
 
 raft::ConfigChange change_of(const meta::Step& step) {
@@ -42,11 +42,7 @@ raft::ConfigChange change_of(const meta::Step& step) {
 // date.
 bool is_as_wanted(const meta::Group& wanted, const raft::Node& raft) {
   const raft::Config& config = raft.config();
-  const bool same_voters =
-      config.voters.size() == wanted.wanted.size() &&
-      std::equal(config.voters.begin(), config.voters.end(), wanted.wanted.begin(),
-                 [](NodeId voter, const meta::Replica& replica) { return voter == replica.node; });
-  return same_voters && config.learners == wanted.learners && is_settled(raft) &&
+  return config.voters == wanted.wanted && config.learners == wanted.learners && is_settled(raft) &&
          wanted.reported.term == raft.term() && wanted.reported.config_index == raft.config_index();
 }
 
@@ -60,8 +56,6 @@ static_assert(static_cast<int>(meta::MemberKind::kLearner) ==
               static_cast<int>(raft::ChangeKind::kAddLearner));
 static_assert(static_cast<int>(meta::MemberKind::kRemove) ==
               static_cast<int>(raft::ChangeKind::kRemove));
-static_assert(static_cast<int>(meta::MemberKind::kWitness) ==
-              static_cast<int>(raft::ChangeKind::kAddWitness));
 
 }  // namespace
 
@@ -188,10 +182,9 @@ void Placement::adopt(const meta::Map& map) {
   keep_replicas(map);
   arriving_.clear();
   for (const meta::Group& group : map.groups) {
-    for (const meta::Replica& replica : group.wanted) {
-      if (!group.reported.term.none() &&
-          !meta::contains(group.reported.members.voters, replica.node)) {
-        arriving_.insert(replica.node);
+    for (const NodeId replica : group.wanted) {
+      if (!group.reported.term.none() && !meta::contains(group.reported.members.voters, replica)) {
+        arriving_.insert(replica);
       }
     }
     if (!leads(group.id)) {
@@ -312,8 +305,8 @@ std::vector<NodeId> Placement::routes(GroupId id) const {
   for (const NodeId voter : group->reported.members.voters) {
     add(voter);
   }
-  for (const meta::Replica& replica : group->wanted) {
-    add(replica.node);
+  for (const NodeId replica : group->wanted) {
+    add(replica);
   }
   return nodes;
 }
@@ -400,8 +393,8 @@ meta::LeaderView Placement::view_of(const meta::Group& wanted, const Group& grou
       view.peers.push_back({node, node_.peers().is_alive(node), false});
     }
   };
-  for (const meta::Replica& replica : wanted.wanted) {
-    invite(replica.node);
+  for (const NodeId replica : wanted.wanted) {
+    invite(replica);
   }
   for (const NodeId learner : wanted.learners) {
     invite(learner);

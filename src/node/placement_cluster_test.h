@@ -204,20 +204,15 @@ class TestCluster {
       }
       first = seen;
       for (const meta::Group& group : seen->groups) {
-        const bool wanted =
-            meta::find_replica(group.wanted, id) != nullptr || meta::contains(group.learners, id);
+        const bool wanted = meta::contains(group.wanted, id) || meta::contains(group.learners, id);
         if (wanted != (machine->node->group(group.id) != nullptr)) {
           return who + " and group " + std::to_string(group.id.value());
         }
       }
     }
     for (const meta::Group& group : first->groups) {
-      std::vector<NodeId> wanted;
-      for (const meta::Replica& replica : group.wanted) {
-        wanted.push_back(replica.node);
-      }
       const std::string what = "group " + std::to_string(group.id.value());
-      if (group.reported.members.voters != wanted ||
+      if (group.reported.members.voters != group.wanted ||
           group.reported.members.learners != group.learners) {
         return what + " is not where it is wanted";
       }

@@ -156,11 +156,7 @@ void Replicas::found(bool is_late) {
       service::meta::place(rules, service::meta::Placement(shell_.storage.identity().groups));
   const std::vector<NodeId> leaders = service::meta::spread_leaders(rules, placement, {});
   for (uint32_t g = 1; g <= shell_.storage.identity().groups; ++g) {
-    std::vector<NodeId> voters;
-    for (const service::meta::Replica& replica : placement[g - 1]) {
-      voters.push_back(replica.node);
-    }
-    found_group(GroupId(g), voters, leaders[g - 1]);
+    found_group(GroupId(g), placement[g - 1], leaders[g - 1]);
   }
   if (is_late) {
     for (const GroupId id : ids()) {
@@ -397,8 +393,7 @@ void Replicas::give_up_leadership() {
     const std::vector<raft::PeerView> peers = slot.group->raft().peers();
     const raft::PeerView* best = nullptr;
     for (const raft::PeerView& peer : peers) {
-      const bool able =
-          peer.active && !peer.learner && !peer.witness && peer.node != shell_.options.id;
+      const bool able = peer.active && !peer.learner && peer.node != shell_.options.id;
       if (able && (best == nullptr || best->match < peer.match)) {
         best = &peer;
       }

@@ -147,9 +147,9 @@ service::ReadMode Requests::mode_of(GroupId id, service::ServiceId service,
 
 bool Requests::serve_here(Forwarded& request) {
   Group* const here = shell_.replicas.find(request.group);
-  // A witness has no state to answer from, and a halted replica none that is up to date.
-  if (here == nullptr || !shell_.storage.failure().ok() || shell_.options.raft.witness ||
-      here->state().is_halted() || founding_.awaits_founders()) {
+  // A halted replica has no current state to answer from.
+  if (here == nullptr || !shell_.storage.failure().ok() || here->state().is_halted() ||
+      founding_.awaits_founders()) {
     return false;
   }
   if (request.kind == ForwardKind::kLook || request.kind == ForwardKind::kChange) {

@@ -23,18 +23,6 @@ constexpr Duration kRepairPatience = Duration::seconds(1);
 constexpr Duration kReplayTime = Duration::millis(500);
 constexpr uint64_t kRestoredPerMilli = 200'000;
 
-// A witness only learns where the log continues. Beside its log it stores the state of a machine
-// that has applied nothing, so that a restart finds a snapshot like any other.
-Buffer image_of(service::GroupMachine& machine, Stamp stamp) {
-  constexpr size_t kPieceBytes = 4096;
-  std::string image;
-  Writer(image).stamp(stamp);
-  const auto source = machine.freeze();
-  while (source->next(kPieceBytes, image)) {
-  }
-  return Buffer::take(std::move(image));
-}
-
 }  // namespace
 
 wal::SnapshotInfo info_of(GroupId group, const raft::SnapshotMeta& meta) {
@@ -277,11 +265,6 @@ void SnapshotInstaller::store(raft::SnapshotWrite&& write) {
   }
   if (goes_on(write)) {
     return;
-  }
-  if (state_.is_witness()) {
-    taker_.abandon();
-    write.data = image_of(state_.machine(), state_.stamp());
-    write.checksum = 0;
   }
   set_finishing(write.last);
   storing_ = true;

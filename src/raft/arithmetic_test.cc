@@ -195,7 +195,6 @@ Change change(ChangeKind kind, uint32_t node) { return {kind, NodeId(node)}; }
 constexpr ChangeKind kVoter = ChangeKind::kAddVoter;
 constexpr ChangeKind kLearner = ChangeKind::kAddLearner;
 constexpr ChangeKind kGone = ChangeKind::kRemove;
-constexpr ChangeKind kWitness = ChangeKind::kAddWitness;
 
 struct ConfigRow {
   const char* what;
@@ -207,9 +206,8 @@ struct ConfigRow {
 
 Config make(const std::vector<uint32_t>& voters, const std::vector<uint32_t>& outgoing = {},
             const std::vector<uint32_t>& learners = {},
-            const std::vector<uint32_t>& learners_next = {},
-            const std::vector<uint32_t>& witnesses = {}) {
-  return {nodes(voters), nodes(outgoing), nodes(learners), nodes(learners_next), nodes(witnesses)};
+            const std::vector<uint32_t>& learners_next = {}) {
+  return {nodes(voters), nodes(outgoing), nodes(learners), nodes(learners_next)};
 }
 
 void check_rows(const std::vector<ConfigRow>& rows) {
@@ -231,16 +229,6 @@ TEST(config_change, what_a_change_makes_of_a_configuration) {
       {"promoted", make({1}, {}, {2}), {{change(kVoter, 2)}}, Code::kOk, make({1, 2})},
       {"demoted", make({1, 2}), {{change(kLearner, 2)}}, Code::kOk, make({1}, {}, {2})},
       {"learner gone", make({1}, {}, {2}), {{change(kGone, 2)}}, Code::kOk, make({1})},
-      {"a witness",
-       make({1, 2}),
-       {{change(kWitness, 3)}},
-       Code::kOk,
-       make({1, 2, 3}, {}, {}, {}, {3})},
-      {"a witness gone",
-       make({1, 2, 3}, {}, {}, {}, {3}),
-       {{change(kGone, 3)}},
-       Code::kOk,
-       make({1, 2})},
       {"two at once are joint",
        make({1, 2, 3}),
        {{change(kVoter, 4), change(kVoter, 5)}},
@@ -257,42 +245,23 @@ TEST(config_change, what_a_change_makes_of_a_configuration) {
        {{change(kLearner, 3), change(kVoter, 4)}},
        Code::kOk,
        make({1, 2, 4}, {1, 2, 3}, {}, {3})},
-      {"a witness keeps its vote in the old half",
-       make({1, 2, 3}, {}, {}, {}, {3}),
-       {{change(kGone, 3), change(kVoter, 4)}},
-       Code::kOk,
-       make({1, 2, 4}, {1, 2, 3}, {}, {}, {3})},
       {"leaving", make({1, 2, 4}, {1, 2, 3}, {}, {3}), {}, Code::kOk, make({1, 2, 4}, {}, {3})},
-      {"leaving forgets old witnesses",
-       make({1, 2, 4}, {1, 2, 3}, {}, {}, {3}),
-       {},
-       Code::kOk,
-       make({1, 2, 4})},
       {"founding", make({}), {{change(kVoter, 1), change(kVoter, 2)}}, Code::kOk, make({1, 2})},
   });
 }
 
 TEST(config_change, what_makes_no_sense_is_refused) {
   const Config joint = make({1, 2}, {1, 3});
-  const Config witnessed = make({1, 2, 3}, {}, {}, {}, {3});
   check_rows({
       {"a voter again", make({1}), {{change(kVoter, 1)}}, Code::kAlreadyExists, {}},
       {"a learner again", make({1}, {}, {2}), {{change(kLearner, 2)}}, Code::kAlreadyExists, {}},
       {"a stranger gone", make({1}), {{change(kGone, 9)}}, Code::kNotFound, {}},
       {"the last voter", make({1}), {{change(kGone, 1)}}, Code::kInvalidArgument, {}},
-      {"only witnesses",
-       make({1}),
-       {{change(kWitness, 2), change(kGone, 1)}},
-       Code::kInvalidArgument,
-       {}},
       {"twice the same",
        make({1}),
        {{change(kVoter, 2), change(kGone, 2)}},
        Code::kInvalidArgument,
        {}},
-      {"voter to witness", make({1, 2}), {{change(kWitness, 2)}}, Code::kInvalidArgument, {}},
-      {"witness to voter", witnessed, {{change(kVoter, 3)}}, Code::kInvalidArgument, {}},
-      {"witness to learner", witnessed, {{change(kLearner, 3)}}, Code::kInvalidArgument, {}},
       {"nobody", make({1}), {{change(kVoter, 0)}}, Code::kInvalidArgument, {}},
       {"while joint", joint, {{change(kVoter, 4)}}, Code::kPreconditionFailed, {}},
       {"leaving what is not joint", make({1}), {}, Code::kPreconditionFailed, {}},

@@ -50,8 +50,7 @@ int Node::Core::patience() const {
 bool Node::Core::may_stand() const {
   const bool voter = is_voter(configs.newest(), options.id) ||
                      (configs.newest_index() > commit && is_voter(configs.at(commit), options.id));
-  return voter && !options.witness && !retired && !is_witness(configs.newest(), options.id) &&
-         trusted() && (receiving == nullptr || !receiving->last);
+  return voter && !retired && trusted() && (receiving == nullptr || !receiving->last);
 }
 
 // A leader must have every entry that it once acknowledged, and must be able to read it.

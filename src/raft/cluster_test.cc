@@ -209,7 +209,7 @@ void Cluster::persist(uint32_t id) {
 void Cluster::apply(uint32_t id) {
   Replica& replica = at(id);
   Machine& machine = replica.machine;
-  if (replica.options.witness || lazy.contains(id)) {
+  if (lazy.contains(id)) {
     return;
   }
   while (machine.applied < replica.told) {
@@ -298,9 +298,6 @@ void Cluster::serve_snapshot(uint32_t id, const SnapshotRead& read) {
 
 void Cluster::store_piece(uint32_t id, const SnapshotWrite& piece) {
   Replica& replica = at(id);
-  if (replica.options.witness) {
-    return install(id, piece.snapshot);
-  }
   Disk& disk = replica.durable;
   if (disk.incoming != piece.snapshot) {
     disk.incoming = piece.snapshot;
@@ -325,11 +322,9 @@ void Cluster::install(uint32_t id, const SnapshotMeta& meta) {
   replica.durable.incoming = SnapshotMeta();
   replica.durable.compact(meta.index);
   replica.written = replica.durable;
-  if (!replica.options.witness) {
-    ASSERT(meta.index > replica.machine.applied, "a machine never goes back");
-    replica.machine.restore(replica.durable.image);
-    say(std::to_string(id) + " installs snapshot " + std::to_string(meta.index.value()));
-  }
+  ASSERT(meta.index > replica.machine.applied, "a machine never goes back");
+  replica.machine.restore(replica.durable.image);
+  say(std::to_string(id) + " installs snapshot " + std::to_string(meta.index.value()));
   replica.node->on_snapshot_installed(meta, now);
 }
 

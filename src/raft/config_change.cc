@@ -43,7 +43,7 @@ bool sorted_distinct(const std::vector<NodeId>& nodes) {
          (nodes.empty() || !nodes.front().none());
 }
 
-// Voters that were demoted become learners only now, and witnesses of the old half are dropped.
+// Voters that were demoted become learners only now.
 Result<Config> leave_joint(const Config& config) {
   if (!config.joint()) {
     return Status(Code::kPreconditionFailed, "the configuration is not joint");
@@ -54,33 +54,21 @@ Result<Config> leave_joint(const Config& config) {
     insert(next.learners, node);
   }
   next.learners_next.clear();
-  next.witnesses = intersection(next.witnesses, next.voters);
   return next;
 }
 
-// A witness holds no state, and a voter cannot drop its state while it may be needed: turning one
-// into the other goes by way of removal.
 Status add_voter(Config& next, const Change& change) {
-  const bool witness = change.kind == ChangeKind::kAddWitness;
   if (contains(next.voters, change.node)) {
-    return contains(next.witnesses, change.node) == witness
-               ? Status(Code::kAlreadyExists, "the node is a voter already")
-               : Status(Code::kInvalidArgument, "a voter and a witness do not turn into another");
+    return Status(Code::kAlreadyExists, "the node is a voter already");
   }
   insert(next.voters, change.node);
   erase(next.learners, change.node);
-  if (witness) {
-    insert(next.witnesses, change.node);
-  }
   return Status::success();
 }
 
 Status add_learner(Config& next, const Change& change) {
   if (contains(next.learners, change.node)) {
     return Status(Code::kAlreadyExists, "the node is a learner already");
-  }
-  if (contains(next.witnesses, change.node)) {
-    return Status(Code::kInvalidArgument, "a witness has no state to learn on");
   }
   erase(next.voters, change.node);
   insert(next.learners, change.node);
@@ -93,7 +81,6 @@ Status remove(Config& next, const Change& change) {
   }
   erase(next.voters, change.node);
   erase(next.learners, change.node);
-  erase(next.witnesses, change.node);
   return Status::success();
 }
 
@@ -102,8 +89,7 @@ Status apply_one(Config& next, const Change& change) {
     return Status(Code::kInvalidArgument, "a change needs a node");
   }
   switch (change.kind) {
-    case ChangeKind::kAddVoter:
-    case ChangeKind::kAddWitness: return add_voter(next, change);
+    case ChangeKind::kAddVoter: return add_voter(next, change);
     case ChangeKind::kAddLearner: return add_learner(next, change);
     case ChangeKind::kRemove: return remove(next, change);
   }
@@ -127,8 +113,8 @@ Status check_changes(const ConfigChange& change) {
 }
 
 Status check_result(const Config& next) {
-  if (next.witnesses.size() >= next.voters.size()) {
-    return Status(Code::kInvalidArgument, "a group needs a voter with state");
+  if (next.voters.empty()) {
+    return Status(Code::kInvalidArgument, "a group needs a voter");
   }
   if (!well_formed(next)) {
     return Status(Code::kTooLarge, "too many replicas");
@@ -144,7 +130,6 @@ void make_joint(const Config& old, Config& next) {
   for (const NodeId node : next.learners_next) {
     erase(next.learners, node);
   }
-  next.witnesses = united(next.witnesses, old.witnesses);
 }
 
 // ---- bytes: docs/formats/raft.md ---------------------------------------------------------------
@@ -181,7 +166,7 @@ ConfigChange read_change(Reader& in) {
   for (uint64_t i = 0; i < count; ++i) {
     const uint8_t kind = in.u8();
     if (kind < static_cast<uint8_t>(ChangeKind::kAddVoter) ||
-        kind > static_cast<uint8_t>(ChangeKind::kAddWitness)) {
+        kind > static_cast<uint8_t>(ChangeKind::kRemove)) {
       in.fail();
     }
     const auto node = in.id<NodeId>();
@@ -204,26 +189,21 @@ bool is_member(const Config& config, NodeId node) {
   return is_voter(config, node) || contains(config.learners, node);
 }
 
-bool is_witness(const Config& config, NodeId node) { return contains(config.witnesses, node); }
-
 std::vector<NodeId> members(const Config& config) {
   return united(united(config.voters, config.outgoing), config.learners);
 }
 
 bool well_formed(const Config& config) {
-  for (const std::vector<NodeId>* nodes : {&config.voters, &config.outgoing, &config.learners,
-                                           &config.learners_next, &config.witnesses}) {
-    // Witnesses may stand in both halves; of the meta group every node is a voter or a learner.
-    const size_t most = nodes == &config.witnesses  ? 2 * limits::kReplicasMax
-                        : nodes == &config.learners ? limits::kNodesMax
-                                                    : limits::kReplicasMax;
+  for (const std::vector<NodeId>* nodes :
+       {&config.voters, &config.outgoing, &config.learners, &config.learners_next}) {
+    // In the meta group, every node is a voter or a learner.
+    const size_t most = nodes == &config.learners ? limits::kNodesMax : limits::kReplicasMax;
     if (nodes->size() > most || !sorted_distinct(*nodes)) {
       return false;
     }
   }
   const auto votes = [&config](NodeId node) { return is_voter(config, node); };
   return std::none_of(config.learners.begin(), config.learners.end(), votes) &&
-         std::all_of(config.witnesses.begin(), config.witnesses.end(), votes) &&
          std::includes(config.outgoing.begin(), config.outgoing.end(), config.learners_next.begin(),
                        config.learners_next.end());
 }
@@ -260,7 +240,6 @@ void encode(const Config& config, Writer& out) {
   encode_nodes(config.outgoing, out);
   encode_nodes(config.learners, out);
   encode_nodes(config.learners_next, out);
-  encode_nodes(config.witnesses, out);
 }
 
 Config decode_config(Reader& in) {
@@ -269,7 +248,6 @@ Config decode_config(Reader& in) {
   config.outgoing = decode_nodes(in);
   config.learners = decode_nodes(in);
   config.learners_next = decode_nodes(in);
-  config.witnesses = decode_nodes(in);
   if (!well_formed(config)) {
     in.fail();
     return {};

@@ -28,7 +28,6 @@ namespace quorate::raft {
 // These look at both halves of a joint configuration.
 [[nodiscard]] bool is_voter(const Config& config, NodeId node);
 [[nodiscard]] bool is_member(const Config& config, NodeId node);
-[[nodiscard]] bool is_witness(const Config& config, NodeId node);
 // Everybody who receives the log, sorted.
 [[nodiscard]] std::vector<NodeId> members(const Config& config);
 // True if the lists are sorted, distinct, within limits, and subsets where they must be.

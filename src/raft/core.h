@@ -117,7 +117,6 @@ struct Node::Core {
   void append(Entry entry);
   void commit_to(Index index);
   void truncate(Index keep);
-  [[nodiscard]] Index applied_now() const;
   [[nodiscard]] NodeId known_leader() const;
   [[nodiscard]] bool is_quiet() const;
   [[nodiscard]] bool committed_own_term() const;

@@ -35,7 +35,6 @@ std::string render(const Config& config) {
   part("outgoing", config.outgoing);
   part("learners", config.learners);
   part("learners_next", config.learners_next);
-  part("witnesses", config.witnesses);
   return out;
 }
 

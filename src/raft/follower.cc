@@ -205,7 +205,7 @@ void Node::Core::on_heartbeat(NodeId from, const Heartbeat& beat) {
   end_suspicion();
   give_up_snapshot();
   if (beat.quiet && trusted() && receiving == nullptr && commit == log.last() &&
-      beat.commit == commit && log.durable() == commit && applied_now() == commit) {
+      beat.commit == commit && log.durable() == commit && applied == commit) {
     follower.quiet = true;
     return rest();
   }
@@ -213,7 +213,7 @@ void Node::Core::on_heartbeat(NodeId from, const Heartbeat& beat) {
     return;  // only told of a commit index
   }
   send(make(from, HeartbeatAnswer{.durable = log.durable(),
-                                  .applied = applied_now(),
+                                  .applied = applied,
                                   .matched = follower.matched,
                                   .round = beat.round,
                                   .priority = options.priority,

@@ -116,7 +116,7 @@ void Node::Core::begin_append_round() {
 void Node::Core::heartbeat(Progress& peer, uint64_t round, bool quiet) {
   int greatest = INT32_MIN;
   for (const Progress& other : lead().peers) {
-    if (is_voter(configs.newest(), other.node) && !is_witness(configs.newest(), other.node)) {
+    if (is_voter(configs.newest(), other.node)) {
       greatest = std::max(greatest, other.priority);
     }
   }
@@ -223,8 +223,8 @@ bool Node::Core::may_go_quiet() const {
   const Leader& leader = lead();
   const Index last = log.last();
   if (options.quiet_after <= Duration() || now - leader.busy_at < options.quiet_after ||
-      commit != last || applied_now() != last || log.durable() != last ||
-      configs.newest().joint() || !leader.transfer.target.none() || !leader.reads.empty()) {
+      commit != last || applied != last || log.durable() != last || configs.newest().joint() ||
+      !leader.transfer.target.none() || !leader.reads.empty()) {
     return false;
   }
   // Waking counts all peers as heard. Without this, a leader could sleep on without a majority.

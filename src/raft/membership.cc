@@ -81,8 +81,7 @@ void Node::Core::step_down_if_removed() {
   const Progress* heir = nullptr;
   for (Progress& peer : lead().peers) {
     heartbeat(peer, 0, false);
-    if (is_voter(configs.newest(), peer.node) && !is_witness(configs.newest(), peer.node) &&
-        (heir == nullptr || peer.match > heir->match)) {
+    if (is_voter(configs.newest(), peer.node) && (heir == nullptr || peer.match > heir->match)) {
       heir = &peer;
     }
   }
@@ -105,9 +104,6 @@ Status Node::Core::transfer_leadership(NodeId target) {
   }
   if (!is_voter(configs.newest(), target)) {
     return {Code::kInvalidArgument, "the target is no voter of this group"};
-  }
-  if (is_witness(configs.newest(), target)) {
-    return {Code::kInvalidArgument, "the target is a witness, which cannot lead"};
   }
   wake();
   leader->transfer = {target, now + timeout_max, false};

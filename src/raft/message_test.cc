@@ -132,7 +132,7 @@ TEST(message_codec, every_kind_has_the_bytes_that_other_releases_know) {
       {ReadIndexRequest{11, true}, "09c104040b"},
       {ReadIndexAnswer{11, Index(7), Index(6), true}, "0acb020407060b"},
       {TimeoutNow(), "0b0104"},
-      {Snapshot{Boxed(piece)}, "0cc135044dac0207030201020000000005696d616765"},
+      {Snapshot{Boxed(piece)}, "0cc135044dac02070302010200000005696d616765"},
       {SnapshotAnswer{Index(7), 300, true, true, true}, "0dc307040701ac02"},
       {RepairRequest{Index(7), Index(8)}, "0e13040708"},
       {RepairAnswer{{entry}}, "0f810804010801030a03736574"},

@@ -300,7 +300,7 @@ void Node::Core::commit_to(Index index) {
 
 // A replica that goes quiet frees whatever it can rebuild: a node may have thousands of them.
 void Node::Core::rest() {
-  log.evict(applied_now(), 0);
+  log.evict(applied, 0);
   serving.shrink_to_fit();
   if (auto* leader = std::get_if<Leader>(&role)) {
     for (Progress& peer : leader->peers) {
@@ -312,9 +312,6 @@ void Node::Core::rest() {
     spoken = false;
   }
 }
-
-// A witness applies nothing, so a committed entry counts as applied.
-Index Node::Core::applied_now() const { return options.witness ? commit : applied; }
 
 NodeId Node::Core::known_leader() const {
   if (std::holds_alternative<Leader>(role)) {
@@ -560,7 +557,6 @@ std::vector<PeerView> Node::peers() const {
                      .active = leader->quiet || core_->now - peer.heard < core_->timeout_max,
                      .snapshotting = peer.flow == Flow::kSnapshot,
                      .learner = contains(config().learners, peer.node),
-                     .witness = is_witness(config(), peer.node),
                      .doubted = peer.doubted});
   }
   return views;

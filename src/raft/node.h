@@ -37,7 +37,6 @@ struct PeerView {
   bool active = false;  // answered within the last election timeout
   bool snapshotting = false;
   bool learner = false;
-  bool witness = false;
   bool doubted = false;  // as far as it has told, see Node::doubted()
 };
 

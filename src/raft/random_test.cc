@@ -108,19 +108,14 @@ void History::build() {
   stormy_ = random_.chance(1, 2);
   slow_disk_ = random_.chance(1, 2);
   size_ = random_.chance(1, 3) ? 5 : 3;
-  const bool witness = random_.chance(1, 6);
   const uint32_t voters = size_ == 5 && random_.chance(1, 2) ? 3 : size_;
   Config config;
   for (uint32_t id = 1; id <= voters; ++id) {
     config.voters.push_back(NodeId(id));
   }
-  if (witness) {
-    config.witnesses.push_back(NodeId(voters));
-  }
   for (uint32_t id = 1; id <= size_; ++id) {
     Options options;
     options.id = NodeId(id);
-    options.witness = witness && id == voters;
     options.priority = static_cast<int>(random_.below(3));
     options.append_bytes_max = random_.chance(1, 2) ? 100 : 100'000;
     options.inflight_messages_max = 1 + random_.below(8);
@@ -258,10 +253,8 @@ void History::change_membership() {
   const uint64_t count = 1 + random_.below(3);
   for (uint64_t i = 0; i < count; ++i) {
     const NodeId node(any());
-    const bool witness = cluster_.at(node.value()).options.witness;
     const auto kind = static_cast<ChangeKind>(1 + random_.below(3));
-    change.changes.push_back(
-        {witness && kind != ChangeKind::kRemove ? ChangeKind::kAddWitness : kind, node});
+    change.changes.push_back({kind, node});
   }
   (void)cluster_.node(leader).propose_config(change, Stamp(), cluster_.now);
   cluster_.drain(leader);
@@ -277,27 +270,10 @@ void History::crash_or_start() {
   }
 }
 
-// Two kinds of group must wait rather than elect: one whose only copy of an entry is unreadable,
-// and one whose only newest log lies on a witness, which never leads.
+// A group whose only copy of an entry is unreadable must wait rather than elect a leader.
 bool History::excused() {
-  uint32_t newest = 0;
-  for (auto& [id, replica] : cluster_.replicas) {
-    if (replica.node->has_holes()) {
-      return true;
-    }
-    if (!is_voter(replica.node->config(), NodeId(id))) {
-      continue;
-    }
-    const auto position = [&](uint32_t of) {
-      const Node& node = cluster_.node(of);
-      return std::pair(node.term_at(node.last_index()), node.last_index());
-    };
-    if (newest == 0 || position(id) > position(newest) ||
-        (position(id) == position(newest) && cluster_.at(newest).options.witness)) {
-      newest = id;
-    }
-  }
-  return newest != 0 && cluster_.at(newest).options.witness;
+  return std::any_of(cluster_.replicas.begin(), cluster_.replicas.end(),
+                     [](const auto& each) { return each.second.node->has_holes(); });
 }
 
 // At most one copy of an entry is ever lost, and only if there is another.
@@ -447,7 +423,7 @@ void History::heal() {
   for (uint32_t id = 1; id <= size_; ++id) {
     const Replica& replica = cluster_.at(id);
     const bool member = std::binary_search(config.voters.begin(), config.voters.end(), NodeId(id));
-    if (member && !replica.options.witness && !replica.node->has_holes() &&
+    if (member && !replica.node->has_holes() &&
         replica.machine.words != cluster_.at(leader).machine.words) {
       return fail("replica " + std::to_string(id) + " does not catch up");
     }

@@ -131,14 +131,14 @@ void Node::Core::evict() {
   if (most > 0 && log.cached_bytes() <= most / kFew) {
     return;
   }
-  Index settled = applied_now();
+  Index settled = applied;
   if (const auto* leader = std::get_if<Leader>(&role)) {
     for (const Progress& peer : leader->peers) {
       settled = std::min(settled, peer.match);
     }
   }
   log.evict(settled, most / kFew);
-  log.evict(applied_now(), most);
+  log.evict(applied, most);
 }
 
 // An entry that cannot be read here cannot be applied here. A machine that is about to be replaced
@@ -147,7 +147,7 @@ Index Node::Core::appliable() const {
   if (receiving != nullptr && receiving->last) {
     return commit_told;
   }
-  return options.witness ? commit : std::min(commit, log.readable_after(commit_told));
+  return std::min(commit, log.readable_after(commit_told));
 }
 
 // Takes the next entries to persist, and the messages that wait for them. Recovered entries go

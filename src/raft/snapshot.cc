@@ -36,14 +36,6 @@ void Node::Core::pump_snapshot(Progress& peer) {
   }
   peer.waiting = true;
   peer.chunk_at = std::min(peer.chunk_at, now);
-  if (is_witness(configs.newest(), peer.node)) {
-    // A witness has no state: it only needs the point at which the log continues.
-    SnapshotPiece piece;
-    piece.snapshot = {log.base(), log.base_term(), configs.at(log.base())};
-    piece.last = true;
-    peer.snapshot_index = log.base();
-    return send_piece(peer, std::move(piece));
-  }
   out().snapshot_reads.push_back({peer.node, peer.snapshot_index, peer.snapshot_offset,
                                   options.snapshot_chunk_bytes << peer.chunk_doublings});
 }
@@ -175,9 +167,8 @@ void Node::Core::on_snapshot(NodeId from, SnapshotPiece& piece) {
 // The machine should apply entries through commit_told, but it waits before an entry that cannot be
 // read. If the peers have compacted that entry, only their snapshot leads past it.
 bool Node::Core::hole_ahead(Index last) const {
-  return std::any_of(log.holes().begin(), log.holes().end(), [&](const Hole& hole) {
-    return hole.first > applied_now() && hole.first <= last;
-  });
+  return std::any_of(log.holes().begin(), log.holes().end(),
+                     [&](const Hole& hole) { return hole.first > applied && hole.first <= last; });
 }
 
 void Node::Core::answer_snapshot(const SnapshotMeta& meta, uint64_t offset, bool done) {
@@ -200,7 +191,7 @@ void Node::Core::on_snapshot_written(const SnapshotMeta& meta, uint64_t offset_n
 
 void Node::Core::on_snapshot_installed(const SnapshotMeta& meta) {
   ASSERT(receiving != nullptr && receiving->last && receiving->snapshot == meta);
-  ASSERT(meta.index > applied_now(), "the machine would have gone back");
+  ASSERT(meta.index > applied, "the machine would have gone back");
   receiving.reset();
   if (log.term_at(meta.index) == meta.term) {
     log.compact(meta.index);  // what follows is still our log
@@ -241,7 +232,7 @@ void Node::Core::give_up_snapshot() {
 }
 
 void Node::Core::on_compacted(const SnapshotMeta& meta) {
-  ASSERT(meta.index <= std::max(applied_now(), commit_told), "only what is applied is compacted");
+  ASSERT(meta.index <= std::max(applied, commit_told), "only what is applied is compacted");
   if (meta.index <= log.base()) {
     return;
   }

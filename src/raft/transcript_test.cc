@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Runs testdata/*.txt against an in-memory cluster. The verbs:
 //
-//   cluster n=3 [learners=4,5] [witness=3] [option=value ...]   empty=1: replicas without a group
+//   cluster n=3 [learners=4,5] [option=value ...]   empty=1: replicas without a group
 //   campaign N | wake N | tick N                    | propose N WORD [count=] [bytes=]
-//   change N [add|learner|remove|witness ID]... [joint] | leave N | transfer N ID
+//   change N [add|learner|remove ID]... [joint] | leave N | transfer N ID
 //   read N CONTEXT [quorum] | lease N                | compact N [INDEX]
 //   deliver [FROM->TO] [count=] | drop [FROM->TO] [count=] | double FROM->TO | messages
 //   cut A B [oneway] | isolate N | heal              | link N PEER up|down
@@ -125,7 +125,6 @@ class RaftScript : public quorate::testing::Script {
       config.voters.push_back(NodeId(i));
     }
     config.learners = parse_nodes(line.option("learners", ""));
-    config.witnesses = parse_nodes(line.option("witness", ""));
     const std::vector<NodeId> spare = parse_nodes(line.option("spare", ""));
     const std::vector<NodeId> preferred = parse_nodes(line.option("preferred", ""));
     std::vector<NodeId> all = config.voters;
@@ -134,8 +133,6 @@ class RaftScript : public quorate::testing::Script {
     for (const NodeId member : all) {
       Options options = options_of(line);
       options.id = member;
-      options.witness = std::count(config.witnesses.begin(), config.witnesses.end(), member) > 0 ||
-                        line.option("spare_witness", "") == std::to_string(member.value());
       options.priority = std::count(preferred.begin(), preferred.end(), member) > 0 ? 1 : 0;
       const bool stranger = std::count(spare.begin(), spare.end(), member) > 0;
       cluster_.add(options, stranger ? Config() : config);
@@ -177,8 +174,7 @@ class RaftScript : public quorate::testing::Script {
   std::string change(const Line& line) {
     static const std::map<std::string, ChangeKind> kKinds = {{"add", ChangeKind::kAddVoter},
                                                              {"learner", ChangeKind::kAddLearner},
-                                                             {"remove", ChangeKind::kRemove},
-                                                             {"witness", ChangeKind::kAddWitness}};
+                                                             {"remove", ChangeKind::kRemove}};
     ConfigChange change;
     for (size_t i = 1; line.has_arg(i); ++i) {
       if (line.arg(i) == "joint") {

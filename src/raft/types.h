@@ -53,7 +53,6 @@ struct Config {
   std::vector<NodeId> outgoing;
   std::vector<NodeId> learners;       // receive the log, do not vote
   std::vector<NodeId> learners_next;  // outgoing voters that become learners when joint ends
-  std::vector<NodeId> witnesses;      // subset of the voters: log and votes, no state, never lead
 
   [[nodiscard]] bool joint() const { return !outgoing.empty(); }
   bool operator==(const Config&) const = default;
@@ -63,7 +62,6 @@ enum class ChangeKind : uint8_t {
   kAddVoter = 1,
   kAddLearner = 2,
   kRemove = 3,
-  kAddWitness = 4,
 };
 
 struct Change {
@@ -128,7 +126,6 @@ struct Options {
   bool lease_reads = true;
   // Higher wins: a replica waits longer for each step below the highest priority that it knows of.
   int priority = 0;
-  bool witness = false;
   // The group goes quiet after this long without a proposal if every follower has everything. Zero:
   // never.
   Duration quiet_after = Duration::seconds(0);

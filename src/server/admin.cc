@@ -42,7 +42,6 @@ http::PeerStatus peer_status(const raft::PeerView& peer, Index last) {
   status.node = peer.node;
   status.active = peer.active;
   status.learner = peer.learner;
-  status.witness = peer.witness;
   status.snapshotting = peer.snapshotting;
   status.match = peer.match;
   status.lag_entries = last > peer.match ? last - peer.match : 0;

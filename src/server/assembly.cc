@@ -492,7 +492,7 @@ void Assembly::stop(Others others) {
 
 bool Assembly::can_hand_over() const {
   const auto takes_over = [this](const raft::PeerView& peer) {
-    return peer.node != node_->id() && peer.active && !peer.learner && !peer.witness;
+    return peer.node != node_->id() && peer.active && !peer.learner;
   };
   for (const GroupId id : node_->group_ids()) {
     const node::Group& group = *std::as_const(*node_).group(id);

@@ -71,9 +71,9 @@ resp::SlotsView RespTopology::slots_of(const meta::Group& group) const {
   slots.last = static_cast<uint16_t>(group.slot_end - 1);
   const node::Group* const here = std::as_const(node_).group(group.id);
   slots.leader = here == nullptr ? group.reported.leader : here->raft().leader();
-  for (const meta::Replica& replica : group.wanted) {
-    if (replica.node != slots.leader && replica.role == meta::Role::kVoter) {
-      slots.others.push_back(replica.node);
+  for (const NodeId replica : group.wanted) {
+    if (replica != slots.leader) {
+      slots.others.push_back(replica);
     }
   }
   return slots;

@@ -255,8 +255,8 @@ void Observer::look_at_digest(NodeId id, const node::Group& group, Seen& seen) {
   if (group.state().is_halted() && !cluster_.has_run_newer(id)) {
     report(id, group, "got a command that this release has never known");
   }
-  if (cluster_.is_witness(id) || group.state().is_halted()) {
-    return;  // it has no state, or none of a snapshot that a newer release wrote
+  if (group.state().is_halted()) {
+    return;  // it lacks the state of a snapshot that a newer release wrote
   }
   if (!group.state().is_between_entries()) {
     return;
@@ -316,7 +316,7 @@ std::string Observer::differences() {
                text(first.raft().last_index()) + (group->raft().has_holes() ? ", with holes" : "") +
                replicas_of(id);
       }
-      if (!cluster_.is_witness(peer) && group->machine().digest() != first.machine().digest()) {
+      if (group->machine().digest() != first.machine().digest()) {
         return who + " has another digest than its leader";
       }
     }

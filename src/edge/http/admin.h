@@ -43,7 +43,6 @@ struct PeerStatus {
   NodeId node;
   bool active = false;
   bool learner = false;
-  bool witness = false;
   bool snapshotting = false;
   Index match;
   uint64_t lag_entries = 0;  // behind the leader's log

@@ -47,7 +47,7 @@ void write_texts(std::string_view name, const std::vector<std::string>& texts, J
 
 void write_peer(const PeerStatus& peer, JsonWriter& json) {
   json.begin_object().field("node", peer.node.value()).field("active", peer.active);
-  json.field("learner", peer.learner).field("witness", peer.witness);
+  json.field("learner", peer.learner);
   json.field("snapshotting", peer.snapshotting).field("match", peer.match.value());
   json.field("lag_entries", peer.lag_entries).end_object();
 }

@@ -143,7 +143,6 @@ void Nemesis::change_members(GroupId group) {
 
 raft::ConfigChange Nemesis::random_change(const raft::Node& leader, std::string& text) {
   std::vector<NodeId> inside = leader.config().voters;
-  std::erase_if(inside, [this](NodeId id) { return cluster_.is_witness(id); });
   const std::vector<raft::PeerView> peers = leader.peers();
   const auto caught_up = [&](NodeId id) {
     return std::any_of(peers.begin(), peers.end(), [&](const raft::PeerView& peer) {
@@ -152,8 +151,7 @@ raft::ConfigChange Nemesis::random_change(const raft::Node& leader, std::string&
   };
   std::vector<NodeId> outside;
   for (const NodeId id : cluster_.ids()) {
-    if (cluster_.running(id) && !cluster_.is_witness(id) &&
-        std::count(inside.begin(), inside.end(), id) == 0) {
+    if (cluster_.running(id) && std::count(inside.begin(), inside.end(), id) == 0) {
       outside.push_back(id);
     }
   }

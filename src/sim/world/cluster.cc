@@ -89,7 +89,6 @@ node::Options Cluster::options_of(NodeId id, uint64_t start) const {
       options.initial.push_back({NodeId(i), Network::address_of(NodeId(i)), "", ""});
     }
   }
-  options.raft.witness = is_witness(id);
   options.raft.quiet_after = plan_.quiet_after;
   options.raft.lease_reads = plan_.lease_reads != 0;
   options.raft.lease = options.raft.election_timeout_min = plan_.lease;
@@ -273,26 +272,7 @@ void Cluster::place() {
       }
     }
   }
-  enlist_witnesses();
   world_.after(kPlacementInterval, [this] { place(); });
-}
-
-void Cluster::enlist_witnesses() {
-  for (const NodeId witness : ids_) {
-    for (uint32_t g = 0; is_witness(witness) && g <= plan_.groups; ++g) {
-      const NodeId leader = leader_of(GroupId(g));
-      if (leader.none() || !running(witness)) {
-        continue;
-      }
-      world_.after(life(leader), Duration(), [this, leader, witness, group = GroupId(g)] {
-        node::Group* const replica = node(leader)->group(group);
-        if (replica != nullptr && !raft::is_witness(replica->raft().config(), witness) &&
-            replica->propose_config({.changes = {{raft::ChangeKind::kAddWitness, witness}}}).ok()) {
-          world_.count("witness_enlisted");
-        }
-      });
-    }
-  }
 }
 
 void Cluster::invite(GroupId group, const raft::Config& config) {
@@ -338,15 +318,11 @@ std::string Cluster::unsettled() {
     }
   }
   for (const meta::Group& group : map->groups) {
-    std::vector<NodeId> wanted;
-    for (const meta::Replica& replica : group.wanted) {
-      wanted.push_back(replica.node);
-    }
     const std::string what = "group " + std::to_string(group.id.value());
-    if (is_exposed(wanted, *map)) {
+    if (is_exposed(group.wanted, *map)) {
       return what + " would stop with one of its zones";
     }
-    if (group.reported.members.voters != wanted ||
+    if (group.reported.members.voters != group.wanted ||
         group.reported.members.learners != group.learners) {
       return what + " is not where it is wanted";
     }
@@ -380,8 +356,7 @@ std::string Cluster::unsettled(NodeId id, const meta::Map& map) {
     return "has another map";
   }
   for (const meta::Group& group : map.groups) {
-    const bool wanted =
-        meta::find_replica(group.wanted, id) != nullptr || meta::contains(group.learners, id);
+    const bool wanted = meta::contains(group.wanted, id) || meta::contains(group.learners, id);
     if (wanted != (node(id)->group(group.id) != nullptr)) {
       return "and group " + std::to_string(group.id.value());
     }
@@ -398,9 +373,6 @@ std::string Cluster::unsettled(NodeId id, const meta::Map& map) {
 void Cluster::harvest(const node::Node& node) {
   const node::Counters& counters = node.counters();
   world_.count("snapshot_taken", counters.snapshots_taken);
-  if (is_witness(node.id())) {
-    world_.count("witness_log_cut", counters.snapshots_taken);
-  }
   world_.count("snapshot_sent", counters.snapshots_sent);
   world_.count("snapshot_installed", counters.snapshots_installed);
   world_.count("log_read", counters.log_reads);
@@ -495,7 +467,7 @@ node::Placement* Cluster::placement(NodeId id) {
 }
 
 NodeId Cluster::any_door(Prng& prng) const {
-  return ids_[prng.below(plan_.placement != 0 ? ids_.size() : plan_.nodes + plan_.witnesses)];
+  return ids_[prng.below(plan_.placement != 0 ? ids_.size() : plan_.nodes)];
 }
 
 LifeId Cluster::life(NodeId id) const {

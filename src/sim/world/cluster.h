@@ -105,10 +105,6 @@ class Cluster {
   // if there are none and no replica lacks anything.
   [[nodiscard]] std::string unsettled();
   [[nodiscard]] bool is_spare(NodeId id) const { return id.value() > plan_.nodes; }
-  // True if the node votes and keeps the log in every group, without the state.
-  [[nodiscard]] bool is_witness(NodeId id) const {
-    return is_spare(id) && id.value() <= plan_.nodes + plan_.witnesses;
-  }
   // The node that believes to lead the group, with the highest term.
   [[nodiscard]] NodeId leader_of(GroupId group);
   [[nodiscard]] Network& network() { return network_; }
@@ -188,8 +184,6 @@ class Cluster {
   // group.
   void place();
   void invite(GroupId group, const raft::Config& config);
-  // Makes each witness a voter in all groups.
-  void enlist_witnesses();
   void harvest(const node::Node& node);
   void open_failed(NodeId id, const Status& status);
 

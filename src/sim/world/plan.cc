@@ -26,7 +26,6 @@ std::vector<Setting> settings_of(Plan& plan) {
   return {
       {"nodes", &plan.nodes},
       {"spares", &plan.spares},
-      {"witnesses", &plan.witnesses},
       {"placement", &plan.placement},
       {"groups", &plan.groups},
       {"replication", &plan.replication},
@@ -209,8 +208,7 @@ Result<Plan> parse_plan(const std::string& name, std::string_view text) {
   if (plan.nodes == 0 || plan.nodes + plan.spares > 64 || plan.zones > plan.nodes ||
       (!plan.distances.empty() && 2 * plan.distances.size() != plan.zones * (plan.zones - 1)) ||
       plan.groups == 0 || plan.keys == 0 || plan.clients == 0 || plan.lock_domains == 0 ||
-      plan.locks == 0 || plan.replication > plan.nodes || plan.witnesses > plan.spares ||
-      (plan.witnesses != 0 && plan.placement != 0)) {
+      plan.locks == 0 || plan.replication > plan.nodes) {
     return Status(Code::kInvalidArgument, "plan " + name + ": impossible numbers");
   }
   return plan;

@@ -33,7 +33,6 @@ struct Plan {
   // The cluster.
   uint64_t nodes = 3;
   uint64_t spares = 0;     // machines that membership changes may bring in
-  uint64_t witnesses = 0;  // the first of those: they vote, without state
   uint64_t placement = 0;  // 1: node::Placement decides who holds what
   uint64_t groups = 2;
   uint64_t replication = 0;  // zero: all nodes
