@@ -81,13 +81,12 @@ inline constexpr size_t kPartitionsMax = 4'096;
 inline constexpr uint32_t kGroupsMax = 65'536;
 // Sessions of one group that the dedup table remembers; the oldest idle one goes first.
 inline constexpr size_t kSessionsMax = 100'000;
-// Answers kept per session: how many commands one client may have in flight and still retry.
-inline constexpr size_t kSessionAnswersMax = 64;
 // An answer longer than this is not kept for a retry, which is then told so.
 inline constexpr size_t kSessionAnswerBytesMax = 64 * 1024;
 // All data that one group keeps for retries; beyond it the records that expire first are dropped.
 inline constexpr size_t kSessionBytesMax = 64 * 1024 * 1024;
-// A shorter session could expire during a slow election; a longer one would be a leak.
+// A shorter lease could expire during a slow election; a longer one would be a leak. The session of
+// a node has the longest one.
 inline constexpr int64_t kSessionTtlMillisMin = 1'000;
 inline constexpr int64_t kSessionTtlMillisMax = 24 * 3'600 * 1'000;
 // Answers kept by idempotency key in one group, and for how long: a client's patience.

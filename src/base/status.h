@@ -62,7 +62,7 @@ enum class Reason : uint8_t {
 enum class Retry : uint8_t {
   kNo,       // the same request will get the same answer
   kSafe,     // nothing happened; try again, after a pause
-  kWithKey,  // it may have happened: retry only with the same session sequence or key
+  kWithKey,  // it may have happened: retry only with the same idempotency key
 };
 
 struct CodeRow {

@@ -41,7 +41,7 @@ bool changes(const Forwarded& request) {
 
 // The group answers a repeat of the request from its table.
 bool deduplicated(const Forwarded& request) {
-  return !service::is_of_node(request.session) && (!request.session.none() || !request.key.none());
+  return request.session.none() && !request.key.none();
 }
 
 // The mark stays with `done` wherever the request goes: another leader may take it and return it.

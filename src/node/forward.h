@@ -24,11 +24,11 @@
 // line. Once a later command has left the node, they may not return any more.
 //
 // If the link broke after a command was sent, the command may have been carried out. Without a
-// session it then ends as kUnknownOutcome. With a session it is sent again, since the group answers
-// a repeat from its table. A key does the same, and says in the repeat how old the command may be.
-// From then on, a refusal only says that the repeat did nothing, so the caller gets
-// kUnknownOutcome. The caller gets the refusal itself if the command was never in
-// doubt. Commands in the session of a node are repeated only by that node (repeater.h).
+// key it then ends as kUnknownOutcome. With a key it is sent again, since the group answers a
+// repeat from its table; the repeat says how old the command may be. From then on, a refusal only
+// says that the repeat did nothing, so the caller gets kUnknownOutcome. The caller gets the refusal
+// itself if the command was never in doubt. Commands in the session of a node are repeated only by
+// that node (repeater.h).
 #pragma once
 
 #include <cstdint>

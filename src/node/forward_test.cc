@@ -140,9 +140,9 @@ class ForwarderTest : public ::testing::Test, protected ForwardRoutes {
     };
     return request;
   }
-  void start(ForwardKind kind, SessionId session = SessionId()) {
+  void start(ForwardKind kind, const service::CommandKey& key = {}) {
     std::unique_ptr<Forwarded> request = make(kind);
-    request->session = session;
+    request->key = key;
     forwarder.start(std::move(request));
   }
   void command(const std::string& name) { forwarder.start(make(ForwardKind::kCommand, name)); }
@@ -240,8 +240,8 @@ TEST_F(ForwarderTest, a_command_on_a_broken_link_is_an_unknown_outcome) {
   EXPECT_EQ(heard, "unknown_outcome ");
 }
 
-TEST_F(ForwarderTest, a_command_of_a_session_is_sent_again_instead) {
-  start(ForwardKind::kCommand, SessionId(4));
+TEST_F(ForwarderTest, a_command_with_a_key_is_sent_again_instead) {
+  start(ForwardKind::kCommand, service::CommandKey::of("once"));
   fail(Code::kUnknownOutcome);
   EXPECT_EQ(heard, "");
   advance(20);
@@ -264,9 +264,9 @@ TEST_F(ForwarderTest, a_repeat_under_a_key_says_that_it_is_one) {
 }
 
 // A key promises that a repeat is harmless; it does not make a command one that was sent.
-TEST_F(ForwarderTest, a_command_that_nobody_took_was_not_done_whatever_its_session) {
+TEST_F(ForwarderTest, a_command_that_nobody_took_was_not_done_even_with_a_key) {
   leader = NodeId();
-  start(ForwardKind::kCommand, SessionId(4));
+  start(ForwardKind::kCommand, service::CommandKey::of("once"));
   answer(Status(Code::kNotLeader, ""));
   advance(20);
   fail(Code::kUnavailable);
@@ -276,12 +276,12 @@ TEST_F(ForwarderTest, a_command_that_nobody_took_was_not_done_whatever_its_sessi
 }
 
 TEST_F(ForwarderTest, once_in_doubt_a_command_stays_so_whoever_refuses_its_repeat) {
-  start(ForwardKind::kCommand, SessionId(4));
+  start(ForwardKind::kCommand, service::CommandKey::of("once"));
   fail(Code::kUnknownOutcome);
   advance(20);
   answer(Status(Code::kResourceExhausted, ""));
   EXPECT_EQ(heard, "unknown_outcome ");
-  start(ForwardKind::kCommand, SessionId(4));
+  start(ForwardKind::kCommand, service::CommandKey::of("once"));
   fail(Code::kUnknownOutcome);
   leader = NodeId();
   holders = {};

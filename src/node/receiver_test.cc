@@ -22,10 +22,10 @@ class Receiver : public OneNode {
   static constexpr uint64_t kEntries = 5'000;
 
   Receiver() : machine_(registry_, kGroup) {
-    const std::string body = service::encode(service::OpenSession{Duration::seconds(60)});
+    const std::string body = service::encode(service::ExpireSessions{});
     for (uint64_t i = 1; i <= kEntries; ++i) {
       service::BatchWriter batch;
-      batch.add({.service = service::ServiceId::kNode, .body = body});
+      batch.add({.service = service::ServiceId::kNode, .session = SessionId(i), .body = body});
       EXPECT_TRUE(machine_.apply(batch.take(), {Stamp::from_micros(1), Index(i)}, nullptr).ok());
     }
   }
@@ -170,7 +170,7 @@ TEST_F(Receiver, a_snapshot_of_a_newer_release_halts_the_replica_until_that_rele
   use_release(kNewer);
   service::GroupMachine newer(registry_, kGroup);
   service::BatchWriter batch;
-  const std::string body = service::encode(service::OpenSession{Duration::seconds(60)});
+  const std::string body = service::encode(service::ExpireSessions{});
   batch.add({.service = service::ServiceId::kNode, .body = body, .level = kNewer});
   ASSERT_TRUE(newer.apply(batch.take(), {Stamp::from_micros(1), Index(1)}, nullptr).ok());
   use_release(service::kFormatLevel);

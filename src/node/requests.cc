@@ -90,7 +90,7 @@ void Requests::take_back(GroupId id, const service::BatchCommand& command, servi
                          TakenBack how) {
   const bool is_own = command.session == service::kOwnSession;
   // Only the node that owns the session may repeat such a command (repeater.h).
-  if (!is_own && service::is_of_node(command.session)) {
+  if (!is_own && !command.session.none()) {
     done(Status(Code::kNotLeader, "this node does not lead the group any more"), {},
          {id, {}, {}, shell_.options.id});
     return;

@@ -130,7 +130,7 @@ TEST(idleness, what_a_node_led_whose_disk_has_failed_others_lead_also_if_it_was_
   DiskModel failing = quiet.disk;
   failing.write_fails_ppm = 1'000'000;
   idle.disk(failed).set_model(failing);
-  const std::string nothing = service::encode(service::Noop{});
+  const std::string nothing = service::encode(service::ExpireSessions{});
   idle.node(failed)->propose(
       {.group = GroupId(2), .service = service::ServiceId::kNode, .session = {}, .body = nothing},
       [](const Status&, std::string_view, const service::Origin&) {});
@@ -189,7 +189,7 @@ TEST_F(cluster, a_leader_that_keeps_its_log_for_a_slow_follower_takes_one_snapsh
   stuck.sync_min = stuck.sync_max = Duration::seconds(60);
   all.disk(slow).set_model(stuck);
   const uint64_t before = leader->counters().snapshots_taken;
-  const std::string nothing = service::encode(service::Noop{});
+  const std::string nothing = service::encode(service::ExpireSessions{});
   for (int i = 0; i < 1'000 && leader->counters().snapshots_taken == before; ++i) {
     leader->propose(
         {.group = GroupId(1), .service = service::ServiceId::kNode, .session = {}, .body = nothing},

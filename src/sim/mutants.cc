@@ -59,7 +59,7 @@ constexpr MutantRow kTable[] = {
     {"bounds_are_ignored", "leases", 20, "a bounded read is as old as it likes"},
     // Applying and answering.
     {"forgotten_dedup_in_snapshot", "snapshots", 20, "the session table is not in the snapshot"},
-    {"answers_are_not_kept", "crashes", 20, "a session's answers are forgotten"},
+    {"answers_are_not_kept", "crashes", 20, "a group keeps nothing to recognise a retry"},
     {"snapshot_misses_changed_entry", "snapshots", 20, "what changes under a freeze is lost"},
     {"apply_twice_after_snapshot", "snapshots", 20,
      "the first entry after a snapshot is in it already"},

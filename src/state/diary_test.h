@@ -92,6 +92,8 @@ inline Registry diary_registry() {
   return registry;
 }
 
+inline constexpr SessionId kSession = session_of_node(7);
+
 // Applies one command per entry and shows the answers.
 class Group final : public AnswerSink {
  public:
@@ -110,12 +112,10 @@ class Group final : public AnswerSink {
   std::string keyed(std::string_view word, std::string_view key) {
     return apply({.service = ServiceId::kKv, .key = CommandKey::of(key), .body = word});
   }
-  Result<SessionLease> node(const NodeCommand& command) {
-    const std::string body = encode(command);
-    apply({.service = ServiceId::kNode, .body = body});
-    return decode_session_lease(answer);
+  // Sends the word in a slot of the session of a node.
+  std::string in_slot(std::string_view text, uint32_t slot, SessionId session = kSession) {
+    return word(text, session, SlotUse{slot, 1}.sequence());
   }
-  SessionId open(Duration ttl = Duration::seconds(10)) { return node(OpenSession{ttl})->id; }
   // Another node becomes leader, whose clock is ahead by `leap`.
   void change_leader(Duration leap) {
     machine.on_new_leader({now, ++index});

@@ -314,9 +314,8 @@ void GroupMachine::try_out(BatchCommand command, const Moment& stamped, Tried& t
     front += begin_stand_in(command);
   }
   tried.command.insert(0, front);
-  const bool is_repeat = is_of_node(command.session) && SlotUse::of(command.sequence).is_repeat;
-  tried.changes =
-      tried.changes || !runs || !command.key.none() || is_of_client(command.session) || is_repeat;
+  const bool is_repeat = !command.session.none() && SlotUse::of(command.sequence).is_repeat;
+  tried.changes = tried.changes || !runs || !command.key.none() || is_repeat;
 }
 
 void GroupMachine::end_trial(Breath* breath) {

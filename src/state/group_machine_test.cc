@@ -52,17 +52,7 @@ TEST(group_machine, what_the_next_command_looks_at_is_fetched_in_steps) {
   EXPECT_EQ(group.machine.prefetch(3, "\xff", 0), 0u) << "bytes that are no payload";
 }
 
-TEST(node_commands, survive_the_codec_and_any_bytes) {
-  const std::vector<NodeCommand> commands = {
-      Noop{}, OpenSession{Duration::seconds(30)}, TouchSession{SessionId(9)},
-      CloseSession{SessionId(1'000'000)}, ExpireSessions{Stamp::from_micros(12), 34}};
-  for (const NodeCommand& command : commands) {
-    const Result<NodeCommand> back = decode_node_command(encode(command));
-    ASSERT_TRUE(back.ok());
-    EXPECT_EQ(back->index(), command.index());
-    EXPECT_EQ(encode(*back), encode(command));
-    EXPECT_FALSE(decode_node_command(encode(command) + "x").ok());
-  }
+TEST(group_machine, any_bytes_as_a_command_of_the_node_do_no_harm) {
   Prng prng(testing::seed(2));
   Group group;
   for (int round = 0; round < 10'000; ++round) {
@@ -77,9 +67,8 @@ TEST(node_commands, survive_the_codec_and_any_bytes) {
 
 TEST(group_machine, refusals_of_a_machine_are_kept_like_any_answer) {
   Group group;
-  const SessionId session = group.open();
-  EXPECT_TRUE(contains(group.word("bad", session, 1), "not a word"));
-  EXPECT_EQ(group.word("good", session, 1),
+  EXPECT_TRUE(contains(group.keyed("bad", "one"), "not a word"));
+  EXPECT_EQ(group.keyed("bad", "one"),
             Status(Code::kInvalidArgument, std::string(row_of(Code::kInvalidArgument).meaning))
                 .to_string());
 }
@@ -113,7 +102,6 @@ TEST(group_machine, a_release_with_other_words_comes_to_the_same_state) {
   const auto digest_with = [](std::string_view words) {
     const std::string_view before = std::exchange(Diary::words, words);
     Group group;
-    group.word("bad", group.open(), 1);
     group.keyed("bad", "order-1");
     Diary::words = before;
     return group.machine.digest();
@@ -173,10 +161,9 @@ TEST(group_machine, a_restored_replica_knows_the_answers_and_goes_on_alike) {
   for (uint64_t seed = 1; seed <= 30; ++seed) {
     Prng prng(testing::seed(seed));
     Group group;
-    const SessionId session = group.open();
-    uint64_t sequence = 0;
+    uint32_t slots = 0;
     for (uint64_t step = prng.below(200); step > 0; --step) {
-      group.word("w" + std::to_string(step), session, ++sequence);
+      group.in_slot("w" + std::to_string(step), slots++);
       group.keyed("k", "key" + std::to_string(prng.below(50)));
       if (prng.chance(1, 30)) {
         group.change_leader(Duration::seconds(3'600));
@@ -190,9 +177,12 @@ TEST(group_machine, a_restored_replica_knows_the_answers_and_goes_on_alike) {
     other.now = group.now;
     other.index = group.index;
     EXPECT_EQ(other.machine.next_due(), group.machine.next_due());
-    for (uint64_t retry = sequence > 5 ? sequence - 5 : 1; retry <= sequence + 1; ++retry) {
-      EXPECT_EQ(group.word("w", session, retry), other.word("w", session, retry));
+    // The answers of slots are in no snapshot, but a repeat is still not applied again.
+    for (uint32_t retry = 0; retry < slots; ++retry) {
+      EXPECT_TRUE(contains(other.in_slot("w", retry), "unknown_outcome"));
+      group.in_slot("w", retry);
     }
+    EXPECT_EQ(group.in_slot("w", slots), other.in_slot("w", slots));
     EXPECT_EQ(group.keyed("k", "key1"), other.keyed("k", "key1"));
     EXPECT_EQ(other.machine.digest(), group.machine.digest());
     EXPECT_EQ(image_of(other.machine, 100), image_of(group.machine, 100));
@@ -202,17 +192,16 @@ TEST(group_machine, a_restored_replica_knows_the_answers_and_goes_on_alike) {
 TEST(group_machine, an_image_is_of_one_moment_over_all_parts) {
   Prng prng(testing::seed(5));
   Group group;
-  const SessionId session = group.open();
-  for (uint64_t sequence = 1; sequence <= 100; ++sequence) {
-    group.word("w", session, sequence);
+  for (uint32_t slot = 1; slot <= 100; ++slot) {
+    group.in_slot("w", slot);
   }
   const uint64_t digest = group.machine.digest();
   std::string image;
   {
     const std::unique_ptr<SnapshotSource> source = group.machine.freeze();
-    uint64_t sequence = 100;
+    uint32_t slot = 100;
     while (source->next(64, image)) {
-      group.word("later", session, ++sequence);
+      group.in_slot("later", ++slot);
     }
   }
   Group other;
@@ -241,8 +230,7 @@ TEST(group_machine, many_new_keys_do_not_make_one_piece_of_an_image_long) {
 TEST(group_machine, a_damaged_image_is_refused_and_leaves_nothing) {
   Prng prng(testing::seed(7));
   Group group;
-  const SessionId session = group.open();
-  group.word("w", session, 1);
+  group.in_slot("w", 1);
   const std::string image = image_of(group.machine, 50);
   Group other;
   const uint64_t empty = other.machine.digest();

@@ -27,7 +27,7 @@ namespace quorate::service {
 
 // The numbers are in the log.
 enum class ServiceId : uint8_t {
-  kNode = 0,  // the node's own commands: sessions, noops
+  kNode = 0,  // the group's own command: the expiry of sessions and idempotency keys
   kKv = 1,
   kLock = 2,
   kQueue = 3,

@@ -32,8 +32,8 @@ using Done = UniqueFunction<void(const Status& status, std::string_view answer, 
 struct Command {
   GroupId group;
   ServiceId service = {};
-  SessionId session;      // zero: not deduplicated
-  uint64_t sequence = 0;  // grows within the session
+  SessionId session;      // zero or kOwnSession; any other one is set by a node (slots.h)
+  uint64_t sequence = 0;  // the use of a slot in the session of a node
   std::string_view body;  // copied before propose() returns
   Duration timeout = Duration::seconds(10);
   CommandKey key = {};  // none: not deduplicated by key

@@ -3,7 +3,6 @@
 
 #include <algorithm>
 #include <cstring>
-#include <optional>
 
 #include "base/assert.h"
 #include "base/limits.h"
@@ -14,9 +13,8 @@
 namespace quorate::service {
 namespace {
 
-constexpr std::string_view kCounterKey = "c";
 constexpr char kSessionTag = 's';
-constexpr char kAnswerTag = 'a';
+constexpr char kSlotTag = 'a';
 constexpr char kKeyedTag = 'k';
 constexpr std::string_view kForgottenKey = "f";
 constexpr std::string_view kLeapKey = "t";
@@ -59,8 +57,8 @@ uint64_t big_endian_at(std::string_view bytes, size_t offset) {
 
 RecordKey session_key(SessionId id) { return RecordKey(kSessionTag).big_endian(id.value()); }
 
-RecordKey answer_key(SessionId id, uint64_t sequence) {
-  return RecordKey(kAnswerTag).big_endian(id.value()).big_endian(sequence);
+RecordKey slot_key(SessionId id, uint32_t slot) {
+  return RecordKey(kSlotTag).big_endian(id.value()).big_endian(slot);
 }
 
 RecordKey keyed_key(const CommandKey& key) {
@@ -73,10 +71,6 @@ Duration age_of(const CommandKey& key) {
   int64_t age = 0;
   std::memcpy(&age, key.age().data(), CommandKey::kAgeBytes);
   return Duration::millis(age * kAgeUnitMillis);
-}
-
-uint64_t floor_of(uint64_t highest) {
-  return highest > limits::kSessionAnswersMax ? highest - limits::kSessionAnswersMax : 0;
 }
 
 // True if nothing was done, and the same request may succeed later.
@@ -100,6 +94,14 @@ Sessions::Verdict repeat(Reader kept, std::string& answer) {
 }
 
 }  // namespace
+
+std::string encode(const ExpireSessions& command) {
+  std::string bytes;
+  Writer writer(bytes);
+  writer.stamp(command.through);
+  writer.varint(command.records_max);
+  return bytes;
+}
 
 CommandKey scoped_key(std::initializer_list<std::string_view> scope, std::string_view name) {
   std::string bytes;
@@ -144,29 +146,16 @@ void Sessions::store_leap() {
   table_.put(kLeapKey, record.view());
 }
 
-Sessions::Verdict Sessions::admit(const BatchCommand& command, const Moment& moment,
-                                  std::string& answer) {
-  Session session;
-  const bool is_open = is_of_client(command.session) && load(command.session, session);
-  if (is_open && command.sequence != 0) {
-    renew(command.session, session, moment.measured());
-  }
-  return judge(command, is_open ? &session : nullptr, moment, answer);
-}
-
 bool Sessions::would_run(const BatchCommand& command, const Moment& moment) const {
-  Session session;
-  const bool is_open = is_of_client(command.session) && load(command.session, session);
   std::string answer;
-  return judge(command, is_open ? &session : nullptr, moment, answer).gate == Gate::kRun;
+  return admit(command, moment, answer).gate == Gate::kRun;
 }
 
-Sessions::Verdict Sessions::judge(const BatchCommand& command, const Session* session,
-                                  const Moment& moment, std::string& answer) const {
+Sessions::Verdict Sessions::admit(const BatchCommand& command, const Moment& moment,
+                                  std::string& answer) const {
   ASSERT(!command.session.none() || !command.key.none());
   if (!command.session.none()) {
-    Verdict verdict = is_of_node(command.session) ? admit_slot(command, answer)
-                                                  : admit_session(command, session, answer);
+    Verdict verdict = admit_slot(command, answer);
     if (verdict.gate != Gate::kRun || command.key.none()) {
       return verdict;
     }
@@ -176,7 +165,7 @@ Sessions::Verdict Sessions::judge(const BatchCommand& command, const Session* se
 
 Sessions::Verdict Sessions::admit_slot(const BatchCommand& command, std::string& answer) const {
   const SlotUse use = SlotUse::of(command.sequence);
-  const auto record = table_.find(answer_key(command.session, 1 + use.slot));
+  const auto record = table_.find(slot_key(command.session, use.slot));
   if (!record.has_value() || Reader(*record).varint() < use.generation ||
       MUTANT(repeats_are_run_again)) {
     return {};
@@ -185,24 +174,6 @@ Sessions::Verdict Sessions::admit_slot(const BatchCommand& command, std::string&
     return refuse(Code::kUnknownOutcome, "this was done before, but its response is not kept");
   }
   return {Gate::kRepeat, Status::success()};
-}
-
-Sessions::Verdict Sessions::admit_session(const BatchCommand& command, const Session* session,
-                                          std::string& answer) const {
-  if (session == nullptr) {
-    return refuse(Code::kLeaseLost, "the session has expired or was never opened here");
-  }
-  if (command.sequence == 0) {
-    return refuse(Code::kInvalidArgument, "sequences of a session begin at 1");
-  }
-  if (command.sequence > session->highest) {
-    return {};  // none has come so far, so there is no answer to look for
-  }
-  if (command.sequence <= floor_of(session->highest)) {
-    return refuse(Code::kUnknownOutcome, "so old a sequence that its answer is no longer kept");
-  }
-  const auto kept = table_.find(answer_key(command.session, command.sequence));
-  return kept.has_value() ? repeat(Reader(*kept), answer) : Verdict{};
 }
 
 Sessions::Verdict Sessions::admit_key(const BatchCommand& command, const Moment& moment,
@@ -232,60 +203,24 @@ bool Sessions::may_have_forgotten(Stamp sent, Stamp now) const {
 
 void Sessions::keep(const BatchCommand& command, const Moment& moment, std::string_view answer) {
   // A node has only one outcome for each use of a slot, so a late copy must not get another one.
-  if (is_of_node(command.session)) {
+  if (!command.session.none()) {
     keep_in_slot(command, moment, answer);
   }
-  if (!is_for_now(answer)) {
+  if (!command.key.none() && !is_for_now(answer)) {
     std::string room;
-    if (is_of_client(command.session)) {
-      keep_in_session(command, without_words(answer, room));
-    }
-    if (!command.key.none()) {
-      keep_by_key(command, moment, without_words(answer, room));
-    }
+    keep_by_key(command, moment, without_words(answer, room));
   }
   make_room(moment.measured());
 }
 
-// The highest sequence of such a session is its highest slot plus one, so close() finds them all.
 void Sessions::keep_in_slot(const BatchCommand& command, const Moment& moment,
                             std::string_view answer) {
   const SlotUse use = SlotUse::of(command.sequence);
-  Session session;
-  if (load(command.session, session)) {
-    renew(command.session, session, moment.measured());
-  } else {
-    session = add_session(command.session, Duration::millis(limits::kSessionTtlMillisMax), moment);
-  }
-  if (session.highest <= use.slot) {
-    session.highest = 1 + use.slot;
-    const RecordKey own = session_key(command.session);
-    store(table_.locate(own), session);
-  }
+  renew(command.session, moment.measured());
   ShortWriter<16> record;
   record.varint(use.generation);
-  table_.put(answer_key(command.session, 1 + use.slot), record.view());
+  table_.put(slot_key(command.session, use.slot), record.view());
   slot_answers_.keep(command.session, use, answer);
-}
-
-void Sessions::keep_in_session(const BatchCommand& command, std::string_view answer) {
-  const RecordKey own = session_key(command.session);
-  const Table::Place place = table_.locate(own);
-  if (!place.found()) {
-    return;  // the command has closed its own session
-  }
-  Session session = session_of(table_.record(place));
-  const uint64_t floor = floor_of(session.highest);
-  ASSERT(command.sequence > floor);
-  if (command.sequence > session.highest) {
-    session.highest = command.sequence;
-    store(place, session);
-    forget_answers(command.session, floor, floor_of(session.highest));
-  }
-  const bool fits = answer.size() <= limits::kSessionAnswerBytesMax;
-  const char mark = fits ? kKept : kTooLong;
-  const RecordKey key = answer_key(command.session, command.sequence);
-  table_.put(table_.locate(key), {{&mark, 1}, fits ? answer : std::string_view()});
 }
 
 void Sessions::keep_by_key(const BatchCommand& command, const Moment& moment,
@@ -333,82 +268,38 @@ void Sessions::forget_oldest_keys() {
 }
 
 void Sessions::apply(std::string_view body, const Moment& moment, std::string& answer) {
-  const Result<NodeCommand> decoded = decode_node_command(body);
-  if (!decoded.ok()) {
-    encode_status(decoded.status(), answer);
+  Reader reader(body);
+  ExpireSessions command;
+  command.through = reader.stamp();
+  command.records_max = reader.varint();
+  if (!reader.done()) {
+    encode_status(Status(Code::kInvalidArgument, "not a command of the node"), answer);
     return;
   }
-  Status status;
-  std::optional<SessionLease> lease;
-  if (const auto* open_command = std::get_if<OpenSession>(&*decoded)) {
-    status = open(*open_command, moment, lease.emplace());
-  } else if (const auto* touch_command = std::get_if<TouchSession>(&*decoded)) {
-    status = touch(touch_command->id, moment, lease.emplace());
-  } else if (const auto* close_command = std::get_if<CloseSession>(&*decoded)) {
-    close(close_command->id);
-  } else if (const auto* expire_command = std::get_if<ExpireSessions>(&*decoded)) {
-    expire(*expire_command, moment);
-  }
-  encode_status(status, answer);
-  if (status.ok() && lease.has_value()) {
-    encode_lease(*lease, answer);
-  }
+  expire(command, moment);
+  encode_status(Status::success(), answer);
 }
 
-Status Sessions::open(const OpenSession& command, const Moment& moment, SessionLease& lease) {
-  if (command.ttl.millis() < limits::kSessionTtlMillisMin) {
-    return Status(Code::kInvalidArgument, "a session must live for at least a second");
+// The lease is an eighth longer than needed, so that a busy session does not move in the order of
+// expiry with each command.
+void Sessions::renew(SessionId id, Stamp now) {
+  constexpr Duration kTtl = Duration::millis(limits::kSessionTtlMillisMax);
+  const RecordKey key = session_key(id);
+  if (const auto record = table_.find(key); record.has_value()) {
+    const Stamp old_end = Reader(*record).stamp();
+    if (old_end >= now + kTtl) {
+      return;
+    }
+    leases_.remove(old_end, key);
   }
-  const SessionId id = next_id();
-  lease = {id, add_session(id, command.ttl, moment).end + moment.leapt};
-  return Status::success();
-}
-
-Sessions::Session Sessions::add_session(SessionId id, Duration ttl, const Moment& moment) {
-  while (open_count() >= limits::kSessionsMax) {
+  while (leases_.size() >= limits::kSessionsMax) {
     close_first_due();
   }
-  const Session session{.ttl_millis = ttl.millis(), .end = moment.measured() + ttl + ttl / 8};
-  const RecordKey key = session_key(id);
-  store(table_.locate(key), session);
-  leases_.add(session.end, key);
-  return session;
-}
-
-Status Sessions::touch(SessionId id, const Moment& moment, SessionLease& lease) {
-  Session session;
-  if (!load(id, session)) {
-    return Status(Code::kLeaseLost, "the session has expired or was never opened here");
-  }
-  renew(id, session, moment.measured());
-  lease = {id, session.end + moment.leapt};
-  return Status::success();
-}
-
-// The lease is an eighth longer than requested, so that a busy session does not move in the order
-// of expiry with each command.
-void Sessions::renew(SessionId id, Session& session, Stamp at) {
-  const Duration ttl = Duration::millis(session.ttl_millis);
-  if (session.end >= at + ttl) {
-    return;
-  }
-  const RecordKey key = session_key(id);
-  leases_.remove(session.end, key);
-  session.end = at + ttl + ttl / 8;
-  leases_.add(session.end, key);
-  store(table_.locate(key), session);
-}
-
-void Sessions::close(SessionId id) {
-  Session session;
-  if (!load(id, session)) {
-    return;
-  }
-  const RecordKey key = session_key(id);
-  forget_answers(id, floor_of(session.highest), session.highest);
-  slot_answers_.forget(id);
-  leases_.remove(session.end, key);
-  table_.erase(key);
+  const Stamp end = now + kTtl + kTtl / 8;
+  ShortWriter<sizeof(uint64_t)> record;
+  record.u64(static_cast<uint64_t>(end.micros()));
+  table_.put(key, record.view());
+  leases_.add(end, key);
 }
 
 void Sessions::expire(const ExpireSessions& command, const Moment& moment) {
@@ -427,7 +318,19 @@ void Sessions::expire(const ExpireSessions& command, const Moment& moment) {
 // Returns the number of removed records.
 size_t Sessions::close_first_due() {
   const size_t before = table_.size();
-  close(SessionId(big_endian_at(leases_.first_item(), 1)));
+  const SessionId id(big_endian_at(leases_.first_item(), 1));
+  leases_.remove_first();
+  table_.erase(session_key(id));
+  slot_answers_.forget(id);
+  const RecordKey begin = slot_key(id, 0);
+  const std::string_view prefix = std::string_view(begin).substr(0, 1 + sizeof(uint64_t));
+  while (true) {
+    const Table::Cursor slot = table_.at_or_after(begin);
+    if (!slot.valid() || !slot.key().starts_with(prefix)) {
+      break;
+    }
+    table_.erase(std::string(slot.key()));
+  }
   return before - table_.size();
 }
 
@@ -442,66 +345,7 @@ std::string Sessions::due_command(Stamp now) const {
   return encode(ExpireSessions{now, limits::kExpireItemsMax});
 }
 
-// Removes the answers to the sequences in (after, through]. Before: there is none for a smaller
-// one.
-void Sessions::forget_answers(SessionId id, uint64_t after, uint64_t through) {
-  if (through <= after + 1) {
-    // Usually sequences grow by one, and then no scan is needed.
-    if (through > after) {
-      table_.erase(answer_key(id, through));
-    }
-    return;
-  }
-  const RecordKey begin = answer_key(id, 0);
-  const std::string_view prefix = std::string_view(begin).substr(0, 1 + sizeof(uint64_t));
-  while (true) {
-    const Table::Cursor first = table_.at_or_after(begin);
-    if (!first.valid() || !first.key().starts_with(prefix) ||
-        big_endian_at(first.key(), prefix.size()) > through) {
-      return;
-    }
-    table_.erase(std::string(first.key()));
-  }
-}
-
 bool Sessions::is_open(SessionId id) const { return table_.find(session_key(id)).has_value(); }
-
-bool Sessions::load(SessionId id, Session& session) const {
-  const auto record = table_.find(session_key(id));
-  if (record.has_value()) {
-    session = session_of(*record);
-  }
-  return record.has_value();
-}
-
-Sessions::Session Sessions::session_of(std::string_view record) {
-  Reader reader(record);
-  Session session;
-  session.ttl_millis = static_cast<int64_t>(reader.varint());
-  session.end = reader.stamp();
-  session.highest = reader.varint();
-  ASSERT(reader.done());
-  return session;
-}
-
-void Sessions::store(const Table::Place& place, const Session& session) {
-  ShortWriter<32> record;
-  record.varint(static_cast<uint64_t>(session.ttl_millis));
-  record.u64(static_cast<uint64_t>(session.end.micros()));
-  record.varint(session.highest);
-  table_.put(place, {record.view(), {}});
-}
-
-// An id is never reused, even after the session is closed: a late command of a closed session must
-// not be applied in a new one.
-SessionId Sessions::next_id() {
-  const auto record = table_.find(kCounterKey);
-  const uint64_t last = record.has_value() ? Reader(*record).u64() : 0;
-  std::string bytes;
-  Writer(bytes).u64(last + 1);
-  table_.put(kCounterKey, bytes);
-  return SessionId(last + 1);
-}
 
 void Sessions::restore_begin() {
   table_.restore_begin();
@@ -521,9 +365,7 @@ bool Sessions::on_restored(std::string_view key, std::string_view record) {
   constexpr size_t kIdBytes = sizeof(uint64_t);
   Reader reader(record);
   if (key.size() == 1 + kIdBytes && key.front() == kSessionTag) {
-    reader.varint();
     const Stamp end = reader.stamp();
-    reader.varint();
     if (!reader.done() || end == Stamp::never()) {
       return false;
     }
@@ -545,9 +387,9 @@ bool Sessions::on_restored(std::string_view key, std::string_view record) {
     leader_since_ = reader.stamp();
     return reader.done();
   }
-  const bool is_answer = key.size() == 1 + 2 * kIdBytes && key.front() == kAnswerTag;
-  return (is_answer && !record.empty()) ||
-         ((key == kCounterKey || key == kForgottenKey) && record.size() == sizeof(uint64_t));
+  const bool is_slot = key.size() == 1 + 2 * kIdBytes && key.front() == kSlotTag;
+  return (is_slot && !record.empty()) ||
+         (key == kForgottenKey && record.size() == sizeof(uint64_t));
 }
 
 void Sessions::check_invariants() const {
@@ -560,19 +402,13 @@ void Sessions::check_invariants() const {
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
     Reader reader(at.record());
     if (at.key().front() == kSessionTag) {
-      reader.varint();
       ASSERT(leases_.contains(reader.stamp(), at.key()));
       ++sessions;
     } else if (at.key().front() == kKeyedTag) {
       ASSERT(keyed_.contains(reader.stamp(), at.key()));
       ++keyed;
-    } else if (at.key().front() == kAnswerTag) {
-      Session session;
-      const SessionId id(big_endian_at(at.key(), 1));
-      ASSERT(load(id, session));
-      const uint64_t sequence = big_endian_at(at.key(), 1 + sizeof(uint64_t));
-      ASSERT(sequence > floor_of(session.highest) || is_of_node(id));
-      ASSERT(sequence <= session.highest);
+    } else if (at.key().front() == kSlotTag) {
+      ASSERT(is_open(SessionId(big_endian_at(at.key(), 1))));
     }
   }
   ASSERT(sessions == leases_.size() && keyed == keyed_.size());

@@ -1,20 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // Sessions: make retries exactly-once. They are part of the state of every group.
 //
-// A client opens a session and numbers its commands. The last answers of each session are kept, and
-// a repeated number gets its answer again instead of being applied. A client without a session may
-// identify a command by a key instead (HTTP's Idempotency-Key); its answer is kept for a while.
+// A group recognises a retry in two ways:
+//   - A node that forwards a command gives it a slot in the node's session (slots.h). The session
+//     is opened by its first command. The state has the last generation of each slot, but no
+//     answers.
+//   - A client identifies its command by a key (HTTP's Idempotency-Key). The answer is kept for a
+//     while. A temporary refusal (a queue is full, a quota) is not kept: nothing was done, and the
+//     same request is run when it is repeated.
 //
-//   sequence   ... floor | floor + 1 ... highest | highest + 1 ...
-//              refused   | repeated, or run if   | run
-//                        | it never came         |      floor = highest - kSessionAnswersMax
-//
-// A temporary refusal (a queue is full, a quota) is not kept: nothing was done, and the same
-// request is run when it is repeated.
-//
-// A session ends by close, or by an expiry command that the leader proposes when its lease has run
-// out. It never ends by a stamp alone, so that a new leader can grant a grace period by delaying
-// that command. A command whose answer may have been forgotten is refused, never run again.
+// Sessions and keys are removed by an expiry command that the leader proposes when they are due.
 //
 // A key is chosen by the client, so an unknown key does not show whether the request is new. Its
 // answer is kept for ten minutes; if there are more than limits::kKeyedAnswersMax, for half a
@@ -26,19 +21,15 @@
 // The texts of refusals are not kept: they are for people, and would differ between replicas of
 // different releases. A retry gets the same code, with the text of base/status.h.
 //
-// The session of a node (slots.h) is opened by its first command, and keeps no answers in the
-// state.
-//
 // All records are in one Table, so that snapshot and digest cover them:
-//   "c"                      -> the greatest session id ever given, u64
-//   "s" id                   -> ttl millis varint, lease end stamp, highest sequence varint
-//   "a" id sequence          -> kept u8, answer without words
-//   "a" id 1 + slot          -> generation varint, in the session of a node
-//   "k" key                  -> due stamp, fingerprint of the command u64, kept u8, answer likewise
+//   "s" id                   -> lease end stamp
+//   "a" id slot              -> generation varint
+//   "k" key                  -> due stamp, fingerprint of the command u64, kept u8,
+//                               answer without messages
 //   "f"                      -> stamp of the newest keyed command that was forgotten early
 //   "t"                      -> micros that the stamps have leapt u64, stamp of a new leader's
 //                               first entry u64 until the first command after it, then 0
-// (ids and sequences big-endian; kept 0: the answer was too long to be kept)
+// (ids and slots big-endian; kept 0: the answer was too long to be kept)
 //
 // All stamps in these records are in measured time (machine.h), so that a leader whose clock is an
 // hour ahead does not make replicas forget answers.
@@ -55,7 +46,6 @@
 #include "state/batch.h"
 #include "state/due.h"
 #include "state/machine.h"
-#include "state/node_commands.h"
 #include "state/slots.h"
 #include "state/table.h"
 
@@ -71,6 +61,13 @@ namespace quorate::service {
 // applied. The time is in the last three bytes, which are zero in CommandKey::of(). A key that has
 // a longer time already keeps it.
 [[nodiscard]] CommandKey repeated(const CommandKey& key, Duration since);
+
+// The only command of ServiceId::kNode: removes the sessions and keyed answers that are due.
+struct ExpireSessions {
+  Stamp through;
+  uint64_t records_max = 0;
+};
+[[nodiscard]] std::string encode(const ExpireSessions& command);
 
 class Sessions : private Table::RestoreObserver {
  public:
@@ -97,20 +94,19 @@ class Sessions : private Table::RestoreObserver {
     return {moment.at, moment.index, leapt_};
   }
 
-  // Before: the command has a session or a key. Renews the session's lease.
+  // Decides whether the command is new. Before: it has a session or a key.
   [[nodiscard]] Verdict admit(const BatchCommand& command, const Moment& moment,
-                              std::string& answer);
+                              std::string& answer) const;
   // Returns what attended() will return for the next entry.
   [[nodiscard]] Moment foreseen(const Moment& moment) const;
   // True if admit() would return kRun now. Before: as for admit().
   [[nodiscard]] bool would_run(const BatchCommand& command, const Moment& moment) const;
   // Before: admit() returned kRun for this command, and it was run.
   void keep(const BatchCommand& command, const Moment& moment, std::string_view answer);
-  // Applies a command of the node itself, and appends the encoded answer.
+  // Applies an encoded ExpireSessions, and appends the encoded answer.
   void apply(std::string_view body, const Moment& moment, std::string& answer);
 
   [[nodiscard]] bool is_open(SessionId id) const;
-  [[nodiscard]] size_t open_count() const { return leases_.size(); }
 
   // The next due time as a stamp of the leader.
   [[nodiscard]] Stamp next_due() const {
@@ -131,44 +127,24 @@ class Sessions : private Table::RestoreObserver {
   }
 
  private:
-  struct Session {
-    int64_t ttl_millis = 0;
-    Stamp end;
-    uint64_t highest = 0;
-  };
-
   void count_leap(Stamp at);
   void store_leap();
   [[nodiscard]] Stamp first_due() const { return std::min(leases_.next(), keyed_.next()); }
-  // `session` is that of a client's command, or null if it is not open.
-  [[nodiscard]] Verdict judge(const BatchCommand& command, const Session* session,
-                              const Moment& moment, std::string& answer) const;
-  [[nodiscard]] Verdict admit_session(const BatchCommand& command, const Session* session,
-                                      std::string& answer) const;
   [[nodiscard]] Verdict admit_slot(const BatchCommand& command, std::string& answer) const;
   [[nodiscard]] Verdict admit_key(const BatchCommand& command, const Moment& moment,
                                   std::string& answer) const;
   [[nodiscard]] bool may_have_forgotten(Stamp sent, Stamp now) const;
-  void keep_in_session(const BatchCommand& command, std::string_view answer);
   void keep_in_slot(const BatchCommand& command, const Moment& moment, std::string_view answer);
   void keep_by_key(const BatchCommand& command, const Moment& moment, std::string_view answer);
   void make_room(Stamp now);
   void forget_oldest_keys();
 
-  Status open(const OpenSession& command, const Moment& moment, SessionLease& lease);
-  [[nodiscard]] Session add_session(SessionId id, Duration ttl, const Moment& moment);
-  Status touch(SessionId id, const Moment& moment, SessionLease& lease);
-  void close(SessionId id);
+  // Opens the session, or extends its lease.
+  void renew(SessionId id, Stamp now);
   void expire(const ExpireSessions& command, const Moment& moment);
   size_t close_first_due();
   void remove_first_key();
 
-  [[nodiscard]] static Session session_of(std::string_view record);
-  [[nodiscard]] bool load(SessionId id, Session& session) const;
-  void store(const Table::Place& place, const Session& session);
-  void renew(SessionId id, Session& session, Stamp at);
-  void forget_answers(SessionId id, uint64_t after, uint64_t through);
-  [[nodiscard]] SessionId next_id();
   bool on_restored(std::string_view key, std::string_view record) override;
 
   Table table_;

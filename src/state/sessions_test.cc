@@ -16,121 +16,87 @@ namespace {
 
 TEST(sessions, a_retry_gets_the_first_answer_and_is_not_applied_again) {
   Group group;
-  const SessionId session = group.open();
-  EXPECT_EQ(group.word("a", session, 1), "1:a");
-  EXPECT_EQ(group.word("b", session, 2), "2:b");
-  EXPECT_EQ(group.word("a", session, 1), "1:a");
-  EXPECT_EQ(group.word("c", session, 3), "3:c");
+  EXPECT_EQ(group.in_slot("a", 1), "1:a");
+  EXPECT_EQ(group.in_slot("b", 2), "2:b");
+  EXPECT_EQ(group.in_slot("a", 1), "1:a");
+  EXPECT_EQ(group.in_slot("c", 3), "3:c");
   group.machine.check_invariants();
 }
 
 TEST(sessions, commands_that_overtake_each_other_are_each_run_once) {
   Group group;
-  const SessionId session = group.open();
-  EXPECT_EQ(group.word("late", session, 5), "1:late");
-  EXPECT_EQ(group.word("early", session, 2), "2:early");
-  EXPECT_EQ(group.word("early", session, 2), "2:early");
+  EXPECT_EQ(group.in_slot("late", 5), "1:late");
+  EXPECT_EQ(group.in_slot("early", 2), "2:early");
+  EXPECT_EQ(group.in_slot("early", 2), "2:early");
 }
 
 TEST(sessions, a_node_repeats_in_slots_without_opening_its_session) {
   Group group;
-  const SessionId session = session_of_node(7);
-  for (uint32_t slot = 0; slot < 2 * limits::kSessionAnswersMax; ++slot) {
-    group.word("w", session, SlotUse{slot, 1}.sequence());
+  for (uint32_t slot = 0; slot < 128; ++slot) {
+    group.word("w", kSession, SlotUse{slot, 1}.sequence());
   }
-  EXPECT_EQ(group.word("w", session, SlotUse{0, 1, true}.sequence()), "1:w");
-  EXPECT_EQ(group.word("next", session, SlotUse{0, 3}.sequence()), "129:next");
-  group.word("late", session, SlotUse{0, 2}.sequence());
+  EXPECT_EQ(group.word("w", kSession, SlotUse{0, 1, true}.sequence()), "1:w");
+  EXPECT_EQ(group.word("next", kSession, SlotUse{0, 3}.sequence()), "129:next");
+  group.word("late", kSession, SlotUse{0, 2}.sequence());
   EXPECT_EQ(group.word("other", session_of_node(8), SlotUse{0, 1}.sequence()), "130:other");
   group.machine.check_invariants();
 }
 
 TEST(sessions, the_answers_in_slots_lose_their_older_half_when_they_are_too_large) {
-  const SessionId session = session_of_node(7);
   const std::string large(limits::kSessionBytesMax / 4, 'x');
   SlotAnswers answers;
   for (uint32_t slot = 0; slot < 5; ++slot) {
-    answers.keep(session, {slot, 1}, large);
+    answers.keep(kSession, {slot, 1}, large);
   }
   std::string found;
-  EXPECT_FALSE(answers.find(session, {2, 1}, found));
-  EXPECT_TRUE(answers.find(session, {3, 1}, found));
-  EXPECT_FALSE(answers.find(session, {4, 2}, found));
+  EXPECT_FALSE(answers.find(kSession, {2, 1}, found));
+  EXPECT_TRUE(answers.find(kSession, {3, 1}, found));
+  EXPECT_FALSE(answers.find(kSession, {4, 2}, found));
   EXPECT_EQ(answers.bytes(), 2 * large.size());
-  answers.forget(session);
+  answers.forget(kSession);
   EXPECT_EQ(answers.bytes(), 0u);
-}
-
-TEST(sessions, what_may_have_been_forgotten_is_refused_not_run) {
-  Group group;
-  const SessionId session = group.open();
-  for (uint64_t sequence = 1; sequence <= limits::kSessionAnswersMax + 1; ++sequence) {
-    group.word("w", session, sequence);
-  }
-  EXPECT_TRUE(contains(group.word("w", session, 1), "unknown_outcome"));
-  EXPECT_EQ(group.word("w", session, 2), "2:w");
-  EXPECT_TRUE(contains(group.word("z", session, 0), "invalid_argument"));
-  EXPECT_EQ(group.word("jump", session, uint64_t{1} << 63), "66:jump");
-  EXPECT_TRUE(contains(group.word("w", session, 65), "unknown_outcome"));
-  group.machine.check_invariants();
-}
-
-TEST(sessions, an_answer_too_long_to_keep_is_never_run_twice) {
-  Group group;
-  const SessionId session = group.open();
-  EXPECT_EQ(group.word("long", session, 1).size(), limits::kSessionAnswerBytesMax + 1);
-  EXPECT_TRUE(contains(group.word("long", session, 1), "unknown_outcome"));
-  EXPECT_EQ(group.word("after", session, 2), "2:after");
-}
-
-TEST(sessions, an_unknown_or_closed_session_runs_nothing) {
-  Group group;
-  EXPECT_TRUE(contains(group.word("a", SessionId(9), 1), "lease_lost"));
-  const SessionId session = group.open();
-  group.word("a", session, 1);
-  EXPECT_FALSE(group.node(CloseSession{session}).ok());  // ok, and no lease
-  EXPECT_TRUE(contains(group.word("a", session, 1), "lease_lost"));
-  EXPECT_NE(group.open(), session);
-  EXPECT_EQ(group.word("b"), "2:b");
-  group.machine.check_invariants();
 }
 
 TEST(sessions, expire_only_by_command_and_never_while_in_use) {
   Group group;
-  const SessionId idle = group.open(Duration::seconds(8));
-  const SessionId busy = group.open(Duration::seconds(8));
-  EXPECT_EQ(group.machine.next_due(), group.now + Duration::seconds(9));
-  for (int second = 0; second < 9; ++second) {
-    group.now = group.now + Duration::seconds(1);
-    group.word("w", busy, static_cast<uint64_t>(second) + 1);
+  const SessionId idle = session_of_node(16);
+  const Duration lease = Duration::millis(limits::kSessionTtlMillisMax) / 8 * 9;
+  group.in_slot("w", 0, idle);
+  group.in_slot("w", 5, idle);
+  EXPECT_EQ(group.machine.next_due(), group.now + lease);
+  for (uint32_t slot = 0; slot < 9; ++slot) {
+    group.in_slot("w", slot);
+    group.now = group.now + lease / 9;
   }
-  EXPECT_TRUE(group.machine.sessions().is_open(idle));  // due, and nobody said so yet
+  EXPECT_TRUE(group.machine.sessions().is_open(idle));  // due, but no command has said so yet
   EXPECT_LE(group.machine.next_due(), group.now);
   group.run_due();
   EXPECT_FALSE(group.machine.sessions().is_open(idle));
-  EXPECT_TRUE(group.machine.sessions().is_open(busy));
-  EXPECT_TRUE(group.node(TouchSession{busy}).ok());
-  EXPECT_EQ(group.node(TouchSession{idle}).status().code(), Code::kLeaseLost);
+  EXPECT_EQ(group.in_slot("w", 0), "3:w");
   group.machine.check_invariants();
 }
 
 TEST(sessions, an_expire_command_from_the_future_takes_only_what_is_due_now) {
   Group group;
-  const SessionId session = group.open();
-  EXPECT_FALSE(group.node(ExpireSessions{Stamp::never(), 1'000}).ok());  // no lease
-  EXPECT_TRUE(group.machine.sessions().is_open(session));
+  group.in_slot("a", 0);
+  const std::string body = encode(ExpireSessions{Stamp::never(), 1'000});
+  EXPECT_EQ(group.apply({.service = ServiceId::kNode, .body = body}), "");
+  EXPECT_TRUE(group.machine.sessions().is_open(kSession));
 }
 
 TEST(sessions, stay_open_when_the_clock_of_a_new_leader_is_ahead) {
   Group group;
-  const SessionId session = group.open();
-  EXPECT_EQ(group.word("a", session, 1), "1:a");
-  group.change_leader(Duration::seconds(3'600));
+  EXPECT_EQ(group.in_slot("a", 0), "1:a");
+  group.change_leader(Duration::millis(2 * limits::kSessionTtlMillisMax));
   group.run_due();
-  EXPECT_EQ(group.word("a", session, 1), "1:a");
-  const Result<SessionLease> lease = group.node(TouchSession{session});
-  ASSERT_TRUE(lease.ok());
-  EXPECT_GE(lease->end, group.now + Duration::seconds(10));
+  EXPECT_EQ(group.in_slot("a", 0), "1:a");
+}
+
+TEST(keys, an_answer_too_long_to_keep_is_never_run_twice) {
+  Group group;
+  EXPECT_EQ(group.keyed("long", "one").size(), limits::kSessionAnswerBytesMax + 1);
+  EXPECT_TRUE(contains(group.keyed("long", "one"), "unknown_outcome"));
+  EXPECT_EQ(group.keyed("after", "two"), "2:after");
 }
 
 TEST(keys, a_retry_by_key_is_recognised_until_its_time_is_over) {
@@ -155,13 +121,13 @@ void fill_with_keys(Group& group) {
 
 TEST(keys, none_goes_while_clients_repeat_their_requests_nor_does_a_session) {
   Group group;
-  const SessionId session = group.open();
   fill_with_keys(group);
+  group.in_slot("w", 0);
   EXPECT_EQ(group.keyed("w", "0"), "1:w");
   group.now = group.now + Duration::millis(Sessions::kKeyedAnswerMillisMin);
   group.keyed("w", "one too many");
   EXPECT_NE(group.keyed("w", "0"), "1:w");
-  EXPECT_TRUE(group.machine.sessions().is_open(session));
+  EXPECT_TRUE(group.machine.sessions().is_open(kSession));
   group.machine.check_invariants();
 }
 
@@ -240,13 +206,9 @@ TEST(keys, the_oldest_go_when_there_are_too_many) {
 
 TEST(keys, what_was_refused_for_now_is_done_when_it_comes_again) {
   Group group;
-  const SessionId session = group.open();
   EXPECT_TRUE(contains(group.keyed("full", "order-1"), "full for now"));
   EXPECT_EQ(group.keyed("full", "order-1"), "2:full");
   EXPECT_EQ(group.keyed("full", "order-1"), "2:full");
-  EXPECT_TRUE(contains(group.word("full", session, 1), "full for now"));
-  EXPECT_EQ(group.word("full", session, 1), "4:full");
-  EXPECT_EQ(group.word("full", session, 1), "4:full");
   group.machine.check_invariants();
 }
 

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Slots: how a node repeats the commands of its clients exactly once, without opening a session.
 //
-// Each run of a node has a session id of its own, with the highest bit set. A command takes a free
-// slot of the node until it has an outcome, and each use of a slot has a higher generation. So a
-// group only needs the last generation of each slot to recognise a repeat or a late copy, however
-// many commands are in flight and in whatever order they arrive. NFS 4.1 does the same.
+// Each run of a node has a random session id of its own. A command takes a free slot of the node
+// until it has an outcome, and each use of a slot has a higher generation. So a group only needs
+// the last generation of each slot to recognise a repeat or a late copy, however many commands are
+// in flight and in whatever order they arrive. NFS 4.1 does the same.
 //
 //   sequence = generation, slot (18 bits), is_repeat (1 bit)
 #pragma once
@@ -23,13 +23,10 @@ namespace quorate::service {
 // Such commands keep no order among each other. It is in no log.
 inline constexpr SessionId kOwnSession{UINT64_MAX};
 
-inline constexpr uint64_t kNodeSessionBit = uint64_t{1} << 63;
-// Returns the id for a random number; it is never kOwnSession.
+// Returns the id for a random number; it is neither zero nor kOwnSession.
 [[nodiscard]] constexpr SessionId session_of_node(uint64_t random) {
-  return SessionId(kNodeSessionBit | random >> 2);
+  return SessionId(1 + (random >> 2));
 }
-[[nodiscard]] constexpr bool is_of_node(SessionId id) { return id.value() >= kNodeSessionBit; }
-[[nodiscard]] constexpr bool is_of_client(SessionId id) { return !id.none() && !is_of_node(id); }
 
 struct SlotUse {
   static constexpr int kSlotBits = 18;

@@ -282,8 +282,7 @@ void Api<M>::propose_to(GroupId group, const Command& command, const CallOptions
   }
   proposer_.propose({.group = group,
                      .service = M::kService,
-                     .session = options.session,
-                     .sequence = options.sequence,
+                     .session = {},
                      .body = body,
                      .timeout = options.timeout,
                      .key = key,

@@ -36,10 +36,8 @@ struct CallOptions {
   Duration timeout = Duration::seconds(10);
   const Caller* caller = nullptr;  // asked before call() returns; null: may do everything
   // For commands.
-  CommandKey key = {};     // makes a retry safe ...
-  SessionId session = {};  // ... and so does a session of the group, with `sequence`
-  uint64_t sequence = 0;
-  Fence fence = {};  // guards what the service lets a fence guard
+  CommandKey key = {};  // makes a retry safe
+  Fence fence = {};     // guards what the service lets a fence guard
   // For queries.
   ReadMode mode = {};
   // For verbs that may wait: the end of the wait; zero: do not wait.

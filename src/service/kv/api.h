@@ -34,9 +34,8 @@
 namespace quorate::service::kv {
 
 struct WriteOptions {
-  SessionId session = {};  // of the key's group; with `sequence`
-  uint64_t sequence = 0;
-  CommandKey key = {};  // the other way to make a retry safe; also over several groups
+  SessionId session = {};  // kOwnSession: the node makes retries safe, within one group
+  CommandKey key = {};     // the other way to make a retry safe; also over several groups
   Duration timeout = Duration::seconds(10);
   Fence fence = {};                // viewed until the verb returns; for what Fenced::Op can be
   const Caller* caller = nullptr;  // asked before the verb returns; null: may do everything
@@ -256,7 +255,6 @@ class Api {
     proposer_.propose({.group = group,
                        .service = ServiceId::kKv,
                        .session = options.session,
-                       .sequence = options.sequence,
                        .body = command.bytes,
                        .timeout = options.timeout,
                        .key = options.key,

@@ -63,7 +63,7 @@ uint64_t Api::wait(const Acquire& acquire, const CallOptions& options, WaitDone 
   waiting->owner = acquire.who.owner;
   waiting->done = std::move(done);
   waiting->patience = options.timeout + acquire.wait;
-  if (options.key.none() && options.session.none()) {
+  if (options.key.none()) {
     for (const Acquire::Item& item : acquire.items) {
       waiting->takes.emplace(item.name, std::max<uint64_t>(item.permits, 1));
     }

@@ -4,7 +4,7 @@
 #include <algorithm>
 
 #include "sim/world/register_machine.h"
-#include "state/sessions.h"
+#include "state/slots.h"
 
 namespace quorate::sim {
 namespace {
@@ -13,7 +13,6 @@ constexpr service::ServiceId kService = kRegisters;
 // The node's own timeout comes first; this one is for nodes that died or are suspended.
 constexpr int64_t kPatiencePerMille = 1250;
 constexpr Duration kGiveUpAfter = Duration::seconds(8);
-constexpr Duration kSessionTtl = Duration::seconds(3600);
 constexpr Duration kBounds[] = {Duration::millis(50), Duration::millis(300), Duration::seconds(2)};
 // The error of the clocks that measure a bound, in per mille.
 constexpr int64_t kBoundSlackPerMille = 100;
@@ -101,7 +100,8 @@ void Registers::choose_read(Client& client) {
 
 void Registers::choose_write(Client& client) {
   Operation& op = client.op;
-  client.with_session = prng_.chance(7, 8);
+  const uint64_t way = prng_.below(16);
+  client.dedup = way < 11 ? Dedup::kSlot : way < 15 ? Dedup::kKey : Dedup::kNone;
   op.argument = next_value_++;
   const uint64_t draw = prng_.below(10);
   if (is_counter(client.key)) {
@@ -129,9 +129,6 @@ void Registers::launch(Client& client) {
   client.stage = Stage::kBusy;
   client.op.start = world_.now();
   client.give_up = world_.now() + kGiveUpAfter;
-  if (by_session(client)) {
-    ++client.sessions[group_of(client.key)].sequence;
-  }
   RegisterCommand command;
   command.kind = client.op.kind;
   command.key = client.key;
@@ -203,17 +200,12 @@ void Registers::send(Client& client, node::Node& node) {
     }
     return;
   }
-  if (by_session(client) && client.sessions[group].id.none()) {
-    send_open(client, node);
-    return;
-  }
   service::Command command;
   command.group = group;
   command.service = kService;
-  if (by_session(client)) {
-    command.session = client.sessions[group].id;
-    command.sequence = client.sessions[group].sequence;
-  } else if (by_key(client)) {
+  if (client.dedup == Dedup::kSlot) {
+    command.session = service::kOwnSession;
+  } else if (client.dedup == Dedup::kKey) {
     command.key = service::CommandKey::of(std::to_string(client.number) + "/" +
                                           std::to_string(client.operation));
   }
@@ -223,40 +215,6 @@ void Registers::send(Client& client, node::Node& node) {
   const bool is_new = cluster_.plan().releases != 0 && client.op.kind == OpKind::kAdd;
   command.level = is_new ? Cluster::kNewerLevel : 0;
   node.propose(command, done);
-}
-
-void Registers::send_open(Client& client, node::Node& node) {
-  const uint64_t number = client.attempt;
-  const std::string body = service::encode(service::NodeCommand(service::OpenSession{kSessionTtl}));
-  service::Command command;
-  command.group = group_of(client.key);
-  command.service = service::ServiceId::kNode;
-  command.body = body;
-  command.timeout = cluster_.plan().attempt;
-  const NodeId asked = client.node;
-  node.propose(command, [this, &client, number, asked](
-                            const Status& status, std::string_view answer, const service::Origin&) {
-    if (cluster_.speaks(asked)) {
-      on_opened(client, number, status, answer);
-    }
-  });
-}
-
-void Registers::on_opened(Client& client, uint64_t attempt, const Status& status,
-                          std::string_view answer) {
-  if (client.attempt != attempt) {
-    return;
-  }
-  if (status.ok()) {
-    const Result<service::SessionLease> lease = service::decode_session_lease(answer);
-    if (lease.ok()) {
-      Session& session = client.sessions[group_of(client.key)];
-      session.id = lease->id;
-      session.sequence = 1;
-    }
-  }
-  // If the answer to opening a session was lost, the session is simply never used.
-  retry(client);
 }
 
 void Registers::on_answer(Client& client, const Asked& asked, const Status& status,
@@ -284,15 +242,10 @@ void Registers::on_failure(Client& client, const Status& status) {
   if (status.code() == Code::kPreconditionFailed) {
     world_.count("refused_by_release");
   }
-  if (advice == Retry::kWithKey && (by_session(client) || by_key(client))) {
-    world_.count(by_key(client) ? "retried_by_key" : "retried_by_session");
+  if (advice == Retry::kWithKey && client.dedup == Dedup::kKey) {
+    world_.count("retried_by_key");
     retry(client);
     return;
-  }
-  if (advice == Retry::kNo) {
-    // The session was refused, so the outcome of earlier attempts is unknown.
-    client.sessions.erase(group_of(client.key));
-    world_.count("session_refused");
   }
   conclude(client, false);
 }

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Registers: random clients on the RegisterMachine, through the node's Proposer, as an edge would.
 //
-//   run     each client does one operation at a time on a random register, by a random node. Writes
-//           go through a session of the register's group, most of them: whatever is not known to
-//           have failed is sent again with the same number, by another node, until it is answered
-//           or the client gives up. Some writes carry an idempotency key instead, with the same
-//           effect. Some carry nothing, and are never sent twice.
+//   run     each client does one operation at a time on a random register, by a random node. Most
+//           writes leave their retries to that node (kOwnSession), as those of Redis clients do.
+//           Others carry an idempotency key: whatever is not known to have failed is sent again,
+//           by another node, until it is answered or the client gives up. A few carry nothing, and
+//           are never sent twice.
 //   finish  every register is read once more, when the cluster has healed.
 //   check   per register: linearizable, with unknown outcomes. Bounded reads are part of it, their
 //           start moved back by their bound. Eventual reads: a value that was written, and per node
@@ -43,15 +43,12 @@ class Registers final : public Workload {
 
  private:
   enum class Stage : uint8_t { kResting, kBusy };
-  struct Session {
-    SessionId id;
-    uint64_t sequence = 0;
-  };
+  // How the group recognises the retry of a write.
+  enum class Dedup : uint8_t { kNone, kSlot, kKey };
   struct Client {
     uint32_t number = 0;
     Stage stage = Stage::kResting;
     NodeId node;  // asked last
-    std::map<GroupId, Session> sessions;
     // The present operation.
     uint64_t operation = 0;  // grows: answers to earlier ones are not heard
     uint64_t attempt = 0;    // grows: nor those to earlier attempts
@@ -59,7 +56,7 @@ class Registers final : public Workload {
     uint32_t key = 0;
     service::ReadMode mode;
     bool is_cached = false;  // reads through the node's memory
-    bool with_session = false;
+    Dedup dedup = Dedup::kNone;
     bool final_read = false;
     Instant give_up;
     std::string body;
@@ -81,23 +78,14 @@ class Registers final : public Workload {
   void launch(Client& client);
   void attempt(Client& client);
   void send(Client& client, node::Node& node);
-  void send_open(Client& client, node::Node& node);
   void retry(Client& client);
   void on_answer(Client& client, const Asked& asked, const Status& status, std::string_view answer,
                  const service::Origin& origin);
   void on_failure(Client& client, const Status& status);
   void on_value(Client& client, NodeId asked, std::string_view answer,
                 const service::Origin& origin);
-  void on_opened(Client& client, uint64_t attempt, const Status& status, std::string_view answer);
   void conclude(Client& client, bool known);
   void check_eventual(const Client& client, NodeId asked, const service::Origin& origin);
-  [[nodiscard]] bool by_session(const Client& client) const {
-    return client.with_session && client.op.kind != OpKind::kRead;
-  }
-  // Half of the other writes have an idempotency key.
-  [[nodiscard]] bool by_key(const Client& client) const {
-    return !client.with_session && client.op.kind != OpKind::kRead && client.operation % 2 == 0;
-  }
 
   std::vector<Client> clients_;
   std::vector<std::vector<Operation>> histories_;  // by register
