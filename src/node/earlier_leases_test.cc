@@ -25,8 +25,8 @@ class EarlierLeases : public OneNode {
                           coherence::TouchedLines& lines) { lines.everything = true; },
         .keepable = [](const service::Hosted&, std::string_view,
                        Stamp) { return std::optional<coherence::Keepable>(); }};
-    options_.cached.add(ServiceId::kKv, rule);
-    options_.cached.add(ServiceId::kLock, rule);
+    options_.cache.rules.add(ServiceId::kKv, rule);
+    options_.cache.rules.add(ServiceId::kLock, rule);
   }
 
   void start_leading() {

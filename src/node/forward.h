@@ -54,9 +54,8 @@ enum class ForwardKind : uint8_t {
   kCommand = 1,
   kQuery = 2,
   kHeartbeat = 3,
-  kFetch =
-      5,  // a linearizable query whose answer the sender may keep: it is behind a coherence::Fill
-  kLook = 6,    // the same of a value that lives in the leader's memory (coherence/home_request.h)
+  kFetch = 5,   // a linearizable query whose answer the sender may cache (cache_gate.h)
+  kLook = 6,    // the same of a value that lives in the leader's memory (home_calls.h)
   kChange = 7,  // of such a value
   kNotice = 8,  // the group has applied an entry (notices.h); for a node, and never repeated
 };

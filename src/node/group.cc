@@ -5,8 +5,6 @@
 #include <utility>
 
 #include "base/assert.h"
-#include "node/caching.h"
-#include "node/replicas.h"
 #include "node/storage.h"
 
 namespace quorate::node {
@@ -23,18 +21,22 @@ constexpr Duration kTickEvery = Duration::millis(50);
 }  // namespace
 
 Group::Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaState state,
-             Shell& shell)
-    : shell_(shell),
-      log_(id, birth, options, std::move(state.log), shell),
-      state_(id, shell, std::move(state.machine), {log_.raft().applied(), state.stamp}),
+             Wiring wiring)
+    : context_(wiring.log.context),
+      owner_(wiring.owner),
+      turns_(wiring.turns),
+      storage_(wiring.log.storage),
+      requests_(wiring.requests),
+      log_(id, birth, options, std::move(state.log), wiring.log),
+      state_(id, context_, std::move(state.machine), {log_.raft().applied(), state.stamp}),
+      gate_(wiring.make_gate(*this)),
       expiry_(state_),
-      queries_(shell, {shell.turns, *this}, log_, state_, gate_),
-      writes_(shell, {{shell.turns, *this}, log_, state_, gate_, queries_}),
+      queries_(context_, requests_, {{turns_, *this}, log_, state_, *gate_}),
+      writes_(context_, wiring.peers, requests_, {{turns_, *this}, log_, state_, *gate_, queries_}),
       state_check_(log_.commit()),
-      gate_({id, log_.raft(), state_}, shell),
-      taker_({shell, {shell.turns, *this}, log_, state_}, sender_),
-      sender_({shell, {shell.turns, *this}, log_, state_}, taker_),
-      installer_({shell, {shell.turns, *this}, log_, state_}, taker_, *this) {}
+      taker_({context_, storage_, {turns_, *this}, log_, state_}, sender_),
+      sender_({context_, storage_, {turns_, *this}, log_, state_}, taker_),
+      installer_({context_, storage_, {turns_, *this}, log_, state_}, taker_, *this) {}
 
 // Work that has paused must end while its trial and its entry exist.
 Group::~Group() { state_.stop(); }
@@ -44,14 +46,14 @@ Group::~Group() { state_.stop(); }
 void Group::step(raft::Message&& message, Instant now) {
   log_.raft().step(std::move(message), now);
   if (raft().diverged()) {
-    return shell_.replicas.on_diverged(*this);
+    return owner_.on_diverged(*this);
   }
   after_step();
 }
 
 void Group::step_from(NodeId from, raft::Message message, Instant now) {
   message.from = from;
-  message.to = shell_.options.id;
+  message.to = context_.options.id;
   step(std::move(message), now);
 }
 
@@ -60,7 +62,7 @@ void Group::step(const raft::SingleAppend& append, NodeId from, Instant now) {
     return step_from(from, raft::to_message(append), now);
   }
   if (applied() < log_.commit() || !gets_ticks()) {
-    shell_.turns.mark_dirty(*this);
+    turns_.mark_dirty(*this);
   }
 }
 
@@ -81,7 +83,7 @@ void Group::on_persisted(const raft::PersistPoint& point, std::span<const raft::
 // then needs ticks again.
 void Group::after_step() {
   if (raft().has_ready() || !gets_ticks()) {
-    shell_.turns.mark_dirty(*this);
+    turns_.mark_dirty(*this);
   }
 }
 
@@ -101,45 +103,41 @@ void Group::heartbeat(WaitingRead beat) {
   if (expiry_.must_beats_wait()) {
     return expiry_.keep(std::move(beat));
   }
-  expiry_.hear(beat, shell_.clock.now());
+  expiry_.hear(beat, context_.clock.now());
   query(std::move(beat), {});
 }
 
 Status Group::propose_config(const raft::ConfigChange& change) {
-  const Instant now = shell_.clock.now();
+  const Instant now = context_.clock.now();
   const Result<Index> proposed = log_.raft().propose_config(change, state_.leader_time(now), now);
-  shell_.turns.mark_dirty(*this);
+  turns_.mark_dirty(*this);
   return proposed;
 }
 
 Status Group::transfer(NodeId target) {
-  const Handover::Step step =
-      handover_.begin(shell_.caching.store(), id(), target, shell_.clock.now());
-  if (step == Handover::Step::kReady) {
+  const Result<bool> is_ready = gate_->prepare_transfer(target, context_.clock.now());
+  if (is_ready.ok() && *is_ready) {
     return transfer_at_once(target);
   }
-  shell_.turns.mark_dirty(*this);
-  return step == Handover::Step::kSaving
-             ? Status()
-             : Status(Code::kUnavailable, "cached values cannot be saved now");
+  turns_.mark_dirty(*this);
+  return is_ready.status();
 }
 
 Status Group::transfer_at_once(NodeId target) {
-  handover_.end();
-  shell_.caching.store().hand_over(id(), true);
-  const Status status = log_.raft().transfer_leadership(target, shell_.clock.now());
-  shell_.turns.mark_dirty(*this);
+  gate_->on_transfer();
+  const Status status = log_.raft().transfer_leadership(target, context_.clock.now());
+  turns_.mark_dirty(*this);
   return status;
 }
 
 void Group::wake(Instant now) {
   log_.raft().wake(now);
-  shell_.turns.mark_dirty(*this);
+  turns_.mark_dirty(*this);
 }
 
 void Group::go_on() {
-  if (gate_.take_waiting()) {
-    shell_.turns.mark_dirty(*this);
+  if (gate_->take_waiting()) {
+    turns_.mark_dirty(*this);
   }
 }
 
@@ -149,7 +147,7 @@ void Group::on_link(NodeId peer, bool up, Instant now) {
     sender_.drop(peer);
   }
   if (raft().has_ready()) {
-    shell_.turns.mark_dirty(*this);
+    turns_.mark_dirty(*this);
   }
 }
 
@@ -166,7 +164,7 @@ void Group::abandon() {
 void Group::tick(Instant now) {
   if (raft().deadline() <= now) {
     log_.raft().tick(now);
-    shell_.turns.mark_dirty(*this);
+    turns_.mark_dirty(*this);
   }
   if (queries_.pending() != 0) {
     queries_.tick(now);
@@ -175,25 +173,19 @@ void Group::tick(Instant now) {
     writes_.sweep(now);
   }
   go_on();  // leases end with time
-  if (coherence::HomeStore& store = shell_.caching.store(); store.is_handed_over(id())) {
-    if (const NodeId heir = handover_.tick(store, id(), now); !heir.none()) {
-      (void)transfer_at_once(heir);
-    }
-    // The store accepts writes again if the transfer has come to nothing.
-    store.hand_over(id(), handover_.is_saving() || raft().transferring());
-  }
+  gate_->tick(now);
   if (!expiry_.beats().empty() && expiry_.beats().front().deadline <= now) {
     expiry_.refuse_beats();
   }
   expiry_.leases().listen(now);
   if (leads() && expiry_.is_due(now)) {
-    shell_.turns.mark_dirty(*this);
+    turns_.mark_dirty(*this);
   }
   taker_.tick(now);
 }
 
 Instant Group::next_tick(Instant now) const {
-  if (queries_.pending() != 0 || gate_.is_waited_for() || handover_.is_saving()) {
+  if (queries_.pending() != 0 || gate_->is_blocking()) {
     return now;
   }
   const Instant next = std::min(raft().deadline(), now + kTickEvery);
@@ -203,8 +195,7 @@ Instant Group::next_tick(Instant now) const {
 // The log reports an endless size for a group that must take a snapshot to free a segment.
 bool Group::wants_ticks() const {
   return !raft().quiet() || pending() != 0 || (leads() && expiry_.has_next()) ||
-         shell_.caching.store().is_handed_over(id()) ||
-         shell_.storage.wal().bytes_of(id()) == UINT64_MAX;
+         gate_->wants_ticks() || storage_.wal().bytes_of(id()) == UINT64_MAX;
 }
 
 // ---- the turn -----------------------------------------------------------------------------------
@@ -224,8 +215,8 @@ void Group::handle_readys(Instant now) {
       log_.raise_commit(commit);  // the most frequent news needs no Ready
       continue;
     }
-    log_.raft().take_ready(shell_.ready);
-    handle(shell_.ready, now);
+    log_.raft().take_ready(context_.ready);
+    handle(context_.ready, now);
   }
 }
 
@@ -236,7 +227,7 @@ void Group::handle(raft::Ready& ready, Instant now) {
   }
   if (!ready.log_reads.empty()) {
     log_.add_reads(ready.log_reads);
-    shell_.turns.mark_dirty(*this);
+    turns_.mark_dirty(*this);
   }
   for (const raft::SnapshotRead& read : ready.snapshot_reads) {
     sender_.serve(read, now);
@@ -246,8 +237,7 @@ void Group::handle(raft::Ready& ready, Instant now) {
   }
   if (ready.role_changed) {
     expiry_.drop_command();
-    handover_.end();
-    gate_.restart(now);
+    gate_->restart(now);
     writes_.leave_round();
     if (leads()) {
       expiry_.leases().begin(now);
@@ -257,7 +247,7 @@ void Group::handle(raft::Ready& ready, Instant now) {
     }
   }
   if (ready.role_changed || ready.config_changed) {
-    shell_.replicas.on_group_changed(*this);
+    owner_.on_group_changed(*this);
   }
 }
 

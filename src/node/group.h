@@ -16,13 +16,13 @@
 #include <span>
 #include <string>
 
+#include "base/function.h"
 #include "base/ids.h"
 #include "base/status.h"
 #include "node/cache_gate.h"
 #include "node/expiry.h"
 #include "node/group_log.h"
 #include "node/group_state.h"
-#include "node/handover.h"
 #include "node/queries.h"
 #include "node/snapshots.h"
 #include "node/state_check.h"
@@ -41,7 +41,30 @@ struct ReplicaState {
 
 class Group final : public Ticked, private SnapshotInstaller::Owner {
  public:
-  Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaState state, Shell& shell);
+  // Receives the events that concern more than this group.
+  class Owner {
+   public:
+    // The role, leader, term or configuration of the group has changed.
+    virtual void on_group_changed(Group& group) = 0;
+    // The group's leader lacks entries that are committed here.
+    virtual void on_diverged(Group& group) = 0;
+    virtual void on_halted(GroupId id, const std::string& why) = 0;
+
+   protected:
+    ~Owner() = default;
+  };
+  // The constructor hands these out to the parts of the group, each of which keeps only its own.
+  struct Wiring {
+    Owner& owner;
+    GroupLog::Parts log;
+    Turns& turns;
+    const Peers& peers;
+    Requests& requests;
+    UniqueFunction<std::unique_ptr<CacheGate>(Group&)> make_gate;
+  };
+
+  Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaState state,
+        Wiring wiring);
   ~Group() override;
 
   // ---- inputs -----------------------------------------------------------------------------------
@@ -96,7 +119,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   [[nodiscard]] GroupLog& log() { return log_; }
   [[nodiscard]] Writes& writes() { return writes_; }
   [[nodiscard]] Queries& queries() { return queries_; }
-  [[nodiscard]] CacheGate& cache_gate() { return gate_; }
+  [[nodiscard]] CacheGate& cache_gate() { return *gate_; }
   [[nodiscard]] const GroupState& state() const { return state_; }
   [[nodiscard]] GroupId id() const { return log_.id(); }
   [[nodiscard]] const raft::Node& raft() const { return log_.raft(); }
@@ -119,20 +142,23 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
     return writes_.pending() + queries_.pending() + expiry_.beats().size();
   }
 
-  Shell& shell_;
+  Context& context_;
+  Owner& owner_;
+  Turns& turns_;
+  Storage& storage_;
+  Requests& requests_;
   GroupLog log_;
   GroupState state_;
+  const std::unique_ptr<CacheGate> gate_;
   Expiry expiry_;
   Queries queries_;
   Writes writes_;
-  Handover handover_;
   StateCheck state_check_;
   uint64_t news_ = 0;        // of the machine, as the followers were told
   uint64_t fetch_hint_ = 0;  // of one step of fetch_ahead() for the next
   int settle_waits_ = 0;     // turns for which settle() has been put off
 
   // Few turns use the members from here on, so fetch_ahead() leaves them out.
-  CacheGate gate_;
   SnapshotTaker taker_;
   SnapshotSender sender_;
   SnapshotInstaller installer_;

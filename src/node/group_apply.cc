@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "node/group.h"
-#include "node/replicas.h"
 #include "node/requests.h"
 #include "node/storage.h"
 
@@ -22,7 +21,7 @@ constexpr size_t kPayloadAheadBytes = 128;
 void Group::fetch_ahead(int step) {
   if (step == 0) {
     const auto* const begin = static_cast<const char*>(static_cast<const void*>(this));
-    const auto* const end = static_cast<const char*>(static_cast<const void*>(&gate_));
+    const auto* const end = static_cast<const char*>(static_cast<const void*>(&taker_));
     return service::fetch_ahead(begin, static_cast<size_t>(end - begin));
   }
   if (step == 1) {
@@ -50,7 +49,7 @@ bool Group::apply(Instant now) {
     return false;
   }
   const Index before = applied();
-  const Instant begun = shell_.clock.now();
+  const Instant begun = context_.clock.now();
   state_.slices().begin(begun);
   size_t bytes = 0;
   bool has_read = false;
@@ -78,16 +77,16 @@ bool Group::apply(Instant now) {
     bytes += held.payload.size() + kEntryCost;
     has_more =
         applied() < log_.commit() &&
-        (was_begun || bytes >= shell_.options.apply_step_bytes || !state_.slices().may_go_on());
+        (was_begun || bytes >= context_.options.apply_step_bytes || !state_.slices().may_go_on());
   }
   if (applied() != before || !state_.is_between_entries()) {
-    state_.add_replay_time(shell_.clock.now() - begun);
+    state_.add_replay_time(context_.clock.now() - begun);
   }
   if (applied() != before) {
     expiry_.on_applied();
     state_.learn_time(now);
     log_.raft().on_applied(applied());
-    gate_.on_applied();
+    gate_->on_applied();
     go_on();
     // Clients that wait at another node are notified by the replica there, as soon as it applies
     // this. So it learns the commit index at once.
@@ -114,7 +113,7 @@ bool Group::apply_entry(const raft::Entry& entry) {
   if (applied() != entry.index) {
     return false;
   }
-  ++shell_.counters.entries_applied;
+  ++context_.counters.entries_applied;
   expiry_.on_entry();
   compare_state();
   if (proposers != nullptr) {
@@ -128,13 +127,13 @@ bool Group::apply_entry(const raft::Entry& entry) {
 void Group::halt(const std::string& why) {
   stop_work();
   state_.set_halted();
-  ++shell_.counters.halts;
+  ++context_.counters.halts;
   writes_.proposals().finish();
-  log_.raft().retire(shell_.clock.now());
-  for (WaitingRead& read : queries_.take_all()) {
-    shell_.requests.hand_on(id(), std::move(read));
+  log_.raft().retire(context_.clock.now());
+  for (WaitingRead& read : queries_.take_all_to_forward()) {
+    requests_.hand_on(id(), std::move(read));
   }
-  shell_.replicas.on_halted(id(), why);
+  owner_.on_halted(id(), why);
 }
 
 // ---- a snapshot replaces the machine ------------------------------------------------------------
@@ -146,20 +145,20 @@ void Group::stop_work() {
 }
 
 void Group::on_restored(const raft::SnapshotMeta& meta, Stamp stamp, const Status& restored) {
-  const Instant now = shell_.clock.now();
+  const Instant now = context_.clock.now();
   state_.jump_to({meta.index, stamp}, now);
   state_.forget_replay_time();
   expiry_.on_restored();
   log_.raise_commit(meta.index);
   writes_.proposals().jumped_over(meta.index);
-  shell_.storage.wal().compact(id(), meta.index, meta.term);
+  storage_.wal().compact(id(), meta.index, meta.term);
   log_.raft().on_snapshot_installed(meta, now);
   if (restored.ok()) {
-    ++shell_.counters.snapshots_installed;
+    ++context_.counters.snapshots_installed;
   } else {
     halt("snapshot " + std::to_string(meta.index.value()) + ": " + restored.message());
   }
-  shell_.turns.note_restored(*this);
+  turns_.note_restored(*this);
 }
 
 // ---- followers compare their machines with the leader's -----------------------------------------
@@ -177,7 +176,7 @@ void Group::on_state_mark(const StateMark& mark, NodeId from) {
     return;
   }
   if (!state_check_.expect(mark)) {
-    return shell_.replicas.on_diverged(*this);
+    return owner_.on_diverged(*this);
   }
   compare_state();
 }
@@ -188,8 +187,8 @@ void Group::compare_state() {
   }
   switch (state_check_.judge(machine().digest())) {
     case StateCheck::Verdict::kEqual: break;
-    case StateCheck::Verdict::kOtherHistory: shell_.replicas.on_diverged(*this); break;
-    case StateCheck::Verdict::kFault: ++shell_.counters.states_unequal; break;
+    case StateCheck::Verdict::kOtherHistory: owner_.on_diverged(*this); break;
+    case StateCheck::Verdict::kFault: ++context_.counters.states_unequal; break;
   }
 }
 

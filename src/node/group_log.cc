@@ -23,7 +23,7 @@ raft::Entry entry_of(wal::Record& record) {
 
 // A leader whose followers keep up takes the short way, which needs no Ready.
 Result<Index> GroupLog::propose(Buffer payload, Stamp at, Instant now) {
-  shell_.storage.wal().fetch_ahead(id_);
+  storage_.wal().fetch_ahead(id_);
   raft::SingleAppend append;
   append.at = at;
   append.payload = std::move(payload);
@@ -32,24 +32,24 @@ Result<Index> GroupLog::propose(Buffer payload, Stamp at, Instant now) {
   if (!raft_.propose_single(append, followers, duties, now)) {
     return raft_.propose(raft::EntryKind::kCommand, append.at, std::move(append.payload), now);
   }
-  shell_.lanes.send(id_, append, followers);
+  lanes_.send(id_, append, followers);
   append_single(append, duties);
-  shell_.flushes.add({id_, birth_, duties.persist_through});
+  flushes_.add({id_, birth_, duties.persist_through});
   raise_commit(duties.commit);
   return append.previous.next();
 }
 
 bool GroupLog::accept(const raft::SingleAppend& append, NodeId from, Instant now) {
-  shell_.storage.wal().fetch_ahead(id_);
+  storage_.wal().fetch_ahead(id_);
   raft::Duties duties;
   if (!raft_.accept_single(append, from, duties, now)) {
     return false;
   }
   append_single(append, duties);
   const raft::Acknowledgement answer{append.term, append.previous.next(), append.round};
-  shell_.flushes.add({id_, birth_, duties.persist_through, from, answer});
+  flushes_.add({id_, birth_, duties.persist_through, from, answer});
   if (MUTANT(single_ack_before_persist)) {
-    shell_.lanes.send(id_, answer, from);
+    lanes_.send(id_, answer, from);
   }
   raise_commit(duties.commit);
   return true;
@@ -62,21 +62,21 @@ void GroupLog::append_single(const raft::SingleAppend& append, const raft::Dutie
   if (duties.hard_state.has_value()) {
     state = state_of(*duties.hard_state);
   }
-  shell_.storage.wal().append(id_, duties.hard_state.has_value() ? &state : nullptr, {&record, 1});
+  storage_.wal().append(id_, duties.hard_state.has_value() ? &state : nullptr, {&record, 1});
 }
 
 void GroupLog::carry_out(raft::Ready& ready) {
   send(ready.messages);
   if (ready.must_persist()) {
-    std::vector<wal::Record>& records = shell_.records;
+    std::vector<wal::Record>& records = context_.records;
     for (const raft::Entry& entry : ready.entries) {
       records.push_back(
           {entry.index, entry.term, static_cast<uint8_t>(entry.kind), entry.at, entry.payload});
     }
     const wal::State state = ready.hard_state ? state_of(*ready.hard_state) : wal::State();
-    shell_.storage.wal().append(id_, ready.hard_state ? &state : nullptr, records);
+    storage_.wal().append(id_, ready.hard_state ? &state : nullptr, records);
     records.clear();
-    shell_.flushes.add({id_, birth_, ready.persist_through}, ready.after_persist);
+    flushes_.add({id_, birth_, ready.persist_through}, ready.after_persist);
   }
   raise_commit(ready.commit);
 }
@@ -89,15 +89,14 @@ void GroupLog::on_persisted(const raft::PersistPoint& point, std::span<const raf
 
 void GroupLog::send(std::span<const raft::Message> messages) {
   for (const raft::Message& message : messages) {
-    shell_.lanes.send(id_, message);
+    lanes_.send(id_, message);
   }
 }
 
 const raft::Entry* GroupLog::read_back(Index next, Instant now) {
   constexpr size_t kReadBytes = 1024 * 1024;
-  ++shell_.counters.log_reads;
-  Result<std::vector<wal::Record>> records =
-      shell_.storage.wal().read(id_, next, commit_, kReadBytes);
+  ++context_.counters.log_reads;
+  Result<std::vector<wal::Record>> records = storage_.wal().read(id_, next, commit_, kReadBytes);
   if (!records.ok()) {
     // Raft fetches the entry from a peer, and applying continues from there.
     on_unreadable(next, records.status(), now);
@@ -119,10 +118,10 @@ raft::Entry GroupLog::take(const raft::Entry& entry) {
 // A follower that lags asks for the next entries as soon as it has received some.
 void GroupLog::answer_reads(Instant now) {
   for (const raft::LogRead& read : std::exchange(reads_, {})) {
-    ++shell_.counters.log_reads;
+    ++context_.counters.log_reads;
     raft::Entries entries;
     Result<std::vector<wal::Record>> records =
-        shell_.storage.wal().read(id_, read.first, read.last, read.bytes_max);
+        storage_.wal().read(id_, read.first, read.last, read.bytes_max);
     if (records.ok()) {
       entries.reserve(records->size());
       for (wal::Record& record : *records) {
@@ -138,12 +137,12 @@ void GroupLog::answer_reads(Instant now) {
 // none, the next start reads them again.
 void GroupLog::on_unreadable(Index index, const Status& status, Instant now) {
   if (status.code() == Code::kUnavailable) {
-    shell_.storage.fail(status.saying(
-        "entry " + std::to_string(index.value()) + " of group " + std::to_string(id_.value()) +
-        " cannot be read, and no other node has it: " + status.message()));
+    storage_.fail(status.saying("entry " + std::to_string(index.value()) + " of group " +
+                                std::to_string(id_.value()) +
+                                " cannot be read, and no other node has it: " + status.message()));
   }
   if (status.code() == Code::kCorrupted) {
-    ++shell_.counters.holes_found;
+    ++context_.counters.holes_found;
     raft_.on_hole({index, index}, now);
   }
 }

@@ -12,20 +12,34 @@
 #include <vector>
 
 #include "base/ids.h"
-#include "node/shell.h"
+#include "node/context.h"
 #include "raft/node.h"
 
 namespace quorate::node {
 
+class Flushes;
+class Lanes;
+class Storage;
+
 class GroupLog {
  public:
+  struct Parts {
+    Context& context;
+    Storage& storage;
+    Lanes& lanes;
+    Flushes& flushes;
+  };
+
   // `birth` names this replica in flushes (replicas.h).
   GroupLog(GroupId id, uint64_t birth, const raft::Options& options, raft::Restored restored,
-           Shell& shell)
+           const Parts& parts)
       : id_(id),
         birth_(birth),
-        shell_(shell),
-        raft_(options, std::move(restored), shell.clock.now()),
+        context_(parts.context),
+        storage_(parts.storage),
+        lanes_(parts.lanes),
+        flushes_(parts.flushes),
+        raft_(options, std::move(restored), parts.context.clock.now()),
         commit_(raft_.commit()) {}
 
   // ---- writing ----------------------------------------------------------------------------------
@@ -75,7 +89,10 @@ class GroupLog {
 
   const GroupId id_;
   const uint64_t birth_;
-  Shell& shell_;
+  Context& context_;
+  Storage& storage_;
+  Lanes& lanes_;
+  Flushes& flushes_;
   raft::Node raft_;
   Index commit_;
   std::vector<raft::Entry> replay_;   // read and not applied yet, the next one last

@@ -11,8 +11,8 @@
 #include <utility>
 
 #include "base/ids.h"
+#include "node/context.h"
 #include "node/group_time.h"
-#include "node/shell.h"
 #include "node/slices.h"
 #include "raft/types.h"
 #include "state/group_machine.h"

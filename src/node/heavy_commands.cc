@@ -18,11 +18,11 @@ const Status kLate(Code::kTimeout,
                    "other large commands were before this one for too long; nothing changed",
                    Reason::kOverloaded);
 
-bool share_a_line(const coherence::TouchedLines& one, const coherence::TouchedLines& other) {
+bool share_a_line(const TouchedKeys& one, const TouchedKeys& other) {
   if (one.everything || other.everything) {
     return !one.none() && !other.none();
   }
-  return std::any_of(one.lines.begin(), one.lines.end(), [&other](coherence::LineId line) {
+  return std::any_of(one.lines.begin(), one.lines.end(), [&other](auto line) {
     return std::find(other.lines.begin(), other.lines.end(), line) != other.lines.end();
   });
 }
@@ -33,7 +33,7 @@ Duration time_for(uint64_t work) {
 
 }  // namespace
 
-bool HeavyCommands::holds(GroupId group, const coherence::TouchedLines& touched) const {
+bool HeavyCommands::holds(GroupId group, const TouchedKeys& touched) const {
   return std::any_of(waiting_.begin(), waiting_.end(), [&](const Command& command) {
     return command.group == group && share_a_line(command.touched, touched);
   });

@@ -21,7 +21,7 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
-#include "coherence/lines.h"
+#include "node/cache_options.h"
 
 namespace quorate::node {
 
@@ -50,17 +50,17 @@ class HeavyCommands {
 
   struct Command {
     GroupId group = {};
-    coherence::TouchedLines touched = {};  // the keys that it may change
-    uint64_t work = 0;                     // the bytes that each replica writes and copies
-    uint64_t size = 0;                     // the memory that it needs while it waits
-    Instant latest = {};                   // it is refused if it cannot be sent before
+    TouchedKeys touched = {};  // the keys that it may change
+    uint64_t work = 0;         // the bytes that each replica writes and copies
+    uint64_t size = 0;         // the memory that it needs while it waits
+    Instant latest = {};       // it is refused if it cannot be sent before
     // Called once: with success to send it under this number, else with the reason why it ends.
     UniqueFunction<void(const Status&, uint64_t number)> go = {};
   };
 
   [[nodiscard]] bool is_idle() const { return waiting_.empty(); }
   // True if a command that waits may change one of these keys.
-  [[nodiscard]] bool holds(GroupId group, const coherence::TouchedLines& touched) const;
+  [[nodiscard]] bool holds(GroupId group, const TouchedKeys& touched) const;
   // The command waits until advance() lets it go, or is refused at once.
   void add(Command command);
   // Lets commands go that may be sent now, and ends those that have waited for too long.

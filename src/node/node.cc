@@ -6,7 +6,6 @@
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/prng.h"
-#include "coherence/state.h"
 #include "node/recovery.h"
 
 namespace quorate::node {
@@ -16,14 +15,6 @@ namespace {
 uint64_t incarnation_at(const env::Clock& clock) {
   return mix64(static_cast<uint64_t>(clock.wall().micros())) ^
          static_cast<uint64_t>(clock.now().nanos());
-}
-
-Caching::Settings caching_settings(const World& world, const Options& options) {
-  const bool is_on = options.raft.lease_reads && !options.cached.empty() &&
-                     world.registry.has(coherence::State::kService);
-  return {
-      options.id, options.raft.lease,  options.raft.heartbeat_interval, incarnation_at(world.clock),
-      is_on,      options.shared_cache};
 }
 
 }  // namespace
@@ -41,7 +32,8 @@ Result<std::unique_ptr<Node>> Node::open(const World& world, const Options& opti
                   "the default keyspace cannot have more partitions than there are groups");
   }
   std::unique_ptr<Node> node(new Node(world, options));
-  RETURN_IF_ERROR(recover(world, node->shell_, node->founding_, node->ticks_));
+  RETURN_IF_ERROR(recover(world, {node->context_, node->storage_, node->replicas_, node->founding_,
+                                  node->turns_, node->ticks_}));
   store_program(world.disk, options.program);
   world.net.set_handler(node.get());
   node->ticks_.arm(true);
@@ -53,25 +45,21 @@ Result<std::unique_ptr<Node>> Node::open(const World& world, const Options& opti
 Node::Node(const World& world, Options settings)
     : net_(world.net),
       options_(std::move(settings)),
-      shell_{{world.clock, world.timer, options_},
-             storage_,
-             lanes_,
-             peers_,
-             flushes_,
-             turns_,
-             caching_,
-             replicas_,
-             requests_},
-      storage_(world.disk, shell_),
-      replicas_(shell_, {world.registry, founding_, ticks_, listeners_}),
+      context_(world.clock, world.timer, options_),
+      storage_(world.disk, context_),
+      replicas_(context_,
+                {*this, world.registry, storage_, founding_, peers_, lanes_, turns_, ticks_}),
       founding_(options_, storage_, replicas_, [this] { on_resized(); }),
-      lanes_(world.net, shell_.counters),
-      peers_(shell_, lanes_, incarnation_at(world.clock), world.registry.level()),
-      ticks_(shell_, [this] { tick(); }),
-      turns_(shell_, {*this, ticks_, listeners_, flushes_, storage_.failure()}),
-      requests_(world, shell_, founding_, listeners_, incarnation_at(world.clock)),
-      ports_(make_caching_ports(shell_)),
-      caching_(*ports_, *this, caching_settings(world, options_)) {
+      lanes_(world.net, context_.counters),
+      peers_(context_, lanes_, incarnation_at(world.clock), world.registry.level()),
+      ticks_(context_, [this] { tick(); }),
+      turns_(context_, {*this, ticks_, listeners_, flushes_, storage_.failure()}),
+      requests_(world, context_,
+                {replicas_, peers_, turns_, founding_, storage_.failure(), lanes_, listeners_},
+                incarnation_at(world.clock)),
+      cache_(context_, {replicas_, requests_, lanes_, turns_, storage_.failure()}, *this,
+             world.registry, incarnation_at(world.clock)),
+      caching_(cache_.protocol()) {
   for (const Peer& peer : options_.initial) {
     if (peer.id != options_.id) {
       set_peer(peer.id, peer.address);
@@ -86,17 +74,43 @@ Node::~Node() {
   replicas_.for_each([](Group& each) { each.abandon(); });
 }
 
+// ---- replicas -----------------------------------------------------------------------------------
+
+std::unique_ptr<Group> Node::make_group(GroupId id, uint64_t birth, const raft::Options& options,
+                                        ReplicaState state) {
+  Group::Wiring wiring{.owner = replicas_,
+                       .log = {context_, storage_, lanes_, flushes_},
+                       .turns = turns_,
+                       .peers = peers_,
+                       .requests = requests_,
+                       .make_gate = [this](Group& group) { return cache_.make_gate(group); }};
+  return std::make_unique<Group>(id, birth, options, std::move(state), std::move(wiring));
+}
+
+void Node::on_role_changed(GroupId id) {
+  peers_.search_partners_soon();
+  requests_.leader_changed();
+  listeners_.note_changed(id);
+}
+
+void Node::on_destroyed(GroupId id, std::vector<WaitingRead> reads) {
+  listeners_.note_applied(id);  // they must ask the leader from now on
+  for (WaitingRead& read : reads) {
+    requests_.hand_on(id, std::move(read));
+  }
+}
+
 // ---- the turn -----------------------------------------------------------------------------------
 
 void Node::turn() {
   if (!failure().ok()) {
     return;
   }
-  ++shell_.counters.turns;
-  shell_.now = shell_.clock.now();
-  shell_.reads_took = Duration();
+  ++context_.counters.turns;
+  context_.now = context_.clock.now();
+  context_.reads_took = Duration();
   replicas_.replace_diverged();
-  turns_.rounds().begin_turn(shell_.now);
+  turns_.rounds().begin_turn(context_.now);
   if (!founding_.awaits_founders()) {  // even an only voter must not lead yet
     turns_.advance(turns_.is_crowded());
   }
@@ -115,7 +129,7 @@ bool Node::send_and_flush() {
   const bool is_awaited = !lanes_.empty() || (!flushes_.is_under_way() && wal.dirty());
   send_out();
   if (!flushes_.is_under_way() && (wal.dirty() || flushes_.is_wanted())) {
-    flushes_.begin(shell_.now);
+    flushes_.begin(context_.now);
     wal.flush([this, alive = alive_, has_groups = !founding_.is_pending()](const Status& status) {
       if (*alive) {
         flushed(status, has_groups);
@@ -134,7 +148,7 @@ void Node::send_out() {
 void Node::flushed(const Status& status, bool has_groups) {
   flushes_.end();
   if (!status.ok()) {
-    ++shell_.counters.flush_failures;
+    ++context_.counters.flush_failures;
     storage_.fail(status);
   }
   if (!failure().ok()) {
@@ -147,7 +161,7 @@ void Node::flushed(const Status& status, bool has_groups) {
       return storage_.fail(stored);
     }
   }
-  shell_.now = shell_.clock.now();
+  context_.now = context_.clock.now();
   const std::vector<Flushes::Waiting>& covered = flushes_.covered().groups;
   std::span<const raft::Message> messages = flushes_.covered().messages;
   for (size_t i = 0; i < covered.size(); ++i) {
@@ -158,7 +172,7 @@ void Node::flushed(const Status& status, bool has_groups) {
       if (!waiting.leader.none()) {
         lanes_.send(waiting.group, waiting.answer, waiting.leader);
       }
-      here->on_persisted(waiting.point, messages.first(waiting.messages), shell_.now);
+      here->on_persisted(waiting.point, messages.first(waiting.messages), context_.now);
     }
     messages = messages.subspan(waiting.messages);
   }
@@ -170,7 +184,7 @@ void Node::flushed(const Status& status, bool has_groups) {
 // ---- time ---------------------------------------------------------------------------------------
 
 void Node::tick() {
-  shell_.now = shell_.clock.now();
+  context_.now = context_.clock.now();
   if (ticks_.begin()) {
     if (!founding_.awaits_founders()) {
       ticks_.tick_groups();
@@ -204,10 +218,10 @@ void Node::beat() {
     const Group* const here = group(waiting.group);
     return here != nullptr && here->leads() && here->raft().commit() >= waiting.point.last;
   };
-  if (flushes_.hangs(shell_.now, is_behind)) {
+  if (flushes_.hangs(context_.now, is_behind)) {
     replicas_.give_up_leadership();
   }
-  founding_.tick(shell_.now);
+  founding_.tick(context_.now);
   replicas_.send_state_marks();
   storage_.save_time();
   caching_.renew_leases();
@@ -221,7 +235,7 @@ void Node::beat() {
 // ---- other nodes --------------------------------------------------------------------------------
 
 void Node::on_frame(NodeId from, std::string_view bytes) {
-  shell_.now = shell_.clock.now();
+  context_.now = context_.clock.now();
   // Entries keep slices of this copy, in raft and in the log.
   const Buffer frame = Buffer::copy(bytes);
   rpc::FrameReader reader(frame);
@@ -246,7 +260,7 @@ void Node::on_frame(NodeId from, std::string_view bytes) {
   items.clear();
   items_ = std::move(items);
   if (!reader.ok()) {
-    ++shell_.counters.messages_bad;
+    ++context_.counters.messages_bad;
   }
   turns_.schedule();
 }
@@ -276,18 +290,18 @@ void Node::on_item(NodeId from, const rpc::Item& item) {
       }
       break;
     case rpc::ItemKind::kCache:
-      shell_.counters.messages_bad += caching_.on_message(from, bytes) ? 0 : 1;
+      context_.counters.messages_bad += caching_.on_message(from, bytes) ? 0 : 1;
       break;
     case rpc::ItemKind::kRemoved:
       peers_.on_removed();
       replicas_.on_peer_changed(from);  // it may have let us go while its groups were quiet
       break;
-    default: ++shell_.counters.messages_bad; break;
+    default: ++context_.counters.messages_bad; break;
   }
 }
 
 void Node::on_link(NodeId peer, bool up) {
-  shell_.now = shell_.clock.now();
+  context_.now = context_.clock.now();
   // This goes before any vote, so the winner of an election knows the clocks of its voters.
   if (up && failure().ok() && peers_.contains(peer)) {
     peers_.greet(peer, founding_.has_lived());

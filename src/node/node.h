@@ -25,16 +25,16 @@
 
 #include "base/ids.h"
 #include "base/status.h"
-#include "node/caching.h"
+#include "node/context.h"
 #include "node/flushes.h"
 #include "node/founding.h"
 #include "node/group.h"
 #include "node/lanes.h"
 #include "node/listeners.h"
+#include "node/node_cache.h"
 #include "node/peers.h"
 #include "node/replicas.h"
 #include "node/requests.h"
-#include "node/shell.h"
 #include "node/storage.h"
 #include "node/ticks.h"
 #include "node/turns.h"
@@ -42,7 +42,10 @@
 
 namespace quorate::node {
 
-class Node final : public service::Proposer, public env::NetHandler, private Turns::Owner {
+class Node final : public service::Proposer,
+                   public env::NetHandler,
+                   private Turns::Owner,
+                   private Replicas::Host {
  public:
   // Blocks while it reads the data directory and rebuilds every machine.
   [[nodiscard]] static Result<std::unique_ptr<Node>> open(const World& world,
@@ -62,7 +65,7 @@ class Node final : public service::Proposer, public env::NetHandler, private Tur
   void add_listener(service::AppliedListener& listener) override { listeners_.add(listener); }
   void remove_listener(service::AppliedListener& listener) override { listeners_.remove(listener); }
   void note_retry(std::string_view work, const Status& status) override {
-    shell_.retries.note(work, status);
+    context_.retries.note(work, status);
   }
   [[nodiscard]] service::LocalRead read_here(GroupId id, service::ServiceId service,
                                              service::ReadMode mode) override {
@@ -96,17 +99,17 @@ class Node final : public service::Proposer, public env::NetHandler, private Tur
   [[nodiscard]] const Founding& founding() const { return founding_; }
   [[nodiscard]] const Storage& storage() const { return storage_; }
   // Reads that go through this node's cache.
-  [[nodiscard]] coherence::Front& cache() const { return shell_.caching; }
+  [[nodiscard]] Caching& cache() const { return caching_; }
   // The clock with which this node stamps entries. Expiry times that clients see or set refer to
   // it.
-  [[nodiscard]] const ClusterClock& clock() const { return shell_.clock; }
+  [[nodiscard]] const ClusterClock& clock() const { return context_.clock; }
 
   // ---- views ------------------------------------------------------------------------------------
   [[nodiscard]] NodeId id() const { return options_.id; }
   [[nodiscard]] const Identity& identity() const { return storage_.identity(); }
   [[nodiscard]] const Status& failure() const { return storage_.failure(); }
-  [[nodiscard]] const Counters& counters() const { return shell_.counters; }
-  [[nodiscard]] const Retries& retries() const { return shell_.retries; }
+  [[nodiscard]] const Counters& counters() const { return context_.counters; }
+  [[nodiscard]] const Retries& retries() const { return context_.retries; }
   // Null if this node holds no replica of the group.
   [[nodiscard]] Group* group(GroupId id) { return replicas_.find(id); }
   [[nodiscard]] const Group* group(GroupId id) const { return replicas_.find(id); }
@@ -116,6 +119,13 @@ class Node final : public service::Proposer, public env::NetHandler, private Tur
 
  private:
   Node(const World& world, Options settings);
+
+  // Replicas::Host
+  std::unique_ptr<Group> make_group(GroupId id, uint64_t birth, const raft::Options& options,
+                                    ReplicaState state) override;
+  void on_role_changed(GroupId id) override;
+  void on_destroyed(GroupId id, std::vector<WaitingRead> reads) override;
+  void on_founded_late(GroupId id) override { listeners_.note_changed(id); }
 
   void turn() override;
   bool send_and_flush() override;
@@ -128,7 +138,7 @@ class Node final : public service::Proposer, public env::NetHandler, private Tur
 
   env::Net& net_;
   const Options options_;
-  Shell shell_;
+  Context context_;
   Storage storage_;  // outlives the groups, whose snapshots may be open
   Replicas replicas_;
   Founding founding_;
@@ -139,8 +149,8 @@ class Node final : public service::Proposer, public env::NetHandler, private Tur
   Listeners listeners_;
   Turns turns_;
   Requests requests_;
-  const std::unique_ptr<CachingPorts> ports_;
-  Caching caching_;
+  NodeCache cache_;
+  Caching& caching_;  // of cache_
   ServiceSet short_of_memory_;
   std::vector<rpc::Item> items_;  // scratch: of the frame that is being read
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);

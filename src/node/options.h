@@ -10,8 +10,7 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "coherence/exclusion.h"
-#include "coherence/rules.h"
+#include "node/cache_options.h"
 #include "raft/types.h"
 #include "state/machine.h"
 #include "wal/wal.h"
@@ -78,13 +77,9 @@ struct Options {
   // the data of a block fits into the second-level cache of a processor.
   size_t crowd = 128;
   size_t block = 64;
-  // The rules for answers that other nodes may cache. None: caching is off.
-  coherence::Rules cached;
+  CacheOptions cache;
   // Without them, requests are paced by their size alone.
   std::optional<Costs> costs;
-  // If not null, other threads of the program read this node's memory. Then it also caches the
-  // answers of groups that it leads.
-  coherence::Exclusion* shared_cache = nullptr;
   // A replica that has long been without a leader serves the linearizable reads of this service as
   // eventual ones.
   std::optional<service::ServiceId> minority_reads;

@@ -90,11 +90,8 @@ uint64_t Pacer::work_of(const service::Query& query, service::Done& done) {
 }
 
 // The rules of the cache know the keys of a command. Without them, no command passes another one.
-coherence::TouchedLines Pacer::touched_by(const service::Command& command) const {
-  const coherence::Rules& rules = context_.options.cached;
-  coherence::TouchedLines touched{.everything = rules.empty()};
-  rules.add_touched(command.service, command.body, touched);
-  return touched;
+TouchedKeys Pacer::touched_by(const service::Command& command) const {
+  return context_.options.cache.touched_by(command.service, command.body);
 }
 
 bool Pacer::holds(Queue queue, const service::Command& command) const {
@@ -116,12 +113,11 @@ void Pacer::wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work)
   const Instant now = context_.clock.now();
   const service::Command view = command_of(*request, now);
   const Duration needed = std::min(view.timeout / 2, queue == kLog ? kTimeToCommit : kTimeToEnd);
-  HeavyCommands::Command waiting{
-      .group = view.group,
-      .touched = queue == kReads ? coherence::TouchedLines() : touched_by(view),
-      .work = work,
-      .size = view.body.size(),
-      .latest = request->deadline - needed};
+  HeavyCommands::Command waiting{.group = view.group,
+                                 .touched = queue == kReads ? TouchedKeys() : touched_by(view),
+                                 .work = work,
+                                 .size = view.body.size(),
+                                 .latest = request->deadline - needed};
   waiting.go = [this, queue, held = std::move(request)](const Status& status,
                                                         uint64_t number) mutable {
     status.ok() ? release(queue, std::move(held), number)

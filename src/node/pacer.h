@@ -18,9 +18,9 @@
 #include <array>
 #include <memory>
 
+#include "node/context.h"
 #include "node/forward.h"
 #include "node/heavy_commands.h"
-#include "node/shell.h"
 #include "state/proposer.h"
 
 namespace quorate::node {
@@ -58,7 +58,7 @@ class Pacer {
 
   [[nodiscard]] uint64_t work_of(const service::Command& command);
   [[nodiscard]] uint64_t work_of(const service::Query& query, service::Done& done);
-  [[nodiscard]] coherence::TouchedLines touched_by(const service::Command& command) const;
+  [[nodiscard]] TouchedKeys touched_by(const service::Command& command) const;
   // True if a command in the queue may change the same keys.
   [[nodiscard]] bool holds(Queue queue, const service::Command& command) const;
   [[nodiscard]] bool must_enter(const service::Command& command) const;

@@ -16,7 +16,7 @@ class PacerTest : public OneNode {
  protected:
   PacerTest() {
     options_.groups = 1;
-    options_.cached.add(service::ServiceId::kKv, service::cache::kv_rule());
+    options_.cache.rules.add(service::ServiceId::kKv, service::cache::kv_rule());
   }
 
   void lead() {

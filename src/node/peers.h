@@ -13,8 +13,8 @@
 #include <vector>
 
 #include "base/ids.h"
+#include "node/context.h"
 #include "node/lanes.h"
-#include "node/shell.h"
 #include "raft/types.h"
 #include "rpc/distances.h"
 #include "rpc/heartbeat.h"

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// CachingPorts: what Caching needs of its node.
+// CachingPorts: what Caching needs of its node. NodeCache implements it, and so do tests.
 #pragma once
 
-#include <memory>
 #include <string>
 
 #include "base/ids.h"
@@ -42,9 +41,5 @@ class CachingPorts : public coherence::Leadership {
   [[nodiscard]] virtual Instant now() const = 0;
   [[nodiscard]] virtual Stamp wall() const = 0;  // what this node stamps with
 };
-
-struct Shell;
-// The ports of a real node. `shell` must outlive them.
-[[nodiscard]] std::unique_ptr<CachingPorts> make_caching_ports(Shell& shell);
 
 }  // namespace quorate::node

@@ -41,12 +41,12 @@ std::optional<Duration> Queries::staleness_for(service::ReadMode mode, Instant n
 }
 
 service::LocalRead Queries::read_here(service::ServiceId service, service::ReadMode mode) {
-  const Instant now = shell_.clock.now();
+  const Instant now = context_.clock.now();
   const std::optional<Duration> staleness = staleness_for(mode, now);
   if (!staleness.has_value() || (state_.is_occupied() && !MUTANT(reads_see_trials))) {
     return {};
   }
-  ++shell_.counters.reads_local;
+  ++context_.counters.reads_local;
   // A round begins before the bound is reached, so that steady readers never wait for one.
   if (mode.consistency == service::Consistency::kBounded && *staleness > mode.bound / 2 &&
       reads_.renew_freshness(mode.bound, now)) {
@@ -57,11 +57,11 @@ service::LocalRead Queries::read_here(service::ServiceId service, service::ReadM
 
 void Queries::add(WaitingRead read, service::ReadMode mode) {
   const bool is_here = read_here(read.service, mode).machine != nullptr;
-  if (is_here && shell_.reads_took < kServeTime) {
-    Shell& shell = shell_;  // the callback may end this group
-    const Instant begun = shell.clock.now();
+  if (is_here && context_.reads_took < kServeTime) {
+    Context& context = context_;  // the callback may end this group
+    const Instant begun = context.clock.now();
     serve(read);
-    shell.reads_took = shell.reads_took + (shell.clock.now() - begun);
+    context.reads_took = context.reads_took + (context.clock.now() - begun);
     return;
   }
   if (reads_.pending() >= limits::kPendingRequestsMax) {
@@ -70,19 +70,19 @@ void Queries::add(WaitingRead read, service::ReadMode mode) {
     return;
   }
   // This read needs no round. It only waits for the next turn, or for the end of a long command.
-  if (is_here || (state_.is_occupied() && staleness_for(mode, shell_.clock.now()).has_value())) {
+  if (is_here || (state_.is_occupied() && staleness_for(mode, context_.clock.now()).has_value())) {
     reads_.serve_later(std::move(read), state_.applied());
     turn_.mark_dirty();
     return;
   }
-  read.begun = shell_.clock.now();
+  read.begun = context_.clock.now();
   add_to_round(std::move(read));
   turn_.mark_dirty();
 }
 
 void Queries::add_to_round(WaitingRead read) {
   reads_.add(std::move(read));
-  ++shell_.counters.reads_by_round;
+  ++context_.counters.reads_by_round;
 }
 
 // Some reads may have been requested since this turn began, and the process may have been
@@ -91,7 +91,7 @@ void Queries::ask_round(Instant turn_began) {
   if (!reads_.wants_round(turn_began)) {
     return;
   }
-  const Instant now = shell_.clock.now();
+  const Instant now = context_.clock.now();
   const uint64_t context = reads_.begin_round(now);
   if (!log_.raft().read(context, raft::ReadKind::kLeaseOrQuorum, now).ok()) {
     reads_.round_failed(context);  // asked again at the next tick; late reads are told so
@@ -112,12 +112,12 @@ bool Queries::serve_granted() {
       !state_.is_between_entries()) {
     return false;
   }
-  const Instant begun = shell_.clock.now();
+  const Instant begun = context_.clock.now();
   std::vector<WaitingRead> served = reads_.take_served(state_.applied());
   for (size_t done = 0; done < served.size();) {
     serve(served[done]);
     ++done;
-    if (done < served.size() && shell_.clock.now() - begun >= kServeTime) {
+    if (done < served.size() && context_.clock.now() - begun >= kServeTime) {
       served.erase(served.begin(), served.begin() + static_cast<ptrdiff_t>(done));
       reads_.put_back(std::move(served), state_.applied());
       return true;
@@ -128,7 +128,7 @@ bool Queries::serve_granted() {
 
 void Queries::serve(WaitingRead& read) {
   std::string answer;
-  const Stamp time = state_.time_at(shell_.clock.now());
+  const Stamp time = state_.time_at(context_.clock.now());
   if (!read.keeper.none()) {
     gate_.write_fill(read, time, answer);
   }
@@ -136,12 +136,21 @@ void Queries::serve(WaitingRead& read) {
   read.done(status, answer, state_.origin());
 }
 
+std::vector<WaitingRead> Queries::take_all_to_forward() {
+  std::vector<WaitingRead> all = reads_.take_all();
+  for (WaitingRead& read : all) {
+    gate_.forbid_caching(read);
+  }
+  return all;
+}
+
 void Queries::tick(Instant now) {
   const Duration patience = kReadRoundPatience + log_.raft().round_trip() * kReadRoundTrips;
   reads_.expire_round(now, patience);
   if (!log_.leads()) {
     for (WaitingRead& read : reads_.take_pointless(now - patience * kReadRoundsMax)) {
-      shell_.requests.hand_on(log_.id(), std::move(read));
+      gate_.forbid_caching(read);
+      requests_.hand_on(log_.id(), std::move(read));
     }
   }
   for (WaitingRead& late : reads_.take_late(now)) {

@@ -20,10 +20,25 @@
 
 namespace quorate::node {
 
+class Requests;
+
 class Queries {
  public:
-  Queries(Shell& shell, GroupTurn turn, GroupLog& log, const GroupState& state, CacheGate& gate)
-      : shell_(shell), turn_(turn), log_(log), state_(state), gate_(gate) {}
+  // The other parts of its group.
+  struct Parts {
+    GroupTurn turn;
+    GroupLog& log;
+    const GroupState& state;
+    CacheGate& gate;
+  };
+
+  Queries(Context& context, Requests& requests, const Parts& parts)
+      : context_(context),
+        requests_(requests),
+        turn_(parts.turn),
+        log_(parts.log),
+        state_(parts.state),
+        gate_(parts.gate) {}
 
   // See service::Proposer.
   [[nodiscard]] service::LocalRead read_here(service::ServiceId service, service::ReadMode mode);
@@ -39,6 +54,8 @@ class Queries {
   // Repeats lost rounds, and ends reads that have waited too long.
   void tick(Instant now);
   [[nodiscard]] std::vector<WaitingRead> take_all() { return reads_.take_all(); }
+  // The same for reads that Requests::hand_on() will get.
+  [[nodiscard]] std::vector<WaitingRead> take_all_to_forward();
 
   [[nodiscard]] size_t pending() const { return reads_.pending(); }
   [[nodiscard]] bool has_granted() const { return reads_.has_granted(); }
@@ -48,7 +65,8 @@ class Queries {
   [[nodiscard]] std::optional<Duration> staleness_for(service::ReadMode mode, Instant now) const;
   void serve(WaitingRead& read);
 
-  Shell& shell_;
+  Context& context_;
+  Requests& requests_;
   GroupTurn turn_;
   GroupLog& log_;
   const GroupState& state_;

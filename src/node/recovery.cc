@@ -155,8 +155,13 @@ Status explained(const Status& refused, GroupId id, env::Disk& disk, const std::
 // Makes replicas of the logs and the snapshots.
 class Loader {
  public:
-  Loader(env::Disk& disk, Shell& shell, Founding& founding)
-      : disk_(disk), shell_(shell), storage_(shell.storage), founding_(founding) {}
+  Loader(env::Disk& disk, const RecoveryParts& parts)
+      : disk_(disk),
+        options_(parts.context.options),
+        storage_(parts.storage),
+        replicas_(parts.replicas),
+        founding_(parts.founding),
+        turns_(parts.turns) {}
 
   [[nodiscard]] Status load_groups(std::vector<wal::RecoveredGroup> recovered);
 
@@ -166,9 +171,11 @@ class Loader {
   [[nodiscard]] Status restore_machine(GroupId id, service::GroupMachine& machine, Stamp& stamp);
 
   env::Disk& disk_;
-  Shell& shell_;
+  const Options& options_;
   Storage& storage_;
+  Replicas& replicas_;
   Founding& founding_;
+  Turns& turns_;
 };
 
 Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
@@ -199,13 +206,12 @@ Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
   // A replica itself may find that something is missing, and the next start must know that, too.
   std::vector<GroupId> suspects;
   std::string stuck;
-  for (const GroupId id : shell_.replicas.ids()) {
-    const raft::Node& replica = shell_.replicas.find(id)->raft();
+  for (const GroupId id : replicas_.ids()) {
+    const raft::Node& replica = replicas_.find(id)->raft();
     if (replica.suspect()) {
       suspects.push_back(id);
     }
-    if ((replica.suspect() || replica.has_holes()) &&
-        is_only_voter(replica.config(), shell_.options)) {
+    if ((replica.suspect() || replica.has_holes()) && is_only_voter(replica.config(), options_)) {
       stuck += (stuck.empty() ? "" : ", ") + std::to_string(id.value());
     }
   }
@@ -251,7 +257,7 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
       storage_.wal().compact(log.group, meta->index, meta->term);
     }
   } else if (!log.compacted.none()) {
-    if (is_only_member(shell_.replicas.find(GroupId(0)), shell_.options.id)) {
+    if (is_only_member(replicas_.find(GroupId(0)), options_.id)) {
       return Status(Code::kCorrupted,
                     "no snapshot of group " + std::to_string(log.group.value()) +
                         " can be read, and no other node has its state; the files were left as "
@@ -276,19 +282,19 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
     restored.configs = configs_of(log, restored.snapshot.index);
     restored.holes = holes_of(log, restored.snapshot.index);
   }
-  std::unique_ptr<service::GroupMachine> machine = shell_.replicas.new_machine(log.group);
+  std::unique_ptr<service::GroupMachine> machine = replicas_.new_machine(log.group);
   Stamp stamp;
   const Index index = restored.snapshot.index;
   const Status known = index.none() ? Status() : restore_machine(log.group, *machine, stamp);
   if (!known.ok() && known.code() != Code::kPreconditionFailed) {
     return known;
   }
-  Group& group = shell_.replicas.add(log.group, {std::move(restored), std::move(machine), stamp});
+  Group& group = replicas_.add(log.group, {std::move(restored), std::move(machine), stamp});
   if (!known.ok()) {
     group.halt("snapshot " + std::to_string(index.value()) + ": " + known.message());
   }
   if (group.raft().has_ready()) {
-    shell_.turns.mark_dirty(group);  // an only voter stands at once
+    turns_.mark_dirty(group);  // an only voter stands at once
   }
   return Status::success();
 }
@@ -304,7 +310,7 @@ Status Loader::restore_machine(GroupId id, service::GroupMachine& machine, Stamp
     const Result<std::string> piece = (*reader)->read(offset, kPieceBytes);
     RETURN_IF_ERROR(piece);
     if (piece->empty()) {
-      return explained(machine.restore_end(), id, disk_, shell_.options.program);
+      return explained(machine.restore_end(), id, disk_, options_.program);
     }
     std::string_view rest = *piece;
     if (offset == 0) {
@@ -314,48 +320,49 @@ Status Loader::restore_machine(GroupId id, service::GroupMachine& machine, Stamp
       stamp = Reader(rest).stamp();
       rest.remove_prefix(kStampBytes);
     }
-    RETURN_IF_ERROR(explained(machine.restore_piece(rest), id, disk_, shell_.options.program));
+    RETURN_IF_ERROR(explained(machine.restore_piece(rest), id, disk_, options_.program));
     offset += piece->size();
   }
 }
 
 }  // namespace
 
-Status recover(const World& world, Shell& shell, Founding& founding, Ticks& ticks) {
-  Storage& storage = shell.storage;
+Status recover(const World& world, const RecoveryParts& parts) {
+  Storage& storage = parts.storage;
   RETURN_IF_ERROR(storage.open_identity());
-  wal::Options wal_options = shell.options.wal;
+  wal::Options wal_options = parts.context.options.wal;
   wal_options.kinds_kept = {static_cast<uint8_t>(raft::EntryKind::kConfig)};
   // The log asks this whenever it cannot read an entry, also long after the start.
-  wal_options.is_alone = [&shell, &ticks](GroupId id, const wal::RecoveredGroup* found) {
+  wal_options.is_alone = [parts](GroupId id, const wal::RecoveredGroup* found) {
     if (found != nullptr) {
-      return is_only_voter(*found, shell.storage.snapshots(), shell.options);
+      return is_only_voter(*found, parts.storage.snapshots(), parts.context.options);
     }
-    Group* const replica = shell.replicas.find(id);
+    Group* const replica = parts.replicas.find(id);
     const bool is_alone =
-        replica != nullptr && is_only_voter(replica->raft().config(), shell.options);
+        replica != nullptr && is_only_voter(replica->raft().config(), parts.context.options);
     if (is_alone) {
-      ticks.activate(*replica);  // if it is quiet: a snapshot may have to replace the entry
+      parts.ticks.activate(*replica);  // if it is quiet: a snapshot may have to replace the entry
     }
     return is_alone;
   };
   Result<wal::Wal::Opened> opened = storage.open_log(world.clock, wal_options);
   RETURN_IF_ERROR(opened);
-  shell.replicas.make_room(storage.identity().groups);
+  parts.replicas.make_room(storage.identity().groups);
   if (world.disk.open(kLossAccepted, env::OpenMode::kRead).ok()) {
-    const std::vector<GroupId> settled = accept_losses(opened->groups, storage, shell.options);
+    const std::vector<GroupId> settled =
+        accept_losses(opened->groups, storage, parts.context.options);
     RETURN_IF_ERROR(storage.set_suspects(settled, false));  // earlier starts have marked them
     RETURN_IF_ERROR(world.disk.remove(kLossAccepted));
   }
-  RETURN_IF_ERROR(Loader(world.disk, shell, founding).load_groups(std::move(opened->groups)));
+  RETURN_IF_ERROR(Loader(world.disk, parts).load_groups(std::move(opened->groups)));
   if (!storage.identity().established) {
-    return founding.begin(opened->groups_unknown, shell.clock.now());
+    return parts.founding.begin(opened->groups_unknown, parts.context.clock.now());
   }
   // The process crashed between the removal of a replica and that of its mark. If the log has lost
   // groups, the mark is all that is left of them.
   for (const GroupId id : storage.identity().suspects) {
-    if (shell.replicas.find(id) == nullptr && !opened->groups_unknown) {
-      shell.replicas.note_gone(id);
+    if (parts.replicas.find(id) == nullptr && !opened->groups_unknown) {
+      parts.replicas.note_gone(id);
     }
   }
   return Status::success();

@@ -12,14 +12,27 @@
 #pragma once
 
 #include "base/status.h"
+#include "node/context.h"
 #include "node/founding.h"
-#include "node/shell.h"
+#include "node/storage.h"
 #include "node/ticks.h"
 
 namespace quorate::node {
 
-// Opens the storage of `shell`, and adds a replica for each group in it. Blocks until every machine
-// is rebuilt.
-[[nodiscard]] Status recover(const World& world, Shell& shell, Founding& founding, Ticks& ticks);
+class Replicas;
+class Turns;
+
+struct RecoveryParts {
+  Context& context;
+  Storage& storage;
+  Replicas& replicas;
+  Founding& founding;
+  Turns& turns;
+  Ticks& ticks;
+};
+
+// Opens the storage, and adds a replica for each group in it. Blocks until every machine is
+// rebuilt.
+[[nodiscard]] Status recover(const World& world, const RecoveryParts& parts);
 
 }  // namespace quorate::node

@@ -7,9 +7,8 @@
 #include "base/limits.h"
 #include "base/prng.h"
 #include "meta/placement.h"
-#include "node/caching.h"
 #include "node/peers.h"
-#include "node/requests.h"
+#include "node/storage.h"
 #include "node/turns.h"
 #include "raft/config_change.h"
 
@@ -46,13 +45,13 @@ void Replicas::create(std::span<const GroupId> wanted) {
   // have been replicas of these groups here before, whose votes are forgotten. So these only vote
   // when a leader has brought them up to date. If that cannot be recorded on disk, the caller tries
   // again.
-  if (parts_.founding.is_pending() || !shell_.storage.set_suspects(missing, true).ok()) {
+  if (parts_.founding.is_pending() || !parts_.storage.set_suspects(missing, true).ok()) {
     return;
   }
   for (const GroupId id : missing) {
     raft::Restored empty;
     empty.tail_suspect = true;
-    shell_.turns.mark_dirty(add(id, {std::move(empty), new_machine(id), Stamp()}));
+    parts_.turns.mark_dirty(add(id, {std::move(empty), new_machine(id), Stamp()}));
   }
 }
 
@@ -63,37 +62,34 @@ void Replicas::destroy(GroupId id) {
   }
   Group* const gone = slot.group.get();
   // Other replicas can answer its reads. They are forwarded when this one cannot be found any more.
-  std::vector<WaitingRead> reads = gone->queries().take_all();
+  std::vector<WaitingRead> reads = gone->queries().take_all_to_forward();
   gone->abandon();
-  shell_.caching.restart(id, Term(), shell_.now);
-  shell_.turns.forget(*gone);
+  gone->cache_gate().close(context_.now);
+  parts_.turns.forget(*gone);
   slot.group.reset();
-  parts_.listeners.note_applied(id);  // they must ask the leader from now on
   leaderless_.erase(id);
   halted_.erase(id);
-  for (WaitingRead& read : reads) {
-    shell_.requests.hand_on(id, std::move(read));
-  }
-  shell_.storage.wal().remove_group(id);
-  shell_.storage.snapshots().remove_group(id);
+  parts_.host.on_destroyed(id, std::move(reads));
+  parts_.storage.wal().remove_group(id);
+  parts_.storage.snapshots().remove_group(id);
   // Until the removal is durable a crash brings the replica back, and it must come back as the
   // suspect that it was. So its mark goes last, with the next beat; a mark too many does no harm.
-  shell_.storage.wal().flush([this, id, birth = slot.birth, alive = alive_](const Status& status) {
+  parts_.storage.wal().flush([this, id, birth = slot.birth, alive = alive_](const Status& status) {
     if (*alive && status.ok()) {
       gone_.emplace_back(id, birth);
     }
   });
-  shell_.turns.schedule();
+  parts_.turns.schedule();
 }
 
 Group& Replicas::add(GroupId id, ReplicaState state) {
   Slot& slot = slots_[id.value()];
   ASSERT(slot.group == nullptr, "one replica of a group on a node");
   slot.birth = ++births_;
-  slot.group = std::make_unique<Group>(id, slot.birth, raft_options(id), std::move(state), shell_);
-  for (const NodeId peer : shell_.peers.all()) {
-    if (!shell_.peers.is_linked(peer)) {
-      slot.group->on_link(peer, false, shell_.now);
+  slot.group = parts_.host.make_group(id, slot.birth, raft_options(id), std::move(state));
+  for (const NodeId peer : parts_.peers.all()) {
+    if (!parts_.peers.is_linked(peer)) {
+      slot.group->on_link(peer, false, context_.now);
     }
   }
   retime(*slot.group);
@@ -103,17 +99,17 @@ Group& Replicas::add(GroupId id, ReplicaState state) {
 }
 
 raft::Options Replicas::raft_options(GroupId id) const {
-  raft::Options result = shell_.options.raft;
-  result.id = shell_.options.id;
+  raft::Options result = context_.options.raft;
+  result.id = context_.options.id;
   result.cached_bytes_max =
       std::min(result.cached_bytes_max,
-               limits::kEntryCacheBytesMax / (shell_.storage.identity().groups + 1));
+               limits::kEntryCacheBytesMax / (parts_.storage.identity().groups + 1));
   // All groups share one link to a peer, and heartbeats wait behind the data in flight.
   result.inflight_bytes_max =
       std::min(result.inflight_bytes_max,
-               std::max(kLinkBytesMax / (shell_.storage.identity().groups + 1), kGroupBytesMin));
+               std::max(kLinkBytesMax / (parts_.storage.identity().groups + 1), kGroupBytesMin));
   result.seed =
-      mix64(shell_.options.seed ^ (uint64_t{id.value()} << 32) ^ shell_.options.id.value());
+      mix64(context_.options.seed ^ (uint64_t{id.value()} << 32) ^ context_.options.id.value());
   return result;
 }
 
@@ -131,7 +127,7 @@ void Replicas::destroy_all() {
 
 bool Replicas::join() {
   create(GroupId(0));
-  shell_.turns.schedule();
+  parts_.turns.schedule();
   return find(GroupId(0)) != nullptr;
 }
 
@@ -142,9 +138,9 @@ void Replicas::found(bool is_late) {
   // The meta machine's bootstrap command computes the same from the same input, so that the
   // replicas are where the map wants them.
   service::meta::PlacementRules rules;
-  rules.seed = shell_.storage.identity().cluster_id;
-  rules.replication = shell_.options.replication_factor;
-  for (const Peer& peer : shell_.options.initial) {
+  rules.seed = parts_.storage.identity().cluster_id;
+  rules.replication = context_.options.replication_factor;
+  for (const Peer& peer : context_.options.initial) {
     rules.nodes.push_back({peer.id});
   }
   std::sort(rules.nodes.begin(), rules.nodes.end(),
@@ -153,14 +149,14 @@ void Replicas::found(bool is_late) {
       service::meta::place_meta(rules, service::meta::Settings().meta_voters_max, {});
   found_group(GroupId(0), meta_voters, meta_voters.front());
   const service::meta::Placement placement =
-      service::meta::place(rules, service::meta::Placement(shell_.storage.identity().groups));
+      service::meta::place(rules, service::meta::Placement(parts_.storage.identity().groups));
   const std::vector<NodeId> leaders = service::meta::spread_leaders(rules, placement, {});
-  for (uint32_t g = 1; g <= shell_.storage.identity().groups; ++g) {
+  for (uint32_t g = 1; g <= parts_.storage.identity().groups; ++g) {
     found_group(GroupId(g), placement[g - 1], leaders[g - 1]);
   }
   if (is_late) {
     for (const GroupId id : ids()) {
-      parts_.listeners.note_changed(id);
+      parts_.host.on_founded_late(id);
     }
   }
 }
@@ -168,7 +164,7 @@ void Replicas::found(bool is_late) {
 // The intended leader stands for election before the others, so that leadership is spread from the
 // start.
 void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId leader) {
-  const bool ours = std::find(voters.begin(), voters.end(), shell_.options.id) != voters.end();
+  const bool ours = std::find(voters.begin(), voters.end(), context_.options.id) != voters.end();
   if (!ours || slots_[id.value()].group != nullptr) {
     return;
   }
@@ -181,18 +177,18 @@ void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId
   const wal::State state{Term(1), NodeId(), Index(1)};
   const wal::Record record{first.index, first.term, static_cast<uint8_t>(first.kind), first.at,
                            first.payload};
-  shell_.storage.wal().append(id, &state, {&record, 1});
+  parts_.storage.wal().append(id, &state, {&record, 1});
   raft::Restored restored;
   restored.hard_state = {Term(1), NodeId(), Index(1)};
   restored.last = Index(1);
   restored.terms = {{Index(1), Term(1)}};
   restored.configs = {first};
   restored.newborn = true;
-  if (leader != shell_.options.id) {
-    restored.greatest_priority = shell_.options.raft.priority + kHeadStart;
+  if (leader != context_.options.id) {
+    restored.greatest_priority = context_.options.raft.priority + kHeadStart;
   }
   Group& group = add(id, {std::move(restored), new_machine(id), Stamp()});
-  shell_.turns.mark_dirty(group);
+  parts_.turns.mark_dirty(group);
 }
 
 // ---- suspects and replacements ------------------------------------------------------------------
@@ -207,14 +203,14 @@ void Replicas::trust_recovered() {
     }
   }
   std::vector<std::pair<GroupId, uint64_t>> recovered;
-  for (const GroupId id : shell_.storage.identity().suspects) {
+  for (const GroupId id : parts_.storage.identity().suspects) {
     const Group* const here = find(id);
     if (here != nullptr && !here->raft().suspect() && !here->raft().has_holes()) {
       recovered.emplace_back(id, slots_[id.value()].birth);
       clean.push_back(id);
     }
   }
-  if (!shell_.storage.set_suspects(clean, false).ok()) {
+  if (!parts_.storage.set_suspects(clean, false).ok()) {
     return;  // said again at the next beat
   }
   gone_.clear();
@@ -222,10 +218,10 @@ void Replicas::trust_recovered() {
     return;
   }
   for (const auto& [id, birth] : recovered) {
-    shell_.storage.wal().trust(id);
+    parts_.storage.wal().trust(id);
   }
   // After this flush a restart would trust them, too, and their leaders may rely on them.
-  shell_.storage.wal().flush(
+  parts_.storage.wal().flush(
       [this, recovered = std::move(recovered), alive = alive_](const Status& status) {
         for (const auto& [id, birth] : recovered) {
           if (*alive && status.ok() && find(id) != nullptr && slots_[id.value()].birth == birth) {
@@ -242,7 +238,7 @@ void Replicas::trust_recovered() {
 void Replicas::on_diverged(Group& group) {
   if (std::find(diverged_.begin(), diverged_.end(), group.id()) == diverged_.end()) {
     diverged_.push_back(group.id());
-    shell_.turns.schedule();
+    parts_.turns.schedule();
   }
 }
 
@@ -254,13 +250,13 @@ void Replicas::replace_diverged() {
     if (find(id) == nullptr) {
       continue;
     }
-    ++shell_.counters.replicas_diverged;
-    replaced_[id] = shell_.now;
+    ++context_.counters.replicas_diverged;
+    replaced_[id] = context_.now;
     const std::optional<raft::Message> farewell = find(id)->raft().farewell();
     destroy(id);
     create(id);
     if (farewell.has_value()) {
-      shell_.lanes.send(id, *farewell);
+      parts_.lanes.send(id, *farewell);
     }
   }
 }
@@ -269,7 +265,7 @@ std::vector<GroupId> Replicas::replaced() const {
   std::vector<GroupId> recent;
   for (const auto& [id, when] : replaced_) {
     const Group* const here = find(id);
-    if (here == nullptr || here->raft().suspect() || shell_.now - when < kReplacedShown) {
+    if (here == nullptr || here->raft().suspect() || context_.now - when < kReplacedShown) {
       recent.push_back(id);
     }
   }
@@ -279,7 +275,7 @@ std::vector<GroupId> Replicas::replaced() const {
 void Replicas::on_state_mark(NodeId from, GroupId id, std::string_view bytes) {
   StateMark mark;
   if (!decode(bytes, mark)) {
-    ++shell_.counters.messages_bad;
+    ++context_.counters.messages_bad;
   } else if (Group* const here = find(id); here != nullptr) {
     here->on_state_mark(mark, from);
   }
@@ -289,11 +285,11 @@ void Replicas::on_state_mark(NodeId from, GroupId id, std::string_view bytes) {
 // applies them. A follower whose state differs drops it, and does not vote until it has caught up.
 // So one follower is checked at a time, and none while the group would have no majority without it.
 void Replicas::send_state_marks() {
-  if (shell_.now < marks_at_) {
+  if (context_.now < marks_at_) {
     return;
   }
-  marks_at_ = shell_.now + kMarksEvery;
-  const auto round = static_cast<size_t>(shell_.now.nanos() / kMarksEvery.nanos());
+  marks_at_ = context_.now + kMarksEvery;
+  const auto round = static_cast<size_t>(context_.now.nanos() / kMarksEvery.nanos());
   for (Slot& slot : slots_) {
     const std::optional<StateMark> mark =
         slot.group == nullptr ? std::nullopt : slot.group->state_mark();
@@ -310,7 +306,7 @@ void Replicas::send_state_marks() {
       others += !peer.learner && peer.active && !peer.doubted && peer.node != next.node ? 1 : 0;
     }
     if (next.learner || others > voters / 2) {
-      shell_.lanes.ordered().add(next.node, slot.group->id(), rpc::ItemKind::kState, encode(*mark),
+      parts_.lanes.ordered().add(next.node, slot.group->id(), rpc::ItemKind::kState, encode(*mark),
                                  {});
     } else {
       slot.group->repeat_state_mark();
@@ -328,37 +324,35 @@ void Replicas::on_raft_message(NodeId from, GroupId id, const Buffer& bytes) {
   // The two most frequent messages are decoded without a raft::Message.
   raft::Acknowledgement answer;
   if (raft::decode(bytes.view(), answer)) {
-    ++shell_.counters.messages_received;
-    return here->step(answer, from, shell_.now);
+    ++context_.counters.messages_received;
+    return here->step(answer, from, context_.now);
   }
   raft::SingleAppend append;
   if (raft::decode(bytes.view(), bytes, append)) {
-    ++shell_.counters.messages_received;
-    return here->step(append, from, shell_.now);
+    ++context_.counters.messages_received;
+    return here->step(append, from, context_.now);
   }
   Result<raft::Message> message = raft::decode_message(bytes);
   if (!message.ok()) {
-    ++shell_.counters.messages_bad;
+    ++context_.counters.messages_bad;
     return;
   }
   message->from = from;
-  message->to = shell_.options.id;
-  ++shell_.counters.messages_received;
-  here->step(std::move(*message), shell_.now);
+  message->to = context_.options.id;
+  ++context_.counters.messages_received;
+  here->step(std::move(*message), context_.now);
 }
 
 void Replicas::on_group_changed(Group& group) {
   // This is also called for each step of an election and of a change of members.
   if (const NodeId leader = group.raft().leader(); !leader.none()) {
     const NodeId before = std::exchange(slots_[group.id().value()].leader, leader);
-    shell_.counters.leader_changes += !before.none() && before != leader ? 1 : 0;
+    context_.counters.leader_changes += !before.none() && before != leader ? 1 : 0;
   }
   retime(group);
-  shell_.peers.search_partners_soon();
-  shell_.requests.leader_changed();
-  parts_.listeners.note_changed(group.id());
+  parts_.host.on_role_changed(group.id());
   if (group.raft().leader().none()) {
-    leaderless_.try_emplace(group.id(), shell_.now);
+    leaderless_.try_emplace(group.id(), context_.now);
   } else {
     parts_.founding.note_life();
     leaderless_.erase(group.id());
@@ -366,7 +360,7 @@ void Replicas::on_group_changed(Group& group) {
 }
 
 void Replicas::on_link(NodeId peer, bool up) {
-  for_each([&](Group& group) { group.on_link(peer, up, shell_.now); });
+  for_each([&](Group& group) { group.on_link(peer, up, context_.now); });
 }
 
 // Quiet groups rely on the nodes' heartbeats instead of their leaders'. A peer that was lost, came
@@ -375,13 +369,13 @@ void Replicas::on_peer_changed(NodeId peer) {
   for_each([&](Group& group) {
     group.repeat_state_mark();
     if (group.raft().quiet() && (group.leads() || group.raft().leader() == peer)) {
-      group.wake(shell_.now);
+      group.wake(context_.now);
     }
   });
 }
 
 void Replicas::retime(Group& group) {
-  group.log().raft().set_timing(shell_.peers.timing_of(group.raft().config(), group.leads()));
+  group.log().raft().set_timing(parts_.peers.timing_of(group.raft().config(), group.leads()));
 }
 
 // The follower with the longest log can take over soonest.
@@ -393,7 +387,7 @@ void Replicas::give_up_leadership() {
     const std::vector<raft::PeerView> peers = slot.group->raft().peers();
     const raft::PeerView* best = nullptr;
     for (const raft::PeerView& peer : peers) {
-      const bool able = peer.active && !peer.learner && peer.node != shell_.options.id;
+      const bool able = peer.active && !peer.learner && peer.node != context_.options.id;
       if (able && (best == nullptr || best->match < peer.match)) {
         best = &peer;
       }

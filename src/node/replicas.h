@@ -15,24 +15,43 @@
 #include <vector>
 
 #include "base/ids.h"
+#include "node/context.h"
 #include "node/founding.h"
 #include "node/group.h"
-#include "node/listeners.h"
-#include "node/shell.h"
 #include "node/ticks.h"
 
 namespace quorate::node {
 
-class Replicas final : public Founding::Site {
+class Replicas final : public Founding::Site, public Group::Owner {
  public:
+  // The node, which builds groups and passes their changes on to its other parts.
+  class Host {
+   public:
+    [[nodiscard]] virtual std::unique_ptr<Group> make_group(GroupId id, uint64_t birth,
+                                                            const raft::Options& options,
+                                                            ReplicaState state) = 0;
+    // The role, leader, term or configuration of the group has changed.
+    virtual void on_role_changed(GroupId id) = 0;
+    // The replica cannot be found any more. Other replicas can answer the `reads` that it had.
+    virtual void on_destroyed(GroupId id, std::vector<WaitingRead> reads) = 0;
+    // The group was founded after the node had begun to serve.
+    virtual void on_founded_late(GroupId id) = 0;
+
+   protected:
+    ~Host() = default;
+  };
   struct Parts {
+    Host& host;
     const service::Registry& registry;
+    Storage& storage;
     Founding& founding;
+    const Peers& peers;
+    Lanes& lanes;
+    Turns& turns;
     Ticks& ticks;
-    Listeners& listeners;
   };
 
-  Replicas(Shell& shell, const Parts& parts) : shell_(shell), parts_(parts) {}
+  Replicas(Context& context, const Parts& parts) : context_(context), parts_(parts) {}
   ~Replicas() { *alive_ = false; }
   Replicas(const Replicas&) = delete;
   Replicas& operator=(const Replicas&) = delete;
@@ -69,13 +88,6 @@ class Replicas final : public Founding::Site {
   // These two are called with each beat.
   void send_state_marks();
   void trust_recovered();
-
-  // ---- events of a group ------------------------------------------------------------------------
-  // The role, leader, term or configuration of the group has changed.
-  void on_group_changed(Group& group);
-  // The group's leader lacks entries that are committed here.
-  void on_diverged(Group& group);
-  void on_halted(GroupId id, const std::string& why) { halted_[id] = why; }
 
   // ---- views ------------------------------------------------------------------------------------
   [[nodiscard]] Group* find(GroupId id) const {
@@ -119,6 +131,11 @@ class Replicas final : public Founding::Site {
     NodeId leader = {};  // the last one that was known
   };
 
+  // Group::Owner
+  void on_group_changed(Group& group) override;
+  void on_diverged(Group& group) override;
+  void on_halted(GroupId id, const std::string& why) override { halted_[id] = why; }
+
   // Founding::Site
   [[nodiscard]] bool has_replicas() const override;
   void destroy_all() override;
@@ -128,7 +145,7 @@ class Replicas final : public Founding::Site {
   void found_group(GroupId id, const std::vector<NodeId>& voters, NodeId leader);
   [[nodiscard]] raft::Options raft_options(GroupId id) const;
 
-  Shell& shell_;
+  Context& context_;
   const Parts parts_;
   std::vector<Slot> slots_;  // by group number
   uint64_t births_ = 0;

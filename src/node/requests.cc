@@ -5,24 +5,26 @@
 #include <utility>
 
 #include "base/prng.h"
-#include "node/caching.h"
 #include "node/peers.h"
 #include "node/replicas.h"
 #include "node/turns.h"
 
 namespace quorate::node {
 
-Requests::Requests(const World& world, Shell& shell, const Founding& founding, Listeners& listeners,
-                   uint64_t incarnation)
-    : shell_(shell),
-      founding_(founding),
-      calls_(world.clock, world.timer, shell.lanes.ordered()),
-      forwarder_(*this, shell.options.id),
-      repeater_(*this, world.registry, shell.counters,
-                {shell.options.id,
-                 service::session_of_node(mix64(incarnation) + mix64(shell.options.id.value()))}),
-      pacer_(shell, *this),
-      notices_(listeners, [this](NodeId peer, GroupId id) { send_notice(peer, id); }) {
+Requests::Requests(const World& world, Context& context, const Parts& parts, uint64_t incarnation)
+    : context_(context),
+      replicas_(parts.replicas),
+      peers_(parts.peers),
+      turns_(parts.turns),
+      failure_(parts.failure),
+      founding_(parts.founding),
+      calls_(world.clock, world.timer, parts.lanes.ordered()),
+      forwarder_(*this, context.options.id),
+      repeater_(*this, world.registry, context.counters,
+                {context.options.id,
+                 service::session_of_node(mix64(incarnation) + mix64(context.options.id.value()))}),
+      pacer_(context, *this),
+      notices_(parts.listeners, [this](NodeId peer, GroupId id) { send_notice(peer, id); }) {
   calls_.set_handler([this](NodeId from, std::string_view request, rpc::Calls::Answer answer) {
     on_call(from, request, std::move(answer));
   });
@@ -33,7 +35,7 @@ void Requests::propose(const service::Command& command, service::Done&& done) {
     return;
   }
   if (Group* const here = taker_of(command); here != nullptr) {
-    return here->writes().add(command, std::move(done), shell_.now + command.timeout);
+    return here->writes().add(command, std::move(done), context_.now + command.timeout);
   }
   forward(to_forward(command, now() + command.timeout, std::move(done)));
 }
@@ -52,7 +54,7 @@ void Requests::pass(std::unique_ptr<Forwarded> request) {
   if (request->kind != ForwardKind::kCommand) {
     return forwarder_.start(std::move(request));
   }
-  const service::Command command = command_of(*request, shell_.now);
+  const service::Command command = command_of(*request, context_.now);
   if (Group* const here = taker_of(command); here != nullptr) {
     return here->writes().add(command, std::move(request->done), request->deadline);
   }
@@ -62,25 +64,22 @@ void Requests::pass(std::unique_ptr<Forwarded> request) {
 // A command must not overtake those that wait in the forwarder. Commands with kOwnSession keep no
 // order.
 Group* Requests::taker_of(const service::Command& command) const {
-  Group* const here = shell_.replicas.find(command.group);
+  Group* const here = replicas_.find(command.group);
   const bool takes =
-      here != nullptr && here->leads() && shell_.storage.failure().ok() &&
+      here != nullptr && here->leads() && failure_.ok() &&
       (command.session == service::kOwnSession || !forwarder_.has_line(command.group));
   return takes ? here : nullptr;
 }
 
 void Requests::forward(std::unique_ptr<Forwarded> command) {
-  shell_.counters.forwarded += command->asked_by.none() ? 1 : 0;
+  context_.counters.forwarded += command->asked_by.none() ? 1 : 0;
   command->session == service::kOwnSession ? repeater_.start(std::move(command))
                                            : forwarder_.start(std::move(command));
 }
 
-bool Requests::leads(GroupId id) const { return !shell_.replicas.term_led(id).none(); }
+Term Requests::term_led(GroupId id) const { return replicas_.term_led(id); }
 
-void Requests::propose_here(const service::Command& command, Instant deadline) {
-  const auto ignore = [](const Status&, std::string_view, const service::Origin&) {};
-  shell_.replicas.find(command.group)->writes().add(command, ignore, deadline);
-}
+bool Requests::leads(GroupId id) const { return !term_led(id).none(); }
 
 void Requests::read(ForwardKind kind, const service::Query& query, service::Done done) {
   forwarder_.start(to_forward(kind, query, now() + query.timeout, std::move(done)));
@@ -92,10 +91,10 @@ void Requests::take_back(GroupId id, const service::BatchCommand& command, servi
   // Only the node that owns the session may repeat such a command (repeater.h).
   if (!is_own && !command.session.none()) {
     done(Status(Code::kNotLeader, "this node does not lead the group any more"), {},
-         {id, {}, {}, shell_.options.id});
+         {id, {}, {}, context_.options.id});
     return;
   }
-  ++shell_.counters.forwarded;
+  ++context_.counters.forwarded;
   auto request = to_forward({id,
                              command.service,
                              command.session,
@@ -110,23 +109,20 @@ void Requests::take_back(GroupId id, const service::BatchCommand& command, servi
 }
 
 void Requests::hand_on(GroupId id, WaitingRead waiting) {
-  const Duration left = waiting.deadline - shell_.clock.now();
-  if (!waiting.keeper.none()) {
-    waiting.done = Caching::without_keeping(std::move(waiting.done));
-  }
+  const Duration left = waiting.deadline - context_.clock.now();
   read(ForwardKind::kQuery, {id, waiting.service, {}, waiting.body, left}, std::move(waiting.done));
 }
 
 service::LocalRead Requests::read_here(GroupId id, service::ServiceId service,
                                        service::ReadMode mode) {
-  Group* const here = shell_.replicas.find(id);
-  return here == nullptr || !shell_.storage.failure().ok()
+  Group* const here = replicas_.find(id);
+  return here == nullptr || !failure_.ok()
              ? service::LocalRead{}
              : here->queries().read_here(service, mode_of(id, service, mode));
 }
 
 service::LocalRead Requests::glance(GroupId id, service::ServiceId service, bool must_rest) {
-  Group* const here = shell_.replicas.find(id);
+  Group* const here = replicas_.find(id);
   return here == nullptr ? service::LocalRead{} : here->state().look(service, must_rest);
 }
 
@@ -134,32 +130,32 @@ service::LocalRead Requests::glance(GroupId id, service::ServiceId service, bool
 service::ReadMode Requests::mode_of(GroupId id, service::ServiceId service,
                                     service::ReadMode asked) const {
   constexpr Duration kElectionsTake = Duration::seconds(2);
-  if (shell_.options.minority_reads != service ||
+  if (context_.options.minority_reads != service ||
       asked.consistency != service::Consistency::kLinearizable) {
     return asked;
   }
-  const auto since = shell_.replicas.leaderless().find(id);
-  const bool is_cut_off = since != shell_.replicas.leaderless().end() &&
-                          since->second != Instant() &&
-                          shell_.now - since->second >= kElectionsTake + round_trip() * 8;
+  const auto since = replicas_.leaderless().find(id);
+  const bool is_cut_off = since != replicas_.leaderless().end() && since->second != Instant() &&
+                          context_.now - since->second >= kElectionsTake + round_trip() * 8;
   return is_cut_off ? service::ReadMode{service::Consistency::kEventual, {}} : asked;
 }
 
 bool Requests::serve_here(Forwarded& request) {
-  Group* const here = shell_.replicas.find(request.group);
+  Group* const here = replicas_.find(request.group);
   // A halted replica has no current state to answer from.
-  if (here == nullptr || !shell_.storage.failure().ok() || here->state().is_halted() ||
+  if (here == nullptr || !failure_.ok() || here->state().is_halted() ||
       founding_.awaits_founders()) {
     return false;
   }
   if (request.kind == ForwardKind::kLook || request.kind == ForwardKind::kChange) {
-    return serve_at_home(request);
+    return here->leads() && here->cache_gate().serve_from_memory(request);
   }
   if (request.kind == ForwardKind::kCommand) {
     if (!here->leads()) {
       return false;
     }
-    here->writes().add(command_of(request, shell_.now), std::move(request.done), request.deadline);
+    here->writes().add(command_of(request, context_.now), std::move(request.done),
+                       request.deadline);
     return true;
   }
   // The setting only holds for this node's own clients.
@@ -181,7 +177,7 @@ bool Requests::serve_here(Forwarded& request) {
   read.done = std::move(request.done);
   read.deadline = request.deadline;
   if (request.kind == ForwardKind::kFetch) {
-    read.keeper = request.asked_by.none() ? shell_.options.id : request.asked_by;
+    read.keeper = request.asked_by.none() ? context_.options.id : request.asked_by;
   }
   if (is_beat) {
     here->heartbeat(std::move(read));
@@ -191,37 +187,26 @@ bool Requests::serve_here(Forwarded& request) {
   return true;
 }
 
-bool Requests::serve_at_home(Forwarded& request) {
-  if (!shell_.replicas.find(request.group)->leads() || !shell_.caching.is_on()) {
-    return false;
-  }
-  shell_.caching.take({request.group, std::move(request.body), request.kind == ForwardKind::kChange,
-                       request.deadline,
-                       request.asked_by.none() ? shell_.options.id : request.asked_by,
-                       std::move(request.done)});
-  return true;
-}
-
 bool Requests::outcome_open(GroupId id) {
-  Group* const here = shell_.replicas.find(id);
+  Group* const here = replicas_.find(id);
   return here != nullptr && here->writes().outcome_open();
 }
 
 void Requests::overtake(GroupId id) {
-  if (Group* const here = shell_.replicas.find(id); here != nullptr) {
+  if (Group* const here = replicas_.find(id); here != nullptr) {
     here->writes().proposals().overtake();
   }
 }
 
 NodeId Requests::leader_of(GroupId id) {
-  const Group* const here = shell_.replicas.find(id);
+  const Group* const here = replicas_.find(id);
   return here == nullptr ? NodeId() : here->raft().leader();
 }
 
 std::vector<NodeId> Requests::holders_of(GroupId id) {
   // Every replica can name the leader. A replica here that is still empty, or that the group has
   // let go, knows less than the map, which every node has. A founder may not even know the groups.
-  const Group* const here = shell_.replicas.find(id);
+  const Group* const here = replicas_.find(id);
   std::vector<NodeId> holders;
   if (here != nullptr) {
     holders = here->raft().config().voters;
@@ -231,7 +216,7 @@ std::vector<NodeId> Requests::holders_of(GroupId id) {
       holders.push_back(node);
     }
   }
-  return holders.empty() && !founding_.is_pending() ? shell_.peers.all() : holders;
+  return holders.empty() && !founding_.is_pending() ? peers_.all() : holders;
 }
 
 // The first holder is the leader, as far as this node knows.
@@ -239,26 +224,25 @@ NodeId Requests::nearer_holder_of(GroupId id) {
   const std::vector<NodeId> holders =
       round_trip() > Duration() ? holders_of(id) : std::vector<NodeId>();
   NodeId nearest;
-  Duration limit =
-      holders.empty() ? Duration() : shell_.peers.distances().followed(holders.front()) / 2;
+  Duration limit = holders.empty() ? Duration() : peers_.distances().followed(holders.front()) / 2;
   for (const NodeId holder : holders) {
-    if (holder != shell_.options.id && peer_alive(holder) &&
-        shell_.peers.distances().followed(holder) < limit) {
+    if (holder != context_.options.id && peer_alive(holder) &&
+        peers_.distances().followed(holder) < limit) {
       nearest = holder;
-      limit = shell_.peers.distances().followed(holder);
+      limit = peers_.distances().followed(holder);
     }
   }
   return nearest;
 }
 
-bool Requests::peer_alive(NodeId peer) const { return shell_.peers.is_alive(peer); }
+bool Requests::peer_alive(NodeId peer) const { return peers_.is_alive(peer); }
 
-Duration Requests::round_trip() const { return shell_.peers.distances().farthest(); }
+Duration Requests::round_trip() const { return peers_.distances().farthest(); }
 
 void Requests::call(NodeId target, std::string request, Duration timeout,
                     UniqueFunction<void(const Status&, std::string_view)> done) {
   calls_.call(target, request, timeout, std::move(done));
-  shell_.turns.schedule();
+  turns_.schedule();
 }
 
 void Requests::send_notice(NodeId peer, GroupId id) {
@@ -275,7 +259,7 @@ void Requests::on_link(NodeId peer, bool up) {
   }
   calls_.on_link_down(peer);
   notices_.on_link_down();
-  shell_.turns.schedule();
+  turns_.schedule();
 }
 
 void Requests::ask(NodeId peer, std::string_view question, Duration timeout, Told done) {
@@ -294,19 +278,19 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
     answer(encode_answer({status, {}, {}, told}));
     return;
   }
-  Result<Forwarded> decoded = decode_request(bytes, shell_.clock.now());
+  Result<Forwarded> decoded = decode_request(bytes, context_.clock.now());
   if (!decoded.ok()) {
-    ++shell_.counters.messages_bad;
+    ++context_.counters.messages_bad;
     answer(encode_answer({decoded.status(), {}, {}, {}}));
     return;
   }
   if (decoded->kind == ForwardKind::kNotice) {
     notices_.take(decoded->group);
-    shell_.turns.schedule();
+    turns_.schedule();
     answer(encode_answer({}));
     return;
   }
-  shell_.peers.note_partner(from);
+  peers_.note_partner(from);
   Forwarded& request = *decoded;
   request.asked_by = from;
   // Shared by the two ways in which it can be answered; exactly one of them happens.
@@ -321,7 +305,7 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
   }
   // A request travels one hop. Its sender tries the leader that is named here.
   if (!serve_here(request)) {
-    const service::Origin origin{id, {}, {}, shell_.options.id};
+    const service::Origin origin{id, {}, {}, context_.options.id};
     (*reply)(encode_answer({Status(Code::kNotLeader, "this node does not lead the group"),
                             leader_of(id),
                             origin,

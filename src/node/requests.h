@@ -13,23 +13,37 @@
 #include <utility>
 #include <vector>
 
+#include "node/context.h"
 #include "node/forward.h"
 #include "node/founding.h"
 #include "node/notices.h"
 #include "node/pacer.h"
 #include "node/reads.h"
 #include "node/repeater.h"
-#include "node/shell.h"
 #include "rpc/calls.h"
 
 namespace quorate::node {
 
 class Group;
+class Lanes;
+class Peers;
+class Replicas;
+class Turns;
 
 class Requests final : private ForwardRoutes, private Pacer::Host {
  public:
-  Requests(const World& world, Shell& shell, const Founding& founding, Listeners& listeners,
-           uint64_t incarnation);
+  struct Parts {
+    Replicas& replicas;
+    Peers& peers;
+    Turns& turns;
+    const Founding& founding;
+    const Status& failure;  // of the node's storage; no replica serves once it is set
+    // These two are only passed on to the parts that send calls and notifications.
+    Lanes& lanes;
+    Listeners& listeners;
+  };
+
+  Requests(const World& world, Context& context, const Parts& parts, uint64_t incarnation);
 
   // ---- from the clients of this node; see service::Proposer -------------------------------------
   void propose(const service::Command& command, service::Done&& done);
@@ -40,8 +54,8 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
                                              service::ReadMode mode);
 
   // ---- from its groups --------------------------------------------------------------------------
-  // Proposes a command that nobody waits for. Before: this node leads its group.
-  void propose_here(const service::Command& command, Instant deadline);
+  // The term in which this node leads the group; none if it does not.
+  [[nodiscard]] Term term_led(GroupId id) const;
   // Forwards a command to the group's leader. This node accepted it while it led the group, and it
   // is in no log or will never be committed. `first`: it goes before those that came back already.
   struct TakenBack {
@@ -79,8 +93,8 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
     repeater_.leader_changed();
   }
   void tick() {
-    forwarder_.tick(shell_.now);
-    repeater_.tick(shell_.now);
+    forwarder_.tick(context_.now);
+    repeater_.tick(context_.now);
   }
   // Ends the requests that wait for a leader.
   void refuse_waiting(const Status& status) {
@@ -101,7 +115,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   [[nodiscard]] std::vector<NodeId> holders_of(GroupId id) override;
   [[nodiscard]] NodeId nearer_holder_of(GroupId id) override;
   void call(NodeId target, std::string request, Duration timeout, Told done) override;
-  [[nodiscard]] Instant now() const override { return shell_.clock.now(); }
+  [[nodiscard]] Instant now() const override { return context_.clock.now(); }
 
   // Pacer::Host
   [[nodiscard]] bool leads(GroupId id) const override;
@@ -114,13 +128,15 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   void on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer);
   void forward(std::unique_ptr<Forwarded> command);
   void send_notice(NodeId peer, GroupId id);
-  // Like serve_here(), for a value that lives in this node's memory.
-  [[nodiscard]] bool serve_at_home(Forwarded& request);
   // The mode in which the replica here serves a read: see Options::minority_reads.
   [[nodiscard]] service::ReadMode mode_of(GroupId id, service::ServiceId service,
                                           service::ReadMode asked) const;
 
-  Shell& shell_;
+  Context& context_;
+  Replicas& replicas_;
+  Peers& peers_;
+  Turns& turns_;
+  const Status& failure_;
   const Founding& founding_;
   rpc::Calls calls_;
   Forwarder forwarder_;

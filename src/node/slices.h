@@ -10,8 +10,8 @@
 #include <memory>
 
 #include "base/time.h"
+#include "node/context.h"
 #include "node/fiber.h"
-#include "node/shell.h"
 #include "state/group_machine.h"
 
 namespace quorate::node {

@@ -57,13 +57,13 @@ void SnapshotTaker::tick(Instant now) {
     start();
     return;
   }
-  const uint64_t bytes = shell_.storage.wal().bytes_of(log_.id());
-  if (bytes < shell_.options.snapshot_log_bytes && state_.replay_time() < kReplayTime) {
+  const uint64_t bytes = storage_.wal().bytes_of(log_.id());
+  if (bytes < context_.options.snapshot_log_bytes && state_.replay_time() < kReplayTime) {
     return;  // as nearly always, and without a look at the machine, which is far from the caches
   }
   const uint64_t machine_bytes = state_bytes();
-  const bool is_long = bytes >= shell_.options.snapshot_log_bytes &&
-                       bytes >= machine_bytes / 100 * shell_.options.snapshot_machine_percent;
+  const bool is_long = bytes >= context_.options.snapshot_log_bytes &&
+                       bytes >= machine_bytes / 100 * context_.options.snapshot_machine_percent;
   const auto restore_millis = static_cast<int64_t>(machine_bytes / kRestoredPerMilli);
   // Another snapshot would free nothing while a follower still needs the log before the last one.
   if (!releasable_.has_value() &&
@@ -87,7 +87,7 @@ bool SnapshotTaker::hole_stays(Instant now) {
 // A machine may keep most of its bytes in files, but its last image has them all.
 uint64_t SnapshotTaker::state_bytes() const {
   const uint64_t in_memory = state_.machine().memory_bytes();
-  for (const wal::SnapshotInfo& info : shell_.storage.snapshots().list()) {
+  for (const wal::SnapshotInfo& info : storage_.snapshots().list()) {
     if (info.group == log_.id()) {
       return std::max(in_memory, info.bytes);
     }
@@ -98,7 +98,7 @@ uint64_t SnapshotTaker::state_bytes() const {
 void SnapshotTaker::start() {
   // In the middle of an entry, the machine is ahead of the index that the snapshot would have.
   if (busy() || !state_.is_between_entries() || state_.applied().none() ||
-      !shell_.storage.begin_snapshot()) {
+      !storage_.begin_snapshot()) {
     return;
   }
   Index last = state_.applied();
@@ -107,10 +107,10 @@ void SnapshotTaker::start() {
   }
   meta_ = {last, log_.raft().term_at(last), log_.raft().config_at(last)};
   Result<std::unique_ptr<wal::SnapshotWriter>> writer =
-      shell_.storage.snapshots().create(info_of(log_.id(), meta_));
+      storage_.snapshots().create(info_of(log_.id(), meta_));
   if (!writer.ok()) {
     failed(writer.status());
-    shell_.storage.end_snapshot();
+    storage_.end_snapshot();
     return;
   }
   writer_ = std::move(*writer);
@@ -124,8 +124,8 @@ void SnapshotTaker::start() {
 // No client waits for a snapshot, but clients wait for the processor and the disk. So after each
 // piece the snapshot pauses for as long as the piece took.
 void SnapshotTaker::step() {
-  const Instant begin = shell_.clock.now();
-  const bool more = source_->next(shell_.options.snapshot_step_bytes, chunk_);
+  const Instant begin = context_.clock.now();
+  const bool more = source_->next(context_.options.snapshot_step_bytes, chunk_);
   writer_->write(chunk_, [this, alive = alive_, run = run_, more, begin](Status status) {
     if (!*alive || run != run_) {
       return;
@@ -135,8 +135,8 @@ void SnapshotTaker::step() {
       failed(status);
       stop();
     } else if (more) {
-      const Instant now = shell_.clock.now();
-      shell_.timer.start(now + (now - begin), [this, alive, run] {
+      const Instant now = context_.clock.now();
+      context_.timer.start(now + (now - begin), [this, alive, run] {
         if (*alive && run == run_) {
           step();
         }
@@ -157,18 +157,18 @@ void SnapshotTaker::finished(Status status) {
   if (!status.ok()) {
     return failed(status);
   }
-  ++shell_.counters.snapshots_taken;
+  ++context_.counters.snapshots_taken;
   releasable_ = meta;
   state_bytes_ = state_bytes();
   sender_.drop_idle();
-  shell_.storage.snapshots().prune(log_.id());
+  storage_.snapshots().prune(log_.id());
   turn_.mark_dirty();
 }
 
 // The log stays as it is; the next attempt comes with its next growth. The disk may be full.
 void SnapshotTaker::failed(const Status& status) {
-  shell_.retries.note("snapshot", status);
-  shell_.storage.wal().give_back_spares();
+  context_.retries.note("snapshot", status);
+  storage_.wal().give_back_spares();
 }
 
 void SnapshotTaker::stop() {
@@ -178,7 +178,7 @@ void SnapshotTaker::stop() {
   source_.reset();
   writer_.reset();
   ++run_;
-  shell_.storage.end_snapshot();
+  storage_.end_snapshot();
 }
 
 void SnapshotTaker::release_log() {
@@ -189,7 +189,7 @@ void SnapshotTaker::release_log() {
     return;
   }
   if (releasable_->index >= log_.raft().first_index()) {
-    shell_.storage.wal().compact(log_.id(), releasable_->index, releasable_->term);
+    storage_.wal().compact(log_.id(), releasable_->index, releasable_->term);
     log_.raft().on_compacted(*releasable_);
   }
   releasable_.reset();
@@ -204,8 +204,8 @@ bool SnapshotTaker::is_log_needed() const {
   const bool is_behind = std::ranges::any_of(log_.raft().peers(), [this](const auto& peer) {
     return peer.active && peer.match < releasable_->index;
   });
-  return is_behind && shell_.storage.wal().bytes_of(log_.id()) <
-                          kStatesKept * std::max(shell_.options.snapshot_log_bytes, state_bytes_);
+  return is_behind && storage_.wal().bytes_of(log_.id()) <
+                          kStatesKept * std::max(context_.options.snapshot_log_bytes, state_bytes_);
 }
 
 // ---- sending ------------------------------------------------------------------------------------
@@ -214,8 +214,7 @@ void SnapshotSender::serve(const raft::SnapshotRead& read, Instant now) {
   std::unique_ptr<wal::SnapshotReader>& reader = readers_[read.peer];
   const bool wrong = reader != nullptr && !read.index.none() && reader->info().index != read.index;
   if (reader == nullptr || wrong || (read.index.none() && read.offset == 0)) {
-    Result<std::unique_ptr<wal::SnapshotReader>> newest =
-        shell_.storage.snapshots().newest(log_.id());
+    Result<std::unique_ptr<wal::SnapshotReader>> newest = storage_.snapshots().newest(log_.id());
     const bool usable = newest.ok() && (read.index.none() || (*newest)->info().index == read.index);
     if (!usable) {
       readers_.erase(read.peer);
@@ -226,12 +225,12 @@ void SnapshotSender::serve(const raft::SnapshotRead& read, Instant now) {
       return;
     }
     reader = std::move(*newest);
-    ++shell_.counters.snapshots_sent;
+    ++context_.counters.snapshots_sent;
   }
   const Result<raft::SnapshotMeta> meta = meta_of(reader->info());
   Result<std::string> piece = reader->read(read.offset, read.bytes_max);
   if (!meta.ok() || !piece.ok()) {
-    shell_.retries.note("snapshot_read", meta.ok() ? piece.status() : meta.status());
+    context_.retries.note("snapshot_read", meta.ok() ? piece.status() : meta.status());
     readers_.erase(read.peer);
     log_.raft().on_snapshot_read_failed(read.peer, now);
     return;
@@ -270,7 +269,7 @@ void SnapshotInstaller::store(raft::SnapshotWrite&& write) {
   storing_ = true;
   const wal::SnapshotInfo info = info_of(log_.id(), write.snapshot);
   const Buffer data = write.data;
-  shell_.storage.snapshots().receive(
+  storage_.snapshots().receive(
       info, write.offset, data.view(),
       [this, alive = alive_, write = std::move(write)](const Status& status) {
         if (*alive) {
@@ -290,11 +289,11 @@ bool SnapshotInstaller::goes_on(const raft::SnapshotWrite& first) {
   if (first.offset != 0 || first.last || storing_) {
     return false;
   }
-  const uint64_t there = shell_.storage.snapshots().received(log_.id(), meta.index, meta.term);
+  const uint64_t there = storage_.snapshots().received(log_.id(), meta.index, meta.term);
   if (there <= first.data.size()) {
     return false;
   }
-  log_.raft().on_snapshot_written(meta, there, shell_.clock.now());
+  log_.raft().on_snapshot_written(meta, there, context_.clock.now());
   return true;
 }
 
@@ -302,16 +301,16 @@ void SnapshotInstaller::stored(const raft::SnapshotWrite& write, const Status& s
   storing_ = false;
   const raft::SnapshotMeta& meta = write.snapshot;
   if (!status.ok()) {
-    shell_.storage.wal().give_back_spares();
+    storage_.wal().give_back_spares();
   }
-  const uint64_t next = shell_.storage.snapshots().received(log_.id(), meta.index, meta.term);
+  const uint64_t next = storage_.snapshots().received(log_.id(), meta.index, meta.term);
   const bool whole = write.last && status.ok();
   if (whole) {
     finish_store(write);
     return;
   }
   set_finishing(false);
-  const Instant now = shell_.clock.now();
+  const Instant now = context_.clock.now();
   if (write.last || (!status.ok() && next == 0)) {
     log_.raft().on_snapshot_failed(meta, now);
   } else {
@@ -323,22 +322,21 @@ void SnapshotInstaller::stored(const raft::SnapshotWrite& write, const Status& s
 void SnapshotInstaller::finish_store(const raft::SnapshotWrite& last) {
   wal::SnapshotInfo info = info_of(log_.id(), last.snapshot);
   info.crc = last.checksum;
-  shell_.storage.snapshots().receive_finish(
+  storage_.snapshots().receive_finish(
       info, [this, alive = alive_, meta = last.snapshot](const Status& status) {
         if (!*alive) {
           return;
         }
         set_finishing(false);
         if (!status.ok() || !begin_restore(meta)) {
-          log_.raft().on_snapshot_failed(meta, shell_.clock.now());
+          log_.raft().on_snapshot_failed(meta, context_.clock.now());
           turn_.mark_dirty();
         }
       });
 }
 
 bool SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
-  Result<std::unique_ptr<wal::SnapshotReader>> reader =
-      shell_.storage.snapshots().newest(log_.id());
+  Result<std::unique_ptr<wal::SnapshotReader>> reader = storage_.snapshots().newest(log_.id());
   if (!reader.ok() || (*reader)->info().index != meta.index) {
     return false;
   }
@@ -355,14 +353,14 @@ bool SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
 }
 
 void SnapshotInstaller::step() {
-  Result<std::string> piece = reader_->read(offset_, shell_.options.snapshot_step_bytes);
+  Result<std::string> piece = reader_->read(offset_, context_.options.snapshot_step_bytes);
   if (!piece.ok()) {
     // The file may have been replaced under its name by an equal one. Then that one is read, from
     // its start.
     if (++attempts_ < kRestoreAttempts && begin_restore(meta_)) {
       return;
     }
-    shell_.storage.fail(
+    storage_.fail(
         piece.status().saying("a snapshot that is being installed cannot be "
                               "read: " +
                               piece.status().message()));
@@ -384,7 +382,7 @@ void SnapshotInstaller::step() {
     finish(taken);
     return;
   }
-  shell_.timer.defer([this, alive = alive_] {
+  context_.timer.defer([this, alive = alive_] {
     if (*alive && busy()) {
       step();
     }
@@ -397,7 +395,7 @@ void SnapshotInstaller::finish(const Status& restored) {
   ASSERT(stamp_bytes_.size() == kStampBytes, "the snapshot ends before its stamp");
   reader_.reset();
   state_.set_rebuilding(busy());
-  shell_.storage.snapshots().prune(log_.id());
+  storage_.snapshots().prune(log_.id());
   attempts_ = 0;
   owner_.on_restored(meta_, Reader(stamp_bytes_).stamp(), restored);
 }

@@ -25,15 +25,17 @@
 namespace quorate::node {
 
 class SnapshotSender;
+class Storage;
 
 // The parts of its group that each of the three jobs works on.
 class SnapshotJob {
  public:
-  SnapshotJob(Shell& shell, GroupTurn turn, GroupLog& log, GroupState& state)
-      : shell_(shell), turn_(turn), log_(log), state_(state) {}
+  SnapshotJob(Context& context, Storage& storage, GroupTurn turn, GroupLog& log, GroupState& state)
+      : context_(context), storage_(storage), turn_(turn), log_(log), state_(state) {}
 
  protected:
-  Shell& shell_;
+  Context& context_;
+  Storage& storage_;
   GroupTurn turn_;
   GroupLog& log_;
   GroupState& state_;

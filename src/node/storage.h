@@ -13,8 +13,8 @@
 
 #include "base/status.h"
 #include "node/clock_file.h"
+#include "node/context.h"
 #include "node/identity.h"
-#include "node/shell.h"
 #include "wal/snapshot_store.h"
 #include "wal/wal.h"
 

@@ -12,7 +12,7 @@
 
 #include "base/function.h"
 #include "base/time.h"
-#include "node/shell.h"
+#include "node/context.h"
 
 namespace quorate::node {
 

@@ -19,10 +19,10 @@
 #include <vector>
 
 #include "base/status.h"
+#include "node/context.h"
 #include "node/flushes.h"
 #include "node/listeners.h"
 #include "node/rounds.h"
-#include "node/shell.h"
 #include "node/ticks.h"
 
 namespace quorate::node {
@@ -102,6 +102,7 @@ class GroupTurn {
   GroupTurn(Turns& turns, Group& group) : turns_(turns), group_(group) {}
   void mark_dirty() { turns_.mark_dirty(group_); }
   [[nodiscard]] bool hold() { return turns_.hold(group_); }
+  [[nodiscard]] Rounds& rounds() { return turns_.rounds(); }
 
  private:
   Turns& turns_;

@@ -6,7 +6,6 @@
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "node/peers.h"
-#include "node/replicas.h"
 #include "node/requests.h"
 
 namespace quorate::node {
@@ -18,7 +17,7 @@ void Writes::add(const service::Command& command, service::Done&& done, Instant 
     return;
   }
   // A member that does not know the command would halt at it.
-  if (command.level != 0 && command.level > shell_.peers.level_of(log_.raft().config()) &&
+  if (command.level != 0 && command.level > peers_.level_of(log_.raft().config()) &&
       !MUTANT(newer_commands_need_one_node)) {
     done(Status(Code::kPreconditionFailed,
                 "not every node that holds this group runs a release that knows the command: "
@@ -28,7 +27,7 @@ void Writes::add(const service::Command& command, service::Done&& done, Instant 
   }
   const service::Effort effort = state_.machine().effort_of(command.service, command.body);
   proposals_.add(command, std::move(done), deadline, effort == service::Effort::kTried);
-  ++shell_.counters.proposals;
+  ++context_.counters.proposals;
   turn_.mark_dirty();
 }
 
@@ -46,7 +45,7 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
   if (!log_.leads()) {
     proposals_.give_back(
         [this](const service::BatchCommand& command, service::Done done, Instant deadline) {
-          shell_.requests.take_back(log_.id(), command, std::move(done), {deadline, false});
+          requests_.take_back(log_.id(), command, std::move(done), {deadline, false});
         });
     return;
   }
@@ -65,7 +64,7 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
     const service::Moment moment{state_.leader_time(now), log_.raft().last_index().next()};
     trial_ =
         std::make_unique<Trial>(Trial::Subject{proposals_.next_batch(), moment, log_.raft().term()},
-                                state_.machine(), shell_.clock, shell_.counters);
+                                state_.machine(), context_.clock, context_.counters);
     due_went_first_ = false;
     advance_trial();
     if (trial_ == nullptr) {
@@ -97,7 +96,7 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
   }
   proposals_.proposed(*index, log_.raft().term());
   if (round_ == 0) {
-    round_ = shell_.turns.rounds().join();
+    round_ = turn_.rounds().join();
     round_end_ = *index;
   }
   return true;
@@ -121,7 +120,7 @@ void Writes::propose_due(Expiry& expiry, Instant now) {
   }
   const Stamp time = state_.leader_time(now);
   if (expiry.look(time, now)) {
-    expiry.make_command(time, now, shell_.peers.level_of(log_.raft().config()));
+    expiry.make_command(time, now, peers_.level_of(log_.raft().config()));
   }
   const Buffer& command = expiry.command();
   if (!command.empty() &&
@@ -152,29 +151,29 @@ service::AnswerSink* Writes::begin_entry(const raft::Entry& entry) {
   if (proposals_.has_displaced()) {
     proposals_.give_back_displaced(
         [this](const service::BatchCommand& command, service::Done done, Instant deadline) {
-          ++shell_.counters.displaced;
-          shell_.requests.take_back(log_.id(), command, std::move(done), {deadline, true});
+          ++context_.counters.displaced;
+          requests_.take_back(log_.id(), command, std::move(done), {deadline, true});
         });
-    shell_.requests.outcome_known(log_.id());
+    requests_.outcome_known(log_.id());
   }
   return is_ours ? this : nullptr;
 }
 
 void Writes::on_answer(size_t ordinal, const Status& status, std::string_view answer) {
-  ++shell_.counters.commands_applied;
+  ++context_.counters.commands_applied;
   proposals_.answer(ordinal, status, answer, state_.origin());
 }
 
 void Writes::end_entry() {
   proposals_.finish();
   if (!log_.leads() && !proposals_.outcome_open()) {
-    shell_.requests.outcome_known(log_.id());
+    requests_.outcome_known(log_.id());
   }
 }
 
 void Writes::leave_round() {
   if (round_ != 0) {
-    shell_.turns.rounds().leave(std::exchange(round_, 0));
+    turn_.rounds().leave(std::exchange(round_, 0));
   }
 }
 
@@ -194,7 +193,7 @@ void Writes::advance_trial() {
     trial_->cancel();
   }
   if (!trial_->is_over()) {
-    state_.slices().begin(shell_.clock.now());
+    state_.slices().begin(context_.clock.now());
     if (!state_.slices().carry_out(*trial_)) {
       return turn_.mark_dirty();
     }
@@ -216,7 +215,7 @@ void Writes::answer_tried() {
   }
   proposals_.cut_next(answers.size());
   auto answer = answers.begin();
-  const bool has_lease = log_.raft().lease_read(shell_.clock.now()).has_value();
+  const bool has_lease = log_.raft().lease_read(context_.clock.now()).has_value();
   proposals_.give_back_next(
       [&](const service::BatchCommand& command, service::Done done, Instant deadline) {
         if (has_lease || MUTANT(trials_answer_without_a_lease)) {
@@ -232,18 +231,18 @@ void Writes::answer_tried() {
 void Writes::answer_after_round(const service::BatchCommand& command, std::string answer,
                                 service::Done done, Instant deadline) {
   WaitingRead read{
-      command.service, service::encode_ready_query({}), {}, shell_.clock.now(), deadline};
-  read.done = [&shell = shell_, term = log_.raft().term(), from = state_.origin(), deadline,
+      command.service, service::encode_ready_query({}), {}, context_.clock.now(), deadline};
+  read.done = [&requests = requests_, term = log_.raft().term(), from = state_.origin(), deadline,
                again = command, body = std::string(command.body), answer = std::move(answer),
                done = std::move(done)](const Status& status, std::string_view,
                                        const service::Origin&) mutable {
     if (!status.ok()) {
       done(status, {}, from);
-    } else if (shell.replicas.term_led(from.group) == term) {
+    } else if (requests.term_led(from.group) == term) {
       done(status, answer, from);
     } else {
       again.body = body;
-      shell.requests.take_back(from.group, again, std::move(done), {deadline, false});
+      requests.take_back(from.group, again, std::move(done), {deadline, false});
     }
   };
   queries_.add_to_round(std::move(read));

@@ -21,8 +21,12 @@
 
 namespace quorate::node {
 
+class Peers;
+class Requests;
+
 class Writes final : private service::AnswerSink {
  public:
+  // The other parts of its group.
   struct Parts {
     GroupTurn turn;
     GroupLog& log;
@@ -31,14 +35,16 @@ class Writes final : private service::AnswerSink {
     Queries& queries;
   };
 
-  Writes(Shell& shell, const Parts& parts)
-      : shell_(shell),
+  Writes(Context& context, const Peers& peers, Requests& requests, const Parts& parts)
+      : context_(context),
+        peers_(peers),
+        requests_(requests),
         turn_(parts.turn),
         log_(parts.log),
         state_(parts.state),
         gate_(parts.gate),
         queries_(parts.queries),
-        proposals_(parts.log.id(), shell.options.id) {}
+        proposals_(parts.log.id(), context.options.id) {}
 
   // ---- proposing --------------------------------------------------------------------------------
   // The command joins the open batch.
@@ -81,7 +87,9 @@ class Writes final : private service::AnswerSink {
                           service::Done done, Instant deadline);
   void drop_trial();
 
-  Shell& shell_;
+  Context& context_;
+  const Peers& peers_;
+  Requests& requests_;
   GroupTurn turn_;
   GroupLog& log_;
   GroupState& state_;

@@ -131,7 +131,7 @@ node::Options node_options(const Config& config) {
   options.wal.segment_bytes = config.segment_bytes;
   options.snapshot_log_bytes = config.snapshot_log_bytes;
   options.snapshot_machine_percent = config.snapshot_state_percent;
-  options.cached.add(service::ServiceId::kKv, service::cache::kv_rule());
+  options.cache.rules.add(service::ServiceId::kKv, service::cache::kv_rule());
   options.costs = kv_costs();
   return options;
 }
@@ -207,7 +207,7 @@ Status Assembly::open_node() {
   options.seed = mix64(static_cast<uint64_t>(clock_.wall().micros()) ^ config_.node);
   options.boot = boot_number();
   options.program = kVersion;
-  options.shared_cache = options_.shared_cache;
+  options.cache.shared = options_.shared_cache;
   Result<std::unique_ptr<node::Node>> opened_node =
       node::Node::open({clock_, *loop_, *disk_, *packing_, registry_}, options);
   RETURN_IF_ERROR(opened_node);

@@ -59,7 +59,7 @@ class Assembly {
     // the process stays, and reports why it does not serve.
     bool ends_by_itself = false;
     bool owns_heap = false;  // the process is only this node, which may return freed memory
-    coherence::Exclusion* shared_cache = nullptr;  // see node::Options
+    coherence::Exclusion* shared_cache = nullptr;  // see node::CacheOptions
   };
 
   // `log` must outlive it.

@@ -48,7 +48,7 @@ class SlowNode final : public service::Proposer, private node::Pacer::Host {
  public:
   explicit SlowNode(Time& time) : context_(time, time, options_) {
     options_.costs = kv_costs();
-    options_.cached.add(service::ServiceId::kKv, service::cache::kv_rule());
+    options_.cache.rules.add(service::ServiceId::kKv, service::cache::kv_rule());
   }
 
   void propose(const service::Command& command, service::Done done) override {

@@ -112,11 +112,11 @@ node::Options Cluster::options_of(NodeId id, uint64_t start) const {
   }
   options.breaths_per_turn = static_cast<uint32_t>(1 + (start + id.value()) % 3);
   if (plan_.cached_percent != 0) {
-    options.cached.add(kRegisters, register_rule());
+    options.cache.rules.add(kRegisters, register_rule());
   }
   for (const SimulatedService& service : services_) {
     if (service.cached != nullptr && service.is_used(plan_)) {
-      service.cached(options.cached);
+      service.cached(options.cache.rules);
     }
   }
   options.seed = mix64(start * 1000 + id.value());

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// World, Context and Shell: the surroundings of a node, of its parts, and of its groups.
+// World and Context: the environment of a node, and the state that all its parts share.
 #pragma once
 
 #include <vector>
@@ -18,15 +18,6 @@
 #include "wal/wal.h"
 
 namespace quorate::node {
-
-class Caching;
-class Flushes;
-class Lanes;
-class Peers;
-class Replicas;
-class Requests;
-class Storage;
-class Turns;
 
 // The environment of a node. All of it must outlive the node.
 struct World {
@@ -56,18 +47,6 @@ struct Context {
   // The time that immediate reads took in this turn. Beyond a limit, further reads wait for the
   // next turns, so that a client that reads much does not block the node.
   Duration reads_took;
-};
-
-// The parts of a node that its groups use. All groups share one shell.
-struct Shell : Context {
-  Storage& storage;
-  Lanes& lanes;
-  Peers& peers;
-  Flushes& flushes;
-  Turns& turns;
-  Caching& caching;
-  Replicas& replicas;
-  Requests& requests;
 };
 
 }  // namespace quorate::node

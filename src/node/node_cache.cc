@@ -1,0 +1,313 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/node_cache.h"
+
+#include <array>
+#include <string>
+#include <utility>
+
+#include "coherence/state.h"
+#include "node/handover.h"
+#include "node/lanes.h"
+#include "node/replicas.h"
+#include "node/requests.h"
+#include "state/stand_in.h"
+
+namespace quorate::node {
+namespace {
+
+// The command that marks a group may be lost when the leadership changes.
+constexpr Duration kMarkPatience = Duration::seconds(1);
+
+const coherence::State* marks_of(const service::GroupMachine& machine) {
+  return service::typed<coherence::State>(machine.service(coherence::State::kService));
+}
+
+class GroupGate final : public CacheGate {
+ public:
+  GroupGate(Context& context, Caching& caching, Group& group)
+      : context_(context), caching_(caching), group_(group) {}
+
+  bool is_guarded() const override;
+  bool may_pass(Lane lane, std::string_view payload, Instant now) override;
+  void passed(Lane lane, const Result<Index>& index) override;
+  void on_applied() override;
+  bool take_waiting() override { return std::exchange(term_.is_waited_for, false); }
+  void write_fill(const WaitingRead& read, Stamp time, std::string& answer) override;
+  void forbid_caching(WaitingRead& read) override;
+  bool serve_from_memory(Forwarded& request) override;
+  void restart(Instant now) override;
+  void close(Instant now) override { caching_.restart(group_.id(), Term(), now); }
+  Result<bool> prepare_transfer(NodeId target, Instant now) override;
+  void on_transfer() override;
+  void tick(Instant now) override;
+  bool wants_ticks() const override { return caching_.store().is_handed_over(group_.id()); }
+  bool is_blocking() const override { return term_.is_waited_for || handover_.is_saving(); }
+
+  // True if this node knows for how long others may serve answers that earlier leaders let them
+  // cache.
+  [[nodiscard]] bool know_earlier_leaders();
+  // True if other nodes may cache answers of the group. Before: this replica leads for certain.
+  [[nodiscard]] bool may_be_kept(Instant now);
+
+ private:
+  struct Passage {
+    bool is_open = false;  // the ticket was asked for
+    uint64_t ticket = 0;
+  };
+  // The state of one term of leadership.
+  struct OfTerm {
+    bool is_known = false;       // whether earlier leaders have let others keep answers
+    bool is_waited_for = false;  // an entry waits to pass
+    Instant leads_since;
+    Instant marked_at;  // when the group's log was to say that answers are kept
+    Index unwatched;    // writes up to here did not pass the home
+    std::array<Passage, 2> passages;
+  };
+
+  [[nodiscard]] coherence::TouchedLines touched_by(std::string_view payload) const;
+  void mark_log(Instant now);
+
+  Context& context_;
+  Caching& caching_;
+  Group& group_;
+  OfTerm term_;
+  Handover handover_;
+};
+
+void GroupGate::restart(Instant now) {
+  handover_.end();
+  caching_.restart(group_.id(), group_.leads() ? group_.raft().term() : Term(), now);
+  term_ = OfTerm();
+  // A lease that was granted while the group elected this replica did not begin later than now.
+  term_.leads_since = group_.leads() ? context_.clock.now() : Instant();
+}
+
+// Earlier leaders may have granted leases even if caching is off on this node.
+bool GroupGate::is_guarded() const {
+  return !term_.is_known || caching_.home().watches(group_.id());
+}
+
+bool GroupGate::may_pass(Lane lane, std::string_view payload, Instant now) {
+  coherence::Home& home = caching_.home();
+  bool passes = know_earlier_leaders();
+  if (passes && home.watches(group_.id())) {
+    Passage& passage = term_.passages[static_cast<size_t>(lane)];
+    if (!passage.is_open) {
+      passage = {true, home.begin_write(group_.id(), touched_by(payload), now)};
+    }
+    passes = home.may_propose(group_.id(), passage.ticket, now);
+  }
+  term_.is_waited_for = term_.is_waited_for || !passes;
+  return passes;
+}
+
+coherence::TouchedLines GroupGate::touched_by(std::string_view payload) const {
+  coherence::TouchedLines touched;
+  service::BatchReader reader(payload);
+  for (service::BatchCommand command; reader.next(command);) {
+    const std::string_view body = service::without_stand_in(service::without_routing(command.body));
+    context_.options.cache.rules.add_touched(command.service, body, touched);
+  }
+  return touched;
+}
+
+void GroupGate::passed(Lane lane, const Result<Index>& index) {
+  const Passage passage = std::exchange(term_.passages[static_cast<size_t>(lane)], {});
+  if (passage.is_open) {
+    coherence::Home& home = caching_.home();
+    index.ok() ? home.proposed(group_.id(), passage.ticket, *index)
+               : home.withdraw(group_.id(), passage.ticket);
+  }
+}
+
+void GroupGate::on_applied() {
+  if (group_.leads() && caching_.home().watches(group_.id())) {
+    caching_.home().applied(group_.id(), group_.applied());
+  }
+}
+
+// The log of a group says for how long earlier leaders may have granted leases. A new leader knows
+// that when it has applied its first entry.
+bool GroupGate::know_earlier_leaders() {
+  if (term_.is_known) {
+    return true;
+  }
+  if (group_.raft().term_at(group_.applied()) != group_.raft().term()) {
+    return false;
+  }
+  term_.is_known = true;
+  const coherence::State* const marks = marks_of(group_.machine());
+  if (marks != nullptr && marks->lease() > Duration()) {
+    caching_.home().begin(group_.id(), term_.leads_since + marks->lease());
+    term_.unwatched = group_.applied();
+  }
+  return true;
+}
+
+bool GroupGate::may_be_kept(Instant now) {
+  const coherence::State* const marks = marks_of(group_.machine());
+  if (!know_earlier_leaders() || marks == nullptr) {
+    return false;
+  }
+  if (marks->lease() < caching_.lease()) {
+    mark_log(now);
+    return false;
+  }
+  if (!caching_.home().watches(group_.id())) {
+    caching_.home().begin(group_.id(), Instant());
+    term_.unwatched = group_.raft().last_index();
+  }
+  return group_.applied() >= term_.unwatched;
+}
+
+void GroupGate::mark_log(Instant now) {
+  if (now - term_.marked_at < kMarkPatience && term_.marked_at != Instant()) {
+    return;
+  }
+  term_.marked_at = now;
+  const std::string mark = coherence::State::encode_command({caching_.lease()});
+  service::Command command;
+  command.group = group_.id();
+  command.service = coherence::State::kService;
+  command.body = mark;
+  const auto ignore = [](const Status&, std::string_view, const service::Origin&) {};
+  group_.writes().add(command, ignore, now + kMarkPatience);
+}
+
+void GroupGate::write_fill(const WaitingRead& read, Stamp time, std::string& answer) {
+  const Instant now = context_.clock.now();
+  coherence::Fill fill;
+  const service::Hosted* const machine = group_.machine().service(read.service);
+  std::string_view query = read.body;
+  if (group_.machine().is_current(service::take_routing(query)) && caching_.may_keep(read.keeper) &&
+      machine != nullptr && group_.raft().lease_read(now).has_value()) {
+    const std::optional<coherence::Keepable> keepable =
+        context_.options.cache.rules.keepable(read.service, *machine, query, time);
+    if (keepable.has_value() && may_be_kept(now)) {
+      fill = caching_.fill(group_.id(), *keepable, read.keeper);
+    }
+  }
+  coherence::encode(fill, answer);
+}
+
+void GroupGate::forbid_caching(WaitingRead& read) {
+  if (!read.keeper.none()) {
+    read.done = Caching::without_keeping(std::move(read.done));
+  }
+}
+
+bool GroupGate::serve_from_memory(Forwarded& request) {
+  if (!caching_.is_on()) {
+    return false;
+  }
+  caching_.take({request.group, std::move(request.body), request.kind == ForwardKind::kChange,
+                 request.deadline, request.asked_by.none() ? context_.options.id : request.asked_by,
+                 std::move(request.done)});
+  return true;
+}
+
+Result<bool> GroupGate::prepare_transfer(NodeId target, Instant now) {
+  const Handover::Step step = handover_.begin(caching_.store(), group_.id(), target, now);
+  if (step == Handover::Step::kRefused) {
+    return Status(Code::kUnavailable, "cached values cannot be saved now");
+  }
+  return step == Handover::Step::kReady;
+}
+
+void GroupGate::on_transfer() {
+  handover_.end();
+  caching_.store().hand_over(group_.id(), true);
+}
+
+void GroupGate::tick(Instant now) {
+  coherence::HomeStore& store = caching_.store();
+  if (!store.is_handed_over(group_.id())) {
+    return;
+  }
+  if (const NodeId heir = handover_.tick(store, group_.id(), now); !heir.none()) {
+    (void)group_.transfer_at_once(heir);
+  }
+  // The store accepts writes again if the transfer has come to nothing.
+  store.hand_over(group_.id(), handover_.is_saving() || group_.raft().transferring());
+}
+
+// Every group of a node has its gate from NodeCache::make_gate().
+GroupGate& gate_of(Group& group) { return static_cast<GroupGate&>(group.cache_gate()); }
+
+Caching::Settings caching_settings(const Options& options, const service::Registry& registry,
+                                   uint64_t incarnation) {
+  const bool is_on = options.raft.lease_reads && !options.cache.rules.empty() &&
+                     registry.has(coherence::State::kService);
+  return {options.id, options.raft.lease,  options.raft.heartbeat_interval, incarnation,
+          is_on,      options.cache.shared};
+}
+
+}  // namespace
+
+NodeCache::NodeCache(Context& context, const Parts& parts, service::Proposer& proposer,
+                     const service::Registry& registry, uint64_t incarnation)
+    : context_(context),
+      parts_(parts),
+      caching_(*this, proposer, caching_settings(context.options, registry, incarnation)) {}
+
+std::unique_ptr<CacheGate> NodeCache::make_gate(Group& group) {
+  return std::make_unique<GroupGate>(context_, caching_, group);
+}
+
+bool NodeCache::is_certain(GroupId id) {
+  Group* const here = parts_.replicas.find(id);
+  if (here == nullptr || !here->leads() || !parts_.failure.ok()) {
+    return false;
+  }
+  // A quiet group sends no heartbeats, so nothing would renew its lease.
+  if (here->raft().quiet()) {
+    here->wake(now());
+  }
+  return here->raft().lease_read(now()).has_value();
+}
+
+void NodeCache::send(NodeId peer, const coherence::Message& message) {
+  parts_.lanes.fastest_to(peer).add(
+      peer, GroupId(), rpc::ItemKind::kCache,
+      [&message](std::string& out) { coherence::encode(message, out); });
+  parts_.turns.schedule();
+}
+
+void NodeCache::fetch(const service::Query& query, service::Done done) {
+  const bool is_at_home = query.service == coherence::State::kService;
+  parts_.requests.read(is_at_home ? ForwardKind::kLook : ForwardKind::kFetch, query,
+                       std::move(done));
+}
+
+void NodeCache::change(const service::Query& request, service::Done done) {
+  parts_.requests.read(ForwardKind::kChange, request, std::move(done));
+}
+
+void NodeCache::go_on(GroupId id) {
+  if (Group* const here = parts_.replicas.find(id); here != nullptr) {
+    here->go_on();
+  }
+}
+
+bool NodeCache::leads(GroupId id) const {
+  const Group* const here = parts_.replicas.find(id);
+  return here != nullptr && here->leads();
+}
+
+bool NodeCache::knows_earlier_leaders(GroupId id) {
+  Group* const here = parts_.replicas.find(id);
+  return here != nullptr && gate_of(*here).know_earlier_leaders();
+}
+
+bool NodeCache::may_be_kept(GroupId id) {
+  Group* const here = parts_.replicas.find(id);
+  return here != nullptr && gate_of(*here).may_be_kept(now());
+}
+
+coherence::Place NodeCache::place_of(GroupId id, uint32_t region) const {
+  const service::Hosted* const machine =
+      parts_.replicas.find(id)->machine().service(coherence::State::kService);
+  return service::typed<coherence::State>(machine)->place_of(region);
+}
+
+}  // namespace quorate::node
