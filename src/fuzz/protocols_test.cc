@@ -12,7 +12,7 @@
 #include "edge/http/encoding.h"
 #include "fuzz/input_test.h"
 #include "node/forward.h"
-#include "node/state_check.h"
+#include "node/group.h"
 #include "raft/message.h"
 #include "rpc/frame.h"
 #include "server/console/sample.h"

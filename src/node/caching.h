@@ -27,7 +27,6 @@
 #include "coherence/home.h"
 #include "coherence/messages.h"
 #include "node/home_calls.h"
-#include "node/ports.h"
 #include "state/proposer.h"
 
 namespace quorate::node {

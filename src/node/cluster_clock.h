@@ -4,7 +4,7 @@
 // Every heartbeat between nodes carries three readings: the machine's wall clock, the time with
 // which the sender stamps entries, if it has one, and how far that time still has to move.
 //
-//   start     A process continues with the time of the one before it (clock_file.h). After a reboot
+//   start     A process continues with the time of the one before it (storage.h). After a reboot
 //             it has no time of its own, and takes over that of the first peer that has one. If it
 //             must lead before that, no node of the cluster is known to have kept the time, and it
 //             takes the median of the machine clocks that it knows.

@@ -7,7 +7,7 @@
 #include <initializer_list>
 #include <string>
 
-#include "node/group_time.h"
+#include "node/group_state.h"
 
 namespace quorate::node {
 namespace {

@@ -57,7 +57,7 @@ enum class ForwardKind : uint8_t {
   kFetch = 5,   // a linearizable query whose answer the sender may cache (cache_gate.h)
   kLook = 6,    // the same of a value that lives in the leader's memory (home_calls.h)
   kChange = 7,  // of such a value
-  kNotice = 8,  // the group has applied an entry (notices.h); for a node, and never repeated
+  kNotice = 8,  // the group has applied an entry (requests.h); for a node, and never repeated
 };
 
 // A request on its way. It owns its bytes, because it may have to be sent again.

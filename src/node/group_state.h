@@ -7,18 +7,87 @@
 #pragma once
 
 #include <algorithm>
+#include <cstdint>
 #include <memory>
 #include <utility>
 
 #include "base/ids.h"
+#include "base/mutant.h"
+#include "base/time.h"
+#include "env/steady_clock.h"
 #include "node/context.h"
-#include "node/group_time.h"
-#include "node/slices.h"
+#include "node/fiber.h"
 #include "raft/types.h"
 #include "state/group_machine.h"
 #include "state/proposer.h"
 
 namespace quorate::node {
+
+// GroupTime: the time of one group, which continues when the leader changes.
+//
+// The stamps of a group never go back. If its newest stamp is ahead of this node's clock, because
+// the last leader's clock was ahead, the time must not stop until the clock gets there: keys would
+// outlive their TTL by as much. So it continues from the newest stamp, an eighth slower than the
+// clock, until the clock has caught up.
+class GroupTime {
+ public:
+  // An entry with this stamp is in the log. `now` is when this replica came to know it.
+  void learn(Stamp stamp, Instant now) {
+    if (stamp > least(now)) {
+      stamp_ = stamp;
+      since_ = now;
+    }
+  }
+  // Before: `clock` is this node's time at `now`.
+  [[nodiscard]] Stamp at(Stamp clock, Instant now) const { return std::max(clock, least(now)); }
+
+ private:
+  [[nodiscard]] Stamp least(Instant now) const {
+    if (now <= since_ || MUTANT(time_waits_for_the_clock)) {
+      return stamp_;
+    }
+    const Duration passed = now - since_;
+    return stamp_ + (passed - passed / env::SteadyClock::kSlewShare);
+  }
+
+  Stamp stamp_;
+  Instant since_;
+};
+
+// Slices: the time that a group's machine gets in one turn of the loop.
+//
+// Short commands run on the loop's stack, and the slice ends between two of them. A long command or
+// a trial runs on a fiber, and its breathe() returns to the loop when the slice is over. The next
+// slice continues it there. A group has at most one such piece of work at a time.
+class Slices final : public service::Pace, private service::Breath, private Fiber::Job {
+ public:
+  static constexpr Duration kLength = Duration::millis(3);
+
+  explicit Slices(Context& context) : context_(context) {}
+
+  void begin(Instant now) {
+    end_ = now + kLength;
+    breaths_ = 0;
+  }
+  bool may_go_on() override { return context_.clock.now() < end_; }
+  // Work that has paused ends its last slice, so that readers have a turn before the next pause.
+  bool carry_out(service::LongWork& work) override;
+  // Ends the work that has paused, if there is any: breathe() returns false until then.
+  void stop();
+
+  [[nodiscard]] bool is_paused() const { return fiber_ != nullptr; }
+
+ private:
+  void run() override { work_->run(this); }
+  bool breathe() override;
+
+  Context& context_;
+  Instant end_;
+  uint32_t breaths_ = 0;  // in this slice
+  bool is_stopping_ = false;
+  service::LongWork* work_ = nullptr;
+  std::unique_ptr<Fiber> fiber_;  // on which it runs
+};
 
 class GroupState {
  public:

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of a group that is handed over, with cached values that are not saved yet.
-#include "node/handover.h"
+#include "node/node_cache.h"
 
 #include <gtest/gtest.h>
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/heavy_commands.h"
+#include "node/pacer.h"
 
 #include <gtest/gtest.h>
 

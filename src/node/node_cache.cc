@@ -6,11 +6,10 @@
 #include <utility>
 
 #include "coherence/state.h"
-#include "node/handover.h"
 #include "node/lanes.h"
 #include "node/replicas.h"
 #include "node/requests.h"
-#include "state/stand_in.h"
+#include "state/batch.h"
 
 namespace quorate::node {
 namespace {

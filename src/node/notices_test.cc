@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/notices.h"
+#include "node/requests.h"
 
 #include <gtest/gtest.h>
 

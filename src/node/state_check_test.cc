@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/state_check.h"
+#include "node/group.h"
 
 #include <gtest/gtest.h>
 

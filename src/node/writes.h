@@ -61,7 +61,7 @@ class Writes final : private service::AnswerSink {
   // then end_entry() must follow its last part.
   [[nodiscard]] service::AnswerSink* begin_entry(const raft::Entry& entry);
   void end_entry();
-  // The group leaves the node's round (rounds.h) when its entry is applied, or never will be.
+  // The group leaves the node's round (turns.h) when its entry is applied, or never will be.
   [[nodiscard]] bool is_round_over() const { return round_ != 0 && state_.applied() >= round_end_; }
   void leave_round();
   [[nodiscard]] Proposals& proposals() { return proposals_; }

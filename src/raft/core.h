@@ -2,10 +2,10 @@
 // Core: the state of one replica, and one small function per message and role. Private to the
 // folder; Node is its public face.
 //
-//   node.cc       public face, terms, dispatch             follower.cc  the leader's log, repair
-//   candidate.cc  elections and votes                      leader.cc    rounds, reads, commit
-//   replicate.cc  appends and their flow control           snapshot.cc  whole states in chunks
-//   membership.cc changes, transfer                        ready.cc     outputs, what is durable
+//   node.cc       public face, terms, dispatch, outputs, membership, snapshots, invariants
+//   candidate.cc  elections and votes
+//   follower.cc   the leader's log, repair
+//   leader.cc     rounds, reads, commit, appends and their flow control
 //
 // The role is a variant: a leader's field cannot be read by a follower, and what belonged to a
 // role ends with it.
@@ -124,7 +124,7 @@ struct Node::Core {
   [[nodiscard]] Instant busy_for_a_moment() const;
   void rest();
 
-  // ---- ready.cc ------------------------------------------------------------------------------
+  // ---- node.cc: outputs -------------------------------------------------------------------------
   // Makes a message of the present term.
   template <class Kind>
   [[nodiscard]] Message make(NodeId to, Kind&& body) const {
@@ -222,7 +222,7 @@ struct Node::Core {
   template <class ValueOf>
   [[nodiscard]] uint64_t quorum_of(uint64_t own, ValueOf&& of) const;
 
-  // ---- replicate.cc ---------------------------------------------------------------------------
+  // ---- leader.cc: replication -------------------------------------------------------------------
   [[nodiscard]] Progress* find_peer(NodeId node);
   [[nodiscard]] const Progress* find_peer(NodeId node) const;
   [[nodiscard]] Status may_propose(size_t bytes) const;
@@ -241,7 +241,7 @@ struct Node::Core {
   void on_log_read(NodeId peer, Index first, Entries entries);
   void on_link(NodeId peer, bool up);
 
-  // ---- membership.cc --------------------------------------------------------------------------
+  // ---- node.cc: membership ----------------------------------------------------------------------
   [[nodiscard]] Result<Index> propose_config(const ConfigChange& change, Stamp at);
   void config_changed();
   void sync_peers();
@@ -251,7 +251,7 @@ struct Node::Core {
   void push_transfer();
   void send_timeout_now(NodeId target);
 
-  // ---- snapshot.cc ----------------------------------------------------------------------------
+  // ---- node.cc: snapshots -----------------------------------------------------------------------
   void pump_snapshot(Progress& peer);
   void repeat_chunk(Progress& peer);
   void note_chunk_time(Progress& peer, Duration took) const;
@@ -268,7 +268,7 @@ struct Node::Core {
   void give_up_snapshot();
   void on_compacted(const SnapshotMeta& meta);
 
-  // ---- describe.cc ------------------------------------------------------------------------------
+  // ---- node.cc: descriptions and invariants -----------------------------------------------------
   void check() const;
   [[nodiscard]] std::string describe_self() const;
 

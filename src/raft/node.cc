@@ -2,8 +2,11 @@
 #include "raft/node.h"
 
 #include <algorithm>
+#include <string>
+#include <utility>
 
 #include "raft/core.h"
+#include "raft/ready.h"
 
 namespace quorate::raft {
 namespace {
@@ -15,6 +18,70 @@ struct Overloaded : Functions... {
 };
 template <class... Functions>
 Overloaded(Functions...) -> Overloaded<Functions...>;  // Clang 16 needs it
+
+constexpr Duration kChunkPatienceMax = Duration::seconds(60);
+constexpr uint8_t kChunkDoublingsMax = 4;
+
+std::string number(uint64_t value) { return std::to_string(value); }
+template <class Tag, class Rep>
+std::string number(Strong<Tag, Rep> value) {
+  return std::to_string(value.value());
+}
+
+std::string list(const std::vector<NodeId>& nodes) {
+  std::string out;
+  for (const NodeId node : nodes) {
+    out += (out.empty() ? "" : " ") + number(node);
+  }
+  return out;
+}
+
+std::string render(const Config& config) {
+  std::string out = "voters {" + list(config.voters) + "}";
+  const auto part = [&](const char* name, const std::vector<NodeId>& nodes) {
+    if (!nodes.empty()) {
+      out += std::string(" ") + name + " {" + list(nodes) + "}";
+    }
+  };
+  part("outgoing", config.outgoing);
+  part("learners", config.learners);
+  part("learners_next", config.learners_next);
+  return out;
+}
+
+std::string render(const Progress& peer) {
+  std::string out = "\n  " + number(peer.node) + ": ";
+  switch (peer.flow) {
+    case Flow::kProbe: out += "probe"; break;
+    case Flow::kReplicate: out += "replicate"; break;
+    case Flow::kSnapshot: out += "snapshot"; break;
+  }
+  out += " match " + number(peer.match) + " next " + number(peer.next);
+  if (peer.inflight.messages() > 0) {
+    out += " inflight " + number(uint64_t{peer.inflight.messages()});
+  }
+  if (peer.flow == Flow::kSnapshot) {
+    out += " offset " + number(peer.snapshot_offset);
+  }
+  out += peer.waiting ? " waiting" : "";
+  out += peer.reading ? " reading" : "";
+  return out;
+}
+
+std::string render(const Hole& hole) {
+  return " hole " + number(hole.first) + ".." + number(hole.last);
+}
+
+const char* name_of(const std::variant<Follower, Candidate, Leader>& role) {
+  if (std::holds_alternative<Leader>(role)) {
+    return "leader";
+  }
+  const auto* candidate = std::get_if<Candidate>(&role);
+  if (candidate == nullptr) {
+    return "follower";
+  }
+  return candidate->real ? "candidate" : "pre-candidate";
+}
 
 }  // namespace
 
@@ -561,5 +628,652 @@ std::vector<PeerView> Node::peers() const {
   }
   return views;
 }
+
+// ---- outputs ------------------------------------------------------------------------------------
+
+// The output of a replica: collected while it is stepped, handed over as a Ready, and continued
+// once that is durable.
+
+Ready& Node::Core::out() {
+  if (outbox == nullptr) {
+    outbox = std::make_unique<Ready>();
+  }
+  spoken = true;
+  return *outbox;
+}
+
+bool Node::Core::vote_durable() const { return !state_dirty && persisted_number >= state_number; }
+
+void Node::Core::send(Message&& message) {
+  if (vote_durable() || MUTANT(vote_before_persist)) {
+    out().messages.push_back(std::move(message));
+  } else {
+    out().after_persist.push_back(std::move(message));
+  }
+}
+
+bool Node::Core::has_ready() const {
+  if (state_dirty || pump_due || log.untaken()) {
+    return true;
+  }
+  if (commit > commit_told && appliable() > commit_told) {
+    return true;
+  }
+  if (!spoken) {
+    return false;
+  }
+  const Ready& ready = *outbox;
+  return !ready.messages.empty() || !ready.after_persist.empty() || !ready.reads.empty() ||
+         !ready.log_reads.empty() || !ready.snapshot_reads.empty() ||
+         !ready.snapshot_writes.empty() || ready.role_changed || ready.config_changed;
+}
+
+void Ready::clear() {
+  hard_state.reset();
+  entries.clear();
+  messages.clear();
+  after_persist.clear();
+  persist_through = {};
+  commit = Index();
+  reads.clear();
+  log_reads.clear();
+  snapshot_reads.clear();
+  snapshot_writes.clear();
+  role_changed = false;
+  config_changed = false;
+}
+
+void Node::Core::take_ready(Ready& ready) {
+  if (auto* leader = std::get_if<Leader>(&role)) {
+    if (leader->reads.wants_round()) {
+      begin_round();
+    } else if (appends_make_round()) {
+      begin_append_round();
+    }
+    pump_all();
+  }
+  pump_due = false;
+  if (auto* follower = std::get_if<Follower>(&role)) {
+    follower->open_question = 0;
+  }
+  ready.clear();
+  if (std::exchange(spoken, false)) {
+    ready.messages.swap(outbox->messages);
+    ready.after_persist.swap(outbox->after_persist);
+    ready.reads.swap(outbox->reads);
+    ready.log_reads.swap(outbox->log_reads);
+    ready.snapshot_reads.swap(outbox->snapshot_reads);
+    ready.snapshot_writes.swap(outbox->snapshot_writes);
+    ready.role_changed = std::exchange(outbox->role_changed, false);
+    ready.config_changed = std::exchange(outbox->config_changed, false);
+  }
+  if (is_quiet()) {
+    outbox.reset();  // nothing is left in it
+  }
+  ++ready_number;
+  take_durable(ready);
+  take_duties(ready);
+}
+
+// Takes the last part of a Ready. If there are no lists, this part is all.
+void Node::Core::take_duties(Duties& duties) {
+  commit_told = std::max(commit_told, appliable());
+  duties.commit = commit_told;
+  duties.persist_through = {ready_number, log.taken(), term};
+  evict();
+}
+
+// The newest entry, which the owner has in hand, is the only one that it has yet to log.
+void Node::Core::take_newest(Duties& duties) {
+  ++ready_number;
+  log.take_newest(ready_number);
+  save_state(duties);
+  take_duties(duties);
+}
+
+bool Node::Core::take_commit(Index& index) {
+  if (spoken || state_dirty || pump_due || log.untaken()) {
+    return false;
+  }
+  commit_told = std::max(commit_told, appliable());
+  index = commit_told;
+  evict();
+  return true;
+}
+
+// True if there is nothing to send or persist, so that the next message may leave at once.
+bool Node::Core::at_ease() const {
+  return !spoken && !log.untaken() && vote_durable() && receiving == nullptr;
+}
+
+// Entries that every follower has are hardly ever requested again, nor are those of a replica that
+// does not lead. Only a few of them stay, so that the next ones reuse memory that is still in the
+// cache.
+void Node::Core::evict() {
+  constexpr size_t kFew = 16;
+  const size_t most = is_quiet() ? 0 : options.cached_bytes_max;
+  if (most > 0 && log.cached_bytes() <= most / kFew) {
+    return;
+  }
+  Index settled = applied;
+  if (const auto* leader = std::get_if<Leader>(&role)) {
+    for (const Progress& peer : leader->peers) {
+      settled = std::min(settled, peer.match);
+    }
+  }
+  log.evict(settled, most / kFew);
+  log.evict(applied, most);
+}
+
+// An entry that cannot be read here cannot be applied here. A machine that is about to be replaced
+// by a snapshot applies nothing either.
+Index Node::Core::appliable() const {
+  if (receiving != nullptr && receiving->last) {
+    return commit_told;
+  }
+  return std::min(commit, log.readable_after(commit_told));
+}
+
+// Takes the next entries to persist, and the messages that wait for them. Recovered entries go
+// alone, so that they replace nothing; the messages then wait for the Ready that takes the other
+// entries.
+void Node::Core::take_durable(Ready& ready) {
+  log.take(ready_number, ready.entries);
+  if (state_dirty || !ready.entries.empty()) {
+    save_state(ready);
+  }
+  if (state_dirty) {
+    state_dirty = false;
+    state_number = ready_number;
+  }
+  if (log.untaken()) {
+    std::swap(out().after_persist, ready.after_persist);
+    ready.after_persist.clear();
+  }
+}
+
+// The commit index is never ahead of the durable log. If recovery finds it ahead, entries were
+// lost.
+void Node::Core::save_state(Duties& duties) {
+  if (state_dirty || commit != commit_saved) {
+    duties.hard_state = HardState{term, vote, std::min(commit, log.persisted())};
+    commit_saved = duties.hard_state->commit;
+  }
+}
+
+void Node::Core::on_persisted(const PersistPoint& point) {
+  ASSERT(point.number <= ready_number);
+  if (point.number <= persisted_number) {
+    return;
+  }
+  persisted_number = point.number;
+  log.on_persisted(point.number);
+  if (spoken) {
+    // Acknowledgements leave before heartbeat answers, which could otherwise seem to revoke them.
+    for (Message& message : outbox->messages) {
+      if (auto* const answer = message.as<HeartbeatAnswer>()) {
+        answer->durable = log.durable();
+      }
+    }
+  }
+  if (auto* candidate = std::get_if<Candidate>(&role)) {
+    // Its own vote counts once it is durable, like any other.
+    if (candidate->real && vote_durable()) {
+      record_vote(options.id, true);
+    }
+  } else if (std::holds_alternative<Leader>(role)) {
+    settle_entries(std::min(commit, log.persisted()));
+    count_commit();
+  } else {
+    end_suspicion();
+  }
+}
+
+// ---- membership ---------------------------------------------------------------------------------
+
+// Membership and hand-over, on the leader: one change at a time, in effect when appended; joint
+// configurations are left by the leader itself; a leader that is no longer a voter goes.
+
+// Two changes at once, or one before the leader has committed anything of its own, could give two
+// majorities that do not meet: an earlier leader's uncommitted change may still be out there.
+Result<Index> Node::Core::propose_config(const ConfigChange& change, Stamp at) {
+  RETURN_IF_ERROR(may_propose(0));
+  if (!committed_own_term() || configs.newest_index() > commit) {
+    return Status(Code::kUnavailable, "another change is not yet committed");
+  }
+  const Result<Config> next = apply_change(configs.newest(), change);
+  RETURN_IF_ERROR(next);
+  append_own(EntryKind::kConfig, at, Buffer::take(encode(change, *next)));
+  return log.last();
+}
+
+bool Node::Core::committed_own_term() const {
+  const auto* leader = std::get_if<Leader>(&role);
+  return leader != nullptr && commit >= leader->first;
+}
+
+void Node::Core::config_changed() {
+  out().config_changed = true;
+  if (std::holds_alternative<Leader>(role)) {
+    sync_peers();
+    settle_rounds();
+    pump_due = true;
+  }
+}
+
+// One Progress per member, keeping what is known of those who stay.
+void Node::Core::sync_peers() {
+  Leader& leader = lead();
+  Few<Progress, 2> peers;
+  for (const NodeId node : members(configs.newest())) {
+    if (node == options.id) {
+      continue;
+    }
+    if (Progress* known = find_peer(node); known != nullptr) {
+      peers.push_back(std::move(*known));
+      continue;
+    }
+    Progress& fresh = peers.emplace_back();
+    fresh.node = node;
+    fresh.next = log.last().next();
+    fresh.heard = now;
+  }
+  leader.peers = std::move(peers);
+  leader.plain = !configs.newest().joint() && is_voter(configs.newest(), options.id);
+  for (Progress& peer : leader.peers) {
+    peer.votes = is_voter(configs.newest(), peer.node);
+  }
+  leader.check_at = now;  // other voters, another quorum
+  if (!leader.transfer.target.none() && !is_voter(configs.newest(), leader.transfer.target)) {
+    leader.transfer = Transfer();
+  }
+}
+
+void Node::Core::leave_joint_when_committed() {
+  if (configs.newest().joint() && configs.newest_index() <= commit &&
+      lead().transfer.target.none()) {
+    const ConfigChange leave;
+    const Result<Config> next = apply_change(configs.newest(), leave);
+    append_own(EntryKind::kConfig, stamp, Buffer::take(encode(leave, *next)));
+  }
+}
+
+// The members learn that the change is committed, and the best of them need not wait for a
+// timeout to take over.
+void Node::Core::step_down_if_removed() {
+  if (is_voter(configs.newest(), options.id) || configs.newest_index() > commit ||
+      MUTANT(removed_leader_stays)) {
+    return;
+  }
+  const Progress* heir = nullptr;
+  for (Progress& peer : lead().peers) {
+    heartbeat(peer, 0, false);
+    if (is_voter(configs.newest(), peer.node) && (heir == nullptr || peer.match > heir->match)) {
+      heir = &peer;
+    }
+  }
+  if (heir != nullptr) {
+    send_timeout_now(heir->node);
+  }
+  become_follower(term, NodeId());
+}
+
+Status Node::Core::transfer_leadership(NodeId target) {
+  auto* leader = std::get_if<Leader>(&role);
+  if (leader == nullptr) {
+    return {Code::kNotLeader, "this replica does not lead"};
+  }
+  if (target == options.id || target == leader->transfer.target) {
+    return Status::success();
+  }
+  if (!leader->transfer.target.none()) {
+    return {Code::kResourceExhausted, "leadership is being handed over"};
+  }
+  if (!is_voter(configs.newest(), target)) {
+    return {Code::kInvalidArgument, "the target is no voter of this group"};
+  }
+  wake();
+  leader->transfer = {target, now + timeout_max, false};
+  leader->busy_at = now;
+  pump_due = true;
+  push_transfer();
+  return Status::success();
+}
+
+// Proposals are refused meanwhile, so the target catches up in the end.
+void Node::Core::push_transfer() {
+  Transfer& transfer = lead().transfer;
+  if (transfer.target.none() || transfer.sent) {
+    return;
+  }
+  const Progress* peer = find_peer(transfer.target);
+  if (peer != nullptr && peer->match == log.last()) {
+    transfer.sent = true;
+    send_timeout_now(transfer.target);
+  }
+}
+
+// After this message another leader may be elected in spite of all loyalty, whenever it arrives. So
+// the lease is void for the rest of the term, even if the transfer fails.
+void Node::Core::send_timeout_now(NodeId target) {
+  lead().lease_given_up = true;
+  send(make(target, TimeoutNow()));
+}
+
+// ---- snapshots ----------------------------------------------------------------------------------
+
+// Snapshots: a follower whose next entry is compacted away gets the whole state, in chunks.
+//
+//   leader            owner              follower            owner
+//     | SnapshotRead ->|                    |
+//     |<- piece -------|   Snapshot         |
+//     |------------------------------------>| SnapshotWrite ->|
+//     |                 SnapshotAnswer      |<- written ------|   offset: wanted next
+//     |<------------------------------------|                 |
+//     |   ... one chunk on its way at a time ...    last ---->|   the machine is replaced
+//     |<------------------------- done -----|<- installed ----|
+//
+// The follower requests an offset, so a transfer resumes where it was, after a lost message or a
+// restart of either side. From the last chunk until the owner is done, the log does not change and
+// nothing is applied: an append cannot race the snapshot.
+//
+// Each chunk costs a round trip. So chunks grow while they take little more than that, and shrink
+// when the link is the limit, because the appends of other groups wait behind them.
+
+// ---- leader ------------------------------------------------------------------------------------
+
+void Node::Core::pump_snapshot(Progress& peer) {
+  if (peer.waiting) {
+    return;
+  }
+  peer.waiting = true;
+  peer.chunk_at = std::min(peer.chunk_at, now);
+  out().snapshot_reads.push_back({peer.node, peer.snapshot_index, peer.snapshot_offset,
+                                  options.snapshot_chunk_bytes << peer.chunk_doublings});
+}
+
+void Node::Core::note_chunk_time(Progress& peer, Duration took) const {
+  peer.chunk_patience = std::min(took * 2, kChunkPatienceMax);
+  if (took < timing.round_trip * 2 && peer.chunk_doublings < kChunkDoublingsMax) {
+    ++peer.chunk_doublings;
+  } else if (took >= timing.round_trip * 3 && peer.chunk_doublings > 0) {
+    --peer.chunk_doublings;
+  }
+}
+
+// A chunk may be under way for long, because the link is slow or the follower restores its machine.
+// To repeat it would only make that longer. So the patience is twice what the last chunk took, and
+// doubles with each repetition.
+void Node::Core::repeat_chunk(Progress& peer) {
+  peer.chunk_patience = std::max(peer.chunk_patience, timeout_max);
+  const Duration waited = now - peer.chunk_at;
+  if (peer.waiting && waited >= peer.chunk_patience) {
+    peer.waiting = false;
+    peer.chunk_patience = waited + std::min(waited, kChunkPatienceMax);
+  }
+}
+
+void Node::Core::send_piece(Progress& peer, SnapshotPiece piece) {
+  send(make(peer.node, Snapshot{Boxed(std::move(piece))}));
+}
+
+void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {
+  Progress* peer = std::holds_alternative<Leader>(role) ? find_peer(node) : nullptr;
+  if (peer == nullptr || peer->flow != Flow::kSnapshot || piece.offset != peer->snapshot_offset) {
+    return;
+  }
+  if (piece.snapshot.index < log.base()) {
+    return on_snapshot_read_failed(node);  // the log does not go on from there
+  }
+  if (peer->snapshot_index.none()) {
+    peer->snapshot_index = piece.snapshot.index;
+  }
+  if (peer->snapshot_index != piece.snapshot.index) {
+    peer->become_snapshot();
+    pump_due = true;
+    return;
+  }
+  send_piece(*peer, std::move(piece));
+}
+
+// Tried again at the pace of heartbeats.
+void Node::Core::on_snapshot_read_failed(NodeId node) {
+  Progress* peer = std::holds_alternative<Leader>(role) ? find_peer(node) : nullptr;
+  if (peer != nullptr && peer->flow == Flow::kSnapshot) {
+    peer->become_probe();
+    peer->waiting = true;
+  }
+}
+
+void Node::Core::on_snapshot_answer(Progress& peer, const SnapshotAnswer& answer) {
+  if (peer.flow != Flow::kSnapshot) {
+    return;
+  }
+  if (answer.failed) {
+    peer.become_probe();
+    peer.waiting = true;
+    return;
+  }
+  if (answer.installed) {
+    if (answer.index > log.last()) {
+      return;
+    }
+    (void)peer.acknowledge(MUTANT(snapshot_index_off) ? answer.index.next() : answer.index);
+    peer.become_probe();
+    pump_due = true;
+    push_transfer();
+    return count_commit();
+  }
+  // An answer to a repeated chunk says again what is known.
+  if (answer.index == peer.snapshot_index && answer.offset != peer.snapshot_offset) {
+    if (peer.chunk_at <= now) {
+      note_chunk_time(peer, now - peer.chunk_at);
+    }
+    peer.chunk_at = Instant::never();
+    peer.snapshot_offset = answer.offset;
+    peer.waiting = false;
+    pump_due = true;
+  }
+}
+
+// ---- follower ----------------------------------------------------------------------------------
+
+void Node::Core::on_snapshot(NodeId from, SnapshotPiece& piece) {
+  const SnapshotMeta& meta = piece.snapshot;
+  if (meta.index.none() || meta.term.none() || meta.term > term || !well_formed(meta.config) ||
+      (receiving != nullptr && receiving->last)) {
+    return;
+  }
+  if (diverged) {
+    return;
+  }
+  if (contradicts(meta.index, meta.term)) {
+    return doubt_leader(from);
+  }
+  if (meta.index <= std::min(commit, log.durable())) {
+    return answer_snapshot(meta, 0, true);
+  }
+  if (meta.index <= commit_told && !hole_ahead(meta.index)) {
+    // The machine is past it, or will be; it is the log that lost entries, which a snapshot of our
+    // own mends.
+    return on_snapshot_failed(meta);
+  }
+  if (receiving == nullptr || receiving->snapshot != meta) {
+    if (piece.offset != 0) {
+      return answer_snapshot(meta, 0, false);
+    }
+    receiving = std::make_unique<Receiving>();
+    receiving->snapshot = meta;
+  }
+  if (receiving->writing) {
+    return;
+  }
+  if (piece.offset != receiving->offset) {
+    return answer_snapshot(meta, receiving->offset, false);
+  }
+  receiving->writing = true;
+  receiving->last = piece.last;
+  out().snapshot_writes.push_back(std::move(piece));
+}
+
+// The machine should apply entries through commit_told, but it waits before an entry that cannot be
+// read. If the peers have compacted that entry, only their snapshot leads past it.
+bool Node::Core::hole_ahead(Index last) const {
+  return std::any_of(log.holes().begin(), log.holes().end(),
+                     [&](const Hole& hole) { return hole.first > applied && hole.first <= last; });
+}
+
+void Node::Core::answer_snapshot(const SnapshotMeta& meta, uint64_t offset, bool done) {
+  if (known_leader().none() || known_leader() == options.id) {
+    return;
+  }
+  send(make(known_leader(),
+            SnapshotAnswer{
+                .index = meta.index, .offset = offset, .installed = done, .suspect = suspect}));
+}
+
+void Node::Core::on_snapshot_written(const SnapshotMeta& meta, uint64_t offset_next) {
+  if (receiving == nullptr || receiving->snapshot != meta || receiving->last) {
+    return;
+  }
+  receiving->writing = false;
+  receiving->offset = offset_next;
+  answer_snapshot(meta, offset_next, false);
+}
+
+void Node::Core::on_snapshot_installed(const SnapshotMeta& meta) {
+  ASSERT(receiving != nullptr && receiving->last && receiving->snapshot == meta);
+  ASSERT(meta.index > applied, "the machine would have gone back");
+  receiving.reset();
+  if (log.term_at(meta.index) == meta.term) {
+    log.compact(meta.index);  // what follows is still our log
+    configs.rebase(meta.index, meta.config);
+  } else {
+    log.reset(meta.index, meta.term);
+    configs.reset(meta.index, meta.config);
+  }
+  commit = std::max(commit, meta.index);
+  applied = std::max(applied, meta.index);
+  commit_told = std::max(commit_told, meta.index);
+  if (auto* follower = std::get_if<Follower>(&role)) {
+    follower->matched = std::max(follower->matched, meta.index);
+  }
+  config_changed();
+  end_suspicion();
+  answer_snapshot(meta, 0, true);
+}
+
+void Node::Core::on_snapshot_failed(const SnapshotMeta& meta) {
+  if (receiving != nullptr && receiving->snapshot == meta) {
+    receiving.reset();
+  }
+  if (known_leader().none() || known_leader() == options.id) {
+    return;
+  }
+  send(make(known_leader(),
+            SnapshotAnswer{.index = meta.index, .failed = true, .suspect = suspect}));
+}
+
+// The leader that began to send the snapshot is gone, and the next one has sent all entries by the
+// log: the rest of the snapshot will never come.
+void Node::Core::give_up_snapshot() {
+  if (receiving != nullptr && !receiving->last &&
+      receiving->snapshot.index <= std::min(commit, log.durable())) {
+    receiving.reset();
+  }
+}
+
+void Node::Core::on_compacted(const SnapshotMeta& meta) {
+  ASSERT(meta.index <= std::max(applied, commit_told), "only what is applied is compacted");
+  if (meta.index <= log.base()) {
+    return;
+  }
+  if (std::holds_alternative<Leader>(role)) {
+    settle_entries(meta.index);
+  }
+  log.compact(meta.index);
+  configs.compact(meta.index);
+}
+
+// ---- descriptions and invariants ----------------------------------------------------------------
+
+// Renders a replica for transcripts, logs and the dashboard: one line for the replica, one for each
+// of a leader's peers. And what must hold of one, checked after each step in tests and simulation:
+// what compares two moments (terms, votes, committed entries) is asserted where it changes, and
+// what compares replicas (one leader a term, log matching) is the simulator's.
+
+std::string Node::Core::describe_self() const {
+  std::string text = number(options.id) + ": " + name_of(role) + " term " + number(term);
+  if (!vote.none()) {
+    text += " vote " + number(vote);
+  }
+  if (std::holds_alternative<Follower>(role) && !known_leader().none()) {
+    text += " leader " + number(known_leader());
+  }
+  text += " log " + number(log.base()) + ".." + number(log.last()) + " term " +
+          number(log.last_term()) + " durable " + number(log.durable()) + " commit " +
+          number(commit) + " applied " + number(applied);
+  for (const Hole& hole : log.holes()) {
+    text += render(hole);
+  }
+  text += suspect ? " suspect" : "";
+  text += retired ? " retired" : "";
+  text += is_quiet() ? " quiet" : "";
+  text += receiving != nullptr ? " receiving" : "";
+  text += " " + render(configs.newest());
+  return text;
+}
+
+std::string Node::describe() const {
+  std::string text = core_->describe_self();
+  if (const auto* leader = std::get_if<Leader>(&core_->role)) {
+    if (!leader->transfer.target.none()) {
+      text += " transfer to " + number(leader->transfer.target);
+    }
+    for (const Progress& peer : leader->peers) {
+      text += render(peer);
+    }
+  }
+  return text;
+}
+
+// ---- invariants ---------------------------------------------------------------------------------
+
+namespace {
+
+void check_peer(const Progress& peer, const Log& log) {
+  ASSERT(peer.match < peer.next, "what is acknowledged is not sent again");
+  ASSERT(peer.next <= log.last().next() && peer.match <= log.last());
+  ASSERT(peer.flow == Flow::kReplicate || peer.inflight.messages() == 0);
+}
+
+}  // namespace
+
+void Node::Core::check() const {
+  log.check_invariants();
+  ASSERT(well_formed(configs.newest()));
+  ASSERT(log.base() <= commit && commit <= log.last());
+  ASSERT(applied <= commit && commit_told <= commit);
+  ASSERT(configs.newest_index() <= log.last());
+  ASSERT(log.last_term() <= term || log.base() == log.last(), "entries are not from the future");
+  if (const auto* leader = std::get_if<Leader>(&role)) {
+    ASSERT(log.holes().empty() && !suspect, "a replica that lost entries does not lead");
+    ASSERT(log.term_at(leader->first) == term || leader->first <= log.base());
+    ASSERT(log.last_term() == term);
+    ASSERT(!leader->quiet || commit == log.last());
+    for (const Progress& peer : leader->peers) {
+      check_peer(peer, log);
+    }
+  }
+  if (const auto* follower = std::get_if<Follower>(&role)) {
+    ASSERT(follower->matched <= log.last());
+    ASSERT(!follower->quiet || commit == log.last());
+  }
+  if (const auto* candidate = std::get_if<Candidate>(&role); candidate && candidate->real) {
+    ASSERT(vote == options.id, "a candidate votes for itself");
+  }
+}
+
+void Node::check_invariants() const { core_->check(); }
 
 }  // namespace quorate::raft

@@ -5,7 +5,7 @@
 // Time is data: every call that may act on time takes `now` (monotonic). deadline() says when
 // tick() has something to do, so that thousands of groups cost nothing while nothing is due.
 //
-// Invariants (describe.cc checks them after each step in tests and simulation):
+// Invariants (check_invariants() checks them after each step in tests and simulation):
 //   1. term never goes back; one vote a term.
 //   2. applied <= commit <= last; persisted <= last.
 //   3. a leader never changes or drops an entry of its own log.

@@ -133,7 +133,7 @@ struct Options {
   size_t inflight_bytes_max = limits::kInflightBytesMax;
   size_t inflight_messages_max = limits::kInflightMessagesMax;
   size_t uncommitted_bytes_max = limits::kUncommittedBytesMax;
-  size_t snapshot_chunk_bytes = limits::kSnapshotChunkBytes;  // at first; see snapshot.cc
+  size_t snapshot_chunk_bytes = limits::kSnapshotChunkBytes;  // at first; see node.cc
   // Entries kept in memory after they are durable and applied, for followers that lag a little.
   // Entries that every follower has may use a sixteenth of it.
   size_t cached_bytes_max = 4 * 1024 * 1024;

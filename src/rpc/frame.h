@@ -28,7 +28,7 @@ enum class ItemKind : uint8_t {
   kHeartbeat = 4,  // the sender lives (heartbeat.h); group 0
   kFounding = 5,   // whether the sender has seen its cluster live: boolean u8; group 0
   kRemoved = 6,    // the receiver was removed from the cluster, for good; empty; group 0
-  kState = 7,      // what the leader's machine is, for its followers (node/state_check.h)
+  kState = 7,      // what the leader's machine is, for its followers (node/group.h)
   kCache = 8,      // leases and invalidations of cached answers (coherence/messages.h); group 0
   kTiming = 9,     // measures the round trip, and follows a heartbeat (distances.h); group 0
 };

@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/limits.h"
-#include "node/heavy_commands.h"
+#include "node/pacer.h"
 #include "redis/command.h"
 #include "service/kv/commands.h"
 #include "service/kv/state.h"

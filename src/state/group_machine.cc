@@ -11,7 +11,7 @@
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "base/prng.h"
-#include "state/stand_in.h"
+#include "state/batch.h"
 
 namespace quorate::service {
 namespace {

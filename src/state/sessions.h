@@ -38,8 +38,10 @@
 #include <algorithm>
 #include <cstdint>
 #include <initializer_list>
+#include <map>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/status.h"
 #include "base/time.h"
@@ -61,6 +63,31 @@ namespace quorate::service {
 // applied. The time is in the last three bytes, which are zero in CommandKey::of(). A key that has
 // a longer time already keeps it.
 [[nodiscard]] CommandKey repeated(const CommandKey& key, Duration since);
+
+// The last answer in each slot. Every replica that applies a command has its answer, but they are
+// not part of the state: they are in no digest and no snapshot. Beyond limits::kSessionBytesMax the
+// older half is dropped.
+class SlotAnswers {
+ public:
+  void keep(SessionId session, const SlotUse& use, std::string_view answer);
+  void forget(SessionId session);
+  // Appends the answer, or returns false if it is not here.
+  [[nodiscard]] bool find(SessionId session, const SlotUse& use, std::string& answer) const;
+  [[nodiscard]] size_t bytes() const { return bytes_; }
+
+ private:
+  struct Kept {
+    uint64_t generation = 0;
+    uint64_t position = 0;  // written_, when it was kept
+    std::string answer;     // empty: there is none
+  };
+
+  void drop_older_half();
+
+  std::map<SessionId, std::vector<Kept>> sessions_;  // by slot
+  size_t bytes_ = 0;                                 // of the answers that are here
+  uint64_t written_ = 0;                             // of all answers so far
+};
 
 // The only command of ServiceId::kNode: removes the sessions and keyed answers that are due.
 struct ExpireSessions {

@@ -10,10 +10,6 @@
 #pragma once
 
 #include <cstdint>
-#include <map>
-#include <string>
-#include <string_view>
-#include <vector>
 
 #include "base/ids.h"
 
@@ -44,31 +40,6 @@ struct SlotUse {
   [[nodiscard]] constexpr uint64_t sequence() const {
     return (generation << kSlotBits | slot) << 1 | (is_repeat ? 1 : 0);
   }
-};
-
-// The last answer in each slot. Every replica that applies a command has its answer, but they are
-// not part of the state: they are in no digest and no snapshot. Beyond limits::kSessionBytesMax the
-// older half is dropped.
-class SlotAnswers {
- public:
-  void keep(SessionId session, const SlotUse& use, std::string_view answer);
-  void forget(SessionId session);
-  // Appends the answer, or returns false if it is not here.
-  [[nodiscard]] bool find(SessionId session, const SlotUse& use, std::string& answer) const;
-  [[nodiscard]] size_t bytes() const { return bytes_; }
-
- private:
-  struct Kept {
-    uint64_t generation = 0;
-    uint64_t position = 0;  // written_, when it was kept
-    std::string answer;     // empty: there is none
-  };
-
-  void drop_older_half();
-
-  std::map<SessionId, std::vector<Kept>> sessions_;  // by slot
-  size_t bytes_ = 0;                                 // of the answers that are here
-  uint64_t written_ = 0;                             // of all answers so far
 };
 
 }  // namespace quorate::service

@@ -2,11 +2,14 @@
 #include "wal/log.h"
 
 #include <algorithm>
+#include <limits>
 
 #include "base/assert.h"
 #include "base/crc.h"
 #include "base/limits.h"
+#include "base/mutant.h"
 #include "base/prng.h"
+#include "wal/persistent_read.h"
 
 namespace quorate::wal {
 namespace {
@@ -58,6 +61,62 @@ RecoveredGroup describe(const RebuiltGroup& group) {
   out.holes = group.log.holes();
   out.tail_suspect = group.tail_suspect();
   return out;
+}
+
+// The log has been still for this long: time to note what is durable.
+constexpr Duration kMarkAfter = Duration::millis(20);
+
+// A spare segment is written past the page cache, so a write of half a block would have to read the
+// other half first: what is left of the last block is written as the zeros that it may hold anyway.
+void pad(std::vector<std::string_view>& pieces, const Segment& segment, uint64_t end) {
+  constexpr size_t kBlock = env::File::kBlockBytes;
+  static constexpr char kZeros[kBlock] = {};
+  const uint64_t left = (kBlock - end % kBlock) % kBlock;
+  if (left > 0 && end + left <= segment.ahead) {
+    pieces.emplace_back(kZeros, left);
+  }
+}
+
+// Most items are shorter; a longer one is read again completely.
+constexpr size_t kItemGuessBytes = 512;
+// A read blocks the loop. A fast disk returns a megabyte within this time.
+constexpr Duration kReadTime = Duration::millis(2);
+
+size_t item_size(std::string_view bytes) {
+  return kItemPrefixBytes + (static_cast<uint8_t>(bytes[4]) |
+                             static_cast<size_t>(static_cast<uint8_t>(bytes[5])) << 8);
+}
+
+// The item at `at`, from one copy of the directory.
+Status read_item(env::File& file, uint64_t at, uint32_t seed, Item& item) {
+  const Status bad = {Code::kCorrupted, "an entry's place in the log cannot be read"};
+  std::string bytes(kItemGuessBytes, '\0');
+  const auto read = [&] { return file.read(at, bytes); };
+  auto got = read_persistently(read);
+  RETURN_IF_ERROR(got);
+  if (*got < kItemPrefixBytes) {
+    return bad;
+  }
+  if (const size_t size = item_size(bytes); size > *got) {
+    bytes.resize(size);
+    got = read_persistently(read);
+    RETURN_IF_ERROR(got);
+  }
+  bytes.resize(std::min(*got, bytes.size()));
+  return decode_item(bytes, seed, item) > 0 ? Status::success() : bad;
+}
+
+// Below this a copy is cheaper than a piece of its own in the write.
+constexpr size_t kSmallPayloadBytes = 2 * 1024;
+// Memory beyond this goes back once a batch has left most of it unused.
+constexpr size_t kKeptBytes = 1024 * 1024;
+
+void clear_and_trim(std::string& bytes) {
+  const bool is_used = bytes.size() > bytes.capacity() / 4;
+  bytes.clear();
+  if (bytes.capacity() > kKeptBytes && !is_used) {
+    bytes.shrink_to_fit();
+  }
 }
 
 }  // namespace
@@ -416,6 +475,655 @@ Stats Log::stats() const {
   Stats stats = stats_;
   stats.segments = segments_.size();
   return stats;
+}
+
+// ---- writing ------------------------------------------------------------------------------------
+
+// Writing batches. What is written when, and what counts as durable:
+//
+//   kAlways    each batch is synced by the write itself.
+//   kInterval  batches are only written; the timer asks for a synced one.
+//   kNever     batches are only written.
+//
+// Under all three a segment is synced before the next one is begun: the log never has a batch that
+// is durable behind one that may not be, but within its newest segment. After a while without a
+// flush an empty batch is written whose header says that the one before was durable; without it,
+// rot in the last batch could not be told from a torn write.
+
+bool Log::dirty() const { return !open_->batch.empty() || !sealed_.empty(); }
+
+void Log::flush(FlushDone done) {
+  const uint64_t number = open_->batch.empty() ? next_batch_ - 2 : open_->batch.number();
+  if (failed_.ok() && number > written_) {
+    waiting_.push_back({number, std::move(done)});
+    flush_through_ = std::max(flush_through_, number);
+    start_write();
+    return;
+  }
+  // Nothing to wait for, or no hope: answered from the loop all the same, never inside the call.
+  deferred_.push_back(std::move(done));
+  if (deferred_.size() == 1) {
+    timer_.defer([this, alive = std::weak_ptr<bool>(alive_)] {
+      if (!alive.expired()) {
+        call(std::exchange(deferred_, {}), failed_);
+      }
+    });
+  }
+}
+
+bool Log::wants_write() const {
+  const Batch& next = sealed_.empty() ? open_->batch : sealed_.front()->batch;
+  return next.number() <= flush_through_ || mark_due_ || sync_due_;
+}
+
+void Log::take_open_batch() {
+  open_ = idle_ != nullptr ? std::move(idle_) : std::make_unique<OpenBatch>(log_, next_batch_);
+  open_->batch.reset(log_, next_batch_++);
+  open_->oldest = oldest_;
+  open_->touched.clear();
+}
+
+void Log::start_write() {
+  if (flying_ != nullptr || !failed_.ok() || !wants_write()) {
+    return;
+  }
+  if (sealed_.empty()) {
+    tend();
+  }
+  auto pieces = launch();
+  if (!pieces.ok()) {
+    fail(pieces.status());
+    return;
+  }
+  const bool sync = sync_due_ || (options_.sync == SyncPolicy::kAlways && !flying_->batch.empty());
+  mark_due_ = sync_due_ = false;
+  const auto how = sync && !MUTANT(flush_answers_before_sync) ? env::Sync::kData : env::Sync::kNone;
+  Segment& segment = segments_.newest();
+  segment.file->write(segment.places.back().at, std::move(pieces).value(), how,
+                      [this, sync](Status status) { on_written(std::move(status), sync); });
+}
+
+// Takes the next batch, gives it its place, and closes it: the pieces to write there.
+Result<std::vector<std::string_view>> Log::launch() {
+  if (!sealed_.empty()) {
+    flying_ = std::move(sealed_.front());
+    sealed_.pop_front();
+  } else {
+    flying_ = std::move(open_);
+    take_open_batch();
+  }
+  const uint64_t bytes = flying_->batch.bytes();
+  RETURN_IF_ERROR(make_place(bytes));
+  Segment& segment = segments_.newest();
+  ASSERT(segment.first_batch + segment.places.size() == flying_->batch.number());
+  BatchHeader header;
+  header.log = log_;
+  header.durable = durable_;
+  header.segment = segment.number;
+  header.oldest = flying_->oldest;
+  header.ahead = segment.ahead;
+  header.depth = depth(*flying_);
+  auto pieces = flying_->batch.seal(header);
+  segment.places.push_back(
+      {static_cast<uint32_t>(segment.end), header.directory_bytes, header.payload_bytes});
+  segment.end += bytes;
+  pad(pieces, segment, segment.end);
+  for (PinnedGroup* group : flying_->touched) {
+    if (group != nullptr && group->pin == 0) {
+      pin(*group);
+    }
+  }
+  flying_->touched.clear();
+  recorded_durable_ = durable_;
+  flying_known_ = durable_oldest_;
+  last_write_ = clock_.now();
+  stats_.bytes += bytes;
+  return pieces;
+}
+
+// The number of batches from the oldest that is needed to this one, as its header says it.
+uint32_t Log::depth(const OpenBatch& batch) {
+  size_t i = 0;
+  while (segments_.at(i).number < batch.oldest) {
+    ++i;
+  }
+  const uint64_t needed = batch.batch.number() - segments_.at(i).first_batch + 1;
+  return needed <= std::numeric_limits<uint32_t>::max() ? static_cast<uint32_t>(needed) : 0;
+}
+
+// Returns a segment with room for this many bytes. A batch longer than a segment gets one of its
+// own size. A segment that grows as it is written is replaced by one that was filled in advance as
+// soon as there is one: syncing a growing file costs up to twice as much.
+Status Log::make_place(uint64_t bytes) {
+  Segment& segment = segments_.newest();
+  const bool fits = segment.end + bytes <= options_.segment_bytes;
+  const bool grows = segment.end + bytes > segment.ahead;
+  if (segment.end == 0 || (fits && !(grows && segments_.has_spare()))) {
+    return Status::success();
+  }
+  if (durable_ < written_) {
+    RETURN_IF_ERROR(segment.file->sync_now());
+    ++stats_.syncs;
+    durable_ = written_;
+    durable_oldest_ = written_oldest_;
+    segments_.free_before(written_known_);
+  }
+  const uint32_t next = segments_.newest().number + 1;
+  return segments_.begin(next, flying_->batch.number());
+}
+
+// The first batches of a process, blocking.
+Status Log::write_opening() {
+  do {
+    const auto pieces = launch();
+    RETURN_IF_ERROR(pieces);
+    std::string bytes;
+    for (const std::string_view piece : *pieces) {
+      bytes.append(piece);
+    }
+    Segment& segment = segments_.newest();
+    RETURN_IF_ERROR(segment.file->write_now(segment.places.back().at, bytes));
+    written_ = flying_->batch.number();
+    idle_ = std::move(flying_);
+  } while (dirty());
+  RETURN_IF_ERROR(segments_.newest().file->sync_now());
+  durable_ = written_;
+  return Status::success();
+}
+
+void Log::on_written(Status status, bool synced) {
+  if (!status.ok()) {
+    fail(std::move(status));
+    return;
+  }
+  written_ = flying_->batch.number();
+  written_oldest_ = flying_->oldest;
+  written_known_ = flying_known_;
+  if (synced) {
+    durable_ = written_;
+    durable_oldest_ = written_oldest_;
+    segments_.free_before(written_known_);
+    ++stats_.syncs;
+  }
+  if (!flying_->batch.empty()) {
+    ++stats_.flushes;
+  }
+  idle_ = std::move(flying_);
+  arm_timer();
+  finish_waiting();
+}
+
+void Log::finish_waiting() {
+  std::vector<FlushDone> done;
+  while (!waiting_.empty() && waiting_.front().number <= written_) {
+    done.push_back(std::move(waiting_.front().done));
+    waiting_.pop_front();
+  }
+  const std::weak_ptr<bool> alive = alive_;
+  call(std::move(done), Status::success());
+  if (!alive.expired()) {
+    start_write();
+  }
+}
+
+// After a failed write or sync the contents of the disk are unknown, and a second sync that
+// succeeds would prove nothing: the kernel has dropped the pages that it could not write.
+void Log::fail(Status status) {
+  failed_ = std::move(status);
+  std::vector<FlushDone> done;
+  for (Waiting& waiting : waiting_) {
+    done.push_back(std::move(waiting.done));
+  }
+  waiting_.clear();
+  for (FlushDone& each : done) {
+    deferred_.push_back(std::move(each));
+  }
+  timer_.defer([this, alive = std::weak_ptr<bool>(alive_)] {
+    if (!alive.expired()) {
+      call(std::exchange(deferred_, {}), failed_);
+    }
+  });
+}
+
+void Log::call(std::vector<FlushDone> callbacks, const Status& status) {
+  const Status answer = status;
+  const std::weak_ptr<bool> alive = alive_;
+  for (FlushDone& done : callbacks) {
+    done(answer);
+    if (alive.expired()) {
+      return;  // the owner gave the log up in its callback
+    }
+  }
+}
+
+void Log::arm_timer() {
+  const bool idle_mark = options_.sync == SyncPolicy::kAlways && recorded_durable_ < durable_;
+  const bool interval = options_.sync == SyncPolicy::kInterval && durable_ < written_;
+  if (timer_id_ != env::TimerId::kNone || !(idle_mark || interval)) {
+    return;
+  }
+  const Duration after = interval ? options_.sync_interval : kMarkAfter;
+  timer_id_ = timer_.start(clock_.now() + after, [this] { on_timer(); });
+}
+
+void Log::on_timer() {
+  timer_id_ = env::TimerId::kNone;
+  if (options_.sync == SyncPolicy::kInterval) {
+    sync_due_ = true;
+  } else if (flying_ == nullptr && clock_.now() >= last_write_ + kMarkAfter) {
+    mark_due_ = true;
+  } else {
+    arm_timer();
+  }
+  start_write();
+}
+
+// ---- reading ------------------------------------------------------------------------------------
+
+// Reading back: from the batches that are still in memory, or from the segments, with verification.
+
+Log::Where Log::where_is(uint64_t batch) {
+  Where where;
+  if (open_->batch.number() == batch) {
+    where.batch = &open_->batch;
+  } else if (flying_ != nullptr && flying_->batch.number() == batch) {
+    where.batch = &flying_->batch;
+  } else {
+    for (const auto& sealed : sealed_) {
+      where.batch = sealed->batch.number() == batch ? &sealed->batch : where.batch;
+    }
+  }
+  where.segment = where.batch == nullptr ? segments_.of_batch(batch) : nullptr;
+  return where;
+}
+
+Status Log::load_item(const Where& where, const Run& run, Item& item) {
+  const Status bad = {Code::kCorrupted, "an entry's place in the log cannot be read"};
+  if (where.batch != nullptr) {
+    return where.batch->read_item(run.item, item) > 0 ? Status::success() : bad;
+  }
+  if (where.segment == nullptr) {
+    return bad;
+  }
+  env::File& file = *where.segment->file;
+  const Place& place = where.segment->places[run.batch - where.segment->first_batch];
+  const uint32_t seed = seed_of(log_, run.batch);
+  const uint64_t first_copy = uint64_t{place.at} + kHeaderBytes + run.item;
+  const uint64_t other_copy = first_copy + place.directory_bytes + place.payload_bytes;
+  const Status first = read_item(file, first_copy, seed, item);
+  if (first.ok()) {
+    return first;
+  }
+  Status other = read_item(file, other_copy, seed, item);
+  return other.ok() || other.code() == Code::kUnavailable ? other : first;
+}
+
+// Payload bytes of a batch, as many of them as can be read; not verified.
+Result<Buffer> Log::load_payloads(const Where& where, uint64_t batch, uint32_t offset,
+                                  uint32_t bytes) {
+  std::string out(bytes, '\0');
+  if (bytes > 0) {
+    const Place& place = where.segment->places[batch - where.segment->first_batch];
+    const uint64_t at = uint64_t{place.at} + kHeaderBytes + place.directory_bytes + offset;
+    const auto got = read_persistently([&] { return where.segment->file->read(at, out); });
+    RETURN_IF_ERROR(got);
+    out.resize(*got);
+  }
+  return Buffer::take(std::move(out));
+}
+
+// Reads the records of `item` in the half-open `range`, with one read for all payloads. If the disk
+// refuses that, each is read alone, so that one bad sector costs only the entry in it.
+Status Log::load_records(const Where& where, uint64_t batch, const Item& item,
+                         std::pair<size_t, size_t> range, std::vector<Record>& out) {
+  const auto add = [&](size_t i, Buffer payload) {
+    const ItemRecord& record = item.records[i];
+    out.push_back({item.first + i, record.term, record.kind, record.at, std::move(payload)});
+  };
+  if (where.batch != nullptr) {
+    for (size_t i = range.first; i < range.second; ++i) {
+      add(i, where.batch->read_payload(item.records[i].offset, item.records[i].bytes));
+    }
+    return Status::success();
+  }
+  const ItemRecord& front = item.records[range.first];
+  const ItemRecord& back = item.records[range.second - 1];
+  const auto whole =
+      load_payloads(where, batch, front.offset, back.offset + back.bytes - front.offset);
+  for (size_t i = range.first; i < range.second; ++i) {
+    const ItemRecord& record = item.records[i];
+    const auto alone =
+        whole.ok() ? whole : load_payloads(where, batch, record.offset, record.bytes);
+    if (alone.status().code() == Code::kUnavailable) {
+      return alone.status();
+    }
+    const Buffer bytes = alone.ok() ? *alone : Buffer();
+    const size_t skip = whole.ok() ? record.offset - front.offset : 0;
+    if (skip + record.bytes > bytes.size() ||
+        crc32c(bytes.view().substr(skip, record.bytes)) != record.crc) {
+      return {Code::kCorrupted, "the payload of an entry fails its checksum"};
+    }
+    add(i, record.bytes == 0 ? Buffer() : bytes.slice(skip, record.bytes));
+  }
+  return Status::success();
+}
+
+Status Log::read_run(PinnedGroup& group, std::pair<Index, Index> range, size_t& bytes_left,
+                     std::vector<Record>& out) {
+  const Run run = group.log.runs()[group.log.run_of(range.first)];
+  if (run.hole()) {
+    return {Code::kCorrupted, "a hole in the log"};
+  }
+  const Where where = where_is(run.batch);
+  Item item;
+  Status status = load_item(where, run, item);
+  if (!status.ok()) {
+    return lose_entry(group, range.first, std::move(status));
+  }
+  ASSERT(item.group == group.log.group() && item.first <= range.first &&
+             range.first - item.first < item.records.size(),
+         "the index leads to another's entry");
+  const size_t begin = range.first - item.first;
+  const size_t end_max = std::min<size_t>(range.second - item.first + 1, item.records.size());
+  size_t end = begin;
+  while (end < end_max) {
+    const bool alone = out.empty() && end == begin;  // one at least, however large
+    if (!alone && item.records[end].bytes > bytes_left) {
+      break;
+    }
+    bytes_left -= std::min<size_t>(bytes_left, item.records[end].bytes);
+    ++end;
+  }
+  if (end == begin) {
+    bytes_left = 0;
+    return Status::success();
+  }
+  const size_t before = out.size();
+  status = load_records(where, run.batch, item, {begin, end}, out);
+  if (!status.ok()) {
+    return lose_entry(group, item.first + (begin + out.size() - before), std::move(status));
+  }
+  return status;
+}
+
+// An entry that cannot be read is a hole from now on, and the log records that. The exception is
+// one that the disk refuses while no other node has it, or while the owner does not know that yet:
+// the disk may read it later.
+Status Log::lose_entry(PinnedGroup& group, Index index, Status why) {
+  const auto is_alone = [&] {
+    return options_.is_alone != nullptr && options_.is_alone(group.log.group(), nullptr);
+  };
+  if (why.code() == Code::kUnavailable && (!begun_ || is_alone())) {
+    return why;
+  }
+  group.log.put(index, index, Run{});
+  if (failed_.ok()) {
+    restate(group);
+  }
+  return {Code::kCorrupted, why.message()};
+}
+
+Result<std::vector<Record>> Log::read(GroupId id, Index first, Index last, size_t bytes_max) {
+  PinnedGroup* group = find(id);
+  if (group == nullptr || first <= group->log.compacted()) {
+    return Status{Code::kNotFound, "the entry was compacted away"};
+  }
+  last = std::min(last, group->log.last());
+  if (first > last) {
+    return Status{Code::kInvalidArgument, "the entry is beyond the end of the log"};
+  }
+  std::vector<Record> records;
+  size_t bytes_left = bytes_max;
+  const Instant end = clock_.now() + kReadTime;
+  for (Index at = first; at <= last; at = first + records.size()) {
+    const Index run_end = group->log.end_of(group->log.run_of(at));
+    const Status status = read_run(*group, {at, std::min(last, run_end)}, bytes_left, records);
+    if (!status.ok()) {
+      if (records.empty()) {
+        return status;
+      }
+      break;  // what is before the damage is good
+    }
+    if (bytes_left == 0 || clock_.now() >= end) {
+      break;
+    }
+  }
+  return records;
+}
+
+// ---- upkeep -------------------------------------------------------------------------------------
+
+// Upkeep: which segments are still needed, and making the oldest ones needless.
+
+// Puts the group on the list of the oldest segment that it needs. What stands in a batch without a
+// place yet pins nothing; the group is pinned when the batch gets its place.
+void Log::pin(PinnedGroup& group) {
+  constexpr uint64_t kNone = std::numeric_limits<uint64_t>::max();
+  uint64_t by_entries = kNone;
+  for (const Run& run : group.log.runs()) {
+    if (!run.hole()) {
+      by_entries = std::min(by_entries, run.batch);
+    }
+  }
+  uint64_t by_state = group.state_batch == 0 ? kNone : group.state_batch;
+  if (group.bounds_batch != 0) {
+    by_state = std::min(by_state, group.bounds_batch);
+  }
+  Segment* segment = segments_.of_batch(std::min(by_entries, by_state));
+  const uint32_t number = segment == nullptr ? 0 : segment->number;
+  const bool entries = segment != nullptr && segments_.of_batch(by_entries) == segment;
+  if (number == group.pin && entries == group.by_entries) {
+    return;
+  }
+  unpin(group);
+  if (segment == nullptr) {
+    return;
+  }
+  group.pin = number;
+  group.by_entries = entries;
+  group.after = segment->pinned;
+  if (group.after != nullptr) {
+    group.after->before = &group;
+  }
+  segment->pinned = &group;
+  segment->pinned_by_entries += entries ? 1 : 0;
+}
+
+void Log::unpin(PinnedGroup& group) {
+  Segment* segment = segments_.of_number(group.pin);
+  if (segment == nullptr) {
+    return;
+  }
+  (group.before != nullptr ? group.before->after : segment->pinned) = group.after;
+  if (group.after != nullptr) {
+    group.after->before = group.before;
+  }
+  segment->pinned_by_entries -= group.by_entries ? 1 : 0;
+  group.before = group.after = nullptr;
+  group.pin = 0;
+  group.by_entries = false;
+}
+
+// Called before a batch is closed, so that what it adds needs no flush of its own.
+void Log::tend() {
+  uint64_t budget = limits::kWalUpkeepBytesMax;
+  for (size_t i = 0; i + 1 < segments_.size() && budget > 0; ++i) {
+    Segment& segment = segments_.at(i);
+    if (segment.number < oldest_) {
+      continue;  // waits for a durable batch to say so
+    }
+    if (!tend_oldest(segment, budget)) {
+      return;
+    }
+    // The batch that is open now is the last that holds anything this took.
+    open_->oldest = oldest_ = segment.number + 1;
+  }
+}
+
+// Groups are rewritten so that one that lags does not pin what the others have done with. Where all
+// segments are full of what is needed, moving it forward frees nothing and only makes more of them,
+// without end: the window is at least twice what the needed entries take.
+uint64_t Log::window() {
+  if (window_of_ != segments_.newest().number) {
+    window_of_ = segments_.newest().number;
+    uint64_t needed = 0;
+    for (const auto& group : groups_) {
+      needed += group == nullptr ? 0 : group->log.bytes();
+    }
+    window_ = std::max<uint64_t>(options_.rewrite_after_segments,
+                                 2 * needed / options_.segment_bytes + 2);
+  }
+  return window_;
+}
+
+// True if no group needs the segment any more.
+bool Log::tend_oldest(Segment& segment, uint64_t& budget) {
+  const bool far_back = segments_.newest().number - segment.number >= window();
+  while (segment.pinned != nullptr) {
+    if (budget == 0 || (segment.pinned_by_entries > 0 && !far_back)) {
+      return false;
+    }
+    PinnedGroup& group = *segment.pinned;
+    pin(group);
+    if (group.pin != segment.number) {
+      budget -= std::min<uint64_t>(budget, 16);  // only looked at
+      continue;
+    }
+    if (group.by_entries) {
+      if (far_back && !rewrite(group, segment, budget)) {
+        return false;
+      }
+      continue;
+    }
+    const uint64_t before = open_->batch.bytes();
+    restate(group);
+    const uint64_t now = open_->batch.bytes();
+    budget -= std::min(budget, now > before ? now - before : kItemFixedBytesMax);
+    pin(group);
+  }
+  return true;
+}
+
+// Copies the group's entries of this segment into the open batch, within the budget. False if some
+// are left. An entry that cannot be read becomes a hole, which needs no segment.
+bool Log::rewrite(PinnedGroup& group, Segment& segment, uint64_t& budget) {
+  if (group.stuck) {
+    return false;  // until a snapshot replaces the entry: each attempt may block for long
+  }
+  const auto in_segment = [&](const Run& run) {
+    return !run.hole() && segments_.of_batch(run.batch) == &segment;
+  };
+  while (budget > 0) {
+    const auto& runs = group.log.runs();
+    const auto run = std::find_if(runs.begin(), runs.end(), in_segment);
+    if (run == runs.end()) {
+      pin(group);
+      return true;
+    }
+    const Index last = group.log.end_of(static_cast<size_t>(run - runs.begin()));
+    size_t bytes_left = std::max<uint64_t>(budget, 1);
+    std::vector<Record> records;
+    // A failure has usually made a hole of the entry; those before it are in `records`.
+    const Status status = read_run(group, {run->first, last}, bytes_left, records);
+    if (records.empty()) {
+      if (status.code() == Code::kUnavailable) {
+        group.stuck = true;
+        return false;
+      }
+      continue;
+    }
+    append_records(group, ItemKind::kPut, records);
+    uint64_t bytes = 0;
+    for (const Record& record : records) {
+      bytes += record.payload.size() + 2 * kItemRecordBytesMax;
+    }
+    stats_.rewritten_bytes += bytes;
+    budget -= std::min(budget, bytes);
+  }
+  return false;
+}
+
+// ---- the batch that is being collected ----------------------------------------------------------
+
+void Batch::reset(uint64_t log, uint64_t number) {
+  number_ = number;
+  seed_ = seed_of(log, number);
+  items_ = 0;
+  payload_bytes_ = 0;
+  clear_and_trim(directory_);
+  clear_and_trim(small_);
+  pieces_.clear();
+}
+
+uint32_t Batch::add_payload(const Buffer& payload) {
+  const auto offset = static_cast<uint32_t>(payload_bytes_);
+  const auto bytes = static_cast<uint32_t>(payload.size());
+  ASSERT(payload_bytes_ + bytes <= UINT32_MAX, "a batch is cut long before");
+  payload_bytes_ += bytes;
+  if (bytes > kSmallPayloadBytes) {
+    pieces_.push_back({offset, bytes, 0, payload});
+    return offset;
+  }
+  if (bytes > 0) {
+    if (pieces_.empty() || !pieces_.back().buffer.empty()) {
+      pieces_.push_back({offset, 0, small_.size(), Buffer()});
+    }
+    pieces_.back().bytes += bytes;
+    small_.append(payload.view());
+  }
+  return offset;
+}
+
+uint32_t Batch::add_item(const Item& item) {
+  const auto offset = static_cast<uint32_t>(directory_.size());
+  encode_item(item, seed_, directory_);
+  ++items_;
+  return offset;
+}
+
+std::vector<std::string_view> Batch::seal(BatchHeader& header) {
+  header.number = number_;
+  header.directory_bytes = static_cast<uint32_t>(directory_.size());
+  header.payload_bytes = static_cast<uint32_t>(payload_bytes_);
+  header.items = items_;
+  head_ = encode_header(header, Edge::kHead);
+  tail_ = encode_header(header, Edge::kTail);
+  std::vector<std::string_view> bytes;
+  bytes.reserve(pieces_.size() + 4);
+  bytes.emplace_back(head_);
+  if (!directory_.empty()) {
+    bytes.emplace_back(directory_);
+  }
+  for (const Piece& piece : pieces_) {
+    bytes.push_back(piece.buffer.empty()
+                        ? std::string_view(small_).substr(piece.small_at, piece.bytes)
+                        : piece.buffer.view());
+  }
+  if (!directory_.empty()) {
+    bytes.emplace_back(directory_);
+  }
+  bytes.emplace_back(tail_);
+  return bytes;
+}
+
+size_t Batch::read_item(uint32_t offset, Item& item) const {
+  return decode_item(std::string_view(directory_).substr(offset), seed_, item);
+}
+
+Buffer Batch::read_payload(uint32_t offset, uint32_t bytes) const {
+  if (bytes == 0) {
+    return {};
+  }
+  auto piece = std::upper_bound(pieces_.begin(), pieces_.end(), offset,
+                                [](uint32_t at, const Piece& p) { return at < p.offset; });
+  ASSERT(piece != pieces_.begin());
+  --piece;
+  const size_t skip = offset - piece->offset;
+  ASSERT(skip + bytes <= piece->bytes, "a payload lies within one piece");
+  if (!piece->buffer.empty()) {
+    return piece->buffer.slice(skip, bytes);
+  }
+  return Buffer::copy(std::string_view(small_).substr(piece->small_at + skip, bytes));
 }
 
 }  // namespace quorate::wal

@@ -7,7 +7,7 @@
 //
 // A group pins the segments with the entries that it has not compacted, the newest item with its
 // state and the newest item with its bounds. Each group is on the list of the oldest segment that
-// it needs. A pin may be too old, but never too new; upkeep.cc makes it exact when it matters. If
+// it needs. A pin may be too old, but never too new; upkeep makes it exact when it matters. If
 // the oldest segment only holds the state of idle groups, that state is repeated in the next
 // batches, a few groups at a time; if an entry is too many segments back, it is rewritten into the
 // newest one. A segment is freed once a durable batch says that it is not needed.
@@ -15,18 +15,71 @@
 // Everything runs on the shard's loop.
 #pragma once
 
+#include <cstdint>
 #include <deque>
 #include <memory>
 #include <string>
+#include <string_view>
 #include <vector>
 
-#include "wal/batch.h"
+#include "base/bytes.h"
+#include "wal/format.h"
 #include "wal/group_log.h"
 #include "wal/recovery.h"
 #include "wal/segments.h"
 #include "wal/wal.h"
 
 namespace quorate::wal {
+
+// Batch: the items that were appended since the last flush, in their format on disk, collected
+// without a copy of any large payload.
+//
+// Small payloads are gathered in one string; a large one stays in its Buffer, which the batch keeps
+// alive until its write is done. Meanwhile reads are answered from here.
+class Batch {
+ public:
+  Batch(uint64_t log, uint64_t number) { reset(log, number); }
+  // Empties the batch and gives it a new number. Memory of ordinary size is kept for the next use.
+  void reset(uint64_t log, uint64_t number);
+
+  // Returns the payload's offset among the payloads. The offsets of an item follow each other.
+  uint32_t add_payload(const Buffer& payload);
+  // Returns the item's offset in the directory.
+  uint32_t add_item(const Item& item);
+
+  // Fills in the header and returns both copies of it and the pieces between them; valid until
+  // reset().
+  [[nodiscard]] std::vector<std::string_view> seal(BatchHeader& header);
+
+  [[nodiscard]] size_t read_item(uint32_t offset, Item& item) const;
+  [[nodiscard]] Buffer read_payload(uint32_t offset, uint32_t bytes) const;
+
+  [[nodiscard]] uint64_t number() const { return number_; }
+  [[nodiscard]] bool empty() const { return items_ == 0; }
+  [[nodiscard]] uint32_t items() const { return items_; }
+  // The size on disk, headers included.
+  [[nodiscard]] uint64_t bytes() const {
+    return 2 * (kHeaderBytes + directory_.size()) + payload_bytes_;
+  }
+
+ private:
+  struct Piece {
+    uint32_t offset;  // among the payloads
+    uint32_t bytes;
+    size_t small_at;  // in small_, if the buffer is empty
+    Buffer buffer;
+  };
+
+  uint64_t number_ = 0;
+  uint32_t seed_ = 0;
+  uint32_t items_ = 0;
+  uint64_t payload_bytes_ = 0;
+  std::string directory_;
+  std::string small_;
+  std::vector<Piece> pieces_;
+  std::string head_;
+  std::string tail_;
+};
 
 struct PinnedGroup {
   explicit PinnedGroup(GroupLog entries) : log(std::move(entries)) {}
@@ -98,7 +151,7 @@ class Log final : public Wal {
   size_t append_into_holes(PinnedGroup& group, std::span<const Record> records);
   void restate(PinnedGroup& group);
 
-  // flush.cc: writing.
+  // Writing.
   void start_write();
   [[nodiscard]] bool wants_write() const;
   [[nodiscard]] Status make_place(uint64_t bytes);
@@ -112,7 +165,7 @@ class Log final : public Wal {
   void arm_timer();
   void on_timer();
 
-  // read.cc: reading back.
+  // Reading back.
   [[nodiscard]] Where where_is(uint64_t batch);
   [[nodiscard]] Status load_item(const Where& where, const Run& run, Item& item);
   [[nodiscard]] Result<Buffer> load_payloads(const Where& where, uint64_t batch, uint32_t offset,
@@ -123,7 +176,7 @@ class Log final : public Wal {
                                 size_t& bytes_left, std::vector<Record>& out);
   [[nodiscard]] Status lose_entry(PinnedGroup& group, Index index, Status why);
 
-  // upkeep.cc: pins, repeating state, rewriting entries.
+  // Upkeep: pins, repeating state, rewriting entries.
   void pin(PinnedGroup& group);
   void unpin(PinnedGroup& group);
   void tend();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/slices.h"
+#include "node/group_state.h"
 
 #include <utility>
 
