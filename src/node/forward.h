@@ -24,11 +24,11 @@
 // line. Once a later command has left the node, they may not return any more.
 //
 // If the link broke after a command was sent, the command may have been carried out. Without a
-// session it then ends as kUnknownOutcome. With a session it is sent again, since the group answers
-// a repeat from its table. A key does the same, and says in the repeat how old the command may be.
-// From then on, a refusal only says that the repeat did nothing, so the caller gets
-// kUnknownOutcome. The caller gets the refusal itself if the command was never in
-// doubt. Commands in the session of a node are repeated only by that node (repeater.h).
+// key it then ends as kUnknownOutcome. With a key it is sent again, since the group answers a
+// repeat from its table; the repeat says how old the command may be. From then on, a refusal only
+// says that the repeat did nothing, so the caller gets kUnknownOutcome. The caller gets the refusal
+// itself if the command was never in doubt. Commands in the session of a node are repeated only by
+// that node (repeater.h).
 #pragma once
 
 #include <cstdint>
@@ -54,11 +54,10 @@ enum class ForwardKind : uint8_t {
   kCommand = 1,
   kQuery = 2,
   kHeartbeat = 3,
-  kFetch =
-      5,  // a linearizable query whose answer the sender may keep: it is behind a coherence::Fill
-  kLook = 6,    // the same of a value that lives in the leader's memory (coherence/home_request.h)
+  kFetch = 5,   // a linearizable query whose answer the sender may cache (cache_gate.h)
+  kLook = 6,    // the same of a value that lives in the leader's memory (home_calls.h)
   kChange = 7,  // of such a value
-  kNotice = 8,  // the group has applied an entry (notices.h); for a node, and never repeated
+  kNotice = 8,  // the group has applied an entry (requests.h); for a node, and never repeated
 };
 
 // A request on its way. It owns its bytes, because it may have to be sent again.

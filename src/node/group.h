@@ -11,26 +11,105 @@
 // query, so work() keeps its own state consistent before each callback.
 #pragma once
 
+#include <cstdint>
 #include <memory>
 #include <optional>
 #include <span>
 #include <string>
+#include <string_view>
+#include <vector>
 
+#include "base/function.h"
 #include "base/ids.h"
 #include "base/status.h"
 #include "node/cache_gate.h"
 #include "node/expiry.h"
 #include "node/group_log.h"
 #include "node/group_state.h"
-#include "node/handover.h"
 #include "node/queries.h"
 #include "node/snapshots.h"
-#include "node/state_check.h"
 #include "node/ticks.h"
-#include "node/views.h"
 #include "node/writes.h"
+#include "raft/node.h"
+#include "raft/types.h"
 
 namespace quorate::node {
+
+// Views: what a node tells of itself, as plain values, for status pages, metrics and checkers.
+
+struct GroupView {
+  GroupId group;
+  raft::Role role = raft::Role::kFollower;
+  Term term;
+  NodeId leader;
+  Index commit;
+  Index applied;
+  Index last;
+  Index first;
+  uint64_t digest = 0;  // zero during a long command or a trial
+  bool quiet = false;
+  bool holes = false;
+  bool halted = false;  // see GroupState::is_halted()
+  size_t pending = 0;
+  size_t machine_bytes = 0;
+  raft::Config config;
+  Index config_index;
+  std::vector<raft::PeerView> peers;  // on the leader only
+};
+
+// StateCheck: followers compare their state with their leader's, about once a second.
+//
+// Equal logs give equal machines, so this finds nothing in a healthy cluster. It is there for disks
+// that were taken back to an older copy. A group that has forgotten entries may elect a leader in a
+// term that it has had before. Its new entries then carry the same index and term as the lost ones,
+// which Raft takes for the same entries. Only their effect tells them apart.
+//
+// A replica that was unequal from its start has such a log, and is replaced. One that was equal and
+// is not any more was changed by a fault in memory or in the program, and nobody knows which of the
+// two states is right: that is only reported.
+//
+//   mark = term varint, last index varint, applied index varint, digest u64
+
+// The leader's machine at the index `applied`; its log reaches `last`.
+struct StateMark {
+  Term term;
+  Index last;
+  Index applied;
+  uint64_t digest = 0;
+};
+
+[[nodiscard]] std::string encode(const StateMark& mark);
+[[nodiscard]] bool decode(std::string_view bytes, StateMark& mark);
+
+class StateCheck {
+ public:
+  enum class Verdict : uint8_t { kEqual, kOtherHistory, kFault };
+
+  // `recovered`: committed when the replica was made. Every later leader has at least that.
+  explicit StateCheck(Index recovered) : recovered_(recovered) {}
+
+  // ---- leader -----------------------------------------------------------------------------------
+  // Whether the followers are to be sent a mark now.
+  [[nodiscard]] bool is_due(Index applied);
+  // A follower may have restarted, so it gets the next few marks even if nothing changes.
+  void repeat() { repeats_ = kRepeats; }
+
+  // ---- follower ---------------------------------------------------------------------------------
+  // False if the leader's log ends before what is committed here.
+  [[nodiscard]] bool expect(const StateMark& mark);
+  [[nodiscard]] bool waits_for(Index applied) const { return expected_.applied == applied; }
+  // Before: waits_for() the index of this digest.
+  [[nodiscard]] Verdict judge(uint64_t digest);
+
+ private:
+  static constexpr int kRepeats = 5;
+
+  const Index recovered_;
+  Index told_;
+  int repeats_ = kRepeats;
+  StateMark expected_;  // applied zero: nothing
+  bool was_equal_ = false;
+};
 
 // The initial state of a replica: its recovered log, and the machine at the log's snapshot.
 struct ReplicaState {
@@ -41,7 +120,30 @@ struct ReplicaState {
 
 class Group final : public Ticked, private SnapshotInstaller::Owner {
  public:
-  Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaState state, Shell& shell);
+  // Receives the events that concern more than this group.
+  class Owner {
+   public:
+    // The role, leader, term or configuration of the group has changed.
+    virtual void on_group_changed(Group& group) = 0;
+    // The group's leader lacks entries that are committed here.
+    virtual void on_diverged(Group& group) = 0;
+    virtual void on_halted(GroupId id, const std::string& why) = 0;
+
+   protected:
+    ~Owner() = default;
+  };
+  // The constructor hands these out to the parts of the group, each of which keeps only its own.
+  struct Wiring {
+    Owner& owner;
+    GroupLog::Parts log;
+    Turns& turns;
+    const Peers& peers;
+    Requests& requests;
+    UniqueFunction<std::unique_ptr<CacheGate>(Group&)> make_gate;
+  };
+
+  Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaState state,
+        Wiring wiring);
   ~Group() override;
 
   // ---- inputs -----------------------------------------------------------------------------------
@@ -96,7 +198,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   [[nodiscard]] GroupLog& log() { return log_; }
   [[nodiscard]] Writes& writes() { return writes_; }
   [[nodiscard]] Queries& queries() { return queries_; }
-  [[nodiscard]] CacheGate& cache_gate() { return gate_; }
+  [[nodiscard]] CacheGate& cache_gate() { return *gate_; }
   [[nodiscard]] const GroupState& state() const { return state_; }
   [[nodiscard]] GroupId id() const { return log_.id(); }
   [[nodiscard]] const raft::Node& raft() const { return log_.raft(); }
@@ -119,20 +221,23 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
     return writes_.pending() + queries_.pending() + expiry_.beats().size();
   }
 
-  Shell& shell_;
+  Context& context_;
+  Owner& owner_;
+  Turns& turns_;
+  Storage& storage_;
+  Requests& requests_;
   GroupLog log_;
   GroupState state_;
+  const std::unique_ptr<CacheGate> gate_;
   Expiry expiry_;
   Queries queries_;
   Writes writes_;
-  Handover handover_;
   StateCheck state_check_;
   uint64_t news_ = 0;        // of the machine, as the followers were told
   uint64_t fetch_hint_ = 0;  // of one step of fetch_ahead() for the next
   int settle_waits_ = 0;     // turns for which settle() has been put off
 
   // Few turns use the members from here on, so fetch_ahead() leaves them out.
-  CacheGate gate_;
   SnapshotTaker taker_;
   SnapshotSender sender_;
   SnapshotInstaller installer_;

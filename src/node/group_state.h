@@ -1,24 +1,93 @@
 // SPDX-License-Identifier: Apache-2.0
 // GroupState: the machine of one replica, how far it has applied the log, and who may look at it.
 //
-//   whole               there is a machine: this is no witness, not halted, not being rebuilt
+//   whole               there is a machine: it is neither halted nor being rebuilt
 //   between entries     it is exactly at applied(); otherwise it has a part of the next entry
 //   occupied            a command has paused, or a trial is open: no client may see it
 #pragma once
 
 #include <algorithm>
+#include <cstdint>
 #include <memory>
 #include <utility>
 
 #include "base/ids.h"
-#include "node/group_time.h"
-#include "node/shell.h"
-#include "node/slices.h"
+#include "base/mutant.h"
+#include "base/time.h"
+#include "env/steady_clock.h"
+#include "node/context.h"
+#include "node/fiber.h"
 #include "raft/types.h"
 #include "state/group_machine.h"
 #include "state/proposer.h"
 
 namespace quorate::node {
+
+// GroupTime: the time of one group, which continues when the leader changes.
+//
+// The stamps of a group never go back. If its newest stamp is ahead of this node's clock, because
+// the last leader's clock was ahead, the time must not stop until the clock gets there: keys would
+// outlive their TTL by as much. So it continues from the newest stamp, an eighth slower than the
+// clock, until the clock has caught up.
+class GroupTime {
+ public:
+  // An entry with this stamp is in the log. `now` is when this replica came to know it.
+  void learn(Stamp stamp, Instant now) {
+    if (stamp > least(now)) {
+      stamp_ = stamp;
+      since_ = now;
+    }
+  }
+  // Before: `clock` is this node's time at `now`.
+  [[nodiscard]] Stamp at(Stamp clock, Instant now) const { return std::max(clock, least(now)); }
+
+ private:
+  [[nodiscard]] Stamp least(Instant now) const {
+    if (now <= since_ || MUTANT(time_waits_for_the_clock)) {
+      return stamp_;
+    }
+    const Duration passed = now - since_;
+    return stamp_ + (passed - passed / env::SteadyClock::kSlewShare);
+  }
+
+  Stamp stamp_;
+  Instant since_;
+};
+
+// Slices: the time that a group's machine gets in one turn of the loop.
+//
+// Short commands run on the loop's stack, and the slice ends between two of them. A long command or
+// a trial runs on a fiber, and its breathe() returns to the loop when the slice is over. The next
+// slice continues it there. A group has at most one such piece of work at a time.
+class Slices final : public service::Pace, private service::Breath, private Fiber::Job {
+ public:
+  static constexpr Duration kLength = Duration::millis(3);
+
+  explicit Slices(Context& context) : context_(context) {}
+
+  void begin(Instant now) {
+    end_ = now + kLength;
+    breaths_ = 0;
+  }
+  bool may_go_on() override { return context_.clock.now() < end_; }
+  // Work that has paused ends its last slice, so that readers have a turn before the next pause.
+  bool carry_out(service::LongWork& work) override;
+  // Ends the work that has paused, if there is any: breathe() returns false until then.
+  void stop();
+
+  [[nodiscard]] bool is_paused() const { return fiber_ != nullptr; }
+
+ private:
+  void run() override { work_->run(this); }
+  bool breathe() override;
+
+  Context& context_;
+  Instant end_;
+  uint32_t breaths_ = 0;  // in this slice
+  bool is_stopping_ = false;
+  service::LongWork* work_ = nullptr;
+  std::unique_ptr<Fiber> fiber_;  // on which it runs
+};
 
 class GroupState {
  public:
@@ -30,11 +99,7 @@ class GroupState {
 
   GroupState(GroupId id, Context& context, std::unique_ptr<service::GroupMachine> machine,
              Position at)
-      : id_(id),
-        is_witness_(context.options.raft.witness),
-        context_(context),
-        machine_(std::move(machine)),
-        slices_(context) {
+      : id_(id), context_(context), machine_(std::move(machine)), slices_(context) {
     jump_to(at, context.clock.now());
   }
 
@@ -62,8 +127,6 @@ class GroupState {
   }
   // The time of the group continues from the newest stamp, which this replica has learned `now`.
   void learn_time(Instant now) { time_.learn(stamp_, now); }
-  // A witness applies nothing.
-  void skip_to(Index index) { applied_ = index; }
   // The machine was restored from a snapshot.
   void jump_to(Position at, Instant now) {
     applied_ = at.applied;
@@ -99,14 +162,13 @@ class GroupState {
   [[nodiscard]] service::Origin origin(Duration staleness = {}) const {
     return {id_, applied_, staleness, context_.options.id};
   }
-  [[nodiscard]] bool is_witness() const { return is_witness_; }
   // A committed entry or a snapshot is of a newer release, or does not decode. The replica applies
   // nothing more, serves nothing and does not lead, until its process restarts with a release that
   // knows the entry. It still votes and stores the log, so the group keeps its majority.
   [[nodiscard]] bool is_halted() const { return is_halted_; }
   // A snapshot is replacing the machine, which is incomplete meanwhile.
   [[nodiscard]] bool is_rebuilding() const { return is_rebuilding_; }
-  [[nodiscard]] bool is_whole() const { return !is_witness_ && !is_halted_ && !is_rebuilding_; }
+  [[nodiscard]] bool is_whole() const { return !is_halted_ && !is_rebuilding_; }
   [[nodiscard]] bool is_occupied() const { return slices_.is_paused(); }
   // Some commands of the next entry are applied already.
   [[nodiscard]] bool is_in_entry() const { return in_entry_ != 0; }
@@ -121,7 +183,6 @@ class GroupState {
 
  private:
   const GroupId id_;
-  const bool is_witness_;
   bool is_halted_ = false;
   bool is_rebuilding_ = false;
   uint32_t in_entry_ = 0;  // commands of the next entry that are applied already

@@ -7,29 +7,102 @@
 //   another node -----------/                  \--> any other request: Forwarder
 #pragma once
 
+#include <map>
 #include <memory>
+#include <set>
 #include <string>
 #include <string_view>
 #include <utility>
 #include <vector>
 
+#include "base/function.h"
+#include "base/ids.h"
+#include "node/context.h"
 #include "node/forward.h"
 #include "node/founding.h"
-#include "node/notices.h"
+#include "node/listeners.h"
 #include "node/pacer.h"
 #include "node/reads.h"
 #include "node/repeater.h"
-#include "node/shell.h"
 #include "rpc/calls.h"
 
 namespace quorate::node {
 
+// Notices: how a node learns that a group of which it has no replica has applied an entry.
+//
+// A query may ask for a notice (ReadMode::wants_notice). The node that serves it remembers the
+// sender, and sends one notice after the next entry of the group. The sender then notifies its
+// listeners, as if a replica of its own had applied that entry.
+//
+//   sender                                   holder of a replica
+//   expect(group)    ------- query ------->  promise(group, sender)
+//   take(group)      <------ notice -------  on_applied(group)
+//
+// The promise is made before the query is served, so no entry falls between the two. It lives in
+// memory, and is lost with its node. So a link that breaks counts as a notice for all groups.
+class Notices final : private service::AppliedListener {
+ public:
+  using Send = UniqueFunction<void(NodeId peer, GroupId group)>;
+
+  // `listeners` must not be notified after this object has ended.
+  Notices(Listeners& listeners, Send send) : listeners_(listeners), send_(std::move(send)) {}
+
+  void promise(GroupId group, NodeId peer) {
+    if (!std::exchange(is_listening_, true)) {
+      listeners_.add(*this);
+    }
+    promised_[group].insert(peer);
+  }
+
+  void expect(GroupId group) { expected_.insert(group); }
+  void take(GroupId group) {
+    if (expected_.contains(group)) {
+      listeners_.note_applied(group);
+    }
+  }
+  void on_link_down() {
+    for (const GroupId group : expected_) {
+      listeners_.note_applied(group);
+    }
+  }
+
+ private:
+  void on_applied(GroupId group) override {
+    if (const auto due = promised_.extract(group); !due.empty()) {
+      for (const NodeId peer : due.mapped()) {
+        send_(peer, group);
+      }
+    }
+  }
+
+  Listeners& listeners_;
+  Send send_;
+  std::map<GroupId, std::set<NodeId>> promised_;
+  // A group stays in this set: several queries, and so several notices, may be under way.
+  std::set<GroupId> expected_;
+  bool is_listening_ = false;
+};
+
 class Group;
+class Lanes;
+class Peers;
+class Replicas;
+class Turns;
 
 class Requests final : private ForwardRoutes, private Pacer::Host {
  public:
-  Requests(const World& world, Shell& shell, const Founding& founding, Listeners& listeners,
-           uint64_t incarnation);
+  struct Parts {
+    Replicas& replicas;
+    Peers& peers;
+    Turns& turns;
+    const Founding& founding;
+    const Status& failure;  // of the node's storage; no replica serves once it is set
+    // These two are only passed on to the parts that send calls and notifications.
+    Lanes& lanes;
+    Listeners& listeners;
+  };
+
+  Requests(const World& world, Context& context, const Parts& parts, uint64_t incarnation);
 
   // ---- from the clients of this node; see service::Proposer -------------------------------------
   void propose(const service::Command& command, service::Done&& done);
@@ -40,8 +113,8 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
                                              service::ReadMode mode);
 
   // ---- from its groups --------------------------------------------------------------------------
-  // Proposes a command that nobody waits for. Before: this node leads its group.
-  void propose_here(const service::Command& command, Instant deadline);
+  // The term in which this node leads the group; none if it does not.
+  [[nodiscard]] Term term_led(GroupId id) const;
   // Forwards a command to the group's leader. This node accepted it while it led the group, and it
   // is in no log or will never be committed. `first`: it goes before those that came back already.
   struct TakenBack {
@@ -79,8 +152,8 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
     repeater_.leader_changed();
   }
   void tick() {
-    forwarder_.tick(shell_.now);
-    repeater_.tick(shell_.now);
+    forwarder_.tick(context_.now);
+    repeater_.tick(context_.now);
   }
   // Ends the requests that wait for a leader.
   void refuse_waiting(const Status& status) {
@@ -101,7 +174,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   [[nodiscard]] std::vector<NodeId> holders_of(GroupId id) override;
   [[nodiscard]] NodeId nearer_holder_of(GroupId id) override;
   void call(NodeId target, std::string request, Duration timeout, Told done) override;
-  [[nodiscard]] Instant now() const override { return shell_.clock.now(); }
+  [[nodiscard]] Instant now() const override { return context_.clock.now(); }
 
   // Pacer::Host
   [[nodiscard]] bool leads(GroupId id) const override;
@@ -114,13 +187,15 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   void on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer);
   void forward(std::unique_ptr<Forwarded> command);
   void send_notice(NodeId peer, GroupId id);
-  // Like serve_here(), for a value that lives in this node's memory.
-  [[nodiscard]] bool serve_at_home(Forwarded& request);
   // The mode in which the replica here serves a read: see Options::minority_reads.
   [[nodiscard]] service::ReadMode mode_of(GroupId id, service::ServiceId service,
                                           service::ReadMode asked) const;
 
-  Shell& shell_;
+  Context& context_;
+  Replicas& replicas_;
+  Peers& peers_;
+  Turns& turns_;
+  const Status& failure_;
   const Founding& founding_;
   rpc::Calls calls_;
   Forwarder forwarder_;

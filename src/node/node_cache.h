@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: Apache-2.0
+// NodeCache: connects the cache protocol (caching.h) to a real node. It gives the protocol its
+// ports, and each group its CacheGate.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <utility>
+
+#include "base/ids.h"
+#include "base/time.h"
+#include "coherence/home_store.h"
+#include "node/cache_gate.h"
+#include "node/caching.h"
+#include "node/context.h"
+#include "node/home_calls.h"
+
+namespace quorate::node {
+
+// Handover: what happens to the cached values of a group that only this node has, before another
+// node becomes its leader: they are saved (service/cache/savings.h).
+//
+//   begin() --> nothing to save -----------------------------> the transfer begins
+//      \-----> writes are due at once, and the last wait --> tick(): all is saved --^
+//                                                       \--> the store does not take them: stay
+//
+// While the store does not take them, the group stays here, and is not asked again for a while.
+class Handover {
+ public:
+  static constexpr Duration kPatience = Duration::seconds(2);
+  // Writes to the cache may wait during a try.
+  static constexpr Duration kPause = Duration::seconds(30);
+
+  enum class Step : uint8_t { kReady, kSaving, kRefused };
+
+  // `heir` is to lead the group, which this node leads now.
+  [[nodiscard]] Step begin(coherence::HomeStore& store, GroupId group, NodeId heir, Instant now) {
+    if (store.unsaved(group) == 0) {
+      return Step::kReady;
+    }
+    if (is_saving()) {
+      return Step::kSaving;
+    }
+    if (now < again_) {
+      return Step::kRefused;
+    }
+    store.hand_over(group, true);
+    heir_ = heir;
+    until_ = now + kPatience;
+    return Step::kSaving;
+  }
+
+  // Returns the heir once everything is saved.
+  [[nodiscard]] NodeId tick(const coherence::HomeStore& store, GroupId group, Instant now) {
+    if (is_saving() && store.unsaved(group) == 0) {
+      return std::exchange(heir_, NodeId());
+    }
+    if (is_saving() && now >= until_) {
+      heir_ = NodeId();
+      again_ = now + kPause;
+    }
+    return {};
+  }
+
+  [[nodiscard]] bool is_saving() const { return !heir_.none(); }
+  // This node leads the group no more.
+  void end() { heir_ = NodeId(); }
+
+ private:
+  NodeId heir_;
+  Instant until_;
+  Instant again_;
+};
+
+class Group;
+class Lanes;
+class Replicas;
+class Requests;
+class Turns;
+
+class NodeCache final : private CachingPorts {
+ public:
+  struct Parts {
+    Replicas& replicas;
+    Requests& requests;
+    Lanes& lanes;
+    Turns& turns;
+    const Status& failure;  // of the node's storage
+  };
+
+  NodeCache(Context& context, const Parts& parts, service::Proposer& proposer,
+            const service::Registry& registry, uint64_t incarnation);
+
+  // `group` may still be under construction.
+  [[nodiscard]] std::unique_ptr<CacheGate> make_gate(Group& group);
+  [[nodiscard]] Caching& protocol() { return caching_; }
+
+ private:
+  bool is_certain(GroupId id) override;
+  void send(NodeId peer, const coherence::Message& message) override;
+  void fetch(const service::Query& query, service::Done done) override;
+  void change(const service::Query& request, service::Done done) override;
+  void go_on(GroupId id) override;
+  bool leads(GroupId id) const override;
+  bool knows_earlier_leaders(GroupId id) override;
+  bool may_be_kept(GroupId id) override;
+  coherence::Place place_of(GroupId id, uint32_t region) const override;
+  Instant now() const override { return context_.clock.now(); }
+  Stamp wall() const override { return context_.clock.wall(); }
+
+  Context& context_;
+  const Parts parts_;
+  Caching caching_;
+};
+
+}  // namespace quorate::node
