@@ -30,23 +30,14 @@ constexpr std::string_view kSeveralPartitions =
     "ERR this keyspace has several partitions, and a script only sees one of them";
 
 // The error as a status if it is one of Session::limit; otherwise ok. A command that refuses what
-// Redis accepts must begin its error with one of these words.
+// Redis accepts must use one of these codes. Other errors with the code EXISTS are conditions that
+// the client has asked for.
 Status limit_in(std::string_view error) {
-  const size_t end = error.find(' ');
-  for (const Code code : {Code::kTooLarge, Code::kQuotaExceeded, Code::kAlreadyExists}) {
-    if (end != error.npos && error.substr(0, end) == row_of(code).resp) {
-      return Status(code, std::string(error.substr(end + 1)));
-    }
-  }
-  return error == kEmptyKey || error == kSeveralPartitions
-             ? Status(Code::kInvalidArgument, std::string(error.substr(end + 1)))
-             : Status();
-}
-
-void check(const Status& status) {
-  if (!status.ok()) {
-    Call::fail(std::string(row_of(status.code()).resp) + " " + status.message());
-  }
+  const Status status = parse_error(error);
+  const bool is_limit = status.code() == Code::kTooLarge || status.code() == Code::kQuotaExceeded ||
+                        status.reason() == Reason::kNotUnique || error == kEmptyKey ||
+                        error == kSeveralPartitions;
+  return is_limit ? status : Status();
 }
 
 void add_effect(Session& session, Arguments arguments) {
@@ -67,13 +58,13 @@ void perform(Session& session, const Command& command, Arguments arguments, Repl
   Call call(session, command, arguments, reply);
   call.breathe(4);
   command.function(call);
-  check(session.limit);
+  Call::require_ok(session.limit);
   Call::require(!reply.is_full(), kReplyTooLarge);
   if (session.effects != nullptr && !is_tried && session.view.revision() != revision) {
     add_effect(session, arguments);
   }
   if (session.store != nullptr && command.may_change()) {
-    check(session.store->commit());
+    Call::require_ok(session.store->commit());
   }
 }
 
@@ -194,6 +185,40 @@ std::string_view fault_of_key(std::string_view key) {
                                              : "";
 }
 
+std::string error_text(const Status& status) {
+  switch (status.reason()) {
+    // Redis has words for these two, by which its clients know them.
+    case Reason::kWrongType: return std::string(kWrongType);
+    case Reason::kShortOfMemory: return "OOM " + status.message();
+    default: break;
+  }
+  std::string text = std::string(row_of(status.code()).resp) + " " + status.message();
+  if (status.reason() != Reason::kNone) {
+    text.append(" [").append(row_of(status.reason()).name).append("]");
+  }
+  return text;
+}
+
+Status parse_error(std::string_view text) {
+  if (text == kWrongType) {
+    return Status(Reason::kWrongType);
+  }
+  const std::string_view word = text.substr(0, text.find(' '));
+  const auto codes = code_table().subspan(1);  // without kOk
+  const auto row = std::ranges::find(codes, word, &CodeRow::resp);
+  if (row == codes.end() || word.size() == text.size()) {
+    return Status(Code::kInvalidArgument, std::string(text));
+  }
+  const std::string_view message = text.substr(word.size() + 1);
+  if (const size_t open = message.rfind(" ["); open != message.npos && message.ends_with(']')) {
+    const Reason reason = reason_named(message.substr(open + 2, message.size() - open - 3));
+    if (row_of(reason).code == row->code) {
+      return Status(row->code, std::string(message.substr(0, open)), reason);
+    }
+  }
+  return Status(row->code, std::string(message));
+}
+
 int64_t Call::integer(size_t at, std::string_view error) const {
   int64_t value = 0;
   require(service::parse_whole((*this)[at], value), error);
@@ -201,6 +226,12 @@ int64_t Call::integer(size_t at, std::string_view error) const {
 }
 
 void Call::fail(std::string_view error) { throw Ending{Outcome::kDone, std::string(error)}; }
+
+void Call::require_ok(const Status& status) {
+  if (!status.ok()) {
+    fail(error_text(status));
+  }
+}
 
 void Call::require_string_size(uint64_t bytes) {
   constexpr uint64_t kRedisBytesMax = 512 * 1024 * 1024;
@@ -262,7 +293,7 @@ void Call::put(Address at, const Key& key) {
     return;
   }
   const bool is_new = session.view.has_listeners() && !find(at).found;
-  check(store().put(at, key));
+  require_ok(store().put(at, key));
   if (is_new) {
     notify(Event::kNew, "new", at);
   }

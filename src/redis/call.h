@@ -112,6 +112,10 @@ enum class Outcome : uint8_t {
 void help(Call& call, std::string_view name, std::span<const Command> subcommands);
 // The error in a key's name, or nothing.
 [[nodiscard]] std::string_view fault_of_key(std::string_view key);
+// "CODE message", and " [reason]" if the failure has one for which Redis has no word.
+[[nodiscard]] std::string error_text(const Status& status);
+// The inverse of error_text(). A code that is unknown becomes kInvalidArgument.
+[[nodiscard]] Status parse_error(std::string_view text);
 
 // The classes of keyspace notifications, by their letters in notify-keyspace-events.
 enum class Event : char {
@@ -157,6 +161,7 @@ class Call {
       fail(error);
     }
   }
+  static void require_ok(const Status& status);
   static void require_string_size(uint64_t bytes);
   // Ends the command like one inside it, whose outcome was not kDone.
   [[noreturn]] static void end_like(Outcome outcome);

@@ -22,7 +22,7 @@ class Directory {
          {string_commands(), key_commands(), bit_commands(), hyperloglog_commands(),
           hash_commands(), set_commands(), sort_commands(), list_commands(), sorted_set_commands(),
           geo_commands(), stream_commands(), script_commands(), message_commands(),
-          server_commands()}) {
+          server_commands(), versioned_commands()}) {
       for (const Command& command : family) {
         const size_t slot = slot_of(command.name);
         ASSERT(slots_[slot] == nullptr, "two commands have one name");

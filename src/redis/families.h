@@ -10,6 +10,7 @@ namespace quorate::redis {
 
 [[nodiscard]] std::span<const Command> string_commands();
 [[nodiscard]] std::span<const Command> key_commands();
+[[nodiscard]] std::span<const Command> versioned_commands();
 [[nodiscard]] std::span<const Command> bit_commands();
 [[nodiscard]] std::span<const Command> hyperloglog_commands();
 [[nodiscard]] std::span<const Command> hash_commands();

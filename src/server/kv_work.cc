@@ -42,13 +42,23 @@ bool may_copy_strings(const redis::Command& command, redis::Arguments words) {
   if (is_among(command.group, {"list", "hash", "set", "sorted-set", "stream", "geo", "pubsub"})) {
     return false;
   }
-  if (command.name == "set") {
-    return std::any_of(words.begin() + 3, words.end(),
-                       [](std::string_view word) { return is_word(word, "get"); });
+  const auto has_option = [words](size_t first, std::string_view option) {
+    return std::ranges::any_of(words.subspan(first),
+                               [option](std::string_view word) { return is_word(word, option); });
+  };
+  if (is_among(command.name, {"set", "kv.put", "_kv.put"})) {
+    return has_option(3, "get");
+  }
+  if (is_among(command.name, {"kv.del", "_kv.del"})) {
+    return has_option(2, "get");
+  }
+  if (is_among(command.name, {"kv.get", "_kv.get"})) {
+    return !has_option(2, "novalue");
   }
   return command.may_change()
-             ? !is_among(command.name, {"incr", "incrby", "setex", "mset", "del", "unlink"})
-             : is_among(command.name, {"get", "mget", "getrange", "substr", "dump"});
+             ? !is_among(command.name, {"incr", "incrby", "setex", "mset", "del", "unlink",
+                                        "kv.incr", "_kv.incr", "kv.mput", "kv.mdel"})
+             : is_among(command.name, {"get", "mget", "getrange", "substr", "dump", "kv.mget"});
 }
 
 // The bytes that such a command copies of a string of this size.
@@ -62,9 +72,9 @@ uint64_t copied_of(uint64_t size, const redis::Command& command, redis::Argument
     return position(2) == UINT64_MAX ? size : end - std::min(end, position(2));
   }
   // These fill a string with zeros up to their offset.
-  const uint64_t filled = command.name == "setrange" ? position(2)
-                          : command.name == "setbit" ? position(2) / 8
-                                                     : 0;
+  const uint64_t filled = is_among(command.name, {"setrange", "_kv.setrange"}) ? position(2)
+                          : command.name == "setbit"                           ? position(2) / 8
+                                                                               : 0;
   return filled <= limits::kValueBytesMax ? std::max(size, filled) : 0;
 }
 
@@ -95,56 +105,6 @@ uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
 }
 
 // ---- verbs --------------------------------------------------------------------------------------
-
-class Copied {
- public:
-  Copied(const kv::State& state, Stamp now) : state_(state), now_(now) {}
-
-  void operator()(const kv::Append& command) { grow(command); }
-  void operator()(const kv::SetRange& command) { grow(command, command.offset); }
-  void operator()(const kv::Touch& command) { copy(command); }
-  void operator()(const kv::Get& command) {  // in a transaction, whose answer has the value
-    if (command.with_value) {
-      copy(command);
-    }
-  }
-  void operator()(const kv::Txn& command) {
-    for (const auto* const ops : {&command.then, &command.otherwise}) {
-      for (const kv::Txn::Op& op : *ops) {
-        std::visit(*this, op);
-      }
-    }
-  }
-  void operator()(const kv::Fenced& command) { std::visit(*this, command.op); }
-  void operator()(const kv::Run& command) { bytes_ += copied_in(command, state_, now_); }
-  template <class Other>
-  void operator()(const Other&) {
-    grown_ = {};
-  }
-
-  [[nodiscard]] uint64_t bytes() const { return bytes_; }
-
- private:
-  template <class Single>
-  void copy(const Single& command, uint64_t least = 0) {
-    const kv::Get query{.keyspace = command.keyspace, .key = command.key, .with_value = false};
-    bytes_ += std::max(least, string_bytes(state_.get_more(query, now_)));
-    grown_ = {};
-  }
-  // Adjacent ones on one key are one change.
-  template <class Single>
-  void grow(const Single& command, uint64_t least = 0) {
-    if (grown_ != command.key) {
-      copy(command, std::min<uint64_t>(least, limits::kValueBytesMax));
-      grown_ = command.key;
-    }
-  }
-
-  const kv::State& state_;
-  const Stamp now_;
-  uint64_t bytes_ = 0;
-  std::string_view grown_;
-};
 
 // The size of the values in the answer to a query. Where a page ends is decided here as there.
 class Read {
@@ -211,9 +171,7 @@ class Read {
 
 // False for a Put, which clients send most often.
 bool may_copy(std::string_view command) {
-  return !command.empty() &&
-         (is<kv::Append>(command) || is<kv::SetRange>(command) || is<kv::Touch>(command) ||
-          is<kv::Txn>(command) || is<kv::Fenced>(command) || is<kv::Run>(command));
+  return !command.empty() && (is<kv::Fenced>(command) || is<kv::Run>(command));
 }
 
 uint64_t copied_by(std::string_view command, const service::Hosted& machine, Stamp now) {
@@ -222,9 +180,10 @@ uint64_t copied_by(std::string_view command, const service::Hosted& machine, Sta
   if (state == nullptr || !decoded.ok()) {
     return 0;
   }
-  Copied copied(*state, now);
-  std::visit(copied, *decoded);
-  return copied.bytes();
+  const auto* const fenced = std::get_if<kv::Fenced>(&*decoded);
+  const kv::Run* const run =
+      fenced == nullptr ? std::get_if<kv::Run>(&*decoded) : std::get_if<kv::Run>(&fenced->op);
+  return run == nullptr ? 0 : copied_in(*run, *state, now);
 }
 
 bool is_search(std::string_view query) {

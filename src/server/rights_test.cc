@@ -89,6 +89,7 @@ TEST(rights, each_verb_needs_what_the_table_says) {
   std::string table =
       "# The rights that each verb needs. {field}: over that name; *: over all names.\n"
       "# Some options need more, such as those that return an old value.\n";
+  add_rights("kv", static_cast<const kv::Request*>(nullptr), table);
   add_rights<kv::State>("kv", table);
   add_rights<lock::State>("lock", table);
   add_rights<queue::State>("queue", table);

@@ -10,9 +10,6 @@
 namespace quorate::redis::plain {
 namespace {
 
-// The last second of the year 9999, as for the keys of the other protocols.
-constexpr int64_t kExpiryMillisMax = 253'402'300'799'000;
-
 constexpr char kFloatTooLarge[] =
     "TOOLARGE a float has at most 64 characters, 21 digits before the point and an exponent of 100";
 
@@ -93,6 +90,13 @@ std::string grown(Call& call, std::string_view value, uint64_t size) {
   copy.append(value).resize(std::max<size_t>(size, value.size()));
   call.breathe_for(copy.size());
   return copy;
+}
+
+uint64_t overwrite(Call& call, const Key& key, uint64_t offset, std::string_view part) {
+  std::string value = grown(call, key.value, offset + part.size());
+  value.replace(offset, part.size(), part);
+  call.put_string(call[1], value, key.expires);
+  return value.size();
 }
 
 bool delete_key(Call& call, std::string_view key) {

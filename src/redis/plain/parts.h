@@ -63,6 +63,9 @@ using Value = std::optional<std::string_view>;
 void tell_value(Reply& reply, Value value);
 // Returns a copy of the string, filled up with zeros to at least this size.
 [[nodiscard]] std::string grown(Call& call, std::string_view value, uint64_t size);
+// Writes `part` into the string `key`, which the first argument names, and returns its new size.
+[[nodiscard]] uint64_t overwrite(Call& call, const Key& key, uint64_t offset,
+                                 std::string_view part);
 
 // These change a key, and send the notifications. The first three return true if they did.
 bool delete_key(Call& call, std::string_view key);

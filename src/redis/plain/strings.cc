@@ -158,17 +158,14 @@ void incrbyfloat(Call& call) {
 
 // ---- parts of a value ---------------------------------------------------------------------------
 
-void overwrite(Call& call, const Key& key, uint64_t offset, std::string_view part) {
-  std::string value = grown(call, key.value, offset + part.size());
-  value.replace(offset, part.size(), part);
-  call.put_string(call[1], value, key.expires);
+void overwrite_and_reply(Call& call, const Key& key, uint64_t offset, std::string_view part) {
+  call.reply.integer(static_cast<int64_t>(overwrite(call, key, offset, part)));
   call.notify(Event::kString, call.command.name, call[1]);
-  call.reply.integer(std::ssize(value));
 }
 
 void append(Call& call) {
   const Key key = call.find_string(call[1]);
-  overwrite(call, key, key.value.size(), call[2]);
+  overwrite_and_reply(call, key, key.value.size(), call[2]);
 }
 
 void string_length(Call& call) { call.reply.integer(std::ssize(call.find_string(call[1]).value)); }
@@ -179,7 +176,7 @@ void setrange(Call& call) {
   if (call[3].empty()) {
     return string_length(call);
   }
-  overwrite(call, call.find_string(call[1]), static_cast<uint64_t>(offset), call[3]);
+  overwrite_and_reply(call, call.find_string(call[1]), static_cast<uint64_t>(offset), call[3]);
 }
 
 void getrange(Call& call) {

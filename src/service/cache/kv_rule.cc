@@ -17,9 +17,7 @@ class TouchedKeys {
  public:
   explicit TouchedKeys(TouchedLines& out) : out_(out) {}
 
-  template <class Single>
-  requires requires(const Single& command) { command.key; }
-  void operator()(const Single& command) { add(command.keyspace, command.key); }
+  void operator()(const kv::Put& command) { add(command.keyspace, command.key); }
   // The other databases are in no region, but a key may move from there to database 0.
   void operator()(const kv::Run& run) {
     std::vector<std::string_view> words;
@@ -48,18 +46,9 @@ class TouchedKeys {
       add(command.keyspace, item.key);
     }
   }
-  template <class Many>
-  requires requires(const Many& command) { command.keys; }
-  void operator()(const Many& command) {
+  void operator()(const kv::Evict& command) {
     for (const std::string_view key : command.keys) {
       add(command.keyspace, key);
-    }
-  }
-  void operator()(const kv::Txn& command) {
-    for (const auto* const ops : {&command.then, &command.otherwise}) {
-      for (const kv::Txn::Op& op : *ops) {
-        std::visit(*this, op);
-      }
     }
   }
   void operator()(const kv::Fenced& command) { std::visit(*this, command.op); }
@@ -70,7 +59,6 @@ class TouchedKeys {
   // A key that has ended is absent from every answer already, and is kept nowhere: keepable().
   void operator()(const kv::ExpireDue&) {}
   // These change no value.
-  void operator()(const kv::Get&) {}
   void operator()(const kv::Sweep&) {}
   void operator()(const kv::Forget&) {}
   void operator()(const kv::RateLimit&) {}

@@ -41,6 +41,10 @@ std::string touched_by(const kv::Command& command) {
   return keys;
 }
 
+std::string touched_by(const kv::Request& request) {
+  return touched_by(kv::Command(kv::Operations(request).run()));
+}
+
 TEST(kv_rule, names_every_key_that_a_command_may_change) {
   const kv::Put put{.keyspace = kSpace, .key = "a", .value = "1"};
   EXPECT_EQ(touched_by(put), "a");
@@ -53,6 +57,8 @@ TEST(kv_rule, names_every_key_that_a_command_may_change) {
   redis::append_command(std::vector<std::string_view>{"GET", "b"}, commands);
   redis::append_command(std::vector<std::string_view>{"SUNIONSTORE", "a", "c"}, commands);
   EXPECT_EQ(touched_by(kv::Run{.keyspace = kSpace, .commands = commands}), "a");
+  redis::append_command(std::vector<std::string_view>{"KV.MPUT", "1", "d", "b"}, commands);
+  EXPECT_EQ(touched_by(kv::Run{.keyspace = kSpace, .commands = commands}), "ad");
   EXPECT_EQ(touched_by(kv::Evict{.keyspace = kSpace, .keys = {"d"}}), "d");
   EXPECT_EQ(touched_by(kv::PutMany{.keyspace = kSpace, .items = {{"a", "1"}, {"c", "2"}}}), "ac");
   EXPECT_EQ(touched_by(kv::DeleteMany{.keyspace = kSpace, .keys = {"a", "b"}}), "ab");

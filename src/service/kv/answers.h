@@ -142,13 +142,10 @@ struct TxnDone {
   bool held = false;  // the compares held: `then` was done
   Revision revision = {};
   std::vector<OpAnswer> answers = {};
-  static void fields(auto& self, auto& io) {
-    io("held", self.held);
-    io("revision", self.revision);
-    io("answers", self.answers);
-  }
-  bool operator==(const TxnDone&) const = default;
 };
+
+// The answer to a Request (commands.h). It is decoded from the replies of a Run, and has no bytes.
+using RequestAnswer = std::variant<Status, Found, Written, Removed, Touched, Counted, TxnDone>;
 
 struct Rated {  // rate_limit
   bool allowed = false;
@@ -165,15 +162,8 @@ struct Rated {  // rate_limit
 };
 
 // A refusal, or one kind per verb.
-using Answer =
-    std::variant<Status, Found, Written, Removed, Touched, Counted, Stored, Items, Page, TxnDone,
-                 Rated, ChangeList, Usage, Expired, Settled, Dumped, Hits, IndexList, Ran, Trailed>;
-
-// True if a key was there that must not be, or the other way round.
-[[nodiscard]] inline bool is_of_condition(const Status& status) {
-  return status.reason() == Reason::kNoSuchKey ||
-         (status.code() == Code::kAlreadyExists && status.reason() == Reason::kNone);
-}
+using Answer = std::variant<Status, Found, Written, Removed, Stored, Items, Page, Rated, ChangeList,
+                            Usage, Expired, Settled, Dumped, Hits, IndexList, Ran, Trailed>;
 
 void encode(const Answer& answer, std::string& out);
 // For the hot path: writes the same bytes without the variant.

@@ -25,6 +25,7 @@
 #include "base/hash.h"
 #include "service/kv/answers.h"
 #include "service/kv/commands.h"
+#include "service/kv/operations.h"
 #include "service/kv/state.h"
 #include "state/batch.h"
 #include "state/proposer.h"
@@ -219,6 +220,21 @@ class Api {
     return group_of(verb->keyspace, verb->name);
   }
 
+  // A Request is sent as a Run.
+  template <class V, class F>
+  requires kIsRequest<V>
+  void propose(GroupId group, Checked<V> checked, const WriteOptions& options, F&& done) {
+    propose_request(
+        group, *checked, options,
+        [done = std::forward<F>(done)](const RequestAnswer& answer, const Origin& origin) mutable {
+          using T = typename V::Answer;
+          const T* const fields = std::get_if<T>(&answer);
+          done(fields != nullptr ? Result<T>(*fields) : Result<T>(std::get<Status>(answer)),
+               origin);
+        });
+  }
+  void propose_request(GroupId group, const Request& request, const WriteOptions& options,
+                       UniqueFunction<void(const RequestAnswer&, const Origin&)> done);
   template <class V, class F>
   void propose(GroupId group, Checked<V> checked, const WriteOptions& options, F&& done) {
     const V& command = *checked;

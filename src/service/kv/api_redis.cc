@@ -55,6 +55,16 @@ redis::Access Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t
   return access;
 }
 
+void Api::propose_request(GroupId group, const Request& request, const WriteOptions& options,
+                          UniqueFunction<void(const RequestAnswer&, const Origin&)> done) {
+  const Operations operations(request);
+  run(group, operations.run(), options,
+      [decoder = operations.decoder(), done = std::move(done)](const Result<Ran>& ran,
+                                                               const Origin& origin) mutable {
+        done(ran.ok() ? decoder.decode(*ran) : RequestAnswer(ran.status()), origin);
+      });
+}
+
 void Api::look(GroupId group, const Run& query, const ReadOptions& options, DoneOf<Run> done) {
   if (const auto checked = admit(query, nullptr, done)) {
     ask(group, *checked, options, std::move(done));

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands on several keys, on whole keyspaces and their indexes, and those that the leader
-// proposes.
+// The commands and requests (commands.h) on several keys, the commands on whole keyspaces and their
+// indexes, and those that the leader proposes.
 #pragma once
 
 #include <array>
@@ -108,12 +108,14 @@ struct DeleteRange {
   static constexpr Rule kLimit = {.example = "1000"};
   KeyspaceId keyspace = {};
   Range range = {};
-  uint64_t limit = 0;  // 0: the greatest batch
+  uint64_t limit = 0;     // 0: the greatest batch
+  bool is_flush = false;  // FLUSHDB and FLUSHALL send no keyspace notifications, as in Redis
   void need(auto& needs) const { needs.range(rights::kWrite, keyspace, range.begin, range.end); }
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("", self.range);
     io("limit", self.limit, kLimit);
+    io("is_flush", self.is_flush, kNotForClients);
   }
   bool operator==(const DeleteRange&) const = default;
 };
@@ -141,7 +143,8 @@ struct Compare {
 };
 
 // All compares hold: `then` is done, else `otherwise`; in order, with nothing in between. An
-// operation that is refused changes nothing; those before and after it stand.
+// operation that is refused changes nothing; those before and after it stand. As in a MULTI, the
+// whole transaction is undone if an operation meets a quota, a unique index or a size limit.
 struct Txn {
   using Answer = TxnDone;
   static constexpr Verb kVerb = {"transact", "Do several operations at once."};
@@ -161,7 +164,6 @@ struct Txn {
       }
     }
   }
-  [[nodiscard]] bool may_grow() const;
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("compares", self.compares, kTxnPart);

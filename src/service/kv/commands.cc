@@ -44,11 +44,6 @@ Result<std::string> ordered(const std::optional<std::string_view>& value, const 
   return bytes;
 }
 
-// The commands that begin with a keyspace and a key.
-constexpr size_t kSinglesCount = 6;
-static_assert(position_of<Put, Command>() == 0);
-static_assert(position_of<SetRange, Command>() == kSinglesCount - 1);
-
 }  // namespace
 
 // ---- bytes --------------------------------------------------------------------------------------
@@ -80,7 +75,7 @@ bool decode(std::string_view bytes, Put& put) {
 
 bool decode_key(std::string_view bytes, KeyspaceId& keyspace, std::string_view& key) {
   Reader reader(bytes);
-  if (reader.u8() >= kSinglesCount) {
+  if (reader.u8() != position_of<Put, Command>()) {
     return false;
   }
   keyspace = reader.id<KeyspaceId>();
@@ -168,14 +163,6 @@ Fault RateLimit::error() const {
 Fault CreateIndex::error() const {
   return check_path(path).ok() ? Fault()
                                : invalid("'path' must be names of fields with dots between them");
-}
-
-bool Txn::may_grow() const {
-  const auto grows = [](const Op& op) {
-    return std::visit([](const auto& verb) { return service::may_grow(verb); }, op);
-  };
-  return std::any_of(then.begin(), then.end(), grows) ||
-         std::any_of(otherwise.begin(), otherwise.end(), grows);
 }
 
 Stamp Lifetime::end(Stamp at, Stamp current) const {

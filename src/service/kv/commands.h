@@ -32,8 +32,7 @@ namespace quorate::service::kv {
 struct Fenced {
   // These are the first alternatives of Command, so that a command's own bytes may follow the
   // fence.
-  using Op = std::variant<Put, Delete, Touch, Increment, Append, SetRange, PutMany, DeleteMany,
-                          TouchMany, DeleteRange, Txn, Run>;
+  using Op = std::variant<Put, PutMany, DeleteRange, Run>;
   Fence fence = {};
   Op op = {};
   static void fields(auto& self, auto& io) {
@@ -43,13 +42,20 @@ struct Fenced {
   bool operator==(const Fenced&) const = default;
 };
 
-using Command =
-    std::variant<Put, Delete, Touch, Increment, Append, SetRange, PutMany, DeleteMany, TouchMany,
-                 DeleteRange, Txn, Run, RateLimit, ExpireDue, SetKeyspace, DropKeyspace, Tend,
-                 SetCompression, CreateIndex, DropIndex, Fenced, Release, Sweep, Forget, Evict>;
+using Command = std::variant<Put, PutMany, DeleteRange, Run, RateLimit, ExpireDue, SetKeyspace,
+                             DropKeyspace, Tend, SetCompression, CreateIndex, DropIndex, Fenced,
+                             Release, Sweep, Forget, Evict>;
+
+// The writes that clients request, but the machine does not know. The Api sends each of them as a
+// Run of Redis commands (operations.h).
+using Request =
+    std::variant<Delete, Touch, Increment, Append, SetRange, DeleteMany, TouchMany, Txn>;
 
 template <class Verb>
-inline constexpr bool kMayBeFenced = std::is_constructible_v<Fenced::Op, const Verb&>;
+inline constexpr bool kIsRequest = std::is_constructible_v<Request, const Verb&>;
+template <class Verb>
+inline constexpr bool kMayBeFenced =
+    std::is_constructible_v<Fenced::Op, const Verb&> || kIsRequest<Verb>;
 
 // The format level that a release must know to read the bytes (machine.h).
 uint8_t encode(const Command& command, std::string& out);
@@ -69,7 +75,7 @@ void begin_fenced(const Fence& fence, std::string& out);
 // For the hot path: returns false if the bytes are another command, or one that decode_command()
 // refuses.
 [[nodiscard]] bool decode(std::string_view bytes, Put& put);
-// Reads the keyspace and key of a command on one key; returns false for others.
+// Reads the keyspace and key of a Put; returns false for other commands.
 [[nodiscard]] bool decode_key(std::string_view bytes, KeyspaceId& keyspace, std::string_view& key);
 
 // Ok if the caller may do this, or if `caller` is null.

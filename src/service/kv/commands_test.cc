@@ -37,12 +37,6 @@ std::vector<Command> commands() {
           {Condition::Kind::kVersion, 9, {}},
           false},
       Put{space, "k", "", Lifetime::keep(), {Condition::Kind::kAbsent, 0, {}}, false},
-      Delete{space, "k", {Condition::Kind::kModified, 1u << 30, {}}, true},
-      Touch{space, "k", Lifetime::lasting(Duration::millis(1)), Touch::When::kIfSooner},
-      Touch{space, "k", Lifetime::lasting(Duration::millis(1)), Touch::When::kIfEndingSooner},
-      Increment{space, "k", INT64_MIN, Lifetime::keep()},
-      Append{space, "k", "more"},
-      SetRange{space, "k", 70'000, "x"},
       kv::Run{.is_tried = true,
               .keyspace = space,
               .seed = 9,
@@ -51,7 +45,9 @@ std::vector<Command> commands() {
       kv::Run{.kind = kv::Run::Kind::kAtomic,
               .db = 3,
               .watched = {{1, "k", Revision(2), 3, Revision(4)}},
-              .compares = {{"k"}},
+              .compares = {{"k", Compare::What::kValue, Compare::Relation::kLess, 0, "v"},
+                           {"k", Compare::What::kModified, Compare::Relation::kGreater, 5, {}},
+                           {"k", Compare::What::kEnds, Compare::Relation::kLess, 1u << 30, {}}},
               .otherwise = "\1\4ping"},
       kv::Run{.kind = kv::Run::Kind::kBlocking, .holder = "h"},
       kv::Run{
@@ -62,16 +58,7 @@ std::vector<Command> commands() {
       Evict{space, {"a"}},
       PutMany{space, true, {{"a", "1"}, {"b", "2"}}},
       PutMany{space, false, {{"a", "1", Lifetime::keep()}, {"b", "2"}}},
-      DeleteMany{space, {"a", "b", "a"}},
-      TouchMany{space, Lifetime::lasting(Duration::seconds(1)), {"a"}},
-      DeleteRange{space, {"a", "b"}, 12},
-      Txn{space,
-          {{"k", Compare::What::kValue, Compare::Relation::kLess, 0, "v"},
-           {"k", Compare::What::kModified, Compare::Relation::kGreater, 5, {}},
-           {"k", Compare::What::kEnds, Compare::Relation::kLess, 1u << 30, {}}},
-          {Put{space, "k", "v"}, Get{space, "k", false}, Append{space, "k", "v"}},
-          {Increment{space, "k", -1, {}}, Touch{space, "k"}, Delete{space, "k"},
-           SetRange{space, "k", 1, "x"}}},
+      DeleteRange{space, {"a", "b"}, 12, true},
       RateLimit{space, "n", 10, 3, Duration::seconds(60), 2},
       ExpireDue{Stamp::from_micros(123), 45},
       SetKeyspace{space, 3, 1'000, 1u << 30},
@@ -82,8 +69,7 @@ std::vector<Command> commands() {
       Tend{99},
       Fenced{{DomainId(3), "report", Token(1u << 20)},
              Put{space, "k", "v", {}, {Condition::Kind::kVersion, 9, {}}, true}},
-      Fenced{{DomainId(), "report", Token(1)}, Txn{space, {}, {Get{space, "k", false}}, {}}},
-      Fenced{{DomainId(), "r", Token(1)}, DeleteMany{space, {"a", "b"}}},
+      Fenced{{DomainId(), "r", Token(1)}, kv::Run{.keyspace = space, .commands = "\2\3del\1k"}},
   };
 }
 
@@ -112,15 +98,9 @@ std::vector<Answer> answers() {
           Found{item},
           Written{Revision(9), 3, 10, item},
           Removed{2, Revision(10), true, forever},
-          Touched{1, Stamp::from_micros(7)},
-          Counted{-5, Revision(3), 2},
           Stored{10, Revision(500)},
           Items{{item, Item{}, forever}},
           Page{{item, forever}, "k", Revision(4)},
-          TxnDone{true,
-                  Revision(4),
-                  {Status(Code::kTooLarge, "no"), Found{item}, Counted{1, Revision(1), 1},
-                   Written{}, Removed{}, Touched{}}},
           Ran{Ran::End::kBlocked, true, 3, Revision(9), "_\r\n", {3}, true, 100, "again"},
           Rated{true, 3, Duration::micros(1), Duration::seconds(100)},
           ChangeList{{{Change::Kind::kPut, Revision(1), "k", "v", 1, "", false},
@@ -172,25 +152,6 @@ std::string bytes_of(const T& value) {
   return bytes;
 }
 
-// The stored answer for a retry must be the same in every release, also for transactions.
-TEST(kv_codec, an_answer_without_its_words_has_the_same_codes) {
-  const auto kept = [](std::string words) {
-    TxnDone done;
-    done.answers = {Status(Code::kNotFound, std::move(words)), Written{Revision(5), 1, 3, {}},
-                    Status(Reason::kWrongType)};
-    std::string room;
-    return std::string(without_words(bytes_of(Answer(done)), room));
-  };
-  EXPECT_EQ(kept("no such key"), kept("there is no such key"));
-  const Answer answer = decode_answer(kept("no such key"));
-  const std::vector<OpAnswer>& answers = std::get<TxnDone>(answer).answers;
-  EXPECT_EQ(std::get<Status>(answers[0]),
-            Status(Code::kNotFound, std::string(row_of(Code::kNotFound).meaning)));
-  EXPECT_TRUE(std::holds_alternative<Written>(answers[1]));
-  EXPECT_EQ(std::get<Status>(answers[2]), Status(Reason::kWrongType))
-      << "protocols know it by its words";
-}
-
 TEST(kv_codec, the_short_ways_give_the_same_bytes) {
   const Put put{.key = "k", .value = "v", .lifetime = Lifetime::keep()};
   const Get get{.key = "k"};
@@ -201,10 +162,12 @@ TEST(kv_codec, the_short_ways_give_the_same_bytes) {
 // Old logs and snapshots contain these bytes.
 TEST(kv_codec, the_bytes_of_version_0_stay) {
   EXPECT_EQ(hex(bytes_of(Command(Put{.key = "k", .value = "v"}))), "0000016b0176000000");
-  EXPECT_EQ(hex(bytes_of(Command(Delete{.key = "k"}))), "0100016b0000");
-  EXPECT_EQ(hex(bytes_of(Command(Increment{.key = "k", .delta = -2}))), "0300016b0301");
-  EXPECT_EQ(hex(bytes_of(Command(PutMany{.items = {{"a", "1"}}}))), "060000010161013100");
-  EXPECT_EQ(hex(bytes_of(Command(ExpireDue{Stamp::from_micros(1), 2}))), "0d010000000000000002");
+  EXPECT_EQ(hex(bytes_of(Command(kv::Run{.commands = "\2\3del\1k"}))),
+            "0300000000070203"
+            "64656c016b0000000000008080"
+            "01");
+  EXPECT_EQ(hex(bytes_of(Command(PutMany{.items = {{"a", "1"}}}))), "010000010161013100");
+  EXPECT_EQ(hex(bytes_of(Command(ExpireDue{Stamp::from_micros(1), 2}))), "05010000000000000002");
   EXPECT_EQ(hex(bytes_of(Query(Get{.key = "k"}))), "0000016b01");
   EXPECT_EQ(hex(bytes_of(Answer(Written{Revision(5), 1, 3, {}}))),
             "0002050103"
@@ -277,10 +240,11 @@ TEST(kv_codec, any_bytes_do_no_harm_and_are_the_same_to_every_replica) {
 TEST(kv_codec, a_count_cannot_ask_for_more_memory_than_it_sent) {
   std::string bytes;
   Writer writer(bytes);
-  writer.u8(7);  // delete_many
+  writer.u8(1);  // put_many
   writer.varint(0);
+  writer.u8(0);
   writer.varint(limits::kBatchItemsMax + 1);
-  bytes.append(20'000, '\0');
+  bytes.append(40'000, '\0');
   EXPECT_FALSE(decode_command(bytes).ok());
 }
 
@@ -306,17 +270,17 @@ TEST(kv_codec, what_is_over_a_limit_is_refused) {
       {"no key", Put{.value = "v"}, Code::kInvalidArgument},
       {"the greatest batch", batch, Code::kOk},
       {"a batch too long", long_batch, Code::kTooLarge},
-      {"an empty batch", DeleteMany{}, Code::kInvalidArgument},
+      {"an empty batch", PutMany{}, Code::kInvalidArgument},
       {"a time to live of nothing", Put{.key = "k", .lifetime = Lifetime::lasting(Duration())},
        Code::kInvalidArgument},
       {"a keyspace too great", Put{.keyspace = KeyspaceId(limits::kKeyspacesMax + 1), .key = "k"},
        Code::kInvalidArgument},
-      {"a range that reaches too far",
-       SetRange{.key = "k", .offset = limits::kValueBytesMax, .value = "x"}, Code::kTooLarge},
   };
   for (const LimitRow& row : rows) {
     EXPECT_EQ(check(row.command).code(), row.code) << row.what;
   }
+  EXPECT_EQ(check(SetRange{.key = "k", .offset = limits::kValueBytesMax, .value = "x"}).code(),
+            Code::kTooLarge);
 }
 
 TEST(kv_codec, the_end_of_a_prefix_is_just_behind_its_keys) {

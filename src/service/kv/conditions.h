@@ -8,6 +8,7 @@
 
 #include "base/caller.h"
 #include "base/time.h"
+#include "redis/versioned.h"
 #include "verb/rules.h"
 
 namespace quorate::service::kv {
@@ -16,8 +17,7 @@ namespace quorate::service::kv {
 class Lifetime {
  public:
   enum class Kind : uint8_t { kForever = 0, kKeep = 1, kFor = 2, kUntil = 3 };
-  // The last second of the year 9999, which is the last that dates are written for.
-  static constexpr int64_t kUntilMicrosMax = 253'402'300'799 * 1'000'000;
+  static constexpr int64_t kUntilMicrosMax = redis::kExpiryMillisMax * 1'000;
 
   constexpr Lifetime() = default;
   // Keeps the present expiry; a new key has none.
@@ -53,31 +53,7 @@ inline constexpr Rule kTtlOrKeep = {.text = "Keep the expiry as it is."};
 inline constexpr Rule kTtlOrPersist = {.text = "Remove the expiry."};
 inline constexpr Rule kTtlOrTime = {.text = "When the key expires, in milliseconds since 1970."};
 
-// A condition on a key before a write. If it does not hold, the write is refused.
-struct Condition {
-  enum class Kind : uint8_t {
-    kNone = 0,
-    kAbsent = 1,    // else already_exists
-    kPresent = 2,   // else not_found
-    kVersion = 3,   // else precondition_failed, as the next two
-    kModified = 4,  // the revision of its last change
-    kValue = 5,
-  };
-  Kind kind = Kind::kNone;
-  uint64_t number = 0;  // the version for kVersion, the revision for kModified
-  std::string_view value = {};
-  static void fields(auto& self, auto& io) {
-    io("kind", self.kind);
-    if (self.kind == Kind::kValue) {
-      io("value", self.value);
-    } else if (self.kind >= Kind::kVersion) {
-      io("number", self.number);
-    }
-  }
-  // The caller learns something of the value by whether it holds.
-  [[nodiscard]] uint8_t rights() const { return kind == Kind::kValue ? rights::kRead : 0; }
-  bool operator==(const Condition&) const = default;
-};
+using Condition = redis::Condition;
 
 // The rule of a condition for which clients may also give "if_absent".
 inline constexpr Rule kMayBeAbsent = {.text = "Only if the key does not exist."};

@@ -54,6 +54,9 @@ void Form::take(const Field& field, int64_t& number) {
 }
 
 void Form::take(const Field& field, bool& flag) {
+  if (field.rule.internal) {
+    return;
+  }
   flag = &field.rule == &kUnlessKeysOnly ? !source_.flag({"keys_only", field.rule}).value_or(!flag)
                                          : source_.flag(field).value_or(flag);
 }
@@ -64,9 +67,9 @@ void Form::take(const Field& field, Duration& duration) {
 
 void Form::take(const Field& field, Touch::When& when) {
   const auto& names = kNamesOf<Touch::When>;
-  const auto* const end = names.begin() + static_cast<size_t>(Touch::When::kIfEndingSooner);
-  const auto* const found = std::find(names.begin(), end, source_.text(field).value_or("always"));
-  refuse_if(found == end, "'when' must be always, if_forever, if_ending, if_later or if_sooner");
+  const auto* const found = std::ranges::find(names, source_.text(field).value_or("always"));
+  refuse_if(found == names.end(),
+            "'when' must be always, if_forever, if_ending, if_later or if_sooner");
   when = static_cast<Touch::When>(found - names.begin());
 }
 

@@ -3,39 +3,13 @@
 
 #include <algorithm>
 #include <array>
-#include <charconv>
+#include <map>
 #include <set>
 
 #include "base/limits.h"
 #include "base/mutant.h"
-#include "state/decimal.h"
 
 namespace quorate::service::kv {
-namespace {
-
-Status check_condition(const Condition& condition, const Item& item) {
-  switch (condition.kind) {
-    case Condition::Kind::kNone: break;
-    case Condition::Kind::kAbsent:
-      return item.found() ? Status(Code::kAlreadyExists, "the key exists") : Status();
-    case Condition::Kind::kPresent: return item.found() ? Status() : Status(Reason::kNoSuchKey);
-    case Condition::Kind::kVersion:
-      return item.version == condition.number
-                 ? Status()
-                 : Status(Code::kPreconditionFailed, "the key has another version");
-    case Condition::Kind::kModified:
-      return item.modified.value() == condition.number
-                 ? Status()
-                 : Status(Code::kPreconditionFailed, "the key was changed at another revision");
-    case Condition::Kind::kValue:
-      return item.found() && !item.is_collection() && item.value == condition.value
-                 ? Status()
-                 : Status(Code::kPreconditionFailed, "the key has another value");
-  }
-  return {};
-}
-
-}  // namespace
 
 // ---- one key ------------------------------------------------------------------------------------
 
@@ -50,7 +24,8 @@ Status KeyCommands::put(const Put& command, const Moment& moment, Written& writt
   RETURN_IF_ERROR(find_if(spot, command.condition, command.with_previous, moment.at));
   RETURN_IF_ERROR(keys_.check_write(spot, command.value, moment.at));
   if (command.with_previous && spot.item.found()) {
-    RETURN_IF_ERROR(keep_item(spot.item, written.previous));
+    written.previous = spot.item;
+    written.previous.value = previous_.assign(spot.item.value);
   }
   // The revision is read before the write, because its notifications have revisions of their own.
   written.revision = revision().next();
@@ -71,7 +46,7 @@ inline Status KeyCommands::find_if(Spot& spot, const Condition& condition, bool 
     keys_.open(spot);
   }
   return condition.kind == Condition::Kind::kNone ? Status::success()
-                                                  : check_condition(condition, spot.item);
+                                                  : condition.check(spot.item.as_redis_key());
 }
 
 // Sends the notifications that a SET of Redis would send.
@@ -90,80 +65,10 @@ inline void KeyCommands::write(Spot& spot, std::string_view value, const Lifetim
   }
 }
 
-void KeyCommands::remove(Spot& spot) {
-  keys_.remove(spot, Change::Kind::kDelete);
-  keys_.notify(redis::Event::kGeneric, "del", spot);
-}
-
-// Makes a copy that stays valid while the rest of the command makes changes. The copies of all
-// operations of a command have one limit.
-Status KeyCommands::keep_item(Item item, Item& kept) {
-  if (kept_bytes_ + item.value.size() > limits::kRequestBytesMax / 2) {
-    return Status(Code::kTooLarge, "the response would be too large; ask for fewer keys");
-  }
-  kept_bytes_ += item.value.size();
-  item.value = kept_.emplace_back(item.value);
-  kept = item;
-  return Status::success();
-}
-
-Answer KeyCommands::run(const Delete& command, const Moment& moment) {
-  Spot spot(command.keyspace, command.key);
-  RETURN_IF_ERROR(find_if(spot, command.condition, command.with_previous, moment.at));
-  Removed removed;
-  if (spot.item.found()) {
-    if (command.with_previous) {
-      RETURN_IF_ERROR(keep_item(spot.item, removed.previous));
-    }
-    remove(spot);
-    removed.count = 1;
-  }
-  removed.revision = revision();
-  return removed;
-}
-
-Answer KeyCommands::run(const Touch& command, const Moment& moment) {
-  Spot spot(command.keyspace, command.key);
-  keys_.find(spot, moment.at);
-  if (!spot.item.found()) {
-    return Status(Reason::kNoSuchKey);
-  }
-  const Stamp expires = command.lifetime.end(moment.at, spot.item.expires);
-  const bool is_new = keys_.touch(spot, expires, command.when);
-  return Touched{.count = is_new ? 1u : 0u, .expires = is_new ? expires : spot.item.expires};
-}
-
-Answer KeyCommands::run(const Increment& command, const Moment& moment) {
-  Spot spot(command.keyspace, command.key);
-  RETURN_IF_ERROR(find_string(spot, moment.at));
-  const Result<int64_t> sum = add_whole(spot.item.found() ? spot.item.value : "0", command.delta);
-  RETURN_IF_ERROR(sum);
-  const int64_t value = *sum;
-  char text[24];
-  const auto end = std::to_chars(text, text + sizeof(text), value).ptr;
-  const std::string_view digits(text, static_cast<size_t>(end - text));
-  RETURN_IF_ERROR(keys_.check_write(spot, digits, moment.at));
-  const Stamp expires = command.lifetime.end(moment.at, spot.item.expires);
-  keys_.write(spot, digits, expires);
-  return Counted{.value = value, .revision = revision(), .version = spot.item.version + 1};
-}
-
-Status KeyCommands::find_string(Spot& spot, Stamp at) {
-  keys_.find(spot, at);
-  keys_.open(spot);
-  return spot.item.is_collection() ? Status(Reason::kWrongType) : Status::success();
-}
-
-Answer KeyCommands::write_grown(Spot& spot, Stamp at) {
-  RETURN_IF_ERROR(keys_.check_write(spot, grown_, at));
-  keys_.write(spot, grown_, spot.item.expires);
-  return Written{
-      .revision = revision(), .version = spot.item.version + 1, .value_bytes = grown_.size()};
-}
-
 // ---- many keys ----------------------------------------------------------------------------------
 
 Answer KeyCommands::run(const PutMany& command, const Moment& moment) {
+  RETURN_IF_ERROR(check_work(command, moment.at));
   RETURN_IF_ERROR(check_many(command, moment.at));
   // Each key is in memory that no other one has touched, so several are prefetched at a time.
   constexpr size_t kFar = 8;
@@ -221,32 +126,37 @@ Status KeyCommands::check_many(const PutMany& command, Stamp at) {
   return keys_.indexes().check_unique(command, at);
 }
 
-Answer KeyCommands::run(const DeleteMany& command, const Moment& moment) {
-  Removed removed;
-  for (const std::string_view key : command.keys) {
-    Spot spot(command.keyspace, key);
-    keys_.find(spot, moment.at);
-    if (spot.item.found()) {
-      remove(spot);
-      ++removed.count;
-    }
+// A batch cannot pause or be undone, so an upper bound of its work is computed in advance. The size
+// of a request already bounds that work, unless indexes parse the values or the batch can replace
+// a large amount of data.
+Status KeyCommands::check_work(const PutMany& command, Stamp at) const {
+  const uint64_t parsing_work = kIndexingWork * keys_.indexes().of(command.keyspace).size();
+  const uint64_t replaced_bytes_max =
+      std::min<uint64_t>(keys_.table().bytes(), command.items.size() * limits::kValueBytesMax);
+  if (command.items.size() <= 1 ||
+      (parsing_work == 0 && replaced_bytes_max / kRemovedPerWork <= limits::kKvWorkBytesMax / 2)) {
+    return Status::success();
   }
-  removed.revision = revision();
-  return removed;
-}
-
-Answer KeyCommands::run(const TouchMany& command, const Moment& moment) {
-  Touched touched;
-  for (const std::string_view key : command.keys) {
-    Spot spot(command.keyspace, key);
-    keys_.find(spot, moment.at);
-    if (spot.item.found()) {
-      const Stamp expires = command.lifetime.end(moment.at, spot.item.expires);
-      touched.count += keys_.touch(spot, expires, Touch::When::kAlways) ? 1 : 0;
-      touched.expires = expires;
+  static_assert(kLargeWork == 1 + kPackingWork, "a value may be packed, or is too large for it");
+  uint64_t work = 0;
+  std::map<std::string_view, uint64_t> sizes;  // a key may occur more than once
+  for (const PutMany::Item& item : command.items) {
+    const auto [size, is_first] = sizes.try_emplace(item.key);
+    if (is_first) {
+      const KeyRecord old = keys_.read(command.keyspace, item.key, at);
+      size->second = old.item.is_collection() ? old.stored.size() : old.item.value_bytes;
     }
+    const uint64_t bytes = item.value.size();
+    work += bytes * (bytes >= limits::kKvCompressAboveDefault ? kLargeWork : 1) +
+            size->second / kRemovedPerWork + parsing_work * (size->second + bytes);
+    size->second = bytes;
   }
-  return touched;
+  if (work > limits::kKvWorkBytesMax) {
+    return Status(Code::kTooLarge,
+                  "the command would write or copy too much at once; do it in several steps");
+  }
+  return keys_.work() + work > limits::kKvEntryWorkBytesMax ? Status(Reason::kOverloaded)
+                                                            : Status::success();
 }
 
 Answer KeyCommands::run(const DeleteRange& command, const Moment& moment) {
@@ -271,6 +181,9 @@ Answer KeyCommands::run(const DeleteRange& command, const Moment& moment) {
     keys_.find(spot, moment.at);
     if (spot.item.found()) {
       keys_.remove(spot, Change::Kind::kDelete);
+      if (!command.is_flush) {
+        keys_.notify(redis::Event::kGeneric, "del", spot);
+      }
       ++removed.count;
     }
   }

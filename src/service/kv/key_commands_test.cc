@@ -18,7 +18,7 @@ class KvKeyCommands : public KvParts {
     return commands.run(command, next());
   }
 
-  KeyCommands commands{keys, undo};
+  KeyCommands commands{keys};
 };
 
 TEST_F(KvKeyCommands, the_previous_value_of_a_put_outlives_its_record) {
@@ -47,16 +47,6 @@ TEST_F(KvKeyCommands, a_batch_beyond_the_quota_writes_nothing) {
       refusal_of(run(PutMany{.keyspace = kShop, .items = {{"a", "1"}, {"b", "2"}, {"a", "3"}}})),
       Code::kOk);
   EXPECT_EQ(value_of("a"), "3");
-}
-
-TEST_F(KvKeyCommands, a_move_that_meets_the_quota_does_not_lose_the_value) {
-  spaces.put(kShop, {.bytes_max = 4});
-  set("a", "1");
-  const Txn move{.keyspace = kShop,
-                 .then = {Delete{.keyspace = kShop, .key = "a"},
-                          Put{.keyspace = kShop, .key = "longer", .value = "1"}}};
-  EXPECT_EQ(refusal_of(run(move)), Code::kQuotaExceeded);
-  EXPECT_EQ(value_of("a"), "1");
 }
 
 TEST_F(KvKeyCommands, a_bucket_is_forgotten_when_it_is_full_again) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands on one key, and the buckets of rate limits.
+// The commands and requests (commands.h) on one key, and the buckets of rate limits.
 #pragma once
 
 #include <array>
@@ -88,7 +88,6 @@ struct Touch {
     kIfEnding = 2,
     kIfLater = 3,
     kIfSooner = 4,
-    kIfEndingSooner = 5,  // as kIfSooner, but not if it would never end; only for Redis clients
   };
   static constexpr Rule kWhen = {
       .text =
@@ -117,7 +116,6 @@ struct Increment {
       .http = "POST /v1/kv/{key...}/increment",
       .said = "{value}",
       .details = "The number is kept as text. A missing key counts as 0."};
-  static constexpr bool kMayGrow = true;
   static constexpr Rule kDelta = {.text = "The number to add; it may be negative (1)."};
   KeyspaceId keyspace = {};
   std::string_view key = {};
@@ -140,7 +138,6 @@ struct Append {
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/kv/{key...}/append",
                                  .said = "ok, version {version}"};
-  static constexpr bool kMayGrow = true;
   KeyspaceId keyspace = {};
   std::string_view key = {};
   std::string_view value = {};
@@ -162,7 +159,6 @@ struct SetRange {
                                  .http = "POST /v1/kv/{key...}/set_range",
                                  .said = "ok, version {version}",
                                  .details = "A gap before the offset becomes zero bytes."};
-  static constexpr bool kMayGrow = true;
   static constexpr Rule kOffset = {.text = "The position of the first byte to overwrite."};
   KeyspaceId keyspace = {};
   std::string_view key = {};
@@ -224,6 +220,6 @@ struct RateLimit {
 
 namespace quorate::service {
 template <>
-inline constexpr std::array<std::string_view, 6> kNamesOf<kv::Touch::When> = {
-    "always", "if_forever", "if_ending", "if_later", "if_sooner", "if_ending_sooner"};
+inline constexpr std::array<std::string_view, 5> kNamesOf<kv::Touch::When> = {
+    "always", "if_forever", "if_ending", "if_later", "if_sooner"};
 }  // namespace quorate::service

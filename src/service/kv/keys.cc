@@ -20,18 +20,6 @@ Amount amount_of(std::string_view name, const KeyRecord& record, int64_t sign) {
           sign * record.saved(), sign * has_end(record.item.expires)};
 }
 
-bool touch_applies(Touch::When when, Stamp before, Stamp after) {
-  switch (when) {
-    case Touch::When::kAlways: return true;
-    case Touch::When::kIfForever: return before == Stamp::never();
-    case Touch::When::kIfEnding: return before != Stamp::never();
-    case Touch::When::kIfLater: return after > before;
-    case Touch::When::kIfSooner: return after < before;
-    case Touch::When::kIfEndingSooner: return before != Stamp::never() && after < before;
-  }
-  return false;
-}
-
 // The time at which a record of the table expires.
 Stamp expiry_of(std::string_view table_key, std::string_view record) {
   const TableKeyParts parts = parts_of(table_key);
@@ -233,17 +221,10 @@ void Keys::remove(Spot& spot, Change::Kind kind, bool keeps_rows) {
   spot.place = table_.locate(spot.key.view());
 }
 
-bool Keys::touch(Spot& spot, Stamp expires, Touch::When when) {
+void Keys::touch(Spot& spot, Stamp expires) {
   const Item& item = spot.item;
-  if (!touch_applies(when, item.expires, expires)) {
-    return false;
-  }
-  if (expires <= log_.at()) {
-    remove(spot, Change::Kind::kExpire);  // now, so that nobody counts it any more
-    return true;
-  }
   if (item.expires == expires) {
-    return expires != Stamp::never();  // nothing to persist is not a success
+    return;
   }
   work_ += spot.stored.size();
   stored_.assign(spot.stored);  // the record is replaced as a whole
@@ -257,7 +238,6 @@ bool Keys::touch(Spot& spot, Stamp expires, Touch::When when) {
   table_.put(spot.place, {header.view(), stored_});
   log_.note(spot.keyspace,
             {.kind = Change::Kind::kTouch, .key = spot.name, .version = item.version}, expires);
-  return true;
 }
 
 void Keys::put_expiring(const Table::Place& place, std::string_view record, Stamp before,

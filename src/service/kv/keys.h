@@ -73,8 +73,8 @@ class Keys {
              redis::Type type = redis::Type::kString);
   // Before: the key is found. After: the spot is empty.
   void remove(Spot& spot, Change::Kind kind, bool keeps_rows = false);
-  // Before: the key is found. Returns true if it now expires as requested.
-  [[nodiscard]] bool touch(Spot& spot, Stamp expires, Touch::When when);
+  // Sets the expiry time. Before: the key is found, and the time is in the future.
+  void touch(Spot& spot, Stamp expires);
   // Writes a bucket or a fence, which expires at `after` instead of `before`.
   void put_expiring(const Table::Place& place, std::string_view record, Stamp before, Stamp after);
   // Removes a key, expired or not, with a change of this kind; or a bucket, a fence or a record of

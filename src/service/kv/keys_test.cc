@@ -29,7 +29,7 @@ TEST_F(KvKeys, a_compressed_value_counts_with_its_original_size_and_survives_a_t
   Spot spot(kShop, "a");
   keys.find(spot, next().at);
   EXPECT_TRUE(spot.is_packed);
-  EXPECT_TRUE(keys.touch(spot, second(200), Touch::When::kIfForever));
+  keys.touch(spot, second(200));
   EXPECT_EQ(value_of("a"), value);
   EXPECT_EQ(spaces.usage(kShop).bytes, 5'001u);
   EXPECT_EQ(keys.next_expiry(), second(200));

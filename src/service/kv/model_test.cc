@@ -13,6 +13,7 @@
 #include "base/mutant.h"
 #include "base/prng.h"
 #include "service/kv/json_field.h"
+#include "service/kv/operations.h"
 #include "service/kv/ordered.h"
 #include "service/kv/state.h"
 #include "state/group_machine.h"
@@ -64,6 +65,7 @@ class Story {
       default: return {};
     }
   }
+  const Run& run_of(const Request& request) { return operations_.emplace(request).run(); }
   Command command() {
     texts_.clear();
     const KeyspaceId space(static_cast<uint32_t>(prng_.below(3)));
@@ -75,16 +77,17 @@ class Story {
                     Put{space, key(), value(), lifetime()}};
     }
     switch (prng_.below(12)) {
-      case 0: return Delete{space, key(), {}, prng_.chance(1, 2)};
-      case 1: return Touch{space, key(), lifetime(), static_cast<Touch::When>(prng_.below(5))};
-      case 2: return Increment{space, key(), prng_.between(-9, 9), lifetime()};
-      case 3: return Append{space, key(), value()};
-      case 4: return SetRange{space, key(), prng_.below(100), value()};
+      case 0: return run_of(Delete{space, key(), {}, prng_.chance(1, 2)});
+      case 1:
+        return run_of(Touch{space, key(), lifetime(), static_cast<Touch::When>(prng_.below(5))});
+      case 2: return run_of(Increment{space, key(), prng_.between(-9, 9), lifetime()});
+      case 3: return run_of(Append{space, key(), value()});
+      case 4: return run_of(SetRange{space, key(), prng_.below(100), value()});
       case 5:
         return PutMany{space,
                        prng_.chance(1, 4),
                        {{key(), value(), lifetime()}, {key(), value(), lifetime()}}};
-      case 6: return DeleteMany{space, {key(), key()}};
+      case 6: return run_of(DeleteMany{space, {key(), key()}});
       case 7:
         return RateLimit{space,
                          key(),
@@ -93,10 +96,10 @@ class Story {
                          Duration::millis(prng_.between(1, 3'000)),
                          1};
       case 8:
-        return Txn{space,
-                   {{key()}},
-                   {Put{space, key(), value()}, Get{space, key()}},
-                   {Delete{space, key()}}};
+        return run_of(Txn{space,
+                          {{key()}},
+                          {Put{space, key(), value()}, Get{space, key()}},
+                          {Delete{space, key()}}});
       case 9: return ExpireDue{now_, 1 + prng_.below(5)};
       case 10: return DeleteRange{space, {key(), {}}, prng_.below(3)};
       default: return Put{space, key(), value(), lifetime(), {}, prng_.chance(1, 3)};
@@ -135,6 +138,7 @@ class Story {
   uint64_t revision_ = 0;
   Stamp now_ = kBegin;
   std::deque<std::string> texts_;
+  std::optional<Operations> operations_;
 };
 
 std::unique_ptr<Hosted> make(uint64_t hash_seed) {

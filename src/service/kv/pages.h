@@ -39,6 +39,10 @@ struct Item {
   [[nodiscard]] uint64_t ends() const {
     return !found() || expires == Stamp::never() ? 0 : static_cast<uint64_t>(expires.micros());
   }
+  [[nodiscard]] redis::Key as_redis_key() const {
+    return {found(),          type,        value, expires, version, created.value(),
+            modified.value(), value_bytes, count};
+  }
   static void fields(auto& self, auto& io) {
     io("version", self.version);
     if (self.version == 0) {

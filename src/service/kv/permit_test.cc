@@ -10,6 +10,11 @@ namespace {
 
 constexpr uint8_t kKv = static_cast<uint8_t>(ServiceId::kKv);
 
+// Any verb that writes, whether it is a Command or a Request.
+using Write = std::variant<Put, PutMany, DeleteRange, RateLimit, ExpireDue, CreateIndex, DropIndex,
+                           SetCompression, Delete, Touch, Increment, Append, SetRange, DeleteMany,
+                           TouchMany, Txn>;
+
 Caller with(uint8_t bits) { return {"ada", {{kKv, false, 0, "a/", bits}}}; }
 
 // The rights that each command needs over the keys under "a/".
@@ -18,7 +23,7 @@ TEST(permit, each_command_needs_its_rights) {
   const Condition is_value = {Condition::Kind::kValue, 0, "x"};
   const struct {
     const char* what;
-    Command command;
+    Write command;
     uint8_t needs;
   } kRows[] = {
       {"put", Put{.key = in}, rights::kWrite},
@@ -61,7 +66,7 @@ TEST(permit, each_query_needs_reading) {
 
 TEST(permit, one_key_outside_refuses_the_whole) {
   const Caller caller = with(rights::kAll);
-  const Command kCommands[] = {
+  const Write kCommands[] = {
       Put{.key = "b"},
       Put{.keyspace = KeyspaceId(1), .key = "a/1"},
       PutMany{.items = {{.key = "a/1"}, {.key = "b"}}},
@@ -75,7 +80,7 @@ TEST(permit, one_key_outside_refuses_the_whole) {
       DropIndex{.index = "i"},
       SetCompression{.revision = 1},
   };
-  for (const Command& command : kCommands) {
+  for (const Write& command : kCommands) {
     EXPECT_EQ(permit(&caller, command).code(), Code::kPermissionDenied) << command.index();
   }
   const Query kQueries[] = {

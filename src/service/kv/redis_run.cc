@@ -362,12 +362,13 @@ RedisStore::OwnSpot::OwnSpot(RedisStore& store, redis::Address at)
 
 redis::Key RedisStore::find(redis::Address at, bool with_value) const {
   const KeyRecord record = keys_.read(keyspace_of(home_, at.db), at.key, now_);
-  const bool opens = record.is_packed && with_value;
-  return {record.item.found(), record.item.type,
-          opens              ? opened(record, part_.unpacked_).value
-          : record.is_packed ? ""
-                             : record.stored,
-          record.item.expires};
+  redis::Key key = record.item.as_redis_key();
+  if (!record.is_packed) {
+    key.value = record.stored;
+  } else {
+    key.value = with_value ? opened(record, part_.unpacked_).value : "";
+  }
+  return key;
 }
 
 std::string RedisStore::keys_prefix(redis::Db db) const {
@@ -391,7 +392,7 @@ void RedisStore::remove(redis::Address at, bool keeps_rows) {
 
 void RedisStore::expire(redis::Address at, Stamp expires) {
   OwnSpot spot(*this, at);
-  (void)keys_.touch(spot, expires, Touch::When::kAlways);
+  keys_.touch(spot, expires);
 }
 
 void RedisStore::put_row(const Table::Place& place, std::string_view value) {

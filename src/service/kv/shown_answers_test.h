@@ -18,7 +18,9 @@ class ShownAnswers {
   // Ends are shown as the time from here on.
   explicit ShownAnswers(Stamp now) : now_(now) {}
 
-  std::string text_of(const Answer& answer) const {
+  // Takes an Answer or a RequestAnswer.
+  template <class Variant>
+  std::string text_of(const Variant& answer) const {
     return std::visit([this](const auto& fields) { return show_one(fields); }, answer);
   }
 

@@ -64,7 +64,6 @@ Answer State::apply(const Command& command, const Moment& moment) {
   if (!begin(moment)) {
     return Status(Reason::kOverloaded);
   }
-  RETURN_IF_ERROR(check_work(keys_, command, moment.at));
   return std::visit([&](const auto& fields) { return run(fields, moment); }, command);
 }
 

@@ -69,7 +69,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void try_out(std::string_view command, const Moment& moment, Tried& tried);
   void end_trial(Breath* breath);
   void prefetch_self(int step) const;
-  // For commands on one key.
+  // For a Put.
   [[nodiscard]] uint64_t prefetch(std::string_view bytes) const;
   void prefetch_more(uint64_t hint) const { table_.prefetch_entry(hint); }
   // Before: the query passed check().
@@ -135,7 +135,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   SecondaryIndexes indexes_{table_};
   Keys keys_{table_, log_, rows_, spaces_, indexes_};
   Undo undo_{table_, log_, keys_};
-  KeyCommands key_commands_{keys_, undo_};
+  KeyCommands key_commands_{keys_};
   KeyspaceCommands keyspace_commands_{keys_, log_, rows_, spaces_, indexes_};
   KeyQueries queries_{keys_};
   std::unique_ptr<RedisPart> redis_;

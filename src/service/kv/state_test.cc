@@ -12,6 +12,7 @@
 #include <string>
 
 #include "service/kv/json_field.h"
+#include "service/kv/operations.h"
 #include "service/kv/ordered.h"
 #include "service/kv/shown_answers_test.h"
 #include "state/restart_test.h"
@@ -45,11 +46,10 @@ class KvScript final : public testing::Script {
       machine_->query(bytes, now_, answer);
       return shown(decode_answer(answer));
     }
-    Command command = make_command(line);
-    if (line.has("fence")) {
-      command = under(make_fence(line), command);
+    if (const std::optional<Request> request = make_request(line); request.has_value()) {
+      return apply(line, *request);
     }
-    return apply(command);
+    return shown(apply(line, make_command(line)));
   }
 
  private:
@@ -57,13 +57,25 @@ class KvScript final : public testing::Script {
     return host<State>(State::Options{.hash_seed = 1, .history_bytes_max = 4'096});
   }
 
-  std::string apply(const Command& command) {
+  Answer apply(const Line& line, const Command& command) {
     std::string bytes;
-    encode(command, bytes);
+    encode(line.has("fence") ? under(make_fence(line), command) : command, bytes);
     answer_.clear();
     machine_->apply(bytes, {now_, ++index_}, &answer_);
     machine_->check_invariants();
-    return shown(decode_answer(answer_));
+    return decode_answer(answer_);
+  }
+
+  // Sends the request as a Run, like the Api.
+  std::string apply(const Line& line, const Request& request) {
+    if (const Status status = check(request); !status.ok()) {
+      return status.to_string();
+    }
+    const Operations operations(request);
+    const Answer answer = apply(line, Command(operations.run()));
+    const Ran* const ran = std::get_if<Ran>(&answer);
+    return ran == nullptr ? shown(answer)
+                          : ShownAnswers(now_).text_of(operations.decoder().decode(*ran));
   }
 
   // Runs due commands like the leader, while there are any.
@@ -147,9 +159,11 @@ class KvScript final : public testing::Script {
     }
     if (line.verb == "touch" || line.verb == "persist") {
       static const std::map<std::string, Touch::When> kWhens = {
-          {"", Touch::When::kAlways},         {"forever", Touch::When::kIfForever},
-          {"ending", Touch::When::kIfEnding}, {"later", Touch::When::kIfLater},
-          {"sooner", Touch::When::kIfSooner}, {"ending_sooner", Touch::When::kIfEndingSooner}};
+          {"", Touch::When::kAlways},
+          {"forever", Touch::When::kIfForever},
+          {"ending", Touch::When::kIfEnding},
+          {"later", Touch::When::kIfLater},
+          {"sooner", Touch::When::kIfSooner}};
       return Touch{space, line.arg(0), lifetime_of(line, {}), kWhens.at(line.option("if", ""))};
     }
     if (line.verb == "incr") {
@@ -168,11 +182,32 @@ class KvScript final : public testing::Script {
     return std::nullopt;
   }
 
+  std::optional<Request> make_request(const Line& line) {
+    if (line.verb == "delete_many") {
+      return DeleteMany{keyspace_of(line), keys_of(line)};
+    }
+    if (line.verb == "touch_many") {
+      return TouchMany{keyspace_of(line), lifetime_of(line, {}), keys_of(line)};
+    }
+    if (line.verb == "txn") {
+      return make_txn(line);
+    }
+    const auto as_request = []<class V>(const V& verb) -> std::optional<Request> {
+      if constexpr (kIsRequest<V>) {
+        return verb;
+      } else {
+        return std::nullopt;
+      }
+    };
+    const std::optional<Txn::Op> op = make_op(line);
+    return op.has_value() ? std::visit(as_request, *op) : std::nullopt;
+  }
+
   std::string commands_;
   Command make_command(const Line& line) {
     const KeyspaceId space = keyspace_of(line);
-    if (const std::optional<Txn::Op> op = make_op(line); op.has_value()) {
-      return widen(*op);
+    if (line.verb == "put") {
+      return std::get<Put>(*make_op(line));
     }
     if (line.verb == "redis") {
       commands_.clear();
@@ -186,12 +221,6 @@ class KvScript final : public testing::Script {
       }
       return command;
     }
-    if (line.verb == "delete_many") {
-      return DeleteMany{space, keys_of(line)};
-    }
-    if (line.verb == "touch_many") {
-      return TouchMany{space, lifetime_of(line, {}), keys_of(line)};
-    }
     if (line.verb == "delete_range") {
       return DeleteRange{space, range_of(line), line.option_number("limit", 0)};
     }
@@ -202,9 +231,6 @@ class KvScript final : public testing::Script {
                        line.option_number("tokens", 1),
                        Duration::micros(testing::parse_duration_micros(line.option("per", "1s"))),
                        line.option_number("cost", 1)};
-    }
-    if (line.verb == "txn") {
-      return make_txn(line);
     }
     if (line.verb == "set_keyspace") {
       return SetKeyspace{space, line.option_number("revision"), line.option_number("keys", 0),
@@ -228,18 +254,6 @@ class KvScript final : public testing::Script {
     throw ScriptError("unknown verb " + line.verb);
   }
 
-  static Command widen(const Txn::Op& op) {
-    return std::visit(
-        [](const auto& fields) -> Command {
-          if constexpr (std::is_constructible_v<Command, decltype(fields)>) {
-            return fields;
-          } else {
-            throw ScriptError("a query");
-          }
-        },
-        op);
-  }
-
   // fence=LOCK:TOKEN domain=1
   Fence make_fence(const Line& line) {
     const std::string text = line.option("fence");
@@ -260,7 +274,7 @@ class KvScript final : public testing::Script {
   }
 
   // txn if "version a = 0" then "put a 1" "get a" else "get a"
-  Command make_txn(const Line& line) {
+  Txn make_txn(const Line& line) {
     Txn txn{keyspace_of(line), {}, {}, {}};
     lines_.clear();
     std::string part;

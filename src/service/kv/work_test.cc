@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "base/limits.h"
+#include "service/kv/operations.h"
 #include "service/kv/state.h"
 
 namespace quorate::service::kv {
@@ -23,12 +24,23 @@ class KvWork : public ::testing::Test {
   Answer apply_with_the_last(const Command& command) {
     return state_.apply(command, {kNow, index_});
   }
+  // These send a request as a Run, like the Api.
+  Code request(const Request& request) {
+    ++index_;
+    return request_with_the_last(request);
+  }
+  Code request_with_the_last(const Request& request) {
+    const Operations operations(request);
+    const Answer answer = apply_with_the_last(operations.run());
+    const Ran* const ran = std::get_if<Ran>(&answer);
+    return ran == nullptr ? code_of(answer) : code_of(operations.decoder().decode(*ran));
+  }
   void put(std::string_view key, size_t bytes) {
     const std::string value(bytes, 'v');
     ASSERT_TRUE(std::holds_alternative<Written>(apply(Put{.key = key, .value = value})));
   }
   size_t bytes_of(std::string_view key) const { return state_.get({}, key, kNow).value.size(); }
-  static Code code_of(const Answer& answer) {
+  static Code code_of(const auto& answer) {
     const Status* const status = std::get_if<Status>(&answer);
     return status == nullptr ? Code::kOk : status->code();
   }
@@ -37,7 +49,7 @@ class KvWork : public ::testing::Test {
   Index index_;
 };
 
-TEST_F(KvWork, a_transaction_that_copies_too_much_is_refused_before_it_changes_anything) {
+TEST_F(KvWork, a_transaction_that_copies_too_much_is_undone) {
   put("big", 8 * kMebibyte);
   Txn txn;
   txn.then.emplace_back(Put{.key = "first", .value = "1"});
@@ -46,44 +58,38 @@ TEST_F(KvWork, a_transaction_that_copies_too_much_is_refused_before_it_changes_a
     txn.then.emplace_back(Get{.key = "first"});
   }
   const Revision before = state_.revision();
-  EXPECT_EQ(code_of(apply(txn)), Code::kTooLarge);
+  EXPECT_EQ(request(txn), Code::kTooLarge);
   EXPECT_EQ(state_.revision(), before);
   EXPECT_EQ(bytes_of("first"), 0u);
   txn.then.resize(1 + 2);
-  EXPECT_EQ(code_of(apply(txn)), Code::kOk);
+  EXPECT_EQ(request(txn), Code::kOk);
 }
 
-TEST_F(KvWork, small_pieces_of_one_large_value_are_one_change) {
-  put("big", 7 * kMebibyte);
-  Txn txn;
-  for (uint64_t i = 0; i < 5'000; ++i) {
-    txn.then.emplace_back(SetRange{.key = "big", .offset = i, .value = "x"});
-    txn.then.emplace_back(Append{.key = "big", .value = "y"});
-  }
-  const Revision before = state_.revision();
-  const Answer answer = apply(txn);
-  ASSERT_EQ(code_of(answer), Code::kOk);
-  EXPECT_EQ(state_.revision(), before.next());
-  const auto& answers = std::get<TxnDone>(answer).answers;
-  ASSERT_EQ(answers.size(), 10'000u);
-  EXPECT_EQ(std::get<Written>(answers[1]).value_bytes, 7 * kMebibyte + 1);
-  EXPECT_EQ(std::get<Written>(answers[9'999]).value_bytes, 7 * kMebibyte + 5'000);
-  EXPECT_EQ(std::get<Written>(answers[0]).revision, state_.revision());
-  const std::string value(state_.get({}, "big", kNow).value);
-  EXPECT_EQ(value.substr(4'998, 4), "xxvv");
-  EXPECT_EQ(value.substr(7 * kMebibyte - 1, 3), "vyy");
-}
-
-TEST_F(KvWork, a_piece_that_does_not_fit_is_refused_and_its_neighbours_stand) {
+TEST_F(KvWork, a_transaction_is_undone_if_a_value_would_be_over_the_limit) {
   put("big", 8 * kMebibyte - 2);
-  const Answer answer =
-      apply(Txn{.then = {Append{.key = "big", .value = "a"}, Append{.key = "big", .value = "bcd"},
-                         Append{.key = "big", .value = "e"}}});
-  const auto& answers = std::get<TxnDone>(answer).answers;
-  EXPECT_TRUE(std::holds_alternative<Written>(answers[0]));
-  EXPECT_EQ(std::get<Status>(answers[1]).code(), Code::kTooLarge);
-  EXPECT_TRUE(std::holds_alternative<Written>(answers[2]));
-  EXPECT_TRUE(state_.get({}, "big", kNow).value.ends_with("vae"));
+  EXPECT_EQ(request(Txn{.then = {Append{.key = "big", .value = "a"},
+                                 Append{.key = "big", .value = "bcd"}}}),
+            Code::kTooLarge);
+  EXPECT_EQ(bytes_of("big"), 8 * kMebibyte - 2);
+}
+
+TEST_F(KvWork, a_touch_of_many_large_values_is_undone) {
+  const std::vector<std::string_view> keys = {"0", "1", "2", "3", "4", "5", "6", "7", "8", "9"};
+  for (const std::string_view key : keys) {
+    put(key, 8 * kMebibyte);
+  }
+  const Lifetime minute = Lifetime::lasting(Duration::seconds(60));
+  EXPECT_EQ(request(TouchMany{.lifetime = minute, .keys = keys}), Code::kTooLarge);
+  EXPECT_EQ(state_.usage().expiring, 0u);
+}
+
+TEST_F(KvWork, a_batch_whose_values_cost_too_much_to_index_is_refused) {
+  for (const std::string_view name : {"a", "b", "c"}) {
+    (void)apply(CreateIndex{.index = name, .path = name});
+  }
+  const std::string value(4 * kMebibyte, 'v');
+  EXPECT_EQ(code_of(apply(PutMany{.items = {{"x", value}, {"y", value}}})), Code::kTooLarge);
+  EXPECT_EQ(code_of(apply(PutMany{.items = {{"x", value}, {"y", "v"}}})), Code::kOk);
 }
 
 TEST_F(KvWork, a_large_value_is_not_copied_again_and_again_between_others) {
@@ -93,33 +99,20 @@ TEST_F(KvWork, a_large_value_is_not_copied_again_and_again_between_others) {
     txn.then.emplace_back(Append{.key = "a", .value = "x"});
     txn.then.emplace_back(SetRange{.key = "big", .value = "x"});
   }
-  EXPECT_EQ(code_of(apply(txn)), Code::kTooLarge);
+  EXPECT_EQ(request(txn), Code::kTooLarge);
   for (Txn::Op& op : txn.then) {
     if (auto* const range = std::get_if<SetRange>(&op)) {
       range->key = "b";
     }
   }
-  EXPECT_EQ(code_of(apply(txn)), Code::kOk) << "small ones may be";
-}
-
-// The plan may assume that an operation makes a value shorter, but if that operation is refused,
-// the value stays long.
-TEST_F(KvWork, a_plan_counts_on_no_condition) {
-  put("big", 8 * kMebibyte);
-  Txn txn;
-  for (int i = 0; i < 100; ++i) {
-    txn.then.emplace_back(
-        Delete{.key = "big", .condition = {.kind = Condition::Kind::kVersion, .number = 77}});
-    txn.then.emplace_back(Append{.key = "big", .value = ""});
-  }
-  EXPECT_EQ(code_of(apply(txn)), Code::kTooLarge);
+  EXPECT_EQ(request(txn), Code::kOk) << "small ones may be";
 }
 
 TEST_F(KvWork, the_commands_of_one_entry_share_what_a_step_may_cost) {
   put("big", 8 * kMebibyte - 100);
   ++index_;
   int done = 0;
-  while (code_of(apply_with_the_last(Append{.key = "big", .value = "x"})) == Code::kOk) {
+  while (request_with_the_last(Append{.key = "big", .value = "x"}) == Code::kOk) {
     ASSERT_LT(++done, 100);
   }
   EXPECT_GE(done, 8);
@@ -136,12 +129,12 @@ TEST_F(KvWork, a_replica_that_is_restored_forgets_the_work_of_its_last_entry) {
   }
   source.reset();
   ++index_;
-  while (code_of(apply_with_the_last(Append{.key = "big", .value = "x"})) == Code::kOk) {
+  while (request_with_the_last(Append{.key = "big", .value = "x"}) == Code::kOk) {
   }
   state_.restore_begin();
   ASSERT_TRUE(state_.restore_piece(image).ok());
   ASSERT_TRUE(state_.restore_end().ok());
-  EXPECT_EQ(code_of(apply_with_the_last(Append{.key = "big", .value = "x"})), Code::kOk);
+  EXPECT_EQ(request_with_the_last(Append{.key = "big", .value = "x"}), Code::kOk);
 }
 
 // The limit of a command's work depends on whether there are indexes. A replica that restarts
@@ -180,14 +173,11 @@ TEST_F(KvWork, no_command_makes_a_value_that_is_over_the_limit) {
   const std::string value(limits::kValueBytesMax, 'v');
   put(key, limits::kValueBytesMax);
   put("short", 1);
-  EXPECT_EQ(code_of(apply(Append{.key = key, .value = "v"})), Code::kTooLarge);
-  EXPECT_EQ(code_of(apply(Append{.key = "short", .value = value})), Code::kTooLarge);
-  Txn txn;
-  txn.then.emplace_back(
-      SetRange{.key = "short", .offset = limits::kValueBytesMax - 1, .value = "v"});
-  txn.then.emplace_back(Append{.key = "short", .value = "v"});
-  const Answer done = apply(txn);
-  EXPECT_EQ(std::get<Status>(std::get<TxnDone>(done).answers[1]).code(), Code::kTooLarge);
+  EXPECT_EQ(request(Append{.key = key, .value = "v"}), Code::kTooLarge);
+  EXPECT_EQ(request(Append{.key = "short", .value = value}), Code::kTooLarge);
+  EXPECT_EQ(request(SetRange{.key = "short", .offset = limits::kValueBytesMax - 1, .value = "v"}),
+            Code::kOk);
+  EXPECT_EQ(request(Append{.key = "short", .value = "v"}), Code::kTooLarge);
   EXPECT_EQ(bytes_of("short"), limits::kValueBytesMax);
   EXPECT_EQ(bytes_of(key), limits::kValueBytesMax);
   state_.check_invariants();

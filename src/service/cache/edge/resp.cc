@@ -85,11 +85,7 @@ Taken get_many(Client& client, Arguments arguments) {
 
 template <class V>
 Taken write(Client& client, const V& verb, const std::vector<std::string_view>& keys) {
-  Ops touched;
-  for (const std::string_view key : keys) {
-    touched.emplace_back(service::kv::Touch{.key = key});
-  }
-  const std::optional<Ticket> ticket = client.begin_write(touched);
+  const std::optional<Ticket> ticket = client.begin_write({}, keys);
   if (!ticket.has_value()) {
     return Taken::kLater;
   }

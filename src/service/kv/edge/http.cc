@@ -188,7 +188,7 @@ constexpr KvRoute kKvRoutes[] = {
       "keys must live in one group: give them one {tag}. A compare names version, created, "
       "modified, value or exists; operations are get, put, delete, touch, increment, append, "
       "set_range. An operation that is refused returns its error, and the others count; but at a "
-      "quota, nothing is done. The fence may stand in the body: "
+      "quota, a unique index or a size limit, nothing is done. The fence may stand in the body: "
       "\"fence\":{\"lock\":\"seats\",\"token\":7}.",
       kTxn, Body::kJson,
       R"({"compare":[{"key":"{u7}:seat","exists":false}],)"

@@ -11,6 +11,8 @@
 namespace quorate::edge::resp {
 namespace {
 
+// A node may let a larger write wait for those of other clients (node/pacer.h).
+constexpr size_t kPacedBytes = 1'000'000;
 constexpr size_t kOnceBytesMax = 256;
 constexpr uint64_t kOnceAgeMillisMax = 24 * 3'600 * 1'000;
 // The memory of an argument in a transaction besides its bytes.
@@ -35,7 +37,7 @@ bool is_in_machine(const Table::Entry& entry) {
 
 bool is_on_keys(const Table::Entry& entry) {
   const Action& action = entry.row->action;
-  return is_in_machine(entry) || action.build != nullptr || action.pipelined != nullptr;
+  return is_in_machine(entry) || action.pipelined != nullptr;
 }
 
 // With a fence, even a read writes, because it updates the fence. Locks support no fences.
@@ -50,8 +52,7 @@ bool may_be_fenced(const Table::Entry& entry, bool in_multi) {
   const bool writes = (row.action.pipelined != nullptr && (row.flags & kWrite) != 0) ||
                       (row.flags & kFencedToo) != 0;
   return in_multi ? row.name == "exec"
-                  : is_in_machine(entry) || row.action.build != nullptr || writes ||
-                        row.action.prefix == &Client::once;
+                  : is_in_machine(entry) || writes || row.action.prefix == &Client::once;
 }
 
 bool may_have_level(const Table::Entry& entry) {
@@ -138,7 +139,6 @@ Session::Taken Client::take_command(Arguments arguments) {
   taken_ = entry;
   const Taken taken = action.is_none()              ? run_on_keys(*entry, arguments)
                       : action.pipelined != nullptr ? action.pipelined(*this, arguments)
-                      : action.build != nullptr     ? run_typed(*entry, arguments)
                                                     : run_or_start(*entry, arguments);
   taken_ = nullptr;
   if (taken == Taken::kYes) {
@@ -435,6 +435,38 @@ Session::Taken Client::run_or_start(Table::Entry& entry, Arguments arguments) {
     entry.row->action.start(*this, arguments, connection_.begin(&entry.figures));
   }
   return Taken::kYes;
+}
+
+std::optional<Ticket> Client::begin_read(size_t expected) {
+  if (connection_.in_flight() > 0 && running_ != Running::kReads) {
+    return std::nullopt;
+  }
+  running_ = Running::kReads;
+  return connection_.begin(&taken_->figures, expected);
+}
+
+// A large write may wait for those of other clients, so the next commands wait for it.
+std::optional<Ticket> Client::begin_write(service::kv::KeyspaceId keyspace, Arguments keys,
+                                          size_t bytes) {
+  const bool is_large = bytes > kPacedBytes;
+  if (connection_.in_flight() == 0) {
+    forwarded_.clear();
+  } else if (running_ != Running::kWrites || is_large) {
+    return std::nullopt;
+  }
+  const auto is_on_its_way = [this](std::string_view key) {
+    return forwarded_.contains(slot_of(key));
+  };
+  if (!forwarded_.empty() && std::ranges::any_of(keys, is_on_its_way)) {
+    return std::nullopt;
+  }
+  for (const std::string_view key : keys) {
+    if (!context_.topology.leads(context_.kv.group_of(keyspace, key))) {
+      forwarded_.insert(slot_of(key));
+    }
+  }
+  running_ = is_large ? Running::kAlone : Running::kWrites;
+  return connection_.begin(&taken_->figures);
 }
 
 std::optional<Ticket> Client::begin_alone() {

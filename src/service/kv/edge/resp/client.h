@@ -94,6 +94,9 @@ class Client final : public Session {
   // Adds the keys of a command, which are in uses() afterwards; false if they are in another group.
   [[nodiscard]] bool add_route(const redis::Command& command, Arguments arguments, Route& route);
   [[nodiscard]] const redis::KeyUses& uses() const { return uses_; }
+  // Registers the keys of a command for CLIENT TRACKING if the command may read them. The command
+  // must get its ticket in this turn of the loop.
+  void track_reads(const redis::Command& command, const redis::KeyUses& uses);
   [[nodiscard]] Lane& lane_of(GroupId group);
   // Sends a Run with the options of the present command. Before: nothing else is in flight.
   void start(GroupId group, Batch batch, Batch::Done done);
@@ -121,8 +124,9 @@ class Client final : public Session {
   static constexpr size_t kUnknownBytes = 64 * 1024;
   // Returns the place of the answer, or nothing if earlier commands have to end first.
   [[nodiscard]] std::optional<Ticket> begin_read(size_t expected = kUnknownBytes);
-  // `touched` has an operation for each key.
-  [[nodiscard]] std::optional<Ticket> begin_write(const Ops& touched);
+  // The same for a write of these keys, whose values have so many bytes.
+  [[nodiscard]] std::optional<Ticket> begin_write(service::kv::KeyspaceId keyspace, Arguments keys,
+                                                  size_t bytes = 0);
   // Returns the place for a command that waits for all others, and that the next ones wait for.
   [[nodiscard]] std::optional<Ticket> begin_alone();
   // The options of the present command, valid until it is taken.
@@ -219,9 +223,6 @@ class Client final : public Session {
   [[nodiscard]] Taken run_alone(Table::Entry& entry, Arguments arguments, Route route);
   void run_in(const std::vector<GroupId>& groups, Arguments words, Answered done);
   void stop_trials(Ticket ticket);
-
-  // typed.cc
-  [[nodiscard]] Taken run_typed(Table::Entry& entry, Arguments arguments);
 
   // transaction.cc
   void add_watches(std::span<const Watched> keys, Reply& reply);

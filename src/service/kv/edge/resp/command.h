@@ -3,8 +3,7 @@
 // generated from it.
 //
 // Redis's commands on keys run in the machine (redis/command.h), and the table makes their rows.
-// Every other row has one function, of one of the kinds below: Run, Start, Pipelined, Build or
-// Prefix.
+// Every other row has one function, of one of the kinds below: Run, Start, Pipelined or Prefix.
 #pragma once
 
 #include <cstdint>
@@ -27,31 +26,6 @@ namespace quorate::edge::resp {
 
 class Client;
 
-using Ops = std::vector<service::kv::Txn::Op>;
-
-struct ReplyWriter;
-// The results of the operations of one command.
-struct ReplyInput {
-  const ReplyWriter& writer;
-  std::span<const service::kv::OpAnswer> answers;  // one per operation that was built
-  Duration staleness = {};                         // of what was read
-};
-// Writes the reply of a command. It is small, because the callback of each command in flight
-// contains it.
-struct ReplyWriter {
-  using Write = void (*)(const ReplyInput& input, Reply& reply);
-  Write write = nullptr;
-  int64_t argument = 0;  // for `write`, which defines its meaning
-};
-
-// The parsed form of a command such as KV.PUT.
-struct Operations {
-  Ops& ops;  // empty at first; views of the arguments
-  ReplyWriter writer = {};
-};
-
-// Parses the arguments into typed operations on keys. Returns the text of an error, or nothing.
-using Build = std::string (*)(Arguments arguments, Operations& operations);
 // Replies at once, when all earlier commands have ended.
 using Run = void (*)(Client& client, Arguments arguments, Reply& reply);
 // Like Run, but replies later with the ticket. The next command waits until then.
@@ -67,21 +41,19 @@ using redis::kLookFast;
 using redis::kStore;
 using redis::kStoreFast;
 // The flags that only a connection knows.
-constexpr uint32_t kOwnInMulti = kFirstEdgeFlag;   // done at once in a MULTI: EXEC, WATCH, QUIT
-constexpr uint32_t kSpread = kFirstEdgeFlag << 1;  // its keys may live in several groups
-constexpr uint32_t kWhileWatching = kFirstEdgeFlag << 2;  // over RESP2, beside a watch
-constexpr uint32_t kOnceToo = kFirstEdgeFlag << 3;        // ONCE may stand before it, without keys
-constexpr uint32_t kFencedToo = kFirstEdgeFlag << 4;      // likewise FENCE
+constexpr uint32_t kOwnInMulti = kFirstEdgeFlag;  // done at once in a MULTI: EXEC, WATCH, QUIT
+constexpr uint32_t kWhileWatching = kFirstEdgeFlag << 1;  // over RESP2, beside a watch
+constexpr uint32_t kOnceToo = kFirstEdgeFlag << 2;        // ONCE may stand before it, without keys
+constexpr uint32_t kFencedToo = kFirstEdgeFlag << 3;      // likewise FENCE
 // It looks at the whole cluster, behind the writes of a MULTI.
-constexpr uint32_t kBehindMulti = kFirstEdgeFlag << 5;
+constexpr uint32_t kBehindMulti = kFirstEdgeFlag << 4;
 constexpr uint32_t kAnyTime = kLoading | kStale | kNoScript;
 
 // The function of a command, or its subcommands.
 struct Row;
 struct Action {
   constexpr Action() = default;
-  constexpr Action(Build function) : build(function) {}  // NOLINT: a row just names its function
-  constexpr Action(Run function) : run(function) {}      // NOLINT
+  constexpr Action(Run function) : run(function) {}      // NOLINT: a row just names its function
   constexpr Action(Start function) : start(function) {}  // NOLINT
   constexpr Action(Pipelined function) : pipelined(function) {}  // NOLINT
   constexpr Action(Prefix function) : prefix(function) {}        // NOLINT
@@ -92,11 +64,9 @@ struct Action {
   constexpr Action(Run function, const Row (&rows)[kCount]) : run(function), subcommands(rows) {}
 
   [[nodiscard]] bool is_none() const {
-    return build == nullptr && run == nullptr && start == nullptr && pipelined == nullptr &&
-           prefix == nullptr;
+    return run == nullptr && start == nullptr && pipelined == nullptr && prefix == nullptr;
   }
 
-  Build build = nullptr;
   Run run = nullptr;
   Start start = nullptr;
   Pipelined pipelined = nullptr;
@@ -120,10 +90,14 @@ struct Row {
   const VerbCommand* verb = nullptr;  // of a row that verb_rows() has made
 };
 
+// The row of a command of the machine. It has no action.
+[[nodiscard]] Row row_from(const redis::Command& command);
+
 // MULTI, EXEC and related commands; the other families are in service/kv/edge/resp/families.h.
 [[nodiscard]] std::span<const Row> transaction_rows();
 
 // ---- texts and words that several families need -------------------------------------------------
+using redis::error_text;
 using redis::kCrossSlot;
 using redis::kNotAnInteger;
 using redis::kSyntaxError;
@@ -131,8 +105,6 @@ using redis::kWrongType;
 inline constexpr char kTransactionsBusy[] =
     "BUSY too many unfinished transactions wait at this node; try again later";
 
-// "CODE message", and " [reason]" if the failure has one for which Redis has no word.
-[[nodiscard]] std::string error_text(const Status& status);
 // Writes a refusal or an environment error. If Redis has no text for it, that of the code table is
 // used.
 void write_failure(const Status& status, Reply& reply);

@@ -81,6 +81,12 @@ bool Client::add_route(const redis::Command& command, Arguments arguments, Route
   return true;
 }
 
+void Client::track_reads(const redis::Command& command, const redis::KeyUses& uses) {
+  if (is_tracking && (command.flags & (kReadOnly | redis::kTried)) != 0) {
+    context_.tracking.before_read(*this, uses);
+  }
+}
+
 Lane& Client::lane_of(GroupId group) {
   const auto found =
       std::ranges::find_if(lanes_, [group](const auto& lane) { return lane->group() == group; });
@@ -111,9 +117,7 @@ Session::Taken Client::run_on_keys(Table::Entry& entry, Arguments arguments) {
     const bool lacks_value = command.keys.step == 2 && arguments.size() % 2 == 0;  // of MSET
     return refuse(lacks_value ? redis::wrong_arity(command.name) : kCrossSlot);
   }
-  if (is_tracking && (command.flags & (kReadOnly | redis::kTried)) != 0) {
-    context_.tracking.before_read(*this, uses_);
-  }
+  track_reads(command, uses_);
   Lane& lane = lane_of(route.group);
   const bool is_plain = once_.none() && fence_.none() &&
                         (command.flags & (kBlocking | kEveryGroup)) == 0 &&

@@ -1,8 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// KV commands on named keys: what SET, GET, DEL and INCR do, with versions, revisions and every
-// condition; and batches whose keys may live in several groups.
-#include "base/limits.h"
-#include "base/text.h"
+// How a connection sends the KV.* commands on keys outside a transaction.
+//
+// The commands are rows of the machine's table (redis/plain/kv.cc). They bypass the connection's
+// pipeline of Redis commands for three reasons: writes with ONCE run concurrently, the keys of a
+// batch may be in several groups, and a read reports the staleness of the replica that served it.
+#include <array>
+
+#include "redis/versioned.h"
 #include "service/kv/edge/resp/kv_families.h"
 #include "service/kv/edge/resp/kv_words.h"
 
@@ -10,211 +14,193 @@ namespace quorate::edge::resp {
 namespace {
 
 namespace kv = service::kv;
+using Taken = Session::Taken;
 
-// ---- replies ------------------------------------------------------------------------------------
+// A command, and the keys that it names.
+struct KeyedCommand {
+  const redis::Command& row;
+  Arguments arguments;
+  redis::KeyUses uses = {};
+  std::vector<std::string_view> keys = {};
+};
 
-// Returns null if the operation was refused, after writing the error.
-template <class T>
-const T* answer_of(const ReplyInput& input, Reply& reply) {
-  const auto* const fields = std::get_if<T>(&input.answers[0]);
-  if (fields == nullptr) {
-    write_refusal(std::get<Status>(input.answers[0]), reply);
+using SendKeyed = Taken (*)(Client& client, const KeyedCommand& command);
+
+std::optional<Ticket> begin_keyed_write(Client& client, const KeyedCommand& command) {
+  size_t bytes = 0;
+  for (const std::string_view word : command.arguments) {
+    bytes += word.size();
   }
-  return fields;
+  return client.begin_write(client.database(), command.keys, bytes);
 }
 
-// writer.argument is 1 if the client wants the previous value.
-void write_previous_item(const ReplyInput& input, const kv::Item& previous, Reply& reply) {
-  if (input.writer.argument != 0) {
-    reply.bulk("previous");
-    previous.found() ? reply.bulk(previous.value) : reply.null();
+kv::Lifetime lifetime_from(const redis::Ttl& ttl) {
+  switch (ttl.kind) {
+    case redis::Ttl::Kind::kNone: break;
+    case redis::Ttl::Kind::kKeep: return kv::Lifetime::keep();
+    case redis::Ttl::Kind::kRelative: return kv::Lifetime::lasting(Duration::millis(ttl.millis));
+    case redis::Ttl::Kind::kAbsolute: return kv::Lifetime::until(Stamp::from_millis(ttl.millis));
   }
+  return {};
 }
 
-void write_put_result(const ReplyInput& input, Reply& reply) {
-  if (const auto* const written = answer_of<kv::Written>(input, reply)) {
-    reply.map(input.writer.argument != 0 ? 3 : 2);
-    reply.field("version", written->version);
-    reply.field("revision", written->revision.value());
-    write_previous_item(input, written->previous, reply);
+// ---- one group ----------------------------------------------------------------------------------
+
+// Sends the command unchanged, as a Run of its own.
+Taken send_as_run(Client& client, const KeyedCommand& command) {
+  Route route;
+  if (!client.add_route(command.row, command.arguments, route)) {
+    return client.refuse("ERR the keys live in several groups: give them one {tag}");
   }
-}
-
-void write_delete_result(const ReplyInput& input, Reply& reply) {
-  if (const auto* const removed = answer_of<kv::Removed>(input, reply)) {
-    reply.map(input.writer.argument != 0 ? 3 : 2);
-    reply.field("count", removed->count);
-    reply.field("revision", removed->revision.value());
-    write_previous_item(input, removed->previous, reply);
+  const std::optional<Ticket> ticket = begin_keyed_write(client, command);
+  if (!ticket.has_value()) {
+    return Taken::kLater;
   }
+  client.track_reads(command.row, command.uses);
+  // A repetition of ONCE must have the same bytes, however it spells the name.
+  std::vector<std::string_view> words(command.arguments.begin(), command.arguments.end());
+  words.front() = command.row.name;
+  std::string bytes;
+  redis::append_command(words, bytes);
+  const kv::Run run{.keyspace = client.keyspace(),
+                    .db = client.db(),
+                    .is_resp3 = client.connection().protocol() == 3,
+                    .commands = bytes};
+  const auto write = [](const kv::Ran& ran, Reply& reply) { reply.out().append(ran.replies); };
+  client.context().kv.run(route.group, run, client.write_options(),
+                          finish_with(client, *ticket, write));
+  return Taken::kYes;
 }
 
-void write_increment_result(const ReplyInput& input, Reply& reply) {
-  if (const auto* const counted = answer_of<kv::Counted>(input, reply)) {
-    reply.map(3);
-    reply.field("value", counted->value);
-    reply.field("version", counted->version);
-    reply.field("revision", counted->revision.value());
-  }
-}
-
-// writer.argument is 1 if the client wants the value.
-void write_op_answer(const kv::OpAnswer& answer, const ReplyInput& input, Reply& reply) {
-  const auto* const found = std::get_if<kv::Found>(&answer);
-  if (found != nullptr) {
-    kv::Item item = found->item;
-    item.key = {};  // the question named it
-    write_item(item, input.writer.argument != 0, reply, 1);
-    reply.bulk("staleness_ms");
-    write_staleness(input.staleness, reply);
-  } else if (const Status& status = std::get<Status>(answer); kv::is_of_condition(status)) {
-    reply.null();
-  } else {
-    write_refusal(status, reply);
-  }
-}
-
-void write_get_result(const ReplyInput& input, Reply& reply) {
-  write_op_answer(input.answers[0], input, reply);
-}
-
-void write_get_many_result(const ReplyInput& input, Reply& reply) {
-  reply.array(input.answers.size());
-  for (const kv::OpAnswer& answer : input.answers) {
-    write_op_answer(answer, input, reply);
-  }
-}
-
-// writer.argument is the number of keys in the command. Without an error, all were stored.
-void write_put_count(const ReplyInput& input, Reply& reply) {
-  reply.integer(input.writer.argument);
-}
-
-void write_removed_count(const ReplyInput& input, Reply& reply) {
-  if (const auto* const removed = answer_of<kv::Removed>(input, reply)) {
-    reply.integer(static_cast<int64_t>(removed->count));
-  }
-}
-
-void write_touched_count(const ReplyInput& input, Reply& reply) {
-  if (const auto* const touched = answer_of<kv::Touched>(input, reply)) {
-    reply.integer(static_cast<int64_t>(touched->count));
-  }
-}
-
-// ---- one key ------------------------------------------------------------------------------------
-
-constexpr uint32_t kAnyCondition = KvWords::kAbsent | KvWords::kCondition;
-
-// KV.PUT key value [options]
-std::string build_kv_put(Arguments arguments, Operations& operations) {
-  KvWords words;
-  std::string error =
-      words.read(arguments, 3, KvWords::kLifetime | kAnyCondition | KvWords::kPrevious);
-  operations.ops.emplace_back(kv::Put{.key = arguments[1],
-                                      .value = arguments[2],
-                                      .lifetime = words.lifetime,
-                                      .condition = words.condition,
-                                      .with_previous = words.with_previous});
-  operations.writer = {write_put_result, words.with_previous ? 1 : 0};
-  return error;
-}
+// ---- reads --------------------------------------------------------------------------------------
 
 // KV.GET key [NOVALUE]
-std::string build_kv_get(Arguments arguments, Operations& operations) {
-  KvWords words;
-  std::string error = words.read(arguments, 2, KvWords::kBare);
-  operations.ops.emplace_back(kv::Get{.key = arguments[1], .with_value = !words.is_bare});
-  operations.writer = {write_get_result, words.is_bare ? 0 : 1};
-  return error;
-}
-
-// KV.DEL key [options]
-std::string build_kv_delete(Arguments arguments, Operations& operations) {
-  KvWords words;
-  std::string error = words.read(arguments, 2, KvWords::kCondition | KvWords::kPrevious);
-  operations.ops.emplace_back(kv::Delete{
-      .key = arguments[1], .condition = words.condition, .with_previous = words.with_previous});
-  operations.writer = {write_delete_result, words.with_previous ? 1 : 0};
-  return error;
-}
-
-// KV.INCR key number [options]
-std::string build_kv_increment(Arguments arguments, Operations& operations) {
-  kv::Increment command{.key = arguments[1]};
-  if (!parse_integer(arguments[2], command.delta)) {
-    return kNotAnInteger;
+Taken send_get(Client& client, const KeyedCommand& command) {
+  redis::KvOptions options;
+  const std::string error =
+      redis::parse_kv_options(command.arguments, 2, redis::KvOptions::kNoValue, options);
+  if (!error.empty()) {
+    return client.refuse(error);
   }
-  KvWords words;
-  std::string error = words.read(arguments, 3, KvWords::kLifetime);
-  if (arguments.size() > 3) {
-    command.lifetime = words.lifetime;
+  const std::optional<Ticket> ticket = client.begin_read();
+  if (!ticket.has_value()) {
+    return Taken::kLater;
   }
-  operations.ops.emplace_back(command);
-  operations.writer.write = write_increment_result;
-  return error;
-}
-
-// ---- many keys ----------------------------------------------------------------------------------
-
-// KV.MPUT count key value [key value ...] [options]
-std::string build_put_many(Arguments arguments, Operations& operations) {
-  uint64_t count = 0;
-  if (!read_whole(arguments[1], count) || count == 0) {
-    return kNotAnInteger;
-  }
-  if (count > (arguments.size() - 2) / 2) {
-    return kSyntaxError;
-  }
-  const size_t end = 2 + static_cast<size_t>(count) * 2;
-  KvWords words;
-  std::string error = words.read(arguments, end, KvWords::kLifetime | KvWords::kAbsent);
-  for (size_t at = 2; at < end; at += 2) {
-    operations.ops.emplace_back(kv::Put{.key = arguments[at],
-                                        .value = arguments[at + 1],
-                                        .lifetime = words.lifetime,
-                                        .condition = words.condition});
-  }
-  operations.writer = {write_put_count, static_cast<int64_t>(count)};
-  return error;
+  client.track_reads(command.row, command.uses);
+  client.context().kv.get(
+      {client.database(), command.keys.front(), options.with_value}, client.read_options(),
+      [place = place_of(client, *ticket), with_value = options.with_value](
+          const Result<kv::Found>& found, const service::Origin& origin) {
+        place.finish([&](Reply& reply) {
+          if (!found.ok() && found.status().reason() != Reason::kNoSuchKey) {
+            return write_refusal(found.status(), reply);
+          }
+          const redis::Key key = found.ok() ? found->item.as_redis_key() : redis::Key();
+          redis::write_kv_get_reply(key, with_value, staleness_millis(origin), reply);
+        });
+      });
+  return Taken::kYes;
 }
 
 // KV.MGET key [key ...]
-std::string build_get_many(Arguments arguments, Operations& operations) {
-  for (const std::string_view key : arguments.subspan(1)) {
-    operations.ops.emplace_back(kv::Get{.key = key});
+Taken send_get_many(Client& client, const KeyedCommand& command) {
+  const std::optional<Ticket> ticket = client.begin_read();
+  if (!ticket.has_value()) {
+    return Taken::kLater;
   }
-  operations.writer = {write_get_many_result, 1};
-  return {};
+  client.track_reads(command.row, command.uses);
+  const auto write = [](const kv::Items& found, const service::Origin& origin, Reply& reply) {
+    reply.array(found.items.size());
+    for (const kv::Item& item : found.items) {
+      redis::write_kv_get_reply(item.as_redis_key(), true, staleness_millis(origin), reply);
+    }
+  };
+  client.context().kv.get_many({client.database(), command.keys}, client.read_options(),
+                               finish_with(client, *ticket, write));
+  return Taken::kYes;
+}
+
+// ---- batches, which the Api splits by group -----------------------------------------------------
+
+template <class Verb>
+using SendBatch = void (kv::Api::*)(const Verb&, const kv::WriteOptions&, service::DoneOf<Verb>);
+
+template <class Verb>
+Taken send_batch(Client& client, const KeyedCommand& command, const Verb& batch,
+                 SendBatch<Verb> send) {
+  const std::optional<Ticket> ticket = begin_keyed_write(client, command);
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  const auto write = [](const typename Verb::Answer& answer, Reply& reply) {
+    reply.integer(static_cast<int64_t>(answer.count));
+  };
+  (client.context().kv.*send)(batch, client.write_options(), finish_with(client, *ticket, write));
+  return Taken::kYes;
+}
+
+// KV.MPUT count key value [key value ...] [options]
+Taken send_put_many(Client& client, const KeyedCommand& command) {
+  Arguments pairs;
+  redis::KvOptions options;
+  if (const std::string error = redis::parse_kv_mput(command.arguments, pairs, options);
+      !error.empty()) {
+    return client.refuse(error);
+  }
+  kv::PutMany batch{client.database(), options.condition.kind == kv::Condition::Kind::kAbsent};
+  for (size_t at = 0; at < pairs.size(); at += 2) {
+    batch.items.push_back({pairs[at], pairs[at + 1], lifetime_from(options.ttl)});
+  }
+  return send_batch(client, command, batch, &kv::Api::put_many);
 }
 
 // KV.MDEL key [key ...]
-std::string build_delete_many(Arguments arguments, Operations& operations) {
-  for (const std::string_view key : arguments.subspan(1)) {
-    operations.ops.emplace_back(kv::Delete{.key = key});
-  }
-  operations.writer.write = write_removed_count;
-  return {};
+Taken send_delete_many(Client& client, const KeyedCommand& command) {
+  return send_batch(client, command, kv::DeleteMany{client.database(), command.keys},
+                    &kv::Api::delete_many);
 }
 
 // KV.MTOUCH milliseconds|PERSIST key [key ...]
-std::string build_touch_many(Arguments arguments, Operations& operations) {
-  kv::Lifetime lifetime;
-  uint64_t millis = 0;
-  if (!is_word(arguments[1], "persist")) {
-    if (!read_whole(arguments[1], millis) || millis == 0 || millis > limits::kTtlMillisMax) {
-      return kNotAnInteger;
-    }
-    lifetime = kv::Lifetime::lasting(Duration::millis(static_cast<int64_t>(millis)));
+Taken send_touch_many(Client& client, const KeyedCommand& command) {
+  redis::Ttl ttl;
+  if (const std::string error = redis::parse_kv_mtouch(command.arguments, ttl); !error.empty()) {
+    return client.refuse(error);
   }
-  for (const std::string_view key : arguments.subspan(2)) {
-    operations.ops.emplace_back(kv::Touch{.key = key, .lifetime = lifetime});
-  }
-  operations.writer.write = write_touched_count;
-  return {};
+  return send_batch(client, command,
+                    kv::TouchMany{client.database(), lifetime_from(ttl), command.keys},
+                    &kv::Api::touch_many);
 }
 
-// ---- keyspaces ----------------------------------------------------------------------------------
+// ---- the rows -----------------------------------------------------------------------------------
+
+template <SendKeyed kSend>
+Taken check_and_send(Client& client, Arguments arguments) {
+  KeyedCommand command{*redis::find_command(arguments[0]), arguments};
+  command.row.add_keys(arguments, command.uses);
+  std::string error = redis::check_kv_keys(command.uses);
+  if (error.empty()) {
+    error = client.fault_of(command.row, arguments);
+  }
+  if (!error.empty()) {
+    return client.refuse(error);
+  }
+  for (const redis::KeyUse& use : command.uses) {
+    command.keys.push_back(use.key);
+  }
+  // A read with a fence updates the fence, so it must go through the log.
+  if (!command.row.may_change() && !client.write_options().fence.none()) {
+    return send_as_run(client, command);
+  }
+  return kSend(client, command);
+}
+
+template <SendKeyed kSend>
+Row keyed_row(std::string_view name) {
+  Row row = row_from(*redis::find_command(name));
+  row.flags |= kFencedToo;
+  row.action = check_and_send<kSend>;
+  return row;
+}
 
 // KV.USE keyspace
 void start_use(Client& client, Arguments arguments, Ticket ticket) {
@@ -223,35 +209,22 @@ void start_use(Client& client, Arguments arguments, Ticket ticket) {
   });
 }
 
-constexpr std::string_view kGroup = "kv";
-constexpr std::string_view kSince = "0.1.0";
-constexpr uint32_t kManyKeys = kSpread | kNoMulti;
-
-constexpr Row kKvCommands[] = {
-    {"kv.put", -3, kStoreFast | kNoMulti, 1, 1, 1, kGroup, kSince,
-     "Sets a key: EX PX EXAT PXAT KEEPTTL, one of NX XX IFVERSION IFREVISION IFVALUE, GET.",
-     build_kv_put},
-    {"kv.get", -2, kLookFast | kNoMulti, 1, 1, 1, kGroup, kSince,
-     "Returns a key with its version and revisions: NOVALUE.", build_kv_get},
-    {"kv.del", -2, kWrite | kFast | kNoMulti, 1, 1, 1, kGroup, kSince,
-     "Deletes a key: one of XX IFVERSION IFREVISION IFVALUE, GET.", build_kv_delete},
-    {"kv.incr", -3, kStoreFast | kNoMulti, 1, 1, 1, kGroup, kSince,
-     "Adds to an integer, and tells its version: EX PX EXAT PXAT.", build_kv_increment},
-    {"kv.mput", -4, kWrite | kDenyOom | kManyKeys, 0, 0, 0, kGroup, kSince,
-     "Sets so many keys, in whatever groups: count key value ..., EX PX EXAT PXAT, NX.",
-     build_put_many},
-    {"kv.mget", -2, kReadOnly | kManyKeys, 1, -1, 1, kGroup, kSince,
-     "Returns keys of any groups, each as KV.GET does.", build_get_many},
-    {"kv.mdel", -2, kWrite | kManyKeys, 1, -1, 1, kGroup, kSince,
-     "Deletes keys of whatever groups.", build_delete_many},
-    {"kv.mtouch", -3, kWrite | kManyKeys, 2, -1, 1, kGroup, kSince,
-     "Lets keys of whatever groups end after milliseconds, or never: PERSIST.", build_touch_many},
-    {"kv.use", 2, kLoading | kStale | kNoScript, 0, 0, 0, kGroup, kSince,
-     "From now on this connection means the keys of that keyspace.", start_use},
-};
-
 }  // namespace
 
-std::span<const Row> kv_rows() { return kKvCommands; }
+std::span<const Row> kv_rows() {
+  static const std::array kRows = {
+      keyed_row<send_as_run>("kv.put"),
+      keyed_row<send_get>("kv.get"),
+      keyed_row<send_as_run>("kv.del"),
+      keyed_row<send_as_run>("kv.incr"),
+      keyed_row<send_put_many>("kv.mput"),
+      keyed_row<send_get_many>("kv.mget"),
+      keyed_row<send_delete_many>("kv.mdel"),
+      keyed_row<send_touch_many>("kv.mtouch"),
+      Row{"kv.use", 2, kLoading | kStale | kNoScript, 0, 0, 0, "kv", "0.1.0",
+          "From now on this connection means the keys of that keyspace.", start_use},
+  };
+  return kRows;
+}
 
 }  // namespace quorate::edge::resp

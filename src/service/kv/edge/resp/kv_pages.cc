@@ -51,7 +51,7 @@ Taken scan(Client& client, Arguments arguments) {
                     write_item_page(
                         page.resume, page.items, !bare, [](const kv::Item& item) { return item; },
                         reply);
-                    write_staleness(origin.staleness, reply);
+                    reply.integer(staleness_millis(origin));
                   }));
   return Taken::kYes;
 }
@@ -91,7 +91,7 @@ Taken find(Client& client, Arguments arguments) {
                       return item;
                     };
                     write_item_page(hits.resume, hits.hits, !bare, item_of, reply);
-                    write_staleness(origin.staleness, reply);
+                    reply.integer(staleness_millis(origin));
                   }));
   return Taken::kYes;
 }
@@ -108,7 +108,7 @@ Taken create_index(Client& client, Arguments arguments) {
   if (arguments.size() > 3 && !is_unique) {
     return client.refuse(kSyntaxError);
   }
-  const std::optional<Ticket> ticket = client.begin_write({});
+  const std::optional<Ticket> ticket = client.begin_write(client.database(), {});
   if (!ticket.has_value()) {
     return Taken::kLater;
   }
@@ -123,7 +123,7 @@ Taken create_index(Client& client, Arguments arguments) {
 
 // KV.DROPINDEX index
 Taken drop_index(Client& client, Arguments arguments) {
-  const std::optional<Ticket> ticket = client.begin_write({});
+  const std::optional<Ticket> ticket = client.begin_write(client.database(), {});
   if (!ticket.has_value()) {
     return Taken::kLater;
   }

@@ -27,6 +27,9 @@ Taken txn(Client& client, Arguments arguments) {
                   ? client.fault_of(*step.command, step.arguments)
                   : kCrossSlot;
     }
+    if (error.empty()) {
+      client.track_reads(*step.command, client.uses());
+    }
   }
   if (!error.empty()) {
     return client.refuse(error);
@@ -73,8 +76,7 @@ Taken limit(Client& client, Arguments arguments) {
   if (!error.empty()) {
     return client.refuse(error);
   }
-  const Ops touched = {kv::Get{.keyspace = command.keyspace, .key = command.name}};
-  const std::optional<Ticket> ticket = client.begin_write(touched);
+  const std::optional<Ticket> ticket = client.begin_write(command.keyspace, {&command.name, 1});
   if (!ticket.has_value()) {
     return Taken::kLater;
   }

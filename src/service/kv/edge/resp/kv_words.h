@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// KvWords: the options after the fixed arguments of a KV command, and functions that write the
-// answers. Internal to the folder.
+// KvWords: the options of the KV commands for pages, watches and buckets, and functions that write
+// the answers. Internal to the folder. The options of commands on keys are in redis/versioned.h.
 #pragma once
 
 #include <cstdint>
@@ -18,21 +18,14 @@ namespace quorate::edge::resp {
 struct KvWords {
   // The options that a command supports; any other one is a syntax error.
   enum Word : uint32_t {
-    kLifetime = 1u << 0,   // EX s, PX ms, EXAT s, PXAT ms, KEEPTTL
-    kAbsent = 1u << 1,     // NX
-    kCondition = 1u << 2,  // XX, IFVERSION n, IFREVISION n, IFVALUE value
-    kPrevious = 1u << 3,   // GET
-    kBare = 1u << 4,       // NOVALUE
-    kPage = 1u << 5,       // COUNT n, REV, AFTER place
-    kKeys = 1u << 6,       // PREFIX key, FROM key, BELOW key
-    kValues = 1u << 7,     // EQUALS value, FROM value, ABOVE value, TO value, BELOW value
-    kCost = 1u << 8,       // COST n
-    kAfter = 1u << 9,      // PREFIX key, AFTER cursor
+    kBare = 1u << 0,    // NOVALUE
+    kPage = 1u << 1,    // COUNT n, REV, AFTER place
+    kKeys = 1u << 2,    // PREFIX key, FROM key, BELOW key
+    kValues = 1u << 3,  // EQUALS value, FROM value, ABOVE value, TO value, BELOW value
+    kCost = 1u << 4,    // COST n
+    kAfter = 1u << 5,   // PREFIX key, AFTER cursor
   };
 
-  service::kv::Lifetime lifetime = {};
-  service::kv::Condition condition = {};
-  bool with_previous = false;
   bool is_bare = false;
   bool backwards = false;
   uint64_t count = 0;
@@ -49,13 +42,10 @@ struct KvWords {
   [[nodiscard]] bool read_text(std::string_view word, std::string_view text, uint32_t known);
   [[nodiscard]] bool read_number(std::string_view word, std::string_view text, uint32_t known,
                                  std::string& error);
-  [[nodiscard]] bool demand(service::kv::Condition wanted);
 };
 
-// Writes the maximum staleness of a read; -1 if it is unknown.
-void write_staleness(Duration staleness, Reply& reply);
-// Writes the pairs of a map, with the key, if there is one. The caller adds `more` pairs.
-void write_item(const service::kv::Item& item, bool with_value, Reply& reply, size_t more = 0);
+// The maximum staleness of a read in milliseconds; -1 if it is unknown.
+[[nodiscard]] int64_t staleness_millis(const service::Origin& origin);
 // Writes the cursor of the next page (empty after the last one) and the items. The caller adds the
 // staleness.
 template <class Items, class ItemOf>
@@ -65,7 +55,8 @@ void write_item_page(std::string_view resume, const Items& items, bool with_valu
   reply.bulk(resume);
   reply.array(items.size());
   for (const auto& each : items) {
-    write_item(item_of(each), with_values, reply);
+    const service::kv::Item item = item_of(each);
+    redis::write_kv_item(item.key, item.as_redis_key(), with_values, 0, reply);
   }
 }
 

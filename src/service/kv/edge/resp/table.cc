@@ -13,20 +13,6 @@ constexpr size_t kNameBytesMax = 32;
 
 }  // namespace
 
-std::string error_text(const Status& status) {
-  switch (status.reason()) {
-    // Redis has words for these two, by which its clients know them.
-    case Reason::kWrongType: return std::string(kWrongType);
-    case Reason::kShortOfMemory: return "OOM " + status.message();
-    default: break;
-  }
-  std::string text = std::string(row_of(status.code()).resp) + " " + status.message();
-  if (status.reason() != Reason::kNone) {
-    text.append(" [").append(row_of(status.reason()).name).append("]");
-  }
-  return text;
-}
-
 void write_failure(const Status& status, Reply& reply) {
   // The condition that failed is that of an increment, whose error already has Redis's text.
   const bool is_of_redis =
@@ -35,6 +21,11 @@ void write_failure(const Status& status, Reply& reply) {
 }
 
 void write_refusal(const Status& status, Reply& reply) { reply.error(error_text(status)); }
+
+Row row_from(const redis::Command& command) {
+  return {command.name,      command.arity, command.flags, command.keys.first, command.keys.last,
+          command.keys.step, command.group, command.since, command.summary};
+}
 
 Table::Table(Families families, Metrics* metrics) : metrics_(metrics) {
   for (const std::span<const Row> family : families) {
@@ -73,11 +64,7 @@ Table::Entry& Table::add(const Row& row, const Row* parent) {
 }
 
 Table::Entry& Table::add(const redis::Command& command, const Row* parent) {
-  Entry& entry =
-      add(rows_.emplace_back(Row{command.name, command.arity, command.flags, command.keys.first,
-                                 command.keys.last, command.keys.step, command.group, command.since,
-                                 command.summary}),
-          parent);
+  Entry& entry = add(rows_.emplace_back(row_from(command)), parent);
   entry.command = command.function == nullptr ? nullptr : &command;
   return entry;
 }

@@ -70,9 +70,7 @@ std::string Client::plan_exec(Exec& exec, Batch& batch, Route& route) {
     if (!add_route(command, queued.arguments, route)) {
       return kCrossSlot;
     }
-    if (is_tracking && (command.flags & (kReadOnly | redis::kTried)) != 0) {
-      context_.tracking.before_read(*this, uses_);
-    }
+    track_reads(command, uses_);
     batch.add(command, queued.arguments);
   }
   for (const Watched& watched :

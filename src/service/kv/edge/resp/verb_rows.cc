@@ -212,8 +212,7 @@ service::CallOptions call_options(const Client& client) {
 }
 
 std::optional<Ticket> begin_write_of(Client& client, std::string_view name) {
-  const Ops touched = {service::kv::Touch{.key = name}};
-  return client.begin_write(touched);
+  return client.begin_write({}, {&name, 1});
 }
 
 }  // namespace quorate::edge::resp

@@ -251,7 +251,8 @@ void start_randomkey(Client& client, Arguments, Ticket ticket) {
 // deleted, too.
 void flush(const Place& place, redis::Db db, redis::Db end, const Caller* caller) {
   place.client().context().kv.delete_range(
-      {.keyspace = kv::keyspace_of(place.client().keyspace(), db)}, {.caller = caller},
+      {.keyspace = kv::keyspace_of(place.client().keyspace(), db), .is_flush = true},
+      {.caller = caller},
       [place, db, end](const Result<kv::Removed>& removed, const service::Origin&) {
         const auto next = static_cast<redis::Db>(db + (removed.ok() && removed->more ? 0 : 1));
         if (removed.ok() && next < end) {

@@ -1,0 +1,295 @@
+// SPDX-License-Identifier: Apache-2.0
+// The KV.* commands on keys: SET, GET, DEL and INCR with versions, revisions and conditions.
+//
+// The rows named _kv.* are internal. HTTP and the embedded API send them, because their responses
+// have more fields than the public replies. service/kv/operations.cc decodes these replies by
+// position, so it must change whenever their fields do.
+#include <algorithm>
+
+#include "redis/families.h"
+#include "redis/plain/parts.h"
+#include "redis/versioned.h"
+
+namespace quorate::redis::plain {
+namespace {
+
+// ---- arguments and replies ----------------------------------------------------------------------
+
+void fail_on_error(const std::string& error) { Call::require(error.empty(), error); }
+
+void require_valid_keys(const Call& call) {
+  KeyUses uses;
+  call.command.add_keys(call.arguments, uses);
+  fail_on_error(check_kv_keys(uses));
+}
+
+KvOptions options_from(const Call& call, size_t at, uint32_t accepted) {
+  KvOptions options;
+  fail_on_error(parse_kv_options(call.arguments, at, accepted, options));
+  Call::require(fault_of_key(call[1]).empty(), fault_of_key(call[1]));
+  return options;
+}
+
+bool is_internal(const Call& call) { return (call.command.flags & kInternal) != 0; }
+
+// Internal replies carry a key with all its fields, and its expiry time in microseconds.
+void write_whole_key(const Key& key, bool with_value, Reply& reply) {
+  if (!key.found) {
+    return reply.null();
+  }
+  reply.map(8);
+  reply.field("value", with_value ? key.value : std::string_view());
+  reply.field("version", key.version);
+  reply.field("created", key.created);
+  reply.field("revision", key.modified);
+  reply.field("expires", key.expires.micros());
+  reply.field("bytes", key.bytes);
+  reply.field("type", static_cast<uint8_t>(key.type));
+  reply.field("count", key.count);
+}
+
+void write_previous(Call& call, const Key& previous) {
+  call.reply.bulk("previous");
+  if (is_internal(call)) {
+    write_whole_key(previous, true, call.reply);
+  } else {
+    tell_value(call.reply, value_of(previous));
+  }
+}
+
+// ---- one key ------------------------------------------------------------------------------------
+
+// Returns the key before a write, or fails if the condition does not hold. With the option GET,
+// the value is a view of `copy`, so that it outlives the write.
+Key find_for_write(Call& call, const KvOptions& options, std::string& copy) {
+  const bool with_value =
+      options.with_previous || options.condition.kind == Condition::Kind::kValue;
+  Key key = call.find(call.address(call[1]), with_value);
+  Call::require(!options.with_previous || key.type == Type::kString, kWrongType);
+  Call::require_ok(options.condition.check(key));
+  key.value = copy.assign(options.with_previous ? key.value : std::string_view());
+  return key;
+}
+
+// Sends the notifications of a write, and returns the revision of the write. That is not the
+// latest revision, because each notification has one of its own.
+uint64_t notify_write(Call& call, std::string_view key, std::string_view event, const Ttl& ttl) {
+  call.notify(Event::kString, event, key);
+  if (ttl.kind == Ttl::Kind::kRelative || ttl.kind == Ttl::Kind::kAbsolute) {
+    call.notify(Event::kGeneric, "expire", key);
+  }
+  const Key written = call.find(key);  // missing if its expiry time has passed
+  return written.found ? written.modified : call.session.view.revision();
+}
+
+// KV.PUT key value [options]
+void kv_put(Call& call) {
+  const KvOptions options = options_from(
+      call, 3,
+      KvOptions::kTtl | KvOptions::kIfAbsent | KvOptions::kIfMatches | KvOptions::kPrevious);
+  std::string copy;
+  const Key old = find_for_write(call, options, copy);
+  call.put_string(call[1], call[2], options.ttl.expiry(call.now(), old.expires));
+  const uint64_t revision = notify_write(call, call[1], "set", options.ttl);
+  call.reply.map(2 + (is_internal(call) ? 1 : 0) + (options.with_previous ? 1 : 0));
+  call.reply.field("version", old.version + 1);
+  call.reply.field("revision", revision);
+  if (is_internal(call)) {
+    call.reply.field("bytes", call[2].size());
+  }
+  if (options.with_previous) {
+    write_previous(call, old);
+  }
+}
+
+// KV.GET key [NOVALUE]. A transaction or a script reads the newest state, so its staleness is 0.
+void kv_get(Call& call) {
+  const bool with_value = options_from(call, 2, KvOptions::kNoValue).with_value;
+  const Key key = with_value ? call.find_string(call[1]) : call.find(call[1]);
+  if (is_internal(call)) {
+    Call::require_ok(Condition{Condition::Kind::kPresent}.check(key));
+    write_whole_key(key, with_value, call.reply);
+  } else {
+    write_kv_get_reply(key, with_value, 0, call.reply);
+  }
+}
+
+// KV.DEL key [options]
+void kv_del(Call& call) {
+  const KvOptions options = options_from(call, 2, KvOptions::kIfMatches | KvOptions::kPrevious);
+  std::string copy;
+  const Key old = find_for_write(call, options, copy);
+  const bool was_deleted = delete_key(call, call[1]);
+  call.reply.map(options.with_previous ? 3 : 2);
+  call.reply.field("count", was_deleted ? 1 : 0);
+  call.reply.field("revision", call.session.view.revision());
+  if (options.with_previous) {
+    write_previous(call, old);
+  }
+}
+
+// KV.INCR key number [options]. Without an option, the key keeps its TTL. Only the internal row
+// can remove the TTL, which it does in that case.
+void kv_incr(Call& call) {
+  const int64_t delta = call.integer(2);
+  Ttl ttl = options_from(call, 3, KvOptions::kTtl).ttl;
+  if (ttl.kind == Ttl::Kind::kNone && !is_internal(call)) {
+    ttl.kind = Ttl::Kind::kKeep;
+  }
+  const Key old = call.find_string(call[1]);
+  const Result<int64_t> sum = service::add_whole(value_of(old).value_or("0"), delta);
+  Call::require_ok(sum.status());
+  call.put_string(call[1], std::to_string(*sum), ttl.expiry(call.now(), old.expires));
+  const uint64_t revision = notify_write(call, call[1], "incrby", ttl);
+  call.reply.map(3);
+  call.reply.field("value", *sum);
+  call.reply.field("version", old.version + 1);
+  call.reply.field("revision", revision);
+}
+
+void write_part(Call& call, const Key& old, uint64_t offset, std::string_view event) {
+  const uint64_t bytes = overwrite(call, old, offset, call.arguments.back());
+  const uint64_t revision = notify_write(call, call[1], event, {});
+  call.reply.map(3);
+  call.reply.field("version", old.version + 1);
+  call.reply.field("revision", revision);
+  call.reply.field("bytes", bytes);
+}
+
+// _KV.APPEND key value
+void kv_append(Call& call) {
+  const Key old = call.find_string(call[1]);
+  write_part(call, old, old.value.size(), "append");
+}
+
+// _KV.SETRANGE key offset value. Unlike SETRANGE, it also writes if the value is empty.
+void kv_setrange(Call& call) {
+  const auto offset = static_cast<uint64_t>(integer_between(call, 2, 0, INT64_MAX));
+  write_part(call, call.find_string(call[1]), offset, "setrange");
+}
+
+// Returns false for a missing key, and for a key that has no TTL to remove.
+bool set_expiry(Call& call, std::string_view key, Stamp expires) {
+  return expires == Stamp::never() ? persist_key(call, key) : expire_key(call, key, expires);
+}
+
+// _KV.TOUCH key ALWAYS|NX|XX|GT|LT [options]. The conditions are those of EXPIRE. Without an
+// option, the TTL is removed.
+void kv_touch(Call& call) {
+  const Ttl ttl = options_from(call, 3, KvOptions::kTtl).ttl;
+  const Key key = call.find(call[1]);
+  Call::require_ok(Condition{Condition::Kind::kPresent}.check(key));
+  const Stamp old = key.expires;
+  const Stamp expires = ttl.expiry(call.now(), old);
+  const bool is_refused = call.is(2, old == Stamp::never() ? "xx" : "nx") ||
+                          (call.is(2, "gt") && expires <= old) ||
+                          (call.is(2, "lt") && expires >= old);
+  const bool is_set = !is_refused && set_expiry(call, call[1], expires);
+  call.reply.map(2);
+  call.reply.field("count", is_set ? 1 : 0);
+  call.reply.field("expires", (is_set ? expires : old).micros());
+}
+
+// ---- many keys ----------------------------------------------------------------------------------
+
+// KV.MPUT count key value [key value ...] [options]
+void kv_mput(Call& call) {
+  Arguments pairs;
+  KvOptions options;
+  fail_on_error(parse_kv_mput(call.arguments, pairs, options));
+  require_valid_keys(call);
+  if (options.condition.kind == Condition::Kind::kAbsent) {
+    for (size_t at = 0; at < pairs.size(); at += 2) {
+      Call::require(!call.find(pairs[at]).found, "EXISTS one of the keys exists");
+    }
+  }
+  for (size_t at = 0; at < pairs.size(); at += 2) {
+    const Stamp expires = options.ttl.expiry(call.now(), call.find(pairs[at]).expires);
+    call.put_string(pairs[at], pairs[at + 1], expires);
+    notify_write(call, pairs[at], "set", options.ttl);
+  }
+  call.reply.integer(std::ssize(pairs) / 2);
+}
+
+// KV.MGET key [key ...]
+void kv_mget(Call& call) {
+  require_valid_keys(call);
+  call.reply.array(call.size() - 1);
+  for (const std::string_view name : call.arguments.subspan(1)) {
+    write_kv_get_reply(call.find(call.address(name), true), true, 0, call.reply);
+  }
+}
+
+// KV.MDEL key [key ...]
+void kv_mdel(Call& call) {
+  require_valid_keys(call);
+  call.reply.integer(std::ranges::count_if(call.arguments.subspan(1),
+                                           [&](auto key) { return delete_key(call, key); }));
+}
+
+// KV.MTOUCH milliseconds|PERSIST key [key ...]
+void kv_mtouch(Call& call) {
+  Ttl ttl;
+  fail_on_error(parse_kv_mtouch(call.arguments, ttl));
+  require_valid_keys(call);
+  const Stamp expires = ttl.expiry(call.now(), Stamp::never());
+  call.reply.integer(std::ranges::count_if(
+      call.arguments.subspan(2), [&](auto key) { return set_expiry(call, key, expires); }));
+}
+
+// ---- the rows -----------------------------------------------------------------------------------
+
+// GET and IFVALUE reveal something about the value, so they need the right to read it.
+template <size_t kOptionsAt>
+void keys_of_conditional_write(Arguments arguments, KeyUses& uses) {
+  const bool reads = std::ranges::any_of(arguments.subspan(kOptionsAt), [](auto word) {
+    return is_word(word, "get") || is_word(word, "ifvalue");
+  });
+  uses.push_back({arguments[1], reads ? kReadWrite : rights::kWrite});
+}
+
+void keys_of_mput(Arguments arguments, KeyUses& uses) {
+  Arguments pairs;
+  KvOptions options;
+  if (parse_kv_mput(arguments, pairs, options).empty()) {
+    for (size_t at = 0; at < pairs.size(); at += 2) {
+      uses.push_back({pairs[at], rights::kWrite});
+    }
+  }
+}
+
+constexpr Keys kKeyOfPut = {1, 1, 1, keys_of_conditional_write<3>};
+constexpr Keys kKeyOfDel = {1, 1, 1, keys_of_conditional_write<2>};
+
+constexpr Command kVersionedCommands[] = {
+    {"kv.put", -3, kStoreFast, kKeyOfPut, "kv", "0.1.0",
+     "Sets a key: EX PX EXAT PXAT KEEPTTL, one of NX XX IFVERSION IFREVISION IFVALUE, GET.",
+     kv_put},
+    {"kv.get", -2, kLookFast, kOneKey, "kv", "0.1.0",
+     "Returns a key with its version and revisions: NOVALUE.", kv_get},
+    {"kv.del", -2, kWrite | kFast, kKeyOfDel, "kv", "0.1.0",
+     "Deletes a key: one of XX IFVERSION IFREVISION IFVALUE, GET.", kv_del},
+    {"kv.incr", -3, kStoreFast, kOneKey, "kv", "0.1.0",
+     "Adds to an integer, and returns it with its version: EX PX EXAT PXAT.", kv_incr},
+    {"kv.mput", -4, kStore, Keys{0, 0, 0, keys_of_mput}, "kv", "0.1.0",
+     "Sets several keys: count key value ..., EX PX EXAT PXAT, NX.", kv_mput},
+    {"kv.mget", -2, kReadOnly, kEachKey, "kv", "0.1.0",
+     "Returns several keys with their versions and revisions.", kv_mget},
+    {"kv.mdel", -2, kWrite | kBlind, kEachKey, "kv", "0.1.0", "Deletes several keys.", kv_mdel},
+    {"kv.mtouch", -3, kWrite | kBlind, Keys{2, -1, 1}, "kv", "0.1.0",
+     "Sets the TTL of several keys in milliseconds, or removes it: PERSIST.", kv_mtouch},
+    {"_kv.put", -3, kInternal | kStore, kKeyOfPut, "kv", "", "", kv_put},
+    {"_kv.get", -2, kInternal | kReadOnly, kOneKey, "kv", "", "", kv_get},
+    {"_kv.del", -2, kInternal | kWrite, kKeyOfDel, "kv", "", "", kv_del},
+    {"_kv.incr", -3, kInternal | kStore, kOneKey, "kv", "", "", kv_incr},
+    {"_kv.append", 3, kInternal | kStore, kOneKey, "kv", "", "", kv_append},
+    {"_kv.setrange", 4, kInternal | kStore, kOneKey, "kv", "", "", kv_setrange},
+    {"_kv.touch", -3, kInternal | kWrite, kOneKey, "kv", "", "", kv_touch},
+};
+
+}  // namespace
+}  // namespace quorate::redis::plain
+
+std::span<const quorate::redis::Command> quorate::redis::versioned_commands() {
+  return plain::kVersionedCommands;
+}

@@ -1,0 +1,223 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/versioned.h"
+
+#include <algorithm>
+
+#include "base/limits.h"
+#include "base/text.h"
+#include "redis/call.h"
+#include "state/decimal.h"
+
+namespace quorate::redis {
+namespace {
+
+struct TtlOption {
+  std::string_view word;
+  Ttl::Kind kind;
+  int64_t unit_millis;
+};
+constexpr TtlOption kTtlOptions[] = {{"ex", Ttl::Kind::kRelative, 1'000},
+                                     {"px", Ttl::Kind::kRelative, 1},
+                                     {"exat", Ttl::Kind::kAbsolute, 1'000},
+                                     {"pxat", Ttl::Kind::kAbsolute, 1}};
+
+// As in SET, a syntax error takes precedence over an invalid number that comes before it.
+class KvOptionParser {
+ public:
+  KvOptionParser(Arguments arguments, uint32_t accepted, KvOptions& options)
+      : arguments_(arguments), accepted_(accepted), options_(options) {}
+
+  std::string parse(size_t at) {
+    while (at < arguments_.size()) {
+      if (parse_flag(arguments_[at])) {
+        at += 1;
+      } else if (at + 1 < arguments_.size() && parse_pair(arguments_[at], arguments_[at + 1])) {
+        at += 2;
+      } else {
+        return kSyntaxError;
+      }
+    }
+    return number_error_;
+  }
+
+ private:
+  // A command takes at most one TTL and one condition.
+  [[nodiscard]] bool accepts_ttl() const {
+    return (accepted_ & KvOptions::kTtl) != 0 && options_.ttl.kind == Ttl::Kind::kNone;
+  }
+  [[nodiscard]] bool accepts_condition(uint32_t option) const {
+    return (accepted_ & option) != 0 && options_.condition.kind == Condition::Kind::kNone;
+  }
+
+  bool parse_flag(std::string_view word) {
+    if (is_word(word, "nx") && accepts_condition(KvOptions::kIfAbsent)) {
+      options_.condition = {Condition::Kind::kAbsent};
+    } else if (is_word(word, "xx") && accepts_condition(KvOptions::kIfMatches)) {
+      options_.condition = {Condition::Kind::kPresent};
+    } else if (is_word(word, "keepttl") && accepts_ttl()) {
+      options_.ttl = {Ttl::Kind::kKeep};
+    } else if (is_word(word, "get") && (accepted_ & KvOptions::kPrevious) != 0) {
+      options_.with_previous = true;
+    } else if (is_word(word, "novalue") && (accepted_ & KvOptions::kNoValue) != 0) {
+      options_.with_value = false;
+    } else {
+      return false;
+    }
+    return true;
+  }
+
+  bool parse_pair(std::string_view word, std::string_view operand) {
+    for (const TtlOption& option : kTtlOptions) {
+      if (is_word(word, option.word) && accepts_ttl()) {
+        parse_ttl(option, operand);
+        return true;
+      }
+    }
+    if (!accepts_condition(KvOptions::kIfMatches)) {
+      return false;
+    }
+    if (is_word(word, "ifvalue")) {
+      options_.condition = {.kind = Condition::Kind::kValue, .value = operand};
+      return true;
+    }
+    if (is_word(word, "ifversion")) {
+      options_.condition = {Condition::Kind::kVersion};
+    } else if (is_word(word, "ifrevision")) {
+      options_.condition = {Condition::Kind::kModified};
+    } else {
+      return false;
+    }
+    if (!read_whole(operand, options_.condition.number)) {
+      number_error_ = kNotAnInteger;
+    }
+    return true;
+  }
+
+  void parse_ttl(const TtlOption& option, std::string_view operand) {
+    const int64_t millis_max =
+        option.kind == Ttl::Kind::kRelative ? limits::kTtlMillisMax : kExpiryMillisMax;
+    options_.ttl.kind = option.kind;
+    int64_t number = 0;
+    if (!service::parse_whole(operand, number)) {
+      number_error_ = kNotAnInteger;
+    } else if (number <= 0 || number > millis_max / option.unit_millis) {
+      number_error_ = "ERR invalid expire time in '" + lower_case(arguments_[0]) + "' command";
+    } else {
+      options_.ttl.millis = number * option.unit_millis;
+    }
+  }
+
+  const Arguments arguments_;
+  const uint32_t accepted_;
+  KvOptions& options_;
+  std::string number_error_;
+};
+
+}  // namespace
+
+Status Condition::check(const Key& key) const {
+  const auto require = [&key](bool holds, const char* mismatch) {
+    if (holds) {
+      return Status::success();
+    }
+    return Status(Code::kPreconditionFailed, key.found ? mismatch : "the key does not exist");
+  };
+  switch (kind) {
+    case Kind::kNone: break;
+    case Kind::kAbsent:
+      return key.found ? Status(Code::kAlreadyExists, "the key exists") : Status();
+    case Kind::kPresent: return key.found ? Status() : Status(Reason::kNoSuchKey);
+    case Kind::kVersion: return require(key.version == number, "the key has another version");
+    case Kind::kModified:
+      return require(key.modified == number, "the key was changed at another revision");
+    case Kind::kValue:
+      return require(key.found && key.type == Type::kString && key.value == value,
+                     "the key has another value");
+  }
+  return Status::success();
+}
+
+Stamp Ttl::expiry(Stamp now, Stamp current) const {
+  switch (kind) {
+    case Kind::kNone: break;
+    case Kind::kKeep: return current;
+    case Kind::kRelative: return now + Duration::millis(millis);
+    case Kind::kAbsolute: return Stamp::from_millis(millis);
+  }
+  return Stamp::never();
+}
+
+std::string parse_kv_options(Arguments arguments, size_t at, uint32_t accepted,
+                             KvOptions& options) {
+  return KvOptionParser(arguments, accepted, options).parse(at);
+}
+
+std::string parse_kv_mput(Arguments arguments, Arguments& pairs, KvOptions& options) {
+  uint64_t count = 0;
+  if (!read_whole(arguments[1], count) || count == 0) {
+    return kNotAnInteger;
+  }
+  if (count > (arguments.size() - 2) / 2) {
+    return kSyntaxError;
+  }
+  pairs = arguments.subspan(2, static_cast<size_t>(count) * 2);
+  return parse_kv_options(arguments, 2 + pairs.size(), KvOptions::kTtl | KvOptions::kIfAbsent,
+                          options);
+}
+
+std::string parse_kv_mtouch(Arguments arguments, Ttl& ttl) {
+  if (is_word(arguments[1], "persist")) {
+    ttl = {};
+    return {};
+  }
+  ttl.kind = Ttl::Kind::kRelative;
+  if (!read_whole(arguments[1], ttl.millis) || ttl.millis <= 0 ||
+      ttl.millis > limits::kTtlMillisMax) {
+    return kNotAnInteger;
+  }
+  return {};
+}
+
+std::string check_kv_keys(const KeyUses& uses) {
+  if (uses.size() > limits::kBatchItemsMax) {
+    return "TOOLARGE a command takes at most " + std::to_string(limits::kBatchItemsMax) + " keys";
+  }
+  for (const KeyUse& use : uses) {
+    if (const std::string_view error = fault_of_key(use.key); !error.empty()) {
+      return std::string(error);
+    }
+  }
+  return {};
+}
+
+void write_kv_item(std::string_view name, const Key& key, bool with_value, size_t more,
+                   Reply& reply) {
+  const bool is_collection = key.type != Type::kString;
+  const bool with_type = with_value || is_collection;
+  reply.map((name.empty() ? 0 : 1) + (with_type ? 2 : 0) + 4 + more);
+  if (!name.empty()) {
+    reply.field("key", name);
+  }
+  if (is_collection) {
+    reply.field("count", key.count);
+  } else if (with_value) {
+    reply.field("value", key.value);
+  }
+  if (with_type) {
+    reply.field("type", name_of(key.type));
+  }
+  reply.field("version", key.version);
+  reply.field("revision", key.modified);
+  reply.field("created", key.created);
+  reply.field("expires", key.expires == Stamp::never() ? -1 : key.expires.millis());
+}
+
+void write_kv_get_reply(const Key& key, bool with_value, int64_t staleness_millis, Reply& reply) {
+  if (!key.found) {
+    return reply.null();
+  }
+  write_kv_item({}, key, with_value, 1, reply);
+  reply.field("staleness_ms", staleness_millis);
+}
+
+}  // namespace quorate::redis

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+// The options and replies of the KV.* commands on keys, which expose versions and revisions.
+//
+// The commands themselves are in plain/kv.cc. These parts are shared with the hot paths that
+// bypass the command table: the typed Put and PutMany, and the queries.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+#include "base/status.h"
+#include "redis/command.h"
+#include "redis/store.h"
+#include "redis/wire/reply.h"
+
+namespace quorate::redis {
+
+// A condition on a key before a write. If it does not hold, the write is refused.
+struct Condition {
+  enum class Kind : uint8_t {
+    kNone = 0,
+    kAbsent = 1,    // else already_exists
+    kPresent = 2,   // else not_found
+    kVersion = 3,   // else precondition_failed, as the next two
+    kModified = 4,  // the revision of its last change
+    kValue = 5,
+  };
+  Kind kind = Kind::kNone;
+  uint64_t number = 0;  // the version for kVersion, the revision for kModified
+  std::string_view value = {};
+  static void fields(auto& self, auto& io) {
+    io("kind", self.kind);
+    if (self.kind == Kind::kValue) {
+      io("value", self.value);
+    } else if (self.kind >= Kind::kVersion) {
+      io("number", self.number);
+    }
+  }
+  // The caller learns something of the value by whether it holds.
+  [[nodiscard]] uint8_t rights() const { return kind == Kind::kValue ? rights::kRead : 0; }
+  // Returns the error if the condition does not hold. For kValue, `key` must have its value.
+  [[nodiscard]] Status check(const Key& key) const;
+  bool operator==(const Condition&) const = default;
+};
+
+// The expiry that a command requests.
+struct Ttl {
+  enum class Kind : uint8_t { kNone, kKeep, kRelative, kAbsolute };
+  Kind kind = Kind::kNone;
+  int64_t millis = 0;  // from now for kRelative, since 1970 for kAbsolute
+
+  // The new expiry time of a key that has the expiry time `current`.
+  [[nodiscard]] Stamp expiry(Stamp now, Stamp current) const;
+};
+
+// The options that follow the fixed arguments of a command.
+struct KvOptions {
+  // The options that a command accepts. Any other word is a syntax error.
+  enum Accepted : uint32_t {
+    kTtl = 1u << 0,        // EX seconds, PX milliseconds, EXAT seconds, PXAT milliseconds, KEEPTTL
+    kIfAbsent = 1u << 1,   // NX
+    kIfMatches = 1u << 2,  // XX, IFVERSION n, IFREVISION n, IFVALUE value
+    kPrevious = 1u << 3,   // GET
+    kNoValue = 1u << 4,    // NOVALUE
+  };
+  Ttl ttl = {};
+  Condition condition = {};
+  bool with_previous = false;
+  bool with_value = true;
+};
+
+// The parsers take a whole command of the right arity. They return the error, or an empty string.
+//
+// Parses the options from position `at` to the end.
+[[nodiscard]] std::string parse_kv_options(Arguments arguments, size_t at, uint32_t accepted,
+                                           KvOptions& options);
+// KV.MPUT count key value [key value ...] [options]: `pairs` receives the keys and values.
+[[nodiscard]] std::string parse_kv_mput(Arguments arguments, Arguments& pairs, KvOptions& options);
+// KV.MTOUCH milliseconds|PERSIST key [key ...]
+[[nodiscard]] std::string parse_kv_mtouch(Arguments arguments, Ttl& ttl);
+// Checks the number of keys of a KV.* command, and their names.
+[[nodiscard]] std::string check_kv_keys(const KeyUses& uses);
+
+// Writes a key as a map. An empty `name` is left out. The caller appends `more` pairs.
+void write_kv_item(std::string_view name, const Key& key, bool with_value, size_t more,
+                   Reply& reply);
+// Writes the reply of KV.GET, which is null for a missing key. -1 is an unknown staleness.
+void write_kv_get_reply(const Key& key, bool with_value, int64_t staleness_millis, Reply& reply);
+
+}  // namespace quorate::redis
