@@ -117,10 +117,9 @@ inline constexpr size_t kRedisMemberBytesMax = 1024 * 1024;
 inline constexpr size_t kRedisReplyBytesMax = 15 * 1024 * 1024;
 // A pattern of MATCH or PSUBSCRIBE: each byte of a name is compared with all its positions.
 inline constexpr size_t kRedisPatternBytesMax = 4 * 1024;
-// The rows that a read may visit in one turn of the loop, about 3 ms. A longer one is tried.
-inline constexpr uint64_t kRedisReadStepsMax = 20'000;
-// The old records that a trial keeps to undo its scripts.
-inline constexpr uint64_t kRedisUndoBytesMax = 256 * 1024 * 1024;
+// The steps that a read may take in one iteration of the event loop, about 3 ms. A longer read is
+// executed speculatively instead, so that it can yield.
+inline constexpr uint64_t kRedisReadStepsMax = 80'000;
 // The time of one tried command, during which its group serves nobody else.
 inline constexpr int64_t kTrialMillisMax = 5'000;
 // Indexes of a keyspace: each write updates all of them.
