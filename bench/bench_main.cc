@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "base/text.h"
-#include "bench/kv.h"
+#include "bench/common/benches.h"
 #include "os/heap.h"
 
 namespace quorate::bench {

@@ -134,7 +134,7 @@ endmacro()
 # The examples are programs of their own, see their CMakeLists.txt.
 list(REMOVE_ITEM QUORATE_FOLDERS clients/cpp/examples)
 if(NOT TARGET duckdb)
-  list(FILTER QUORATE_FOLDERS EXCLUDE REGEX "^engine/stream")
+  list(FILTER QUORATE_FOLDERS EXCLUDE REGEX "^programs/stream")
 endif()
 
 foreach(folder IN LISTS QUORATE_FOLDERS)

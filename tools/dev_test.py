@@ -58,7 +58,7 @@ PROGRAMS = {
     "bin/compiler": COMPILER,
     "bin/program": PROGRAM,
     "build/venv/bin/pytest": PROGRAM,
-    "src/engine/stream/duckdb/fetch": 'echo "$TREE/src"',
+    "programs/stream/duckdb/fetch": 'echo "$TREE/src"',
 }
 PASSED = '<testsuite><testcase classname="a" name="good"/></testsuite>'
 FAILED = """<testsuite><testcase classname="a" name="good"/>

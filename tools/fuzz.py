@@ -57,7 +57,7 @@ def fuzz(target, seconds):
     if found.exists():
         report += [f"Repeat it by: QUORATE_FUZZ={target} {PROGRAM.relative_to(ROOT)} "
                    f"{found.relative_to(ROOT)}",
-                   "With the fix, add this line to src/fuzz/testdata/found.txt:",
+                   "With the fix, add this line to test/fuzz/testdata/found.txt:",
                    f"{target} {found.read_bytes().hex()}"]
     print("\n".join(report), flush=True)
     return False

@@ -32,7 +32,7 @@ from test_stream_cluster import Workers, quorate, status, wait_until  # noqa: E4
 
 BINARY = os.environ.get("QUORATE_BINARY") or ROOT / "build/release/quorate"
 ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
-QUERIES = ROOT / "bench/nexmark"
+QUERIES = ROOT / "bench/streams/nexmark"
 RATE = "rows/cpu-s"
 COLUMNS = """(auction BIGINT, bidder BIGINT, price BIGINT, channel VARCHAR, url VARCHAR,
              date_time TIMESTAMP{}, extra VARCHAR{}) WITH"""
@@ -87,7 +87,7 @@ INSERT INTO totals """
 
 
 class Report:
-    """The same form as that of the other benches: bench/report.h."""
+    """The same form as that of the other benches: bench/common/report.h."""
 
     def __init__(self, only):
         self.only = only

@@ -106,7 +106,7 @@ inline constexpr uint64_t kKvCompressAboveDefault = 1024;
 // A larger value is not compressed, because that would block the loop for a millisecond.
 inline constexpr size_t kKvCompressBytesMax = 256 * 1024;
 // The work of one command in a group's machine, in bytes that it writes, copies or decompresses
-// (service/kv/keys.cc counts them). Each replica applies a command in one step: this much
+// (kv/keys.cc counts them). Each replica applies a command in one step: this much
 // takes some 50 ms, a third of the shortest election timeout.
 inline constexpr uint64_t kKvWorkBytesMax = 64 * 1024 * 1024;
 // The same for all commands of one entry of the log: reads of the group wait for all of them.

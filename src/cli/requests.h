@@ -9,7 +9,7 @@
 #include <string_view>
 
 #include "cli/session.h"
-#include "clients/cpp/json_bytes.h"
+#include "cli/client/json_bytes.h"
 
 namespace quorate::cli {
 

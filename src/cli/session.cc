@@ -13,7 +13,7 @@
 #include "cli/requests.h"
 #include "cli/verb_commands.h"
 #include "cli/wrap.h"
-#include "clients/cpp/other_nodes.h"
+#include "cli/client/other_nodes.h"
 
 namespace quorate::cli {
 namespace {

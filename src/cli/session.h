@@ -13,7 +13,7 @@
 #include <vector>
 
 #include "cli/arguments.h"
-#include "clients/cpp/http_client.h"
+#include "cli/client/http_client.h"
 
 namespace quorate::cli {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The typed client (clients/cpp/verbs.h) for commands that are more than one verb, or that show an
+// The typed client (src/cli/client/verbs.h) for commands that are more than one verb, or that show an
 // answer in their own way. All other commands come from verb_commands.h.
 #pragma once
 
@@ -8,7 +8,7 @@
 #include <string_view>
 
 #include "cli/session.h"
-#include "clients/cpp/verbs.h"
+#include "cli/client/verbs.h"
 
 namespace quorate::cli {
 

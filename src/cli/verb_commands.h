@@ -2,7 +2,7 @@
 // The commands of every service whose verbs are declared: "quorate queue extend JOBS RECEIPT...
 // --lease 5m", with required fields as words and the others as flags. What does not fit this
 // convention, such as a command that reads files or prints a table, is a function in the folder of
-// the service (service/queue/edge, say), which takes the place of the generic one.
+// the service (service/queue/api, say), which takes the place of the generic one.
 #pragma once
 
 #include <boost/json/object.hpp>

@@ -8,7 +8,7 @@
 #include <functional>
 
 #include "node/one_node_test.h"
-#include "sim/world/disk.h"
+#include "programs/sim/world/disk.h"
 
 namespace quorate::node {
 namespace {

@@ -6,8 +6,8 @@
 
 #include "base/codec.h"
 #include "base/crc.h"
-#include "sim/world/disk.h"
-#include "sim/world/world.h"
+#include "programs/sim/world/disk.h"
+#include "programs/sim/world/world.h"
 #include "wal/faulty_disk_test.h"
 #include "wal/manual_loop_test.h"
 

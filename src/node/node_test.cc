@@ -11,8 +11,8 @@
 #include "base/prng.h"
 #include "node/one_node_test.h"
 #include "rpc/frame.h"
-#include "sim/world/disk.h"
-#include "sim/world/net.h"
+#include "programs/sim/world/disk.h"
+#include "programs/sim/world/net.h"
 #include "testing/seed.h"
 
 namespace quorate::node {

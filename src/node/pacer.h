@@ -47,7 +47,7 @@ namespace quorate::node {
 class HeavyCommands {
  public:
   // Commands with less work never wait, unless it is for their keys. This is just above the size of
-  // what a Redis connection gathers from a pipeline (src/service/kv/edge/resp/lane.cc).
+  // what a Redis connection gathers from a pipeline (src/resp/lane.cc).
   static constexpr uint64_t kHeavyBytes = 1'250'000;
   // The work that this node causes in a second. A replica copies some GiB in a second, so the
   // commands of several nodes leave most of its time to others.

@@ -7,7 +7,7 @@
 #include "node/forward.h"
 #include "node/one_node_test.h"
 #include "service/cache/kv_rule.h"
-#include "service/kv/commands.h"
+#include "kv/commands.h"
 
 namespace quorate::node {
 namespace {

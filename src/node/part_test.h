@@ -6,7 +6,7 @@
 #include <string>
 
 #include "node/one_node_test.h"
-#include "service/kv/commands.h"
+#include "kv/commands.h"
 
 namespace quorate::node {
 

@@ -14,11 +14,11 @@
 #include <vector>
 
 #include "node/placement.h"
-#include "service/kv/api.h"
-#include "sim/world/disk.h"
-#include "sim/world/net.h"
-#include "sim/world/process.h"
-#include "sim/world/world.h"
+#include "kv/api.h"
+#include "programs/sim/world/disk.h"
+#include "programs/sim/world/net.h"
+#include "programs/sim/world/process.h"
+#include "programs/sim/world/world.h"
 #include "state/registry.h"
 
 namespace quorate::node {

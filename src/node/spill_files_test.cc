@@ -10,8 +10,8 @@
 #include <utility>
 #include <vector>
 
-#include "sim/world/disk.h"
-#include "sim/world/world.h"
+#include "programs/sim/world/disk.h"
+#include "programs/sim/world/world.h"
 #include "state/spill.h"
 
 namespace quorate::node {

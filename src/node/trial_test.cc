@@ -9,7 +9,7 @@
 #include <functional>
 
 #include "base/limits.h"
-#include "sim/world/cluster.h"
+#include "programs/sim/world/cluster.h"
 
 namespace quorate::node {
 namespace {

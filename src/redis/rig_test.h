@@ -12,7 +12,7 @@
 
 #include "redis/lua/lua.h"
 #include "redis/wire/part.h"
-#include "service/kv/state.h"
+#include "kv/state.h"
 
 namespace quorate::redis {
 

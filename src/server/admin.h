@@ -5,7 +5,7 @@
 #include <string>
 
 #include "base/metrics.h"
-#include "edge/http/admin.h"
+#include "http/admin.h"
 #include "env/clock.h"
 #include "meta/answers.h"
 #include "meta/commands.h"

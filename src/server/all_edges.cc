@@ -3,22 +3,22 @@
 
 #include <vector>
 
-#include "edge/http/bind_verbs.h"
+#include "http/bind_verbs.h"
 #include "server/all_services.h"
-#include "service/cache/edge/http.h"
-#include "service/cache/edge/resp.h"
-#include "service/kv/edge/resp/families.h"
-#include "service/kv/edge/resp/feed/sentinel.h"
-#include "service/kv/edge/resp/feed/subscribers.h"
-#include "service/kv/edge/resp/kv_families.h"
-#include "service/kv/edge/resp/verb_rows.h"
-#include "service/lock/edge/http.h"
-#include "service/lock/edge/resp.h"
-#include "service/queue/edge/http.h"
-#include "service/queue/edge/resp.h"
-#include "service/stream/edge/http.h"
-#include "service/task/edge/http.h"
-#include "service/task/edge/resp.h"
+#include "service/cache/api/http.h"
+#include "service/cache/api/resp.h"
+#include "resp/families.h"
+#include "resp/pubsub/sentinel.h"
+#include "resp/pubsub/subscribers.h"
+#include "resp/kv_families.h"
+#include "resp/verb_rows.h"
+#include "service/lock/api/http.h"
+#include "service/lock/api/resp.h"
+#include "service/queue/api/http.h"
+#include "service/queue/api/resp.h"
+#include "service/stream/api/http.h"
+#include "service/task/api/http.h"
+#include "service/task/api/resp.h"
 
 namespace quorate::edge {
 namespace {

@@ -3,8 +3,8 @@
 // verbs. Servers and tests loop over it, and name no service.
 #pragma once
 
-#include "edge/http/special_routes.h"
-#include "service/kv/edge/resp/table.h"
+#include "http/special_routes.h"
+#include "resp/table.h"
 
 namespace quorate::edge {
 

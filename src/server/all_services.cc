@@ -5,12 +5,12 @@
 
 #include "base/assert.h"
 #include "meta/state.h"
-#include "service/cache/edge/describe.h"
-#include "service/kv/edge/describe.h"
-#include "service/lock/edge/describe.h"
-#include "service/queue/edge/describe.h"
-#include "service/stream/edge/describe.h"
-#include "service/task/edge/describe.h"
+#include "service/cache/api/describe.h"
+#include "kv/api/describe.h"
+#include "service/lock/api/describe.h"
+#include "service/queue/api/describe.h"
+#include "service/stream/api/describe.h"
+#include "service/task/api/describe.h"
 
 namespace quorate::service {
 

@@ -10,10 +10,10 @@
 
 #include "base/hash.h"
 #include "base/prng.h"
-#include "edge/http/bind_access.h"
-#include "edge/http/bind_cluster.h"
-#include "edge/http/bind_page.h"
-#include "edge/http/docs_page.h"
+#include "http/bind_access.h"
+#include "http/bind_cluster.h"
+#include "http/bind_page.h"
+#include "http/docs_page.h"
 #include "os/heap.h"
 #include "os/probe.h"
 #include "server/access/audit.h"
@@ -33,8 +33,8 @@
 #include "server/resp_topology.h"
 #include "server/version.h"
 #include "service/cache/kv_rule.h"
-#include "service/kv/edge/http.h"
-#include "service/kv/edge/http_keyspaces.h"
+#include "kv/api/http.h"
+#include "kv/api/http_keyspaces.h"
 
 namespace quorate::server {
 namespace {

@@ -16,8 +16,8 @@
 #include "base/function.h"
 #include "base/metrics.h"
 #include "base/status.h"
-#include "edge/http/router.h"
-#include "edge/http/server.h"
+#include "http/router.h"
+#include "http/server.h"
 #include "node/node.h"
 #include "node/placement.h"
 #include "node/spill_files.h"
@@ -31,9 +31,9 @@
 #include "server/key_groups.h"
 #include "server/log.h"
 #include "server/services.h"
-#include "service/kv/api.h"
-#include "service/kv/edge/resp/frontend.h"
-#include "service/kv/keyspaces.h"
+#include "kv/api.h"
+#include "resp/frontend.h"
+#include "kv/keyspaces.h"
 #include "state/registry.h"
 
 namespace quorate::server {

@@ -10,7 +10,7 @@
 #include <string>
 #include <string_view>
 
-#include "edge/http/admin.h"
+#include "http/admin.h"
 #include "node/counters.h"
 #include "server/log.h"
 

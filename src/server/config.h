@@ -138,7 +138,7 @@ struct ConfigSources {
 // Reports all errors at once, one per line.
 [[nodiscard]] Result<Config> load_config(const ConfigSources& sources);
 
-// The host names that a request to a node without access control may have (edge/http/hosts.h):
+// The host names that a request to a node without access control may have (http/hosts.h):
 // http.hosts, and the configured addresses of this node and the others of its cluster.
 [[nodiscard]] std::vector<std::string> host_names(const Config& config);
 

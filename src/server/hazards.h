@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "base/ids.h"
-#include "edge/http/admin.h"
+#include "http/admin.h"
 
 namespace quorate::server {
 

@@ -9,7 +9,7 @@
 #include <charconv>
 #include <filesystem>
 
-#include "clients/cpp/http_client.h"
+#include "cli/client/http_client.h"
 #include "server/access/root_token.h"
 
 namespace quorate::server {

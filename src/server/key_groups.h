@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "node/node.h"
-#include "service/kv/api.h"
+#include "kv/api.h"
 
 namespace quorate::server {
 

@@ -9,8 +9,8 @@
 #include "base/limits.h"
 #include "node/pacer.h"
 #include "redis/command.h"
-#include "service/kv/commands.h"
-#include "service/kv/state.h"
+#include "kv/commands.h"
+#include "kv/state.h"
 #include "state/decimal.h"
 #include "verb/to_bytes.h"
 

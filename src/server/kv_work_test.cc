@@ -10,8 +10,8 @@
 
 #include "node/pacer.h"
 #include "service/cache/kv_rule.h"
-#include "service/kv/api.h"
-#include "service/kv/state.h"
+#include "kv/api.h"
+#include "kv/state.h"
 
 namespace quorate::server {
 namespace {

@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "base/text.h"
-#include "edge/resp/words_source.h"
+#include "resp/protocol/words_source.h"
 #include "server/resp_rig_test.h"
 #include "verb/schema.h"
 

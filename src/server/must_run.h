@@ -6,7 +6,7 @@
 #include <string>
 #include <utility>
 
-#include "edge/http/admin.h"
+#include "http/admin.h"
 
 namespace quorate::server {
 

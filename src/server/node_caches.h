@@ -9,7 +9,7 @@
 #include "node/node.h"
 #include "server/key_groups.h"
 #include "service/cache/caches.h"
-#include "service/cache/edge/redis_backing.h"
+#include "service/cache/api/redis_backing.h"
 
 namespace quorate::server {
 

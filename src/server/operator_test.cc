@@ -5,7 +5,7 @@
 #include <string>
 #include <utility>
 
-#include "edge/testing.h"
+#include "listener/testing.h"
 #include "server/chronicle.h"
 #include "server/must_run.h"
 

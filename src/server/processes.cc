@@ -14,7 +14,7 @@
 #include <sstream>
 
 #include "base/limits.h"
-#include "edge/listener.h"
+#include "listener/listener.h"
 #include "os/clock.h"
 #include "server/commands.h"
 

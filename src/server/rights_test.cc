@@ -10,7 +10,7 @@
 #include <string>
 
 #include "service/cache/caches.h"
-#include "service/kv/state.h"
+#include "kv/state.h"
 #include "service/lock/state.h"
 #include "service/queue/state.h"
 #include "service/stream/state.h"

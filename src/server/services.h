@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "base/metrics.h"
-#include "edge/wait_timer.h"
+#include "listener/wait_timer.h"
 #include "env/clock.h"
 #include "env/timer.h"
 #include "node/node.h"

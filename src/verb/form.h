@@ -6,8 +6,8 @@
 //   request  --> FieldSource --> FieldInput  --> the fields of a verb
 //   response <-- FieldSink   <-- FieldOutput <-- the fields of an answer
 //
-// Implementations: JSON and query strings (edge/http), words of Redis clients
-// (edge/resp), and the schema, which is a source that records what it is asked for.
+// Implementations: JSON and query strings (http), words of Redis clients
+// (resp/protocol), and the schema, which is a source that records what it is asked for.
 #pragma once
 
 #include <optional>

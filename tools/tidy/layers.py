@@ -101,7 +101,7 @@ def _is_layered(file):
 
 
 def _check_include(file, table, line, target):
-    folder = "include/quorate" if target.startswith("quorate/") else target.rpartition("/")[0]
+    folder = "clients/include/quorate" if target.startswith("quorate/") else target.rpartition("/")[0]
     if not folder or ".." in target:
         yield file.finding(line, "layers", f'"{target}": name the path from src/')
     elif not table.allows(file.folder, folder, file.is_test):

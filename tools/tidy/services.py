@@ -8,7 +8,7 @@ import re
 # Its enumeration ServiceId numbers all services.
 NUMBERS = "src/state/machine.h"
 # These folders name no service at all.
-GENERIC = ("src/verb/", "src/node/", "src/edge/", "src/cli/", "src/sim/world/")
+GENERIC = ("src/verb/", "src/node/", "src/listener/", "src/cli/", "programs/sim/world/")
 # In the server, a file may name the service whose name it has, and these files may name any.
 LISTS = ("src/server/all_", "src/server/assembly.")
 # (service, place): why the server's code there needs this service.

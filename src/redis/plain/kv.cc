@@ -2,7 +2,7 @@
 // The KV.* commands on keys: SET, GET, DEL and INCR with versions, revisions and conditions.
 //
 // The rows named _kv.* are internal. HTTP and the embedded API send them, because their responses
-// have more fields than the public replies. service/kv/operations.cc decodes these replies by
+// have more fields than the public replies. kv/operations.cc decodes these replies by
 // position, so it must change whenever their fields do.
 #include <algorithm>
 

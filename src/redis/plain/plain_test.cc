@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// These tests show what a comparison with Redis (test/redis_random.py) cannot: time, rights,
+// These tests show what a comparison with Redis (test/redis/redis_random.py) cannot: time, rights,
 // limits.
 #include <set>
 #include <sstream>

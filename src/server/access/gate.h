@@ -15,7 +15,7 @@
 #include <unordered_map>
 #include <vector>
 
-#include "edge/gate.h"
+#include "listener/gate.h"
 #include "env/clock.h"
 #include "meta/types.h"
 #include "node/placement.h"

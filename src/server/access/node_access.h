@@ -5,7 +5,7 @@
 #include <memory>
 #include <string>
 
-#include "edge/http/bind_access.h"
+#include "http/bind_access.h"
 #include "env/clock.h"
 #include "meta/api.h"
 #include "node/placement.h"

@@ -7,8 +7,8 @@
 #include <vector>
 
 #include "base/codec.h"
-#include "edge/http/arguments.h"
-#include "edge/http/json.h"
+#include "http/arguments.h"
+#include "http/json.h"
 #include "server/console/sample.h"
 #include "service/lock/api.h"
 #include "service/lock/state.h"

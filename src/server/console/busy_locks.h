@@ -11,8 +11,8 @@
 #include <string>
 #include <string_view>
 
-#include "edge/http/admin.h"
-#include "edge/http/router.h"
+#include "http/admin.h"
+#include "http/router.h"
 #include "node/node.h"
 #include "service/lock/api.h"
 #include "service/lock/state.h"

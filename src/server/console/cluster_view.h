@@ -11,7 +11,7 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "edge/http/admin.h"
+#include "http/admin.h"
 #include "server/console/history.h"
 #include "server/console/sample.h"
 

@@ -15,8 +15,8 @@
 #include <string_view>
 #include <vector>
 
-#include "edge/http/admin.h"
-#include "edge/http/router.h"
+#include "http/admin.h"
+#include "http/router.h"
 #include "env/timer.h"
 #include "server/console/busy_locks.h"
 #include "server/console/cluster_view.h"

@@ -17,7 +17,7 @@
 #include "base/function.h"
 #include "base/ids.h"
 #include "base/time.h"
-#include "edge/http/admin.h"
+#include "http/admin.h"
 #include "server/console/event.h"
 #include "verb/live.h"
 

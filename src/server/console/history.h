@@ -10,7 +10,7 @@
 #include <utility>
 #include <vector>
 
-#include "edge/http/json.h"
+#include "http/json.h"
 #include "state/machine.h"
 
 namespace quorate::server {

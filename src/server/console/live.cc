@@ -4,8 +4,8 @@
 #include <algorithm>
 #include <utility>
 
-#include "edge/http/arguments.h"
-#include "edge/http/json.h"
+#include "http/arguments.h"
+#include "http/json.h"
 #include "server/all_services.h"
 #include "server/console/services.h"
 

@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "base/caller.h"
-#include "edge/http/router.h"
+#include "http/router.h"
 #include "server/console/cluster_view.h"
 #include "server/console/event.h"
 #include "server/console/history.h"

@@ -14,7 +14,7 @@
 #include "base/histogram.h"
 #include "base/metrics.h"
 #include "base/time.h"
-#include "edge/http/router.h"
+#include "http/router.h"
 #include "server/console/sample.h"
 
 namespace quorate::server {

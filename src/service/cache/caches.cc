@@ -7,7 +7,7 @@
 
 #include "base/limits.h"
 #include "service/cache/redis_address.h"
-#include "service/kv/commands.h"
+#include "kv/commands.h"
 
 namespace quorate::service::cache {
 namespace {

@@ -29,8 +29,8 @@
 #include "service/cache/regions.h"
 #include "service/cache/savings.h"
 #include "service/cache/verbs.h"
-#include "service/kv/api.h"
-#include "service/kv/keyspaces.h"
+#include "kv/api.h"
+#include "kv/keyspaces.h"
 #include "verb/api.h"
 
 namespace quorate::service::cache {

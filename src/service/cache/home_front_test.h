@@ -13,7 +13,7 @@
 #include "coherence/home_request.h"
 #include "coherence/home_store.h"
 #include "service/cache/backing.h"
-#include "service/kv/cluster_test.h"
+#include "kv/cluster_test.h"
 
 namespace quorate::service::cache {
 

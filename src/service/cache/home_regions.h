@@ -21,7 +21,7 @@
 #include "service/cache/backing.h"
 #include "service/cache/regions.h"
 #include "service/cache/verbs.h"
-#include "service/kv/api.h"
+#include "kv/api.h"
 #include "verb/call.h"
 
 namespace quorate::service::cache {

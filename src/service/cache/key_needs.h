@@ -6,7 +6,7 @@
 
 #include "base/caller.h"
 #include "base/status.h"
-#include "service/kv/commands.h"
+#include "kv/commands.h"
 #include "verb/permit.h"
 
 namespace quorate::service::cache {

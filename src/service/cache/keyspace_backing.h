@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "service/cache/backing.h"
-#include "service/kv/api.h"
+#include "kv/api.h"
 
 namespace quorate::service::cache {
 

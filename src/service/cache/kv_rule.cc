@@ -3,8 +3,8 @@
 
 #include <variant>
 
-#include "service/kv/commands.h"
-#include "service/kv/state.h"
+#include "kv/commands.h"
+#include "kv/state.h"
 
 namespace quorate::service::cache {
 namespace {

@@ -7,7 +7,7 @@
 
 #include "coherence/home_store.h"
 #include "coherence/rules.h"
-#include "service/kv/queries.h"
+#include "kv/queries.h"
 
 namespace quorate::service::cache {
 

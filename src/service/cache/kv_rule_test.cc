@@ -11,8 +11,8 @@
 #include <vector>
 
 #include "service/cache/reader.h"
-#include "service/kv/api.h"
-#include "service/kv/state.h"
+#include "kv/api.h"
+#include "kv/state.h"
 
 namespace quorate::service::cache {
 namespace {

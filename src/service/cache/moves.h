@@ -13,7 +13,7 @@
 #include "coherence/state.h"
 #include "service/cache/home_regions.h"
 #include "service/cache/regions.h"
-#include "service/kv/api.h"
+#include "kv/api.h"
 
 namespace quorate::service::cache {
 

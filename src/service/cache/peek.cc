@@ -5,8 +5,8 @@
 
 #include "coherence/home_request.h"
 #include "service/cache/kv_rule.h"
-#include "service/kv/answers.h"
-#include "service/kv/commands.h"
+#include "kv/answers.h"
+#include "kv/commands.h"
 
 namespace quorate::service::cache {
 namespace {

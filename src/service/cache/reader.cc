@@ -8,8 +8,8 @@
 
 #include "service/cache/kv_rule.h"
 #include "service/cache/many_reads.h"
-#include "service/kv/answers.h"
-#include "service/kv/commands.h"
+#include "kv/answers.h"
+#include "kv/commands.h"
 #include "state/routing.h"
 
 namespace quorate::service::cache {

@@ -21,7 +21,7 @@
 #include "coherence/front.h"
 #include "meta/api.h"
 #include "service/cache/verbs.h"
-#include "service/kv/keyspaces.h"
+#include "kv/keyspaces.h"
 #include "state/proposer.h"
 #include "state/routing.h"
 #include "verb/bytes.h"

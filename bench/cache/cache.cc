@@ -1,0 +1,281 @@
+// SPDX-License-Identifier: Apache-2.0
+// bench cache: 200 clients that read and write keys through the caches of three nodes, by HTTP and
+// by the Redis protocol. A read is stale if its value was replaced before the client asked,
+// and that ends the run.
+#include <unistd.h>
+
+#include <algorithm>
+#include <cmath>
+#include <cstdio>
+#include <cstdlib>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "base/histogram.h"
+#include "base/prng.h"
+#include "bench/common/closed_loop.h"
+#include "bench/common/http.h"
+#include "bench/common/benches.h"
+#include "bench/common/link.h"
+#include "bench/common/peers.h"
+#include "bench/common/zipf.h"
+
+namespace quorate::bench {
+namespace {
+
+constexpr uint32_t kNodes = 3;
+constexpr uint32_t kCacheClients = 200;
+constexpr size_t kCachedKeys = 10'000;
+constexpr uint64_t kReadsPercent = 80;
+constexpr size_t kPaddingBytes = 100;
+
+enum class Speech { kHttp, kResp };
+
+Conversation::Heard hear_http(std::string_view answer, std::string_view& body) {
+  if (http_size(answer) == 0) {
+    return Conversation::Heard::kPart;
+  }
+  const bool is_found = answer.starts_with("HTTP/1.1 200");
+  body = is_found ? http_body(answer) : std::string_view();
+  return is_found || answer.starts_with("HTTP/1.1 404") ? Conversation::Heard::kWhole
+                                                        : Conversation::Heard::kWrong;
+}
+
+// The body of a value keeps its line end.
+Conversation::Heard hear_resp(std::string_view answer, std::string_view& body) {
+  if (resp_size(answer) == 0) {
+    return Conversation::Heard::kPart;
+  }
+  body = answer.substr(answer.find('\n') + 1);
+  return answer.find_first_of("$+_") == 0 ? Conversation::Heard::kWhole
+                                          : Conversation::Heard::kWrong;
+}
+
+// Each write has a number, which stands at the front of its value. A value is stale for a reader if
+// another write began after its own had been acknowledged, and was acknowledged before the reader
+// asked.
+class Mixed final : public Conversation {
+ public:
+  Mixed(Speech speech, size_t keys)
+      : speech_(speech), zipf_(keys), replaced_(keys), acknowledged_(1), asked_(kCacheClients) {}
+
+  // Begins another run over the same keys, whose values stay known.
+  void begin(uint64_t reads_percent) {
+    reads_percent_ = reads_percent;
+    reads = writes = Histogram();
+  }
+
+  // Reads every key that was written.
+  Proof find_written(const std::vector<uint16_t>& ports) {
+    for (size_t key = 0; key < replaced_.size(); ++key) {
+      if (replaced_[key] != 0) {
+        unread_.push_back(key);
+      }
+    }
+    const uint64_t written = unread_.size();
+    reads_percent_ = 100;
+    found_ = 0;
+    run_closed_loop(ports, 10, {written}, *this);
+    return {"keys read back, none stale", found_, written};
+  }
+
+  std::string_view next(size_t client) override {
+    Question& question = asked_[client];
+    question.key = unread_.empty() ? zipf_.draw(prng_) : unread_.back();
+    if (!unread_.empty()) {
+      unread_.pop_back();
+    }
+    question.reads = prng_.chance(reads_percent_, 100);
+    question.begun = ++now_;
+    question.replaced = replaced_[question.key];
+    question.sent = Time::now();
+    // Each protocol has its own keys: the numbers of the other one's writes mean nothing here.
+    const std::string key =
+        (speech_ == Speech::kResp ? "resp-" : "key-") + std::to_string(question.key);
+    if (question.reads) {
+      request_ = speech_ == Speech::kResp
+                     ? "*3\r\n" + bulk("CACHE.GET") + bulk("default") + bulk(key)
+                     : http_request("GET", "/v1/caches/default/" + key);
+      return request_;
+    }
+    question.write = acknowledged_.size();
+    acknowledged_.push_back(0);
+    std::string value = std::to_string(question.write) + " ";
+    value.resize(kPaddingBytes, '.');
+    request_ = speech_ == Speech::kResp
+                   ? "*4\r\n" + bulk("CACHE.PUT") + bulk("default") + bulk(key) + bulk(value)
+                   : http_request("PUT", "/v1/caches/default/" + key, value);
+    return request_;
+  }
+
+  Heard hear(size_t client, std::string_view answer) override {
+    std::string_view body;
+    const Heard heard =
+        speech_ == Speech::kResp ? hear_resp(answer, body) : hear_http(answer, body);
+    if (heard != Heard::kWhole) {
+      return heard;
+    }
+    Question& question = asked_[client];
+    (question.reads ? reads : writes).record(nanos_between(question.sent, Time::now()));
+    ++now_;
+    if (question.reads) {
+      const size_t write = std::strtoull(std::string(body.substr(0, 20)).c_str(), nullptr, 10);
+      // Nothing deletes a key, and what no cache has is read from the keyspace. So a response
+      // without a value, or with one of an earlier load, comes only before the first write.
+      const bool is_known = write != 0 && write < acknowledged_.size();
+      const bool is_stale =
+          is_known ? acknowledged_[write] != 0 && acknowledged_[write] < question.replaced
+                   : question.replaced != 0;
+      require(!is_stale, "a read was stale");
+      found_ += is_known ? 1 : 0;
+    } else {
+      acknowledged_[question.write] = now_;
+      replaced_[question.key] = std::max(replaced_[question.key], question.begun);
+    }
+    return heard;
+  }
+
+  Histogram reads;  // ns
+  Histogram writes;
+
+ private:
+  struct Question {
+    size_t key = 0;
+    bool reads = false;
+    uint64_t begun = 0;
+    uint64_t replaced = 0;  // of the key, when this was sent
+    size_t write = 0;
+    Time::time_point sent = {};
+  };
+
+  const Speech speech_;
+  uint64_t reads_percent_ = 0;
+  const Zipf zipf_;
+  Prng prng_{7};
+  uint64_t now_ = 0;                    // counts what happens
+  std::vector<uint64_t> replaced_;      // of each key: when the last acknowledged write began
+  std::vector<uint64_t> acknowledged_;  // of each write: when; 0: not yet
+  std::vector<Question> asked_;
+  std::vector<size_t> unread_;  // by find_written()
+  uint64_t found_ = 0;
+  std::string request_;
+};
+
+double micros_at(const Histogram& histogram, uint32_t part) {
+  return static_cast<double>(histogram.quantile(part)) / 1e3;
+}
+
+class CacheBench {
+ public:
+  CacheBench(Report& report, const Arguments& arguments, const std::string& directory)
+      : report_(report),
+        arguments_(arguments),
+        directory_(directory),
+        store_(arguments, directory + "/nodes", kNodes) {}
+
+  void run() {
+    // Each node keeps at most 1,000 values, because the figures to compare with were measured so.
+    RedisClient(store_.leader()).ask({"CACHE.SET", "default", "ENTRIES", "1000"});
+    mixed({"cache_http", "HTTP", 25'000, arguments_.sized(1'000'000U, 60'000, 800)}, Speech::kHttp);
+    mixed({"cache_resp", "by RESP", 60'000, arguments_.sized(3'000'000U, 150'000, 800)},
+          Speech::kResp);
+    one_client();
+    if (arguments_.wants("cache_hit_rate")) {
+      measure_hit_rates(report_, arguments_, store_);
+    }
+    if (arguments_.wants("cache_embedded")) {
+      measure_embedded_hits(report_, arguments_, directory_ + "/embedded");
+    }
+  }
+
+ private:
+  struct Title {
+    const char* id;
+    const char* what;
+    double bar;
+    uint64_t operations;
+  };
+
+  [[nodiscard]] std::vector<uint16_t> ports(Speech speech) const {
+    return speech == Speech::kHttp ? store_.http_ports() : store_.ports();
+  }
+
+  void mixed(const Title& title, Speech speech) {
+    if (!arguments_.wants(title.id)) {
+      return;
+    }
+    Mixed load(speech, kCachedKeys);
+    load.begin(50);
+    run_closed_loop(ports(speech), kCacheClients, {title.operations / 4}, load);
+    load.begin(kReadsPercent);
+    const double nodes_before = store_.cpu_seconds();
+    const double load_before = cpu_seconds_of(getpid());
+    const double rate =
+        run_closed_loop(ports(speech), kCacheClients, {title.operations}, load).per_second();
+    const auto per_operation = [&title](double seconds) {
+      return seconds * 1e6 / static_cast<double>(title.operations);
+    };
+    char note[240];
+    std::snprintf(note, sizeof(note),
+                  "read p50 %.0f p99 %.0f us; write p50 %.0f p99 %.0f us; processor time per "
+                  "request: nodes %.1f us, load %.1f us",
+                  micros_at(load.reads, 500'000), micros_at(load.reads, 990'000),
+                  micros_at(load.writes, 500'000), micros_at(load.writes, 990'000),
+                  per_operation(store_.cpu_seconds() - nodes_before),
+                  per_operation(cpu_seconds_of(getpid()) - load_before));
+    const std::string what = std::string(
+                                 "80/20, 10,000 keys, Zipf 0.99, 1,000 entries per node, 200 "
+                                 "clients, ") +
+                             title.what;
+    report_.add(
+        {std::string(title.id) + "_ops", what, rate, "ops/s", title.bar, Better::kHigher, note},
+        load.find_written(ports(speech)));
+  }
+
+  // One client asks a node that does not lead its keys: first for one key again and again, then for
+  // keys that nobody has read.
+  void one_client() {
+    if (!arguments_.wants("cache_hit_p50") && !arguments_.wants("cache_miss_p50")) {
+      return;
+    }
+    const uint16_t http = QuorateStore::http_of(store_.other_than(store_.leader()));
+    Mixed hits(Speech::kHttp, 1);
+    run_closed_loop({http}, 1, {1}, hits);  // writes the key
+    hits.begin(100);
+    const Ran hit = run_closed_loop({http}, 1, {arguments_.sized(50'000U, 5'000, 20)}, hits);
+    report_.add({"cache_hit_p50", "hit p50 by HTTP, one client", millis_at(hit.took, 500'000), "ms",
+                 0.3, Better::kLower, "at a node that does not lead the key"},
+                hits.find_written({http}));
+    const uint64_t keys = arguments_.sized(20'000, 2'000, 20);
+    const auto key_of = [](uint64_t number) { return "new-" + std::to_string(number); };
+    RedisClient(store_.leader()).ask_many(keys, [&key_of](uint64_t number) {
+      return Words{"SET", key_of(number), std::string(kPaddingBytes, '.')};
+    });
+    uint64_t asked = 0;
+    HttpConversation misses(
+        1, [&](size_t) { return http_request("GET", "/v1/caches/default/" + key_of(asked++)); });
+    const Ran missed = run_closed_loop({http}, 1, {keys}, misses);  // a missing key is an error
+    report_.add({"cache_miss_p50", "miss p50 (keyspace) by HTTP, one client",
+                 millis_at(missed.took, 500'000), "ms", 1.5, Better::kLower,
+                 "the first read of a key that another node leads"},
+                {"keys read back", missed.operations, keys});
+  }
+
+  Report& report_;
+  const Arguments& arguments_;
+  const std::string directory_;
+  const QuorateStore store_;
+};
+
+}  // namespace
+
+int run_cache(const Arguments& arguments) {
+  return run_bench(arguments, "three nodes and the load share this machine",
+                   [&arguments](Report& report, const std::string& directory) {
+                     report.header();
+                     CacheBench(report, arguments, directory).run();
+                   });
+}
+
+}  // namespace quorate::bench

@@ -1,0 +1,323 @@
+// SPDX-License-Identifier: Apache-2.0
+// bench regions: three nodes with a relay between them, at several round trips R.
+//
+// Up to 70 ms the figures stand beside published ones, whose round trips are not known: we assume
+// 2 ms for one region, 30 ms for a country, and 70 ms for the world. Beyond that, each bar follows
+// from R. Clients are next to the node that they ask.
+#include <algorithm>
+#include <atomic>
+#include <thread>
+
+#include "base/prng.h"
+#include "bench/common/comparison.h"
+#include "bench/common/http.h"
+#include "bench/common/benches.h"
+#include "bench/common/lock_load.h"
+#include "bench/common/peers.h"
+#include "bench/common/resp_load.h"
+
+namespace quorate::bench {
+namespace {
+
+using std::chrono::milliseconds;
+
+struct PublishedRegion {
+  uint32_t round_trip;
+  double millis;
+  double per_second;
+  double failover_seconds;
+};
+constexpr PublishedRegion kPublishedRegions[] = {
+    {2, 15.2, 3'850, 2.4}, {30, 42.5, 1'860, 5.8}, {70, 98.7, 820, 12.3}};
+
+// One cluster, and what can be measured with it.
+class Regions {
+ public:
+  Regions(Report& report, const Arguments& arguments, const std::string& directory,
+          uint32_t round_trip, Words flags)
+      : report_(report),
+        arguments_(arguments),
+        trip_(round_trip),
+        relay_(milliseconds(round_trip)),
+        store_(arguments, directory + "/" + std::to_string(report.rows().size()), 3,
+               std::move(flags), &relay_) {
+    RedisClient(store_.leader()).ask({"SET", "key", "value"});
+  }
+
+  void compare(const PublishedRegion& theirs, std::vector<Comparison>& tables) {
+    const auto note = [&](size_t table, double published) {
+      tables[table].lines[0].cells[theirs.round_trip] = {published, report_.rows().back().value};
+    };
+    time({"write", "SET at the leader", 0, "ms", theirs.millis, Better::kLower, ""},
+         store_.leader(), {"SET", "key", "value"});
+    note(0, theirs.millis);
+    Workload workload = set_workload();
+    workload.clients = arguments_.sized(256, 256, 4);
+    Side side = side_of(store_, workload);
+    const Ran ran =
+        run_closed_loop({store_.leader()}, workload.clients,
+                        {.seconds = arguments_.sized(5.0, 1, 0.01)}, *side.conversation);
+    add({"rate", "SET of 256 clients", ran.per_second(), "/s", theirs.per_second, Better::kHigher,
+         ""},
+        side.check(ran.operations));
+    note(1, theirs.per_second);
+    fail_over(theirs.failover_seconds);
+    note(2, theirs.failover_seconds);
+  }
+
+  void with_defaults() {
+    const uint16_t leader = store_.leader();
+    time(millis_row("write", "SET at the leader", 1.15 * trip_ + 3), leader,
+         {"SET", "key", "value"});
+    time(millis_row("write_other", "SET at another node", 2.3 * trip_ + 3),
+         store_.other_than(leader), {"SET", "key", "value"});
+    time(millis_row("read", "GET at the leader", 2.2 * trip_), leader, {"GET", "key"});
+    renew_locks();
+    find_deadlocks();
+    count_elections();
+    fail_over(0.5 + 0.008 * trip_);
+  }
+
+  void with_preset() {
+    const uint16_t other = store_.other_than(store_.leader());
+    const double one_trip = 1.15 * trip_ + 3;
+    time(millis_row("preset_read", "GET at the leader", 2), store_.leader(), {"GET", "key"});
+    time(millis_row("preset_read_other", "GET at another node", one_trip), other, {"GET", "key"});
+    time(millis_row("preset_follower", "READ FOLLOWER there", one_trip), other,
+         {"READ", "FOLLOWER", "GET", "key"});
+    count_local("preset_bounded", other, {"READ", "BOUNDED", "1000", "GET", "key"});
+    count_local("preset_cache", other, {"CACHE.GET", "default", "key"});
+  }
+
+  void rebuild() {
+    const uint64_t keys = arguments_.sized(2'000, 300, 5);
+    std::string value(100'000, 0);  // random, or the store would compress it
+    Prng prng(1);
+    std::ranges::generate(value, [&prng] { return static_cast<char>(prng.below(256)); });
+    const uint16_t leader = store_.leader();
+    RedisClient loader(leader);
+    for (uint64_t key = 0; key < keys; ++key) {
+      loader.send(command_of({"SET", "bulk" + std::to_string(key), value}));
+    }
+    for (uint64_t key = 0; key < keys; ++key) {
+      loader.hear();
+    }
+    store_.wait_until_idle();
+    const uint16_t lost = store_.other_than(leader);
+    store_.lose_node(lost);
+    std::atomic<bool> is_back = false;
+    uint64_t written = 0;
+    std::thread writer([&] { written = write_steadily(leader, value, is_back); });
+    const Time::time_point begun = Time::now();
+    store_.launch_node(lost);
+    http_insist({QuorateStore::http_of(lost)}, http_request("GET", "/readyz"));
+    const double seconds = micros_since(begun) / 1e6;
+    is_back = true;
+    writer.join();
+    const uint64_t found = RedisClient(lost).ask_many(
+        keys,
+        [](uint64_t key) {
+          return Words{"READ", "EVENTUAL", "STRLEN", "bulk" + std::to_string(key)};
+        },
+        ":100000");
+    add({"rebuild",
+         "an empty node gets " + std::to_string(keys / 10) + " MB, under 3 MB/s of writes", seconds,
+         "s", 3 + 0.1 * trip_, Better::kLower, std::to_string(written / 10) + " MB were written"},
+        {"values at the new node", found, keys});
+  }
+
+ private:
+  static Row millis_row(const char* id, const char* what, double bar) {
+    return {id, what, 0, "ms", bar, Better::kLower, ""};
+  }
+
+  void add(Row row, const Proof& proof) {
+    const std::string trip = std::to_string(static_cast<int>(trip_));
+    row.id = "r" + trip + "_" + row.id;
+    row.what = "R = " + trip + " ms: " + row.what;
+    report_.add(std::move(row), proof);
+  }
+
+  // The first request may have to wake its group.
+  void time(Row row, uint16_t port, const Words& words) {
+    RedisClient client(port);
+    client.ask(words);
+    std::vector<double> millis(arguments_.sized(15, 5, 1));
+    for (double& one : millis) {
+      const Time::time_point begun = Time::now();
+      client.ask(words);
+      one = micros_since(begun) / 1e3;
+    }
+    row.value = median(millis);
+    add(std::move(row),
+        {"values read back", client.ask({"GET", "key"}) == bulk("value") ? 1u : 0u, 1});
+  }
+
+  // A read is due every 20 ms. Those that were due during a slow one count as slow, too.
+  void count_local(const char* id, uint16_t port, const Words& words) {
+    constexpr double kGapMillis = 20;
+    RedisClient client(port);
+    for (int warming = 0; warming < 3; ++warming) {
+      client.ask(words);
+    }
+    const uint64_t reads = arguments_.sized(200, 50, 1);
+    uint64_t found = 0;
+    double local = 0;
+    double slow = 0;
+    for (uint64_t read = 0; read < reads; ++read) {
+      const Time::time_point begun = Time::now();
+      found += client.ask(words) == bulk("value") ? 1 : 0;
+      const double millis = micros_since(begun) / 1e3;
+      millis < trip_ / 2 ? local += 1 : slow += 1 + millis / kGapMillis;
+      std::this_thread::sleep_for(std::chrono::duration<double, std::milli>(kGapMillis));
+    }
+    add({id, words[0] + " " + words[1] + " at another node, served there",
+         100 * local / (local + slow), "%", 90, Better::kHigher, ""},
+        {"values read", found, reads});
+  }
+
+  void renew_locks() {
+    const uint64_t times = arguments_.sized(10, 3, 1);
+    uint64_t renewed = 0;
+    uint64_t alive = 0;
+    for (const uint16_t port : store_.ports()) {
+      RedisClient client(port);
+      const std::string owner = "owner" + std::to_string(port);
+      client.ask({"LOCK.OPEN", owner, "LEASE", "60000"});
+      for (uint64_t time = 0; time < times; ++time) {
+        renewed += client.try_ask({"LOCK.RENEW", owner})[0] != '-' ? 1 : 0;
+      }
+      alive += client.ask({"LOCK.OWNER", owner}).starts_with("$-1") ? 0 : 1;
+    }
+    add({"renewals", "renewals of locks that succeed, at all nodes",
+         100 * static_cast<double>(renewed) / static_cast<double>(3 * times), "%", 100,
+         Better::kHigher, ""},
+        {"owners found again", alive, 3});
+  }
+
+  void find_deadlocks() {
+    const uint64_t times = arguments_.sized(6, 2, 1);
+    uint64_t found = 0;
+    double longest = 0;
+    for (uint64_t run = 1; run <= times; ++run) {
+      const auto millis = time_deadlock(store_.ports(), run, std::to_string(run));
+      found += millis.has_value() ? 1 : 0;
+      longest = std::max(longest, millis.value_or(0));
+    }
+    add({"deadlock", "a deadlock through two domains is resolved, at worst", longest / 1e3, "s",
+         1 + 0.01 * trip_, Better::kLower, ""},
+        {"deadlocks resolved", found, times});
+  }
+
+  // Each election adds one to the term of its group.
+  [[nodiscard]] std::pair<double, uint64_t> terms_and_groups() const {
+    const std::string status = store_.get("/cluster/status");
+    const std::string_view name = "\"term\":";
+    std::pair<double, uint64_t> sums;
+    for (size_t at = status.find(name); at != std::string::npos; at = status.find(name, at + 1)) {
+      sums = {sums.first + std::atof(&status[at + name.size()]), sums.second + 1};
+    }
+    return sums;
+  }
+
+  void count_elections() {
+    const double minutes = arguments_.sized(1.0, 0.1, 0.001);
+    const auto [before, groups] = terms_and_groups();
+    relay_.set_late(5'000);
+    std::this_thread::sleep_for(std::chrono::duration<double>(minutes * 60));
+    relay_.set_late(0);
+    const auto [after, seen] = terms_and_groups();
+    add({"elections", "elections while 0.5 % of the packets come 2 R late",
+         (after - before) / minutes, "/min", 1, Better::kLower, "no group rests"},
+        {"groups seen again", seen, groups});
+  }
+
+  void fail_over(double bar) {
+    std::vector<double> seconds(arguments_.sized(arguments_.runs, 1, 1));
+    uint64_t written = 0;
+    for (double& one : seconds) {
+      const uint16_t leader = store_.leader();
+      RedisClient client(store_.other_than(leader));
+      client.ask({"SET", "key", "value"});
+      store_.kill_node(leader);
+      const Time::time_point begun = Time::now();
+      wait_for("a write", [&] {
+        return RedisClient(store_.other_than(leader)).try_ask({"SET", "key", "value"}) == "+OK\r\n";
+      });
+      one = micros_since(begun) / 1e6;
+      store_.start_node(leader);
+      written += RedisClient(leader).ask({"GET", "key"}) == bulk("value") ? 1 : 0;
+    }
+    add({"failover", "the leader is killed, until the next write", median(seconds), "s", bar,
+         Better::kLower, "median"},
+        {"values read back", written, seconds.size()});
+  }
+
+  // Sends 30 values a second, without waiting for their responses. Returns their number.
+  static uint64_t write_steadily(uint16_t port, const std::string& value,
+                                 const std::atomic<bool>& ends) {
+    RedisClient client(port);
+    uint64_t sent = 0;
+    for (Time::time_point due = Time::now(); !ends; due += std::chrono::microseconds(33'333)) {
+      std::this_thread::sleep_until(due);
+      client.send(command_of({"SET", "steady" + std::to_string(sent++ % 100), value}));
+    }
+    for (uint64_t heard = 0; heard < sent; ++heard) {
+      client.hear();
+    }
+    return sent;
+  }
+
+  Report& report_;
+  const Arguments& arguments_;
+  const double trip_;  // in milliseconds
+  Relay relay_;
+  QuorateStore store_;
+};
+
+std::vector<Comparison> measure_regions(Report& report, const Arguments& arguments,
+                                        const std::string& directory) {
+  const std::string apart = "ms apart";
+  std::vector<Comparison> tables = {
+      {"latency", "latency of a write", "ms", Better::kLower, {{"one client"}}, apart},
+      {"rate", "writes", "/s", Better::kHigher, {{"256 clients"}}, apart},
+      {"failover", "failover", "s", Better::kLower, {{"leader killed"}}, apart}};
+  const auto wants = [&](uint32_t trip, const char* row) {
+    return arguments.wants("r" + std::to_string(trip) + "_" + row);
+  };
+  for (const PublishedRegion& theirs : kPublishedRegions) {
+    if (wants(theirs.round_trip, "") && (!arguments.quick || theirs.round_trip == 30)) {
+      Regions(report, arguments, directory, theirs.round_trip, {}).compare(theirs, tables);
+    }
+  }
+  using Trips = std::vector<uint32_t>;
+  for (const uint32_t trip : arguments.sized(Trips{150, 300}, Trips{100}, Trips{6})) {
+    if (wants(trip, "write")) {
+      Regions(report, arguments, directory, trip, {"--consensus-quiet-after", "0s"})
+          .with_defaults();
+    }
+    if (wants(trip, "preset")) {
+      Regions(report, arguments, directory, trip, {"--consensus-preset", "global"}).with_preset();
+    }
+    // Most of the data is in a snapshot, as after a long run.
+    if (wants(trip, "rebuild")) {
+      Regions(report, arguments, directory, trip, {"--storage-snapshot-state-percent", "1"})
+          .rebuild();
+    }
+  }
+  return tables[0].lines[0].cells.empty() ? std::vector<Comparison>() : tables;
+}
+
+}  // namespace
+
+int run_regions(const Arguments& arguments) {
+  return run_comparison(arguments,
+                        {"Regions",
+                         "three nodes on this machine, with delays between them. The published "
+                         "figures name no round trips; we assume 2, 30 and 70 ms"},
+                        [&](Report& report, const std::string& directory) {
+                          return measure_regions(report, arguments, directory);
+                        });
+}
+
+}  // namespace quorate::bench

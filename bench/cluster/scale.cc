@@ -1,0 +1,302 @@
+// SPDX-License-Identifier: Apache-2.0
+// bench scale: what more nodes bring.
+//
+// All nodes share the cores of this machine, so the measured rates cannot grow. What can is the
+// rate for each processor second of the busiest node: that of a cluster with a core for each node.
+#include <algorithm>
+#include <cmath>
+#include <cstdio>
+#include <filesystem>
+#include <numeric>
+#include <thread>
+
+#include "base/hash.h"
+#include "base/prng.h"
+#include "bench/common/closed_loop.h"
+#include "bench/common/comparison.h"
+#include "bench/common/http.h"
+#include "bench/common/benches.h"
+#include "bench/common/link.h"
+#include "bench/common/lock_load.h"
+#include "bench/common/peers.h"
+#include "bench/common/queue_load.h"
+#include "bench/common/zipf.h"
+
+namespace quorate::bench {
+namespace {
+
+// Sends what a function makes, and accepts all responses but errors.
+class MadeRequests final : public Conversation {
+ public:
+  MadeRequests(uint32_t pipeline, std::function<Words(size_t client)> make)
+      : pipeline_(pipeline), make_(std::move(make)) {}
+
+  std::string_view next(size_t client) override {
+    request_.clear();
+    for (uint32_t left = pipeline_; left > 0; --left) {
+      request_ += command_of(make_(client));
+    }
+    return request_;
+  }
+  Heard hear(size_t, std::string_view answer) override {
+    for (uint32_t left = pipeline_; left > 0; --left) {
+      const size_t size = resp_size(answer);
+      if (size == 0 || answer[0] == '-') {
+        return size == 0 ? Heard::kPart : Heard::kWrong;
+      }
+      answer.remove_prefix(size);
+    }
+    return Heard::kWhole;
+  }
+
+ private:
+  const uint32_t pipeline_;
+  const std::function<Words(size_t)> make_;
+  std::string request_;
+};
+
+struct Work {
+  uint64_t operations;
+  double seconds;
+  std::function<Proof()> prove;
+};
+
+struct Scaled {
+  double per_second;
+  double per_busiest_second;
+  double cpu_us;  // of all nodes, for an operation
+  Proof proof;
+};
+
+class Scale {
+ public:
+  Scale(const Arguments& arguments, const std::string& directory, uint32_t nodes)
+      : arguments_(arguments),
+        groups_(groups_for(arguments)),
+        seconds_(arguments.sized(4.0, 0.7, 0.05)),
+        store_(arguments, directory + "/" + std::to_string(nodes), nodes,
+               {"--cluster-groups", std::to_string(groups_), "--cluster-partitions",
+                std::to_string(groups_), "--loop-spin", "0s"}) {
+    (void)store_.leader();
+  }
+
+  static uint32_t groups_for(const Arguments& arguments) { return arguments.sized(18, 18, 3); }
+
+  Scaled measure(Work (Scale::*load)()) {
+    store_.wait_until_idle();
+    const std::vector<double> before = store_.cpu_seconds_of_each();
+    const Work loaded = (this->*load)();
+    std::vector<double> used = store_.cpu_seconds_of_each();
+    std::ranges::transform(used, before, used.begin(), std::minus());
+    const auto operations = static_cast<double>(loaded.operations);
+    return {operations / loaded.seconds, operations / std::ranges::max(used),
+            std::accumulate(used.begin(), used.end(), 0.0) * 1e6 / operations, loaded.prove()};
+  }
+
+  Scaled median_of_keys() {
+    std::vector<Scaled> runs;
+    for (uint64_t left = arguments_.sized(3, 1, 1); left > 0; --left) {
+      runs.push_back(measure(&Scale::keys));
+    }
+    std::ranges::sort(runs, {}, &Scaled::cpu_us);
+    return runs[runs.size() / 2];
+  }
+
+  // The locks of one domain live in one group, which a hash chooses.
+  Work locks() {
+    LockLoadOptions options{.ports = store_.ports(), .seconds = seconds_};
+    options.domains = 4 * groups_;
+    const LockLoadResult result = run_lock_load(options);
+    return {result.operations, result.seconds, [=, this] {
+              return Proof("grants that the cluster has counted",
+                           std::min(count_grants(options.domains), result.grants), result.grants);
+            }};
+  }
+
+  Work queues() {
+    const QueueLoadResult result = run_queue_load(
+        {.wire = [] { return resp_wire(1'024); }, .ports = store_.ports(), .seconds = seconds_});
+    return {result.settled, result.seconds, [result] { return result.proof(); }};
+  }
+
+  Work cache() {
+    const Zipf keys(10'000);
+    const std::string value(100, 'x');
+    std::string written = "cached";
+    RedisClient(store_.leader()).ask({"CACHE.PUT", "default", written, value});
+    MadeRequests requests(1, [&](size_t) {
+      const std::string key = "cached" + std::to_string(keys.draw(prng_));
+      return prng_.chance(4, 5) ? Words{"CACHE.GET", "default", key}
+                                : Words{"CACHE.PUT", "default", written = key, value};
+    });
+    const Ran ran = run_closed_loop(store_.ports(), 200, {.seconds = seconds_}, requests);
+    return {ran.operations, ran.seconds, read_back_of(written, value)};
+  }
+
+  // Each client writes to one group, at its leader, as a client for Redis Cluster does. Each node
+  // has the same number of clients at all sizes, because fewer would make its batches smaller.
+  Work keys() {
+    constexpr uint32_t kPipeline = 16;
+    std::vector<std::string> tags(groups_);
+    for (uint64_t number = 0; std::ranges::count(tags, "") != 0; ++number) {
+      const std::string tag = "{" + std::to_string(number) + "}";
+      tags[share_of_slot(slot_of(tag), groups_)] = tag;
+    }
+    std::vector<uint16_t> leaders;
+    for (const std::string& tag : tags) {
+      leaders.push_back(store_.leader_of_name(tag));
+    }
+    const std::string value = std::string(90, 'x') + std::to_string(prng_.below(1'000'000'000));
+    std::string written;
+    MadeRequests requests(kPipeline, [&](size_t client) {
+      written = tags[client % groups_] + std::to_string(prng_.below(2'000));
+      return Words{"SET", written, value};
+    });
+    const auto clients = static_cast<uint32_t>(8 * groups_ * store_.ports().size() / 3);
+    const Ran ran = run_closed_loop(leaders, clients, {.seconds = seconds_}, requests);
+    return {ran.operations * kPipeline, ran.seconds, read_back_of(written, value)};
+  }
+
+ private:
+  // The statistics of a domain are those of its whole group.
+  [[nodiscard]] uint64_t count_grants(uint32_t domains) const {
+    std::vector<uint64_t> grants(groups_);
+    for (uint32_t domain = 0; domain < domains; ++domain) {
+      const std::string name = std::to_string(domain);
+      grants[share_of_slot(slot_of(name), groups_)] =
+          json_number(store_.get("/v1/locks:stats?domain=" + name), "grants");
+    }
+    return std::reduce(grants.begin(), grants.end());
+  }
+
+  std::function<Proof()> read_back_of(const std::string& key, const std::string& value) const {
+    return [=, this] {
+      uint64_t found = 0;
+      for (const uint16_t port : store_.ports()) {
+        found += RedisClient(port).ask({"GET", key}) == bulk(value) ? 1 : 0;
+      }
+      return Proof("nodes that return the last value", found, store_.ports().size());
+    };
+  }
+
+  const Arguments& arguments_;
+  const uint32_t groups_;
+  const double seconds_;
+  Prng prng_{1};
+  QuorateStore store_;
+};
+
+struct PublishedService {
+  const char* name;
+  Work (Scale::*load)();
+  double per_second[4];  // with 3, 5, 7 and 9 nodes
+};
+constexpr PublishedService kPublishedServices[] = {
+    {"locks", &Scale::locks, {1'200, 1'800, 2'100, 2'300}},
+    {"queue", &Scale::queues, {6'500, 10'200, 13'800, 16'500}},
+    {"cache", &Scale::cache, {8'000, 12'500, 16'200, 18'900}}};
+
+std::string cost_note(const Scaled& scaled) {
+  char note[120];
+  std::snprintf(note, sizeof(note),
+                "%.0f for each second of the busiest node; %.1f us on all nodes",
+                scaled.per_busiest_second, scaled.cpu_us);
+  return note;
+}
+
+// The formula of docs/guide/capacity.md. Its constant comes from a run of its own with three nodes.
+std::vector<Comparison> measure_sizes(Report& report, const Arguments& arguments,
+                                      const std::string& directory) {
+  std::vector<Comparison> tables = {
+      {"measured", "operations, on shared cores", "/s", Better::kHigher},
+      {"busiest", "operations, by the busiest node", "/s", Better::kHigher}};
+  using Sizes = std::vector<uint32_t>;
+  const double groups = Scale::groups_for(arguments);
+  double cost_us = 0;
+  for (const uint32_t nodes : arguments.sized(Sizes{3, 5, 7, 9}, Sizes{3, 9}, Sizes{3})) {
+    Scale scale(arguments, directory, nodes);
+    const std::string id = "nodes" + std::to_string(nodes) + "_";
+    const std::string what = std::to_string(nodes) + " nodes: ";
+    (void)scale.measure(&Scale::keys);  // creates the keys
+    cost_us = nodes == 3 ? scale.median_of_keys().cpu_us : cost_us;
+    const Scaled keys = scale.median_of_keys();
+    report.add({id + "cost", what + "processor time of a pipelined SET, against 3 nodes",
+                keys.cpu_us / cost_us, "x", 1.3, Better::kLower, cost_note(keys)},
+               keys.proof);
+    const double predicted = 1e6 / cost_us * groups / std::ceil(groups / nodes);
+    report.add({id + "formula", what + "error of the formula for capacity",
+                100 * std::abs(predicted / keys.per_busiest_second - 1), "%", 35, Better::kLower,
+                "it predicts " + std::to_string(std::lround(predicted))},
+               keys.proof);
+    for (size_t line = 0; line < std::size(kPublishedServices); ++line) {
+      const PublishedService& service = kPublishedServices[line];
+      const double published = service.per_second[(nodes - 3) / 2];
+      const Scaled ours = scale.measure(service.load);
+      report.add({id + service.name, what + service.name + ", clients ask any node",
+                  ours.per_second, "/s", published, Better::kHigher, cost_note(ours)},
+                 ours.proof);
+      for (Comparison& table : tables) {
+        table.lines.resize(std::size(kPublishedServices));
+        table.lines[line].what = service.name;
+        table.lines[line].cells[nodes] = {
+            published, table.id == "measured" ? ours.per_second : ours.per_busiest_second};
+      }
+    }
+  }
+  return tables;
+}
+
+// The nodes are the processes of one server. Their ports for each other have an address that no
+// other bench uses.
+void measure_idle_nodes(Report& report, const Arguments& arguments, const std::string& directory) {
+  const uint64_t nodes = arguments.sized(50, 10, 2);
+  const uint16_t base = take_ports();
+  const auto port = static_cast<uint16_t>(base + 1);
+  const std::string own = "127.1." + std::to_string(base / 256) + "." + std::to_string(base % 256);
+  const Program server(
+      {quorate_program(), "server", "--processes", std::to_string(nodes), "--data",
+       directory + "/idle", "--http-listen", "127.0.0.1:" + std::to_string(port), "--resp-listen",
+       "", "--raft-listen", own + ":9001", "--storage-segment-bytes", "1MiB"},
+      directory + "/idle.log");
+  const auto cpu_seconds = [port] {
+    const std::string text = http_insist({port}, http_request("GET", "/metrics"));
+    const std::string_view name = "\nquorate_process_cpu_micros_total{";
+    std::vector<double> each;
+    for (size_t at = text.find(name); at != std::string::npos; at = text.find(name, at + 1)) {
+      each.push_back(std::atof(&text[text.find(' ', at)]) / 1e6);
+    }
+    return each;
+  };
+  http_insist({port}, http_request("GET", "/readyz"));
+  const std::chrono::duration<double> span(arguments.sized(20.0, 3, 0.1));
+  std::this_thread::sleep_for(span);  // replicas and leaders move to their places
+  std::vector<double> before;
+  std::vector<double> after;
+  wait_for("the metrics of all nodes", [&] { return (before = cpu_seconds()).size() == nodes; });
+  std::this_thread::sleep_for(span);
+  wait_for("the metrics of all nodes", [&] { return (after = cpu_seconds()).size() == nodes; });
+  const double used =
+      std::reduce(after.begin(), after.end()) - std::reduce(before.begin(), before.end());
+  report.add({"idle", std::to_string(nodes) + " idle nodes together", used / span.count(), "cores",
+              1, Better::kLower, ""},
+             {"nodes that report", after.size(), nodes});
+}
+
+}  // namespace
+
+int run_scale(const Arguments& arguments) {
+  return run_comparison(arguments,
+                        {"Scale", "3 to 9 nodes; all nodes and the load share this machine"},
+                        [&](Report& report, const std::string& directory) {
+                          std::vector<Comparison> tables;
+                          if (arguments.wants("nodes")) {
+                            tables = measure_sizes(report, arguments, directory);
+                          }
+                          if (arguments.wants("idle")) {
+                            measure_idle_nodes(report, arguments, directory);
+                          }
+                          return tables;
+                        });
+}
+
+}  // namespace quorate::bench

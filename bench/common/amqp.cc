@@ -1,0 +1,231 @@
+// SPDX-License-Identifier: Apache-2.0
+// AMQP 0-9-1, as much of it as the load on quorum queues needs. Numbers are big-endian.
+//
+//   frame   = type u8, channel u16, size u32, payload, 0xCE
+//   method  = class u16, method u16, arguments          (type 1)
+//   header  = class u16, 0 u16, size of the body u64, flags u16, properties       (type 2)
+#include <sys/socket.h>
+
+#include <algorithm>
+#include <array>
+
+#include "bench/common/link.h"
+#include "bench/common/queue_wire.h"
+
+namespace quorate::bench {
+namespace {
+
+constexpr size_t kHeadBytes = 7;
+constexpr char kMethodFrame = 1;
+constexpr char kHeaderFrame = 2;
+constexpr char kBodyFrame = 3;
+constexpr char kFrameEnd = '\xCE';
+
+// Class and method as one number.
+constexpr uint64_t kStart = 10 << 16 | 10;
+constexpr uint64_t kStartOk = 10 << 16 | 11;
+constexpr uint64_t kTune = 10 << 16 | 30;
+constexpr uint64_t kTuneOk = 10 << 16 | 31;
+constexpr uint64_t kOpen = 10 << 16 | 40;
+constexpr uint64_t kOpenOk = 10 << 16 | 41;
+constexpr uint64_t kChannelOpen = 20 << 16 | 10;
+constexpr uint64_t kChannelOpenOk = 20 << 16 | 11;
+constexpr uint64_t kDeclare = 50 << 16 | 10;
+constexpr uint64_t kDeclareOk = 50 << 16 | 11;
+constexpr uint64_t kQos = 60 << 16 | 10;
+constexpr uint64_t kQosOk = 60 << 16 | 11;
+constexpr uint64_t kConsume = 60 << 16 | 20;
+constexpr uint64_t kConsumeOk = 60 << 16 | 21;
+constexpr uint64_t kPublish = 60 << 16 | 40;
+constexpr uint64_t kDeliver = 60 << 16 | 60;
+constexpr uint64_t kAck = 60 << 16 | 80;
+constexpr uint64_t kConfirm = 85 << 16 | 10;
+constexpr uint64_t kConfirmOk = 85 << 16 | 11;
+
+std::string big_endian(uint64_t value, size_t bytes) {
+  std::string text(bytes, '\0');
+  for (size_t at = bytes; at > 0; value >>= 8) {
+    text[--at] = static_cast<char>(value & 0xFF);
+  }
+  return text;
+}
+uint64_t read_number(std::string_view text, size_t at, size_t bytes) {
+  uint64_t value = 0;
+  for (const char byte : text.substr(std::min(at, text.size()), bytes)) {
+    value = value << 8 | static_cast<uint8_t>(byte);
+  }
+  return value;
+}
+std::string short_text(std::string_view text) {
+  return big_endian(text.size(), 1) + std::string(text);
+}
+std::string long_text(std::string_view text) {
+  return big_endian(text.size(), 4) + std::string(text);
+}
+
+void add_frame(char type, uint16_t channel, std::string_view payload, std::string& out) {
+  out += type;
+  out += big_endian(channel, 2) + big_endian(payload.size(), 4);
+  out += payload;
+  out += kFrameEnd;
+}
+std::string method(uint16_t channel, uint64_t what, const std::string& arguments) {
+  std::string frame;
+  add_frame(kMethodFrame, channel, big_endian(what, 4) + arguments, frame);
+  return frame;
+}
+
+struct Frame {
+  char type = 0;
+  std::string_view payload = {};
+  size_t size = 0;  // zero: a part is missing
+  [[nodiscard]] bool is(uint64_t what) const {
+    return type == kMethodFrame && read_number(payload, 0, 4) == what;
+  }
+};
+Frame frame_at(std::string_view text) {
+  const size_t size = kHeadBytes + read_number(text, 3, 4) + 1;
+  return text.size() < kHeadBytes || text.size() < size
+             ? Frame()
+             : Frame{text[0], text.substr(kHeadBytes, size - kHeadBytes - 1), size};
+}
+
+class AmqpWire final : public QueueWire {
+ public:
+  using QueueWire::QueueWire;
+
+  bool open(int descriptor, const Opening& opening) override {
+    sent_ = 0;
+    const std::string none(4, '\0');  // an empty table
+    const std::string declared = big_endian(0, 2) + short_text(opening.queue) + big_endian(2, 1) +
+                                 long_text(short_text("x-queue-type") + "S" + long_text("quorum"));
+    const bool is_open =
+        send_all(descriptor, std::string_view("AMQP\0\0\x09\x01", 8)) && hear(descriptor, kStart) &&
+        ask(descriptor, kTune,
+            method(0, kStartOk,
+                   none + short_text("PLAIN") + long_text(std::string_view("\0guest\0guest", 12)) +
+                       short_text("en_US"))) &&
+        ask(descriptor, kOpenOk,
+            method(0, kTuneOk, big_endian(2'047, 2) + big_endian(131'072, 4) + big_endian(0, 2)) +
+                method(0, kOpen, short_text("/") + short_text("") + big_endian(0, 1))) &&
+        ask(descriptor, kChannelOpenOk, method(1, kChannelOpen, short_text(""))) &&
+        ask(descriptor, kDeclareOk, method(1, kDeclare, declared));
+    if (!is_open || opening.produces) {
+      return is_open && ask(descriptor, kConfirmOk, method(1, kConfirm, big_endian(0, 1)));
+    }
+    return ask(descriptor, kQosOk,
+               method(1, kQos,
+                      big_endian(0, 4) + big_endian(opening.limit, 2) + big_endian(0, 1))) &&
+           ask(descriptor, kConsumeOk,
+               method(1, kConsume,
+                      big_endian(0, 2) + short_text(opening.queue) + short_text("") +
+                          big_endian(0, 1) + none));
+  }
+
+  void send(std::string_view queue, const Batch& batch, bool, std::string& out) override {
+    constexpr uint64_t kHasDeliveryMode = 0x1000;
+    constexpr uint64_t kPersistent = 2;
+    const std::string publish = method(
+        1, kPublish, big_endian(0, 2) + short_text("") + short_text(queue) + big_endian(0, 1));
+    const std::string header = big_endian(60, 2) + big_endian(0, 2) + big_endian(bytes_, 8) +
+                               big_endian(kHasDeliveryMode, 2) + big_endian(kPersistent, 1);
+    std::string body;
+    for (uint32_t n = 0; n < batch.count; ++n) {
+      out += publish;
+      add_frame(kHeaderFrame, 1, header, out);
+      body.clear();
+      add_body(batch.first + n, body);
+      add_frame(kBodyFrame, 1, body, out);
+    }
+    first_ = sent_ + 1;
+    sent_ += batch.count;
+  }
+  // Deliveries come by themselves.
+  void take(std::string_view, const Take&, std::string&) override {}
+  void settle(std::string_view, const std::vector<Taken>& taken, std::string& out) override {
+    constexpr uint64_t kAllBefore = 1;
+    out += method(1, kAck, taken.back().receipt + big_endian(kAllBefore, 1));
+  }
+
+  size_t whole(Asked asked, std::string_view heard) override {
+    return asked == Asked::kSend ? confirmed(heard) : delivered(heard);
+  }
+  [[nodiscard]] bool is_good(std::string_view answer) const override {
+    const Frame first = frame_at(answer);
+    return first.is(kAck) || first.is(kDeliver);
+  }
+  [[nodiscard]] std::vector<Taken> taken(std::string_view answer) const override {
+    std::vector<Taken> all;
+    for (Frame frame = frame_at(answer); frame.size > 0; frame = frame_at(answer)) {
+      if (frame.is(kDeliver)) {
+        const size_t tag = 5 + read_number(frame.payload, 4, 1);  // behind that of the consumer
+        all.push_back({std::string(frame.payload.substr(tag, 8)), UINT64_MAX});
+      } else if (frame.type == kBodyFrame && !all.empty()) {
+        all.back().number = number_in(frame.payload);
+      }
+      answer.remove_prefix(frame.size);
+    }
+    return all;
+  }
+  [[nodiscard]] bool pipelines() const override { return true; }
+  [[nodiscard]] bool answers_settle() const override { return false; }
+
+ private:
+  // Reads exactly one frame.
+  static bool hear(int descriptor, uint64_t what) {
+    std::string frame(kHeadBytes, '\0');
+    if (recv(descriptor, frame.data(), kHeadBytes, MSG_WAITALL) != kHeadBytes) {
+      return false;
+    }
+    const size_t rest = read_number(frame, 3, 4) + 1;
+    frame.resize(kHeadBytes + rest);
+    return recv(descriptor, frame.data() + kHeadBytes, rest, MSG_WAITALL) ==
+               static_cast<ssize_t>(rest) &&
+           frame_at(frame).is(what);
+  }
+  static bool ask(int descriptor, uint64_t answer, const std::string& frames) {
+    return send_all(descriptor, frames) && hear(descriptor, answer);
+  }
+
+  // Confirmations come in any order, each for one message or for all up to one.
+  [[nodiscard]] size_t confirmed(std::string_view heard) const {
+    std::vector<bool> is_there(sent_ - first_ + 1);
+    size_t size = 0;
+    for (Frame frame = frame_at(heard); frame.size > 0; frame = frame_at(heard.substr(size))) {
+      size += frame.size;
+      if (!frame.is(kAck)) {
+        return size;  // is_good() says that it is not
+      }
+      const uint64_t tag = read_number(frame.payload, 4, 8);
+      const bool all_before = read_number(frame.payload, 12, 1) != 0;
+      for (uint64_t each = all_before ? first_ : tag; each >= first_ && each <= tag; ++each) {
+        is_there[each - first_] = true;
+      }
+      if (std::all_of(is_there.begin(), is_there.end(), [](bool there) { return there; })) {
+        return size;
+      }
+    }
+    return 0;
+  }
+  // All messages that are there whole.
+  [[nodiscard]] size_t delivered(std::string_view heard) const {
+    size_t size = 0;
+    size_t whole = 0;
+    for (Frame frame = frame_at(heard); frame.size > 0; frame = frame_at(heard.substr(size))) {
+      size += frame.size;
+      whole = frame.type == kBodyFrame || (frame.type == kMethodFrame && !frame.is(kDeliver))
+                  ? size
+                  : whole;
+    }
+    return whole;
+  }
+
+  uint64_t first_ = 0;  // tags of what was sent last
+  uint64_t sent_ = 0;
+};
+
+}  // namespace
+
+std::unique_ptr<QueueWire> amqp_wire(size_t bytes) { return std::make_unique<AmqpWire>(bytes); }
+
+}  // namespace quorate::bench

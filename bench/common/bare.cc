@@ -1,0 +1,168 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "bench/common/bare.h"
+
+#include <fcntl.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <poll.h>
+#include <sys/socket.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <numeric>
+
+#include "bench/common/link.h"
+#include "bench/common/report.h"
+
+namespace quorate::bench {
+namespace {
+
+constexpr size_t kBlock = 4096;
+constexpr off_t kFileBytes = 16 * 1024 * 1024;
+constexpr size_t kAnswer = 128;
+
+// A file that is written through once, so that later writes only overwrite.
+class Log {
+ public:
+  Log(const std::string& path, size_t bytes)
+      : fd_(open(path.c_str(), O_CREAT | O_RDWR | O_TRUNC, 0600)),
+        data_((bytes + kBlock - 1) / kBlock * kBlock, 'x') {
+    const std::string zeros(1 << 20, '\0');
+    for (off_t at = 0; at < kFileBytes; at += static_cast<off_t>(zeros.size())) {
+      ok_ = ok_ && pwrite(fd_, zeros.data(), zeros.size(), at) > 0;
+    }
+    ok_ = ok_ && fsync(fd_) == 0;
+    unlink(path.c_str());
+  }
+  ~Log() { close(fd_); }
+  Log(const Log&) = delete;
+  Log& operator=(const Log&) = delete;
+
+  bool write_and_sync() {
+    const auto size = static_cast<off_t>(data_.size());
+    at_ = at_ + size > kFileBytes ? 0 : at_;
+    const bool written =
+        pwrite(fd_, data_.data(), data_.size(), at_) == size && fdatasync(fd_) == 0;
+    at_ += size;
+    return ok_ && written;
+  }
+
+ private:
+  int fd_;
+  bool ok_ = true;
+  off_t at_ = 0;
+  std::string data_;
+};
+
+bool receive(int fd, std::string& message) {
+  return recv(fd, message.data(), message.size(), MSG_WAITALL) ==
+         static_cast<ssize_t>(message.size());
+}
+
+void follow(const std::string& path, uint16_t port, size_t bytes) {
+  Log log(path, bytes);
+  std::string message(bytes, '\0');
+  const std::string answer(kAnswer, '\0');
+  const int fd = connect_to(port);
+  while (receive(fd, message) && log.write_and_sync() && send_all(fd, answer)) {
+  }
+  close(fd);
+}
+
+// One of the two answers is enough; the other is read before the next round, as by a leader.
+bool lead_round(const int followers[2], int owed[2], const std::string& message, Log& log) {
+  std::string answer(kAnswer, '\0');
+  for (int i = 0; i < 2; ++i) {
+    if (!send_all(followers[i], message)) {
+      return false;
+    }
+    ++owed[i];
+  }
+  if (!log.write_and_sync()) {
+    return false;
+  }
+  while (true) {
+    pollfd sockets[2] = {{followers[0], POLLIN, 0}, {followers[1], POLLIN, 0}};
+    if (poll(sockets, 2, 5000) <= 0) {
+      return false;
+    }
+    for (int i = 0; i < 2; ++i) {
+      if ((sockets[i].revents & POLLIN) != 0) {
+        if (!receive(followers[i], answer)) {
+          return false;
+        }
+        --owed[i];
+      }
+    }
+    if (owed[0] == 0 || owed[1] == 0) {
+      return true;
+    }
+  }
+}
+
+}  // namespace
+
+Latency latency_of(std::vector<double> micros) {
+  if (micros.empty()) {
+    return {};
+  }
+  std::sort(micros.begin(), micros.end());
+  const double sum = std::accumulate(micros.begin(), micros.end(), 0.0);
+  return {micros[micros.size() / 2], micros[micros.size() * 99 / 100],
+          micros[micros.size() * 999 / 1'000], sum / static_cast<double>(micros.size())};
+}
+
+Latency measure_bare_sync(const std::string& directory, int rounds) {
+  Log log(directory + "/bare-sync", kBlock);
+  std::vector<double> micros;
+  for (int i = 0; i < rounds; ++i) {
+    const Time::time_point begun = Time::now();
+    if (!log.write_and_sync()) {
+      return {};
+    }
+    micros.push_back(micros_since(begun));
+  }
+  return latency_of(std::move(micros));
+}
+
+Latency measure_bare_round(const std::string& directory, int rounds, size_t bytes) {
+  const auto [listener, port] = listen_anywhere();
+  pid_t children[2];
+  int followers[2];
+  for (int i = 0; i < 2; ++i) {
+    children[i] = fork();
+    if (children[i] == 0) {
+      close(listener);
+      if (i == 1) {
+        close(followers[0]);  // else the first follower would never see the end of the run
+      }
+      follow(directory + "/bare-follower-" + std::to_string(i), port, bytes);
+      _exit(0);
+    }
+    followers[i] = accept(listener, nullptr, nullptr);
+    const int one = 1;
+    setsockopt(followers[i], IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
+  }
+  close(listener);
+  std::vector<double> micros;
+  {
+    Log log(directory + "/bare-leader", bytes);
+    const std::string message(bytes, '\0');
+    int owed[2] = {0, 0};
+    for (int i = 0; i < rounds; ++i) {
+      const Time::time_point begun = Time::now();
+      if (!lead_round(followers, owed, message, log)) {
+        break;
+      }
+      micros.push_back(micros_since(begun));
+    }
+  }
+  for (int i = 0; i < 2; ++i) {
+    close(followers[i]);
+    waitpid(children[i], nullptr, 0);
+  }
+  return latency_of(std::move(micros));
+}
+
+}  // namespace quorate::bench

@@ -1,0 +1,263 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "bench/common/closed_loop.h"
+
+#include <liburing.h>
+#include <sys/epoll.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <bit>
+#include <chrono>
+#include <memory>
+#include <string>
+
+#include "base/function.h"
+#include "bench/common/link.h"
+#include "bench/common/report.h"
+
+namespace quorate::bench {
+namespace {
+
+constexpr size_t kAnswerBytes = 4096;  // that are received at once
+
+// Moves the bytes of all clients. The load shares its machine with the servers that it measures, so
+// each system call that it makes takes time from them. With io_uring, one call sends the requests
+// of many clients and receives their answers. Where the kernel forbids io_uring, EpollTraffic needs
+// two calls for each request.
+class Traffic {
+ public:
+  // `bytes` are valid during the call.
+  using Hear = UniqueFunction<void(size_t client, std::string_view bytes)>;
+
+  virtual ~Traffic() = default;
+
+  // The request leaves now or with the next wait().
+  [[nodiscard]] virtual bool send(size_t client, std::string_view request) = 0;
+  // Waits for at most a second until some clients have received bytes, and passes these on.
+  // Returns false if a connection has failed.
+  [[nodiscard]] virtual bool wait(Hear& hear) = 0;
+};
+
+class EpollTraffic final : public Traffic {
+ public:
+  explicit EpollTraffic(const std::vector<int>& descriptors)
+      : descriptors_(descriptors), set_(epoll_create1(EPOLL_CLOEXEC)) {
+    for (size_t n = 0; n < descriptors_.size(); ++n) {
+      epoll_event event{};
+      event.events = EPOLLIN;
+      event.data.u64 = n;
+      is_watched_ = is_watched_ && epoll_ctl(set_, EPOLL_CTL_ADD, descriptors_[n], &event) == 0;
+    }
+  }
+  ~EpollTraffic() override { close(set_); }
+
+  bool send(size_t client, std::string_view request) override {
+    return ::send(descriptors_[client], request.data(), request.size(), MSG_NOSIGNAL) ==
+           static_cast<ssize_t>(request.size());
+  }
+  bool wait(Hear& hear) override {
+    std::array<epoll_event, 128> events;
+    const int count = epoll_wait(set_, events.data(), events.size(), 1000);
+    for (int at = 0; at < count; ++at) {
+      const size_t client = events[static_cast<size_t>(at)].data.u64;
+      std::array<char, kAnswerBytes> bytes;
+      const ssize_t size = recv(descriptors_[client], bytes.data(), bytes.size(), 0);
+      if (size <= 0) {
+        return false;
+      }
+      hear(client, {bytes.data(), static_cast<size_t>(size)});
+    }
+    return is_watched_;
+  }
+
+ private:
+  const std::vector<int> descriptors_;
+  const int set_;
+  bool is_watched_ = true;
+};
+
+// The kernel touches the buffers of the clients only within wait() and send() (DEFER_TASKRUN). So
+// they may be freed while answers are still on their way.
+class RingTraffic final : public Traffic {
+ public:
+  explicit RingTraffic(const std::vector<int>& descriptors) : clients_(descriptors.size()) {
+    for (size_t n = 0; n < clients_.size(); ++n) {
+      clients_[n].descriptor = descriptors[n];
+    }
+  }
+  ~RingTraffic() override {
+    if (is_open_) {
+      io_uring_queue_exit(&ring_);
+    }
+  }
+
+  // False if the kernel has no io_uring, or only an old one.
+  [[nodiscard]] bool open() {
+    io_uring_params options{};
+    options.flags = IORING_SETUP_SINGLE_ISSUER | IORING_SETUP_DEFER_TASKRUN | IORING_SETUP_CQSIZE;
+    options.cq_entries =
+        static_cast<unsigned>(std::clamp<size_t>(std::bit_ceil(clients_.size() * 2), 512, 32'768));
+    is_open_ = io_uring_queue_init_params(kEntries, &ring_, &options) == 0;
+    for (size_t n = 0; n < clients_.size() && is_open_; ++n) {
+      receive(n);
+    }
+    return is_open_;
+  }
+
+  bool send(size_t client, std::string_view request) override {
+    std::string& kept = clients_[client].request;
+    kept = request;
+    io_uring_sqe* const entry = next_entry();
+    // MSG_WAITALL: the kernel sends the rest of a long request by itself.
+    io_uring_prep_send(entry, clients_[client].descriptor, kept.data(), kept.size(),
+                       MSG_NOSIGNAL | MSG_WAITALL);
+    entry->flags |= IOSQE_CQE_SKIP_SUCCESS;
+    entry->user_data = kFailedSend;
+    return true;
+  }
+  bool wait(Hear& hear) override {
+    __kernel_timespec patience{1, 0};
+    io_uring_cqe* first = nullptr;
+    (void)io_uring_submit_and_wait_timeout(&ring_, &first, 1, &patience, nullptr);
+    std::array<io_uring_cqe*, kClientsAtOnce> ended;
+    const unsigned count = io_uring_peek_batch_cqe(&ring_, ended.data(), ended.size());
+    bool goes_on = true;
+    for (unsigned at = 0; at < count && goes_on; ++at) {
+      const size_t client = ended[at]->user_data;
+      const int size = ended[at]->res;
+      goes_on = client != kFailedSend && size > 0;
+      if (goes_on) {
+        hear(client, {clients_[client].answer.data(), static_cast<size_t>(size)});
+        receive(client);
+      }
+    }
+    io_uring_cq_advance(&ring_, count);
+    return goes_on;
+  }
+
+ private:
+  static constexpr unsigned kEntries = 256;
+  // The servers begin with the requests of these while the load prepares those of the next.
+  static constexpr unsigned kClientsAtOnce = 32;
+  static constexpr uint64_t kFailedSend = UINT64_MAX;
+
+  struct Client {
+    int descriptor = -1;
+    std::string request;  // until it is sent
+    std::array<char, kAnswerBytes> answer;
+  };
+
+  io_uring_sqe* next_entry() {
+    io_uring_sqe* entry = io_uring_get_sqe(&ring_);
+    while (entry == nullptr) {
+      io_uring_submit(&ring_);
+      entry = io_uring_get_sqe(&ring_);
+    }
+    return entry;
+  }
+  void receive(size_t client) {
+    io_uring_sqe* const entry = next_entry();
+    std::array<char, kAnswerBytes>& answer = clients_[client].answer;
+    io_uring_prep_recv(entry, clients_[client].descriptor, answer.data(), answer.size(), 0);
+    entry->ioprio |= IORING_RECVSEND_POLL_FIRST;  // the answer is hardly ever there yet
+    entry->user_data = client;
+  }
+
+  std::vector<Client> clients_;
+  io_uring ring_{};
+  bool is_open_ = false;
+};
+
+// Client n has the n-th descriptor, which must stay open while the result lives.
+std::unique_ptr<Traffic> open_traffic(const std::vector<int>& descriptors) {
+  auto ring = std::make_unique<RingTraffic>(descriptors);
+  if (ring->open()) {
+    return ring;
+  }
+  return std::make_unique<EpollTraffic>(descriptors);
+}
+
+class ClosedLoop {
+ public:
+  ClosedLoop(const std::vector<uint16_t>& ports, uint32_t clients, Conversation& conversation)
+      : conversation_(conversation), answers_(clients), sent_at_(clients) {
+    for (size_t n = 0; n < clients; ++n) {
+      descriptors_.push_back(connect_to(ports[n % ports.size()]));
+      require(descriptors_.back() >= 0, "a client cannot connect");
+    }
+    conversation_.on_connect(clients);
+    traffic_ = open_traffic(descriptors_);
+  }
+  ~ClosedLoop() {
+    traffic_.reset();
+    for (const int descriptor : descriptors_) {
+      shutdown(descriptor, SHUT_RDWR);  // the kernel may still receive, which keeps it open
+      close(descriptor);
+    }
+  }
+  ClosedLoop(const ClosedLoop&) = delete;
+  ClosedLoop& operator=(const ClosedLoop&) = delete;
+
+  Ran run(Extent extent) {
+    extent_ = extent;
+    begun_ = heard_at_ = Time::now();
+    for (size_t n = 0; n < answers_.size(); ++n) {
+      go_on(n, begun_);
+    }
+    Traffic::Hear on_bytes = [this](size_t n, std::string_view bytes) { hear(n, bytes); };
+    while (ran_.operations < sent_) {
+      require(traffic_->wait(on_bytes), "a client has lost its connection");
+      require(Time::now() - heard_at_ < std::chrono::seconds(kPatienceSeconds),
+              "a client gets no response");
+    }
+    ran_.seconds = micros_since(begun_) / 1e6;
+    return ran_;
+  }
+
+ private:
+  void go_on(size_t n, Time::time_point now) {
+    if (sent_ < extent_.operations &&
+        std::chrono::duration<double>(now - begun_).count() < extent_.seconds) {
+      ++sent_;
+      sent_at_[n] = now;
+      require(traffic_->send(n, conversation_.next(n)), "a client has lost its connection");
+    }
+  }
+
+  void hear(size_t n, std::string_view bytes) {
+    std::string& answer = answers_[n];
+    answer.append(bytes);
+    switch (conversation_.hear(n, answer)) {
+      case Conversation::Heard::kPart: return;
+      case Conversation::Heard::kWhole: break;
+      case Conversation::Heard::kWrong: fail("a client got the response " + answer);
+    }
+    answer.clear();
+    ++ran_.operations;
+    const Time::time_point now = heard_at_ = Time::now();
+    ran_.took.record(nanos_between(sent_at_[n], now));
+    go_on(n, now);
+  }
+
+  Conversation& conversation_;
+  std::vector<int> descriptors_;
+  std::vector<std::string> answers_;  // in the making
+  std::vector<Time::time_point> sent_at_;
+  std::unique_ptr<Traffic> traffic_;
+  Extent extent_;
+  Time::time_point begun_;
+  Time::time_point heard_at_;
+  uint64_t sent_ = 0;
+  Ran ran_;
+};
+
+}  // namespace
+
+Ran run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients, Extent extent,
+                    Conversation& conversation) {
+  return ClosedLoop(ports, clients, conversation).run(extent);
+}
+
+}  // namespace quorate::bench

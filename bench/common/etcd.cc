@@ -1,0 +1,267 @@
+// SPDX-License-Identifier: Apache-2.0
+// The client has only as much of HTTP/2 (RFC 9113) and of protocol buffers as these calls need.
+#include "bench/common/etcd.h"
+
+#include <algorithm>
+#include <filesystem>
+#include <optional>
+#include <string_view>
+#include <utility>
+
+#include "base/codec.h"
+#include "bench/common/http.h"
+
+namespace quorate::bench {
+namespace {
+
+constexpr uint64_t kEtcdKeys = 100'000;
+
+// ---- protocol buffers ---------------------------------------------------------------------------
+
+// Their numbers and byte strings have the form that base/codec.h writes.
+
+std::string proto_field(uint64_t tag, uint64_t number) {
+  std::string field;
+  Writer writer(field);
+  writer.varint(tag << 3);
+  writer.varint(number);
+  return field;
+}
+
+std::string proto_field(uint64_t tag, const std::string& bytes) {
+  std::string field;
+  Writer writer(field);
+  writer.varint(tag << 3 | 2);
+  writer.bytes(bytes);
+  return field;
+}
+
+struct ProtoField {
+  uint64_t number = 0;
+  std::string bytes;
+};
+
+// These messages have only numbers and bytes. A missing field is zero or empty.
+ProtoField field_in(std::string_view message, uint64_t tag) {
+  for (Reader reader(message); reader.ok() && reader.left() > 0;) {
+    const uint64_t key = reader.varint();
+    const uint64_t number = reader.varint();
+    const std::string_view bytes = reader.raw((key & 7) == 2 ? number : 0);
+    if (key >> 3 == tag) {
+      return {number, std::string(bytes)};
+    }
+  }
+  return {};
+}
+
+// ---- gRPC ---------------------------------------------------------------------------------------
+
+// One connection, with one call at a time.
+class Channel {
+ public:
+  // The bytes to send. They are valid until the next call.
+  std::string_view call(const std::string& method, const std::string& message) {
+    sent_ = std::exchange(owed_, {});
+    if (stream_ == 1) {
+      sent_ = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(kSettings, 0, 0, "") +
+              frame(kWindowUpdate, 0, 0, big_endian(1 << 30));
+    }
+    // 0x83 and 0x86 are POST and http in the static table of HPACK.
+    std::string headers = "\x83\x86" + header(":path", method);
+    headers += header(":authority", "etcd");
+    headers += header("content-type", "application/grpc");
+    headers += header("te", "trailers");
+    sent_ += frame(kHeaders, kEndHeaders, stream_, headers);
+    sent_ += frame(kData, kEndStream, stream_, '\0' + big_endian(message.size()) + message);
+    stream_ += 2;
+    method_ = method;
+    data_.clear();
+    return sent_;
+  }
+
+  // `answer` has all bytes since the call. Returns the message once the call has ended. An error
+  // has no message, only trailers, and ends the run.
+  std::optional<std::string> hear(std::string_view answer) {
+    unread_ += answer.substr(std::exchange(seen_, answer.size()));
+    bool has_ended = false;
+    while (unread_.size() >= kFrameBytes && unread_.size() >= kFrameBytes + payload_size()) {
+      has_ended = take_frame(unread_[3], unread_[4], unread_.substr(kFrameBytes, payload_size())) ||
+                  has_ended;
+      unread_.erase(0, kFrameBytes + payload_size());
+    }
+    if (!has_ended) {
+      return std::nullopt;
+    }
+    seen_ = 0;
+    if (data_.size() < kPrefixBytes) {
+      fail("etcd has refused " + method_);
+    }
+    return data_.substr(kPrefixBytes);
+  }
+
+ private:
+  static constexpr size_t kFrameBytes = 9;
+  static constexpr size_t kPrefixBytes = 5;
+  static constexpr char kData = 0, kHeaders = 1, kReset = 3, kSettings = 4, kPing = 6, kGoAway = 7,
+                        kWindowUpdate = 8;
+  static constexpr char kEndStream = 1, kAck = 1, kEndHeaders = 4;
+
+  static std::string big_endian(size_t number) {
+    return {static_cast<char>(number >> 24), static_cast<char>(number >> 16),
+            static_cast<char>(number >> 8), static_cast<char>(number)};
+  }
+  static std::string frame(char type, char flags, uint32_t stream, const std::string& payload) {
+    return big_endian(payload.size()).substr(1) + type + flags + big_endian(stream) + payload;
+  }
+  // A header is sent once, and then by its index in the server's table, as other clients do it.
+  std::string header(const std::string& name, const std::string& value) {
+    constexpr ptrdiff_t kNewestIndex = 62;
+    const auto known = std::find(table_.rbegin(), table_.rend(), value);
+    if (known != table_.rend()) {
+      return {static_cast<char>(0x80 | (kNewestIndex + (known - table_.rbegin())))};
+    }
+    table_.push_back(value);
+    // A length below 127 is one byte.
+    return std::string{'\x40', static_cast<char>(name.size())} + name +
+           static_cast<char>(value.size()) + value;
+  }
+  [[nodiscard]] size_t payload_size() const {
+    const auto byte = [this](size_t at) { return size_t{static_cast<uint8_t>(unread_[at])}; };
+    return byte(0) << 16 | byte(1) << 8 | byte(2);
+  }
+  // True if the frame ends the call.
+  bool take_frame(char type, char flags, const std::string& payload) {
+    require(type != kReset && type != kGoAway, "etcd has ended a stream or a connection");
+    if (type == kData) {
+      data_ += payload;
+    } else if ((type == kSettings || type == kPing) && (flags & kAck) == 0) {
+      owed_ += frame(type, kAck, 0, type == kPing ? payload : "");
+    }
+    return type == kHeaders && (flags & kEndStream) != 0;
+  }
+
+  uint32_t stream_ = 1;
+  std::vector<std::string> table_;
+  std::string method_;
+  std::string sent_;
+  std::string owed_;  // acknowledgements, which leave with the next call
+  std::string unread_;
+  std::string data_;
+  size_t seen_ = 0;
+};
+
+class Calls final : public Conversation {
+ public:
+  using Call = std::pair<std::string, std::string>;  // the method and the message
+  using Make = std::function<Call(size_t client)>;
+  using Take = std::function<void(size_t client, const std::string& message)>;
+
+  Calls(Make make, Take take) : make_(std::move(make)), take_(std::move(take)) {}
+  void on_connect(size_t clients) override { channels_.assign(clients, {}); }
+  std::string_view next(size_t client) override {
+    const auto [method, message] = make_(client);
+    return channels_[client].call(method, message);
+  }
+  Heard hear(size_t client, std::string_view answer) override {
+    const std::optional<std::string> message = channels_[client].hear(answer);
+    if (message) {
+      take_(client, *message);
+    }
+    return message ? Heard::kWhole : Heard::kPart;
+  }
+
+ private:
+  const Make make_;
+  const Take take_;
+  std::vector<Channel> channels_;
+};
+
+std::string ask_etcd(uint16_t port, const std::string& method, const std::string& message) {
+  std::string response;
+  Calls calls([&](size_t) { return Calls::Call("/etcdserverpb." + method, message); },
+              [&response](size_t, const std::string& heard) { response = heard; });
+  (void)run_closed_loop({port}, 1, {1}, calls);
+  return response;
+}
+
+// Asks only for the count of the keys that begin with "key:".
+std::string range_of_keys(const EtcdStore& store) {
+  return ask_etcd(store.leader(), "KV/Range",
+                  proto_field(1, "key:") + proto_field(2, "key;") + proto_field(9, 1));
+}
+
+uint64_t revision_of(const EtcdStore& store) {
+  return field_in(field_in(range_of_keys(store), 1).bytes, 3).number;
+}
+
+}  // namespace
+
+EtcdStore::EtcdStore(const std::string& directory) : Store(3) {
+  const auto url = [](int port) { return "http://127.0.0.1:" + std::to_string(port); };
+  std::string members;
+  for (const uint16_t port : ports()) {
+    members += (members.empty() ? "" : ",") + std::to_string(port) + "=" + url(port + 100);
+  }
+  std::filesystem::create_directories(directory);
+  for (const uint16_t port : ports()) {
+    const std::string name = std::to_string(port);
+    programs_.push_back(std::make_unique<Program>(
+        Words{find_program("etcd"), "--name", name, "--data-dir", directory + "/" + name,
+              "--listen-client-urls", url(port), "--advertise-client-urls", url(port),
+              "--listen-peer-urls", url(port + 100), "--initial-advertise-peer-urls",
+              url(port + 100), "--initial-cluster", members},
+        directory + "/" + name + ".log"));
+  }
+  for (const uint16_t port : ports()) {
+    (void)http_insist({port}, http_request("GET", "/health"));
+  }
+}
+
+std::string EtcdStore::version() { return version_in(output_of("etcd --version 2>/dev/null")); }
+
+uint16_t EtcdStore::leader() const {
+  for (const uint16_t port : ports()) {
+    const std::string status = ask_etcd(port, "Maintenance/Status", "");
+    if (field_in(field_in(status, 1).bytes, 2).number == field_in(status, 4).number) {
+      return port;
+    }
+  }
+  fail("etcd has no leader");
+}
+
+Side etcd_puts(const EtcdStore& store, uint32_t clients) {
+  const auto put = [value = proto_field(2, std::string(100, 'x')),
+                    asked = uint64_t{0}](size_t) mutable {
+    return Calls::Call("/etcdserverpb.KV/Put",
+                       proto_field(1, "key:" + digits_of(asked++ * 7'919 % kEtcdKeys)) + value);
+  };
+  const auto check = [&store](uint64_t puts) {
+    return Proof("keys in etcd", field_in(range_of_keys(store), 4).number,
+                 std::min(puts, kEtcdKeys));
+  };
+  return {&store, std::make_unique<Calls>(put, [](size_t, const std::string&) {}), check, clients};
+}
+
+// A lock writes a key, and an unlock deletes it. So each of them makes a revision.
+Side etcd_locks(const EtcdStore& store, uint32_t clients) {
+  const uint16_t port = store.leader();
+  for (uint64_t lease = 1; lease <= clients; ++lease) {
+    (void)ask_etcd(port, "Lease/LeaseGrant", proto_field(1, 3'600) + proto_field(2, lease));
+  }
+  const auto held = std::make_shared<std::vector<std::string>>(clients);  // the key of each
+  const auto make = [held](size_t client) {
+    const std::string& key = (*held)[client];
+    return key.empty() ? Calls::Call("/v3lockpb.Lock/Lock",
+                                     proto_field(1, digits_of(client)) + proto_field(2, client + 1))
+                       : Calls::Call("/v3lockpb.Lock/Unlock", proto_field(1, key));
+  };
+  const auto take = [held](size_t client, const std::string& message) {
+    (*held)[client] = field_in(message, 2).bytes;
+  };
+  const auto check = [&store, before = revision_of(store)](uint64_t requests) {
+    return Proof("revisions in etcd", revision_of(store) - before, requests);
+  };
+  return {&store, std::make_unique<Calls>(make, take), check, clients};
+}
+
+}  // namespace quorate::bench

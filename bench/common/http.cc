@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "bench/common/http.h"
+
+#include <unistd.h>
+
+#include <cstdlib>
+
+#include "bench/common/link.h"
+#include "bench/common/proof.h"
+
+namespace quorate::bench {
+namespace {
+
+constexpr std::string_view kLength = "Content-Length: ";
+constexpr std::string_view kHeadEnd = "\r\n\r\n";
+constexpr std::string_view kGood = "HTTP/1.1 200";
+
+// The whole response; empty if the connection failed.
+std::string http_exchange(uint16_t port, const std::string& request) {
+  const int descriptor = connect_to(port);
+  std::string answer;
+  if (descriptor >= 0 && send_all(descriptor, request)) {
+    while (http_size(answer) == 0) {
+      if (!read_more(descriptor, answer)) {
+        answer.clear();
+        break;
+      }
+    }
+  }
+  close(descriptor);
+  return answer;
+}
+
+}  // namespace
+
+std::string http_request(std::string_view method, std::string_view path, std::string_view body) {
+  std::string text(method);
+  text.append(" ").append(path).append(" HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: ");
+  return text.append(std::to_string(body.size())).append("\r\n\r\n").append(body);
+}
+
+size_t http_size(std::string_view heard) {
+  const size_t end = heard.find(kHeadEnd);
+  const size_t length = heard.substr(0, end).find(kLength);
+  if (end == std::string_view::npos || length == std::string_view::npos) {
+    return 0;
+  }
+  const size_t size =
+      end + kHeadEnd.size() + std::strtoul(heard.data() + length + kLength.size(), nullptr, 10);
+  return heard.size() >= size ? size : 0;
+}
+
+std::string_view http_body(std::string_view response) {
+  return response.substr(response.find(kHeadEnd) + kHeadEnd.size());
+}
+
+std::string http_ask(uint16_t port, const std::string& request) {
+  const std::string answer = http_exchange(port, request);
+  if (!answer.starts_with(kGood)) {
+    fail(request.substr(0, request.find('\r')) + " got the response " + answer);
+  }
+  return std::string(http_body(answer));
+}
+
+std::string http_insist(const std::vector<uint16_t>& ports, const std::string& request) {
+  std::string answer;
+  size_t turn = 0;
+  wait_for(request.substr(0, request.find('\r')), [&] {
+    answer = http_exchange(ports[turn++ % ports.size()], request);
+    return answer.starts_with(kGood);
+  });
+  return std::string(http_body(answer));
+}
+
+uint64_t json_number(const std::string& json, const std::string& field) {
+  const size_t at = json.find("\"" + field + "\":");
+  require(at != std::string::npos, "there is no field " + field + " in " + json);
+  return std::strtoull(json.c_str() + at + field.size() + 3, nullptr, 10);
+}
+
+Conversation::Heard HttpConversation::hear(size_t, std::string_view answer) {
+  if (http_size(answer) == 0) {
+    return Heard::kPart;
+  }
+  return answer.starts_with(kGood) ? Heard::kWhole : Heard::kWrong;
+}
+
+}  // namespace quorate::bench

@@ -1,0 +1,191 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "bench/common/link.h"
+
+#include <arpa/inet.h>
+#include <netinet/tcp.h>
+#include <sys/socket.h>
+#include <sys/un.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <charconv>
+#include <chrono>
+#include <cstdio>
+#include <cstdlib>
+#include <thread>
+
+#include "bench/common/proof.h"
+
+namespace quorate::bench {
+
+// The black-box tests use the ports below 31,000, and the kernel those from 32,768. The name of an
+// abstract socket is the reservation, because the kernel frees it when the process ends.
+uint16_t take_ports() {
+  const int descriptor = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
+  for (int block = 0; block < 50; ++block) {
+    const int base = 31'000 + block / 10 * 300 + block % 10 * 10;
+    sockaddr_un name{};
+    name.sun_family = AF_UNIX;
+    std::snprintf(name.sun_path + 1, sizeof(name.sun_path) - 1, "quorate-bench-%d", base);
+    if (bind(descriptor, reinterpret_cast<sockaddr*>(&name), sizeof(name)) == 0) {
+      return static_cast<uint16_t>(base);
+    }
+  }
+  fail("other benches use all ports");
+}
+
+Listener listen_anywhere(int flags) {
+  const int descriptor = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC | flags, 0);
+  sockaddr_in address{AF_INET, 0, {htonl(INADDR_LOOPBACK)}, {}};
+  socklen_t size = sizeof(address);
+  auto* const any = reinterpret_cast<sockaddr*>(&address);
+  require(bind(descriptor, any, size) == 0 && listen(descriptor, SOMAXCONN) == 0 &&
+              getsockname(descriptor, any, &size) == 0,
+          "there is no port to listen at");
+  return {descriptor, ntohs(address.sin_port)};
+}
+
+int connect_to(uint16_t port) {
+  const int descriptor = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+  sockaddr_in address{AF_INET, htons(port), {htonl(INADDR_LOOPBACK)}, {}};
+  const int one = 1;
+  setsockopt(descriptor, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
+  const timeval patience{kPatienceSeconds, 0};
+  setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof(patience));
+  if (descriptor >= 0 &&
+      connect(descriptor, reinterpret_cast<sockaddr*>(&address), sizeof(address)) != 0) {
+    close(descriptor);
+    return -1;
+  }
+  return descriptor;
+}
+
+bool send_all(int descriptor, std::string_view bytes) {
+  while (!bytes.empty()) {
+    const ssize_t sent = send(descriptor, bytes.data(), bytes.size(), MSG_NOSIGNAL);
+    if (sent <= 0) {
+      return false;
+    }
+    bytes.remove_prefix(static_cast<size_t>(sent));
+  }
+  return true;
+}
+
+// The end of an io_uring interrupts its thread, and a read with a time limit does not restart.
+bool read_more(int descriptor, std::string& heard) {
+  std::array<char, 65'536> bytes;
+  ssize_t got = 0;
+  do {
+    got = recv(descriptor, bytes.data(), bytes.size(), 0);
+  } while (got < 0 && errno == EINTR);
+  heard.append(bytes.data(), static_cast<size_t>(std::max<ssize_t>(got, 0)));
+  return got > 0;
+}
+
+void wait_for(std::string_view what, const std::function<bool()>& is_done) {
+  const auto end = std::chrono::steady_clock::now() + std::chrono::seconds(kPatienceSeconds);
+  while (!is_done()) {
+    require(std::chrono::steady_clock::now() < end, "waited in vain for " + std::string(what));
+    std::this_thread::sleep_for(std::chrono::milliseconds(3));
+  }
+}
+
+std::string bulk(std::string_view word) {
+  return "$" + std::to_string(word.size()) + "\r\n" + std::string(word) + "\r\n";
+}
+
+std::string command_of(const Words& words) {
+  std::string text = "*" + std::to_string(words.size()) + "\r\n";
+  for (const std::string& word : words) {
+    text += bulk(word);
+  }
+  return text;
+}
+
+// Walks over the elements of a response, of which arrays add more.
+size_t resp_size(std::string_view heard) {
+  size_t at = 0;
+  for (int64_t left = 1; left > 0; --left) {
+    const size_t end = heard.find("\r\n", at);
+    if (end == std::string_view::npos) {
+      return 0;
+    }
+    int64_t count = 0;
+    (void)std::from_chars(heard.data() + at + 1, heard.data() + end, count);
+    const char kind = heard[at];
+    at = end + 2;
+    if (kind == '$' && count >= 0) {
+      at += static_cast<size_t>(count) + 2;
+    } else if (kind == '*') {
+      left += std::max<int64_t>(count, 0);
+    }
+    if (at > heard.size()) {
+      return 0;
+    }
+  }
+  return at;
+}
+
+RedisClient::~RedisClient() { close(descriptor_); }
+
+void RedisClient::send(std::string_view commands) const {
+  require(send_all(descriptor_, commands), "a client has no connection");
+}
+
+std::string RedisClient::hear() {
+  std::string response = try_hear();
+  require(!response.empty(), "a client has lost its connection");
+  if (response[0] == '-') {
+    fail("a client got the response " + response);
+  }
+  return response;
+}
+
+std::string RedisClient::ask(const Words& words) {
+  send(command_of(words));
+  return hear();
+}
+
+std::string RedisClient::try_ask(const Words& words) {
+  return send_all(descriptor_, command_of(words)) ? try_hear() : "";
+}
+
+uint64_t RedisClient::ask_number(const Words& words) {
+  const std::string response = ask(words);
+  require(response[0] == ':', words[0] + " got the response " + response);
+  return std::strtoull(response.c_str() + 1, nullptr, 10);
+}
+
+uint64_t RedisClient::ask_many(uint64_t count, const std::function<Words(uint64_t number)>& command,
+                               std::string_view response) {
+  constexpr size_t kPipelineBytes = 128 * 1024;
+  uint64_t matching = 0;
+  for (uint64_t sent = 0, heard = 0; heard < count;) {
+    std::string commands;
+    while (sent < count && commands.size() < kPipelineBytes) {
+      commands += command_of(command(sent++));
+    }
+    send(commands);
+    for (; heard < sent; ++heard) {
+      matching += hear().starts_with(response) ? 1 : 0;
+    }
+  }
+  return matching;
+}
+
+std::string RedisClient::try_hear() {
+  size_t size = 0;
+  while ((size = resp_size(std::string_view(heard_).substr(taken_))) == 0) {
+    heard_.erase(0, taken_);
+    taken_ = 0;
+    if (!read_more(descriptor_, heard_)) {
+      return {};
+    }
+  }
+  taken_ += size;
+  return heard_.substr(taken_ - size, size);
+}
+
+}  // namespace quorate::bench

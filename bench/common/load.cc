@@ -1,0 +1,223 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "bench/common/load.h"
+
+#include <unistd.h>
+
+#include <cstdio>
+#include <filesystem>
+
+#include "base/hash.h"
+#include "base/prng.h"
+#include "kv/commands.h"
+
+namespace quorate::bench {
+namespace {
+
+using service::kv::Put;
+using service::kv::PutMany;
+
+class Clients {
+ public:
+  Clients(Host& host, const LoadOptions& options)
+      : host_(host),
+        options_(options),
+        value_(options.value_bytes, 'v'),
+        prng_(7),
+        last_(options.clients) {}
+
+  void start() {
+    for (uint32_t i = 0; i < options_.clients; ++i) {
+      send(i);
+    }
+  }
+  void measure(bool on) { measuring_ = on; }
+  void stop() { stopping_ = true; }
+  [[nodiscard]] bool idle() const { return in_flight_ == 0; }
+  [[nodiscard]] Proof find_last_keys() const {
+    std::vector<StoredKey> keys;
+    for (const auto& [group, number] : last_) {
+      keys.push_back({group, {}});
+      make_key(keys.back().key, number);
+    }
+    return find_keys(host_, keys, value_);
+  }
+
+  LoadResult result;
+
+ private:
+  void send(uint32_t client) {
+    service::Command command;
+    command.service = service::ServiceId::kKv;
+    body_.clear();
+    const uint64_t first = prng_.below(options_.keys);
+    if (options_.batch == 1) {
+      make_key(key_, first);
+      Put put;
+      put.key = key_;
+      put.value = value_;
+      service::kv::encode(put, body_);
+    } else {
+      make_batch(first);
+    }
+    command.group = options_.by_slot && options_.batch == 1
+                        ? host_.node->group_of_slot(slot_of(key_))
+                        : GroupId(1 + client % host_.node->groups());
+    command.body = body_;
+    last_[client] = {command.group, first};
+    ++in_flight_;
+    const Instant begun = host_.clock.now();
+    host_.node->propose(command,
+                        [this, client, begun](const Status& status, std::string_view answer,
+                                              const service::Origin&) {
+                          require_done(status, answer);
+                          --in_flight_;
+                          if (measuring_) {
+                            result.latency.record(host_.clock.now() - begun);
+                            ++result.requests;
+                            result.items += options_.batch;
+                          }
+                          if (!stopping_) {
+                            send(client);
+                          }
+                        });
+  }
+
+  void make_batch(uint64_t first) {
+    PutMany many;
+    keys_.resize(options_.batch);
+    for (uint32_t i = 0; i < options_.batch; ++i) {
+      make_key(keys_[i], first + i);
+      many.items.push_back({keys_[i], value_, {}});
+    }
+    service::kv::encode(service::kv::Command(std::move(many)), body_);
+  }
+
+  // This does not use printf, because that would take a noticeable share of the processor.
+  static void make_key(std::string& key, uint64_t number) {
+    key.assign("key000000000");
+    for (size_t at = key.size(); number > 0; number /= 10) {
+      key[--at] = static_cast<char>('0' + number % 10);
+    }
+  }
+
+  Host& host_;
+  const LoadOptions options_;
+  const std::string value_;
+  Prng prng_;
+  std::vector<std::pair<GroupId, uint64_t>> last_;  // the last key of each client
+  std::string key_;
+  std::string body_;
+  std::vector<std::string> keys_;
+  size_t in_flight_ = 0;
+  bool measuring_ = false;
+  bool stopping_ = false;
+};
+
+std::string rounded(double value, int digits) {
+  char text[48];
+  std::snprintf(text, sizeof(text), "%.*f", digits, value);
+  return text;
+}
+
+}  // namespace
+
+std::string LoadResult::note() const {
+  const auto micros = [this](uint32_t ppm) {
+    return rounded(static_cast<double>(latency.quantile(ppm)) / 1000.0, 0);
+  };
+  const auto count = static_cast<double>(items);
+  return "p50 " + micros(500'000) + " p99 " + micros(990'000) + " p99.9 " + micros(999'000) +
+         " us; cpu " + rounded(cpu_seconds * 1e6 / count, 2) + " s per million; syncs " +
+         rounded(static_cast<double>(syncs) / count, 4) + " per op";
+}
+
+void require_done(const Status& status, std::string_view answer) {
+  Reader reader(answer);
+  const Status outcome = status.ok() ? service::decode_status(reader) : status;
+  if (!outcome.ok()) {
+    fail("a request failed: " + outcome.to_string());
+  }
+}
+
+Proof find_keys(Host& host, const std::vector<StoredKey>& keys, std::string_view value,
+                service::ReadMode mode) {
+  uint64_t answered = 0;
+  uint64_t found = 0;
+  for (const StoredKey& stored : keys) {
+    service::kv::Get get;
+    get.key = stored.key;
+    std::string body;
+    service::kv::encode(get, body);
+    host.node->query(
+        {stored.group, service::ServiceId::kKv, mode, body, Duration::seconds(kPatienceSeconds)},
+        [&](const Status& status, std::string_view answer, const service::Origin&) {
+          require_done(status, answer);
+          found += answer.find(value) != std::string_view::npos ? 1 : 0;
+          ++answered;
+        });
+  }
+  host.await("the keys to be read", [&] { return answered == keys.size(); });
+  return {"keys read back", found, keys.size()};
+}
+
+LoadResult run_load(Cluster& cluster, const LoadOptions& options, Duration duration) {
+  Host& host = cluster.host();
+  Clients clients(host, options);
+  clients.start();
+  host.run_for(duration / 5);
+  clients.measure(true);
+  const Instant begun = host.clock.now();
+  const double cpu = cluster.cpu_seconds();
+  const uint64_t syncs = host.node->storage().wal().stats().syncs;
+  host.run_for(duration);
+  host.await("a response", [&clients] { return clients.result.requests > 0; });
+  clients.measure(false);
+  LoadResult result = clients.result;
+  result.seconds = static_cast<double>((host.clock.now() - begun).micros()) / 1e6;
+  result.cpu_seconds = cluster.cpu_seconds() - cpu;
+  result.syncs = host.node->storage().wal().stats().syncs - syncs;
+  clients.stop();
+  host.await("the last responses", [&clients] { return clients.idle(); });
+  result.proof = clients.find_last_keys();
+  return result;
+}
+
+Cluster::Cluster(const HostOptions& options, uint32_t members) {
+  HostOptions own = options;
+  own.members = members;
+  own.known = members;
+  for (uint32_t n = 2; n <= members; ++n) {
+    HostOptions other = own;
+    other.id = n;
+    other.prefer = 1;
+    children_.push_back(std::make_unique<Child>(other));
+  }
+  own.id = 1;
+  own.priority = 10;
+  host_ = std::make_unique<Host>(own);
+  host_->await("the node with the load to lead", [this] { return host_->leads_all(); });
+  // A node that has just begun writes its spare segments ahead; the figures are of what follows.
+  (void)host_->run_until(
+      [&] { return !own.settle || own.is_smallest || settled(own.directory, members); },
+      Duration::seconds(20));
+}
+
+bool Cluster::settled(const std::string& directory, uint32_t members) {
+  for (uint32_t n = 1; n <= members; ++n) {
+    const std::string spare = directory + "/" + std::to_string(n) + "/wal/spare-2";
+    if (!std::filesystem::exists(spare)) {
+      return false;
+    }
+  }
+  return true;
+}
+
+double Cluster::cpu_seconds() const {
+  double total = cpu_seconds_of(getpid());
+  for (const std::unique_ptr<Child>& child : children_) {
+    total += child->cpu_seconds();
+  }
+  return total;
+}
+
+}  // namespace quorate::bench

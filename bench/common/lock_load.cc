@@ -1,0 +1,339 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "bench/common/lock_load.h"
+
+#include <poll.h>
+#include <sys/epoll.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <chrono>
+#include <deque>
+
+#include "base/prng.h"
+#include "bench/common/http.h"
+#include "bench/common/link.h"
+#include "bench/common/report.h"
+
+namespace quorate::bench {
+namespace {
+
+constexpr int kWaitMillis = 30'000;
+constexpr int kLeaseMillis = 60'000;
+constexpr int kWaitTurnMillis = 5;
+constexpr int kEventsMax = 128;
+constexpr auto kReconnectPause = std::chrono::milliseconds(20);
+
+bool is_good(LockProtocol protocol, const std::string& answer) {
+  return protocol == LockProtocol::kResp ? answer[0] == ':'
+                                         : answer.compare(0, 12, "HTTP/1.1 200") == 0;
+}
+
+// ---- the resource -------------------------------------------------------------------------------
+
+struct Resource {
+  uint32_t readers = 0;
+  uint32_t writers = 0;
+  Time::time_point released = {};  // by somebody, last
+};
+
+struct Worker {
+  int descriptor = -1;
+  size_t port = 0;  // which of the ports
+  uint32_t number = 0;
+  uint64_t life = 0;  // with each connection another owner
+  bool releasing = false;
+  bool shared = false;
+  bool inside = false;
+  uint32_t resource = 0;
+  Time::time_point sent = {};
+  Time::time_point reconnect_at = {};
+  std::string heard = {};
+};
+
+// A worker that is inside; `life` distinguishes it from later ones with the same number.
+struct Stay {
+  uint32_t number;
+  uint64_t life;
+  Time::time_point until;
+};
+
+class LockLoad {
+ public:
+  explicit LockLoad(const LockLoadOptions& options)
+      : options_(options), prng_(options.clients * 7919 + 1), resources_(options.resources) {
+    for (uint32_t number = 0; number < options.clients; ++number) {
+      Worker worker;
+      worker.number = number;
+      worker.port = number % options.ports.size();
+      workers_.push_back(std::move(worker));
+      lost_.push_back(number);
+    }
+    if (options.own_resource) {
+      resources_.resize(options.clients);
+    }
+  }
+
+  LockLoadResult run() {
+    begun_ = last_grant_ = Time::now();
+    if (options_.fault) {
+      run_until(options_.seconds / 4);
+      options_.fault();
+      fault_at_ = Time::now();
+      has_granted_ = false;
+    }
+    run_until(options_.seconds);
+    result_.seconds = seconds_between(begun_, Time::now());
+    for (Worker& worker : workers_) {
+      drop(worker);
+    }
+    close(ready_);
+    return std::move(result_);
+  }
+
+ private:
+  void run_until(double seconds) {
+    while (seconds_between(begun_, Time::now()) < seconds || !has_granted_) {
+      require(seconds_between(last_grant_, Time::now()) < kPatienceSeconds, "no lock is granted");
+      turn();
+    }
+  }
+
+  void note_error(std::string_view what) const { require(fault_at_ != Time::time_point(), what); }
+
+  // The load shares the processors with the servers, so idle workers must cost nothing.
+  void turn() {
+    connect_lost();
+    std::array<epoll_event, kEventsMax> events;
+    const int count = epoll_wait(ready_, events.data(), kEventsMax, kWaitTurnMillis);
+    for (int at = 0; at < count; ++at) {
+      Worker& worker = workers_[events[static_cast<size_t>(at)].data.u32];
+      if (worker.descriptor >= 0) {
+        read(worker);
+      }
+    }
+    let_go();
+  }
+
+  // Workers release their locks when they have held them for long enough. If that is no time at
+  // all, they do so after all answers of this turn were read, so that two holders at once are
+  // noticed.
+  void let_go() {
+    const Time::time_point now = Time::now();
+    while (!inside_.empty() && inside_.front().until <= now) {
+      const Stay stay = inside_.front();
+      inside_.pop_front();
+      Worker& worker = workers_[stay.number];
+      if (worker.inside && worker.life == stay.life) {
+        release(worker);
+      }
+    }
+  }
+
+  void connect_lost() {
+    std::vector<uint32_t> lost;
+    lost.swap(lost_);
+    for (const uint32_t number : lost) {
+      if (Time::now() >= workers_[number].reconnect_at) {
+        begin(workers_[number]);
+      } else {
+        lost_.push_back(number);
+      }
+    }
+  }
+
+  void begin(Worker& worker) {
+    worker.descriptor = connect_to(options_.ports[worker.port]);
+    if (worker.descriptor < 0) {
+      note_error("a client cannot connect");
+      move_on(worker);
+      return;
+    }
+    epoll_event event{};
+    event.events = EPOLLIN;
+    event.data.u32 = worker.number;
+    (void)epoll_ctl(ready_, EPOLL_CTL_ADD, worker.descriptor, &event);
+    ++worker.life;
+    worker.heard.clear();
+    acquire(worker);
+  }
+  void move_on(Worker& worker) {
+    worker.port = (worker.port + 1) % options_.ports.size();
+    worker.reconnect_at = Time::now() + kReconnectPause;
+    lost_.push_back(worker.number);
+  }
+  // Its lock stays held until the lease is over. The worker does not count as a holder any more,
+  // because it cannot know whether it is one.
+  void drop(Worker& worker) {
+    if (worker.descriptor >= 0) {
+      close(worker.descriptor);
+      worker.descriptor = -1;
+    }
+    leave(worker);
+  }
+
+  [[nodiscard]] std::string owner_of(const Worker& worker) const {
+    return options_.name + "-" + std::to_string(worker.number) + "-" + std::to_string(worker.life);
+  }
+  [[nodiscard]] std::string name_of(const Worker& worker) const {
+    return options_.name + "-" + std::to_string(worker.resource);
+  }
+  [[nodiscard]] std::string domain_of(const Worker& worker) const {
+    return options_.domains == 1 ? ""
+                                 : " DOMAIN " + std::to_string(worker.resource % options_.domains);
+  }
+
+  void acquire(Worker& worker) {
+    worker.releasing = false;
+    worker.shared = prng_.below(100) < options_.shared_percent;
+    worker.resource = options_.own_resource
+                          ? worker.number
+                          : static_cast<uint32_t>(prng_.below(options_.resources));
+    if (options_.protocol == LockProtocol::kResp) {
+      say(worker, "LOCK.ACQUIRE " + name_of(worker) + (worker.shared ? " SHARED " : " EXCLUSIVE ") +
+                      owner_of(worker) + " LEASE " + std::to_string(kLeaseMillis) + " WAIT " +
+                      std::to_string(kWaitMillis) + domain_of(worker) + "\r\n");
+    } else {
+      say(worker, http_request("POST", "/v1/locks/" + name_of(worker) + "/acquire",
+                               R"({"owner":")" + owner_of(worker) + R"(","mode":")" +
+                                   (worker.shared ? "shared" : "exclusive") +
+                                   R"(","wait":"30s","lease":"60s"})"));
+    }
+  }
+  // The worker stops being a holder before it sends this. Else the next holder could seem to be a
+  // second one.
+  void release(Worker& worker) {
+    leave(worker);
+    resources_[worker.resource].released = Time::now();
+    worker.releasing = true;
+    if (options_.protocol == LockProtocol::kResp) {
+      say(worker,
+          "LOCK.RELEASE " + name_of(worker) + " " + owner_of(worker) + domain_of(worker) + "\r\n");
+    } else {
+      say(worker, http_request("POST", "/v1/locks/" + name_of(worker) + "/release",
+                               R"({"owner":")" + owner_of(worker) + "\"}"));
+    }
+  }
+  void say(Worker& worker, const std::string& bytes) {
+    worker.sent = Time::now();
+    if (!send_all(worker.descriptor, bytes)) {
+      lose(worker);
+    }
+  }
+  void lose(Worker& worker) {
+    note_error("a client has lost its connection");
+    drop(worker);
+    move_on(worker);
+  }
+
+  void read(Worker& worker) {
+    if (!read_more(worker.descriptor, worker.heard)) {
+      lose(worker);
+      return;
+    }
+    const auto size_of = options_.protocol == LockProtocol::kResp ? resp_size : http_size;
+    if (const size_t size = size_of(worker.heard); size != 0) {
+      const std::string answer = worker.heard.substr(0, size);
+      worker.heard.erase(0, size);
+      take(worker, answer);
+    }
+  }
+
+  void take(Worker& worker, const std::string& answer) {
+    const Time::time_point now = Time::now();
+    const uint64_t took = nanos_between(worker.sent, now);
+    if (!is_good(options_.protocol, answer)) {
+      start_over(worker, answer);
+      return;
+    }
+    ++result_.operations;
+    result_.operation.record(took);
+    if (worker.releasing) {
+      result_.release.record(took);
+      acquire(worker);
+      return;
+    }
+    result_.acquire.record(took);
+    enter(worker, now);
+    inside_.push_back({worker.number, worker.life, now + hold_});
+  }
+  // The state of the owner is uncertain, so the worker continues as another owner.
+  void start_over(Worker& worker, const std::string& answer) {
+    note_error("a client got the response " + answer);
+    ++worker.life;
+    leave(worker);
+    acquire(worker);
+  }
+
+  void enter(Worker& worker, Time::time_point now) {
+    Resource& resource = resources_[worker.resource];
+    require(resource.writers == 0 && (worker.shared || resource.readers == 0),
+            "a lock has a second holder");
+    has_granted_ = has_granted_ || worker.sent > fault_at_;
+    (worker.shared ? resource.readers : resource.writers) += 1;
+    worker.inside = true;
+    ++result_.grants;
+    result_.longest_gap_ms =
+        std::max(result_.longest_gap_ms, seconds_between(last_grant_, now) * 1e3);
+    last_grant_ = now;
+    if (resource.released > worker.sent) {  // it waited when somebody let go
+      result_.hand_over.record(nanos_between(resource.released, now));
+    }
+  }
+  void leave(Worker& worker) {
+    if (worker.inside) {
+      worker.inside = false;
+      Resource& resource = resources_[worker.resource];
+      (worker.shared ? resource.readers : resource.writers) -= 1;
+    }
+  }
+
+  const LockLoadOptions options_;
+  const Time::duration hold_ = std::chrono::milliseconds(options_.hold_ms);
+  Prng prng_;
+  std::vector<Resource> resources_;
+  std::vector<Worker> workers_;
+  std::deque<Stay> inside_;     // in the order in which they leave
+  std::vector<uint32_t> lost_;  // numbers of those without a connection
+  const int ready_ = epoll_create1(EPOLL_CLOEXEC);
+  LockLoadResult result_;
+  Time::time_point begun_;
+  Time::time_point last_grant_;
+  Time::time_point fault_at_ = {};
+  bool has_granted_ = false;  // a request that was sent after the fault
+};
+
+}  // namespace
+
+LockLoadResult run_lock_load(const LockLoadOptions& options) { return LockLoad(options).run(); }
+
+std::optional<double> time_deadlock(const std::vector<uint16_t>& ports, uint64_t run,
+                                    const std::string& domain) {
+  const std::string number = std::to_string(run);
+  RedisClient left(ports[run % 3]);
+  RedisClient right(ports[(run + 1) % 3]);
+  const std::string a = "dead-a-" + number;
+  const std::string b = "dead-b-" + number;
+  const std::string x = "dead-x-" + number;
+  const std::string y = "dead-y-" + number;
+  const bool have = left.try_ask({"LOCK.ACQUIRE", x, "EXCLUSIVE", a})[0] == ':' &&
+                    right.try_ask({"LOCK.ACQUIRE", y, "EXCLUSIVE", b, "DOMAIN", domain})[0] == ':';
+  left.send(command_of({"LOCK.ACQUIRE", y, "EXCLUSIVE", a, "WAIT", "20000", "DOMAIN", domain}));
+  usleep(20'000);
+  const Time::time_point begun = Time::now();
+  right.send(command_of({"LOCK.ACQUIRE", x, "EXCLUSIVE", b, "WAIT", "20000"}));
+  std::array<pollfd, 2> wait = {{{left.descriptor(), POLLIN, 0}, {right.descriptor(), POLLIN, 0}}};
+  require(poll(wait.data(), wait.size(), kPatienceSeconds * 1'000) > 0,
+          "no client gets a response");
+  const bool left_first = wait[0].revents != 0;
+  RedisClient& victim = left_first ? left : right;
+  const std::string& owner = left_first ? a : b;
+  const bool found = victim.try_hear().starts_with("-DEADLOCK");
+  const double took_ms = micros_since(begun) / 1e3;
+  (void)victim.try_ask({"LOCK.CLOSE", owner});
+  (void)victim.try_ask({"LOCK.CLOSE", owner, "DOMAIN", domain});
+  const bool goes_on = (left_first ? right : left).try_hear()[0] == ':';
+  return have && found && goes_on ? std::optional(took_ms) : std::nullopt;
+}
+
+}  // namespace quorate::bench

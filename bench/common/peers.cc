@@ -1,0 +1,413 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "bench/common/peers.h"
+
+#include <fcntl.h>
+#include <sys/prctl.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <chrono>
+#include <csignal>
+#include <cstdio>
+#include <cstdlib>
+#include <ctime>
+#include <filesystem>
+#include <fstream>
+#include <numeric>
+#include <sstream>
+#include <thread>
+
+#include "base/hash.h"
+#include "bench/common/http.h"
+#include "bench/common/link.h"
+
+namespace quorate::bench {
+namespace {
+
+// Leaders move to where they are preferred once they have led for three seconds, one of a node each
+// third of a second. A client that asked before that would be at a node that forwards.
+constexpr auto kBalanceBegins = std::chrono::milliseconds(3'500);
+constexpr auto kLookPause = std::chrono::milliseconds(250);
+constexpr int kLooksAlike = 5;
+constexpr int kLooksMax = 60;
+
+constexpr int kBrokerNodes = 3;
+constexpr auto kBrokerPause = std::chrono::milliseconds(200);
+constexpr const char* kRabbitScripts = "/usr/lib/rabbitmq/bin";
+
+std::string rabbit_node(int node) { return "bench" + std::to_string(node) + "@localhost"; }
+
+}  // namespace
+
+Program::Program(std::vector<std::string> words, const std::string& log) {
+  const pid_t parent = getpid();
+  pid_ = fork();
+  if (pid_ != 0) {
+    return;
+  }
+  prctl(PR_SET_PDEATHSIG, SIGKILL);
+  if (getppid() != parent) {
+    _exit(1);
+  }
+  if (!log.empty()) {
+    const int output = open(log.c_str(), O_WRONLY | O_CREAT | O_APPEND, 0644);
+    if (dup2(output, STDOUT_FILENO) < 0 || dup2(output, STDERR_FILENO) < 0) {
+      _exit(1);
+    }
+  }
+  std::vector<char*> pointers;
+  for (std::string& word : words) {
+    pointers.push_back(word.data());
+  }
+  pointers.push_back(nullptr);
+  execv(pointers.front(), pointers.data());
+  _exit(127);
+}
+
+Program::~Program() {
+  if (pid_ > 0) {
+    kill(pid_, SIGKILL);
+    waitpid(pid_, nullptr, 0);
+  }
+}
+
+double Program::cpu_seconds() const { return cpu_seconds_of(pid_); }
+
+double Program::resident_mb() const {
+  std::ifstream file("/proc/" + std::to_string(pid_) + "/statm");
+  double total = 0;
+  double resident = 0;
+  file >> total >> resident;
+  return resident * static_cast<double>(sysconf(_SC_PAGESIZE)) / (1024.0 * 1024.0);
+}
+
+void Program::signal(int number) const { kill(pid_, number); }
+
+double cpu_seconds_of(pid_t pid) {
+  clockid_t id;
+  timespec time{};
+  if (clock_getcpuclockid(pid, &id) != 0 || clock_gettime(id, &time) != 0) {
+    return 0;
+  }
+  return static_cast<double>(time.tv_sec) + static_cast<double>(time.tv_nsec) / 1e9;
+}
+
+std::string find_program(const std::string& name) {
+  std::string path = output_of("command -v " + name);
+  while (!path.empty() && path.back() == '\n') {
+    path.pop_back();
+  }
+  return path;
+}
+
+std::string quorate_program() {
+  std::error_code ignored;
+  const std::string beside =
+      std::filesystem::read_symlink("/proc/self/exe", ignored).replace_filename("quorate");
+  return access(beside.c_str(), X_OK) == 0 ? beside : find_program("quorate");
+}
+
+std::string output_of(const std::string& command) {
+  FILE* const pipe = popen(command.c_str(), "r");
+  if (pipe == nullptr) {
+    return {};
+  }
+  std::string text;
+  std::array<char, 4096> bytes;
+  while (const size_t size = fread(bytes.data(), 1, bytes.size(), pipe)) {
+    text.append(bytes.data(), size);
+  }
+  return pclose(pipe) == 0 ? text : std::string();
+}
+
+std::string version_in(const std::string& text) {
+  std::istringstream words(text);
+  for (std::string word; words >> word;) {
+    if (std::ranges::count(word, '.') == 2) {
+      return word.substr(word.find_first_not_of("v="));
+    }
+  }
+  return "none";
+}
+
+Store::Store(uint32_t nodes) {
+  const uint16_t base = take_ports();
+  for (uint32_t node = 1; node <= nodes; ++node) {
+    ports_.push_back(static_cast<uint16_t>(base + node));
+  }
+}
+
+double Store::cpu_seconds() const {
+  const std::vector<double> each = cpu_seconds_of_each();
+  return std::accumulate(each.begin(), each.end(), 0.0);
+}
+
+std::vector<double> Store::cpu_seconds_of_each() const {
+  std::vector<double> each;
+  for (const std::unique_ptr<Program>& program : programs_) {
+    each.push_back(program == nullptr ? 0 : program->cpu_seconds());
+  }
+  return each;
+}
+
+double Store::resident_mb() const {
+  double greatest = 0;
+  for (const std::unique_ptr<Program>& program : programs_) {
+    greatest = std::max(greatest, program == nullptr ? 0 : program->resident_mb());
+  }
+  return greatest;
+}
+
+void Store::wait_until_idle() const {
+  constexpr std::chrono::duration<double> kLook(0.03);
+  for (int looks = 0; looks < 300; ++looks) {
+    const double before = cpu_seconds();
+    std::this_thread::sleep_for(kLook);
+    if (cpu_seconds() - before < kLook.count() / 5) {
+      return;
+    }
+  }
+}
+
+RedisStore::RedisStore(const std::string& directory) : Store(1) {
+  std::filesystem::create_directories(directory);
+  programs_.push_back(std::make_unique<Program>(
+      Words{find_program("redis-server"), "--port", std::to_string(leader()), "--bind", "127.0.0.1",
+            "--dir", directory, "--save", "", "--appendonly", "yes", "--appendfsync", "always"},
+      directory + "/log"));
+  wait_for("redis-server", [this] { return RedisClient(leader()).try_ask({"PING"})[0] == '+'; });
+}
+
+std::unique_ptr<RedisStore> RedisStore::start(const std::string& directory) {
+  return find_program("redis-server").empty() ? nullptr : std::make_unique<RedisStore>(directory);
+}
+
+std::string RedisStore::version() {
+  return version_in(output_of("redis-server --version 2>/dev/null"));
+}
+
+QuorateStore::QuorateStore(const Arguments& arguments, const std::string& directory, uint32_t nodes,
+                           std::vector<std::string> flags, Relay* relay)
+    : Store(nodes),
+      directory_(directory),
+      is_smallest_(arguments.smallest),
+      relay_(relay),
+      flags_(std::move(flags)) {
+  if (is_smallest_) {
+    // These save processor time, and keep a busy machine from causing an election.
+    flags_.insert(flags_.end(), {"--storage-segment-bytes", "1MiB", "--loop-spin", "0s",
+                                 "--consensus-election-timeout-min", "1500ms",
+                                 "--consensus-election-timeout-max", "2s"});
+    if (std::ranges::count(flags_, "--cluster-groups") == 0) {
+      flags_.insert(flags_.end(), {"--cluster-groups", "3"});
+    }
+  }
+  std::filesystem::create_directories(directory);
+  programs_.resize(nodes);
+  for (const uint16_t port : ports_) {
+    launch_node(port);
+  }
+  settled_ = std::async(std::launch::async, [this] {
+               wait_until_ready();
+               wait_for_balance();
+             }).share();
+}
+
+void QuorateStore::launch_node(uint16_t port) {
+  const auto address = [](int number) { return "127.0.0.1:" + std::to_string(number); };
+  const auto id_of = [this](uint16_t node) { return std::to_string(place_of(node) + 1); };
+  const auto advertised = [&](uint16_t node) {
+    const auto own = static_cast<uint16_t>(node + 200);
+    return address(relay_ == nullptr ? own : relay_->port_to(own));
+  };
+  std::string members;
+  for (const uint16_t member : ports_) {
+    members += (members.empty() ? "" : ",") + id_of(member) + "=" + advertised(member);
+  }
+  const std::string own = directory_ + "/" + id_of(port);
+  Words words = {quorate_program(),  "server",
+                 "--node",           id_of(port),
+                 "--data",           own,
+                 "--resp-listen",    address(port),
+                 "--http-listen",    address(http_of(port)),
+                 "--raft-listen",    address(port + 200),
+                 "--raft-advertise", advertised(port),
+                 "--cluster-nodes",  members};
+  words.insert(words.end(), flags_.begin(), flags_.end());
+  programs_[place_of(port)] = std::make_unique<Program>(std::move(words), own + ".log");
+}
+
+void QuorateStore::lose_node(uint16_t port) {
+  kill_node(port);
+  std::filesystem::remove_all(directory_ + "/" + std::to_string(place_of(port) + 1));
+}
+
+// In the smallest size, only requests that are tried again follow a restart.
+void QuorateStore::settle() const {
+  wait_until_ready();
+  if (!is_smallest_) {
+    wait_for_balance();
+  }
+}
+
+void QuorateStore::wait_until_ready() const {
+  for (const uint16_t port : http_ports()) {
+    http_insist({port}, http_request("GET", "/readyz"));
+  }
+}
+
+// A request may fail while its leader moves.
+void QuorateStore::wait_for_balance() const {
+  if (ports_.size() == 1) {
+    std::this_thread::sleep_for(std::chrono::seconds(is_smallest_ ? 0 : 1));
+    return;
+  }
+  std::this_thread::sleep_for(kBalanceBegins);
+  std::vector<uint16_t> leaders = leaders_by_slot();
+  for (int same = 0, looks = 0; same < kLooksAlike && looks < kLooksMax; ++looks) {
+    std::this_thread::sleep_for(kLookPause);
+    std::vector<uint16_t> now = leaders_by_slot();
+    const bool all_lead = std::ranges::all_of(
+        ports_, [&now](uint16_t port) { return std::ranges::count(now, port) > 0; });
+    same = now == leaders && all_lead ? same + 1 : 0;
+    leaders = std::move(now);
+  }
+}
+
+void QuorateStore::pause_node(uint16_t port, bool pauses) const {
+  programs_[place_of(port)]->signal(pauses ? SIGSTOP : SIGCONT);
+}
+
+std::vector<uint16_t> QuorateStore::http_ports() const {
+  std::vector<uint16_t> ports = ports_;
+  std::ranges::transform(ports, ports.begin(), http_of);
+  return ports;
+}
+
+// The default keyspace has one partition, which is the first group.
+uint16_t QuorateStore::leader() const {
+  settled_.wait();
+  return leaders_by_slot().front();
+}
+
+uint16_t QuorateStore::leader_of_name(const std::string& name) const {
+  settled_.wait();
+  return leaders_by_slot()[slot_of(name)];
+}
+
+std::vector<uint16_t> QuorateStore::leaders_by_slot() const {
+  constexpr const char* kGroup = "\"slot_begin\":%u,\"slot_end\":%u,\"leader\":%u";
+  std::vector<uint16_t> ports;
+  wait_for("every group to have a leader", [&] {
+    ports.assign(kSlots, 0);
+    const std::string status = get("/cluster/status");
+    for (size_t at = status.find("\"slot_begin\""); at != std::string::npos;
+         at = status.find("\"slot_begin\"", at + 1)) {
+      unsigned begin = 0;
+      unsigned end = 0;
+      unsigned node = 0;
+      if (std::sscanf(status.substr(at, 80).c_str(), kGroup, &begin, &end, &node) == 3 &&
+          node > 0) {
+        std::fill(ports.begin() + begin, ports.begin() + end, ports_[node - 1]);
+      }
+    }
+    return std::ranges::count(ports, 0) == 0;
+  });
+  return ports;
+}
+
+std::string QuorateStore::get(const std::string& path) const {
+  return http_insist(http_ports(), http_request("GET", path));
+}
+
+double QuorateStore::metric(uint16_t port, const std::string& name) const {
+  const std::string page = http_ask(http_of(port), http_request("GET", "/metrics"));
+  const size_t at = page.find("\n" + name + " ");
+  require(at != std::string::npos, "there is no metric " + name);
+  return std::strtod(page.c_str() + at + name.size() + 2, nullptr);
+}
+
+// ---- message queues -----------------------------------------------------------------------------
+
+void Broker::wait_until_ready(const MakeWire& wire, const char* name) const {
+  for (const uint16_t port : ports_) {
+    wait_for(name, [&wire, port] {
+      std::this_thread::sleep_for(kBrokerPause);
+      const int descriptor = connect_to(port);
+      const bool is_ready = descriptor >= 0 && wire()->open(descriptor, {"ready", true});
+      close(descriptor);
+      return is_ready;
+    });
+  }
+}
+
+std::string RabbitCluster::installed() {
+  const std::string server = std::string(kRabbitScripts) + "/rabbitmq-server";
+  return std::filesystem::exists(server) ? server : std::string();
+}
+
+// All of its files, and its directory of node names, are of this run alone.
+RabbitCluster::RabbitCluster(const std::string& directory)
+    : epmd_port_(std::to_string(ports_.front() + 200)) {
+  const int port = ports_.front() - 1;
+  const std::string home = std::filesystem::absolute(directory).string();
+  std::filesystem::create_directories(home);
+  const std::string config = home + "/rabbitmq.conf";
+  std::ofstream settings(config);
+  settings << "cluster_formation.peer_discovery_backend = classic_config\n"
+              "log.console = true\nlog.file = false\n";
+  for (int node = 1; node <= kBrokerNodes; ++node) {
+    settings << "cluster_formation.classic_config.nodes." << node << " = " << rabbit_node(node)
+             << "\n";
+  }
+  settings.close();
+  for (int node = 1; node <= kBrokerNodes; ++node) {
+    const std::string own = home + "/" + std::to_string(node);
+    programs_.push_back(std::make_unique<Program>(
+        std::vector<std::string>{
+            "/usr/bin/env", "HOME=" + home, "ERL_EPMD_PORT=" + epmd_port_,
+            "ERL_EPMD_ADDRESS=127.0.0.1",
+            "RUNNING_UNDER_SYSTEMD=1",  // then it is one process, which can be killed
+            "RABBITMQ_NODENAME=" + rabbit_node(node), "RABBITMQ_NODE_IP_ADDRESS=127.0.0.1",
+            "RABBITMQ_NODE_PORT=" + std::to_string(port + node),
+            "RABBITMQ_DIST_PORT=" + std::to_string(port + 100 + node),
+            "RABBITMQ_CONFIG_FILE=" + config, "RABBITMQ_MNESIA_BASE=" + own,
+            "RABBITMQ_LOG_BASE=" + own, "RABBITMQ_PID_FILE=" + own + ".pid",
+            "RABBITMQ_ENABLED_PLUGINS_FILE=" + home + "/plugins", installed()},
+        own + ".log"));
+    if (node == 1) {
+      std::this_thread::sleep_for(std::chrono::seconds(2));  // it writes the cookie of all
+    }
+  }
+}
+
+// The last of its nodes leaves the process that knows their names behind.
+RabbitCluster::~RabbitCluster() {
+  programs_.clear();
+  (void)output_of("ERL_EPMD_PORT=" + epmd_port_ + " epmd -kill 2>/dev/null");
+}
+
+NatsCluster::NatsCluster(const std::string& directory) {
+  const int port = ports_.front() - 1;
+  std::filesystem::create_directories(directory);
+  std::string routes;
+  for (int node = 1; node <= kBrokerNodes; ++node) {
+    routes += (node == 1 ? "\"" : ", \"") +
+              ("nats://127.0.0.1:" + std::to_string(port + 100 + node)) + "\"";
+  }
+  for (int node = 1; node <= kBrokerNodes; ++node) {
+    const std::string own = directory + "/n" + std::to_string(node);
+    std::ofstream(own + ".conf") << "server_name: n" << node
+                                 << "\nlisten: \"127.0.0.1:" << port + node
+                                 << "\"\njetstream { store_dir: \"" << own
+                                 << "\", sync_interval: always }\n"
+                                 << "cluster { name: bench, listen: \"127.0.0.1:"
+                                 << port + 100 + node << "\", routes: [" << routes << "] }\n";
+    programs_.push_back(std::make_unique<Program>(
+        std::vector<std::string>{find_program("nats-server"), "-c", own + ".conf"}, own + ".log"));
+  }
+}
+
+}  // namespace quorate::bench

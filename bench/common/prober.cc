@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "bench/common/prober.h"
+
+#include <poll.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <deque>
+
+#include "bench/common/link.h"
+#include "bench/common/proof.h"
+
+namespace quorate::bench {
+namespace {
+
+constexpr size_t kProbeValueBytes = 100;
+// A probe without an answer by then has failed.
+constexpr Duration kProbePatience = Duration::seconds(kPatienceSeconds);
+
+}  // namespace
+
+struct Prober::Link {
+  Link(uint16_t port, std::string asks, Duration pause, Instant begin)
+      : descriptor(connect_to(port)), request(std::move(asks)), distance(pause), next(begin) {}
+  ~Link() { close(descriptor); }
+  Link(const Link&) = delete;
+  Link& operator=(const Link&) = delete;
+
+  const int descriptor;
+  const std::string request;
+  const Duration distance;
+  Instant next;
+  bool writes = false;
+  std::deque<Instant> waiting;  // when each request under way was due
+  std::string answer;
+};
+
+Prober::Prober(uint16_t port, Rates rates) : port_(port), rates_(rates) {
+  RedisClient(port).ask({"SET", "probe", std::string(kProbeValueBytes, 'p')});
+  thread_ = std::thread([this] { run(); });
+}
+
+Prober::~Prober() { stop(); }
+
+void Prober::stop() {
+  ends_ = true;
+  if (thread_.joinable()) {
+    thread_.join();
+  }
+}
+
+void Prober::run() {
+  // A client on another machine would not wait for a processor behind the load that it measures.
+  (void)take_rank(1);
+  const std::string value(kProbeValueBytes, 'p');
+  const Instant begin = clock_.now();
+  Link writes(port_, command_of({"SET", "probe", value}),
+              Duration::nanos(1'000'000'000 / rates_.writes_per_second), begin);
+  Link reads(port_, command_of({"GET", "probe"}),
+             Duration::nanos(1'000'000'000 / rates_.reads_per_second), begin);
+  writes.writes = true;
+  std::array<Link*, 2> links = {&writes, &reads};
+  Instant end = Instant::never();
+  const auto is_waited_for = [&links] {
+    return std::any_of(links.begin(), links.end(),
+                       [](const Link* link) { return !link->waiting.empty(); });
+  };
+  while (!ends_ || (is_waited_for() && clock_.now() < end)) {
+    const Instant now = clock_.now();
+    Instant wake = now + Duration::millis(10);
+    std::array<pollfd, 2> asked{};
+    for (size_t at = 0; at < links.size(); ++at) {
+      if (!ends_) {
+        ask_due(*links[at], now);
+        wake = std::min(wake, links[at]->next);
+      }
+      asked[at] = {links[at]->descriptor, POLLIN, 0};
+    }
+    if (ends_ && end == Instant::never()) {
+      end = now + kProbePatience;
+    }
+    const int64_t nanos = std::max<int64_t>((wake - clock_.now()).nanos(), 0);
+    const timespec patience{nanos / 1'000'000'000, nanos % 1'000'000'000};
+    if (ppoll(asked.data(), asked.size(), &patience, nullptr) > 0) {
+      for (size_t at = 0; at < links.size(); ++at) {
+        if (asked[at].revents != 0) {
+          hear(*links[at]);
+        }
+      }
+    }
+  }
+  require(!is_waited_for(), "a probe gets no response");
+}
+
+void Prober::ask_due(Link& link, Instant now) {
+  std::string requests;
+  for (; link.next <= now; link.next = link.next + link.distance) {
+    requests += link.request;
+    link.waiting.push_back(link.next);
+  }
+  require(send_all(link.descriptor, requests), "a probe has lost its connection");
+}
+
+// "+OK" of a write, "$100" and a line of a read.
+void Prober::hear(Link& link) {
+  require(read_more(link.descriptor, link.answer), "a probe has lost its connection");
+  const Instant now = clock_.now();
+  size_t at = 0;
+  while (const size_t whole = resp_size(std::string_view(link.answer).substr(at))) {
+    if (link.answer.compare(at, 3, link.writes ? "+OK" : "$10") != 0) {
+      fail("a probe got the response " + link.answer.substr(at));
+    }
+    probes_.push_back({link.waiting.front(), now - link.waiting.front(), link.writes});
+    link.waiting.pop_front();
+    at += whole;
+  }
+  link.answer.erase(0, at);
+}
+
+Seen Prober::seen(Instant begin, Instant end, const Standstills* standstills) const {
+  Seen seen;
+  std::vector<Duration> all;
+  for (const Probe& probe : probes_) {
+    // One that was asked before and answered within stood in the way of it just as well.
+    if (probe.due < end && probe.due + probe.took >= begin) {
+      const Duration took =
+          standstills == nullptr
+              ? probe.took
+              : probe.took - standstills->within(probe.due, probe.due + probe.took);
+      Duration& longest = probe.writes ? seen.longest_write : seen.longest_read;
+      longest = std::max(longest, took);
+      all.push_back(took);
+    }
+  }
+  std::sort(all.begin(), all.end());
+  seen.probes = all.size();
+  seen.p999 = all.empty() ? Duration() : all[(all.size() - 1) * 999 / 1'000];
+  return seen;
+}
+
+}  // namespace quorate::bench

@@ -1,0 +1,426 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "bench/common/queue_load.h"
+
+#include <sys/epoll.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <chrono>
+#include <deque>
+#include <memory>
+#include <set>
+#include <utility>
+
+#include "bench/common/link.h"
+#include "bench/common/report.h"
+
+namespace quorate::bench {
+namespace {
+
+constexpr auto kTurnLongest = std::chrono::milliseconds(5);
+constexpr auto kComeBackPause = std::chrono::milliseconds(20);
+// Without any progress for so long, what has not come by now does not come.
+constexpr auto kQueuePatience = std::chrono::seconds(kPatienceSeconds / 2);
+// An acknowledgement without an answer was accepted if its message is not delivered again for this
+// many leases.
+constexpr uint32_t kLeasesOfDoubt = 2;
+constexpr int kAnswersMax = 256;
+
+struct QueueClient {
+  std::unique_ptr<QueueWire> wire;
+  uint32_t number = 0;
+  bool produces = false;
+  uint32_t queue = 0;
+  int descriptor = -1;
+  size_t port = 0;
+  std::deque<Asked> asked = {};  // what has no answer yet, in order
+  Batch batch = {};              // of a producer: what it sends, until that is confirmed
+  std::vector<Taken> taken = {};
+  Time::time_point due = {};  // when its request was
+  Time::time_point again = {};
+  std::string heard = {};
+};
+
+struct Message {
+  Time::time_point due = {};
+  bool is_sent = false;
+  bool is_settled = false;
+  bool is_doubtful = false;  // the answer to its acknowledgement was lost
+  uint32_t deliveries = 0;
+};
+
+class QueueLoad {
+ public:
+  explicit QueueLoad(const QueueLoadOptions& options) : options_(options) {
+    for (uint32_t number = 0; number < options.producers + options.consumers; ++number) {
+      QueueClient worker{.wire = options.wire()};
+      worker.number = number;
+      worker.produces = number < options.producers;
+      worker.queue = (worker.produces ? number : number - options.producers) % options.queues;
+      worker.port = worker.queue;
+      workers_.push_back(std::move(worker));
+      lost_.push_back(number);
+    }
+    last_delivery_.resize(options.queues);
+  }
+
+  QueueLoadResult run() {
+    stock_up();
+    begun_ = progress_ = Time::now();
+    next_due_.fill(begun_);
+    std::fill(last_delivery_.begin(), last_delivery_.end(), begun_);
+    for (size_t at = 0; at < workers_.size() && !options_.keep; ++at) {
+      go_on(workers_[at]);
+    }
+    while (!options_.keep && !is_over()) {
+      turn();
+      if (options_.fault && !has_fault() && result_.settled > 0 &&
+          seconds_between(begun_, Time::now()) >= options_.seconds / 4) {
+        options_.fault();
+        first_after_fault_ = messages_.size() + 1;
+      }
+    }
+    result_.seconds = seconds_between(begun_, std::max(progress_, begun_));
+    for (const Message& message : messages_) {
+      result_.delivered += message.is_sent && message.deliveries > 0 ? 1 : 0;
+      result_.doubles += message.deliveries > 1 ? message.deliveries - 1 : 0;
+    }
+    require(has_fault() || result_.doubles == 0, "a message was delivered twice");
+    for (const QueueClient& worker : workers_) {
+      close(worker.descriptor);
+    }
+    close(ready_);
+    return std::move(result_);
+  }
+
+ private:
+  // ---- what is to be done -----------------------------------------------------------------------
+
+  enum class Phase : uint8_t { kStock, kMeasure, kDrain };
+
+  // Producers alone, as fast as they can.
+  void stock_up() {
+    phase_ = Phase::kStock;
+    progress_ = Time::now();
+    while (messages_.size() < options_.stock || is_sending()) {
+      require(Time::now() - progress_ < kQueuePatience, "no message is accepted");
+      turn();
+    }
+    phase_ = Phase::kMeasure;
+    result_.enqueue = Histogram();
+  }
+  [[nodiscard]] bool is_sending() const {
+    return std::any_of(workers_.begin(), workers_.end(), [](const QueueClient& worker) {
+      return worker.produces && worker.batch.first != 0;
+    });
+  }
+  [[nodiscard]] bool has_fault() const { return first_after_fault_ != 0; }
+  // The time alone does not end a measurement, because a slow machine may have done nothing in it.
+  [[nodiscard]] bool has_measured() const {
+    return options_.fault ? recovered_.size() == options_.queues : result_.settled > 0;
+  }
+  [[nodiscard]] bool is_over() {
+    const Time::time_point now = Time::now();
+    if (phase_ == Phase::kMeasure && seconds_between(begun_, now) >= options_.seconds &&
+        has_measured()) {
+      phase_ = Phase::kDrain;
+      for (const Time::time_point last : last_delivery_) {  // an outage may last until now
+        result_.longest_gap_ms = std::max(result_.longest_gap_ms, seconds_between(last, now) * 1e3);
+      }
+    }
+    if (phase_ != Phase::kDrain) {
+      require(seconds_between(begun_, now) < options_.seconds + kPatienceSeconds,
+              "a queue delivers nothing");
+      return false;
+    }
+    const auto quiet = now - progress_;
+    const bool no_more_come = quiet > kLeasesOfDoubt * std::chrono::seconds(options_.lease_seconds);
+    const bool all_done = (open_ == 0 || (no_more_come && only_doubts())) && !is_sending();
+    return all_done || quiet > kQueuePatience;
+  }
+  [[nodiscard]] bool only_doubts() const {
+    return std::all_of(messages_.begin(), messages_.end(), [](const Message& message) {
+      return !message.is_sent || message.is_settled || message.is_doubtful;
+    });
+  }
+  [[nodiscard]] bool keeps_rate(const QueueClient& worker) const {
+    return phase_ == Phase::kMeasure && options_.per_second > 0 &&
+           (worker.produces || options_.stock > 0);
+  }
+
+  // Begins what the worker does next, if it is to do something now.
+  void go_on(QueueClient& worker) {
+    if (worker.descriptor < 0 || !worker.asked.empty()) {
+      return;
+    }
+    if (worker.produces && worker.batch.first != 0) {
+      ask(worker, Asked::kSend);  // once more: its fate is not known
+    } else if (keeps_rate(worker)) {
+      idle_[worker.produces ? 0 : 1].push_back(worker.number);
+    } else {
+      begin(worker, Time::now());
+    }
+  }
+  void begin(QueueClient& worker, Time::time_point due) {
+    worker.due = due;
+    if (!worker.produces) {
+      if (phase_ != Phase::kStock) {
+        ask(worker, Asked::kTake);
+      }
+      return;
+    }
+    const bool may_send =
+        phase_ == Phase::kStock ? messages_.size() < options_.stock : phase_ == Phase::kMeasure;
+    if (may_send) {
+      worker.batch = {messages_.size() + 1, options_.batch};  // numbers begin with one
+      messages_.resize(messages_.size() + options_.batch, Message{.due = due});
+      ask(worker, Asked::kSend);
+    }
+  }
+
+  // Due requests go to free clients; the others wait, and are late.
+  void keep_rate(Time::time_point now) {
+    const auto distance = std::chrono::nanoseconds(
+        options_.per_second > 0 ? static_cast<int64_t>(1e9 / options_.per_second) : 0);
+    for (size_t role = 0; role < idle_.size() && distance.count() > 0; ++role) {
+      for (; next_due_[role] <= now && !idle_[role].empty(); next_due_[role] += distance) {
+        QueueClient& worker = workers_[idle_[role].front()];
+        idle_[role].pop_front();
+        if (worker.descriptor >= 0 && worker.asked.empty()) {
+          begin(worker, next_due_[role]);
+        }
+      }
+    }
+  }
+
+  // ---- sockets ----------------------------------------------------------------------------------
+
+  void turn() {
+    connect_lost();
+    const Time::time_point now = Time::now();
+    if (phase_ == Phase::kMeasure) {
+      keep_rate(now);
+    } else if (phase_ == Phase::kDrain) {
+      wake_idle();
+    }
+    std::array<epoll_event, kAnswersMax> events;
+    const timespec patience = patience_until_due();
+    const int count = epoll_pwait2(ready_, events.data(), kAnswersMax, &patience, nullptr);
+    for (int at = 0; at < count; ++at) {
+      QueueClient& worker = workers_[events[static_cast<size_t>(at)].data.u32];
+      if (worker.descriptor >= 0) {
+        read(worker);
+      }
+    }
+  }
+  [[nodiscard]] timespec patience_until_due() const {
+    Time::duration patience = kTurnLongest;
+    for (size_t role = 0; role < idle_.size() && phase_ == Phase::kMeasure; ++role) {
+      if (!idle_[role].empty()) {
+        patience = std::min(patience, next_due_[role] - Time::now());
+      }
+    }
+    const int64_t nanos = std::max<int64_t>(
+        std::chrono::duration_cast<std::chrono::nanoseconds>(patience).count(), 0);
+    return {0, nanos};
+  }
+  void wake_idle() {
+    for (std::deque<uint32_t>& idle : idle_) {
+      for (const uint32_t number : std::exchange(idle, {})) {
+        go_on(workers_[number]);
+      }
+    }
+  }
+
+  void connect_lost() {
+    for (const uint32_t number : std::exchange(lost_, {})) {
+      QueueClient& worker = workers_[number];
+      if (Time::now() < worker.again) {
+        lost_.push_back(number);
+        continue;
+      }
+      worker.descriptor = connect_to(options_.ports[worker.port % options_.ports.size()]);
+      const std::string queue = name_of(worker);
+      const bool is_open =
+          worker.descriptor >= 0 &&
+          worker.wire->open(worker.descriptor, {queue, worker.produces, options_.batch});
+      if (!is_open) {
+        close(worker.descriptor);
+        worker.descriptor = -1;
+        move_on(worker);
+        continue;
+      }
+      epoll_event event{};
+      event.events = EPOLLIN;
+      event.data.u32 = number;
+      (void)epoll_ctl(ready_, EPOLL_CTL_ADD, worker.descriptor, &event);
+      go_on(worker);
+    }
+  }
+  void move_on(QueueClient& worker) {
+    ++worker.port;
+    worker.again = Time::now() + kComeBackPause;
+    lost_.push_back(worker.number);
+  }
+  void cut(QueueClient& worker) {
+    require(has_fault(), "a client has lost its connection");
+    ++result_.cut;
+    close(worker.descriptor);
+    worker.descriptor = -1;
+    for (const Taken& taken : worker.taken) {
+      messages_[taken.number - 1].is_doubtful = true;
+    }
+    worker.asked.clear();
+    worker.heard.clear();
+    worker.taken.clear();  // their leases end, and somebody else gets them
+    move_on(worker);
+  }
+
+  [[nodiscard]] std::string name_of(const QueueClient& worker) const {
+    return options_.name + "-" + std::to_string(worker.queue);
+  }
+  void ask(QueueClient& worker, Asked what) {
+    const std::string queue = name_of(worker);
+    QueueWire& wire = *worker.wire;
+    request_.clear();
+    worker.asked.push_back(what);
+    if (what == Asked::kSend) {
+      wire.send(queue, worker.batch, options_.names, request_);
+    } else if (what == Asked::kTake) {
+      wire.take(queue, {options_.batch, options_.lease_seconds}, request_);
+    } else {
+      wire.settle(queue, worker.taken, request_);
+      if (!wire.answers_settle()) {
+        worker.asked.pop_back();
+        confirm_settled(worker, Time::now());
+      }
+      if (wire.pipelines() && !keeps_rate(worker)) {
+        worker.asked.push_back(Asked::kTake);
+        wire.take(queue, {options_.batch, options_.lease_seconds}, request_);
+      }
+    }
+    if (!send_all(worker.descriptor, request_)) {
+      cut(worker);
+    }
+  }
+
+  void read(QueueClient& worker) {
+    const ssize_t got = recv(worker.descriptor, bytes_.data(), bytes_.size(), MSG_DONTWAIT);
+    if (got < 0 && (errno == EAGAIN || errno == EINTR)) {
+      return;
+    }
+    if (got <= 0) {
+      cut(worker);
+      return;
+    }
+    worker.heard.append(bytes_.data(), static_cast<size_t>(got));
+    size_t begin = 0;
+    while (!worker.asked.empty()) {
+      const std::string_view heard = std::string_view(worker.heard).substr(begin);
+      const size_t size = worker.wire->whole(worker.asked.front(), heard);
+      if (size == 0) {
+        break;
+      }
+      begin += size;
+      hear(worker, heard.substr(0, size));
+    }
+    worker.heard.erase(0, begin);
+    go_on(worker);
+  }
+
+  // ---- answers ----------------------------------------------------------------------------------
+
+  void hear(QueueClient& worker, std::string_view answer) {
+    const Asked asked = worker.asked.front();
+    worker.asked.pop_front();
+    const Time::time_point now = Time::now();
+    if (!worker.wire->is_good(answer)) {
+      require(options_.fault != nullptr, "a client got the response " + std::string(answer));
+      cut(worker);  // another node may know better
+    } else if (asked == Asked::kSend) {
+      confirm_sent(worker, now);
+    } else if (asked == Asked::kTake) {
+      take(worker, answer, now);
+    } else {
+      confirm_settled(worker, now);
+    }
+  }
+  void confirm_sent(QueueClient& worker, Time::time_point now) {
+    result_.enqueue.record(nanos_between(worker.due, now));
+    for (uint32_t n = 0; n < worker.batch.count; ++n) {
+      Message& message = messages_[worker.batch.first - 1 + n];
+      message.is_sent = true;
+      open_ += message.is_settled ? 0 : 1;
+    }
+    result_.sent += worker.batch.count;
+    worker.batch = {};
+    progress_ = now;
+  }
+  void take(QueueClient& worker, std::string_view answer, Time::time_point now) {
+    worker.taken = worker.wire->taken(answer);
+    if (worker.taken.empty()) {
+      return;
+    }
+    if (options_.stock > 0 && phase_ == Phase::kMeasure) {
+      result_.dequeue.record(nanos_between(worker.due, now));
+    }
+    for (const Taken& taken : worker.taken) {
+      Message& message = messages_.at(taken.number - 1);
+      ++message.deliveries;
+      message.is_doubtful = false;
+      if (has_fault() && taken.number >= first_after_fault_) {
+        recovered_.insert(worker.queue);
+      }
+      if (phase_ == Phase::kMeasure && message.deliveries == 1) {
+        result_.delivery.record(nanos_between(message.due, now));
+      }
+    }
+    Time::time_point& last = last_delivery_[worker.queue];
+    if (phase_ == Phase::kMeasure) {
+      result_.longest_gap_ms = std::max(result_.longest_gap_ms, seconds_between(last, now) * 1e3);
+    }
+    last = now;
+    ask(worker, Asked::kSettle);
+  }
+  // The consumer may get a message before the producer gets its confirmation.
+  void confirm_settled(QueueClient& worker, Time::time_point now) {
+    for (const Taken& taken : worker.taken) {
+      Message& message = messages_[taken.number - 1];
+      if (!std::exchange(message.is_settled, true)) {
+        ++result_.settled;
+        open_ -= message.is_sent ? 1 : 0;
+      }
+    }
+    worker.taken.clear();
+    progress_ = now;
+  }
+
+  const QueueLoadOptions options_;
+  Phase phase_ = Phase::kMeasure;
+  std::vector<QueueClient> workers_;
+  std::vector<uint32_t> lost_;                // numbers of those without a connection
+  std::array<std::deque<uint32_t>, 2> idle_;  // producers and consumers that wait for their turn
+  std::array<Time::time_point, 2> next_due_ = {};
+  std::vector<Message> messages_;                // by number, less one
+  int64_t open_ = 0;                             // sent and not settled
+  std::vector<Time::time_point> last_delivery_;  // of each queue
+  uint64_t first_after_fault_ = 0;               // the number of that message
+  std::set<uint32_t> recovered_;                 // queues that have delivered such a one
+  const int ready_ = epoll_create1(EPOLL_CLOEXEC);
+  std::string request_;
+  std::array<char, 262'144> bytes_ = {};
+  QueueLoadResult result_;
+  Time::time_point begun_;
+  Time::time_point progress_;
+};
+
+}  // namespace
+
+QueueLoadResult run_queue_load(const QueueLoadOptions& options) {
+  return std::make_unique<QueueLoad>(options)->run();
+}
+
+}  // namespace quorate::bench

@@ -1,0 +1,214 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "bench/common/report.h"
+
+#include <sys/resource.h>
+#include <sys/utsname.h>
+#include <unistd.h>
+
+#include <cmath>
+#include <cstdio>
+#include <filesystem>
+#include <fstream>
+#include <limits>
+#include <sstream>
+
+namespace quorate::bench {
+namespace {
+
+std::string quoted(const std::string& text) {
+  std::string out = "\"";
+  for (const char c : text) {
+    if (c == '"' || c == '\\') {
+      out += '\\';
+    }
+    if (static_cast<unsigned char>(c) >= 0x20) {
+      out += c;
+    }
+  }
+  return out + "\"";
+}
+
+std::string number(double value) {
+  char text[64];
+  if (!std::isfinite(value)) {
+    return "null";
+  }
+  std::snprintf(text, sizeof(text), std::fabs(value) >= 1000 ? "%.0f" : "%.4g", value);
+  return text;
+}
+
+std::string processor_model() {
+  std::ifstream info("/proc/cpuinfo");
+  for (std::string line; std::getline(info, line);) {
+    if (line.starts_with("model name")) {
+      return line.substr(line.find(':') + 2);
+    }
+  }
+  return "unknown";
+}
+
+// Ten thousand clients have a connection each.
+void allow_many_files() {
+  rlimit files = {};
+  if (getrlimit(RLIMIT_NOFILE, &files) == 0) {
+    files.rlim_cur = files.rlim_max;
+    (void)setrlimit(RLIMIT_NOFILE, &files);
+  }
+}
+
+std::string json_of(const std::vector<std::pair<std::string, double>>& figures) {
+  std::string out;
+  for (const auto& [name, value] : figures) {
+    out += (out.empty() ? "" : ", ") + quoted(name) + ": " + number(value);
+  }
+  return "{" + out + "}";
+}
+
+}  // namespace
+
+bool Arguments::wants(std::string_view id) const {
+  std::istringstream prefixes(only);
+  for (std::string prefix; std::getline(prefixes, prefix, ',');) {
+    if (id.starts_with(prefix) || prefix.starts_with(id)) {
+      return true;
+    }
+  }
+  return only.empty();
+}
+
+double median(std::vector<double> values) {
+  if (values.empty()) {
+    return 0;
+  }
+  std::sort(values.begin(), values.end());
+  return values[values.size() / 2];
+}
+
+double micros_since(Time::time_point begin) {
+  return std::chrono::duration<double, std::micro>(Time::now() - begin).count();
+}
+
+uint64_t nanos_between(Time::time_point begin, Time::time_point end) {
+  return end < begin ? 0 : static_cast<uint64_t>(std::chrono::nanoseconds(end - begin).count());
+}
+
+double seconds_between(Time::time_point begin, Time::time_point end) {
+  return static_cast<double>(nanos_between(begin, end)) / 1e9;
+}
+
+double millis_at(const Histogram& took, uint32_t ppm) {
+  return static_cast<double>(took.quantile(ppm)) / 1e6;
+}
+
+void Report::fact(const std::string& name, const std::string& value) {
+  facts_.emplace_back(name, value);
+  std::printf("  %-24s %s\n", name.c_str(), value.c_str());
+}
+
+void Report::header() const {
+  std::printf("\n%-18s %14s %-10s %14s  %-4s %s\n", "id", "value", "unit", "bar", "ok", "what");
+}
+
+void Report::add(Row row, const Proof& proof) {
+  require(std::isfinite(row.value), "the row " + row.id + " has no value");
+  row.proof = proof.text();
+  const bool barred = std::isfinite(row.bar);
+  const char* sign = !barred ? "" : row.better == Better::kHigher ? ">=" : "<=";
+  std::printf("%-18s %14s %-10s %3s %10s  %-4s %s%s%s; checked: %s\n", row.id.c_str(),
+              number(row.value).c_str(), row.unit.c_str(), sign,
+              barred ? number(row.bar).c_str() : "none", row.ok() ? "yes" : "NO", row.what.c_str(),
+              row.note.empty() ? "" : "; ", row.note.c_str(), row.proof.c_str());
+  std::fflush(stdout);
+  const auto now = std::chrono::steady_clock::now();
+  char took[32];
+  std::snprintf(took, sizeof(took), " %.1f", std::chrono::duration<double>(now - last_).count());
+  last_ = now;
+  times_ += " " + row.id + took;
+  rows_.push_back(std::move(row));
+}
+
+void Report::skip(std::string id, std::string what, std::string why) {
+  std::printf("%-18s %14s %-10s %3s %10s  %-4s %s; skipped: %s\n", id.c_str(), "-", "", "", "", "",
+              what.c_str(), why.c_str());
+  Row row;
+  row.id = std::move(id);
+  row.what = std::move(what);
+  row.value = row.bar = std::numeric_limits<double>::quiet_NaN();
+  row.note = "skipped: " + why;
+  rows_.push_back(std::move(row));
+}
+
+void Report::tell_times() const {
+  const std::chrono::duration<double> took = std::chrono::steady_clock::now() - begin_;
+  std::printf("\ntook %.1f s:%s\n", took.count(), times_.c_str());
+}
+
+std::string Report::to_json() const {
+  std::string out = "{\"bench\": " + quoted(name_) + ", \"machine\": {";
+  for (size_t i = 0; i < facts_.size(); ++i) {
+    out += (i == 0 ? "" : ", ") + quoted(facts_[i].first) + ": " + quoted(facts_[i].second);
+  }
+  out += "}, \"rows\": [";
+  for (size_t i = 0; i < rows_.size(); ++i) {
+    const Row& row = rows_[i];
+    out += (i == 0 ? "\n" : ",\n");
+    out += "  {\"id\": " + quoted(row.id) + ", \"what\": " + quoted(row.what) +
+           ", \"value\": " + number(row.value) + ", \"unit\": " + quoted(row.unit) +
+           ", \"bar\": " + number(row.bar) +
+           ", \"better\": " + (row.better == Better::kHigher ? "\"higher\"" : "\"lower\"") +
+           ", \"ok\": " +
+           (row.proof.empty() ? "null"
+            : row.ok()        ? "true"
+                              : "false") +
+           ", \"note\": " + quoted(row.note) + ", \"proof\": " + quoted(row.proof) +
+           ", \"figures\": " + json_of(row.figures) + "}";
+  }
+  return out + "\n]}\n";
+}
+
+bool Report::write_json(const std::string& path) const {
+  std::ofstream file(path);
+  file << to_json();
+  return static_cast<bool>(file.flush());
+}
+
+void describe_machine(Report& report) {
+  utsname name{};
+  uname(&name);
+  report.fact("processor", processor_model());
+  report.fact("cores", std::to_string(sysconf(_SC_NPROCESSORS_ONLN)));
+  const double pages = static_cast<double>(sysconf(_SC_PHYS_PAGES));
+  report.fact("memory_gib",
+              number(pages * static_cast<double>(sysconf(_SC_PAGE_SIZE)) / (1 << 30)));
+  report.fact("kernel", std::string(name.sysname) + " " + name.release);
+}
+
+int run_bench(const Arguments& arguments, const char* about,
+              const std::function<void(Report& report, const std::string& directory)>& run) {
+  namespace fs = std::filesystem;
+  const fs::path root =
+      arguments.directory.empty() ? fs::path("bench-data") : fs::path(arguments.directory);
+  const fs::path directory = fs::absolute(root) / (arguments.name + "-" + std::to_string(getpid()));
+  fs::create_directories(directory);
+  Report report(arguments.name);
+  std::printf("bench %s: %s\n", arguments.name.c_str(), about);
+  describe_machine(report);
+  report.fact("size", arguments.sized("full", "quick", "smallest: the figures mean nothing"));
+  report.fact("directory", directory.string());
+  allow_many_files();
+  run(report, directory.string());
+  fs::remove_all(directory);
+  report.tell_times();
+  if (report.rows().empty()) {
+    std::fprintf(stderr, "bench %s: no row begins with '%s'\n", arguments.name.c_str(),
+                 arguments.only.c_str());
+    return 2;
+  }
+  if (!arguments.json.empty() && !report.write_json(arguments.json)) {
+    std::fprintf(stderr, "bench: cannot write %s\n", arguments.json.c_str());
+    return 1;
+  }
+  return 0;
+}
+
+}  // namespace quorate::bench

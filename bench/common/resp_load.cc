@@ -1,0 +1,186 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "bench/common/resp_load.h"
+
+#include <algorithm>
+#include <cstdio>
+#include <utility>
+
+namespace quorate::bench {
+namespace {
+
+constexpr uint64_t kReadBackMax = 20'000;
+
+// The step has no factor in common with a power of ten.
+uint64_t number_after(uint64_t number, uint64_t numbers) {
+  constexpr uint64_t kStep = 618'033'988'749;
+  return (number + kStep) % numbers;
+}
+
+// The load shares the processors with the servers, so a request is only changed in place.
+void write_digits(uint64_t number, char* digits) {
+  for (size_t at = kNumber.size(); at > 0; number /= 10) {
+    digits[--at] = static_cast<char>('0' + number % 10);
+  }
+}
+
+class Commands final : public Conversation {
+ public:
+  explicit Commands(const Workload& workload) : workload_(workload) {
+    for (uint32_t left = workload.pipeline; left > 0; --left) {
+      request_ += command_of(workload.words);
+    }
+    for (size_t at = request_.find(kNumber); at != std::string::npos;
+         at = request_.find(kNumber, at + kNumber.size())) {
+      places_.push_back(at);
+    }
+  }
+
+  std::string_view next(size_t) override {
+    for (const size_t place : places_) {
+      write_digits(number_, &request_[place]);
+      number_ = number_after(number_, workload_.numbers);
+    }
+    return request_;
+  }
+  Heard hear(size_t, std::string_view answer) override {
+    for (uint32_t left = workload_.pipeline; left > 0; --left) {
+      const size_t size = resp_size(answer);
+      if (size == 0) {
+        return Heard::kPart;
+      }
+      if (!answer.starts_with(workload_.response)) {
+        fail(workload_.words[0] + " got the response " + std::string(answer.substr(0, size)));
+      }
+      answer.remove_prefix(size);
+    }
+    return answer.empty() ? Heard::kWhole : Heard::kWrong;
+  }
+
+ private:
+  const Workload workload_;
+  std::string request_;
+  std::vector<size_t> places_;
+  uint64_t number_ = 0;
+};
+
+struct Turn {
+  Ran ran;
+  double cpu_seconds = 0;
+};
+
+Turn take_turn(const Arguments& arguments, const Side& side, uint64_t turns) {
+  const uint64_t operations = std::min(side.requests_max / side.pipeline / turns,
+                                       arguments.smallest ? side.clients : UINT64_MAX);
+  const uint16_t port = side.store->leader();
+  const double before = side.store->cpu_seconds();
+  Ran ran = run_closed_loop({port}, side.clients, {operations, arguments.quick ? 0.25 : 0.7},
+                            *side.conversation);
+  return {std::move(ran), side.store->cpu_seconds() - before};
+}
+
+Measured median_of(std::vector<Turn> turns, const Side& side) {
+  uint64_t requests = 0;
+  for (const Turn& turn : turns) {
+    requests += turn.ran.operations * side.pipeline;
+  }
+  std::ranges::sort(turns, {}, [](const Turn& turn) { return turn.ran.per_second(); });
+  const auto& [ran, cpu_seconds] = turns[turns.size() / 2];
+  return {ran.per_second() * side.pipeline, millis_at(ran.took, 500'000),
+          millis_at(ran.took, 990'000),
+          cpu_seconds * 1e6 / static_cast<double>(ran.operations * side.pipeline),
+          side.check(requests)};
+}
+
+}  // namespace
+
+std::vector<Measured> by_turns(const Arguments& arguments, std::vector<Side> sides) {
+  const uint64_t rounds = arguments.quick ? 1 : 3;
+  std::vector<std::vector<Turn>> turns(sides.size());
+  for (uint64_t round = 0; round < rounds; ++round) {
+    for (size_t at = 0; at < sides.size(); ++at) {
+      // A snapshot or a deletion in the background must not slow down the other server.
+      for (size_t other = 0; other < sides.size() && !arguments.quick; ++other) {
+        sides[other].store->wait_until_idle();
+      }
+      turns[at].push_back(take_turn(arguments, sides[at], rounds));
+    }
+  }
+  std::vector<Measured> measured;
+  for (size_t at = 0; at < sides.size(); ++at) {
+    measured.push_back(median_of(std::move(turns[at]), sides[at]));
+  }
+  return measured;
+}
+
+void add_ratio(Report& report, Row row, const std::vector<Measured>& measured) {
+  const Measured& ours = measured.front();
+  const Measured& theirs = measured.back();
+  char note[160];
+  if (measured.size() == 1) {
+    std::snprintf(note, sizeof(note), "the peer is not in PATH; ours: %.0f/s", ours.per_second);
+    return report.skip(row.id, row.what, note);
+  }
+  std::snprintf(note, sizeof(note),
+                "%.0f/s against %.0f/s; p50 %.2f and %.2f ms; server CPU %.1f and %.1f us each",
+                ours.per_second, theirs.per_second, ours.p50_ms, theirs.p50_ms, ours.cpu_us,
+                theirs.cpu_us);
+  row.value = ours.per_second / theirs.per_second;
+  row.unit = "x";
+  row.note += (row.note.empty() ? "" : "; ") + std::string(note);
+  row.figures = {{"per_second", ours.per_second},
+                 {"cpu_us", ours.cpu_us},
+                 {"peer_per_second", theirs.per_second},
+                 {"peer_cpu_us", theirs.cpu_us}};
+  report.add(std::move(row), ours.proof);
+}
+
+std::string digits_of(uint64_t number) {
+  std::string digits = kNumber;
+  write_digits(number, digits.data());
+  return digits;
+}
+
+Side side_of(const Store& store, const Workload& workload) {
+  RedisClient(store.leader()).ask({"FLUSHALL"});
+  return {&store,
+          std::make_unique<Commands>(workload),
+          workload.prepare(store.leader()),
+          workload.clients,
+          workload.pipeline,
+          workload.requests_max};
+}
+
+std::vector<Measured> beside_redis(const Arguments& arguments, const Store& ours,
+                                   const Store* redis, const Workload& workload) {
+  std::vector<Side> sides;
+  sides.push_back(side_of(ours, workload));
+  if (redis != nullptr) {
+    sides.push_back(side_of(*redis, workload));
+  }
+  return by_turns(arguments, std::move(sides));
+}
+
+Check read_back(uint16_t port, Words words, std::string response, uint64_t numbers) {
+  return [=](uint64_t requests) {
+    const uint64_t count = std::min({requests, numbers, kReadBackMax});
+    uint64_t number = 0;
+    const auto command = [&](uint64_t) {
+      Words numbered = words;
+      write_digits(number, &numbered.back()[numbered.back().find(kNumber)]);
+      number = number_after(number, numbers);
+      return numbered;
+    };
+    return Proof("values read back", RedisClient(port).ask_many(count, command, response), count);
+  };
+}
+
+Workload set_workload() {
+  constexpr uint64_t kSetKeys = 100'000;
+  const std::string value(100, 'x');
+  const auto prepare = [value](uint16_t port) {
+    return read_back(port, {"GET", "key:" + kNumber}, bulk(value), kSetKeys);
+  };
+  return {{"SET", "key:" + kNumber, value}, "+OK", prepare, kSetKeys};
+}
+
+}  // namespace quorate::bench

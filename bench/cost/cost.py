@@ -1,0 +1,214 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""./dev bench cost: the instructions and allocations that one node needs for a request.
+
+The node runs under callgrind, which counts what is executed in user space, so other load changes
+the figures only a little. One client sends each request after the response to the last.
+The run fails if a figure is more than 5 % above its value in bench/cost/cost.json.
+"""
+import argparse
+import collections
+import http.client
+import json
+import pathlib
+import platform
+import re
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+sys.path.append(str(ROOT / "test"))
+
+from cluster import Cluster  # noqa: E402
+from redis_servers import connect  # noqa: E402
+
+COMMITTED = ROOT / "bench/cost/cost.json"
+GROWTH_MAX = 1.05
+ROUNDS = 3  # the cheapest one counts: a timer or a snapshot only ever adds work
+VALUE = "v" * 100
+BULK_KEYS = 500
+PIPELINE = 16
+ALLOCATORS = {"malloc", "calloc", "realloc", "aligned_alloc", "posix_memalign"}
+# These run by the clock, so a slower machine would count more of them for each request.
+PERIODIC = ["quorate::server::Console::publish*", "quorate::server::Console::sample*",
+            "quorate::server::Assembly::watch*", "quorate::node::Node::tick*"]
+# Each timer also costs a turn of the loop. So there are few heartbeats, and the next file of the
+# log is soon ready.
+SETTINGS = {"loop.spin": "0us", "storage.engine": "plain", "storage.segment_bytes": "4MiB",
+            "consensus.election_timeout_min": "4s", "consensus.election_timeout_max": "5s",
+            "consensus.heartbeat_interval": "500ms", "consensus.lease": "3s"}
+# A node that finds the next request before it sleeps needs fewer instructions for it. The pause
+# makes it sleep each time.
+PAUSE = 0.001
+
+
+class Requests:
+    """Each method is one row. It fails unless the node has done the work."""
+
+    def __init__(self, node):
+        self.redis = connect(node.resp)
+        self.http = socket.create_connection(("127.0.0.1", node.http), timeout=60)
+
+    def call(self, method, path, body):
+        """Head and body go in one write. The node would else read them in one or two, by chance."""
+        text = body if body is VALUE else json.dumps(body)
+        self.http.sendall(f"{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept-Encoding: "
+                          f"identity\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode())
+        with http.client.HTTPResponse(self.http) as response:
+            response.begin()
+            assert response.status < 300, response.read()
+            return json.load(response)
+
+    def set(self, number):
+        assert self.redis.set(f"key:{number % 100}", VALUE)
+
+    def get(self, number):
+        assert self.redis.get(f"key:{number % 100}") == VALUE.encode()
+
+    def pipelined_set(self, number):
+        pipeline = self.redis.pipeline(transaction=False)
+        for each in range(PIPELINE):
+            pipeline.set(f"key:{(number + each) % 100}", VALUE)
+        assert all(pipeline.execute())
+
+    def lpush(self, number):
+        assert self.redis.lpush("list", f"{number:016}") == number + 1
+
+    def lpop(self, _):
+        assert self.redis.lpop("list")
+
+    def http_put(self, number):
+        assert self.call("PUT", f"/v1/kv/key:{number % 100}", VALUE)["version"]
+
+    def bulk_put(self, number):
+        items = [{"key": f"{{b}}{number}:{each}", "value": VALUE} for each in range(BULK_KEYS)]
+        assert self.call("POST", "/v1/kv:put_many", {"items": items})["count"] == BULK_KEYS
+
+    def lock(self, _):
+        assert self.call("POST", "/v1/locks/door/acquire", {"owner": "me"})["token"]
+        self.call("POST", "/v1/locks/door/release", {"owner": "me"})
+
+    def message(self, _):
+        self.call("POST", "/v1/queues/jobs/produce", {"messages": [{"body": VALUE}]})
+        (message,) = self.call("POST", "/v1/queues/jobs/consume", {})["messages"]
+        assert self.call("POST", "/v1/queues/jobs/ack", {"receipts": [message["receipt"]]})["done"]
+
+    def task(self, number):
+        if number == 0:
+            self.call("PUT", "/v1/workers/one", {"cpu": 1, "lease": "10m"})
+        self.call("POST", "/v1/runs/run/tasks", {"tasks": [{"name": f"t{number}"}]})
+        (task,) = self.call("POST", "/v1/workers/one/take", {"number": number + 1})["tasks"]
+        results = [{"attempt": task["attempt"], "verdict": "passed"}]
+        said = self.call("POST", "/v1/attempts/report", {"results": results})
+        assert said["fates"] == ["counted"]
+
+
+# `parts`: a figure is divided by it.
+Row = collections.namedtuple("Row", "about requests parts", defaults=(300, 1))
+ROWS = {
+    "set": Row("SET of 100 bytes"),
+    "get": Row("GET"),
+    "pipelined_set": Row(f"SET in a pipeline of {PIPELINE}", 100, PIPELINE),
+    "lpush": Row("LPUSH"),
+    "lpop": Row("LPOP"),
+    "http_put": Row("put over HTTP"),
+    "bulk_put": Row(f"a key in a put of {BULK_KEYS}", 5, BULK_KEYS),
+    "lock": Row("a lock: acquire, release", 150),
+    "message": Row("a message: produce, consume, ack", 100),
+    "task": Row("a task: submit, take, report", 100),
+}
+
+
+def read_profile(path):
+    """Returns the instructions and the allocations in a file of callgrind.
+
+    Its counts of calls include those of the PERIODIC functions, but its counts of instructions do
+    not. So an allocation is an execution of the first instruction of an allocator.
+    """
+    text = path.read_text(errors="replace")
+    entries = {address for name, address in
+               re.findall(r"^cfn=(\w+)(?:@.*)?\ncalls=\d+ (\w+)", text, re.MULTILINE)
+               if name in ALLOCATORS}
+    allocations = 0
+    for name, body in re.findall(r"^fn=(\w+)(?:@.*)?\n((?:.+\n)*)", text, re.MULTILINE):
+        if name in ALLOCATORS:
+            own = re.findall(r"^(0x\w+) (\d+)$", re.sub(r"calls=.*\n.*\n", "", body), re.MULTILINE)
+            allocations += sum(int(count) for address, count in own if address in entries)
+    return {"instructions": int(re.search(r"^(?:summary|totals): (\d+)", text, re.MULTILINE)[1]),
+            "allocations": allocations}
+
+
+def measure(node, requests, name, folder):
+    def control(*arguments):
+        subprocess.run(["vgdb", f"--pid={node.process.pid}", *arguments], check=True,
+                       capture_output=True)
+
+    row, send, rounds = ROWS[name], getattr(requests, name), []
+    for first in range(0, (1 + ROUNDS) * row.requests, row.requests):
+        control("zero")
+        for number in range(first, first + row.requests):
+            send(number)
+            time.sleep(PAUSE)
+        control("dump")
+        (profile,) = folder.glob("profile.*")
+        rounds.append(read_profile(profile))
+        profile.rename(folder / f"{name}.callgrind")
+    return {figure: round(min(each[figure] for each in rounds[1:]) / row.requests / row.parts, 1)
+            for figure in rounds[0]}
+
+
+def measure_all(names, folder):
+    with Cluster(folder / "cluster", 1, SETTINGS) as cluster:
+        node = cluster.nodes[1]
+        node.wrapper = ["valgrind", "--tool=callgrind", "--compress-strings=no",
+                        "--compress-pos=no", "--dump-instr=yes", "--dump-line=no",
+                        *(f"--toggle-collect={name}" for name in PERIODIC),
+                        "--collect-atstart=yes", f"--callgrind-out-file={folder}/profile"]
+        cluster.start()
+        requests = Requests(node)
+        return {name: measure(node, requests, name, folder) for name in names}
+
+
+def report(figures, committed):
+    """Prints the table. Returns the figures that have grown too much."""
+    grown = []
+    print(f"{'':36}{'instructions':>21}{'allocations':>21}")
+    for name, row in figures.items():
+        line = f"{ROWS[name].about:36}"
+        for figure, value in row.items():
+            before = committed.get(name, {}).get(figure)
+            line += f"{value:13,.1f} " + (f"({value / before:4.2f}) " if before else " " * 7)
+            # The allocations of timers are a fraction of one for each request.
+            if before is not None and value > before * GROWTH_MAX + 0.5:
+                grown.append(f"{name}: {value:,} {figure} instead of {before:,}")
+        print(line)
+    return grown
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="./dev bench cost", description=__doc__)
+    parser.add_argument("--write", action="store_true", help="store the figures in bench/cost/cost.json")
+    parser.add_argument("--without", default="", metavar="ROW,ROW", help=", ".join(ROWS))
+    parser.add_argument("--profiles", type=pathlib.Path, metavar="FOLDER",
+                        help="keep a file for callgrind_annotate of each row there")
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as scratch:
+        folder = (options.profiles or pathlib.Path(scratch)).resolve()
+        figures = measure_all([name for name in ROWS if name not in options.without.split(",")],
+                              folder)
+    machines = json.loads(COMMITTED.read_text())
+    grown = report(figures, machines.get(platform.machine(), {}))
+    if options.write:
+        machines.setdefault(platform.machine(), {}).update(figures)
+        COMMITTED.write_text(json.dumps(machines, indent=1) + "\n")
+    elif platform.machine() not in machines:
+        sys.exit(f"bench cost: bench/cost/cost.json has nothing for {platform.machine()}; use --write")
+    elif grown:
+        sys.exit("bench cost: more than 5 % above bench/cost/cost.json:\n  " + "\n  ".join(grown))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,380 @@
+// SPDX-License-Identifier: Apache-2.0
+// bench lock: locks over HTTP and by the Redis protocol, against what the original systems reached,
+// and beside etcd's locks and Redis's SET NX PX. All servers and the load share the machine's
+// cores.
+#include <unistd.h>
+
+#include <algorithm>
+#include <chrono>
+#include <cstdio>
+#include <deque>
+#include <memory>
+#include <optional>
+#include <string>
+#include <tuple>
+#include <vector>
+
+#include "bench/common/bare.h"
+#include "bench/common/etcd.h"
+#include "bench/common/http.h"
+#include "bench/common/benches.h"
+#include "bench/common/lock_load.h"
+#include "bench/common/peers.h"
+
+namespace quorate::bench {
+namespace {
+
+constexpr uint32_t kP50 = 500'000;
+constexpr uint32_t kP99 = 990'000;
+// The number of the domain of all names, as its place among the groups goes by.
+constexpr const char* kDomain = "0";
+
+class LockBench {
+ public:
+  LockBench(Report& report, const Arguments& arguments, std::string directory)
+      : report_(report), arguments_(arguments), directory_(std::move(directory)) {}
+
+  void run() {
+    double alone = 0;
+    if (arguments_.wants("lock_1_to_3")) {
+      start(1);
+      alone = measure(load(LockProtocol::kHttp)).first.per_second();
+    }
+    start(3);
+    hundred_clients({"lock_http100", "over HTTP", 15'000, 15, arguments_.sized(300.0, 2.2, 0.05)},
+                    LockProtocol::kHttp, alone);
+    hundred_clients({"lock_resp100", "by RESP", 40'000, 8, seconds()}, LockProtocol::kResp, 0);
+    uncontended();
+    hand_over();
+    deadlocks();
+    no_deadlocks();
+    against_redis();
+    against_etcd();
+    leader_killed();
+  }
+
+ private:
+  struct Title {
+    const char* id;
+    const char* what;
+    double bar;
+    double bar_p99_ms;
+    double seconds;
+  };
+
+  [[nodiscard]] double seconds() const { return arguments_.sized(20.0, 2.2, 0.05); }
+
+  void start(uint32_t nodes) {
+    store_.reset();
+    store_ =
+        std::make_unique<QuorateStore>(arguments_, directory_ + "/" + std::to_string(nodes), nodes);
+    (void)store_->leader();  // once it has settled
+  }
+  // HTTP over all nodes, as behind a balancer; RESP at the node that leads, as clients that know
+  // the slot map do.
+  [[nodiscard]] LockLoadOptions load(LockProtocol protocol) {
+    LockLoadOptions options;
+    // Locks that are still held when a run ends must not disturb the next one.
+    options.name = "run" + std::to_string(++runs_);
+    options.protocol = protocol;
+    options.ports = protocol == LockProtocol::kHttp
+                        ? store_->http_ports()
+                        : std::vector<uint16_t>{store_->leader_of_name(kDomain)};
+    options.seconds = seconds();
+    return options;
+  }
+
+  // The count is part of the replicated state.
+  [[nodiscard]] uint64_t grants() const {
+    return json_number(store_->get("/v1/locks:stats"), "grants");
+  }
+  // The cluster has also granted requests whose responses the load did not wait for.
+  std::pair<LockLoadResult, Proof> measure(const LockLoadOptions& options) {
+    const uint64_t before = grants();
+    const LockLoadResult result = run_lock_load(options);
+    return {result,
+            {"grants that the cluster has counted", std::min(grants() - before, result.grants),
+             result.grants}};
+  }
+
+  static std::string note_of(const LockLoadResult& result) {
+    char text[240];
+    std::snprintf(text, sizeof(text),
+                  "p50 %.2f p99 %.2f ms; acquire p50 %.2f p99 %.2f, release p50 %.2f p99 %.2f",
+                  millis_at(result.operation, kP50), millis_at(result.operation, kP99),
+                  millis_at(result.acquire, kP50), millis_at(result.acquire, kP99),
+                  millis_at(result.release, kP50), millis_at(result.release, kP99));
+    return text;
+  }
+
+  void hundred_clients(const Title& title, LockProtocol protocol, double alone) {
+    if (!arguments_.wants(title.id) && alone == 0) {
+      return;
+    }
+    LockLoadOptions options = load(protocol);
+    options.seconds = title.seconds;
+    const auto [result, proof] = measure(options);
+    const std::string id = title.id;
+    const std::string what =
+        std::string("100 clients, 50 locks, 60 % shared, 3 nodes, ") + title.what;
+    report_.add({id + "_ops", what, result.per_second(), "ops/s", title.bar, Better::kHigher,
+                 note_of(result)},
+                proof);
+    report_.add({id + "_p99", what + ", p99", millis_at(result.operation, kP99), "ms",
+                 title.bar_p99_ms, Better::kLower, "acquire with its wait, and release"},
+                proof);
+    if (alone > 0) {
+      char note[80];
+      std::snprintf(note, sizeof(note), "%.0f/s against %.0f/s", alone, result.per_second());
+      report_.add({"lock_1_to_3", "what three nodes lose against one, over HTTP",
+                   (1 - result.per_second() / alone) * 100, "%", 40, Better::kLower, note},
+                  proof);
+    }
+  }
+
+  void uncontended() {
+    if (!arguments_.wants("lock_one")) {
+      return;
+    }
+    LockLoadOptions options = load(LockProtocol::kResp);
+    options.clients = 1;
+    options.own_resource = true;
+    options.shared_percent = 0;
+    options.seconds = arguments_.sized(8.0, 1.5, 0.05);
+    const int rounds = arguments_.sized(2'000, 400, 5);
+    const Latency before = measure_bare_sync(directory_, rounds);
+    const auto [result, proof] = measure(options);
+    const Latency after = measure_bare_sync(directory_, rounds);
+    const double sync_ms = (before.p50_us + after.p50_us) / 2'000;
+    const double acquire_ms = millis_at(result.acquire, kP50);
+    const double release_ms = millis_at(result.release, kP50);
+    char note[120];
+    std::snprintf(note, sizeof(note), "acquire %.3f, release %.3f ms; fdatasync p50 %.3f ms",
+                  acquire_ms, release_ms, sync_ms);
+    report_.add({"lock_one_p50_x",
+                 "one client, uncontended, 3 nodes, p50 of the slower of acquire and release over "
+                 "the fdatasync of the run",
+                 std::max(acquire_ms, release_ms) / sync_ms, "x", 2.5, Better::kLower, note},
+                proof);
+  }
+
+  // A few clients that always wait for each other, at all nodes.
+  void hand_over() {
+    if (!arguments_.wants("lock_hand_over")) {
+      return;
+    }
+    LockLoadOptions options = load(LockProtocol::kResp);
+    options.ports = store_->ports();
+    options.clients = 4;
+    options.resources = 1;
+    options.shared_percent = 0;
+    options.seconds = arguments_.sized(8.0, 1.5, 0.05);
+    const auto [result, proof] = measure(options);
+    char note[120];
+    std::snprintf(note, sizeof(note), "p50 %.2f ms, %llu times", millis_at(result.hand_over, kP50),
+                  static_cast<unsigned long long>(result.hand_over.count()));
+    report_.add(
+        {"lock_hand_over_p99", "from a release that is sent to the next waiter's grant, p99",
+         millis_at(result.hand_over, kP99), "ms", 3, Better::kLower, note},
+        proof);
+  }
+
+  void deadlocks() {
+    const int times = arguments_.sized(12, 12, 2);
+    for (const auto& [id, what, domain] :
+         {std::tuple("lock_deadlock_ms", "one group", std::string(kDomain)),
+          std::tuple("lock_deadlock_wide_ms", "two groups", domain_elsewhere())}) {
+      if (!arguments_.wants(id)) {
+        continue;
+      }
+      uint64_t resolved = 0;
+      double longest_ms = 0;
+      for (int time = 0; time < times; ++time) {
+        const std::optional<double> took_ms = time_deadlock(store_->ports(), ++runs_, domain);
+        resolved += took_ms ? 1 : 0;
+        longest_ms = std::max(longest_ms, took_ms.value_or(0));
+      }
+      report_.add(
+          {id,
+           std::string("deadlocks on purpose in ") + what + ": longest time until one is refused",
+           longest_ms, "ms", 100, Better::kLower, ""},
+          {"deadlocks resolved", resolved, static_cast<uint64_t>(times)});
+    }
+  }
+
+  // In each round A waits for a lock of B in one domain, and B releases it at the same moment at
+  // which it requests a lock of A in another domain. A search that reads the domains one after the
+  // other may see a cycle that never existed. A has waited for about as long as it takes until a
+  // search begins.
+  void no_deadlocks() {
+    if (!arguments_.wants("lock_deadlocks_false")) {
+      return;
+    }
+    const size_t rounds = arguments_.sized(20, 20, 2);
+    const size_t pairs = arguments_.sized(50, 50, 3);
+    const std::string other = domain_elsewhere();
+    const std::vector<uint16_t> ports = store_->ports();
+    std::deque<RedisClient> callers;
+    for (size_t at = 0; at < 2 * pairs; ++at) {
+      callers.emplace_back(ports[at % ports.size()]);
+    }
+    uint64_t false_ones = 0;
+    uint64_t granted = 0;
+    for (size_t round = 0; round < rounds; ++round) {
+      const std::string mark = "-" + std::to_string(round) + "-";
+      for (size_t pair = 0; pair < pairs; ++pair) {
+        const std::string number = mark + std::to_string(pair);
+        RedisClient& a = callers[2 * pair];
+        RedisClient& b = callers[2 * pair + 1];
+        a.ask({"LOCK.ACQUIRE", "x" + number, "EXCLUSIVE", "a" + number});
+        b.ask({"LOCK.ACQUIRE", "y" + number, "EXCLUSIVE", "b" + number, "DOMAIN", other});
+        a.send(command_of({"LOCK.ACQUIRE", "y" + number, "EXCLUSIVE", "a" + number, "WAIT", "20000",
+                           "DOMAIN", other}));
+      }
+      usleep(static_cast<useconds_t>(500 * round));
+      for (size_t pair = 0; pair < pairs; ++pair) {
+        const std::string number = mark + std::to_string(pair);
+        RedisClient& b = callers[2 * pair + 1];
+        b.send(command_of({"LOCK.RELEASE", "y" + number, "b" + number, "DOMAIN", other}));
+        b.send(
+            command_of({"LOCK.ACQUIRE", "x" + number, "EXCLUSIVE", "b" + number, "WAIT", "20000"}));
+      }
+      for (size_t pair = 0; pair < pairs; ++pair) {
+        const std::string number = mark + std::to_string(pair);
+        RedisClient& a = callers[2 * pair];
+        RedisClient& b = callers[2 * pair + 1];
+        const std::string first = a.try_hear();
+        (void)a.try_ask({"LOCK.CLOSE", "a" + number});
+        (void)b.try_hear();
+        const std::string second = b.try_hear();
+        false_ones += first.starts_with("-DEADLOCK") ? 1 : 0;
+        false_ones += second.starts_with("-DEADLOCK") ? 1 : 0;
+        granted += (first[0] == ':' ? 1 : 0) + (second[0] == ':' ? 1 : 0);
+        (void)a.try_ask({"LOCK.CLOSE", "a" + number, "DOMAIN", other});
+        (void)b.try_ask({"LOCK.CLOSE", "b" + number});
+      }
+    }
+    report_.add({"lock_deadlocks_false",
+                 "waits through two domains that look like a deadlock and are none, called one, of "
+                 "1,000",
+                 static_cast<double>(false_ones), "", 0, Better::kLower, ""},
+                {"waits that have ended", granted + false_ones, 2 * rounds * pairs});
+  }
+
+  // A domain whose group another node leads than that of the domain 0.
+  [[nodiscard]] std::string domain_elsewhere() const {
+    const uint16_t first = store_->leader_of_name(kDomain);
+    for (int domain = 1; domain < 100; ++domain) {
+      if (store_->leader_of_name(std::to_string(domain)) != first) {
+        return std::to_string(domain);
+      }
+    }
+    return "1";
+  }
+
+  // The pattern for a single Redis that syncs, without the release, which would be a second call:
+  // one of our locks is acquired and released in the time of two of its calls.
+  void against_redis() {
+    if (!arguments_.wants("lock_redis")) {
+      return;
+    }
+    std::vector<Measured> measured = {own_locks()};
+    if (const std::unique_ptr<RedisStore> redis = RedisStore::start(directory_ + "/redis")) {
+      const auto prepare = [](uint16_t port) {
+        return read_back(port, {"GET", "lock:" + kNumber}, bulk("me"), kAllNumbers);
+      };
+      Workload recipe = {{"SET", "lock:" + kNumber, "me", "NX", "PX", "600000"}, "+OK", prepare};
+      recipe.clients = 100;
+      measured.push_back(beside_redis(arguments_, *redis, nullptr, recipe).front());
+    }
+    add_ratio(report_,
+              {"lock_redis_x",
+               "100 clients, a lock each, operations against Redis's SET NX PX (appendfsync)", 0,
+               "", 0.5, Better::kHigher, ""},
+              measured);
+  }
+
+  // Each client has its own lock, because waiting works differently in etcd.
+  void against_etcd() {
+    if (!arguments_.wants("lock_etcd")) {
+      return;
+    }
+    std::vector<Measured> measured = {own_locks()};
+    if (!find_program("etcd").empty()) {
+      const EtcdStore etcd(directory_ + "/etcd");
+      std::vector<Side> sides;
+      sides.push_back(etcd_locks(etcd, 100));
+      measured.push_back(by_turns(arguments_, std::move(sides)).front());
+    }
+    add_ratio(
+        report_,
+        {"lock_etcd_x",
+         "100 clients, a lock each, locks and unlocks by RESP, against etcd's 3 nodes by gRPC", 0,
+         "", 2, Better::kHigher, ""},
+        measured);
+  }
+
+  Measured own_locks() {
+    LockLoadOptions options = load(LockProtocol::kResp);
+    options.own_resource = true;
+    options.shared_percent = 0;
+    options.seconds = std::min(options.seconds, 3.0);
+    const double before = store_->cpu_seconds();
+    const auto [result, proof] = measure(options);
+    return {result.per_second(), millis_at(result.operation, kP50),
+            millis_at(result.operation, kP99),
+            (store_->cpu_seconds() - before) * 1e6 / static_cast<double>(result.operations), proof};
+  }
+
+  void leader_killed() {
+    if (!arguments_.wants("lock_killed")) {
+      return;
+    }
+    const int kills = arguments_.sized(10, 2, 1);
+    std::optional<Proof> last;
+    double longest_ms = 0;
+    std::string each = "each:";
+    for (int kill = 1; kill <= kills; ++kill) {
+      LockLoadOptions options = load(LockProtocol::kResp);
+      options.ports = store_->ports();
+      options.seconds = arguments_.sized(5.0, 2.5, 0.1);
+      // The clients of a dead leader keep their locks until the lease expires. With many locks, few
+      // others wait for that, so the gap is that of the cluster.
+      options.resources = 400;
+      options.hold_ms = 2;  // a second holder is seen while the first is inside
+      const uint16_t leader = store_->leader_of_name(kDomain);
+      options.fault = [this, leader] { store_->kill_node(leader); };
+      const auto [result, proof] = measure(options);
+      last = proof;
+      longest_ms = std::max(longest_ms, result.longest_gap_ms);
+      each += " " + std::to_string(std::lround(result.longest_gap_ms));
+      if (kill < kills) {
+        store_->start_node(leader);
+      }
+    }
+    report_.add({"lock_killed_gap", "leader killed under load: longest time without grants",
+                 longest_ms, "ms", 1'000, Better::kLower, each + " ms"},
+                *last);
+  }
+
+  Report& report_;
+  const Arguments& arguments_;
+  const std::string directory_;
+  std::unique_ptr<QuorateStore> store_;
+  uint32_t runs_ = 0;
+};
+
+}  // namespace
+
+int run_lock(const Arguments& arguments) {
+  return run_bench(arguments,
+                   "all servers are processes with their own logs on this machine; so is the load",
+                   [&arguments](Report& report, const std::string& directory) {
+                     report.fact("redis", RedisStore::version());
+                     report.fact("etcd", EtcdStore::version());
+                     report.header();
+                     LockBench(report, arguments, directory).run();
+                   });
+}
+
+}  // namespace quorate::bench

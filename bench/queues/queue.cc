@@ -1,0 +1,338 @@
+// SPDX-License-Identifier: Apache-2.0
+// bench queue: messages through queues, sent, delivered and acknowledged, over HTTP and by the
+// Redis protocol. All servers and the load share the machine's cores.
+#include <algorithm>
+#include <cmath>
+#include <cstdio>
+#include <cstdlib>
+#include <filesystem>
+#include <fstream>
+#include <map>
+#include <memory>
+#include <sstream>
+#include <string>
+#include <vector>
+
+#include "bench/common/http.h"
+#include "bench/common/benches.h"
+#include "bench/common/peers.h"
+#include "bench/common/queue_load.h"
+
+namespace quorate::bench {
+namespace {
+
+constexpr uint32_t kQueueNodes = 3;
+constexpr uint32_t kQueues = 10;
+constexpr size_t kBodyBytes = 1'024;
+constexpr uint32_t kBatch = 32;
+constexpr uint32_t kMedianPart = 500'000;
+constexpr uint32_t kTailPart = 990'000;
+
+// The last line of Locust's table has the sums, and the first one their names.
+std::map<std::string, double> sums_of_locust(const std::string& path) {
+  std::ifstream file(path);
+  std::string names;
+  std::string line;
+  std::getline(file, names);
+  std::map<std::string, double> sums;
+  while (std::getline(file, line)) {
+    if (line.starts_with(",Aggregated,")) {
+      std::istringstream heads(names);
+      std::istringstream cells(line);
+      for (std::string head, cell;
+           std::getline(heads, head, ',') && std::getline(cells, cell, ',');) {
+        sums[head] = std::strtod(cell.c_str(), nullptr);
+      }
+    }
+  }
+  return sums;
+}
+
+class QueueBench {
+ public:
+  QueueBench(Report& report, const Arguments& arguments, std::string directory)
+      : report_(report),
+        quick_(arguments.quick),
+        arguments_(arguments),
+        directory_(std::move(directory)) {}
+
+  void run() {
+    store_ = std::make_unique<QuorateStore>(arguments_, directory_ + "/three", kQueueNodes);
+    (void)store_->leader();  // once it has settled
+    through_http();
+    in_batches();
+    at_a_rate();
+    against_rabbitmq();
+    against_nats();
+    older_calls();
+    node_killed();
+    store_.reset();
+    waiting();
+  }
+
+ private:
+  [[nodiscard]] bool is_short() const { return quick_ && arguments_.only.empty(); }
+
+  // Clients use HTTP and all nodes, as behind a balancer.
+  [[nodiscard]] QueueLoadOptions http_load() {
+    QueueLoadOptions options;
+    options.wire = [] { return http_wire(kBodyBytes); };
+    options.name = "run" + std::to_string(++runs_);
+    options.queues = kQueues;
+    options.seconds = arguments_.sized(20.0, 2.5, 0.05);
+    options.ports = store_->http_ports();
+    return options;
+  }
+  // Clients use RESP and the node that leads their queue, as those that know the slot map do.
+  [[nodiscard]] QueueLoadOptions resp_load() {
+    QueueLoadOptions options = http_load();
+    options.wire = [] { return resp_wire(kBodyBytes); };
+    options.ports.clear();
+    for (uint32_t queue = 0; queue < kQueues; ++queue) {
+      options.ports.push_back(store_->leader_of_name(options.name + "-" + std::to_string(queue)));
+    }
+    return options;
+  }
+
+  QueueLoadResult run_faultless(const QueueLoadOptions& options) {
+    const double before = store_->cpu_seconds();
+    QueueLoadResult result = run_queue_load(options);
+    server_cpu_us_ = (store_->cpu_seconds() - before) * 1e6 /
+                     static_cast<double>(std::max<uint64_t>(result.settled, 1));
+    return result;
+  }
+
+  void through_http() {
+    if (arguments_.wants("queue_http")) {
+      const QueueLoadResult result = run_faultless(http_load());
+      report_.add({"queue_http",
+                   "50 producers, 100 consumers, 10 queues, 1 KB, HTTP: messages sent, delivered "
+                   "and acknowledged",
+                   result.per_second(), "/s", 10'000, Better::kHigher, note_of(result)},
+                  result.proof());
+    }
+  }
+  void in_batches() {
+    if (arguments_.wants("queue_resp")) {
+      QueueLoadOptions options = resp_load();
+      options.batch = kBatch;
+      const QueueLoadResult result = run_faultless(options);
+      report_.add({"queue_resp32", "the same by RESP, in batches of up to 32", result.per_second(),
+                   "/s", 50'000, Better::kHigher, note_of(result)},
+                  result.proof());
+    }
+  }
+  [[nodiscard]] std::string note_of(const QueueLoadResult& result) const {
+    char text[200];
+    std::snprintf(text, sizeof(text),
+                  "send p50 %.2f p99 %.2f ms; from send to consumer p50 %.2f p99 %.2f ms; servers' "
+                  "CPU %.0f us each",
+                  millis_at(result.enqueue, kMedianPart), millis_at(result.enqueue, kTailPart),
+                  millis_at(result.delivery, kMedianPart), millis_at(result.delivery, kTailPart),
+                  server_cpu_us_);
+    return text;
+  }
+
+  // Consumers that always find a message tell what taking one costs; those that wait for one tell
+  // how long it is under way.
+  void at_a_rate() {
+    constexpr double kRate = 1'000;
+    if (!arguments_.wants("queue_p50")) {
+      return;
+    }
+    QueueLoadOptions options = http_load();
+    options.per_second = kRate;
+    options.seconds = arguments_.sized(10.0, 2, 0.05);
+    options.stock = arguments_.sized(500, 500, 150);
+    const QueueLoadResult stocked = run_faultless(options);
+    options.name += "-waiting";
+    options.stock = 0;
+    const QueueLoadResult waiting = run_faultless(options);
+    const Proof proof("messages delivered", stocked.delivered + waiting.delivered,
+                      stocked.sent + waiting.sent);
+    const auto add = [&](const char* id, const char* what, const Histogram& took, double bar) {
+      char note[60];
+      std::snprintf(note, sizeof(note), "p99 %.2f ms", millis_at(took, kTailPart));
+      report_.add({id, what, millis_at(took, kMedianPart), "ms", bar, Better::kLower, note}, proof);
+    };
+    add("queue_p50_send", "enqueue p50 at 1,000/s, HTTP", stocked.enqueue, 1);
+    add("queue_p50_take", "dequeue p50 at 1,000/s, HTTP, of a message that is there",
+        stocked.dequeue, 1);
+    add("queue_p50_way", "from enqueue to a consumer that waits, p50 at 1,000/s, HTTP",
+        waiting.delivery, 2);
+  }
+
+  // Other brokers get the same load in batches, each by its own protocol. They also have a message
+  // on the disks of a majority before they confirm it. They start too slowly for --quick, which
+  // measures them only if --only names them.
+  static constexpr const char* kTooSlow = "too slow for --quick; --only measures it";
+  void against_rabbitmq() {
+    if (!arguments_.wants("queue_rabbitmq")) {
+      return;
+    }
+    if (is_short() || RabbitCluster::installed().empty()) {
+      return report_.skip("queue_rabbitmq_x", "against RabbitMQ quorum queues, same run",
+                          is_short() ? kTooSlow : "apt-get install rabbitmq-server");
+    }
+    const RabbitCluster rabbits(directory_ + "/rabbitmq");
+    against({"queue_rabbitmq_x", "RabbitMQ quorum queues"}, rabbits,
+            [] { return amqp_wire(kBodyBytes); });
+  }
+  void against_nats() {
+    if (!arguments_.wants("queue_nats")) {
+      return;
+    }
+    if (is_short() || find_program("nats-server").empty()) {
+      return report_.skip("queue_nats_x", "against NATS JetStream, same run",
+                          is_short() ? kTooSlow
+                                     : "go install github.com/nats-io/nats-server/v2@latest, and "
+                                       "have it in PATH");
+    }
+    const NatsCluster servers(directory_ + "/nats");
+    against({"queue_nats_x", "NATS JetStream"}, servers, [] { return nats_wire(kBodyBytes); });
+  }
+  struct Title {
+    const char* id;
+    const char* what;
+  };
+  void against(const Title& title, const Broker& broker, const MakeWire& wire) {
+    broker.wait_until_ready(wire, title.what);
+    QueueLoadOptions load = resp_load();
+    load.batch = kBatch;
+    const QueueLoadResult ours = run_queue_load(load);
+    load.wire = wire;
+    load.ports = broker.ports();
+    const QueueLoadResult theirs = run_queue_load(load);
+    char note[200];
+    std::snprintf(note, sizeof(note),
+                  "%.0f/s against %.0f/s; send p50 %.2f against %.2f ms; theirs: %s",
+                  ours.per_second(), theirs.per_second(), millis_at(ours.enqueue, kMedianPart),
+                  millis_at(theirs.enqueue, kMedianPart), theirs.proof().text().c_str());
+    report_.add(
+        {title.id, std::string("against ") + title.what + ", same run, in batches of up to 32",
+         ours.per_second() / theirs.per_second(), "x", 1.5, Better::kHigher, note},
+        ours.proof());
+  }
+
+  // Locks, queues and the cache by the calls of older services, as their users mix them. What
+  // counts begins when all users are there: the start of fifty at once keeps Locust itself busy.
+  void older_calls() {
+    if (!arguments_.wants("queue_locust")) {
+      return;
+    }
+    const std::string what = "locks, queues and cache by Locust (bench/cluster/locust/), 50 users: ";
+    const std::string file = "bench/cluster/locust/locustfile.py";
+    const bool is_there = std::filesystem::exists(file);
+    if (!is_there || find_program("locust").empty() || (arguments_.smallest && is_short())) {
+      return report_.skip("queue_locust_p99", what + "p99",
+                          !is_there             ? "run it in the sources"
+                          : arguments_.smallest ? kTooSlow
+                                                : "pip install locust");
+    }
+    std::string hosts;
+    for (const uint16_t port : http_load().ports) {
+      hosts += (hosts.empty() ? "http://127.0.0.1:" : ",http://127.0.0.1:") + std::to_string(port);
+    }
+    const std::string table = directory_ + "/locust";
+    (void)output_of("locust -f " + file +
+                    " --headless --only-summary --reset-stats -u 50 -r 10 -t " +
+                    (quick_ ? "10s" : "35s") + " --host " + hosts + " --csv " + table + " 2> " +
+                    table + ".log");
+    const std::map<std::string, double> sums = sums_of_locust(table + "_stats.csv");
+    require(sums.contains("Request Count"), "Locust has failed: see " + table + ".log");
+    const auto requests = static_cast<uint64_t>(sums.at("Request Count"));
+    report_.add({"queue_locust_p99", what + "p99", sums.at("99%"), "ms", 15, Better::kLower, ""},
+                {"responses that Locust accepts",
+                 requests - static_cast<uint64_t>(sums.at("Failure Count")), requests});
+  }
+
+  // The node that leads a queue of the load is killed. Messages that its clients had taken are
+  // delivered again, which is no fault. Producers repeat each message whose outcome is unknown.
+  void node_killed() {
+    if (!arguments_.wants("queue_killed")) {
+      return;
+    }
+    QueueLoadOptions options = http_load();
+    options.names = true;
+    options.lease_seconds = arguments_.sized(2, 2, 1);
+    options.seconds = arguments_.sized(8.0, 3, 0.1);
+    const uint16_t leader = store_->leader_of_name(options.name + "-0");
+    options.fault = [this, leader] { store_->kill_node(leader); };
+    const QueueLoadResult result = run_queue_load(options);
+    char note[160];
+    std::snprintf(note, sizeof(note), "%llu messages; %llu delivered again; %llu connections cut",
+                  static_cast<unsigned long long>(result.sent),
+                  static_cast<unsigned long long>(result.doubles),
+                  static_cast<unsigned long long>(result.cut));
+    report_.add({"queue_killed_gap",
+                 "one node killed: recovery (the longest time without a delivery of any queue)",
+                 result.longest_gap_ms, "ms", 1'000, Better::kLower, note},
+                result.proof());
+  }
+
+  // Bodies move to files beyond a bound. From then on memory grows only by what a node keeps of
+  // each message, and now and then by some megabytes for a snapshot. So the second look is late.
+  void waiting() {
+    if (!arguments_.wants("queue_waiting")) {
+      return;
+    }
+    if (is_short() && !arguments_.smallest) {
+      return report_.skip("queue_waiting_10m", "a node with ten million messages of 1 KB",
+                          kTooSlow);
+    }
+    const uint32_t first = arguments_.sized(500'000, 500'000, 256);
+    const uint32_t messages = 4 * first;
+    constexpr uint32_t kMany = 10'000'000;
+    const QuorateStore store(arguments_, directory_ + "/waiting", 1);
+    QueueLoadOptions options;
+    options.wire = [] { return resp_wire(kBodyBytes); };
+    options.ports = {store.leader()};
+    options.queues = 1;
+    options.producers = options.consumers = 4;
+    options.batch = 256;
+    options.seconds = 0;
+    double resident[2] = {};
+    options.stock = first;
+    options.keep = true;
+    uint64_t sent = run_queue_load(options).sent;
+    resident[0] = store.resident_mb();
+    options.stock = messages - first;
+    sent += run_queue_load(options).sent;
+    resident[1] = store.resident_mb();
+    const Proof proof("messages that wait", json_number(store.get("/v1/queues/bench-0"), "waiting"),
+                      sent);
+    const double each = (resident[1] - resident[0]) * 1e6 / (messages - first);
+    const double ten_million = resident[1] + (kMany - messages) * each / 1e6;
+    char note[160];
+    std::snprintf(note, sizeof(note),
+                  "%.0f MB with 500,000, %.0f MB with 2,000,000; so %.0f MB with 10,000,000",
+                  resident[0], resident[1], ten_million);
+    report_.add({"queue_waiting", "memory that a waiting message of 1 KB takes of a node", each,
+                 "B", 70, Better::kLower, note},
+                proof);
+    report_.add({"queue_waiting_10m", "a node with ten million of them, by these figures",
+                 ten_million, "MB", 1'000, Better::kLower, ""},
+                proof);
+  }
+
+  Report& report_;
+  const bool quick_;
+  const Arguments& arguments_;
+  const std::string directory_;
+  std::unique_ptr<QuorateStore> store_;
+  uint32_t runs_ = 0;
+  double server_cpu_us_ = 0;  // of the last run, per message
+};
+
+}  // namespace
+
+int run_queue(const Arguments& arguments) {
+  return run_bench(arguments,
+                   "all servers are processes with their own logs on this machine; so is the load",
+                   [&arguments](Report& report, const std::string& directory) {
+                     report.header();
+                     QueueBench(report, arguments, directory).run();
+                   });
+}
+
+}  // namespace quorate::bench

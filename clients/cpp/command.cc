@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "clients/cpp/command.h"
+
+#include "clients/cpp/calls.h"
+
+namespace quorate::wire {
+namespace {
+
+std::string_view name_of(Txn::Compare::What what) {
+  switch (what) {
+    case Txn::Compare::What::kVersion: return "VERSION";
+    case Txn::Compare::What::kCreated: return "CREATED";
+    case Txn::Compare::What::kRevision: return "REVISION";
+    case Txn::Compare::What::kValue: return "VALUE";
+  }
+  return "VERSION";
+}
+
+std::string_view name_of(Txn::Compare::Relation relation) {
+  switch (relation) {
+    case Txn::Compare::Relation::kEqual: return "=";
+    case Txn::Compare::Relation::kNotEqual: return "!=";
+    case Txn::Compare::Relation::kLess: return "<";
+    case Txn::Compare::Relation::kGreater: return ">";
+  }
+  return "=";
+}
+
+}  // namespace
+
+void Command::add_conditions(const ChangeOptions& options) {
+  add_if("NX", options.if_absent);
+  add_if("XX", options.if_present);
+  if (options.if_version != 0) {
+    add("IFVERSION", options.if_version);
+  }
+  if (options.if_revision != 0) {
+    add("IFREVISION", options.if_revision);
+  }
+  add_if("IFVALUE", options.if_value);
+}
+
+void Command::add(const Txn& txn) {
+  for (const Txn::Compare& compare : txn.compares) {
+    add("IF", compare.key);
+    add(name_of(compare.what), name_of(compare.relation));
+    compare.what == Txn::Compare::What::kValue ? add(compare.value) : add_number(compare.number);
+  }
+  add_all("THEN", txn.then);
+  add_all("ELSE", txn.otherwise);
+}
+
+void Command::add_all(std::string_view branch, const std::vector<Txn::Command>& commands) {
+  for (const Txn::Command& each : commands) {
+    add(branch, each.size());
+    for (const std::string& word : each) {
+      add(word);
+    }
+  }
+}
+
+Result<TxnDone> as_txn_done(Reply reply) {
+  if (reply.items.size() != 3) {
+    return not_expected(reply);
+  }
+  return TxnDone{reply.items[0].integer != 0, static_cast<uint64_t>(reply.items[1].integer),
+                 std::move(reply.items[2].items)};
+}
+
+}  // namespace quorate::wire

@@ -1,0 +1,403 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "clients/cpp/core.h"
+
+#include <algorithm>
+#include <boost/asio/post.hpp>
+#include <random>
+
+#include "base/hash.h"
+#include "cli/client/tls.h"
+
+namespace quorate::wire {
+namespace {
+
+namespace asio = boost::asio;
+
+constexpr auto kSweep = std::chrono::milliseconds(10);
+constexpr auto kIdleSweep = std::chrono::seconds(1);
+constexpr auto kSlotsEvery = std::chrono::seconds(5);
+// A core that stays needs the map only for its addresses. Most sessions end before they first ask.
+constexpr auto kNodesFirst = std::chrono::seconds(1);
+constexpr auto kNodesEvery = std::chrono::minutes(1);
+// A suspended node leaves its connections open. So the node of a longer wait than this is probed,
+// and is left if it answers no probe for so long.
+constexpr std::chrono::milliseconds kWaitSilenceMax(7'000);
+constexpr auto kBetweenProbes = std::chrono::seconds(2);
+constexpr auto kPauseMin = std::chrono::milliseconds(10);
+constexpr int kPauseDoublingsMax = 5;
+// A node sends data to every watch each second.
+constexpr auto kStreamSilenceMax = std::chrono::seconds(3);
+
+// 128 random bits, so that no two clients have the same prefix.
+std::string draw_prefix() {
+  std::random_device device;
+  std::string text;
+  for (int i = 0; i < 4; ++i) {
+    text += std::to_string(device()) + "-";
+  }
+  return text;
+}
+
+// A full queue has room again soon; a full quota does not, but returns the same code.
+constexpr int kBusyTriesMax = 6;
+
+// True if a later attempt may have another result.
+bool passes(const Request& request, const Status& error) {
+  if (request.passes != nullptr) {
+    return request.passes(error);
+  }
+  const Code code = error.code();
+  return code == Code::kUnavailable || code == Code::kNotLeader || code == Code::kTimeout ||
+         code == Code::kUnknownOutcome ||
+         (code == Code::kResourceExhausted && request.tries < kBusyTriesMax);
+}
+
+// True for the errors of an address that may lead to another cluster, or to another program.
+bool may_be_stranger(const Status& error) {
+  return error.code() == Code::kUnauthenticated ||
+         error.message().starts_with("ERR unknown command");
+}
+
+// The greeting logs in and chooses the keyspace.
+Link::Settings settings_of(const ClientOptions& options) {
+  Link::Settings settings;
+  settings.silence_max = client::nanos(options.silence_max);
+  const auto greet_with = [&settings](const std::vector<std::string_view>& words) {
+    append_command(words, settings.greeting);
+    ++settings.greetings;
+  };
+  if (!options.token.empty()) {
+    greet_with({"AUTH", options.token});
+  } else if (!options.user.empty()) {
+    greet_with({"AUTH", options.user, options.password});
+  }
+  if (!options.keyspace.empty()) {
+    greet_with({"KV.USE", options.keyspace});
+  }
+  return settings;
+}
+
+}  // namespace
+
+Result<std::unique_ptr<Core>> Core::open(const ClientOptions& options, bool stays) {
+  std::vector<Address> seeds;
+  for (const std::string& node : options.nodes) {
+    const std::optional<Address> address = parse_address(node);
+    if (!address.has_value()) {
+      return Status(Code::kInvalidArgument, "'" + node + "' is not host:port");
+    }
+    seeds.push_back(*address);
+  }
+  if (seeds.empty()) {
+    return Status(Code::kInvalidArgument, "a client needs a node to begin with");
+  }
+  Link::Settings settings = settings_of(options);
+  if (options.tls) {
+    const auto tls = client::make_tls(options);
+    RETURN_IF_ERROR(tls);
+    settings.tls = *tls;
+  }
+  return std::make_unique<Core>(options, Router(std::move(seeds), stays), settings);
+}
+
+Core::Core(const ClientOptions& options, Router router, const Link::Settings& settings)
+    : options_(options),
+      settings_(settings),
+      work_(asio::make_work_guard(loop_)),
+      timer_(loop_),
+      router_(std::move(router)),
+      slots_due_(router_.stays() ? Time::max() : Time()),
+      id_prefix_(draw_prefix()),
+      thread_([this] { loop_.run(); }) {
+  asio::post(loop_, [this] { sweep(); });
+}
+
+Core::~Core() {
+  asio::post(loop_, [this] {
+    for (auto* const links : {&links_, &own_links_}) {
+      for (const auto& link : *links) {
+        if (link != nullptr) {
+          link->close();
+        }
+      }
+    }
+    timer_.cancel();
+    // The callback of an ended call may start another call, so this loops until there are none.
+    for (take_new(); !under_way_.empty(); take_new()) {
+      end(under_way_.front(), Status(Code::kUnavailable, "the client is closed"));
+    }
+    work_.reset();
+    loop_.stop();
+  });
+  thread_.join();
+}
+
+std::string Core::next_id() { return id_prefix_ + std::to_string(++last_id_); }
+
+int Core::slot_of_all(std::string_view prefix) const {
+  return !prefix.empty() ? slot_of(prefix) : options_.keyspace.empty() ? -1 : 0;
+}
+
+std::vector<Address> Core::nodes() {
+  const std::lock_guard lock(mutex_);
+  return router_.nodes();
+}
+
+void Core::submit(RequestRef request) {
+  bool first = false;
+  {
+    const std::lock_guard lock(mutex_);
+    first = new_.empty();
+    new_.push_back(std::move(request));
+  }
+  if (first) {
+    asio::post(loop_, [this] {
+      take_new();
+      is_idle_ ? sweep() : flush();
+    });
+  }
+}
+
+void Core::take_new() {
+  std::vector<RequestRef> taken;
+  {
+    const std::lock_guard lock(mutex_);
+    taken.swap(new_);
+  }
+  for (RequestRef& request : taken) {
+    request->place = under_way_.insert(under_way_.end(), request);
+    send(request);
+  }
+}
+
+size_t Core::node_for(const Request& request) {
+  links_.resize(router_.nodes().size());
+  size_t number = router_.pick(request.slot, request.tries);
+  // A node that has just failed is skipped if there is another.
+  for (size_t i = 0; i < links_.size() && !router_.stays(); ++i) {
+    if (links_[number] == nullptr || links_[number]->rests_until() <= now()) {
+      break;
+    }
+    number = (number + 1) % links_.size();
+  }
+  return number;
+}
+
+std::shared_ptr<Link> Core::link_to(size_t node, const Link::Settings& how) {
+  const auto& [host, port] = router_.nodes()[node];
+  return std::make_shared<Link>(loop_, host, port, how, *this);
+}
+
+void Core::send(const RequestRef& request) {
+  request->node = node_for(*request);
+  const bool is_alone = request->stream != nullptr || request->waits.count() != 0;
+  is_alone ? send_alone(request) : send_shared(request);
+}
+
+void Core::send_shared(const RequestRef& request) {
+  std::shared_ptr<Link>& link = links_[request->node];
+  if (link == nullptr) {
+    link = link_to(request->node, settings_);
+  }
+  link->add(request);
+}
+
+// ---- connections of their own -----------------------------------------------------------------
+
+void Core::send_alone(const RequestRef& request) {
+  end_alone(*request);
+  Link::Settings how = settings_;
+  how.silence_max += std::min(request->waits, kWaitSilenceMax);
+  request->next_probe = now() + kBetweenProbes;
+  if (request->stream != nullptr) {
+    how.silence_max = std::max<std::chrono::nanoseconds>(how.silence_max, kStreamSilenceMax);
+    request->bytes = request->stream->command();
+  }
+  request->link = link_to(request->node, how);
+  own_links_.push_back(request->link);
+  request->link->add(request);
+}
+
+void Core::end_alone(Request& request) {
+  if (request.link != nullptr) {
+    request.link->close();
+    std::erase(own_links_, request.link);
+    request.link.reset();
+  }
+}
+
+void Core::probe(Request& wait) {
+  wait.next_probe = now() + kBetweenProbes;
+  const auto ping = std::make_shared<Request>();
+  append_command({"PING"}, ping->bytes);
+  ping->node = wait.node;
+  ping->deadline = now() + kWaitSilenceMax;
+  // A later attempt may have gone to another node.
+  ping->done = [&tries = ping->tries, link = wait.link](const Parsed& reply) {
+    if (reply.ok() && tries == 0) {
+      link->note_alive();
+    }
+  };
+  ping->place = under_way_.insert(under_way_.end(), ping);
+  send_shared(ping);
+}
+
+void Core::resume(const RequestRef& request) {
+  asio::post(loop_, [request] {
+    if (request->link != nullptr) {
+      request->link->resume();
+    }
+  });
+}
+
+void Core::drop(const RequestRef& request) {
+  asio::post(loop_, [this, request] {
+    if (request->done) {
+      end(request, Status(Code::kUnavailable, "nobody watches any more"));
+    }
+  });
+}
+
+void Core::flush() {
+  for (auto* const links : {&links_, &own_links_}) {
+    for (size_t i = 0; i < links->size(); ++i) {
+      if (const std::shared_ptr<Link> link = (*links)[i]; link != nullptr) {
+        link->flush();
+      }
+    }
+  }
+}
+
+void Core::on_reply(const RequestRef& request, Parsed reply) {
+  if (!request->done) {
+    return;  // its time was over
+  }
+  if (reply.ok() && request->stream != nullptr) {
+    request->tries = 0;
+    request->deadline = Time::max();
+    return request->stream->on_event(std::move(*reply));
+  }
+  // An advertised address may lead to another program from here. Only a certificate proves that it
+  // does not, before a password or token is sent there.
+  if (reply.ok() && slots_due_ == Time::max() && (options_.tls || settings_.greetings == 0)) {
+    slots_due_ = now() + kNodesFirst;
+  }
+  const bool is_stranger = router_.is_spare(request->node) && may_be_stranger(reply.status());
+  if (reply.ok() || !(is_stranger || passes(*request, reply.status()))) {
+    return end(request, std::move(reply));
+  }
+  const bool was_not_done = reply.status().code() != Code::kUnknownOutcome;
+  if (request->again == Again::kIfNotDone && !was_not_done) {
+    return end(request, std::move(reply));
+  }
+  request->doubtful = request->doubtful || !was_not_done;
+  request->reached = request->doubtful;  // of this try it is known that nothing was done
+  router_.leave(request->node);
+  retry(request, reply.status());
+}
+
+void Core::on_lost(Link&, std::vector<RequestRef> requests, const Status& why, bool refused) {
+  for (const RequestRef& request : requests) {
+    router_.leave(request->node);
+    if (!request->done) {
+      continue;
+    }
+    if (refused && !request->reached && !router_.is_spare(request->node)) {
+      end(request, why);
+    } else if (request->reached && request->again == Again::kIfNotDone) {
+      end(request, Status(Code::kUnknownOutcome, why.message()));
+    } else {
+      request->doubtful = request->reached;
+      retry(request, why);
+    }
+  }
+  slots_due_ = router_.stays() ? slots_due_ : Time();
+}
+
+void Core::retry(const RequestRef& request, const Status& why) {
+  const auto pause = kPauseMin * (1 << std::min(request->tries, kPauseDoublingsMax));
+  ++request->tries;
+  request->next_try = now() + pause;
+  const bool unknown = request->writes && request->reached;
+  // A write with too little time would turn a definite refusal into an unknown outcome.
+  const Time latest = request->deadline - (request->writes && !unknown ? pause / 2 : pause.zero());
+  if (request->next_try >= latest) {
+    return end(request,
+               Status(unknown ? Code::kUnknownOutcome : Code::kUnavailable,
+                      why.message() + ", after " + std::to_string(request->tries) + " tries"));
+  }
+  resting_.push_back(request);
+}
+
+void Core::end(const RequestRef& request, Parsed result) {
+  const RequestRef held = request;
+  under_way_.erase(held->place);
+  end_alone(*held);
+  auto done = std::move(held->done);
+  held->done = nullptr;
+  done(std::move(result));
+}
+
+void Core::sweep() {
+  const Time time = now();
+  for (auto next = under_way_.begin(); next != under_way_.end();) {
+    const RequestRef request = *next++;
+    if (request->deadline <= time) {
+      const bool unknown = request->writes && request->reached;
+      // The same code that retry() would have returned, had the last attempt failed a moment
+      // earlier.
+      const Code otherwise = request->tries > 0 ? Code::kUnavailable : Code::kTimeout;
+      end(request,
+          Status(unknown ? Code::kUnknownOutcome : otherwise,
+                 "no answer in time, after " + std::to_string(request->tries + 1) + " tries"));
+    } else if (request->waits > kWaitSilenceMax && request->next_probe <= time) {
+      probe(*request);
+    }
+  }
+  std::vector<RequestRef> rested;
+  rested.swap(resting_);
+  for (const RequestRef& request : rested) {
+    if (request->done && request->next_try <= time) {
+      send(request);
+    } else if (request->done) {
+      resting_.push_back(request);
+    }
+  }
+  for (auto* const links : {&links_, &own_links_}) {
+    for (size_t i = 0; i < links->size(); ++i) {
+      if (const std::shared_ptr<Link> link = (*links)[i]; link != nullptr) {
+        link->check(time);
+      }
+    }
+  }
+  if (!asking_for_slots_ && time >= slots_due_) {
+    ask_for_slots();
+  }
+  flush();
+  is_idle_ = under_way_.empty();
+  timer_.expires_after(is_idle_ ? kIdleSweep : kSweep);
+  timer_.async_wait([this](const boost::system::error_code& error) {
+    if (!error) {
+      sweep();
+    }
+  });
+}
+
+void Core::ask_for_slots() {
+  asking_for_slots_ = true;
+  slots_due_ = now() + (router_.stays() ? kNodesEvery : kSlotsEvery);
+  auto request = std::make_shared<Request>();
+  append_command({"CLUSTER", "SLOTS"}, request->bytes);
+  request->deadline = now() + kSlotsEvery;
+  request->done = [this](const Parsed& reply) {
+    asking_for_slots_ = false;
+    if (reply.ok()) {
+      const std::lock_guard lock(mutex_);
+      router_.learn(*reply);
+    }
+  };
+  request->place = under_way_.insert(under_way_.end(), request);
+  send(request);
+}
+
+}  // namespace quorate::wire

@@ -1,0 +1,288 @@
+// SPDX-License-Identifier: Apache-2.0
+// The calls that are KV commands (docs/guide/redis.md): with versions and conditions, of many keys,
+// in pages, by indexes.
+#include "clients/cpp/calls.h"
+#include "clients/cpp/command.h"
+
+namespace quorate {
+namespace {
+
+using wire::as_number;
+using wire::Command;
+using wire::not_expected;
+using wire::read_at;
+using wire::read_of;
+using wire::refused;
+using wire::Words;
+using wire::write_of;
+
+// ---- answers ------------------------------------------------------------------------------------
+
+// A map is an array of names and values.
+const Reply* reply_field(const Reply& map, std::string_view name) {
+  for (size_t at = 0; at + 1 < map.items.size(); at += 2) {
+    if (map.items[at].text == name) {
+      return &map.items[at + 1];
+    }
+  }
+  return nullptr;
+}
+
+uint64_t number_of(const Reply& map, std::string_view name) {
+  const Reply* const field = reply_field(map, name);
+  return field == nullptr ? 0 : static_cast<uint64_t>(field->integer);
+}
+
+std::string text_of(const Reply& map, std::string_view name) {
+  const Reply* const field = reply_field(map, name);
+  return field == nullptr ? std::string() : field->text;
+}
+
+bool is_map(const Reply& reply) {
+  return reply.kind == Reply::Kind::kArray && !reply.items.empty() && reply.items.size() % 2 == 0;
+}
+
+template <class T>
+Result<T> expected(bool is_expected, T value, const Reply& reply) {
+  return is_expected ? Result<T>(std::move(value)) : Result<T>(not_expected(reply));
+}
+
+Duration staleness_of(const Reply& millis) {
+  return millis.integer < 0 ? Duration::nanos(INT64_MAX) : Duration::millis(millis.integer);
+}
+
+Entry entry_of(const Reply& map) {
+  Entry entry;
+  entry.value = text_of(map, "value");
+  if (reply_field(map, "type") != nullptr) {
+    entry.type = text_of(map, "type");
+    entry.count = number_of(map, "count");
+  }
+  entry.version = number_of(map, "version");
+  entry.revision = number_of(map, "revision");
+  const Reply* const expires = reply_field(map, "expires");
+  if (expires != nullptr && expires->integer >= 0) {
+    entry.expires = Stamp::from_millis(expires->integer);
+  }
+  const Reply* const staleness = reply_field(map, "staleness_ms");
+  entry.staleness = staleness == nullptr ? Duration() : staleness_of(*staleness);
+  return entry;
+}
+
+Result<Written> as_written(Reply reply) {
+  if (!is_map(reply)) {
+    return not_expected(reply);
+  }
+  return Written{number_of(reply, "version"), number_of(reply, "revision")};
+}
+
+Result<Entry> as_entry(Reply reply) {
+  if (reply.kind == Reply::Kind::kNull) {
+    return Status(Reason::kNoSuchKey);
+  }
+  return expected(is_map(reply), entry_of(reply), reply);
+}
+
+Result<bool> as_removed(Reply reply) {
+  return expected(is_map(reply), number_of(reply, "count") > 0, reply);
+}
+
+// PTTL: -2 for no key, -1 for no end.
+Result<std::optional<Duration>> as_ttl(Reply reply) {
+  if (reply.kind != Reply::Kind::kInteger) {
+    return not_expected(reply);
+  }
+  if (reply.integer == -2) {
+    return Status(Reason::kNoSuchKey);
+  }
+  return reply.integer < 0 ? std::optional<Duration>() : Duration::millis(reply.integer);
+}
+
+Result<Rated> as_rated(Reply reply) {
+  if (!is_map(reply)) {
+    return not_expected(reply);
+  }
+  const auto retry_after = static_cast<int64_t>(number_of(reply, "retry_after_ms"));
+  return Rated{number_of(reply, "allowed") != 0, number_of(reply, "tokens_left"),
+               Duration::millis(retry_after)};
+}
+
+Result<std::vector<std::optional<Entry>>> as_entries(Reply reply) {
+  std::vector<std::optional<Entry>> entries;
+  for (const Reply& item : reply.items) {
+    if (item.kind == Reply::Kind::kError) {
+      return wire::status_of_error(item.text);
+    }
+    entries.push_back(is_map(item) ? std::optional<Entry>(entry_of(item)) : std::nullopt);
+  }
+  return entries;
+}
+
+Result<Page> as_page(Reply reply) {
+  if (reply.items.size() < 3) {
+    return not_expected(reply);
+  }
+  Page page;
+  page.resume = std::move(reply.items[0].text);
+  for (const Reply& item : reply.items[1].items) {
+    page.items.push_back({text_of(item, "key"), entry_of(item)});
+    page.items.back().entry.staleness = staleness_of(reply.items[2]);
+  }
+  return page;
+}
+
+Result<std::vector<IndexInfo>> as_indexes(Reply reply) {
+  std::vector<IndexInfo> indexes;
+  for (const Reply& item : reply.items) {
+    indexes.push_back({text_of(item, "index"), text_of(item, "field"),
+                       number_of(item, "unique") != 0, text_of(item, "state"),
+                       number_of(item, "entries")});
+  }
+  return indexes;
+}
+
+// ---- questions ----------------------------------------------------------------------------------
+
+// Returns any key of the transaction, to find its node: all keys are in one group.
+std::string_view key_of(const Txn& txn) {
+  if (!txn.compares.empty()) {
+    return txn.compares.front().key;
+  }
+  for (const auto* branch : {&txn.then, &txn.otherwise}) {
+    if (!branch->empty() && branch->front().size() > 1) {
+      return branch->front()[1];
+    }
+  }
+  return {};
+}
+
+}  // namespace
+
+// ---- one key -----------------------------------------------------------------------------------
+
+Pending<bool> Client::persist(std::string_view key) {
+  return write_of(*core_, {"PERSIST", key}, {key, nullptr}, as_number<bool>);
+}
+
+Pending<std::optional<Duration>> Client::ttl(std::string_view key) {
+  return read_of(*core_, {"PTTL", key}, key, {}, as_ttl);
+}
+
+Pending<Written> Client::put(std::string_view key, std::string_view value,
+                             const ChangeOptions& options) {
+  Command command = {"KV.PUT", key, value};
+  command.add_ttl(options.ttl);
+  command.add_if("KEEPTTL", options.keep_ttl);
+  command.add_conditions(options);
+  return write_of(*core_, command.words(), {key, options.fence}, as_written);
+}
+
+Pending<Entry> Client::entry(std::string_view key, const GetOptions& options) {
+  return read_of(*core_, {"KV.GET", key}, key, options, as_entry);
+}
+
+Pending<bool> Client::remove_if(std::string_view key, const ChangeOptions& conditions) {
+  Command command = {"KV.DEL", key};
+  command.add_conditions(conditions);
+  return write_of(*core_, command.words(), {key, conditions.fence}, as_removed);
+}
+
+Pending<TxnDone> Client::txn(const Txn& txn, const Fence* fence) {
+  Command command = {"KV.TXN"};
+  command.add(txn);
+  return write_of(*core_, command.words(), {key_of(txn), fence}, wire::as_txn_done);
+}
+
+Pending<Rated> Client::rate_limit(std::string_view name, const RateLimit& limit) {
+  Command command = {"KV.LIMIT", name};
+  command.add_number(limit.burst);
+  command.add_number(limit.tokens);
+  command.add_number(static_cast<uint64_t>(limit.period.millis()));
+  command.add("COST", limit.cost);
+  return write_of(*core_, command.words(), {name, nullptr}, as_rated);
+}
+
+// ---- many keys ---------------------------------------------------------------------------------
+
+Pending<uint64_t> Client::put_many(const Pairs& pairs, const ManyOptions& options) {
+  if (pairs.empty()) {
+    return refused<uint64_t>("a batch has at least one key");
+  }
+  Command command = {"KV.MPUT"};
+  command.add_number(pairs.size());
+  for (const auto& [key, value] : pairs) {
+    command.add(key, value);
+  }
+  command.add_ttl(options.ttl);
+  command.add_if("NX", options.if_absent);
+  return write_of(*core_, command.words(), {pairs.front().first, options.fence},
+                  as_number<uint64_t>);
+}
+
+Pending<std::vector<std::optional<Entry>>> Client::get_many(const Keys& keys,
+                                                            const GetOptions& options) {
+  if (keys.empty()) {
+    return refused<std::vector<std::optional<Entry>>>("a batch has at least one key");
+  }
+  Words words = {"KV.MGET"};
+  words.insert(words.end(), keys.begin(), keys.end());
+  return read_of(*core_, words, keys.front(), options, as_entries);
+}
+
+Pending<uint64_t> Client::remove_many(const Keys& keys, const Fence* fence) {
+  if (keys.empty()) {
+    return refused<uint64_t>("a batch has at least one key");
+  }
+  Words words = {"KV.MDEL"};
+  words.insert(words.end(), keys.begin(), keys.end());
+  return write_of(*core_, words, {keys.front(), fence}, as_number<uint64_t>);
+}
+
+Pending<uint64_t> Client::touch_many(const Keys& keys, Duration ttl) {
+  if (keys.empty()) {
+    return refused<uint64_t>("a batch has at least one key");
+  }
+  const std::string millis = std::to_string(ttl.millis());
+  Words words = {"KV.MTOUCH", millis};
+  words.insert(words.end(), keys.begin(), keys.end());
+  return write_of(*core_, words, {keys.front(), nullptr}, as_number<uint64_t>);
+}
+
+Pending<Page> Client::scan(const ScanOptions& options, const GetOptions& how) {
+  Command command = {"KV.SCAN"};
+  command.add_if("PREFIX", options.prefix);
+  command.add_if("FROM", options.from);
+  command.add_if("BELOW", options.below);
+  command.add_page(options);
+  return read_at(*core_, command.words(), core_->slot_of_all(options.prefix), how, as_page);
+}
+
+// ---- indexes -----------------------------------------------------------------------------------
+
+Pending<bool> Client::create_index(std::string_view index, std::string_view field, bool unique) {
+  Command command = {"KV.CREATEINDEX", index, field};
+  command.add_if("UNIQUE", unique);
+  return write_of(*core_, command.words(), {{}, nullptr}, as_number<bool>);
+}
+
+Pending<bool> Client::drop_index(std::string_view index) {
+  return write_of(*core_, {"KV.DROPINDEX", index}, {{}, nullptr}, as_number<bool>);
+}
+
+Pending<std::vector<IndexInfo>> Client::indexes() {
+  return read_at(*core_, {"KV.INDEXES"}, core_->slot_of_all({}), {}, as_indexes);
+}
+
+Pending<Page> Client::find(std::string_view index, const FindOptions& options,
+                           const GetOptions& how) {
+  Command command = {"KV.FIND", index};
+  command.add_if("EQUALS", options.equals);
+  command.add_if("FROM", options.from);
+  command.add_if("ABOVE", options.above);
+  command.add_if("TO", options.to);
+  command.add_if("BELOW", options.below);
+  command.add_page(options);
+  return read_at(*core_, command.words(), core_->slot_of_all({}), how, as_page);
+}
+
+}  // namespace quorate

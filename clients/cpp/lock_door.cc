@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "clients/cpp/lock_door.h"
+
+#include <algorithm>
+#include <thread>
+
+#include "cli/client/http_client.h"
+#include "state/sessions.h"
+
+namespace quorate::locks {
+
+std::string new_key() { return client::new_idempotency_key(); }
+
+bool is_forgotten(const Status& status) { return status.reason() == Reason::kForgotten; }
+
+// The session had `item.held` of a lock before the claim, so whatever is more comes from it.
+Result<Door::Fate> Door::fate_of(const Claim& claim, Asker asker) {
+  std::map<std::string, Owner::Hold> held;
+  for (bool more = true; more;) {
+    Result<Owner> page = look(held.empty() ? "" : held.rbegin()->first, asker);
+    if (page.status().code() == Code::kNotFound) {
+      return Fate();
+    }
+    RETURN_IF_ERROR(page);
+    if (page->ticket != 0) {
+      return Fate{.ticket = page->ticket};
+    }
+    more = !page->held.empty();
+    held.merge(page->held);
+  }
+  Fate fate;
+  for (const Item& item : claim.items) {
+    const Owner::Hold& hold = held[item.name];
+    if (claim.is_upgrade ? !hold.is_exclusive : hold.count <= item.held) {
+      return Fate();
+    }
+    fate.token = std::max(fate.token, hold.token);
+  }
+  return fate;
+}
+
+Status Door::give_back(const Return& what) {
+  const Status status = send_back(what);
+  if (!is_forgotten(status)) {
+    return status;
+  }
+  uint64_t left = 0;
+  std::string after;
+  for (bool more = true; more;) {
+    const Result<Owner> page = look(after, Asker::kSettler);
+    RETURN_IF_ERROR(page);
+    const auto found = page->held.find(what.name);
+    left = found == page->held.end() ? left : found->second.count;
+    more = !page->held.empty();
+    after = more ? page->held.rbegin()->first : "";
+  }
+  return left <= what.kept ? Status::success()
+                           : give_back({.name = what.name, .count = what.count, .kept = what.kept});
+}
+
+Result<uint64_t> Door::resume(Claim& claim, client::LeaseClock::time_point end,
+                              const IsOver& is_over) {
+  constexpr std::chrono::milliseconds kPause(50);
+  for (;;) {
+    const Duration left = Duration::nanos((end - client::LeaseClock::now()).count());
+    const Result<Fate> fate = fate_of(claim, Asker::kSession);
+    if (fate.ok() && fate->token != 0) {
+      return fate->token;
+    }
+    if (fate.ok() && left > Duration()) {
+      claim.begin(left, fate->ticket);
+      return 0;
+    }
+    if (fate.ok() && fate->ticket == 0) {
+      return Status(Code::kTimeout, "the lock did not become free in time");
+    }
+    if (is_over() || (!fate.ok() && left <= Duration())) {
+      return Status(Code::kUnknownOutcome, "nobody answered in time");
+    }
+    std::this_thread::sleep_for(kPause);
+  }
+}
+
+}  // namespace quorate::locks

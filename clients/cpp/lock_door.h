@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: Apache-2.0
+// Door: the lock verbs of one owner, wherever the cluster is: in this process, or in others.
+// lock_session.cc uses it for both cases.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/status.h"
+#include "base/time.h"
+#include "cli/client/lease_clock.h"
+#include "quorate/locks.h"
+
+namespace quorate::locks {
+
+struct Item {
+  using Mode = LockMode;
+
+  std::string name;
+  Mode mode = Mode::kExclusive;
+  uint64_t permits = 0;  // of a semaphore
+  uint64_t limit = 0;
+  uint64_t held = 0;  // levels or permits that the session had before
+};
+
+// A new unique key for a claim or a return.
+[[nodiscard]] std::string new_key();
+// True if the cluster may have done the command and has forgotten its key.
+[[nodiscard]] bool is_forgotten(const Status& status);
+
+// The key under which a command counts once.
+struct Once {
+  std::string key = new_key();
+  client::LeaseClock::time_point sent = {};  // first with this key; zero: this is the first time
+};
+
+// An acquire or an upgrade in a form that can be repeated: with one key it counts once.
+struct Claim {
+  std::vector<Item> items;
+  Duration wait = {};
+  bool is_upgrade = false;  // of the one item
+  Once once = {.key = {}};  // of the newest try
+  uint64_t ticket = 0;      // of the wait that it continues; 0: of none
+
+  void begin(Duration the_wait, uint64_t the_ticket = 0) {
+    wait = the_wait;
+    ticket = the_ticket;
+    once = {.sent = client::LeaseClock::now()};
+  }
+};
+
+// A release that counts once, however often it is sent.
+struct Return {
+  std::string name;
+  uint64_t count = 1;
+  uint64_t kept =
+      0;  // how often the owner has the lock afterwards, if that is known; else UINT64_MAX
+  Once once = {.sent = client::LeaseClock::now()};
+};
+
+// The locks that an owner holds at the moment, and its wait.
+struct Owner {
+  struct Hold {
+    uint64_t token = 0;
+    uint64_t count = 0;
+    bool is_exclusive = false;
+  };
+  std::map<std::string, Hold> held = {};  // a page of them, in the order of names
+  uint64_t ticket = 0;                    // of its wait; 0: it does not wait
+};
+
+// The keeper thread calls renew(), and look() as kKeeper, while another call may be in progress on
+// the session's thread. give_back() and settle(), which looks as kSettler, may also be called by
+// both threads, but one at a time.
+enum class Asker : uint8_t { kSession, kKeeper, kSettler };
+
+class Door {
+ public:
+  virtual ~Door() = default;
+  // The lease of an owner who already uses this name; kNotFound if there is none.
+  [[nodiscard]] virtual Result<Duration> lease() = 0;
+  // Returns false if the owner already existed; its lease is changed to this one.
+  [[nodiscard]] virtual Result<bool> open(Duration lease) = 0;
+  // Returns how many of the owner's locks were taken from it by a break so far.
+  [[nodiscard]] virtual Result<uint64_t> renew() = 0;
+  // The page of locks begins after the name `after`; it is empty after the last one.
+  [[nodiscard]] virtual Result<Owner> look(const std::string& after, Asker asker) = 0;
+  virtual void close() = 0;
+  // Returns the token. kTimeout if the lock does not become free in time, kPreconditionFailed if
+  // `wait` was zero. kUnavailable or kUnknownOutcome if no node answered for long, or once
+  // `is_over`, which is called now and then, returns true: then only settle() finds out the
+  // outcome.
+  using IsOver = std::function<bool()>;
+  [[nodiscard]] virtual Result<uint64_t> acquire(Claim& claim, const IsOver& is_over) = 0;
+  // Ends the wait of a claim. Returns the token if the lock was granted before, otherwise 0.
+  [[nodiscard]] virtual Result<uint64_t> settle(const Claim& claim) = 0;
+  [[nodiscard]] virtual Result<uint64_t> downgrade(const std::string& name) = 0;
+  // May be repeated for as long as the lease lives: if the cluster has forgotten the key, the owner
+  // shows whether it was done.
+  [[nodiscard]] Status give_back(const Return& what);
+
+  // These are the same as in LockSession.
+  [[nodiscard]] virtual Result<LockInfo> info(const std::string& name) = 0;
+  [[nodiscard]] virtual Result<std::vector<LockState>> list(const std::string& prefix,
+                                                            const std::string& after) = 0;
+  [[nodiscard]] virtual Result<uint64_t> break_lock(const std::string& name,
+                                                    const std::string& owner) = 0;
+
+ protected:
+  [[nodiscard]] virtual Status send_back(const Return& what) = 0;
+  // The cluster forgets the key of a claim after a while, but the owner shows what became of it.
+  struct Fate {
+    uint64_t token = 0;   // 0: it was not granted
+    uint64_t ticket = 0;  // of its wait; 0: it does not wait
+  };
+  [[nodiscard]] Result<Fate> fate_of(const Claim& claim, Asker asker);
+  // Returns the token if such a claim was granted. Otherwise returns 0, and the claim has a new
+  // key, the time that is left, and the ticket of its wait: if it is sent again, it continues that
+  // wait, gets the token if the wait was granted since, or begins a new one.
+  // kTimeout after `end`; kUnknownOutcome if no node answers until then.
+  [[nodiscard]] Result<uint64_t> resume(Claim& claim, client::LeaseClock::time_point end,
+                                        const IsOver& is_over);
+};
+
+}  // namespace quorate::locks

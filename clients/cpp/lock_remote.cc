@@ -1,0 +1,182 @@
+// SPDX-License-Identifier: Apache-2.0
+// The lock interface to a cluster in other processes. Each verb is one LOCK.CALL
+// (service/lock/api/resp.cc), which a core of the session's own sends and repeats.
+#include <unistd.h>
+
+#include <algorithm>
+#include <future>
+#include <thread>
+
+#include "clients/cpp/calls.h"
+#include "clients/cpp/lock_state.h"
+#include "clients/cpp/lock_verbs.h"
+#include "clients/cpp/verbs.h"
+
+namespace quorate {
+namespace {
+
+namespace lock = service::lock;
+using Clock = client::LeaseClock;
+using client::left_until;
+using client::nanos;
+
+// The pause before a new wait, after a node ended one together with its connection.
+constexpr std::chrono::milliseconds kPause(50);
+// How often a waiting call checks whether it may continue.
+constexpr std::chrono::milliseconds kBetweenChecks(100);
+
+std::string new_owner() {
+  char host[129] = {};
+  (void)gethostname(host, sizeof host - 1);
+  return std::string(host) + ":" + std::to_string(getpid()) + ":" + locks::new_key().substr(0, 8);
+}
+
+bool passes_for_call(const Status& error) {
+  return row_of(error.code()).retry != Retry::kNo && !locks::is_forgotten(error);
+}
+
+// A timeout or a deadlock is the result of a claim, and no error of the environment.
+bool passes_for_claim(const Status& error) {
+  return passes_for_call(error) && error.code() != Code::kTimeout &&
+         error.code() != Code::kDeadlock;
+}
+
+class RemoteDoor final : public locks::VerbDoor<RemoteDoor> {
+ public:
+  RemoteDoor(std::unique_ptr<wire::Core> core, const LockSessionOptions& session)
+      : VerbDoor(session),
+        domain_word_(std::to_string(session.domain)),
+        lease_(session.lease),
+        core_(std::move(core)) {}
+
+  // If an answer is lost, the request is repeated under its key, so that it counts once and its
+  // wait continues. If a node ended the wait with the connection, a new wait begins with the
+  // remaining time. A wait may last longer than the cluster remembers its key.
+  Result<uint64_t> acquire(locks::Claim& claim, const IsOver& is_over) override {
+    const Clock::time_point end = Clock::now() + nanos(claim.wait);
+    for (;;) {
+      const wire::RequestRef request =
+          with_verb(claim, [&](const auto& verb) { return request_of(verb, claim.once.key); });
+      request->waits = std::chrono::ceil<std::chrono::milliseconds>(nanos(claim.wait));
+      request->deadline += request->waits;
+      request->passes = passes_for_claim;
+      const Response response = exchange(request, is_over);
+      const auto said = client::received<lock::Acquired>(response.body);
+      if (said.ok()) {
+        // Missing fields read as zero, which must not pass for a grant.
+        return said->token.none() ? Result<uint64_t>(wire::not_expected({})) : said->token.value();
+      }
+      if (locks::is_forgotten(said.status())) {
+        const Result<uint64_t> token = resume(claim, end, is_over);
+        if (!token.ok() || *token != 0) {
+          return token;
+        }
+      } else if (response.was_cut && client::is_wait_given_up(said.status()) &&
+                 left_until(end) > Duration()) {
+        std::this_thread::sleep_for(kPause);
+        claim.begin(left_until(end));
+      } else {
+        return said.status();
+      }
+    }
+  }
+
+ private:
+  friend VerbDoor;
+
+  struct Response {
+    Result<std::shared_ptr<client::Body>> body;
+    bool was_cut = false;  // an earlier attempt reached a node, and got no result
+  };
+
+  template <class T, class V, class Take>
+  Result<T> call(const V& verb, locks::Asker asker, const locks::Once& once, Take take) {
+    const bool is_query = V::kVerb.http.starts_with("GET");
+    const wire::RequestRef request = request_of(verb, is_query ? "" : once.key);
+    request->begun = once.sent;
+    if (asker != locks::Asker::kSession) {  // an attempt that hangs must not cost the lease
+      request->deadline = std::min(request->deadline, wire::after(lease_ / 3));
+      request->silence_max = nanos(lease_ / 6);
+    }
+    const auto answer = client::received<client::AnswerOf<V>>(exchange(request, {}).body);
+    RETURN_IF_ERROR(answer);
+    return take(*answer);
+  }
+
+  // A route without fields in its path has all of them in the body, except for the domain.
+  template <class V>
+  wire::RequestRef request_of(const V& verb, std::string_view key) {
+    static constexpr service::Verb kBareRoute = {.name = {}, .text = {}, .http = "POST /"};
+    const std::string body = client::call_of(kBareRoute, client::Fields(verb), {}).body;
+    const auto request = std::make_shared<wire::Request>();
+    request->deadline = wire::after(core_->timeout());
+    request->passes = passes_for_call;
+    const std::lock_guard guard(mutex_);
+    wire::set_command({"LOCK.CALL", cluster_, V::kVerb.name, domain_word_, body}, nullptr, key,
+                      *request);
+    return request;
+  }
+
+  Response exchange(const wire::RequestRef& request, const IsOver& is_over) {
+    std::promise<Response> promise;
+    std::future<Response> response = promise.get_future();
+    request->done = [this, &tried = *request,
+                     promise = std::move(promise)](wire::Parsed reply) mutable {
+      promise.set_value({read(std::move(reply), tried), tried.doubtful});
+    };
+    core_->submit(request);
+    while (is_over && response.wait_for(kBetweenChecks) != std::future_status::ready) {
+      if (is_over()) {
+        core_->drop(request);
+        break;
+      }
+    }
+    return response.get();
+  }
+
+  // The reply has the identity of the cluster, and the fields of the answer.
+  Result<std::shared_ptr<client::Body>> read(wire::Parsed reply, const wire::Request& tried) {
+    if (!reply.ok()) {
+      const Code code = reply.status().code();
+      const std::string word = std::string(row_of(code).resp) + " ";
+      const std::string& text = reply.status().message();
+      // To the caller of a claim, kTimeout would say that the lock is taken.
+      return Status(code == Code::kTimeout && !tried.reached ? Code::kUnavailable : code,
+                    text.substr(text.starts_with(word) ? word.size() : 0), reply.status().reason());
+    }
+    if (reply->items.size() != 2) {
+      return wire::not_expected(*reply);
+    }
+    if (const std::lock_guard guard(mutex_); cluster_ == kAnyCluster) {
+      cluster_ = reply->items[0].text;
+    }
+    return wire::body_of({}, std::move(reply->items[1]));
+  }
+
+  static constexpr std::string_view kAnyCluster = "any";
+
+  const std::string domain_word_;
+  const Duration lease_;
+  std::mutex mutex_;
+  // The cluster that responded first; guarded by mutex_. Nodes of any other one refuse the session.
+  std::string cluster_{kAnyCluster};
+  const std::unique_ptr<wire::Core> core_;  // its thread uses the members above
+};
+
+}  // namespace
+
+Result<std::unique_ptr<LockSession>> LockSession::connect(const ClientOptions& cluster,
+                                                          LockSessionOptions options) {
+  ClientOptions own = cluster;
+  own.keyspace.clear();
+  Result<std::unique_ptr<wire::Core>> core = wire::Core::open(own, true);
+  RETURN_IF_ERROR(core);
+  const bool is_named = !options.owner.empty();
+  if (!is_named) {
+    options.owner = new_owner();
+  }
+  auto door = std::make_unique<RemoteDoor>(std::move(*core), options);
+  return State::open(std::make_unique<State>(std::move(door), std::move(options), is_named));
+}
+
+}  // namespace quorate

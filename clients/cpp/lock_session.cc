@@ -1,0 +1,317 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <algorithm>
+#include <utility>
+
+#include "clients/cpp/lock_state.h"
+
+namespace quorate {
+namespace {
+
+using Clock = client::LeaseClock;
+using client::nanos;
+
+// The longest pause between two checks of a party at a barrier, or of a session with locks to
+// release.
+constexpr std::chrono::milliseconds kPauseMost(50);
+// After a failure the next attempt follows within this time, however long the lease is.
+constexpr std::chrono::nanoseconds kRetryMost = std::chrono::seconds(1);
+
+}  // namespace
+
+// ---- its life -----------------------------------------------------------------------------------
+
+Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<State> state) {
+  RETURN_IF_ERROR(state->begin());
+  state->keeper = std::thread([at = state.get()] { at->keep(); });
+  return std::unique_ptr<LockSession>(new LockSession(std::move(state)));
+}
+
+// If the name is in use, its lease is looked up first, because opening the owner again would change
+// the lease.
+Status LockSession::State::begin() {
+  const Status taken(Code::kAlreadyExists, "somebody goes by the name '" + options.owner +
+                                               "', or did until his lease is over; see join");
+  Duration lease = options.lease;
+  if (is_named) {
+    const Result<Duration> theirs = door->lease();
+    if (theirs.ok() && !options.join) {
+      return taken;
+    }
+    if (!theirs.ok() && theirs.status().code() != Code::kNotFound) {
+      return theirs.status();
+    }
+    lease = theirs.ok() ? std::max(lease, *theirs) : lease;
+  }
+  const Clock::time_point sent = Clock::now();
+  const Result<bool> opened = door->open(lease);
+  RETURN_IF_ERROR(opened);
+  good_until = sent + nanos(options.lease);
+  is_joined = is_named && !*opened;
+  return is_joined && !options.join ? taken : Status::success();
+}
+
+void LockSession::State::stop() {
+  {
+    const std::lock_guard guard(mutex);
+    ends = true;
+  }
+  wake.notify_all();
+  if (keeper.joinable()) {
+    keeper.join();
+  }
+}
+
+// Renews three times per lease, and sooner after a failure. After a successful renewal, the lease
+// is valid for its length from the moment before the request was sent. Once it has expired it stays
+// expired: a later answer may refer to an owner that this session's own acquire has created again.
+void LockSession::State::keep() {
+  std::unique_lock guard(mutex);
+  auto pause = nanos(options.lease) / 3;
+  while (wake.wait_for(guard, pause, [this] { return ends || owes; }), !ends) {
+    owes = false;
+    guard.unlock();
+    const Clock::time_point sent = Clock::now();
+    const Result<uint64_t> renewed = door->renew();
+    const bool is_over = renewed.status().code() == Code::kLeaseLost || is_lost();
+    if (renewed.ok() && !is_over) {
+      good_until = sent + nanos(options.lease);
+    }
+    // An upgrade with an unknown outcome looks like a break, so such outcomes are resolved first.
+    const bool is_settled = renewed.ok() && !is_over && debts.try_to_pay();
+    pause = is_settled ? nanos(options.lease) / 3 : std::min(nanos(options.lease) / 20, kRetryMost);
+    lost = lost || is_over;
+    if ((is_over || (is_settled && look_for_broken(*renewed))) && options.on_lost) {
+      options.on_lost();
+    }
+    if (is_over) {
+      return;
+    }
+    guard.lock();
+  }
+}
+
+Result<LockSession::State::Tokens> LockSession::State::tokens(locks::Asker asker) {
+  Tokens tokens;
+  for (bool more = true; more;) {
+    const Result<locks::Owner> page =
+        door->look(tokens.empty() ? "" : tokens.rbegin()->first, asker);
+    RETURN_IF_ERROR(page);
+    more = !page->held.empty();
+    for (const auto& [name, hold] : page->held) {
+      tokens[name] = hold.token;
+    }
+  }
+  return tokens;
+}
+
+// If no node answers, the next renewal reports the break again.
+bool LockSession::State::look_for_broken(uint64_t broken) {
+  if (broken == broken_seen) {
+    return false;
+  }
+  const std::set<Grants::Grant> asked = grants.all();
+  const Result<Tokens> held = tokens(locks::Asker::kKeeper);
+  if (!held.ok()) {
+    return false;
+  }
+  broken_seen = broken;
+  return grants.mark_broken(asked, *held);
+}
+
+bool LockSession::State::pay() {
+  if (debts.pay()) {
+    return true;
+  }
+  {
+    const std::lock_guard guard(mutex);
+    owes = true;
+  }
+  wake.notify_all();
+  return false;
+}
+
+// Locks of an earlier hold that are not released yet could conflict with this claim.
+Result<uint64_t> LockSession::State::take(locks::Claim claim) {
+  const Clock::time_point end = Clock::now() + nanos(claim.wait);
+  bool is_settled = pay();
+  while (!is_settled && !is_lost() && Clock::now() < end) {
+    std::this_thread::sleep_for(kPauseMost);
+    is_settled = pay();
+    claim.wait = Duration::nanos(std::max<int64_t>((end - Clock::now()).count(), 0));
+  }
+  for (locks::Item& item : claim.items) {
+    item.held = grants.count_of(item.name);
+  }
+  claim.begin(claim.wait);
+  const Result<uint64_t> token =
+      is_settled ? door->acquire(claim, [this] { return is_lost(); })
+                 : Result<uint64_t>(Status(Code::kUnavailable, "nobody answers"));
+  const Code code = token.status().code();
+  if (code != Code::kUnavailable && code != Code::kUnknownOutcome) {
+    return token;
+  }
+  if (is_lost()) {
+    return Status(Code::kLeaseLost, "the lease was over before anybody answered");
+  }
+  if (is_settled) {
+    debts.add(std::move(claim));
+    (void)pay();
+  }
+  return token;
+}
+
+LockSession::LockSession(std::unique_ptr<State> state) : state_(std::move(state)) {}
+
+LockSession::~LockSession() {
+  state_->stop();
+  if (!state_->is_joined) {
+    state_->door->close();
+  } else {
+    (void)state_->debts.pay();
+  }
+}
+
+const std::string& LockSession::owner() const { return state_->options.owner; }
+uint32_t LockSession::domain() const { return state_->options.domain; }
+bool LockSession::lost() const { return state_->is_lost(); }
+
+// ---- locks --------------------------------------------------------------------------------------
+
+Result<Held> LockSession::acquire(std::string name, LockOptions options) {
+  return acquire_many({std::move(name)}, options);
+}
+
+Result<Held> LockSession::acquire_many(std::vector<std::string> names, LockOptions options) {
+  Names all;
+  (options.shared ? all.shared : all.exclusive) = std::move(names);
+  return acquire_many(all, options.wait);
+}
+
+Result<Held> LockSession::acquire_many(const Names& names, Duration wait) {
+  std::vector<std::string> all = names.exclusive;
+  all.insert(all.end(), names.shared.begin(), names.shared.end());
+  std::vector<locks::Item> items;
+  for (const std::string& name : all) {
+    const bool is_shared = items.size() >= names.exclusive.size();
+    items.push_back({.name = name, .mode = is_shared ? LockMode::kShared : LockMode::kExclusive});
+  }
+  const Result<uint64_t> token = state_->take({.items = std::move(items), .wait = wait});
+  RETURN_IF_ERROR(token);
+  return hold(all, 1, *token);
+}
+
+Result<Held> LockSession::acquire_permits(std::string name, Permits permits, LockOptions options) {
+  const locks::Item item = {.name = name,
+                            .mode = locks::Item::Mode::kPermits,
+                            .permits = permits.count,
+                            .limit = permits.limit};
+  const Result<uint64_t> token = state_->take({.items = {item}, .wait = options.wait});
+  RETURN_IF_ERROR(token);
+  return hold({std::move(name)}, permits.count, *token);
+}
+
+Result<uint64_t> LockSession::upgrade(const std::string& name, Duration wait) {
+  state_->grants.begin_upgrade(name);
+  const Result<uint64_t> token =
+      state_->take({.items = {{.name = name}}, .wait = wait, .is_upgrade = true});
+  if (token.ok()) {
+    state_->grants.set_token(name, *token);
+  }
+  state_->grants.end_upgrade();
+  return token;
+}
+
+Result<uint64_t> LockSession::downgrade(const std::string& name) {
+  return state_->door->downgrade(name);
+}
+
+// For several locks, the cluster returns the largest token. A lock that was held before still has a
+// smaller one, and writes must use that: a larger one would exclude the outer holder. If no node
+// answers, the largest token has to be used.
+Held LockSession::hold(const std::vector<std::string>& names, uint64_t count, uint64_t token) {
+  Held held;
+  held.session_ = this;
+  const bool may_differ = names.size() > 1 && (state_->is_joined || state_->grants.has_any(names));
+  const Result<State::Tokens> own =
+      may_differ ? state_->tokens(locks::Asker::kSession) : State::Tokens();
+  held.grant_ = state_->grants.add(names, count, token, own.ok() ? *own : State::Tokens());
+  return held;
+}
+
+// A lost session has nothing to release. A lock that was broken may have been acquired again since,
+// and that hold must not be released here. Of several locks, the rest is still held.
+void LockSession::release(const std::shared_ptr<Held::Grant>& grant) {
+  state_->grants.remove(grant);
+  for (const Held::Grant::Lock& lock : grant->locks) {
+    if (!lock.is_broken && !lock.is_old) {
+      const uint64_t kept = state_->is_joined ? UINT64_MAX : state_->grants.count_of(lock.name);
+      state_->debts.add(locks::Return{lock.name, grant->count, kept});
+    }
+  }
+  (void)state_->pay();
+}
+
+Held& Held::operator=(Held&& other) noexcept {
+  if (this != &other) {
+    release();
+    session_ = std::exchange(other.session_, nullptr);
+    grant_ = std::move(other.grant_);
+  }
+  return *this;
+}
+
+uint64_t Held::token() const {
+  return session_ == nullptr ? 0 : session_->state_->grants.token_of(grant_);
+}
+
+Fence Held::fence() const {
+  return session_ == nullptr ? Fence()
+                             : Fence{grant_->locks.front().name, token(), session_->domain()};
+}
+
+bool Held::lost() const {
+  return session_ == nullptr || session_->lost() || session_->state_->grants.is_broken(grant_);
+}
+
+void Held::release() {
+  if (session_ != nullptr) {
+    std::exchange(session_, nullptr)->release(std::exchange(grant_, nullptr));
+  }
+}
+
+// ---- recipes ------------------------------------------------------------------------------------
+
+Result<uint64_t> Election::campaign(Duration wait) {
+  Result<Held> held = session_.acquire(name_, {false, wait});
+  RETURN_IF_ERROR(held);
+  held_ = std::move(*held);
+  return held_.token();
+}
+
+Result<uint32_t> Barrier::wait(Duration timeout) {
+  if (parties_ == 0) {
+    return Status(Code::kInvalidArgument, "a barrier has parties");
+  }
+  const Clock::time_point end = Clock::now() + nanos(timeout);
+  if (arrival_ == 0) {
+    const Result<int64_t> came = come_();
+    RETURN_IF_ERROR(came);
+    arrival_ = *came;
+  }
+  const int64_t number = (arrival_ - 1) % parties_;
+  const int64_t full = arrival_ - number - 1 + parties_;
+  for (auto pause = std::chrono::milliseconds(1);; pause = std::min(pause * 2, kPauseMost)) {
+    const Result<int64_t> arrived = arrived_();
+    RETURN_IF_ERROR(arrived);
+    if (*arrived >= full) {
+      arrival_ = 0;
+      return static_cast<uint32_t>(number);
+    }
+    if (Clock::now() >= end) {
+      return Status(Code::kTimeout, "the others have not come");
+    }
+    std::this_thread::sleep_for(pause);
+  }
+}
+
+}  // namespace quorate

@@ -1,0 +1,440 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests of the locks of a cluster that is reached over its Redis port, and of the recipes that use
+// them.
+#include <arpa/inet.h>
+#include <gtest/gtest.h>
+#include <sys/socket.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#include <atomic>
+#include <ctime>
+#include <filesystem>
+#include <thread>
+
+#include "cli/client/http_client.h"
+#include "clients/cpp/cluster_test.h"
+#include "quorate/client.h"
+#include "quorate/database.h"
+#include "quorate/locks.h"
+
+namespace {
+// For how many seconds this machine has slept, as the test has it.
+std::atomic<time_t> slept = 0;
+}  // namespace
+
+// In place of the C library's, for all of this process.
+extern "C" int clock_gettime(clockid_t clock, timespec* time) noexcept {
+  const int result = static_cast<int>(syscall(SYS_clock_gettime, clock, time));
+  time->tv_sec += clock == CLOCK_BOOTTIME ? slept.load() : 0;
+  return result;
+}
+
+namespace quorate {
+namespace {
+
+class RemoteLocks : public ::testing::Test {
+ protected:
+  RemoteLocks() {
+    directory_ = ::testing::TempDir() + "/remote_locks_" +
+                 ::testing::UnitTest::GetInstance()->current_test_info()->name();
+    std::filesystem::remove_all(directory_);
+    // Some tests open it again, and nobody else must have taken its port.
+    start("127.0.0.1:" + std::to_string(free_ports(1).front()));
+    cluster_.nodes = {"127.0.0.1:" + std::to_string(database_->resp_port())};
+  }
+  ~RemoteLocks() override {
+    database_.reset();
+    std::filesystem::remove_all(directory_);
+  }
+  void start(const std::string& resp) {
+    Result<std::unique_ptr<Database>> opened =
+        Database::open({.directory = directory_,
+                        .settings = {{"http.listen", "127.0.0.1:0"}, {"resp.listen", resp}},
+                        .http = true});
+    EXPECT_TRUE(opened.ok()) << opened.status().to_string();
+    database_ = std::move(*opened);
+    EXPECT_EQ(database_->wait_ready(Duration::seconds(60)), Status());
+  }
+  std::unique_ptr<LockSession> session(LockSessionOptions options = {}) {
+    Result<std::unique_ptr<LockSession>> opened =
+        LockSession::connect(cluster_, std::move(options));
+    EXPECT_TRUE(opened.ok()) << opened.status().to_string();
+    return std::move(*opened);
+  }
+
+  static constexpr LockOptions kNow = {.shared = false, .wait = Duration()};
+  std::string directory_;
+  std::unique_ptr<Database> database_;
+  ClientOptions cluster_;
+};
+
+TEST_F(RemoteLocks, what_is_held_is_given_back_when_it_goes) {
+  const auto a = session();
+  const auto b = session();
+  uint64_t token = 0;
+  {
+    const Result<Held> held = a->acquire("x");
+    ASSERT_TRUE(held.ok()) << held.status().to_string();
+    token = held->token();
+    EXPECT_EQ(b->acquire("x", kNow).status().code(), Code::kPreconditionFailed);
+    EXPECT_EQ(b->acquire("x", {false, Duration::millis(50)}).status().code(), Code::kTimeout);
+    EXPECT_EQ(*a->holder("x"), std::pair(a->owner(), token));
+  }
+  EXPECT_EQ(a->holder("x").status().code(), Code::kNotFound);
+  Result<Held> held = b->acquire("x", kNow);
+  ASSERT_TRUE(held.ok());
+  EXPECT_GT(held->token(), token);
+  EXPECT_FALSE(held->lost());
+  held->release();
+  EXPECT_TRUE(held->lost());
+}
+
+TEST_F(RemoteLocks, who_waits_is_granted_by_the_release) {
+  const auto a = session();
+  Result<Held> held = a->acquire("x");
+  ASSERT_TRUE(held.ok());
+  std::atomic<uint64_t> token = 0;
+  std::thread waiter([&] {
+    const auto b = session();
+    const Result<Held> theirs = b->acquire("x");
+    token = theirs.ok() ? theirs->token() : 0;
+  });
+  std::this_thread::sleep_for(std::chrono::milliseconds(100));
+  EXPECT_EQ(token, 0u);
+  const uint64_t mine = held->token();
+  held->release();
+  waiter.join();
+  EXPECT_GT(token, mine);
+}
+
+TEST_F(RemoteLocks, recipes_exclude_and_share) {
+  const auto a = session();
+  const auto b = session();
+  ReadWriteLock one(*a, "rw");
+  ReadWriteLock two(*b, "rw");
+  {
+    const Result<Held> first = one.read();
+    const Result<Held> second = two.read();
+    EXPECT_TRUE(first.ok() && second.ok());
+    EXPECT_EQ(b->upgrade("rw", Duration()).status().code(), Code::kPreconditionFailed);
+    EXPECT_FALSE(two.write(Duration()).ok());
+  }
+  const Result<Held> alone = one.write(Duration());
+  ASSERT_TRUE(alone.ok());
+  EXPECT_EQ(*a->downgrade("rw"), alone->token());
+  EXPECT_TRUE(two.read(Duration()).ok());
+  const uint64_t before = alone->token();
+  EXPECT_GT(*a->upgrade("rw", Duration()), before);
+  Semaphore slots(*a, "slots", 3);
+  const Result<Held> permits = slots.acquire(2);
+  EXPECT_TRUE(permits.ok());
+  EXPECT_FALSE(Semaphore(*b, "slots", 3).acquire(2, Duration()).ok());
+  EXPECT_TRUE(Semaphore(*b, "slots", 3).acquire(1, Duration()).ok());
+  EXPECT_FALSE(Semaphore(*b, "slots", 4).acquire(1, Duration::millis(200)).ok()) << "of 3";
+  const Result<Held> many = a->acquire_many({"m1", "m2"});
+  ASSERT_TRUE(many.ok()) << many.status().to_string();
+  EXPECT_FALSE(b->acquire_many({"m2", "m3"}, kNow).ok());
+  EXPECT_TRUE(b->acquire("m3", kNow).ok());
+}
+
+TEST_F(RemoteLocks, what_is_held_has_the_token_of_its_upgrade) {
+  const auto a = session();
+  const Result<Held> outer = a->acquire("x", {.shared = true});
+  const Result<Held> other = a->acquire("y", {.shared = true});
+  const Result<Held> inner = a->acquire("x", {.shared = true});
+  ASSERT_TRUE(outer.ok() && other.ok() && inner.ok());
+  const uint64_t before = other->token();
+  const Result<uint64_t> token = a->upgrade("x", Duration());
+  ASSERT_TRUE(token.ok()) << token.status().to_string();
+  EXPECT_GT(*token, before);
+  EXPECT_EQ(outer->token(), *token);
+  EXPECT_EQ(inner->fence().token, *token);
+  EXPECT_EQ(other->token(), before);
+}
+
+TEST_F(RemoteLocks, who_lost_a_lock_to_a_break_is_told_and_keeps_the_rest) {
+  std::atomic<int> told = 0;
+  const auto a = session({.lease = Duration::seconds(6), .on_lost = [&told] { ++told; }});
+  const Result<Held> one = a->acquire("one");
+  const Result<Held> two = a->acquire("two");
+  ASSERT_TRUE(one.ok() && two.ok());
+  const auto breaks = [this](const char* name) {
+    (void)client::HttpClient({.nodes = {"127.0.0.1:" + std::to_string(database_->http_port())}})
+        .call({.method = "POST", .target = std::string("/v1/locks/") + name + "/break"});
+  };
+  const auto wait_until_told = [&told](int times) {
+    const auto end = std::chrono::steady_clock::now() + std::chrono::seconds(30);
+    while (told < times && std::chrono::steady_clock::now() < end) {
+      std::this_thread::sleep_for(std::chrono::milliseconds(5));
+    }
+    return told.load();
+  };
+  breaks("one");
+  EXPECT_EQ(wait_until_told(1), 1);
+  EXPECT_TRUE(one->lost());
+  EXPECT_FALSE(two->lost() || a->lost());
+  // The lock is acquired again before the session learns of the break, but the earlier hold is lost
+  // nevertheless.
+  breaks("two");
+  const Result<Held> again = a->acquire("two");
+  ASSERT_TRUE(again.ok());
+  EXPECT_EQ(wait_until_told(2), 2);
+  EXPECT_TRUE(two->lost());
+  EXPECT_FALSE(again->lost() || a->lost());
+}
+
+TEST_F(RemoteLocks, what_is_entered_with_others_keeps_its_own_token) {
+  const auto a = session();
+  const Result<Held> outer = a->acquire("one");
+  const Result<Held> other = a->acquire("two");
+  const Result<Held> several = a->acquire_many({"one", "two", "three"});
+  ASSERT_TRUE(outer.ok() && other.ok() && several.ok());
+  EXPECT_GT(other->token(), outer->token());
+  EXPECT_EQ(several->token(), outer->token());
+}
+
+TEST_F(RemoteLocks, what_others_hold_is_seen_and_can_be_taken_away) {
+  const auto a = session();
+  const auto b = session();
+  Result<Held> many = b->acquire_many({.exclusive = {"team/x"}, .shared = {"team/y"}});
+  const Result<Held> permits = b->acquire_permits("team/z", {.count = 2, .limit = 3});
+  ASSERT_TRUE(many.ok() && permits.ok()) << many.status().to_string();
+  EXPECT_TRUE(a->acquire("team/y", {.shared = true, .wait = Duration()}).ok());
+  EXPECT_FALSE(a->acquire("team/x", {.shared = true, .wait = Duration()}).ok());
+  const Result<std::vector<LockState>> found = a->list("team/");
+  ASSERT_TRUE(found.ok() && found->size() == 3) << found.status().to_string();
+  EXPECT_EQ(found->at(0).mode, LockMode::kExclusive);
+  EXPECT_EQ(found->at(1).mode, LockMode::kShared);
+  EXPECT_EQ(found->at(1).owner, b->owner());
+  EXPECT_EQ(found->at(2), (LockState{.name = "team/z",
+                                     .mode = LockMode::kPermits,
+                                     .limit = 3,
+                                     .used = 2,
+                                     .holders = 1,
+                                     .owner = b->owner(),
+                                     .token = permits->token()}));
+  EXPECT_EQ(a->list("team/", "team/y")->size(), 1u);
+  EXPECT_EQ(a->info("team/z")->holders.at(0).count, 2u);
+  EXPECT_EQ(*a->break_lock("team/z"), 1u);
+  EXPECT_EQ(a->info("team/z").status().code(), Code::kNotFound);
+  std::vector<std::string> seen;
+  const auto see = [&](const LockState& lock) {
+    seen.push_back(lock.name + (lock.is_free() ? " is free" : ""));
+    if (seen.size() == 2) {
+      many->release();
+    }
+    return seen.size() < 4;
+  };
+  EXPECT_EQ(a->watch("team/", see, Duration::seconds(60)), Status());
+  EXPECT_EQ(seen,
+            (std::vector<std::string>{"team/x", "team/y", "team/x is free", "team/y is free"}));
+}
+
+TEST_F(RemoteLocks, a_leader_resigns_and_the_next_one_has_a_greater_term) {
+  const auto a = session();
+  const auto b = session();
+  Election one(*a, "leader");
+  Election two(*b, "leader");
+  EXPECT_EQ(two.leader().status().code(), Code::kNotFound);
+  const uint64_t term = *one.campaign();
+  EXPECT_TRUE(one.leads());
+  EXPECT_EQ(*two.leader(), std::pair(a->owner(), term));
+  EXPECT_FALSE(two.campaign(Duration::millis(50)).ok());
+  EXPECT_FALSE(two.leads());
+  one.resign();
+  EXPECT_GT(*two.campaign(), term);
+}
+
+TEST_F(RemoteLocks, a_barrier_lets_nobody_go_on_before_all_have_come) {
+  constexpr uint32_t kParties = 3;
+  const auto client =
+      Client::connect({.nodes = {"127.0.0.1:" + std::to_string(database_->resp_port())}}).value();
+  std::atomic<uint32_t> come = 0;
+  std::atomic<bool> too_early = false;
+  std::vector<std::thread> threads;
+  for (uint32_t party = 0; party < kParties; ++party) {
+    threads.emplace_back([&] {
+      Barrier barrier(*client, "barrier", kParties);
+      for (uint32_t round = 1; round <= 2; ++round) {
+        ++come;
+        const Result<uint32_t> number = barrier.wait(Duration::seconds(30));
+        too_early = too_early || !number.ok() || *number >= kParties || come < round * kParties;
+      }
+    });
+  }
+  for (std::thread& thread : threads) {
+    thread.join();
+  }
+  EXPECT_FALSE(too_early);
+  Barrier alone(*client, "alone", 2);
+  for (int time = 1; time <= 3; ++time) {  // it stays one party, however often it asks
+    EXPECT_EQ(alone.wait(Duration::millis(30)).status().code(), Code::kTimeout);
+  }
+  EXPECT_EQ(Barrier(*client, "alone", 2).wait(Duration::seconds(30)).value(), 1u);
+  EXPECT_EQ(alone.wait(Duration::seconds(30)).value(), 0u);
+  EXPECT_EQ(Barrier(*client, "none", 0).wait(Duration()).status().code(), Code::kInvalidArgument);
+}
+
+TEST_F(RemoteLocks, a_late_write_is_refused_by_its_fence) {
+  const auto client =
+      Client::connect({.nodes = {"127.0.0.1:" + std::to_string(database_->resp_port())}}).value();
+  const auto a = session();
+  const auto b = session();
+  Fence late;
+  {
+    const Result<Held> held = a->acquire("x");
+    ASSERT_TRUE(held.ok());
+    late = held->fence();
+    EXPECT_TRUE(client->set("k", "first", {.fence = &late}).wait().ok());
+  }
+  const Result<Held> held = b->acquire("x");
+  ASSERT_TRUE(held.ok());
+  const Fence newest = held->fence();
+  EXPECT_TRUE(client->set("k", "second", {.fence = &newest}).wait().ok());
+  EXPECT_EQ(client->set("k", "late", {.fence = &late}).wait().status().code(),
+            Code::kPreconditionFailed);
+}
+
+TEST_F(RemoteLocks, names_and_owners_are_any_bytes_and_domains_are_apart) {
+  const std::string odd("a/b\0?\xff ", 7);
+  const auto a = session({.owner = odd});
+  const auto b = session({.owner = odd, .domain = 7});
+  const Result<Held> held = a->acquire(odd);
+  ASSERT_TRUE(held.ok()) << held.status().to_string();
+  EXPECT_EQ(a->holder(odd)->first, odd);
+  EXPECT_EQ(b->holder(odd).status().code(), Code::kNotFound);
+  const Result<Held> many = b->acquire_many({odd, "\xfe"});
+  EXPECT_TRUE(many.ok()) << many.status().to_string();
+}
+
+TEST_F(RemoteLocks, a_name_that_somebody_goes_by_is_not_taken_twice_but_on_purpose) {
+  const auto a = session({.owner = "worker", .lease = Duration::seconds(30)});
+  EXPECT_EQ(LockSession::connect(cluster_, {.owner = "worker"}).status().code(),
+            Code::kAlreadyExists);
+  const Result<Held> held = a->acquire("x");
+  ASSERT_TRUE(held.ok());
+  {
+    const auto b = session({.owner = "worker", .lease = Duration::seconds(1), .join = true});
+    const Result<Held> entered = b->acquire("x", kNow);
+    ASSERT_TRUE(entered.ok()) << entered.status().to_string();
+    EXPECT_EQ(entered->token(), held->token());
+  }
+  std::this_thread::sleep_for(std::chrono::seconds(2));  // longer than the lease of who joined
+  EXPECT_EQ(a->holder("x")->first, "worker");
+  EXPECT_FALSE(held->lost());
+}
+
+TEST_F(RemoteLocks, what_nobody_took_back_is_given_back_once_somebody_answers) {
+  cluster_.timeout = Duration::millis(500);
+  const auto a = session({.lease = Duration::seconds(600)});
+  Result<Held> held = a->acquire("x");
+  ASSERT_TRUE(held.ok());
+  database_.reset();
+  held->release();
+  start(cluster_.nodes.front());
+  const auto b = session();
+  EXPECT_TRUE(b->acquire("x", {.wait = Duration::seconds(60)}).ok());
+  EXPECT_FALSE(a->lost());
+}
+
+TEST_F(RemoteLocks, who_waits_hears_that_its_lease_is_over_while_nobody_answers) {
+  cluster_.timeout = Duration::millis(500);
+  const auto a = session();
+  const auto b = session({.lease = Duration::seconds(2)});
+  const Result<Held> held = a->acquire("x");
+  ASSERT_TRUE(held.ok());
+  std::thread end([this] {
+    std::this_thread::sleep_for(std::chrono::milliseconds(500));
+    database_.reset();
+  });
+  EXPECT_EQ(b->acquire("x").status().code(), Code::kLeaseLost);
+  end.join();
+}
+
+TEST_F(RemoteLocks, who_waits_does_not_wait_for_a_machine_that_takes_no_connection) {
+  const int full = socket(AF_INET, SOCK_STREAM, 0);
+  sockaddr_in address = {};
+  address.sin_family = AF_INET;
+  address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+  socklen_t size = sizeof address;
+  ASSERT_EQ(bind(full, reinterpret_cast<sockaddr*>(&address), size), 0);
+  ASSERT_EQ(listen(full, 0), 0);
+  ASSERT_EQ(getsockname(full, reinterpret_cast<sockaddr*>(&address), &size), 0);
+  const int first = socket(AF_INET, SOCK_STREAM, 0);  // nobody accepts it, so there is no room
+  ASSERT_EQ(connect(first, reinterpret_cast<sockaddr*>(&address), size), 0);
+  cluster_.nodes.insert(cluster_.nodes.begin(),
+                        "127.0.0.1:" + std::to_string(ntohs(address.sin_port)));
+  const auto a = session({.lease = Duration::seconds(60)});
+  const auto begun = std::chrono::steady_clock::now();
+  EXPECT_TRUE(a->acquire("x").ok());
+  EXPECT_LT(std::chrono::steady_clock::now() - begun, std::chrono::seconds(30));
+  close(first);
+  close(full);
+}
+
+TEST_F(RemoteLocks, a_session_is_not_served_by_another_cluster_at_its_address) {
+  cluster_.timeout = Duration::millis(500);
+  const auto a = session({.owner = "worker", .lease = Duration::seconds(600)});
+  database_.reset();
+  std::filesystem::remove_all(directory_);
+  start(cluster_.nodes.front());
+  const auto b = session({.owner = "worker"});
+  EXPECT_FALSE(a->acquire("x", kNow).ok());
+  EXPECT_EQ(b->holder("x").status().code(), Code::kNotFound);
+}
+
+// The connection of a wait is silent. If the client gave it up, the second waiter would come first.
+TEST_F(RemoteLocks, a_long_wait_keeps_its_place_while_its_node_lives) {
+  const auto a = session();
+  const auto c = session();
+  cluster_.silence_max = Duration::seconds(1);  // the wait may be silent for 7 s more
+  const auto b = session();
+  Result<Held> held = a->acquire("x");
+  ASSERT_TRUE(held.ok());
+  const auto wait_for = [&a](uint64_t waiters) {
+    while (a->info("x").value().waiter_count < waiters) {
+      std::this_thread::sleep_for(std::chrono::milliseconds(5));
+    }
+  };
+  std::thread first([&b] { EXPECT_TRUE(b->acquire("x").ok()); });
+  wait_for(1);
+  std::this_thread::sleep_for(std::chrono::seconds(1));
+  std::thread second([&c] { EXPECT_TRUE(c->acquire("x").ok()); });
+  wait_for(2);
+  std::this_thread::sleep_for(std::chrono::milliseconds(7'700));
+  EXPECT_EQ(a->info("x").value().waiters.front().owner, b->owner());
+  held->release();
+  first.join();
+  second.join();
+}
+
+TEST_F(RemoteLocks, who_slept_through_its_lease_has_lost_its_locks) {
+  const auto a = session({.lease = Duration::seconds(600)});
+  const Result<Held> held = a->acquire("x");
+  ASSERT_TRUE(held.ok());
+  EXPECT_FALSE(held->lost());
+  slept = 601;
+  EXPECT_TRUE(held->lost());
+}
+
+TEST_F(RemoteLocks, a_session_lives_beyond_its_lease_and_ends_when_nobody_can_be_reached) {
+  std::atomic<int> told = 0;
+  cluster_.timeout = Duration::millis(500);
+  const auto a = session({.lease = Duration::seconds(4), .on_lost = [&] { ++told; }});
+  const Result<Held> held = a->acquire("x");
+  std::this_thread::sleep_for(std::chrono::milliseconds(4'500));
+  EXPECT_FALSE(a->lost());
+  EXPECT_EQ(a->holder("x")->first, a->owner());
+  database_.reset();
+  for (int tries = 0; tries < 3'000 && told == 0; ++tries) {
+    std::this_thread::sleep_for(std::chrono::milliseconds(10));
+  }
+  EXPECT_TRUE(a->lost() && held->lost());
+  EXPECT_EQ(told, 1);
+  EXPECT_EQ(LockSession::connect(cluster_, {}).status().code(), Code::kUnavailable);
+  EXPECT_EQ(LockSession::connect({.nodes = {}}, {}).status().code(), Code::kInvalidArgument);
+}
+
+}  // namespace
+}  // namespace quorate

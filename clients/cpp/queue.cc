@@ -1,0 +1,206 @@
+// SPDX-License-Identifier: Apache-2.0
+// A Queue sends the declared verbs of queues, and copies their answers into the public structs.
+#include "quorate/queue.h"
+
+#include <algorithm>
+
+#include "clients/cpp/calls.h"
+#include "clients/cpp/verbs.h"
+#include "service/queue/partition_verbs.h"
+
+namespace quorate {
+namespace {
+
+namespace queue = service::queue;
+using Messages = Queue::Messages;
+
+// A node that falls silent is noticed after so long, however long the client waits.
+constexpr std::chrono::seconds kWaitSliceMax(5);
+
+Result<Messages> as_messages(Reply reply) {
+  const auto delivered = wire::answer_of<queue::Consume>(std::move(reply));
+  RETURN_IF_ERROR(delivered);
+  Messages messages;
+  for (const queue::Delivered::Delivery& each : delivered->messages) {
+    if (each.receipt == queue::Receipt()) {
+      return wire::not_expected({});
+    }
+    messages.push_back({.receipt = queue::text_of(each.receipt),
+                        .id = each.id.value(),
+                        .body = std::string(each.body),
+                        .key = std::string(each.key),
+                        .priority = each.priority,
+                        .deliveries = each.deliveries,
+                        .produced_at_ms = each.produced_at.millis()});
+    for (const queue::Header& header : each.headers) {
+      messages.back().headers.emplace_back(header.name, header.value);
+    }
+  }
+  return messages;
+}
+
+Result<std::vector<uint64_t>> as_ids(Reply reply) {
+  if (reply.kind != Reply::Kind::kArray) {
+    return wire::not_expected(reply);
+  }
+  std::vector<uint64_t> ids;
+  for (const Reply& id : reply.items) {
+    ids.push_back(static_cast<uint64_t>(id.integer));
+  }
+  return ids;
+}
+
+Result<bool> as_configured(Reply reply) {
+  return reply.text == "OK" ? Result<bool>(true) : Result<bool>(wire::not_expected(reply));
+}
+
+Result<std::vector<QueuePartition>> as_partitions(Reply reply) {
+  const auto places = wire::answer_of<queue::Partitions>(std::move(reply));
+  if (!places.ok()) {  // the reply is a null
+    return Status(Code::kNotFound, "no such queue");
+  }
+  std::vector<QueuePartition> partitions;
+  for (const queue::Places::Place& each : places->partitions) {
+    partitions.push_back({each.partition, each.group.value(), each.node.value(),
+                          each.counts.waiting, each.counts.in_flight});
+  }
+  return partitions;
+}
+
+template <class V>
+std::vector<std::string> queue_words(const V& verb) {
+  return client::words_of("queue", V::kVerb, client::Fields(verb));
+}
+
+wire::Words views_of(const std::vector<std::string>& words) { return {words.begin(), words.end()}; }
+
+// Sends an Ack, a Nack or an Extend with the receipts of the messages.
+template <class V>
+Pending<uint64_t> settle(wire::Core& core, V verb, std::span<const QueueMessage> messages,
+                         const Fence* fence) {
+  for (const QueueMessage& message : messages) {
+    const Result<queue::Receipt> receipt = queue::Receipt::parse(message.receipt);
+    if (!receipt.ok()) {
+      return wire::refused<uint64_t>(receipt.status().message());
+    }
+    verb.receipts.push_back(*receipt);
+  }
+  return wire::write_of(core, views_of(queue_words(verb)), {verb.queue, fence},
+                        wire::as_number<uint64_t>);
+}
+
+// Asks once like any other call; then, if there was nothing, by requests that wait at the node.
+class Receiving : public std::enable_shared_from_this<Receiving> {
+ public:
+  Receiving(wire::Core& core, std::string_view name, const ReceiveOptions& options)
+      : core_(core),
+        key_slot_(slot_of(name)),
+        words_(queue_words(queue::Consume{name, options.limit, options.lease})),
+        fence_(options.fence == nullptr ? Fence() : *options.fence),
+        until_(wire::after(options.wait)) {}
+
+  void ask(std::chrono::milliseconds wait) {
+    const auto request = std::make_shared<wire::Request>();
+    request->slot = key_slot_;
+    request->waits = wait;
+    request->deadline = wire::after(core_.timeout()) + wait;
+    request->done = [self = shared_from_this()](wire::Parsed reply) {
+      self->hear(reply.ok() ? as_messages(std::move(*reply)) : Result<Messages>(reply.status()));
+    };
+    const std::string millis = std::to_string(wait.count());
+    wire::Words words = views_of(words_);
+    if (wait.count() != 0) {
+      words.insert(words.end(), {"WAIT", millis});
+    }
+    wire::set_command(words, fence_.lock.empty() ? nullptr : &fence_, {}, *request);
+    core_.submit(request);
+  }
+
+  const std::shared_ptr<Pending<Messages>::Slot> slot = std::make_shared<Pending<Messages>::Slot>();
+
+ private:
+  void hear(Result<Messages> messages) {
+    const auto left = std::chrono::ceil<std::chrono::milliseconds>(until_ - wire::now());
+    if (!messages.ok() || !messages->empty() || left.count() <= 0) {
+      return slot->fill(std::move(messages));
+    }
+    ask(std::min<std::chrono::milliseconds>(left, kWaitSliceMax));
+  }
+
+  wire::Core& core_;
+  const int key_slot_;
+  const std::vector<std::string> words_;
+  const Fence fence_;
+  const wire::Time until_;
+};
+
+}  // namespace
+
+// QUEUE.PRODUCE has one message: its body, and then its other fields as options.
+Pending<uint64_t> Queue::send(std::string_view body, const SendOptions& options) {
+  queue::Produce::Message message{.key = options.key,
+                                  .priority = options.priority,
+                                  .delay = options.delay,
+                                  .ttl = options.ttl,
+                                  .dedup = options.id};
+  if (options.headers != nullptr) {
+    for (const auto& [name, value] : *options.headers) {
+      message.headers.push_back({name, value});
+    }
+  }
+  wire::Words words = {"QUEUE.PRODUCE", name_, body};
+  std::vector<std::string> own;
+  if (message != queue::Produce::Message()) {  // most have no options, and save this work
+    own = client::words_of("queue", queue::Produce::kVerb, client::Fields(message));
+    words.insert(words.end(), own.begin() + 1, own.end());
+  }
+  return wire::write_of(*client_.core_, words, {name_, options.fence}, wire::as_number<uint64_t>);
+}
+
+Pending<std::vector<uint64_t>> Queue::send_many(const std::vector<std::string>& bodies,
+                                                const Fence* fence) {
+  wire::Words words = {"QUEUE.PRODUCEMANY", name_};
+  words.insert(words.end(), bodies.begin(), bodies.end());
+  return wire::write_of(*client_.core_, words, {name_, fence}, as_ids);
+}
+
+Pending<Messages> Queue::receive(const ReceiveOptions& options) {
+  const auto receiving = std::make_shared<Receiving>(*client_.core_, name_, options);
+  receiving->ask({});
+  return Pending<Messages>(receiving->slot);
+}
+
+Pending<uint64_t> Queue::ack(const Messages& messages, const Fence* fence) {
+  return settle(*client_.core_, queue::Ack{name_}, messages, fence);
+}
+
+Pending<uint64_t> Queue::ack(const QueueMessage& message, const Fence* fence) {
+  return settle(*client_.core_, queue::Ack{name_}, {&message, 1}, fence);
+}
+
+Pending<uint64_t> Queue::nack(const Messages& messages, Duration delay, const Fence* fence) {
+  return settle(*client_.core_, queue::Nack{.queue = name_, .delay = delay}, messages, fence);
+}
+
+Pending<uint64_t> Queue::extend(const Messages& messages, Duration lease, const Fence* fence) {
+  return settle(*client_.core_, queue::Extend{.queue = name_, .lease = lease}, messages, fence);
+}
+
+Pending<bool> Queue::configure(const QueueSettings& settings) {
+  const queue::Configure verb{.queue = name_,
+                              .lease = settings.lease,
+                              .deliveries_max = settings.deliveries_max,
+                              .ttl = settings.ttl,
+                              .messages_max = settings.messages_max,
+                              .paused = settings.paused,
+                              .partitions = settings.partitions};
+  return wire::write_of(*client_.core_, views_of(queue_words(verb)), {name_, nullptr},
+                        as_configured);
+}
+
+Pending<std::vector<QueuePartition>> Queue::partitions() {
+  return wire::read_of(*client_.core_, views_of(queue_words(queue::Partitions{name_})), name_, {},
+                       as_partitions);
+}
+
+}  // namespace quorate

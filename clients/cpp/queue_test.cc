@@ -1,0 +1,145 @@
+// SPDX-License-Identifier: Apache-2.0
+// Queues of a client, against real nodes that come and go.
+#include "quorate/queue.h"
+
+#include <chrono>
+#include <set>
+#include <thread>
+
+#include "clients/cpp/cluster_test.h"
+
+namespace quorate {
+namespace {
+
+using Clock = std::chrono::steady_clock;
+
+TEST_F(ClusterTest, queue_client_says_and_hears_what_was_meant) {
+  const auto client = Client::connect({.nodes = {nodes_[1]}}).value();
+  Queue jobs(*client, "jobs");
+  const QueueHeaders headers = {{"type", "image"}, {"size", std::string("\0\xff", 2)}};
+  const uint64_t first =
+      jobs.send("resize", {.key = "k", .id = "1", .priority = 3, .headers = &headers})
+          .wait()
+          .value();
+  EXPECT_EQ(jobs.send("resize", {.key = "k", .id = "1"}).wait().value(), first) << "it is known";
+  EXPECT_EQ(jobs.send_many({"a", "b", ""}).wait().value(),
+            (std::vector<uint64_t>{first + 1, first + 2, first + 3}));
+
+  const Queue::Messages taken = jobs.receive({.limit = 10}).wait().value();
+  ASSERT_EQ(taken.size(), 4u);
+  const QueueMessage& message = taken.front();
+  EXPECT_EQ(message.body, "resize");
+  EXPECT_EQ(message.key, "k");
+  EXPECT_EQ(message.headers, headers);
+  EXPECT_EQ(message.id, first);
+  EXPECT_EQ(message.priority, 3u);
+  EXPECT_EQ(message.deliveries, 1u);
+  EXPECT_GT(message.produced_at_ms, 0);
+
+  EXPECT_EQ(jobs.extend(taken, Duration::seconds(60)).wait().value(), 4u);
+  EXPECT_EQ(jobs.ack(message).wait().value(), 1u);
+  EXPECT_EQ(jobs.ack(message).wait().status().code(), Code::kLeaseLost);
+  EXPECT_EQ(jobs.nack({taken[1], taken[2]}).wait().value(), 2u);
+  const Queue::Messages again = jobs.receive({.limit = 10}).wait().value();
+  ASSERT_EQ(again.size(), 2u);
+  EXPECT_EQ(again[0].deliveries, 2u);
+  EXPECT_EQ(jobs.ack({taken[3], again[0], again[1]}).wait().value(), 3u);
+  EXPECT_TRUE(jobs.receive().wait().value().empty());
+}
+
+TEST_F(ClusterTest, queue_client_waits_for_a_message_and_holds_no_other_call_up) {
+  const auto client = Client::connect({.nodes = nodes_}).value();
+  Queue jobs(*client, "jobs");
+  const auto begun = Clock::now();
+  EXPECT_TRUE(jobs.receive({.wait = Duration::millis(50)}).wait().value().empty());
+  EXPECT_GE(Clock::now() - begun, std::chrono::milliseconds(50));
+
+  Pending<Queue::Messages> waiting = jobs.receive({.wait = Duration::seconds(30)});
+  const uint64_t id = jobs.send("now").wait().value();  // on the connection of other calls
+  const Queue::Messages taken = waiting.wait().value();
+  ASSERT_EQ(taken.size(), 1u);
+  EXPECT_EQ(taken[0].id, id);
+  EXPECT_LT(Clock::now() - begun, std::chrono::seconds(20));
+}
+
+// Once a client has used a fence with a larger token, requests of earlier holders are refused.
+TEST_F(ClusterTest, queue_client_splits_a_queue_and_sees_its_partitions) {
+  const auto client = Client::connect({.nodes = nodes_}).value();
+  Queue jobs(*client, "split");
+  ASSERT_TRUE(jobs.configure({.partitions = 2, .lease = Duration::seconds(60)}).wait().ok());
+  std::set<std::string> sent;
+  for (int key = 0; key < 20; ++key) {
+    const std::string name = std::to_string(key);
+    ASSERT_TRUE(jobs.send(name, {.key = name}).wait().ok());
+    sent.insert(name);
+  }
+  EXPECT_EQ(Queue(*client, "none").partitions().wait().status().code(), Code::kNotFound);
+  const std::vector<QueuePartition> partitions = jobs.partitions().wait().value();
+  ASSERT_EQ(partitions.size(), 2u);
+  EXPECT_NE(partitions[0].group, partitions[1].group);
+  EXPECT_EQ(partitions[0].waiting + partitions[1].waiting, 20u);
+  EXPECT_GT(partitions[0].waiting, 0u);
+  EXPECT_GT(partitions[1].waiting, 0u);
+  while (!sent.empty()) {
+    const Queue::Messages taken = jobs.receive({.limit = 50}).wait().value();
+    ASSERT_FALSE(taken.empty());
+    EXPECT_EQ(jobs.ack(taken).wait().value(), taken.size());
+    for (const QueueMessage& message : taken) {
+      EXPECT_EQ(sent.erase(message.body), 1u);
+    }
+  }
+  EXPECT_EQ(jobs.configure({.partitions = 3}).wait().status().code(), Code::kPreconditionFailed);
+}
+
+TEST_F(ClusterTest, queue_client_is_fenced_off) {
+  const auto client = Client::connect({.nodes = nodes_}).value();
+  Queue jobs(*client, "jobs");
+  const Fence older{"worker", 7};
+  const Fence newer{"worker", 8};
+  EXPECT_TRUE(jobs.send_many({"a", "b"}).wait().ok());
+  const Queue::Messages taken = jobs.receive({.fence = &older}).wait().value();
+  ASSERT_EQ(taken.size(), 1u);
+  EXPECT_EQ(jobs.receive({.fence = &newer}).wait().value().size(), 1u);
+  EXPECT_EQ(jobs.ack(taken, &older).wait().status().code(), Code::kPreconditionFailed);
+  EXPECT_EQ(jobs.receive({.fence = &older}).wait().status().code(), Code::kPreconditionFailed);
+}
+
+TEST_F(ClusterTest, queue_client_loses_nothing_while_nodes_come_and_go) {
+  const auto client = Client::connect({.nodes = nodes_, .timeout = Duration::seconds(30)}).value();
+  Queue jobs(*client, "jobs");
+  constexpr uint64_t kMessages = 2'000;
+  std::thread producer([&] {
+    for (uint64_t number = 0; number < kMessages; ++number) {
+      const std::string text = std::to_string(number);
+      const Result<uint64_t> sent = jobs.send(text, {.id = text}).wait();
+      EXPECT_TRUE(sent.ok()) << sent.status().to_string();
+    }
+  });
+  std::thread operators([&] {
+    for (const uint32_t node : {1u, 2u, 3u}) {
+      close(node);
+      open(node);
+      EXPECT_TRUE(databases_[node - 1]->wait_ready(Duration::seconds(60)).ok());
+    }
+  });
+  std::set<std::string> received;
+  const auto end = Clock::now() + std::chrono::seconds(100);
+  while (received.size() < kMessages && Clock::now() < end) {
+    const Result<Queue::Messages> taken =
+        jobs.receive({.limit = 32, .lease = Duration::seconds(2), .wait = Duration::seconds(3)})
+            .wait();
+    if (!taken.ok() || taken->empty()) {
+      continue;
+    }
+    for (const QueueMessage& message : *taken) {
+      received.insert(message.body);
+    }
+    (void)jobs.ack(*taken).wait();
+  }
+  producer.join();
+  operators.join();
+  EXPECT_EQ(received.size(), kMessages);
+}
+
+}  // namespace
+}  // namespace quorate

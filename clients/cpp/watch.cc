@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: Apache-2.0
+// A watch as a stream of the core: events are taken on the client's thread, and given out on any.
+#include "quorate/watch.h"
+
+#include <mutex>
+
+#include "clients/cpp/calls.h"
+#include "clients/cpp/changes.h"
+
+namespace quorate {
+
+using Begun = std::shared_ptr<Pending<std::unique_ptr<Watch>>::Slot>;
+
+namespace {
+
+constexpr size_t kChangeFields = 7;
+
+// kind, cursor, key, value, version, revision, previous; for a collection also type, count
+Change change_of(Reply& event) {
+  const std::string& kind = event.items[0].text;
+  Change change;
+  change.kind = kind == "put"      ? Change::Kind::kPut
+                : kind == "delete" ? Change::Kind::kDelete
+                                   : Change::Kind::kExpire;
+  change.cursor = event.items[1].text;
+  change.key = std::move(event.items[2].text);
+  change.value = std::move(event.items[3].text);
+  change.version = static_cast<uint64_t>(event.items[4].integer);
+  change.revision = static_cast<uint64_t>(event.items[5].integer);
+  if (event.items[6].kind == Reply::Kind::kText) {
+    change.previous = std::move(event.items[6].text);
+  }
+  if (event.items.size() > 8) {
+    change.type = std::move(event.items[7].text);
+    change.count = static_cast<uint64_t>(event.items[8].integer);
+  }
+  return change;
+}
+
+// Lives as long as the request or the watch.
+class RemoteWatch final : public Watch::State, public wire::Stream {
+ public:
+  RemoteWatch(std::string_view prefix, std::string_view after, Begun begun)
+      : State(after), prefix_(prefix), cursor_(after), begun_(std::move(begun)) {}
+
+  // ---- on the client's thread -------------------------------------------------------------------
+  void on_event(Reply event) override {
+    if (event.items.size() < 2) {
+      return;
+    }
+    cursor_ = event.items[1].text;
+    if (event.items.size() >= kChangeFields) {
+      return take(change_of(event));
+    }
+    move_to(cursor_);
+    if (const Begun begun = std::exchange(begun_, nullptr)) {
+      begun->fill(std::make_unique<Watch>(self_.lock()));
+    }
+  }
+  [[nodiscard]] bool has_room() override { return takes_more(); }
+  [[nodiscard]] std::string command() override {
+    wire::Words words = {"KV.WATCH", "PREFIX", prefix_};
+    if (!cursor_.empty()) {
+      words.insert(words.end(), {"AFTER", cursor_});
+    }
+    std::string bytes;
+    wire::append_command(words, bytes);
+    return bytes;
+  }
+  void end(const Status& status) {
+    {
+      const std::lock_guard lock(mutex_);
+      core_ = nullptr;
+      request_.reset();
+    }
+    if (const Begun begun = std::exchange(begun_, nullptr)) {
+      begun->fill(status);
+    }
+    end_with(status);
+  }
+
+  // ---- on any thread ----------------------------------------------------------------------------
+  void begin(wire::Core& core, const std::shared_ptr<RemoteWatch>& self, wire::RequestRef request) {
+    self_ = self;
+    core_ = &core;
+    request_ = std::move(request);
+  }
+  void leave() override {
+    const std::lock_guard lock(mutex_);
+    if (core_ != nullptr) {
+      core_->drop(request_);
+    }
+  }
+
+ private:
+  void on_room() override {
+    const std::lock_guard lock(mutex_);
+    if (core_ != nullptr) {
+      core_->resume(request_);
+    }
+  }
+
+  const std::string prefix_;
+  std::string cursor_;  // behind all that was taken; of the client's thread
+  std::weak_ptr<RemoteWatch> self_;
+  Begun begun_;  // until the watch is there
+
+  std::mutex mutex_;            // of what follows
+  wire::Core* core_ = nullptr;  // null: it is over
+  wire::RequestRef request_;
+};
+
+}  // namespace
+
+Pending<std::unique_ptr<Watch>> Client::watch(std::string_view prefix, std::string_view after) {
+  auto begun = std::make_shared<Pending<std::unique_ptr<Watch>>::Slot>();
+  const auto state = std::make_shared<RemoteWatch>(prefix, after, begun);
+  const auto request = std::make_shared<wire::Request>();
+  request->slot = core_->slot_of_all(prefix);
+  request->deadline = wire::after(core_->timeout());
+  request->stream = state;
+  request->done = [state](const wire::Parsed& end) { state->end(end.status()); };
+  state->begin(*core_, state, request);
+  core_->submit(request);
+  return Pending<std::unique_ptr<Watch>>(std::move(begun));
+}
+
+}  // namespace quorate

@@ -1,0 +1,20 @@
+# For programs outside of this tree: libquorate.a with all that an embedded node links, the public
+# headers, and those of base, which the public ones refer to.
+add_library(quorate-archive STATIC)
+quorate_link(quorate-archive embedded)
+target_sources(quorate-archive PRIVATE $<TARGET_OBJECTS:boost>)
+set_target_properties(quorate-archive PROPERTIES OUTPUT_NAME quorate)
+add_dependencies(tests quorate-archive)
+
+configure_file(${path}/quorateConfig.cmake.in package/quorateConfig.cmake @ONLY)
+configure_file(${path}/quorate.pc.in package/quorate.pc @ONLY)
+include(CMakePackageConfigHelpers)
+write_basic_package_version_file(package/quorateConfigVersion.cmake COMPATIBILITY SameMinorVersion)
+set(package ${CMAKE_BINARY_DIR}/package)
+install(TARGETS quorate-archive DESTINATION lib COMPONENT embedded)
+install(FILES ${package}/quorate.pc DESTINATION lib/pkgconfig COMPONENT embedded)
+install(FILES ${package}/quorateConfig.cmake ${package}/quorateConfigVersion.cmake
+        DESTINATION lib/cmake/quorate COMPONENT embedded)
+install(DIRECTORY clients/include/quorate DESTINATION include COMPONENT embedded)
+install(DIRECTORY src/base DESTINATION clients/include/quorate/internal COMPONENT embedded
+        FILES_MATCHING PATTERN "*.h")

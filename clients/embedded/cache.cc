@@ -1,0 +1,196 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "quorate/cache.h"
+
+#include <future>
+#include <utility>
+
+#include "clients/embedded/host.h"
+#include "service/cache/caches.h"
+#include "service/cache/peek.h"
+
+namespace quorate {
+
+namespace cached = service::cache;
+
+namespace {
+
+uint64_t count_of(const cached::Counted& answer) { return answer.count; }
+
+}  // namespace
+
+struct Cache::State {
+  std::shared_ptr<Host> host;
+  std::string name;
+  cached::Region region;
+  coherence::Front& memory;
+
+  // Calls the verb on the node's thread; `take(answer)` makes the result there, while the views of
+  // the answer are valid.
+  template <class T, class V, class Take>
+  [[nodiscard]] Result<T> ask(const V& verb, const service::CallOptions& options, Take take) const {
+    std::promise<Result<T>> promise;
+    host->post([&] {
+      host->assembly().services().of<service::cache::Verbs>().call(
+          verb, options,
+          [&promise, &take](const Result<typename V::Answer>& answer, const service::Origin&) {
+            promise.set_value(answer.ok() ? Result<T>(take(*answer)) : Result<T>(answer.status()));
+          });
+    });
+    return promise.get_future().get();
+  }
+};
+
+Cache::Cache(std::unique_ptr<State> state) : state_(std::move(state)) {}
+Cache::~Cache() = default;
+
+Result<std::unique_ptr<Cache>> Database::cache(std::string region) {
+  const std::shared_ptr<Host>& host = state_->host;
+  std::promise<Result<cached::Region>> found;
+  host->post([&] {
+    host->assembly().services().of<service::cache::Verbs>().find_region(
+        region, [&found](const Status& status, const cached::Region& known) {
+          found.set_value(status.ok() ? Result<cached::Region>(known)
+                                      : Result<cached::Region>(status));
+        });
+  });
+  Result<cached::Region> known = found.get_future().get();
+  RETURN_IF_ERROR(known);
+  return std::unique_ptr<Cache>(new Cache(std::make_unique<Cache::State>(
+      Cache::State{host, std::move(region), std::move(*known), host->assembly().cache_memory()})));
+}
+
+Result<Cache::Value> Cache::get(std::string_view key) {
+  thread_local std::string scratch;
+  std::string value;
+  switch (cached::peek(state_->memory, state_->region, key, scratch, value)) {
+    case cached::Peeked::kFound: return Value(std::move(value));
+    case cached::Peeked::kAbsent: return Value();
+    case cached::Peeked::kNothing: break;
+  }
+  Result<Value> found = state_->ask<Value>(
+      cached::Get{state_->name, key}, {},
+      [](const cached::Entry& entry) { return Value(std::string(entry.value)); });
+  return found.status().code() == Code::kNotFound ? Result<Value>(Value()) : std::move(found);
+}
+
+Result<uint64_t> Cache::put(std::string_view key, std::string_view value,
+                            const CacheOptions& options) {
+  return state_->ask<uint64_t>(cached::Put{state_->name, key, value, options.ttl},
+                               {.timeout = options.timeout},
+                               [](const cached::Written& written) { return written.version; });
+}
+
+Result<bool> Cache::remove(std::string_view key) {
+  return state_->ask<bool>(cached::Delete{state_->name, {key}}, {},
+                           [](const cached::Counted& removed) { return removed.count != 0; });
+}
+
+Result<std::optional<CacheEntry>> Cache::get_entry(std::string_view key) {
+  using Found = std::optional<CacheEntry>;
+  Result<Found> found =
+      state_->ask<Found>(cached::Get{state_->name, key}, {}, [](const cached::Entry& entry) {
+        return Found(CacheEntry{std::string(entry.value), entry.version});
+      });
+  return found.status().code() == Code::kNotFound ? Result<Found>(Found()) : std::move(found);
+}
+
+Result<bool> Cache::cas(std::string_view key, std::string_view value, uint64_t version,
+                        const CacheOptions& options) {
+  return state_->ask<bool>(cached::Cas{state_->name, key, value, version, options.ttl},
+                           {.timeout = options.timeout},
+                           [](const cached::Swapped& answer) { return answer.swapped; });
+}
+
+// ---- many keys ----------------------------------------------------------------------------------
+
+Result<std::vector<Cache::Value>> Cache::get_many(const Keys& keys) {
+  if (keys.empty()) {
+    return std::vector<Value>();
+  }
+  return state_->ask<std::vector<Value>>(
+      cached::GetMany{state_->name, {keys.begin(), keys.end()}}, {},
+      [](const cached::Entries& found) {
+        std::vector<Value> values;
+        for (const cached::Entry& entry : found.entries) {
+          values.push_back(entry.version == 0 ? Value() : Value(std::string(entry.value)));
+        }
+        return values;
+      });
+}
+
+Result<uint64_t> Cache::put_many(const Pairs& pairs, const CacheOptions& options) {
+  cached::PutMany verb{state_->name, {}};
+  for (const auto& [key, value] : pairs) {
+    verb.items.push_back({key, value, options.ttl});
+  }
+  return pairs.empty() ? Result<uint64_t>(0)
+                       : state_->ask<uint64_t>(verb, {.timeout = options.timeout}, count_of);
+}
+
+Result<uint64_t> Cache::remove_many(const Keys& keys) {
+  return keys.empty() ? Result<uint64_t>(0)
+                      : state_->ask<uint64_t>(
+                            cached::Delete{state_->name, {keys.begin(), keys.end()}}, {}, count_of);
+}
+
+Result<uint64_t> Cache::invalidate(std::string_view prefix) {
+  return state_->ask<uint64_t>(cached::Invalidate{state_->name, prefix}, {}, count_of);
+}
+
+Result<std::vector<CacheUsage>> Cache::stats() {
+  return state_->ask<std::vector<CacheUsage>>(
+      cached::Info{state_->name}, {}, [](const cached::RegionInfo& region) {
+        std::vector<CacheUsage> nodes;
+        for (const cached::Usage& node : region.nodes) {
+          nodes.push_back({node.node, node.entries, node.bytes, node.hits, node.misses,
+                           node.evictions, node.invalidations, node.messages, node.modified,
+                           node.exclusive, node.shared, node.invalid});
+        }
+        return nodes;
+      });
+}
+
+// ---- get or load --------------------------------------------------------------------------------
+
+Result<std::string> Cache::get_or_load(std::string_view key,
+                                       const std::function<Result<std::string>()>& load,
+                                       const CacheOptions& options) {
+  struct Loaded {
+    Value value;
+    uint64_t number = 0;
+  };
+  const os::Clock clock;
+  const Instant deadline = clock.now() + options.timeout;
+  while (clock.now() < deadline) {
+    Result<Value> known = get(key);
+    if (!known.ok() || known->has_value()) {
+      return known.ok() ? Result<std::string>(std::move(**known))
+                        : Result<std::string>(known.status());
+    }
+    const Result<Loaded> right = state_->ask<Loaded>(
+        cached::Load{state_->name, key, options.lease}, {.until = deadline},
+        [](const cached::Loaded& answer) {
+          return Loaded{answer.found ? Value(std::string(answer.value)) : Value(),
+                        answer.load.value()};
+        });
+    RETURN_IF_ERROR(right);
+    if (right->value.has_value()) {
+      return *right->value;
+    }
+    if (right->number == 0) {
+      break;  // somebody else has loaded it for all this time
+    }
+    Result<std::string> value = load();
+    RETURN_IF_ERROR(value);
+    const Result<uint64_t> stored = state_->ask<uint64_t>(
+        cached::Store{state_->name, key, *value, cached::LoadNumber(right->number), options.ttl},
+        {}, [](const cached::Written& written) { return written.version; });
+    if (stored.status().code() != Code::kPreconditionFailed) {
+      return stored.ok() ? std::move(value) : Result<std::string>(stored.status());
+    }
+    // Another client has written the key in the meantime, so the loaded value may be old.
+  }
+  return Status(Code::kTimeout, "the value was not loaded in time");
+}
+
+}  // namespace quorate

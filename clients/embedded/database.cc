@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "quorate/database.h"
+
+#include <arpa/inet.h>
+#include <netinet/in.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <chrono>
+#include <thread>
+
+#include "clients/embedded/host.h"
+#include "server/admin.h"
+#include "service/lock/api.h"
+#include "service/lock/state.h"
+
+namespace quorate {
+namespace {
+
+// Finds a port of the loopback interface that is free now.
+Result<uint16_t> free_port() {
+  const int probe = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+  sockaddr_in address{};
+  address.sin_family = AF_INET;
+  address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+  socklen_t size = sizeof address;
+  auto* generic = reinterpret_cast<sockaddr*>(&address);
+  const bool found =
+      probe >= 0 && bind(probe, generic, size) == 0 && getsockname(probe, generic, &size) == 0;
+  if (probe >= 0) {
+    close(probe);
+  }
+  return found ? Result<uint16_t>(ntohs(address.sin_port))
+               : Result<uint16_t>(Status(Code::kUnavailable, "no free port"));
+}
+
+Result<server::Config> config_of(const DatabaseOptions& options) {
+  server::ConfigSources sources;
+  const auto set = [&sources](std::string_view key, const std::string& value) {
+    sources.arguments.push_back(server::flag_of(key));
+    sources.arguments.push_back(value);
+  };
+  // A node alone needs no fixed port for others to find it.
+  set("raft.listen", "127.0.0.1:0");
+  set("http.listen", "127.0.0.1:0");
+  set("resp.listen", "");  // served only where a port is given
+  set("node", std::to_string(options.node));
+  set("data", options.directory);
+  for (const auto& [key, value] : options.settings) {
+    set(key, value);
+  }
+  return server::load_config(sources);
+}
+
+}  // namespace
+
+Database::Database(std::unique_ptr<State> state) : state_(std::move(state)) {}
+Database::~Database() = default;
+
+Result<std::unique_ptr<Database>> Database::open(const DatabaseOptions& options) {
+  Result<server::Config> config = config_of(options);
+  RETURN_IF_ERROR(config);
+  Result<std::shared_ptr<Host>> host = Host::start(std::move(*config), options.log, options.http);
+  RETURN_IF_ERROR(host);
+  return std::unique_ptr<Database>(new Database(std::make_unique<State>(std::move(*host))));
+}
+
+Result<std::vector<std::unique_ptr<Database>>> Database::open_cluster(
+    const DatabaseOptions& options, uint32_t nodes) {
+  std::vector<std::string> addresses;
+  std::string list;
+  for (uint32_t n = 1; n <= nodes; ++n) {
+    const Result<uint16_t> port = free_port();
+    RETURN_IF_ERROR(port);
+    addresses.push_back("127.0.0.1:" + std::to_string(*port));
+    list += (n == 1 ? "" : ",") + std::to_string(n) + "=" + addresses.back();
+  }
+  std::vector<std::unique_ptr<Database>> databases;
+  for (uint32_t n = 1; n <= nodes; ++n) {
+    DatabaseOptions each = options;
+    each.node = n;
+    each.directory = options.directory + "/node" + std::to_string(n);
+    each.settings["cluster.nodes"] = list;
+    each.settings["raft.listen"] = addresses[n - 1];
+    Result<std::unique_ptr<Database>> database = open(each);
+    RETURN_IF_ERROR(database);
+    databases.push_back(std::move(*database));
+  }
+  return databases;
+}
+
+Status Database::wait_ready(Duration timeout) {
+  const auto deadline =
+      std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos());
+  while (true) {
+    std::promise<std::string> asked;
+    state_->host->post([&host = *state_->host, &asked] {
+      std::string why;
+      asked.set_value(host.assembly().admin().ready(why) ? "" : why);
+    });
+    const std::string why = asked.get_future().get();
+    if (why.empty()) {
+      return Status::success();
+    }
+    if (std::chrono::steady_clock::now() >= deadline) {
+      return Status(Code::kTimeout, "not ready: " + why);
+    }
+    std::this_thread::sleep_for(std::chrono::milliseconds(10));
+  }
+}
+
+void Database::run_on_loop(UniqueFunction<void(service::kv::Api&)> action) {
+  state_->host->post([host = state_->host.get(), action = std::move(action)]() mutable {
+    action(host->assembly().kv());
+  });
+}
+
+void Database::run_with_locks(UniqueFunction<void(service::lock::Api&)> action) {
+  state_->host->post([host = state_->host.get(), action = std::move(action)]() mutable {
+    action(host->assembly().services().of<service::lock::State>());
+  });
+}
+
+uint16_t Database::http_port() const { return state_->host->assembly().http_port(); }
+uint16_t Database::resp_port() const { return state_->host->assembly().resp_port(); }
+
+}  // namespace quorate

@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: Apache-2.0
+// The lock interface to a cluster that this process is part of, and the barrier in its keys.
+#include <unistd.h>
+
+#include <algorithm>
+#include <cstdlib>
+#include <future>
+#include <memory>
+#include <random>
+#include <thread>
+
+#include "clients/cpp/lock_barrier.h"
+#include "clients/cpp/lock_state.h"
+#include "clients/cpp/lock_verbs.h"
+#include "quorate/database.h"
+#include "service/lock/api.h"
+#include "state/sessions.h"
+
+namespace quorate {
+
+namespace lock = service::lock;
+
+namespace {
+
+using Clock = client::LeaseClock;
+using client::nanos;
+
+constexpr Duration kTimeout = Duration::seconds(10);
+constexpr std::chrono::milliseconds kPause(50);
+// How often a waiting call checks whether it may continue.
+constexpr std::chrono::milliseconds kBetweenLooks(500);
+
+std::string new_owner() {
+  std::random_device random;
+  return "embedded:" + std::to_string(getpid()) + ":" + std::to_string(random());
+}
+
+class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
+ public:
+  EmbeddedDoor(Database& database, const LockSessionOptions& options)
+      : VerbDoor(options),
+        database_(database),
+        patience_(std::min(Duration::nanos(options.lease.nanos() / 3), kTimeout)) {}
+
+  // If there is no leader for long, the request is repeated under its key, for as long as it may
+  // wait.
+  Result<uint64_t> acquire(locks::Claim& claim, const IsOver& is_over) override {
+    const Clock::time_point end = Clock::now() + nanos(claim.wait);
+    bool is_repeated = false;
+    for (;;) {
+      const Result<uint64_t> token = wait_for(claim, is_repeated, is_over);
+      if (locks::is_forgotten(token.status())) {
+        const Result<uint64_t> granted = resume(claim, end, is_over);
+        if (!granted.ok() || *granted != 0) {
+          return granted;
+        }
+        is_repeated = false;  // the claim has a new key
+        continue;
+      }
+      const Code code = token.status().code();
+      const bool is_weather = code == Code::kUnavailable || code == Code::kUnknownOutcome;
+      if (!is_weather || is_over() || Clock::now() >= end) {
+        return token;
+      }
+      is_repeated = true;
+      std::this_thread::sleep_for(kPause);
+    }
+  }
+
+ private:
+  friend VerbDoor;
+
+  // Calls on the node's thread and waits for the answer. The keeper thread settles too, so such a
+  // call must not cost the lease if it hangs.
+  template <class T, class V, class Take>
+  Result<T> call(const V& verb, locks::Asker asker, const locks::Once& once, Take take) {
+    service::CallOptions options;
+    options.timeout = asker == locks::Asker::kSettler ? patience_ : options.timeout;
+    if constexpr (!lock::Api::kIsQuery<V>) {
+      options.key = key_of(once, once.sent != Clock::time_point());
+    }
+    std::promise<Result<T>> promise;
+    database_.run_with_locks([&](lock::Api& api) {
+      api.call(
+          verb, options,
+          [&promise, take](const Result<typename V::Answer>& answer, const service::Origin&) {
+            promise.set_value(answer.ok() ? Result<T>(take(*answer)) : Result<T>(answer.status()));
+          });
+    });
+    return promise.get_future().get();
+  }
+
+  // A repeated command may wait for as long as its time-out before it is applied.
+  static service::CommandKey key_of(const locks::Once& once, bool is_repeated) {
+    const auto key = service::CommandKey::of(once.key);
+    const Duration age = Duration::nanos((Clock::now() - once.sent).count());
+    return is_repeated ? service::repeated(key, age + kTimeout) : key;
+  }
+
+  // The callback may come after this function has given up, so it shares ownership of the promise.
+  Result<uint64_t> wait_for(const locks::Claim& claim, bool is_repeated, const IsOver& is_over) {
+    const auto promise = std::make_shared<std::promise<Result<uint64_t>>>();
+    std::future<Result<uint64_t>> token = promise->get_future();
+    std::promise<uint64_t> begun;
+    database_.run_with_locks([&](lock::Api& api) {
+      const service::CallOptions options = {.timeout = kTimeout,
+                                            .key = key_of(claim.once, is_repeated)};
+      const auto done = [promise](const Result<lock::Acquired>& acquired, const service::Origin&) {
+        promise->set_value(acquired.ok() ? Result<uint64_t>(acquired->token.value())
+                                         : Result<uint64_t>(acquired.status()));
+      };
+      begun.set_value(
+          with_verb(claim, [&](const auto& verb) { return api.call(verb, options, done); }));
+    });
+    const uint64_t wait = begun.get_future().get();
+    while (token.wait_for(kBetweenLooks) != std::future_status::ready) {
+      if (is_over()) {
+        database_.run_with_locks([wait](lock::Api& api) { api.give_up(wait); });
+        return Status(Code::kUnknownOutcome, "nobody answered in time");
+      }
+    }
+    return token.get();
+  }
+
+  Database& database_;
+  const Duration patience_;
+};
+
+}  // namespace
+
+Result<std::unique_ptr<LockSession>> LockSession::open(Database& database,
+                                                       LockSessionOptions options) {
+  const bool is_named = !options.owner.empty();
+  if (!is_named) {
+    options.owner = new_owner();
+  }
+  auto door = std::make_unique<EmbeddedDoor>(database, options);
+  return State::open(std::make_unique<State>(std::move(door), std::move(options), is_named));
+}
+
+Barrier::Barrier(Database& database, std::string name, uint32_t parties)
+    : come_([&database, key = locks::barrier_key(name)] { return database.increment(key); }),
+      arrived_([&database, key = locks::barrier_key(name)]() -> Result<int64_t> {
+        const Result<Entry> entry = database.get(key);
+        RETURN_IF_ERROR(entry);
+        return std::strtoll(entry->value.c_str(), nullptr, 10);
+      }),
+      parties_(parties) {}
+
+}  // namespace quorate

@@ -1,0 +1,187 @@
+// SPDX-License-Identifier: Apache-2.0
+// Database: a node inside your process. Alone it is a durable store; together with other nodes, in
+// this process or elsewhere, a replicated one. When put() returns, the value is on the disks of a
+// majority.
+//
+//   auto opened = quorate::Database::open({.directory = "data"});
+//   if (!opened.ok()) { ... opened.status().to_string() ... }
+//   quorate::Database& database = **opened;
+//   database.put("greeting", "hello");
+//   auto entry = database.get("greeting");          // entry->value == "hello"
+//
+// Each Database runs its node on a thread of its own. You can make blocking calls from any other
+// thread, and from several at once. The callbacks of asynchronous calls run on the node's thread;
+// they must neither block nor make blocking calls. The destructor transfers leaderships to the
+// other nodes and waits for calls in progress; no thread may be inside a call then.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <future>
+#include <map>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/function.h"
+#include "base/status.h"
+#include "base/time.h"
+#include "quorate/cache.h"
+#include "quorate/fence.h"
+#include "quorate/keys.h"
+#include "quorate/txn.h"
+#include "quorate/watch.h"
+
+namespace quorate {
+
+namespace service::kv {
+class Api;
+}
+namespace service::lock {
+class Api;
+}
+
+struct DatabaseOptions {
+  std::string directory = "data";
+  uint32_t node = 1;
+  // Any key of the configuration (docs/guide/config.md), as text: {"storage.sync", "interval"},
+  // {"cluster.nodes", "1=10.0.0.1:9001,2=10.0.0.2:9001,3=10.0.0.3:9001"}. A single node does not
+  // listen for other nodes unless "raft.listen" is set.
+  std::map<std::string, std::string> settings = {};
+  bool http = false;                                    // serve http.listen too
+  std::function<void(std::string_view line)> log = {};  // called on the node's thread
+};
+
+// You can set at most one condition. The names mean the same in the options of a Client.
+struct PutOptions {
+  Duration ttl = {};         // zero: for ever
+  bool keep_ttl = false;     // leave the expiry as it is
+  bool if_absent = false;    // else already_exists
+  bool if_present = false;   // else not_found
+  uint64_t if_version = 0;   // not zero: else precondition_failed, as the rest
+  uint64_t if_revision = 0;  // of its last change
+  std::optional<std::string> if_value = {};
+  Fence fence = {};
+  std::string idempotency_key = {};  // repeated with the same key, it is done once
+  Duration timeout = Duration::seconds(10);
+};
+
+struct WriteOptions {
+  Fence fence = {};  // as of PutOptions; a rate limit takes none
+  std::string idempotency_key = {};
+  Duration timeout = Duration::seconds(10);
+};
+
+class Database {
+ public:
+  using Keys = std::vector<std::string>;
+  using Pairs = std::vector<std::pair<std::string, std::string>>;
+  template <class T>
+  using Done = UniqueFunction<void(Result<T>)>;
+
+  // Blocks while the data directory is recovered.
+  [[nodiscard]] static Result<std::unique_ptr<Database>> open(const DatabaseOptions& options);
+  // Starts `nodes` nodes in this process, in directory/node1 and so on, on free ports of the
+  // loopback interface.
+  [[nodiscard]] static Result<std::vector<std::unique_ptr<Database>>> open_cluster(
+      const DatabaseOptions& options, uint32_t nodes);
+  // Returns a Database of the same node for the keys of that keyspace; not_found if there is none.
+  // The node runs until the last of its Databases is destroyed.
+  [[nodiscard]] Result<std::unique_ptr<Database>> keyspace(std::string name);
+  // Returns a region of the cache; not_found if there is none. A region is the keyspace of that
+  // name.
+  [[nodiscard]] Result<std::unique_ptr<Cache>> cache(std::string region = "default");
+  ~Database();
+  Database(const Database&) = delete;
+  Database& operator=(const Database&) = delete;
+
+  // Waits until every group that this node holds has a leader.
+  [[nodiscard]] Status wait_ready(Duration timeout);
+
+  // ---- one key ------------------------------------------------------------------------------
+  Result<Written> put(std::string key, std::string value, PutOptions options = {});
+  // Returns not_found if the key does not exist.
+  [[nodiscard]] Result<Entry> get(std::string key, GetOptions options = {});
+  // Returns true if the key existed.
+  Result<bool> remove(std::string key, WriteOptions options = {});
+  // Removes the key if the conditions and the fence of the options hold. Returns true if it
+  // existed.
+  Result<bool> remove_if(std::string key, PutOptions conditions);
+  // Sets a new TTL. Returns true if the key existed. A TTL of zero or less expires it at once.
+  Result<bool> touch(std::string key, Duration ttl, WriteOptions options = {});
+  // Removes the TTL. Returns true if the key had one.
+  Result<bool> persist(std::string key, WriteOptions options = {});
+  // Returns the new number. A missing key counts as 0.
+  Result<int64_t> increment(std::string key, int64_t by = 1, WriteOptions options = {});
+  // Takes tokens from the bucket of that name, in one atomic step for all clients.
+  Result<Rated> rate_limit(std::string name, RateLimit limit, WriteOptions options = {});
+
+  // ---- many keys ----------------------------------------------------------------------------
+  // These need one round of consensus per group. They are atomic within a group, not across groups.
+  // A fence, and if_absent, the only condition that a batch accepts, need keys of one group.
+  Result<uint64_t> put_many(Pairs pairs, PutOptions options = {});
+  [[nodiscard]] Result<std::vector<std::optional<Entry>>> get_many(Keys keys,
+                                                                   GetOptions options = {});
+  // Returns how many of the keys existed.
+  Result<uint64_t> remove_many(Keys keys, WriteOptions options = {});
+  Result<uint64_t> touch_many(Keys keys, Duration ttl, WriteOptions options = {});
+  Result<TxnDone> txn(Txn txn, WriteOptions options = {});
+  [[nodiscard]] Result<Page> scan(ScanOptions options, GetOptions how = {});
+
+  // ---- indexes over a field of values that are JSON -----------------------------------------
+  // Returns true if that changed anything.
+  Result<bool> create_index(std::string index, std::string field, bool unique = false);
+  Result<bool> drop_index(std::string index);
+  [[nodiscard]] Result<std::vector<IndexInfo>> indexes();
+  [[nodiscard]] Result<Page> find(std::string index, FindOptions options, GetOptions how = {});
+
+  // ---- changes ------------------------------------------------------------------------------
+  // Watches the keys that begin with the prefix: from now on, or from a cursor on, or from a
+  // revision on if they are in one group.
+  [[nodiscard]] Result<std::unique_ptr<Watch>> watch(std::string prefix, std::string after = {});
+
+  // ---- keyspaces ----------------------------------------------------------------------------
+  Result<KeyspaceInfo> create_keyspace(std::string name, KeyspaceOptions options = {});
+  Result<KeyspaceInfo> change_keyspace(std::string name, KeyspaceOptions options);
+  // Removes the keyspace and all of its keys.
+  Result<KeyspaceInfo> drop_keyspace(std::string name);
+  [[nodiscard]] Result<std::vector<KeyspaceInfo>> keyspaces();
+
+  // ---- futures ------------------------------------------------------------------------------
+  [[nodiscard]] std::future<Result<Written>> put_future(std::string key, std::string value,
+                                                        PutOptions options = {});
+  [[nodiscard]] std::future<Result<Entry>> get_future(std::string key, GetOptions options = {});
+
+  // ---- callbacks, on the node's thread --------------------------------------------------------
+  void put_async(std::string key, std::string value, PutOptions options, Done<Written> done);
+  void get_async(std::string key, GetOptions options, Done<Entry> done);
+  void remove_async(std::string key, WriteOptions options, Done<bool> done);
+  void touch_async(std::string key, Duration ttl, WriteOptions options, Done<bool> done);
+  void increment_async(std::string key, int64_t by, WriteOptions options, Done<int64_t> done);
+  void rate_limit_async(std::string name, RateLimit limit, WriteOptions options, Done<Rated> done);
+  void put_many_async(Pairs pairs, PutOptions options, Done<uint64_t> done);
+  void get_many_async(Keys keys, GetOptions options, Done<std::vector<std::optional<Entry>>> done);
+  void txn_async(Txn txn, WriteOptions options, Done<TxnDone> done);
+
+  // The fast path: runs the action on the node's thread, where you can call the typed api directly,
+  // without a post, a copy or a wake-up per operation (kv/api.h).
+  void run_on_loop(UniqueFunction<void(service::kv::Api&)> action);
+  // The same for locks (service/lock/api.h). quorate/locks.h uses it.
+  void run_with_locks(UniqueFunction<void(service::lock::Api&)> action);
+
+  // The port for HTTP; 0 if it is off.
+  [[nodiscard]] uint16_t http_port() const;
+  // The port for Redis clients; 0 unless "resp.listen" is set.
+  [[nodiscard]] uint16_t resp_port() const;
+
+ private:
+  struct State;
+  explicit Database(std::unique_ptr<State> state);
+
+  std::unique_ptr<State> state_;
+};
+
+}  // namespace quorate

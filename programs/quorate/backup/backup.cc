@@ -1,0 +1,266 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/quorate/backup/backup.h"
+
+// quorate backup: saves a cluster to a file, or also every change of a key to an archive, while the
+// cluster serves; and restores it.
+#include <algorithm>
+#include <boost/json/serialize.hpp>
+#include <csignal>
+#include <filesystem>
+
+#include "programs/quorate/backup/cluster_copy.h"
+#include "programs/quorate/backup/follower.h"
+#include "programs/quorate/backup/plan.h"
+#include "programs/quorate/backup/restore.h"
+#include "cli/commands.h"
+#include "cli/requests.h"
+
+namespace quorate::cli {
+namespace {
+
+namespace json = boost::json;
+
+// ---- create, follow ----------------------------------------------------------------------------
+
+struct Copied {
+  uint64_t entries = 0;
+  uint64_t queues = 0;
+  uint64_t messages = 0;
+  SettingsCount settings = {};
+};
+
+Result<Copied> copy_all(Session& session, const std::string& path) {
+  Result<BackupWriter> file = BackupWriter::open(path);
+  RETURN_IF_ERROR(file);
+  Result<ClusterShape> shape = shape_of(session);
+  RETURN_IF_ERROR(shape);
+  ClusterCopy copy(session, std::move(*file), std::move(*shape));
+  for (;;) {
+    const Result<bool> whole = copy.step();
+    RETURN_IF_ERROR(whole);
+    if (*whole) {
+      return Copied{copy.entries(), copy.queues().queues(), copy.queues().messages(),
+                    copy.settings()};
+    }
+  }
+}
+
+// Another node might answer with an older copy, or with an empty one.
+Result<Copied> copy_survivor(Session& session, const std::string& path) {
+  client::Options options = session.client_options();
+  options.others = nullptr;
+  Session survivor(session.arguments(), options, "backup help create", session.io());
+  return copy_all(survivor, path);
+}
+
+Exit create(Session& session) {
+  const std::string& path = session.arguments().words[0];
+  const bool is_survivor = session.arguments().has("--survivor");
+  if (is_survivor && session.client_options().nodes.size() != 1) {
+    return session.usage_error("--survivor copies one node: name it by --node HOST:PORT");
+  }
+  const Result<Copied> copied =
+      is_survivor ? copy_survivor(session, path) : copy_all(session, path);
+  if (!copied.ok()) {
+    return session.fail(copied.status());
+  }
+  if (!is_survivor) {  // the backup is good, whether or not the metric of its age learns of it
+    (void)session.call({.method = "POST", .target = "/cluster/backups", .idempotent = true});
+  }
+  json::object said = {
+      {"entries", copied->entries}, {"queues", copied->queues}, {"messages", copied->messages}};
+  copied->settings.write(said);
+  session.print(session.json() ? json::serialize(said) + "\n"
+                               : "ok, " + std::to_string(copied->entries) + " entries" +
+                                     describe_queues(copied->queues, copied->messages) +
+                                     copied->settings.text() + " in " + path + "\n");
+  return Exit::kDone;
+}
+
+volatile bool stop_was_asked = false;
+
+Result<Follower::Options> read_follow_options(const Arguments& arguments) {
+  const Result<Duration> every =
+      parse_span(arguments.value("--base-every").value_or("24h"), "--base-every");
+  const Result<Duration> keep = parse_span(arguments.value("--keep").value_or("0s"), "--keep");
+  RETURN_IF_ERROR(every);
+  RETURN_IF_ERROR(keep);
+  return Follower::Options{.directory = arguments.words[0],
+                           .base_every_ms = static_cast<uint64_t>(every->millis()),
+                           .keep_ms = static_cast<uint64_t>(keep->millis()),
+                           .once = arguments.has("--once")};
+}
+
+// A signal ends it between two steps, so that it can report how far it came.
+Exit follow(Session& session) {
+  const Result<Follower::Options> options = read_follow_options(session.arguments());
+  if (!options.ok()) {
+    return session.usage_error(options.status().message());
+  }
+  for (const int signal : {SIGINT, SIGTERM}) {
+    (void)std::signal(signal, [](int) { stop_was_asked = true; });
+  }
+  Follower follower(session, *options);
+  const Status status = follower.run(stop_was_asked);
+  return status.ok() ? Exit::kDone : session.fail(status);
+}
+
+// ---- verify ------------------------------------------------------------------------------------
+
+Exit verify_file(Session& session, const std::string& path) {
+  const Result<Contents> contents = read_contents(path);
+  if (!contents.ok()) {
+    return session.fail(contents.status());
+  }
+  json::object said = {
+      {"groups", contents->begins.size()},   {"keyspaces", contents->keyspaces.size()},
+      {"indexes", contents->indexes.size()}, {"entries", contents->entries},
+      {"queues", contents->queues},          {"messages", contents->messages}};
+  contents->settings.write(said);
+  session.print(session.json() ? json::serialize(said) + "\n"
+                               : "whole: " + std::to_string(contents->begins.size()) + " groups, " +
+                                     std::to_string(contents->keyspaces.size()) + " keyspaces, " +
+                                     std::to_string(contents->indexes.size()) + " indexes, " +
+                                     std::to_string(contents->entries) + " entries" +
+                                     describe_queues(contents->queues, contents->messages) +
+                                     contents->settings.text() + "\n");
+  return Exit::kDone;
+}
+
+// The time that can be restored from a base: up to the next base, or to the end or a gap.
+struct Stretched {
+  uint64_t to_ms = 0;
+  Status problem;
+};
+
+Stretched check_stretch(const std::string& path, uint64_t end) {
+  Plan::Wishes wishes{.takes_less = true};
+  if (end != 0) {
+    wishes.moment.at_ms = end;
+  }
+  const Result<Plan> plan = Plan::make(path, wishes);
+  if (!plan.ok()) {
+    return {0, plan.status()};
+  }
+  return {end != 0 && plan->shortfall().ok() ? end : plan->known_ms(), plan->shortfall()};
+}
+
+Exit verify_archive(Session& session, const std::string& path) {
+  const Result<Archive> archive = Archive::open(path);
+  if (!archive.ok()) {
+    return session.fail(archive.status());
+  }
+  std::vector<uint64_t> begins;
+  Status problem =
+      archive->bases().empty() ? Status(Code::kNotFound, "no base is in " + path) : Status();
+  for (const Archive::Base& base : archive->bases()) {
+    const Result<Contents> contents = read_contents(base.path);
+    problem = contents.ok() ? problem : contents.status();
+    if (contents.ok()) {
+      begins.push_back(contents->end_ms);
+    }
+  }
+  for (size_t number = 0; number < begins.size(); ++number) {
+    const uint64_t end = number + 1 < begins.size() ? begins[number + 1] - 1 : 0;
+    const Stretched stretch = check_stretch(path, end);
+    problem = stretch.problem.ok() ? problem : stretch.problem;
+    if (stretch.to_ms < begins[number]) {
+      continue;
+    }
+    const json::object said = {{"from_ms", begins[number]}, {"to_ms", stretch.to_ms}};
+    session.print(session.json() ? json::serialize(said) + "\n"
+                                 : "whole from " + time_text(begins[number]) + " to " +
+                                       time_text(stretch.to_ms) + "\n");
+  }
+  return problem.ok() ? Exit::kDone : session.fail(problem);
+}
+
+Exit verify(Session& session) {
+  const std::string& path = session.arguments().words[0];
+  return std::filesystem::is_directory(path) ? verify_archive(session, path)
+                                             : verify_file(session, path);
+}
+
+// ---- the table ---------------------------------------------------------------------------------
+
+constexpr Flag kCreateFlags[] = {
+    {"--survivor", "", "copy what one node has, after most of the others were lost for good"}};
+constexpr Flag kFollowFlags[] = {
+    {"--once", "", "end when the archive is up to date"},
+    {"--base-every", "TIME", "how often to start a new base, from which a restore reads (24h)"},
+    {"--keep", "TIME", "remove what is not needed to restore the last TIME"}};
+constexpr Flag kRestoreFlags[] = {
+    {"--at", "TIME|REVISION", "restore this moment of an archive (the newest)"},
+    {"--keyspace", "NAME", "restore only this keyspace"},
+    {"--prefix", "PREFIX", "restore only keys that begin with this, if they do not exist"},
+    {"--shift-ends", "", "give keys and messages that expire the time that they had left"},
+    {"--no-queues", "", "leave out queues; an archive has them as of its last base"},
+    {"--force", "", "also into a cluster that has keys, and over their values"}};
+
+const Command kCommands[] = {
+    {"create", "FILE", "Write all keys, queues and settings to one file, while the cluster serves.",
+     "Each group is copied as it was at one moment. A queue is copied with the messages that were\n"
+     "in it during the whole copy. The file appears when it is complete.\n"
+     "If FILE has a dot or a slash, you can leave out 'create'. Example:\n  quorate backup "
+     "monday.qb\n"
+     "If a majority of the nodes was lost for good, save what a node has that is left:\n"
+     "  quorate backup rescue.qb --survivor --node 10.0.0.1:8001",
+     kCreateFlags, 1, 1, create},
+    {"follow", "DIR", "Keep an archive: a backup, and every change since then.",
+     "You can restore any moment since the first base: quorate restore DIR --at TIME. Stop it "
+     "with\n"
+     "ctrl-C; when you start it again, it continues where its files end. Examples:\n"
+     "  quorate backup follow /var/backups/quorate --keep 7d\n"
+     "  quorate backup follow /var/backups/quorate --once    # from cron",
+     kFollowFlags, 1, 1, follow},
+    {"verify",
+     "FILE|DIR",
+     "Check every checksum of a backup or an archive, and that nothing is missing.",
+     "For an archive, it also prints which moments can be restored. Examples:\n"
+     "  quorate backup verify monday.qb\n  quorate backup verify /var/backups/quorate",
+     {},
+     1,
+     1,
+     verify},
+    {"restore", "FILE|DIR", "Restore a backup, or a moment of an archive, into an empty cluster.",
+     "The cluster can have any size. Versions and revisions start again at 1. What consumers had\n"
+     "is delivered again. Users, tokens, caches and stream jobs that exist are not changed.\n"
+     "Stream jobs do not run until you call 'quorate stream resume'.\n"
+     "'quorate restore FILE' is the same. Examples:\n"
+     "  quorate restore monday.qb --node 10.0.0.1:8001\n"
+     "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z\n"
+     "  quorate restore /var/backups/quorate --at 3:120 --keyspace orders\n"
+     "Keys that somebody deleted, in a cluster that is in use:\n"
+     "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z --prefix user:7",
+     kRestoreFlags, 1, 1, restore},
+};
+
+}  // namespace
+
+std::span<const Command> backup_commands() { return kCommands; }
+
+Exit backup_main(const std::vector<std::string>& words, Io& io) {
+  constexpr std::string_view kIntro =
+      "Backups of a running cluster: one file with checksums, or an archive of every change.";
+  // A bare word is more likely a misspelt command than the name of a file.
+  const auto is_command = [](const std::string& word) {
+    return word.starts_with("-") || word.find_first_of("./") == std::string::npos;
+  };
+  if (words.empty() || is_command(words[0])) {
+    return run_command("backup", kIntro, kCommands, words, io);
+  }
+  std::vector<std::string> whole = {"create"};
+  whole.insert(whole.end(), words.begin(), words.end());
+  return run_command("backup", kIntro, kCommands, whole, io);
+}
+
+Exit restore_main(const std::vector<std::string>& words, Io& io) {
+  std::vector<std::string> whole = {"restore"};
+  whole.insert(whole.end(), words.begin(), words.end());
+  if (!words.empty() && words[0] == "help") {
+    whole = {"help", "restore"};
+  }
+  return run_command("backup", "", kCommands, whole, io);
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,387 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/quorate/backup/restore.h"
+
+#include <algorithm>
+#include <boost/json/serialize.hpp>
+
+#include "programs/quorate/backup/cluster_copy.h"
+#include "programs/quorate/backup/collections.h"
+#include "programs/quorate/backup/plan.h"
+#include "programs/quorate/backup/queue_copy.h"
+#include "programs/quorate/backup/settings_copy.h"
+#include "base/limits.h"
+#include "base/text.h"
+#include "cli/requests.h"
+#include "kv/api/cli_upload.h"
+#include "kv/keyspaces.h"
+
+namespace quorate::cli {
+namespace {
+
+namespace json = boost::json;
+using client::Answer;
+
+// The last of what came of each key, until there is enough of it for a batch: so a key that is
+// written and deleted again and again is sent once, and batches keep the order of its changes.
+class Batch {
+ public:
+  Batch(Session& session, std::map<uint64_t, std::string> names, std::optional<uint64_t> then)
+      : session_(session), names_(std::move(names)), then_(then) {}
+
+  Status add(uint64_t keyspace, const json::object& entry) {
+    const auto name = names_.find(keyspace);
+    if (name == names_.end()) {
+      return Status::success();  // it was dropped while the backup was made
+    }
+    bytes_ += get_bytes(entry, "value").size() + kOverheadBytes;
+    entries_[{keyspace, get_bytes(entry, "key")}] = entry;
+    return bytes_ < kBytesMax && entries_.size() < kEntriesMax ? Status::success() : send();
+  }
+
+  Status send() {
+    std::map<uint64_t, Upload> uploads;
+    for (const auto& [place, entry] : entries_) {
+      const auto upload =
+          uploads.try_emplace(place.first, session_, names_.at(place.first), then_).first;
+      RETURN_IF_ERROR(upload->second.add(entry));
+    }
+    for (auto& [id, upload] : uploads) {
+      RETURN_IF_ERROR(upload.finish());
+      stored_ += upload.stored();
+    }
+    entries_.clear();
+    bytes_ = 0;
+    return Status::success();
+  }
+
+  [[nodiscard]] uint64_t stored() const { return stored_; }
+
+ private:
+  static constexpr size_t kBytesMax = 8 * 1024 * 1024;
+  static constexpr size_t kEntriesMax = limits::kBatchItemsMax;
+  static constexpr size_t kOverheadBytes = 128;
+
+  Session& session_;
+  const std::map<uint64_t, std::string> names_;
+  const std::optional<uint64_t> then_;
+  std::map<PlacedKey, json::object> entries_;
+  size_t bytes_ = 0;
+  uint64_t stored_ = 0;
+};
+
+Status not_empty(const std::string& what) {
+  return Status(Code::kPreconditionFailed,
+                what +
+                    " is not empty. To get some keys back, name them by --prefix; --force "
+                    "writes the old values over those of all keys");
+}
+
+Status check_fresh(Session& session, const std::optional<std::string>& keyspace) {
+  if (keyspace.has_value()) {
+    const Result<json::object> there =
+        ask(session, {.target = "/v1/keyspaces/" + percent_encode(*keyspace)});
+    if (there.status().code() == Code::kNotFound) {
+      return Status::success();
+    }
+    RETURN_IF_ERROR(there);
+    return get_number(*there, "keys") == 0 ? Status::success() : not_empty("the keyspace");
+  }
+  uint64_t keys = 0;
+  for (uint32_t db = 0; db < redis::kDatabases; ++db) {
+    const Result<json::object> stats =
+        ask(session, {.target = "/v1/kv:stats?keyspace=" + service::kv::name_of_database(db)});
+    RETURN_IF_ERROR(stats);
+    keys += get_number(*stats, "keys");
+  }
+  const Result<std::vector<json::object>> keyspaces = keyspaces_of(session);
+  const Result<json::object> queues = ask(session, {.target = "/v1/queues?limit=1"});
+  RETURN_IF_ERROR(keyspaces);
+  RETURN_IF_ERROR(queues);
+  const bool is_fresh = keys == 0 && keyspaces->size() == 1 && get_list(*queues, "queues").empty();
+  return is_fresh ? Status::success() : not_empty("the cluster");
+}
+
+Status change_keyspace(Session& session, const std::string& name, const json::object& settings) {
+  return session
+      .write({.method = "PUT",
+              .target = "/v1/keyspaces/" + percent_encode(name),
+              .body = json::serialize(settings)})
+      .status();
+}
+
+// Names by number, for the entries; and what is to be limited when they are there.
+struct Keyspaces {
+  std::map<uint64_t, std::string> names;
+  std::vector<std::pair<std::string, json::object>> quotas;
+};
+
+bool has_quota(const json::object& keyspace) {
+  return get_number(keyspace, "keys_max") + get_number(keyspace, "bytes_max") != 0;
+}
+
+// Leaves out the quota, which may be lower than the present size, or than the size during the
+// restore. An existing keyspace keeps its own settings, except the default one, which always
+// exists. If it has no quota, it gets that of the backup: a restore that did not come to its end
+// may have made it.
+Status make_keyspace(Session& session, const json::object& keyspace, uint64_t groups,
+                     Keyspaces& made) {
+  const std::string name = get_bytes(keyspace, "name");
+  made.names[get_number(keyspace, "id")] = name;
+  if (keyspace.contains("database")) {
+    return Status::success();
+  }
+  json::object settings;
+  if (const json::value* const above = keyspace.if_contains("compress_above")) {
+    settings["compress_above"] = *above;  // a backup of before says nothing of it
+  }
+  if (name == "default") {
+    const bool is_usual = !settings.empty() &&
+                          get_number(settings, "compress_above") == limits::kKvCompressAboveDefault;
+    RETURN_IF_ERROR(settings.empty() || is_usual ? Status::success()
+                                                 : change_keyspace(session, name, settings));
+  } else {
+    settings["name"] = name;
+    settings["partitions"] = std::min<uint64_t>(get_number(keyspace, "partitions"), groups);
+    const Result<Answer> answer = post(session, "/v1/keyspaces", settings);
+    if (answer.status().code() == Code::kAlreadyExists) {
+      const Result<json::object> there =
+          ask(session, {.target = "/v1/keyspaces/" + percent_encode(name)});
+      RETURN_IF_ERROR(there);
+      if (has_quota(*there)) {
+        return Status::success();
+      }
+    } else {
+      RETURN_IF_ERROR(answer);
+    }
+  }
+  if (has_quota(keyspace)) {
+    made.quotas.emplace_back(name, json::object{{"keys_max", get_number(keyspace, "keys_max")},
+                                                {"bytes_max", get_number(keyspace, "bytes_max")}});
+  }
+  return Status::success();
+}
+
+Result<Keyspaces> make_keyspaces(Session& session, const Plan& plan) {
+  const Result<ClusterShape> shape = shape_of(session);
+  RETURN_IF_ERROR(shape);
+  Keyspaces made;
+  for (const json::object& keyspace : plan.keyspaces()) {
+    RETURN_IF_ERROR(make_keyspace(session, keyspace, std::max<uint64_t>(shape->groups, 1), made));
+  }
+  return made;
+}
+
+// After the keys, so that none of the states that a replay goes through offends a unique one.
+Status make_indexes(Session& session, const Plan& plan,
+                    const std::map<uint64_t, std::string>& names) {
+  for (const Plan::IndexWish& index : plan.indexes()) {
+    const auto name = names.find(index.keyspace);
+    if (name == names.end()) {
+      continue;
+    }
+    Target target("/v1/kv:create_index");
+    target.add("keyspace", name->second);
+    RETURN_IF_ERROR(post(session, target.text(), index.body));
+  }
+  return Status::success();
+}
+
+Result<Plan::Wishes> read_wishes(const Arguments& arguments) {
+  Plan::Wishes wishes;
+  wishes.keyspace = arguments.value("--keyspace");
+  if (arguments.has("--prefix") && !wishes.keyspace.has_value()) {
+    wishes.keyspace = "default";
+  }
+  if (const auto text = arguments.value("--at")) {
+    Result<Moment> moment = parse_moment(*text);
+    RETURN_IF_ERROR(moment);
+    wishes.moment = std::move(*moment);
+  }
+  return wishes;
+}
+
+std::string cursor_of(const Revisions& revisions) {
+  std::string text;
+  for (const auto& [group, revision] : revisions) {
+    text += (text.empty() ? "" : ",") + std::to_string(group) + ":" + std::to_string(revision);
+  }
+  return text;
+}
+
+struct Restored : Collections::Count {
+  RestoredQueues queues = {};
+  RestoredSettings settings = {};
+};
+
+// Restores deleted keys into a cluster that is in use. So it deletes nothing, and writes over keys
+// that exist only by --force.
+Status restore_prefix(Session& session, const Plan& plan, std::optional<uint64_t> then,
+                      Restored& restored) {
+  const Arguments& arguments = session.arguments();
+  const std::string prefix = arguments.value("--prefix").value_or("");
+  std::map<std::string, json::object> found;
+  Collections collections(then);
+  RETURN_IF_ERROR(plan.replay([&](uint64_t group, uint64_t keyspace, const json::object& entry) {
+    collections.take(group, keyspace, entry);
+    const std::string key = get_bytes(entry, "key");
+    if (entry.contains("gone") || entry.contains("key_type") || is_row(entry)) {
+      found.erase(key);
+    } else if (key.starts_with(prefix)) {
+      found[key] = entry;
+    }
+    return Status::success();
+  }));
+  Upload upload(session, arguments.value("--keyspace").value_or(""), then);
+  upload.leave_ended();
+  if (!arguments.has("--force")) {
+    upload.keep_existing();
+  }
+  Status status;
+  for (auto at = found.begin(); at != found.end() && status.ok(); ++at) {
+    status = upload.add(at->second);
+  }
+  status = status.ok() ? upload.finish() : status;
+  restored.keys = upload.stored();
+  restored.kept = upload.kept();
+  restored.ended = upload.ended();
+  RETURN_IF_ERROR(status);
+  const json::object keyspace = plan.keyspaces().at(0);
+  RETURN_IF_ERROR(collections.restore_keys(session, get_number(keyspace, "id"),
+                                           get_bytes(keyspace, "name"),
+                                           {prefix, !arguments.has("--force")}, restored));
+  return restored.keys + restored.kept + restored.ended + restored.failed > 0
+             ? Status::success()
+             : Status(Code::kNotFound, "no key began with '" + prefix + "' at that moment in " +
+                                           get_bytes(keyspace, "name") +
+                                           "; --keyspace chooses another keyspace, or db1 to db15");
+}
+
+// Strings are sent while the files are read. Until the end, a collection counts as a deleted key.
+Status restore_keys(Session& session, const Plan& plan,
+                    const std::map<uint64_t, std::string>& names, std::optional<uint64_t> then,
+                    Restored& restored) {
+  Batch batch(session, names, then);
+  Collections collections(then);
+  Status status = plan.replay([&](uint64_t group, uint64_t keyspace, const json::object& entry) {
+    collections.take(group, keyspace, entry);
+    if (!entry.contains("key_type")) {
+      return is_row(entry) ? Status::success() : batch.add(keyspace, entry);
+    }
+    json::object gone = {{"gone", true}};
+    put_bytes(gone, "key", get_bytes(entry, "key"));
+    return batch.add(keyspace, gone);
+  });
+  status = status.ok() ? batch.send() : status;
+  restored.keys = batch.stored();
+  RETURN_IF_ERROR(status);
+  Collections::Count count;
+  for (const auto& [id, name] : names) {
+    RETURN_IF_ERROR(collections.restore_keys(session, id, name, {}, count));
+    restored.keys += std::exchange(count.keys, 0);
+    restored.failed = count.failed;
+    restored.first_failure = count.first_failure;
+    RETURN_IF_ERROR(collections.restore_shelves(session, id, name));
+  }
+  return Status::success();
+}
+
+Status carry_out(Session& session, const Plan& plan, const Moment& moment, Restored& restored) {
+  const Arguments& arguments = session.arguments();
+  const std::optional<uint64_t> then = arguments.has("--shift-ends")
+                                           ? std::optional(moment.at_ms.value_or(plan.to_ms()))
+                                           : std::nullopt;
+  if (arguments.has("--prefix")) {
+    return restore_prefix(session, plan, then, restored);
+  }
+  if (!arguments.has("--force")) {
+    RETURN_IF_ERROR(check_fresh(session, arguments.value("--keyspace")));
+  }
+  const Result<Keyspaces> keyspaces = make_keyspaces(session, plan);
+  RETURN_IF_ERROR(keyspaces);
+  RETURN_IF_ERROR(restore_keys(session, plan, keyspaces->names, then, restored));
+  for (const auto& [name, quota] : keyspaces->quotas) {
+    RETURN_IF_ERROR(change_keyspace(session, name, quota));
+  }
+  RETURN_IF_ERROR(make_indexes(session, plan, keyspaces->names));
+  if (arguments.has("--keyspace")) {
+    return Status::success();
+  }
+  if (!arguments.has("--no-queues")) {
+    RETURN_IF_ERROR(restore_queues(session, plan.base().path, then, restored.queues));
+  }
+  std::set<std::string> names;
+  for (const auto& [id, name] : keyspaces->names) {
+    names.insert(name);
+  }
+  return restore_settings(session, plan.base().path, names, restored.settings);
+}
+
+// A backup copies one group after the other. Only the changes of an archive bring them all to one
+// moment.
+std::string moment_of(const Plan& plan) {
+  uint64_t first = plan.to_ms();
+  for (const auto& [group, at_ms] : plan.base().times) {
+    first = plan.to_ms() > plan.base().end_ms || at_ms == 0 ? first : std::min(first, at_ms);
+  }
+  const bool is_one_moment = plan.to_ms() - first < 1'000;
+  return is_one_moment ? time_text(first) : time_text(first) + " to " + time_text(plan.to_ms());
+}
+
+// The changes of an archive are of keys alone.
+std::string describe(const Plan& plan, const Restored& restored) {
+  std::string text = "ok, " + std::to_string(restored.keys) + " stored";
+  text += restored.kept == 0 ? "" : ", " + std::to_string(restored.kept) + " exist and were kept";
+  text += restored.ended == 0 ? "" : ", " + std::to_string(restored.ended) + " have expired since";
+  text += plan.to_ms() == 0 ? "" : ", as of " + moment_of(plan);
+  text += ", revisions " + cursor_of(plan.through());
+  const bool are_older = restored.queues.queues > 0 && plan.base().end_ms < plan.to_ms();
+  text += describe_queues(restored.queues.queues, restored.queues.messages);
+  text += are_older ? " as of " + time_text(plan.base().end_ms) : "";
+  text += restored.settings.made.text();
+  const std::string kept = restored.settings.kept.text(", kept ");
+  text += kept.empty() ? "\n" : kept + " that existed\n";
+  return text + (restored.settings.made.jobs == 0
+                     ? ""
+                     : "Stream jobs do not run until you call 'quorate stream resume JOB'.\n");
+}
+
+}  // namespace
+
+std::string describe_queues(uint64_t queues, uint64_t messages) {
+  const auto counted = [](uint64_t count, const char* noun) {
+    return std::to_string(count) + " " + noun + (count == 1 ? "" : "s");
+  };
+  return queues == 0 ? ""
+                     : ", " + counted(queues, "queue") + " with " + counted(messages, "message");
+}
+
+Exit restore(Session& session) {
+  const Result<Plan::Wishes> wishes = read_wishes(session.arguments());
+  if (!wishes.ok()) {
+    return session.usage_error(wishes.status().message());
+  }
+  const Result<Plan> plan = Plan::make(session.arguments().words[0], *wishes);
+  if (!plan.ok()) {
+    return session.fail_input(plan.status());
+  }
+  Restored restored;
+  Status status = carry_out(session, *plan, wishes->moment, restored);
+  if (status.ok() && restored.failed != 0) {
+    status = Status(Code::kPreconditionFailed,
+                    std::to_string(restored.failed) +
+                        " key(s) could not be restored, all others were; the first is " +
+                        restored.first_failure);
+  }
+  if (!status.ok()) {
+    session.tell_done("stored", restored.keys);
+    return session.fail(status);
+  }
+  json::object said = {{"stored", restored.keys},          {"kept", restored.kept},
+                       {"as_of_ms", plan->to_ms()},        {"cursor", cursor_of(plan->through())},
+                       {"queues", restored.queues.queues}, {"messages", restored.queues.messages}};
+  restored.settings.made.write(said);
+  session.print(session.json() ? json::serialize(said) + "\n" : describe(*plan, restored));
+  return Exit::kDone;
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,290 @@
+// SPDX-License-Identifier: Apache-2.0
+// The command line without a cluster: its flags, its help, its exit codes.
+#include <gtest/gtest.h>
+
+#include <fstream>
+
+#include "programs/quorate/backup/backup.h"
+#include "base/limits.h"
+#include "cli/commands.h"
+#include "cli/completion.h"
+#include "kv/api/cli.h"
+
+namespace quorate::cli {
+namespace {
+
+struct Said {
+  Exit exit = Exit::kDone;
+  std::string out;
+  std::string error;
+};
+
+Said say(Exit (*run)(const std::vector<std::string>&, Io&), const std::vector<std::string>& words) {
+  Said said;
+  Io io;
+  io.out = [&said](std::string_view text) { said.out += text; };
+  io.error = [&said](std::string_view text) { said.error += text; };
+  io.read_input = [] { return std::string("{\"key\":\"a\",\"value\":\"1\"}\nnot json\n"); };
+  said.exit = run(words, io);
+  return said;
+}
+
+constexpr Flag kFlags[] = {{"--ttl", "DURATION", "t"}, {"--force", "", "f"}};
+
+TEST(arguments, flags_stand_anywhere_and_end_at_two_dashes) {
+  const Result<Arguments> parsed = parse_arguments(
+      {"a", "--ttl=5s", "-", "--force", "b", "--", "--ttl"}, kFlags, common_flags());
+  ASSERT_TRUE(parsed.ok());
+  EXPECT_EQ(parsed->words, (std::vector<std::string>{"a", "-", "b", "--ttl"}));
+  EXPECT_EQ(parsed->value("--ttl"), "5s");
+  EXPECT_TRUE(parsed->has("--force"));
+  EXPECT_FALSE(parsed->has("--json"));
+}
+
+TEST(arguments, a_list_that_is_given_twice_has_the_items_of_both) {
+  constexpr Flag kGrant[] = {{"--grant", "GRANT,...", ""}};
+  const Result<Arguments> parsed = parse_arguments(
+      {"--grant", "a,b", "--ttl", "1s", "--grant=c", "--ttl", "2s"}, kFlags, kGrant);
+  ASSERT_TRUE(parsed.ok());
+  EXPECT_EQ(parsed->value("--grant"), "a,b,c");
+  EXPECT_EQ(parsed->value("--ttl"), "2s");
+}
+
+struct WrongRow {
+  std::vector<std::string> words;
+  const char* error;
+};
+
+TEST(arguments, what_is_wrong_is_named) {
+  const WrongRow rows[] = {{{"--tl", "5s"}, "no such flag: --tl; did you mean --ttl?"},
+                           {{"--ttl"}, "--ttl needs a value"},
+                           {{"--ttl", ""}, "the value of --ttl is empty"},
+                           {{"--ttl="}, "the value of --ttl is empty"},
+                           {{"--force=yes"}, "--force takes no value"}};
+  for (const WrongRow& row : rows) {
+    EXPECT_EQ(parse_arguments(row.words, kFlags, {}).status().message(), row.error);
+  }
+}
+
+TEST(arguments, spans_have_units_or_are_seconds) {
+  const std::pair<const char*, int64_t> rows[] = {
+      {"0", 0},         {"250ms", 250},      {"30s", 30'000},     {"30", 30'000},
+      {"10m", 600'000}, {"24h", 86'400'000}, {"7d", 604'800'000}, {"36500d", 3'153'600'000'000}};
+  for (const auto& [text, millis] : rows) {
+    const Result<Duration> span = parse_span(text, "--keep");
+    ASSERT_TRUE(span.ok()) << text;
+    EXPECT_EQ(span->millis(), millis) << text;
+  }
+  for (const char* const text : {"", "s", "7 d", "-1s", "1y", "1.5s", "36501d", "99999999999d"}) {
+    EXPECT_EQ(parse_span(text, "--keep").status().code(), Code::kInvalidArgument) << text;
+  }
+}
+
+TEST(arguments, a_span_keeps_its_limits) {
+  const SpanLimits limits = {.least = Duration::millis(1), .most = Duration::seconds(86'400)};
+  EXPECT_TRUE(parse_span("1ms", "--lease", limits).ok());
+  EXPECT_TRUE(parse_span("24h", "--lease", limits).ok());
+  EXPECT_EQ(parse_span("0s", "--lease", limits).status().message(),
+            "--lease must be a duration such as 1500ms, 30s or 10m");
+  EXPECT_EQ(parse_span("86401", "--lease", limits).status().message(),
+            "--lease must be at most 1d");
+}
+
+struct UsageRow {
+  Exit (*run)(const std::vector<std::string>&, Io&);
+  std::vector<std::string> words;
+  const char* error;
+};
+
+TEST(commands, wrong_usage_says_so_and_where_to_look) {
+  const UsageRow rows[] = {
+      {kv_main, {}, "Usage: quorate kv COMMAND"},
+      {kv_main, {"gett", "k"}, "did you mean get?"},
+      {kv_main, {"get"}, "usage: quorate kv get KEY"},
+      {kv_main, {"get"}, "an argument is missing"},
+      {kv_main, {"put", "", "x"}, "quorate: a key must not be empty\nSee: quorate help kv put"},
+      {kv_main, {"del", ""}, "a key must not be empty"},
+      {token_main, {"create", ""}, "a name must not be empty"},
+      {kv_main, {"get", "a", "b"}, "unexpected argument: b"},
+      {kv_main, {"get", "a", "b"}, "See: quorate help kv get"},
+      {cluster_main, {"ls", "x"}, "usage: quorate cluster status"},
+      {kv_main, {"get", "a", "--timeout", "x"}, "--timeout must be a duration"},
+      {kv_main, {"get", "a", "--timeout", "0s"}, "--timeout must be a duration"},
+      {backup_main, {"follow", "d", "--keep", "a week"}, "--keep must be a duration"},
+      {kv_main, {"set"}, "usage: quorate kv put KEY"},
+      {kv_main, {"rm"}, "usage: quorate kv del KEY"},
+      {keyspace_main, {"rm"}, "usage: quorate keyspace drop NAME"},
+      {cluster_main, {"replication", "x"}, "'x' is not a number"},
+      {kv_main, {"get", "a", "--node", "nowhere"}, "is not HOST:PORT"},
+      {kv_main, {"get", "a", "--node", "http://h:8001"}, "is not HOST:PORT"},
+      {kv_main, {"get", "a", "--node", "h:80011"}, "'h:80011' is not HOST:PORT"},
+      {kv_main, {"get", "a", "--node", "h:"}, "'h:' is not HOST:PORT"},
+      {cluster_main, {"replace", "1"}, "usage: quorate cluster replace OLD NEW"},
+      {cluster_main, {"remove", "two"}, "'two' is not a number\nSee: quorate help cluster remove"},
+      {cluster_main, {"replace", "1", "x"}, "'x' is not a number"},
+      {cluster_main, {"transfer", "g", "1"}, "'g' is not a number"},
+      {cluster_main, {"add", "h:1", "--weight", "much"}, "'much' is not a number"},
+      {token_main, {"create", "ci", "--grant", "reader:kvv:x"}, "begins a prefix: reader::kvv:x"},
+      {kv_main, {"touch", "k"}, "give either --ttl or --persist"},
+      {kv_main, {"touch", "k", "--ttl", "1s", "--persist"}, "give either"},
+      {kv_main, {"touch-many", "k"}, "give either"},
+      {kv_main, {"put", "k", "v", "--file", "f"}, "give a value or --file"},
+      {kv_main, {"put", "k", "v", "--if-absent", "--if-version", "1"}, "at most one"},
+      {kv_main, {"cas", "k", "v"}, "exactly one"},
+      {kv_main, {"del", "a", "b", "--if-value", "x"}, "one key"},
+      {kv_main, {"incr", "k", "x"}, "'x' is not a whole number"},
+      {kv_main, {"decr", "k", "-9223372036854775808"}, "is not a whole number"},
+      {kv_main, {"set-range", "k", "x", "v"}, "OFFSET must be a whole number"},
+      {kv_main, {"put-many", "a"}, "'a' is not KEY=VALUE"},
+      {kv_main, {"put-many", "-"}, "line 2 is not a JSON object"},
+      {kv_main, {"put-many", "a=1", "--file", "f"}, "KEY=VALUE or --file"},
+      {kv_main, {"scan", "--limit", "x"}, "--limit must be"},
+      {kv_main, {"scan", "a", "--prefix", "b"}, "give a prefix, or"},
+      {kv_main, {"scan", "--start", "a", "--prefix", "b"}, "give a prefix, or"},
+      {kv_main, {"delete-range"}, "--all to delete every key"},
+      {kv_main, {"delete-range", "--prefix", "a", "--all"}, "--all to delete every key"},
+      {kv_main, {"txn", "not json"}, "not a JSON object"},
+      {kv_main, {"watch", "a", "--prefix", "b"}, "give the prefix once"},
+      {kv_main, {"watch", "--count", "x"}, "--count must be"},
+      {backup_main, {"verify"}, "usage: quorate backup verify FILE|DIR"},
+      {restore_main, {}, "usage: quorate backup restore FILE|DIR"},
+      {keyspace_main, {"change", "a"}, "give --keys-max, --bytes-max or"},
+      {keyspace_main, {"create", "a", "--partitions", "x"}, "--partitions must be"},
+      {keyspace_main, {"create", "a", "--keys-max", "x"}, "--keys-max must be"},
+      {kv_main, {"rate-limit", "a", "--burst", "x"}, "--burst must be"},
+  };
+  for (const UsageRow& row : rows) {
+    const Said said = say(row.run, row.words);
+    EXPECT_EQ(said.exit, Exit::kUsage);
+    EXPECT_NE(said.error.find(row.error), std::string::npos) << said.error;
+    EXPECT_EQ(said.out, "");
+  }
+}
+
+// The condition holds for one request, so a second one could be refused after the first was stored.
+TEST(commands, items_under_one_condition_must_fit_into_one_request) {
+  const std::string path = ::testing::TempDir() + "items_under_one_condition";
+  std::ofstream file(path);
+  for (size_t at = 0; at <= limits::kBatchItemsMax; ++at) {
+    file << "{\"key\":\"" << at << "\",\"value\":\"\"}\n";
+  }
+  file.close();
+  const Said said = say(kv_main, {"put-many", "--if-all-absent", "--file", path, "--node",
+                                  "127.0.0.1:1", "--timeout", "100ms"});
+  EXPECT_EQ(said.exit, Exit::kUsage);
+  EXPECT_NE(said.error.find("only the first 10000 of 10001 items fit"), std::string::npos)
+      << said.error;
+}
+
+TEST(commands, a_file_that_is_not_there_is_named) {
+  const Said said = say(kv_main, {"put", "k", "-f", "/nonexistent"});
+  EXPECT_EQ(said.exit, Exit::kRefused);
+  EXPECT_NE(said.error.find("cannot read /nonexistent"), std::string::npos) << said.error;
+}
+
+struct FileRow {
+  Exit (*run)(const std::vector<std::string>&, Io&);
+  std::vector<std::string> words;
+  Exit exit;
+};
+
+TEST(commands, a_directory_in_a_file_s_place_is_refused_before_anybody_is_asked) {
+  const std::string directory = ::testing::TempDir();
+  const FileRow rows[] = {
+      {kv_main, {"put", "k", "--file", directory}, Exit::kRefused},
+      {kv_main, {"txn", "-f", directory}, Exit::kRefused},
+      {kv_main, {"put-many", "--file", directory}, Exit::kRefused},
+      {kv_main, {"import", directory}, Exit::kRefused},
+      {kv_main, {"export", directory}, Exit::kRefused},
+      {backup_main, {directory}, Exit::kRefused},
+      {kv_main, {"get", "k", "--token", "@" + directory}, Exit::kUsage},
+      {kv_main, {"get", "k", "--tls-authority", directory}, Exit::kUsage},
+      {kv_main, {"get", "k", "--tls", "--tls-key", directory}, Exit::kUsage},
+  };
+  for (const FileRow& row : rows) {
+    std::vector<std::string> words = row.words;
+    words.insert(words.end(), {"--node", "127.0.0.1:1", "--timeout", "1"});
+    const Said said = say(row.run, words);
+    EXPECT_EQ(said.exit, row.exit) << row.words[0] << ": " << said.error;
+    EXPECT_NE(said.error.find(directory + ": Is a directory"), std::string::npos)
+        << row.words[0] << ": " << said.error;
+  }
+}
+
+TEST(commands, every_command_on_keys_has_an_example) {
+  for (const std::span<const Command> commands :
+       {kv_commands(), keyspace_commands(), backup_commands()}) {
+    for (const Command& command : commands) {
+      EXPECT_NE(command.help.find("xample"), std::string_view::npos) << command.name;
+    }
+  }
+}
+
+TEST(commands, help_fits_on_a_terminal_of_80_columns) {
+  for (const auto run :
+       {kv_main, keyspace_main, backup_main, cluster_main, user_main, token_main}) {
+    std::string text = say(run, {"help"}).out;
+    for (const char* const name : {"put", "txn", "create", "follow", "restore", "add", "status"}) {
+      text += say(run, {"help", name}).out;
+    }
+    for (size_t at = 0; at < text.size(); at = text.find('\n', at) + 1) {
+      EXPECT_LE(text.find('\n', at) - at, 80) << text.substr(at, 120);
+    }
+  }
+}
+
+TEST(completion, scripts_know_every_command_and_flag) {
+  const CompletionWord words[] = {{"kv", "keys", kv_commands()},
+                                  {"dev", "what's this", {}, {{"up", "x"}}, {{"--fast", "y"}}}};
+  for (const Shell shell : {Shell::kBash, Shell::kZsh}) {
+    const std::string script = completion_script(shell, words);
+    for (const Command& command : kv_commands()) {
+      EXPECT_NE(script.find("'kv " + std::string(command.name) + "')"), std::string::npos);
+      for (const Flag& flag : command.flags) {
+        EXPECT_NE(script.find(flag.name), std::string::npos) << flag.name;
+      }
+    }
+    EXPECT_NE(script.find("'dev '*) "), std::string::npos) << script;
+    EXPECT_NE(script.find("      dev) "), std::string::npos) << script;
+  }
+  EXPECT_NE(completion_script(Shell::kZsh, words).find("'dev:what'\\''s this'"), std::string::npos);
+}
+
+TEST(commands, a_cluster_that_is_not_there_is_unavailable) {
+  const Said said = say(kv_main, {"put", "k", "v", "--node", "127.0.0.1:1", "--timeout", "1"});
+  EXPECT_EQ(said.exit, Exit::kUnavailable) << "nothing was sent, so nothing can have been done";
+  EXPECT_NE(said.error.find("cannot connect"), std::string::npos) << said.error;
+  const Said json = say(kv_main, {"get", "k", "--node", "127.0.0.1:1", "--timeout", "1", "--json"});
+  EXPECT_NE(json.out.find("{\"error\":{\"code\":\"unavailable\""), std::string::npos) << json.out;
+}
+
+TEST(commands, every_command_of_the_overview_has_a_page) {
+  for (const auto run : {kv_main, keyspace_main, cluster_main}) {
+    const Said overview = say(run, {"help"});
+    EXPECT_EQ(overview.exit, Exit::kDone);
+    size_t pages = 0;
+    for (size_t at = overview.out.find("\n  "); at != std::string::npos;
+         at = overview.out.find("\n  ", at + 1)) {
+      const size_t end = overview.out.find(' ', at + 3);
+      const std::string name = overview.out.substr(at + 3, end - at - 3);
+      if (name.starts_with("--")) {
+        break;
+      }
+      const Said page = say(run, {"help", name});
+      EXPECT_NE(page.out.find(name), std::string::npos) << name;
+      EXPECT_EQ(say(run, {name, "--help"}).out, page.out) << name;
+      ++pages;
+    }
+    EXPECT_GE(pages, 5u);
+  }
+}
+
+TEST(commands, each_code_has_its_exit) {
+  EXPECT_EQ(exit_of(Code::kOk), Exit::kDone);
+  EXPECT_EQ(exit_of(Code::kNotFound), Exit::kRefused);
+  EXPECT_EQ(exit_of(Code::kUnavailable), Exit::kUnavailable);
+  EXPECT_EQ(exit_of(Code::kUnknownOutcome), Exit::kUnknown);
+}
+
+}  // namespace
+}  // namespace quorate::cli

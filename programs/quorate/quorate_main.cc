@@ -1,0 +1,353 @@
+// SPDX-License-Identifier: Apache-2.0
+// main of the program `quorate`: finds the command and runs it.
+#include <algorithm>
+#include <deque>
+#include <functional>
+#include <iostream>
+#include <iterator>
+#include <span>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "programs/quorate/backup/backup.h"
+#include "base/text.h"
+#include "cli/commands.h"
+#include "cli/completion.h"
+#include "cli/programs.h"
+#include "cli/verb_commands.h"
+#include "programs/worker/exec_commands.h"
+#include "programs/worker/options.h"
+#include "programs/worker/test_command.h"
+#include "programs/quorate/tour.h"
+#include "server/all_services.h"
+#include "server/commands.h"
+#include "server/version.h"
+#include "service/cache/api/cli.h"
+#include "kv/api/cli.h"
+#include "service/lock/api/cli.h"
+#include "service/queue/api/cli.h"
+#include "service/stream/api/cli.h"
+#include "service/task/api/cli.h"
+
+namespace {
+
+using quorate::server::Words;
+
+using quorate::cli::CompletionItem;
+
+// A word after "quorate". Help, completion and the command itself all come from this table.
+struct Topic {
+  std::string_view name;
+  std::string_view summary;
+  std::function<int(const Words& words)> run;
+  std::span<const quorate::cli::Command> commands = {};
+  std::vector<CompletionItem> words = {};
+  std::vector<CompletionItem> flags = {};
+  std::string_view heading = {};  // above it in the help
+};
+
+template <quorate::cli::Exit (*run)(const Words&, quorate::cli::Io&)>
+int run_client(const Words& words) {
+  quorate::cli::Io io = quorate::cli::standard_io();
+  return static_cast<int>(run(words, io));
+}
+
+std::vector<CompletionItem> server_flags() {
+  std::vector<CompletionItem> flags = {{"--config", "the file with the settings"}};
+  for (const quorate::server::ConfigKey& key : quorate::server::config_keys()) {
+    flags.push_back({quorate::server::flag_of(key.name), std::string(key.help)});
+  }
+  flags.push_back({"--help", "this text"});
+  return flags;
+}
+
+std::span<const quorate::cli::Flag> restore_flags() {
+  for (const quorate::cli::Command& command : quorate::cli::backup_commands()) {
+    if (command.name == "restore") {
+      return command.flags;
+    }
+  }
+  return {};
+}
+
+std::vector<CompletionItem> test_items() {
+  return {{"pytest", "the tests that pytest would run"},
+          {"ctest", "the tests of a CMake project"},
+          {"gtest", "the tests of GoogleTest programs"},
+          {"list", "one command per line of a file"},
+          {"results", "of an earlier run"},
+          {"rerun", "what did not run"},
+          {"flaky", "tests that fail now and then"},
+          {"output", "all that a test has written"},
+          {"audit", "proves that a run on a cluster lost no test"}};
+}
+
+std::vector<CompletionItem> test_flag_items() {
+  std::vector<CompletionItem> flags;
+  for (const quorate::cli::Flag& flag : quorate::cli::test_flags()) {
+    flags.push_back({std::string(flag.name), std::string(flag.help)});
+  }
+  return flags;
+}
+
+const std::vector<Topic>& topics();
+
+int run_completion(const Words& words) {
+  std::vector<quorate::cli::CompletionWord> known;
+  for (const Topic& topic : topics()) {
+    known.push_back({topic.name, topic.summary, topic.commands, topic.words, topic.flags});
+  }
+  quorate::cli::Io io = quorate::cli::standard_io();
+  return static_cast<int>(quorate::cli::completion_main(known, words, io));
+}
+
+quorate::cli::Exit run_bench(const Words& words, quorate::cli::Io& io) {
+  return quorate::cli::hand_over_to({"quorate-bench", "the bench program", "./dev build bench"},
+                                    words, io);
+}
+
+int run_version(const Words&) {
+  std::cout << "quorate " << quorate::server::kVersion << "\n";
+  return 0;
+}
+
+std::vector<Topic> trial_topics() {
+  return {{"tour",
+           "see what Quorate does, in two minutes on this machine",
+           run_client<quorate::cli::tour_main>,
+           {},
+           {},
+           quorate::cli::completion_flags(quorate::cli::tour_flags())},
+          {"dev",
+           "run a cluster of three nodes in this terminal",
+           quorate::server::dev_main,
+           {},
+           {},
+           {{"--nodes", "how many"},
+            {"--dir", "where they keep their data"},
+            {"--port-offset", "added to each port"},
+            {"--fresh", "forget an earlier run"},
+            {"--verbose", "all log lines"},
+            {"--help", "more"}}}};
+}
+
+// Services with commands that are more than their verbs have a main of their own.
+std::vector<Topic> service_topics() {
+  namespace cli = quorate::cli;
+  std::vector<Topic> all = {
+      {"kv", "read and write keys", run_client<cli::kv_main>, cli::kv_commands()},
+      {"lock", "", run_client<cli::lock_main>, cli::lock_commands()},
+      {"queue", "", run_client<cli::queue_main>, cli::queue_commands()},
+      {"cache", "", run_client<cli::cache_main>, cli::cache_commands()},
+      {"stream", "", run_client<cli::stream_main>, cli::stream_commands()},
+      {"runs", "", run_client<cli::runs_main>, cli::runs_commands()},
+      {"workers", "show and drain the workers", run_client<cli::workers_main>,
+       cli::workers_commands()},
+      {"worker",
+       "run tasks of the cluster on this machine",
+       run_client<cli::worker_main>,
+       {},
+       {},
+       cli::completion_flags(cli::worker_flags())},
+      {"exec",
+       "run a command on some worker",
+       run_client<cli::exec_main>,
+       {},
+       {},
+       cli::completion_flags(cli::exec_flags())}};
+  for (const quorate::service::ServiceInfo& service : quorate::service::all_services()) {
+    const auto found = std::find_if(all.begin(), all.end(), [&service](const Topic& topic) {
+      return topic.name == service.name.one || topic.name == service.name.many;
+    });
+    if (found != all.end()) {
+      found->summary = service.name.about;
+      continue;
+    }
+    static std::deque<std::vector<cli::Command>> commands;  // of the process
+    const std::vector<cli::Command>& own = commands.emplace_back(cli::verb_commands(service, {}));
+    all.push_back({service.name.one, service.name.about,
+                   [&service, &own](const Words& words) {
+                     cli::Io io = cli::standard_io();
+                     return static_cast<int>(
+                         cli::run_command(service.name.one, service.name.text, own, words, io));
+                   },
+                   own});
+  }
+  all.push_back({"keyspace", "manage named sets of keys", run_client<cli::keyspace_main>,
+                 cli::keyspace_commands()});
+  return all;
+}
+
+std::vector<Topic> node_topics() {
+  return {{"server", "run one node", quorate::server::server_main, {}, {}, server_flags()},
+          {"config",
+           "check a configuration, or show all settings",
+           quorate::server::config_main,
+           {},
+           {{"check", "whether a server would start with it"},
+            {"show", "what is in effect"},
+            {"keys", "every key as a table"}},
+           server_flags()},
+          {"certs",
+           "create certificates for TLS",
+           quorate::server::certs_main,
+           {},
+           {{"node", "certificates of nodes"},
+            {"client", "certificates of clients"},
+            {"show", "what the directory holds"}},
+           {{"--dir", "where they are"}, {"--hosts", "by which clients reach the nodes"}}},
+          {"audit",
+           "check an audit log",
+           quorate::server::audit_main,
+           {},
+           {{"verify", "its chain of hashes"}},
+           {{"--after", "the chain of what came before"}, {"--with", "a chain that it must have"}}},
+          {"bench",
+           "measure this machine",
+           run_client<run_bench>,
+           {},
+           {{"core"}, {"kv"}, {"embedded"}, {"lock"}, {"queue"}, {"cache"}, {"tasks"}},
+           {{"--quick", "end within 40 seconds"},
+            {"--json", "also to a file"},
+            {"--only", "one row"},
+            {"--dir", "where the nodes keep their data"}}}};
+}
+
+std::vector<Topic> cluster_topics() {
+  namespace cli = quorate::cli;
+  return {
+      {"cluster", "show, add and remove nodes", run_client<cli::cluster_main>,
+       cli::cluster_commands()},
+      {"top",
+       "watch what the nodes do",
+       run_client<cli::top_main>,
+       {},
+       {},
+       cli::completion_flags(cli::top_flags())},
+      {"backup", "save keys and queues while the cluster serves", run_client<cli::backup_main>,
+       cli::backup_commands()},
+      {"restore",
+       "restore a backup, or any moment of an archive",
+       run_client<cli::restore_main>,
+       {},
+       {},
+       cli::completion_flags(restore_flags())},
+      {"user", "manage users", run_client<cli::user_main>, cli::user_commands()},
+      {"token", "manage tokens for programs", run_client<cli::token_main>, cli::token_commands()}};
+}
+
+std::vector<Topic> other_topics() {
+  return {{"test",
+           "run the tests of a project in parallel, here or on workers",
+           quorate::cli::test_main,
+           {},
+           test_items(),
+           test_flag_items()},
+          {"completion",
+           "print a script that completes commands in bash or zsh",
+           run_completion,
+           {},
+           {{"bash"}, {"zsh"}}},
+          {"version", "print the version", run_version}};
+}
+
+// In the order of the help; the first of each part has its heading.
+const std::vector<Topic>& topics() {
+  static const std::vector<Topic> kTopics = [] {
+    const std::pair<std::string_view, std::vector<Topic> (*)()> kParts[] = {
+        {"Try it:", trial_topics},
+        {"Use a cluster:", service_topics},
+        {"Operate a cluster:", cluster_topics},
+        {"Run a node:", node_topics},
+        {"Without a cluster:", other_topics}};
+    std::vector<Topic> all;
+    for (const auto& [heading, make] : kParts) {
+      std::vector<Topic> some = make();
+      some.front().heading = heading;
+      std::move(some.begin(), some.end(), std::back_inserter(all));
+    }
+    return all;
+  }();
+  return kTopics;
+}
+
+std::string help() {
+  std::string text =
+      "Quorate: keys, locks, queues, a cache, tasks and streams for many machines.\n\n"
+      "Usage: quorate COMMAND [ARGUMENTS]\n";
+  for (const Topic& topic : topics()) {
+    text.append(topic.heading.empty() ? "" : "\n").append(topic.heading);
+    text.append(topic.heading.empty() ? "  " : "\n  ").append(topic.name);
+    text.append(12 - std::min<size_t>(topic.name.size(), 11), ' ').append(topic.summary) += '\n';
+  }
+  return text +
+         "  help        print this text; 'quorate help COMMAND' explains a command\n\n"
+         "Start with: quorate tour\n";
+}
+
+int unknown(const std::string& name) {
+  std::vector<std::string_view> known;
+  for (const Topic& topic : topics()) {
+    known.push_back(topic.name);
+  }
+  std::string meant(quorate::closest(name, known));
+  for (const std::string_view group : {"queue", "lock", "cluster", "kv"}) {
+    const auto topic = std::find_if(topics().begin(), topics().end(),
+                                    [group](const Topic& each) { return each.name == group; });
+    const quorate::cli::Command* const found = quorate::cli::find_command(name, topic->commands);
+    meant = found == nullptr ? meant : std::string(group) + " " + std::string(found->name);
+  }
+  std::cerr << "quorate: no such command: " << name;
+  if (!meant.empty()) {
+    std::cerr << "; did you mean " << meant << "?";
+  }
+  std::cerr << "\nSee: quorate help\n";
+  return 2;
+}
+
+// "quorate --node a:8001 kv get x": flags of every command may stand in front. They go behind the
+// command, where no other word can stand between a flag and its value.
+Words with_flags_behind(Words words) {
+  Words flags;
+  while (!words.empty() && words[0].starts_with("--")) {
+    const std::string name = words[0].substr(0, words[0].find('='));
+    const auto known = quorate::cli::common_flags();
+    const auto flag = std::find_if(known.begin(), known.end(),
+                                   [&name](const auto& each) { return each.name == name; });
+    if (flag == known.end() || name == "--help") {
+      break;
+    }
+    const bool has_word = !flag->value.empty() && name.size() == words[0].size();
+    const auto end = words.begin() + (has_word && words.size() > 1 ? 2 : 1);
+    flags.insert(flags.end(), words.begin(), end);
+    words.erase(words.begin(), end);
+  }
+  const size_t at = std::min<size_t>(words.size(), 2);
+  words.insert(words.begin() + static_cast<long>(at), flags.begin(), flags.end());
+  return words;
+}
+
+}  // namespace
+
+int main(int count, char** arguments) {
+  Words words = with_flags_behind(Words(arguments + 1, arguments + count));
+  const bool helps =
+      !words.empty() && (words[0] == "help" || words[0] == "--help" || words[0] == "-h");
+  if (words.empty() || (helps && (words.size() == 1 || words[1] == "--help"))) {
+    (words.empty() ? std::cerr : std::cout) << help();
+    return words.empty() ? 2 : 0;
+  }
+  if (helps) {  // "help kv put" is "kv help put"
+    words.erase(words.begin());
+    words.insert(words.begin() + 1, "help");
+  }
+  const bool asks_version = words[0] == "--version" || words[0] == "-v" || words[0] == "-V";
+  const std::string name = asks_version ? "version" : words[0];
+  for (const Topic& topic : topics()) {
+    if (topic.name == name) {
+      return topic.run({words.begin() + 1, words.end()});
+    }
+  }
+  return unknown(name);
+}

@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/adapter/adapter.h"
+
+#include <algorithm>
+#include <filesystem>
+
+namespace quorate::runner {
+
+std::span<const Adapter* const> adapters() {
+  static constexpr const Adapter* kAll[] = {&kCargoAdapter, &kGoAdapter,  &kJestAdapter,
+                                            &kJunitAdapter, &kTapAdapter, &kVitestAdapter};
+  return kAll;
+}
+
+const Adapter* find_adapter(std::string_view name) {
+  for (const Adapter* const each : adapters()) {
+    if (each->name == name) {
+      return each;
+    }
+  }
+  return nullptr;
+}
+
+Test make_suite(const Adapter& adapter, std::string name, const SuiteRequest& request,
+                std::vector<std::string> words) {
+  Test suite;
+  suite.name = std::move(name);
+  suite.is_serial = true;
+  suite.command.words = std::move(words);
+  suite.command.folder = request.folder;
+  suite.command.adapter = adapter.name;
+  return suite;
+}
+
+Found undivided(Test suite, const SuiteRequest& request, const std::string& why) {
+  Found found;
+  if (request.parts > 1) {
+    found.warnings.push_back(suite.name + " runs as one command, because " + why);
+  }
+  found.tests.push_back(std::move(suite));
+  return found;
+}
+
+std::optional<std::string> output_of(const Command& command) {
+  Result<Captured> captured = capture(command);
+  return captured.ok() && code_of(captured->ending) == 0
+             ? std::optional(std::move(captured->output))
+             : std::nullopt;
+}
+
+std::vector<std::string> joined(std::vector<std::string> words,
+                                const std::vector<std::string>& more) {
+  words.insert(words.end(), more.begin(), more.end());
+  return words;
+}
+
+bool is_among(std::string_view word, std::span<const std::string_view> words) {
+  return std::find(words.begin(), words.end(), word) != words.end();
+}
+
+std::string_view trimmed(std::string_view text) {
+  constexpr std::string_view kSpaces = " \t\r\n";
+  text.remove_prefix(std::min(text.find_first_not_of(kSpaces), text.size()));
+  return text.substr(0, text.find_last_not_of(kSpaces) + 1);
+}
+
+std::string relative_to(const std::string& folder, const std::string& path) {
+  return std::filesystem::path(path).lexically_proximate(folder).string();
+}
+
+}  // namespace quorate::runner

@@ -1,0 +1,335 @@
+// SPDX-License-Identifier: Apache-2.0
+// The adapter of `cargo test`. A part is a kind of target, or one integration test.
+//
+// Stable Rust has no format for programs, and the switch for unstable ones would change how crates
+// are built. So the reader follows the lines that people see.
+#include <algorithm>
+#include <cstdlib>
+#include <map>
+#include <set>
+
+#include "base/text.h"
+#include "programs/runner/adapter/adapter.h"
+#include "programs/runner/fields.h"
+#include "programs/runner/output.h"
+#include "programs/runner/plan/words.h"
+#include "programs/runner/processors.h"
+
+namespace quorate::runner {
+namespace {
+
+// With these flags, cargo tests its default targets.
+constexpr std::string_view kCargoSwitches[] = {
+    "--workspace", "--all",     "--all-features", "--no-default-features", "--release", "-r",
+    "--locked",    "--offline", "--frozen",       "--no-fail-fast"};
+constexpr std::string_view kCargoSettings[] = {"-p",         "--package", "--exclude",      "-F",
+                                               "--features", "--profile", "--manifest-path"};
+constexpr std::string_view kDocTests = "Doc-tests ";
+
+// Returns the first word that may select targets or tests.
+std::string find_selection(const std::vector<std::string>& flags) {
+  for (size_t at = 0; at < flags.size(); ++at) {
+    const std::string name = flags[at].substr(0, flags[at].find('='));
+    if (!is_among(name, kCargoSwitches) && !is_among(name, kCargoSettings)) {
+      return flags[at];
+    }
+    at += is_among(flags[at], kCargoSettings) ? 1 : 0;
+  }
+  return "";
+}
+
+// The groups of tests, by the flag that selects them. Empty if these flags would not select exactly
+// the default targets: --lib and --doc ignore `test = false` and `doctest = false`.
+std::map<std::string, std::set<std::string>> find_targets(const std::string& messages,
+                                                          const std::string& folder) {
+  std::map<std::string, std::set<std::string>> targets;
+  std::set<std::pair<bool, bool>> libraries;
+  for (const std::string& line : lines_of(messages)) {
+    const boost::json::object message = object_from(line);
+    const boost::json::object& target = object_of(message, "target");
+    const std::string kind = joined(texts_of(array_of(target, "kind")), {""}).front();
+    const std::string name = text_of(target, "name");
+    const bool is_library = kind.ends_with("lib") || kind == "proc-macro";
+    const std::string flag = is_library ? "--lib" : "--" + kind + "=" + name;
+    if (truth_of(object_of(message, "profile"), "test")) {
+      targets[flag].insert(relative_to(folder, text_of(target, "src_path")));
+    }
+    if (is_library && text_of(message, "package_id").find("path+file:") != std::string::npos) {
+      libraries.emplace(truth_of(target, "test"), truth_of(target, "doctest"));
+      if (truth_of(target, "doctest")) {
+        targets["--doc"].insert(std::string(kDocTests) + name);
+      }
+    }
+  }
+  const bool is_exact = libraries.empty() || (libraries.size() == 1 && targets.contains("--lib"));
+  return is_exact ? targets : decltype(targets)();
+}
+
+Result<Found> plan_cargo(const SuiteRequest& request) {
+  std::vector<std::string> words = request.words;
+  std::erase_if(words, [](const auto& word) { return word == "-q" || word == "--quiet"; });
+  const auto dashes = std::find(words.begin(), words.end(), "--");
+  std::vector<std::string> flags(words.begin(), dashes);
+  const std::string selection = find_selection(flags);
+  std::erase(flags, "--no-fail-fast");
+  flags = joined({"cargo", "test", "--message-format=json-render-diagnostics"}, flags);
+  const auto suite_for = [&](const std::string& name, std::vector<std::string> more) {
+    if (request.failures_max != 1) {
+      more.emplace_back("--no-fail-fast");
+    }
+    more.insert(more.end(), dashes, words.end());
+    Test suite = make_suite(kCargoAdapter, name, request, joined(flags, more));
+    suite.command.environment = {"CARGO_TERM_QUIET=false"};
+    if (request.slots > 0) {
+      suite.command.environment.push_back("RUST_TEST_THREADS=" + std::to_string(request.slots));
+    }
+    return suite;
+  };
+  if ((request.parts <= 1 && request.groups.empty()) || !selection.empty()) {
+    return undivided(suite_for("cargo test", {}), request, "of " + selection);
+  }
+  // This also builds the examples, which no part does.
+  Command build;
+  build.words = joined(flags, {"--no-run", "--quiet"});
+  Found found;
+  for (const auto& [flag, groups] : find_targets(output_of(build).value_or(""), request.folder)) {
+    if (request.groups.empty() ||
+        std::find_first_of(groups.begin(), groups.end(), request.groups.begin(),
+                           request.groups.end()) != groups.end()) {
+      found.tests.push_back(suite_for("cargo test " + flag, {flag}));
+    }
+  }
+  return found.tests.empty() ? undivided(suite_for("cargo test", {}), request,
+                                         "its targets cannot be selected one by one")
+                             : found;
+}
+
+// Finds "thread 'name' panicked at src/lib.rs:12:5:" and the message in the next line.
+void explain_panic(Report& report) {
+  constexpr std::string_view kMark = " panicked at ";
+  const std::vector<std::string> lines = lines_of(report.output);
+  for (size_t at = 0; at + 1 < lines.size(); ++at) {
+    const size_t mark = lines[at].find(kMark);
+    if (mark != std::string::npos && lines[at].ends_with(":")) {
+      const std::string place = lines[at].substr(mark + kMark.size());
+      report.place = place.substr(0, place.rfind(':', place.size() - 2));
+      report.message = lines[at + 1];
+      return;
+    }
+  }
+}
+
+class CargoReader final : public Reader {
+ public:
+  using Reader::Reader;
+
+  bool take_line(std::string_view raw, Instant now) override {
+    if (raw.starts_with(R"({"reason":)")) {
+      const boost::json::object message = object_from(raw);
+      const std::string program = text_of(message, "executable");
+      if (!program.empty()) {
+        sources_[program.substr(program.rfind('/'))] =
+            relative_to(options_.folder, text_of(object_of(message, "target"), "src_path"));
+      }
+      return true;
+    }
+    const std::string line = plain_text(raw);
+    if (std::string group = group_after(line); !group.empty()) {
+      end_program(now);
+      program_ = {};
+      program_.group = std::move(group);
+      program_.began = now;
+    } else if (!program_.group.empty()) {
+      program_.output.add(line + "\n");
+      take_line_of_program(line, now);
+    }
+    return false;
+  }
+
+  Status finish(Instant now) override {
+    end_program(now);
+    return {};
+  }
+
+ private:
+  struct Case {
+    std::optional<Outcome> outcome;  // nothing: its line is not complete
+    Duration duration;
+    std::string message;
+    Output output;
+  };
+  struct Program {
+    std::string group;
+    Instant began;
+    std::map<std::string, Case> cases;
+    std::vector<std::pair<std::string, Instant>> ends;  // since "running 12 tests"
+    std::optional<Instant> running_since;               // nothing after "test result:"
+    std::string current;                                // the case that the next lines belong to
+    std::vector<std::string> listed;                    // the indented lines since "failures:"
+    size_t announced = 0;                               // by "running 12 tests"
+    bool shows_output = false;                          // of the cases, after all have run
+    bool has_harness = false;
+    bool has_failed = false;  // as cargo says
+    Output output;
+  };
+
+  [[nodiscard]] std::string group_after(const std::string& line) const {
+    const std::string_view text = trimmed(line);
+    if (line.starts_with("   " + std::string(kDocTests))) {
+      return std::string(text);
+    }
+    for (const auto& [program, source] : sources_) {
+      const size_t at = text.starts_with("Running ") ? text.find(program) : std::string::npos;
+      if (at != std::string::npos) {
+        return source;
+      }
+    }
+    return "";
+  }
+
+  void take_line_of_program(const std::string& line, Instant now) {
+    Program& program = program_;
+    const size_t dots = line.find(" ... ");
+    const size_t test = line.find("test ");
+    if (line.starts_with("error: test failed") || line.starts_with("error: doctest failed")) {
+      program.has_failed = true;
+    } else if (line.starts_with("test result: ")) {
+      derive_times();
+      if (line.starts_with("test result: FAILED")) {
+        take_failures();
+      }
+      program.shows_output = false;
+    } else if (line == "failures:" || line == "successes:") {
+      program.shows_output = true;
+      program.current.clear();
+      program.listed.clear();
+    } else if (line.starts_with("---- ") && line.ends_with(" stdout ----")) {
+      program.current = line.substr(5, line.size() - std::string_view("----  stdout ----").size());
+    } else if (program.shows_output) {
+      if (line.starts_with("    ")) {
+        program.listed.emplace_back(trimmed(line));
+      }
+      if (const auto found = program.cases.find(program.current); found != program.cases.end()) {
+        found->second.output.add(line + "\n");
+      }
+    } else if (line.starts_with("running ") &&
+               (line.ends_with("test") || line.ends_with("tests"))) {
+      program.has_harness = true;
+      program.announced += std::strtoull(line.c_str() + line.find(' '), nullptr, 10);
+      program.running_since = program.running_since.value_or(now);
+    } else if (program.has_harness && dots != std::string::npos && test + 5 <= dots &&
+               test != std::string::npos) {
+      std::string name = line.substr(test + 5, dots - test - 5);
+      for (const std::string_view mode : {" - should panic", " - compile fail", " - compile"}) {
+        name.resize(name.size() - (name.ends_with(mode) ? mode.size() : 0));
+      }
+      program.cases[name] = {};
+      program.current = name;
+      take_verdict(std::string_view(line).substr(dots + 5), now);
+    } else if (!program.current.empty() && (line.ends_with("ok") || line.ends_with("FAILED"))) {
+      take_verdict(line.ends_with("ok") ? "ok" : "FAILED", now);  // after output of the test
+    }
+  }
+
+  void take_verdict(std::string_view word, Instant now) {
+    Case& each = program_.cases[program_.current];
+    if (word == "ignored" || word.starts_with("ignored, ")) {
+      each.outcome = Outcome::kSkipped;
+      each.message = word.substr(std::min(word.size(), std::string_view("ignored, ").size()));
+    } else if (word == "ok" || word == "FAILED") {
+      each.outcome = word == "ok" ? Outcome::kPassed : Outcome::kFailed;
+    } else {
+      return;
+    }
+    program_.ends.emplace_back(std::exchange(program_.current, {}), now);
+  }
+
+  // A test may print what looks like its verdict. The list before the summary is libtest's own.
+  void take_failures() {
+    for (const std::string& name : std::exchange(program_.listed, {})) {
+      if (const auto found = program_.cases.find(name); found != program_.cases.end()) {
+        found->second.outcome = Outcome::kFailed;
+      }
+    }
+  }
+
+  [[nodiscard]] std::string describe_cut() const {
+    const size_t missing = program_.announced - std::min(program_.announced, program_.cases.size());
+    return "the program ended before its tests did" +
+           (missing == 0 ? "" : "; no result for " + in_words(missing, "test"));
+  }
+
+  // libtest starts the tests in the order of their names, each as soon as one of its threads is
+  // free. So a test began when a certain other one ended.
+  void derive_times() {
+    const auto ends = std::exchange(program_.ends, {});
+    const Instant began = std::exchange(program_.running_since, {}).value_or(program_.began);
+    auto by_name = ends;
+    std::sort(by_name.begin(), by_name.end());
+    const size_t threads = count_threads();
+    for (size_t at = 0; at < by_name.size(); ++at) {
+      const Instant start = at < threads ? began : ends[at - threads].second;
+      program_.cases[by_name[at].first].duration = std::max(Duration(), by_name[at].second - start);
+    }
+  }
+
+  [[nodiscard]] size_t count_threads() const {
+    const auto variable = options_.environment.find("RUST_TEST_THREADS");
+    std::string text = variable == options_.environment.end() ? "" : variable->second;
+    for (size_t at = 1; at < options_.words.size(); ++at) {
+      const std::string& word = options_.words[at];
+      if (word.starts_with("--test-threads=") || options_.words[at - 1] == "--test-threads") {
+        text = word.substr(word.find('=') + 1);
+      }
+    }
+    size_t threads = 0;
+    return read_whole(text, threads) && threads > 0 ? threads : processors();
+  }
+
+  void end_program(Instant now) {
+    const bool is_cut = program_.running_since.has_value();
+    // A single thread names the next test before it runs, so the last verdict may be mere output.
+    if (is_cut && program_.current.empty() && !program_.ends.empty() && count_threads() == 1) {
+      program_.cases[program_.ends.back().first].outcome.reset();
+    }
+    derive_times();
+    bool has_failure = false;
+    for (auto& [name, each] : program_.cases) {
+      Report report;
+      // Other output may have hidden a verdict. A test may also start a program whose tests fail.
+      const bool is_good = !program_.has_failed && !is_cut;
+      report.outcome = each.outcome.value_or(is_cut ? Outcome::kCrashed : Outcome::kFailed);
+      report.outcome = is_good && is_failure(report.outcome) ? Outcome::kPassed : report.outcome;
+      report.duration = each.duration;
+      report.message = each.message;
+      if (is_failure(report.outcome)) {
+        has_failure = true;
+        report.output = (each.output.empty() ? program_.output : each.output).text();
+        explain_panic(report);
+      }
+      options_.on_result(program_.group + "::" + name, std::move(report));
+    }
+    // A target with `harness = false` is one test.
+    const bool is_test = !program_.group.empty() && !program_.has_harness;
+    if (is_cut || is_test || (program_.has_failed && !has_failure)) {
+      Report report;
+      report.outcome = is_cut                ? Outcome::kCrashed
+                       : program_.has_failed ? Outcome::kFailed
+                                             : Outcome::kPassed;
+      report.message = is_cut ? describe_cut() : "";
+      report.duration = now - program_.began;
+      report.output = program_.output.text();
+      options_.on_result(program_.group, std::move(report));
+    }
+  }
+
+  std::map<std::string, std::string> sources_;  // by "/" and the file name of their program
+  Program program_;
+};
+
+}  // namespace
+
+const Adapter kCargoAdapter = {"cargo", plan_cargo,     reader_of<CargoReader>,
+                               true,    {"Cargo.toml"}, {".rs/", "/Cargo.toml/", "/tests/"}};
+
+}  // namespace quorate::runner

@@ -1,0 +1,256 @@
+// SPDX-License-Identifier: Apache-2.0
+// The adapter of `go test`. It reads the events of `go test -json`; a part is one package.
+#include <cstdlib>
+#include <map>
+
+#include "programs/runner/adapter/adapter.h"
+#include "programs/runner/fields.h"
+#include "programs/runner/output.h"
+#include "programs/runner/plan/words.h"
+
+namespace quorate::runner {
+namespace {
+
+// These flags mean the same for each package alone as for all packages together.
+constexpr std::string_view kGoSwitches[] = {"v",     "short",    "race",     "msan",    "asan",
+                                            "cover", "failfast", "fullpath", "trimpath"};
+constexpr std::string_view kGoSettings[] = {
+    "run",  "skip", "count", "timeout", "parallel",  "cpu",     "shuffle",
+    "tags", "mod",  "vet",   "gcflags", "covermode", "ldflags", "buildvcs"};
+// These change which files belong to a package, so `go list` needs them.
+constexpr std::string_view kGoBuildFlags[] = {"race", "msan", "asan", "tags", "mod"};
+// The word after one of these flags is not its value.
+constexpr std::string_view kGoOtherSwitches[] = {"a",          "c",          "n",        "x",
+                                                 "work",       "json",       "benchmem", "buildvcs",
+                                                 "modcacherw", "linkshared", "artifacts"};
+
+// go test BEFORE PACKAGES AFTER
+struct GoLine {
+  std::vector<std::string> before;
+  std::vector<std::string> packages;
+  std::vector<std::string> after;
+  std::vector<std::string> build_flags;
+  std::string other;  // a word that may concern all packages together
+};
+
+GoLine read_go_line(const std::vector<std::string>& words) {
+  GoLine line;
+  for (size_t at = 0; at < words.size(); ++at) {
+    const std::string& word = words[at];
+    if (word == "-args" || word == "--args" || (!word.starts_with("-") && !line.after.empty())) {
+      line.after.insert(line.after.end(), words.begin() + static_cast<long>(at), words.end());
+      line.other = word;
+      break;
+    }
+    if (!word.starts_with("-")) {
+      line.packages.push_back(word);
+      line.other = word.ends_with(".go") ? word : line.other;
+      continue;
+    }
+    const size_t begin = word.starts_with("--") ? 2 : 1;
+    const std::string name = word.substr(begin, word.find('=') - begin);
+    std::vector<std::string> flag = {word};
+    const bool is_switch = is_among(name, kGoSwitches) || is_among(name, kGoOtherSwitches);
+    if (!is_switch && word.find('=') == std::string::npos && at + 1 < words.size() &&
+        (is_among(name, kGoSettings) || !words[at + 1].starts_with("-"))) {
+      flag.push_back(words[++at]);
+    }
+    line.other = is_among(name, kGoSwitches) || is_among(name, kGoSettings) ? line.other : word;
+    if (is_among(name, kGoBuildFlags)) {
+      line.build_flags = joined(line.build_flags, flag);
+    }
+    std::vector<std::string>& side = line.packages.empty() ? line.before : line.after;
+    side = joined(side, flag);
+  }
+  return line;
+}
+
+Result<Found> plan_go(const SuiteRequest& request) {
+  for (const std::string& word : request.words) {
+    if ((word.starts_with("-json=") || word.starts_with("--json=")) && !word.ends_with("=true")) {
+      return Status(Code::kInvalidArgument,
+                    "quorate test go reads the output of -json, and does not take " + word);
+    }
+  }
+  GoLine line = read_go_line(request.words);
+  if (!request.groups.empty() && !line.other.ends_with(".go")) {
+    line.packages = request.groups;
+  } else if (line.packages.empty()) {
+    line.packages = {"./..."};
+  }
+  std::vector<std::string> own = {"-json"};
+  if (request.slots > 0) {
+    own.push_back("-p=" + std::to_string(request.slots));
+  }
+  if (request.failures_max == 1) {
+    own.emplace_back("-failfast");
+  }
+  // Packages must come before any flag that go does not know, except for -C, which must be first.
+  const long first = line.before.empty() || !line.before[0].starts_with("-C") ? 0
+                     : line.before[0] == "-C" && line.before.size() > 1       ? 2
+                                                                              : 1;
+  const auto suite_for = [&](std::string name, const std::vector<std::string>& packages) {
+    std::vector<std::string> words = line.before;
+    const std::vector<std::string> ours = joined(own, packages);
+    words.insert(words.begin() + first, ours.begin(), ours.end());
+    return make_suite(kGoAdapter, std::move(name), request,
+                      joined(joined({"go", "test"}, words), line.after));
+  };
+  const char* const variable = std::getenv("GOFLAGS");
+  const std::string flags = variable == nullptr ? "" : variable;
+  if (flags.find("-p=") != std::string::npos || flags.find("profile") != std::string::npos) {
+    line.other = "GOFLAGS";
+  }
+  Test whole = suite_for("go test", line.packages);
+  if (request.parts <= 1 || !line.other.empty()) {
+    return undivided(std::move(whole), request, "of " + line.other);
+  }
+  Command list;
+  list.words = {"go", "list", "-f", "{{if or .TestGoFiles .XTestGoFiles}}+{{end}}{{.ImportPath}}"};
+  list.words = joined(joined(list.words, line.build_flags), line.packages);
+  const std::vector<std::string> packages = lines_of(output_of(list).value_or(""));
+  if (packages.empty()) {
+    return undivided(std::move(whole), request, "go does not list the packages");
+  }
+  Found found;
+  std::vector<std::string> untested;  // `go test` compiles and vets them, too
+  for (const std::string& package : packages) {
+    if (package.starts_with("+")) {
+      found.tests.push_back(suite_for(package.substr(1), {package.substr(1)}));
+      found.tests.back().is_serial = false;  // go runs packages at the same time, too
+    } else {
+      untested.push_back(package);
+    }
+  }
+  if (!untested.empty()) {
+    found.tests.push_back(suite_for("go test of packages without tests", untested));
+  }
+  return found;
+}
+
+// Finds "    name_test.go:12: text", which t.Error and t.Skip write, or "panic: text".
+void explain_go(Report& report) {
+  for (const std::string& each : lines_of(report.output)) {
+    const std::string_view line = trimmed(each);
+    const size_t file = line.find(".go:");
+    const size_t end = file == std::string_view::npos ? file : line.find(": ", file);
+    if (each.starts_with("panic: ")) {
+      report.place.clear();
+      report.message = line;
+      return;
+    }
+    if (end != std::string_view::npos && line.find(' ') == end + 1) {
+      report.place = line.substr(0, end);
+      report.message = line.substr(end + 2);
+    }
+  }
+}
+
+class GoReader final : public Reader {
+ public:
+  using Reader::Reader;
+
+  bool take_line(std::string_view line, Instant now) override {
+    const boost::json::object event = object_from(line);
+    const std::string action = text_of(event, "Action");
+    const std::string test = text_of(event, "Test");
+    if (action == "build-output") {
+      builds_[text_of(event, "ImportPath")].add(text_of(event, "Output"));
+    }
+    if (!event.contains("Package")) {
+      return !action.empty();
+    }
+    const std::string name = text_of(event, "Package");
+    Package& package = packages_[name];
+    if (action == "run") {
+      package.running[test] = {now, {}};
+    } else if (action == "output") {
+      take_output(package, test, text_of(event, "Output"));
+    } else if (action == "pass" || action == "fail" || action == "skip") {
+      Report report;
+      report.outcome = action == "pass"   ? Outcome::kPassed
+                       : action == "skip" ? Outcome::kSkipped
+                                          : Outcome::kFailed;
+      report.duration = from_seconds(number_of(event, "Elapsed"));
+      if (test.empty()) {
+        report.output = builds_[text_of(event, "FailedBuild")].text();
+        end_package(name, std::move(report), now);
+      } else {
+        end_test(name, test, std::move(report));
+      }
+    }
+    return true;
+  }
+
+  Status finish(Instant /*now*/) override {
+    return packages_.empty() ? Status()
+                             : Status(Code::kInvalidArgument, "go test has reported no result of " +
+                                                                  packages_.begin()->first);
+  }
+
+ private:
+  struct Started {
+    Instant at;
+    Output output;
+  };
+  struct Package {
+    std::map<std::string, Started> running;
+    Output output;  // of no test
+    bool has_failure = false;
+  };
+
+  // The stack of a panic comes after the result of its test.
+  static void take_output(Package& package, const std::string& test, const std::string& text) {
+    const auto found = package.running.find(test);
+    if (!text.starts_with("=== ")) {
+      (found == package.running.end() ? package.output : found->second.output).add(text);
+    }
+  }
+
+  void end_test(const std::string& name, const std::string& test, Report report) {
+    Package& package = packages_[name];
+    report.output = package.running[test].output.text();
+    package.running.erase(test);
+    package.has_failure = package.has_failure || is_failure(report.outcome);
+    if (report.outcome != Outcome::kPassed) {
+      explain_go(report);
+    }
+    options_.on_result(name + "::" + test, std::move(report));
+  }
+
+  // Benchmarks have no result of their own, and neither have the tests of a process that dies.
+  void end_package(const std::string& name, Report report, Instant now) {
+    Package& package = packages_[name];
+    const bool has_failed = is_failure(report.outcome);
+    while (!package.running.empty()) {
+      const auto [test, started] = *package.running.begin();
+      Report rest;
+      rest.outcome = has_failed ? Outcome::kCrashed : Outcome::kPassed;
+      rest.duration = now - started.at;
+      rest.message = has_failed ? "its process ended before the test did" : "";
+      package.running.begin()->second.output.add(package.output.text());
+      end_test(name, test, std::move(rest));
+    }
+    if (has_failed && !package.has_failure) {
+      report.output += package.output.text();
+      report.message = "the package has failed outside of its tests";
+      explain_go(report);
+      options_.on_result(name, std::move(report));
+    }
+    packages_.erase(name);
+  }
+
+  std::map<std::string, Package> packages_;  // those without a result
+  std::map<std::string, Output> builds_;     // messages of the compiler, by import path
+};
+
+}  // namespace
+
+const Adapter kGoAdapter = {"go",
+                            plan_go,
+                            reader_of<GoReader>,
+                            false,
+                            {"go.mod", "go.work"},
+                            {".go/", "/go.mod/", "/testdata/"}};
+
+}  // namespace quorate::runner

@@ -1,0 +1,313 @@
+// SPDX-License-Identifier: Apache-2.0
+// The adapters of Jest and Vitest, which write the same JSON report. A part is one of their shards.
+#include <algorithm>
+#include <cctype>
+#include <cstdlib>
+#include <filesystem>
+#include <map>
+
+#include "base/text.h"
+#include "programs/runner/adapter/adapter.h"
+#include "programs/runner/fields.h"
+#include "programs/runner/output.h"
+#include "programs/runner/plan/words.h"
+
+namespace quorate::runner {
+namespace {
+
+// The test files of a project, and why its tests must run in one process.
+struct Division {
+  std::vector<std::string> files;
+  std::string obstacle;  // empty: they need not
+};
+constexpr const char* kOfCoverage = "coverage is measured over all tests";
+constexpr const char* kOfSetup = "a global setup or teardown must run once";
+constexpr const char* kOfListing = "it does not list its files";
+
+// Prints the files, and then a word for an obstacle.
+constexpr const char* kVitestProbe = R"(
+import { createVitest, parseCLI } from 'vitest/node';
+const { filter, options } = parseCLI(['vitest', 'run', ...process.argv.slice(1)]);
+const vitest = await createVitest('test', { ...options, watch: false, run: true });
+const configs = [vitest.config, ...vitest.projects.map((project) => project.config)];
+const files = await vitest.getRelevantTestSpecifications(filter);
+const word = vitest.config.coverage.enabled ? 'coverage'
+  : configs.some((config) => config.globalSetup.length > 0) ? 'setup' : 'none';
+const paths = files.map((file) => file.moduleId).join('\n');
+process.stdout.write(`\n${paths}\n${word}\n`, () => process.exit(0));
+)";
+
+// A reporter. It prints the errors that the JSON report lacks. It also starts the project's own
+// reporters, which may fail the run, and which any --reporter replaces.
+constexpr const char* kVitestReporter = R"(
+const builtIn = `agent basic blob default dot github-actions hanging-process html json junit minimal
+  tap tap-flat tree verbose`.split(/\s+/);
+const print = (file, error) => process.stdout.write(`\nquorate-error ${
+  JSON.stringify({ file, text: String(error?.stack || error?.message || error) })}\n`);
+const visit = (task, file) => {
+  if (!task.tasks) return;
+  task.result?.errors?.forEach((error) => print(file, error));
+  task.tasks.forEach((each) => visit(each, file));
+};
+export default class {
+  async onInit(vitest) {
+    this.config = vitest.config;
+    if (this.config.reporters.length > 3) return; // the user has named others
+    for (const entry of [(vitest.vite ?? vitest.server).config.test?.reporters ?? []].flat()) {
+      let [reporter, options = {}] = [entry].flat();
+      if (builtIn.includes(reporter)) continue;
+      if (typeof reporter === 'string') {
+        const module = await (vitest.import?.(reporter) ?? vitest.runner.executeId(reporter));
+        reporter = new module.default(options);
+      }
+      vitest.reporters.push(reporter);
+      await reporter.onInit?.(vitest);
+    }
+  }
+  onTestRunEnd(modules, errors) { this.onFinished(modules.map((each) => each.task), errors); }
+  onFinished(files = [], errors = []) {
+    if (this.isDone) return;
+    this.isDone = true;
+    files.forEach((file) => visit(file, file.filepath));
+    if (!this.config.dangerouslyIgnoreUnhandledErrors) errors.forEach((error) => print('', error));
+  }
+}
+)";
+constexpr std::string_view kVitestError = "quorate-error ";
+
+// A module in a URL needs no file on the workers.
+std::string url_of_module(std::string_view text) {
+  constexpr std::string_view kDigits = "0123456789ABCDEF";
+  std::string url = "data:text/javascript,";
+  for (const char c : text) {
+    const auto byte = static_cast<unsigned char>(c);
+    url += std::isalnum(byte) != 0 ? std::string(1, c)
+                                   : std::string{'%', kDigits[byte / 16], kDigits[byte % 16]};
+  }
+  return url;
+}
+
+std::vector<std::string> paths_among(std::vector<std::string> lines) {
+  std::erase_if(lines, [](const std::string& line) { return !line.starts_with("/"); });
+  return lines;
+}
+
+Division divide_jest(Command command, const SuiteRequest& request) {
+  constexpr int kVersionWithShards = 29;
+  command.words = joined({"jest", "--listTests"}, request.words);
+  const std::vector<std::string> files = paths_among(lines_of(output_of(command).value_or("")));
+  command.words = joined({"jest", "--showConfig"}, request.words);
+  const boost::json::object shown = object_from(output_of(command).value_or(""));
+  const boost::json::object& global = object_of(shown, "globalConfig");
+  const auto has_setup = [](const boost::json::value& config) {
+    return config.is_object() && !(text_of(config.get_object(), "globalSetup") +
+                                   text_of(config.get_object(), "globalTeardown"))
+                                      .empty();
+  };
+  const boost::json::array& projects = array_of(shown, "configs");
+  if (truth_of(global, "collectCoverage")) {
+    return {files, kOfCoverage};
+  }
+  if (has_setup(global) || std::any_of(projects.begin(), projects.end(), has_setup)) {
+    return {files, kOfSetup};
+  }
+  if (std::atoi(text_of(shown, "version").c_str()) < kVersionWithShards ||
+      text_of(global, "testSequencer").find("@jest/test-sequencer") == std::string::npos) {
+    return {files, "its version or its test sequencer may have no shards"};
+  }
+  return {files, files.empty() ? kOfListing : ""};
+}
+
+Division divide_vitest(Command command, const SuiteRequest& request) {
+  command.words = joined({"node", "--input-type=module", "-e", kVitestProbe, "--"}, request.words);
+  const std::vector<std::string> lines = joined({""}, lines_of(output_of(command).value_or("")));
+  const std::vector<std::string> files = paths_among(lines);
+  return {files, lines.back() == "coverage"                 ? kOfCoverage
+                 : lines.back() == "setup"                  ? kOfSetup
+                 : lines.back() == "none" && !files.empty() ? ""
+                                                            : kOfListing};
+}
+
+// `own`: the program and its flags. The user's words come last, since their flags may take lists.
+Result<Found> plan_shards(const Adapter& adapter, const SuiteRequest& request,
+                          std::vector<std::string> own,
+                          Division (*divide)(Command, const SuiteRequest&)) {
+  const std::string name(adapter.name);
+  constexpr std::string_view kWithoutTests[] = {"--listTests", "--showConfig", "--clearCache",
+                                                "--listTags",  "--init",       "--version"};
+  for (const std::string& word : request.words) {
+    if (is_among(word, kWithoutTests)) {
+      return Status(Code::kInvalidArgument, word + " runs no test; call " + name + " itself");
+    }
+    if (word.starts_with("--outputFile") || word == "--watch" || word == "--watchAll") {
+      return Status(Code::kInvalidArgument, "quorate test " + name + " does not take " + word);
+    }
+  }
+  if (request.slots > 0) {
+    own.push_back("--maxWorkers=" + std::to_string(request.slots));
+  }
+  if (request.failures_max > 0) {
+    own.push_back("--bail=" + std::to_string(request.failures_max));
+  }
+  Test whole = make_suite(adapter, name, request, joined(own, request.words));
+  whole.command.reports = kReportFile;
+  // The nearest node_modules comes first, as in a script of npm.
+  std::filesystem::path folder;
+  for (const std::filesystem::path& part : std::filesystem::path(request.folder)) {
+    folder /= part;
+    whole.command.modifications.push_back("PATH=path_list_prepend:" +
+                                          (folder / "node_modules/.bin").string());
+  }
+  const Division division = request.parts <= 1 || !request.groups.empty()
+                                ? Division{{}, "only some files run"}
+                                : divide(whole.command, request);
+  if (!division.obstacle.empty()) {
+    Found found = undivided(std::move(whole), request, division.obstacle);
+    found.files = division.files;
+    return found;
+  }
+  Found found;
+  found.files = division.files;
+  const size_t count = std::min<size_t>(division.files.size(), request.parts);
+  for (size_t number = 1; number <= count; ++number) {
+    const std::string shard = "--shard=" + std::to_string(number) + "/" + std::to_string(count);
+    Test& part = found.tests.emplace_back(whole);
+    part.name += " " + shard;
+    part.command.words = joined(joined(own, {shard}), request.words);
+  }
+  return found;
+}
+
+Result<Found> plan_jest(const SuiteRequest& request) {
+  std::vector<std::string> words = {"jest"};
+  for (const std::string& file : request.groups) {  // Jest takes regular expressions
+    std::string& pattern = words.emplace_back();
+    for (const char c : file.substr(file.starts_with("../") ? file.rfind("../") + 3 : 0)) {
+      pattern += std::string_view("\\^$.|?*+()[]{}").find(c) == std::string_view::npos ? c : '.';
+    }
+  }
+  words = joined(words, {"--json", "--outputFile=" + std::string(kReportFile)});
+  return plan_shards(kJestAdapter, request, words, divide_jest);
+}
+
+Result<Found> plan_vitest(const SuiteRequest& request) {
+  const std::vector<std::string> words = joined(
+      joined({"vitest", "run"}, request.groups),
+      {"--reporter=default", "--reporter=json", "--reporter=" + url_of_module(kVitestReporter),
+       "--outputFile.json=" + std::string(kReportFile)});
+  return plan_shards(kVitestAdapter, request, words, divide_vitest);
+}
+
+class JestReader final : public Reader {
+ public:
+  using Reader::Reader;
+
+  bool take_line(std::string_view raw, Instant /*now*/) override {
+    if (raw.starts_with(kVitestError)) {
+      const boost::json::object error = object_from(raw.substr(kVitestError.size()));
+      errors_[text_of(error, "file")].push_back(text_of(error, "text"));
+      return true;
+    }
+    const std::string line = plain_text(raw);
+    if ((line.starts_with("Jest: ") || line.starts_with("ERROR: ")) &&
+        line.find(" threshold") != std::string::npos) {
+      errors_[""].push_back(line);
+    }
+    return false;
+  }
+
+  Status take_report(const std::string& text) override {
+    const boost::json::object report = object_from(text);
+    if (!report.contains("testResults")) {
+      return Status(Code::kInvalidArgument, "it is no JSON object with testResults");
+    }
+    for (const boost::json::value& file : array_of(report, "testResults")) {
+      if (file.is_object()) {
+        take_file(file.get_object());
+      }
+    }
+    // Without another failure, the exit code says this, and the whole output is shown.
+    if (has_failure_ && errors_.contains("")) {
+      Report outside = explained(options_.folder, errors_[""]);
+      outside.outcome = Outcome::kFailed;
+      options_.on_result(options_.suite, std::move(outside));
+    }
+    return {};
+  }
+
+ private:
+  void take_file(const boost::json::object& file) {
+    const std::string path = text_of(file, "name");
+    const std::string group = relative_to(options_.folder, path);
+    bool has_failure = false;
+    for (const boost::json::value& each : array_of(file, "assertionResults")) {
+      const boost::json::object test = each.is_object() ? each.get_object() : boost::json::object();
+      std::string name = group + "::";
+      for (const std::string& title : texts_of(array_of(test, "ancestorTitles"))) {
+        name += title.empty() ? "" : title + " > ";
+      }
+      Report report = explained(path, texts_of(array_of(test, "failureMessages")));
+      report.outcome = outcome_of(text_of(test, "status"));
+      report.duration = from_seconds(number_of(test, "duration") / 1'000);
+      has_failure = has_failure || is_failure(report.outcome);
+      options_.on_result(name + text_of(test, "title"), std::move(report));
+    }
+    const bool has_failed = text_of(file, "status") == "failed";
+    const std::string message = text_of(file, "message");
+    const bool has_errors = !path.empty() && errors_.contains(path);
+    has_failure_ = has_failure_ || has_failure || has_failed;
+    if (has_failed && (!has_failure || has_errors ||
+                       message.find("Test suite failed to run") != std::string::npos)) {
+      Report report = explained(path, has_errors ? errors_[path] : std::vector{message});
+      report.outcome = Outcome::kFailed;
+      report.message = "the file has failed outside of its tests";
+      options_.on_result(group, std::move(report));
+    }
+  }
+
+  static Outcome outcome_of(std::string_view status) {
+    constexpr std::string_view kSkipped[] = {"pending", "skipped", "todo", "disabled"};
+    return status == "passed"           ? Outcome::kPassed
+           : is_among(status, kSkipped) ? Outcome::kSkipped
+                                        : Outcome::kFailed;
+  }
+
+  // The first line of an error is its message, and its stack names the line of the test.
+  [[nodiscard]] Report explained(const std::string& path,
+                                 const std::vector<std::string>& errors) const {
+    Output output;
+    for (const std::string& error : errors) {
+      output.add(plain_text(error) + "\n");
+    }
+    Report report;
+    report.output = output.text();
+    report.message = report.output.substr(0, report.output.find('\n'));
+    report.detail = without_end(report.output.substr(0, report.output.find("\n    at ")), 1'000);
+    if (const size_t at = report.output.find(path + ":"); at != std::string::npos) {
+      const int line = std::atoi(report.output.c_str() + at + path.size() + 1);
+      report.place = relative_to(options_.folder, path) + ":" + std::to_string(line);
+    }
+    return report;
+  }
+
+  // Those outside of tests, by the path of their file. An empty path stands for the whole command.
+  std::map<std::string, std::vector<std::string>> errors_;
+  bool has_failure_ = false;
+};
+
+Adapter javascript_adapter(std::string_view name, Result<Found> (*plan)(const SuiteRequest&)) {
+  return {name,
+          plan,
+          reader_of<JestReader>,
+          true,
+          {"package.json"},
+          {".test.", ".spec.", "/__tests__/"},
+          true};
+}
+
+}  // namespace
+
+const Adapter kJestAdapter = javascript_adapter("jest", plan_jest);
+const Adapter kVitestAdapter = javascript_adapter("vitest", plan_vitest);
+
+}  // namespace quorate::runner

@@ -1,0 +1,147 @@
+// SPDX-License-Identifier: Apache-2.0
+// The reader of JUnit XML, as Maven, Gradle and most other tools write it.
+#include <boost/property_tree/ptree.hpp>
+#include <boost/property_tree/xml_parser.hpp>
+#include <cstdlib>
+#include <sstream>
+
+#include "base/text.h"
+#include "programs/runner/adapter/adapter.h"
+#include "programs/runner/fields.h"
+#include "programs/runner/output.h"
+
+namespace quorate::runner {
+namespace {
+
+using Element = boost::property_tree::ptree;
+
+std::string attribute_of(const Element& element, const std::string& name) {
+  const auto found = element.get_child_optional("<xmlattr>." + name);
+  return found ? found->data() : "";
+}
+
+double amount_of(const Element& element, const std::string& name) {
+  std::string text = attribute_of(element, name);
+  std::erase(text, ',');  // Surefire writes "1,024.5"
+  return std::strtod(text.c_str(), nullptr);
+}
+
+constexpr std::string_view kJunitFailures[] = {"failure", "error",        "fail",
+                                               "failed",  "rerunfailure", "rerunerror"};
+
+// Copies the elements that we know, in lower case and without a namespace. Any other element is
+// replaced by its children, so that it cannot hide a failure.
+void add_known(const Element& from, Element& to) {
+  constexpr std::string_view kOthers[] = {"testsuites", "testsuite",  "testcase",
+                                          "skipped",    "system-out", "system-err"};
+  for (const auto& [written, child] : from) {
+    const std::string tag = lower_case(written.substr(written.rfind(':') + 1));
+    if (tag == "<xmlattr>") {
+      continue;
+    }
+    if (!is_among(tag, kJunitFailures) && !is_among(tag, kOthers)) {
+      add_known(child, to);
+      continue;
+    }
+    Element& copy = to.push_back({tag, Element(child.data())})->second;
+    if (const auto attributes = child.get_child_optional("<xmlattr>")) {
+      copy.add_child("<xmlattr>", *attributes);
+    }
+    add_known(child, copy);
+  }
+}
+
+class JunitReader final : public Reader {
+ public:
+  using Reader::Reader;
+
+  Status take_report(const std::string& text) override {
+    Element written;
+    try {
+      std::istringstream stream(text);
+      read_xml(stream, written, boost::property_tree::xml_parser::no_comments);
+    } catch (const boost::property_tree::xml_parser_error& error) {
+      return Status(Code::kInvalidArgument,
+                    "line " + std::to_string(error.line()) + " is not XML: " + error.message());
+    }
+    Element document;
+    add_known(written, document);
+    if (document.count("testsuites") + document.count("testsuite") == 0) {
+      return Status(Code::kInvalidArgument, "its root must be <testsuites> or <testsuite>");
+    }
+    (void)take_suite(document);
+    return {};
+  }
+
+ private:
+  // Returns whether a failure was reported.
+  [[nodiscard]] bool take_children(const Element& parent) const {
+    bool has_failure = false;
+    for (const auto& [tag, child] : parent) {
+      if (tag != "<xmlattr>") {
+        has_failure = (tag == "testcase"              ? take_case(child)
+                       : tag.starts_with("testsuite") ? take_suite(child)
+                                                      : take_children(child)) ||
+                      has_failure;
+      }
+    }
+    return has_failure;
+  }
+
+  [[nodiscard]] bool take_suite(const Element& suite) const {
+    const bool has_failure = take_children(suite);
+    Report report = report_of(suite);
+    if (has_failure || (!is_failure(report.outcome) && amount_of(suite, "failures") <= 0 &&
+                        amount_of(suite, "errors") <= 0)) {
+      return has_failure;
+    }
+    report.outcome = Outcome::kFailed;
+    report.message = "the report counts a failure that belongs to no test";
+    options_.on_result(options_.suite + "::" + attribute_of(suite, "name"), std::move(report));
+    return true;
+  }
+
+  [[nodiscard]] bool take_case(const Element& test) const {
+    const std::string owner = attribute_of(test, "classname");
+    Report report = report_of(test);
+    if (take_children(test)) {
+      report.outcome = Outcome::kFailed;
+    }
+    const bool has_failed = is_failure(report.outcome);
+    options_.on_result(
+        options_.suite + "::" + owner + (owner.empty() ? "" : ".") + attribute_of(test, "name"),
+        std::move(report));
+    return has_failed;
+  }
+
+  static Report report_of(const Element& element) {
+    constexpr std::string_view kNotRun[] = {"notrun", "disabled", "skipped"};
+    const std::string status = lower_case(attribute_of(element, "status"));
+    Report report;
+    report.duration = from_seconds(amount_of(element, "time"));
+    report.outcome = is_among(status, kJunitFailures) ? Outcome::kFailed
+                     : is_among(status, kNotRun)      ? Outcome::kSkipped
+                                                      : Outcome::kPassed;
+    Output output;
+    for (const auto& [tag, child] : element) {
+      const bool is_verdict = is_among(tag, kJunitFailures) || tag == "skipped";
+      if (is_verdict && (!is_failure(report.outcome) || report.message.empty())) {
+        const bool has_failed = is_failure(report.outcome) || tag != "skipped";
+        const std::string message = attribute_of(child, "message");
+        report.outcome = has_failed ? Outcome::kFailed : Outcome::kSkipped;
+        report.message = message.substr(0, message.find('\n'));
+      }
+      if (is_verdict || tag == "system-out" || tag == "system-err") {
+        output.add(std::string(trimmed(child.data())) + "\n");
+      }
+    }
+    report.output = output.text();
+    return report;
+  }
+};
+
+}  // namespace
+
+const Adapter kJunitAdapter = {"junit", nullptr, reader_of<JunitReader>};
+
+}  // namespace quorate::runner

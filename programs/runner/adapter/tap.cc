@@ -1,0 +1,204 @@
+// SPDX-License-Identifier: Apache-2.0
+// The reader of the Test Anything Protocol, versions 12 to 14, on the standard output.
+//
+// Subtests are indented by four spaces, and come before the line of the test that they belong to.
+#include <cstdlib>
+#include <map>
+
+#include "base/text.h"
+#include "programs/runner/adapter/adapter.h"
+#include "programs/runner/fields.h"
+#include "programs/runner/output.h"
+
+namespace quorate::runner {
+namespace {
+
+constexpr size_t kTapIndent = 4;
+
+struct TapPoint {
+  std::string name;
+  Report report;
+  size_t number = 0;  // zero: it has none
+};
+
+// The tests of the whole output, or the subtests of one test.
+struct TapLevel {
+  std::optional<size_t> plan;
+  size_t count = 0;
+
+  // Returns an empty text if the plan is met.
+  [[nodiscard]] std::string miss() const {
+    return plan == count ? ""
+           : plan        ? "the plan has " + std::to_string(*plan) + " tests, but " +
+                        std::to_string(count) + " have a result"
+                  : "the output has no plan, such as 1..12";
+  }
+};
+
+bool starts_with_word(std::string_view text, std::string_view word) {
+  return text.starts_with(word) && (text.size() == word.size() || text[word.size()] == ' ');
+}
+
+// "not ok 3 - name # todo reason"
+std::optional<TapPoint> read_point(std::string_view text) {
+  const bool is_ok = starts_with_word(text, "ok");
+  if (!is_ok && !starts_with_word(text, "not ok")) {
+    return std::nullopt;
+  }
+  TapPoint point;
+  point.report.outcome = is_ok ? Outcome::kPassed : Outcome::kFailed;
+  text = trimmed(text.substr(text.find("ok") + 2));
+  if (const std::string_view first = text.substr(0, text.find(' '));
+      read_whole(first, point.number)) {
+    text = trimmed(text.substr(first.size()));
+  }
+  text = trimmed(text.substr(starts_with_word(text, "-") ? 1 : 0));
+  for (size_t at = 0; at < text.size(); ++at) {
+    const std::string_view rest = text[at] == '#' ? trimmed(text.substr(at + 1)) : "";
+    const std::string directive = lower_case(rest.substr(0, 4));
+    if (directive == "skip" || starts_with_word(lower_case(rest.substr(0, 5)), "todo")) {
+      // A skip does not excuse "not ok", as in prove.
+      point.report.outcome = directive == "skip"
+                                 ? (is_ok ? Outcome::kSkipped : Outcome::kFailed)
+                                 : (is_ok ? Outcome::kUnexpectedPass : Outcome::kExpectedFailure);
+      point.report.message = trimmed(rest.substr(std::min(rest.find(' '), rest.size())));
+      break;
+    }
+    const std::string_view pair = text.substr(at, 2);
+    at += pair == "\\#" || pair == "\\\\" ? 1 : 0;
+    point.name += text[at];
+  }
+  point.name = trimmed(point.name);
+  return point;
+}
+
+class TapReader final : public Reader {
+ public:
+  using Reader::Reader;
+
+  bool take_line(std::string_view line, Instant now) override {
+    const std::string_view text = trimmed(line);
+    const size_t indent = text.empty() ? 0 : line.find_first_not_of(' ');
+    last_at_ = last_at_.value_or(now);
+    if (yaml_indent_ && !text.empty() && indent < *yaml_indent_) {
+      cut_yaml();
+    }
+    if (yaml_indent_ || (text == "---" && indent % kTapIndent == 2)) {
+      take_yaml(text, indent);
+    } else if (std::optional<TapPoint> point =
+                   indent % kTapIndent == 0 ? read_point(text) : std::nullopt) {
+      point->report.duration = now - *std::exchange(last_at_, now);
+      take_point(std::move(*point), indent / kTapIndent);
+      return false;
+    } else if (lower_case(text.substr(0, 9)) == "bail out!") {
+      error_ = text;
+    } else if (text.starts_with("1..") && indent % kTapIndent == 0) {
+      std::optional<size_t>& plan = levels_[indent / kTapIndent].plan;
+      error_ = plan ? "the output has two plans" : error_;
+      plan = std::strtoull(std::string(text.substr(3)).c_str(), nullptr, 10);
+      skip_reason_ = trimmed(line.substr(std::min(line.find('#'), line.size() - 1) + 1));
+      return false;
+    }
+    notes_.add(std::string(line) + "\n");
+    return false;
+  }
+
+  Status finish(Instant /*now*/) override {
+    attach_notes();
+    emit();
+    if (yaml_indent_) {
+      cut_yaml();
+    }
+    error_ = error_.empty() ? levels_[0].miss() : error_;
+    if (error_.empty() && levels_.size() > 1) {
+      error_ = "the last subtests belong to no test";
+    }
+    if (error_.empty() && levels_[0].count == 0) {
+      Report report;
+      report.outcome = Outcome::kSkipped;
+      report.message = skip_reason_;
+      options_.on_result(options_.suite, std::move(report));
+    }
+    return error_.empty() ? Status() : Status(Code::kInvalidArgument, error_);
+  }
+
+ private:
+  void take_yaml(std::string_view text, size_t indent) {
+    constexpr std::string_view kDuration = "duration_ms:";
+    yaml_indent_ = yaml_indent_.value_or(indent);
+    if (indent == yaml_indent_ && text.starts_with(kDuration) && !points_.empty()) {
+      const double millis = std::atof(std::string(text.substr(kDuration.size())).c_str());
+      points_.back().second.report.duration = from_seconds(millis / 1'000);
+    } else if (indent == yaml_indent_ && text == "...") {
+      yaml_indent_.reset();
+    }
+  }
+
+  void cut_yaml() {
+    yaml_indent_.reset();
+    error_ = "a block of YAML does not end with '...'";
+  }
+
+  // A test fails if its subtests miss their plan.
+  void end_subtests(Report& parent, size_t depth) {
+    for (auto at = levels_.upper_bound(depth); at != levels_.end(); at = levels_.erase(at)) {
+      const std::string miss = at->second.miss();
+      if (!miss.empty() && parent.outcome != Outcome::kExpectedFailure) {
+        parent.outcome = Outcome::kFailed;
+        parent.message = "in its subtests, " + miss;
+      }
+    }
+  }
+
+  // A test waits for the lines that explain it, and a subtest for the name of its parent.
+  void take_point(TapPoint point, size_t depth) {
+    attach_notes();
+    if (!points_.empty() && points_.back().first == 0) {
+      emit();
+    }
+    end_subtests(point.report, depth);
+    const size_t count = ++levels_[depth].count;
+    if (depth == 0 && point.number != 0 && point.number != count) {
+      error_ = "test " + std::to_string(count) + " has the number " + std::to_string(point.number);
+    }
+    if (point.name.empty()) {
+      point.name = std::to_string(point.number == 0 ? count : point.number);
+    }
+    // The parent decides: it may expect its subtests to fail.
+    for (auto at = points_.rbegin(); at != points_.rend() && at->first > depth; ++at) {
+      Report& report = at->second.report;
+      at->second.name = point.name + " > " + at->second.name;
+      if (is_failure(report.outcome) && point.report.outcome == Outcome::kExpectedFailure) {
+        report.outcome = Outcome::kExpectedFailure;
+      }
+    }
+    points_.emplace_back(depth, std::move(point));
+  }
+
+  void attach_notes() {
+    if (!points_.empty()) {
+      points_.back().second.report.output = notes_.text();
+    }
+    notes_.clear();
+  }
+
+  void emit() {
+    for (auto& [depth, point] : std::exchange(points_, {})) {
+      options_.on_result(options_.suite + "::" + point.name, std::move(point.report));
+    }
+  }
+
+  std::vector<std::pair<size_t, TapPoint>> points_;  // not yet reported, with their depth
+  Output notes_;                                     // since the last of them
+  std::optional<Instant> last_at_;                   // of the last test, or of the first line
+  std::optional<size_t> yaml_indent_;                // within a block of YAML
+  std::map<size_t, TapLevel> levels_;                // those that have not ended, by their depth
+  std::string skip_reason_;
+  std::string error_;
+};
+
+}  // namespace
+
+const Adapter kTapAdapter = {"tap", nullptr, reader_of<TapReader>};
+
+}  // namespace quorate::runner

@@ -1,0 +1,291 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/child.h"
+
+#include <dirent.h>
+#include <fcntl.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <array>
+#include <atomic>
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+#include <fstream>
+#include <iterator>
+#include <memory>
+
+#include "base/text.h"
+
+namespace quorate::runner {
+namespace {
+
+constexpr int kNotStarted = 127;
+constexpr size_t kReadBytes = 64 * 1024;
+constexpr std::string_view kUsualPath = "/bin:/usr/bin";  // without PATH, as execvp() has it
+
+std::vector<char*> pointers_to(const std::vector<std::string>& texts) {
+  std::vector<char*> pointers;
+  pointers.reserve(texts.size() + 1);
+  for (const std::string& text : texts) {
+    pointers.push_back(const_cast<char*>(text.c_str()));
+  }
+  pointers.push_back(nullptr);
+  return pointers;
+}
+
+Status error_of(std::string_view what) {
+  return Status(Code::kUnavailable, std::string(what) + ": " + std::strerror(errno));
+}
+
+// A process may start another one while the list is read.
+constexpr int kLooksMost = 20;
+
+// The environment is a list of texts, each with a zero byte at its end.
+bool has_mark(const std::string& process, const std::string& mark) {
+  std::ifstream file("/proc/" + process + "/environ", std::ios::binary);
+  const std::string text = std::string(1, '\0') + std::string(std::istreambuf_iterator<char>(file),
+                                                              std::istreambuf_iterator<char>());
+  return text.find(std::string(1, '\0') + mark + std::string(1, '\0')) != std::string::npos;
+}
+
+int kill_marked(const std::string& mark) {
+  int killed = 0;
+  const std::unique_ptr<DIR, int (*)(DIR*)> all(opendir("/proc"), closedir);
+  for (const dirent* entry = all ? readdir(all.get()) : nullptr; entry != nullptr;
+       entry = readdir(all.get())) {
+    pid_t process = 0;
+    if (read_whole(std::string_view(entry->d_name), process) && process != getpid() &&
+        has_mark(entry->d_name, mark)) {
+      killed += kill(process, SIGKILL) == 0 ? 1 : 0;
+    }
+  }
+  return killed;
+}
+
+// Everything that the new process does before its program. Until then it uses the memory of this
+// process, and the thread that started it waits. So nothing here may allocate memory.
+struct Launch {
+  const char* program;
+  std::vector<char*> words;
+  std::vector<char*> environment;
+  const char* folder;
+  const sigset_t* signals;
+  const std::vector<int>* descriptors;
+  int input;
+  int output;
+  int error_output;
+  int errors;
+  pid_t parent;
+
+  [[noreturn]] void run() const {
+    setpgid(0, 0);
+    // Without this, the test would continue if this process was killed.
+    prctl(PR_SET_PDEATHSIG, SIGKILL);
+    if (getppid() == parent && dup2(input, STDIN_FILENO) >= 0 && dup2(output, STDOUT_FILENO) >= 0 &&
+        dup2(error_output, STDERR_FILENO) >= 0 && (folder == nullptr || chdir(folder) == 0)) {
+      for (const int each : *descriptors) {
+        fcntl(each, F_SETFD, 0);
+      }
+      // A shell ignores interrupts for what it runs in the background; a test must end by one.
+      for (const int number : {SIGPIPE, SIGINT, SIGTERM, SIGHUP}) {
+        std::signal(number, SIG_DFL);
+      }
+      sigprocmask(SIG_SETMASK, signals, nullptr);
+      execvpe(program, words.data(), environment.data());
+    }
+    const int error = errno;
+    (void)!write(errors, &error, sizeof(error));
+    _exit(kNotStarted);
+  }
+};
+
+// Finds the program by the PATH that it gets. execvpe() would use the PATH of this process; it
+// finds nothing by an empty name.
+std::string find_program(const ChildOptions& options) {
+  namespace fs = std::filesystem;
+  const std::string& name = options.words.front();
+  if (name.find('/') != std::string::npos) {
+    return name;
+  }
+  const auto path = options.environment.find("PATH");
+  std::string_view left = path == options.environment.end() ? kUsualPath : path->second;
+  while (!left.empty()) {
+    const size_t end = std::min(left.find(':'), left.size());
+    const fs::path found = fs::path(options.folder) / left.substr(0, end) / name;
+    left.remove_prefix(std::min(end + 1, left.size()));
+    std::error_code error;
+    if (access(found.c_str(), X_OK) == 0 && fs::is_regular_file(found, error)) {
+      return fs::absolute(found, error);
+    }
+  }
+  return "";
+}
+
+// A file without a name holds the input. So nobody has to write it while the process runs.
+Result<Descriptor> open_input(std::string_view bytes) {
+  Descriptor input(bytes.empty() ? open("/dev/null", O_RDONLY | O_CLOEXEC)
+                                 : memfd_create("input", MFD_CLOEXEC));
+  const bool has_all = bytes.empty() || write(input.get(), bytes.data(), bytes.size()) ==
+                                            static_cast<ssize_t>(bytes.size());
+  if (!input.is_open() || !has_all || (!bytes.empty() && lseek(input.get(), 0, SEEK_SET) != 0)) {
+    return error_of("cannot pass the standard input");
+  }
+  return input;
+}
+
+// fork() would copy the page tables of a large program, which takes longer than many a test. In a
+// function of its own, no variable is in use by both processes.
+[[gnu::noinline]] pid_t start_process(const Launch& launch) {
+  const pid_t process = vfork();
+  if (process == 0) {
+    launch.run();
+  }
+  return process;
+}
+
+}  // namespace
+
+void Descriptor::close() {
+  if (number_ >= 0) {
+    ::close(std::exchange(number_, -1));
+  }
+}
+
+Result<Pipe> make_pipe() {
+  std::array<int, 2> ends = {};
+  if (pipe2(ends.data(), O_CLOEXEC) != 0) {
+    return error_of("cannot make a pipe");
+  }
+  return Pipe{Descriptor(ends[0]), Descriptor(ends[1])};
+}
+
+Environment inherited_environment() {
+  Environment environment;
+  for (char** each = environ; *each != nullptr; ++each) {
+    const std::string_view line = *each;
+    const size_t equals = line.find('=');
+    if (equals != std::string_view::npos) {
+      environment.emplace(line.substr(0, equals), line.substr(equals + 1));
+    }
+  }
+  return environment;
+}
+
+void end_marked(const std::string& mark) {
+  for (int looks = 0; looks < kLooksMost && kill_marked(mark) > 0; ++looks) {
+    usleep(1'000);
+  }
+}
+
+Result<Child> Child::start(const ChildOptions& options) {
+  if (options.words.empty()) {
+    return Status(Code::kInvalidArgument, "there is no program to run");
+  }
+  Result<Pipe> output = make_pipe();
+  RETURN_IF_ERROR(output);
+  Result<Pipe> errors = make_pipe();
+  RETURN_IF_ERROR(errors);
+  Pipe separate;
+  if (options.errors == Errors::kSeparate) {
+    Result<Pipe> made = make_pipe();
+    RETURN_IF_ERROR(made);
+    separate = std::move(*made);
+  }
+  const Result<Descriptor> input = open_input(options.input);
+  RETURN_IF_ERROR(input);
+  const std::string program = find_program(options);
+  std::vector<std::string> lines;
+  lines.reserve(options.environment.size());
+  for (const auto& [name, value] : options.environment) {
+    lines.push_back(name + "=" + value);
+  }
+  // The name is unique, because a process may itself start others in this way.
+  static std::atomic<uint64_t> started = 0;
+  Child child;
+  child.mark_ =
+      "QUORATE_CHILD_" + std::to_string(getpid()) + "_" + std::to_string(++started) + "=1";
+  lines.push_back(child.mark_);
+  const Launch launch = {program.c_str(),
+                         pointers_to(options.words),
+                         pointers_to(lines),
+                         options.folder.empty() ? nullptr : options.folder.c_str(),
+                         &options.signals,
+                         &options.descriptors,
+                         input->get(),
+                         output->write.get(),
+                         options.errors == Errors::kWithOutput ? output->write.get()
+                         : options.errors == Errors::kSeparate ? separate.write.get()
+                                                               : STDERR_FILENO,
+                         errors->write.get(),
+                         getpid()};
+  child.group_.id = start_process(launch);
+  if (child.group_.id < 0) {
+    child.group_.id = 0;
+    return error_of("cannot start a process");
+  }
+  setpgid(child.group_.id, child.group_.id);  // also here: a signal may be sent before it runs
+  child.output_ = std::move(output->read);
+  child.error_output_ = std::move(separate.read);
+  child.errors_ = std::move(errors->read);
+  for (const Descriptor* each : {&child.output_, &child.error_output_, &child.errors_}) {
+    fcntl(each->get(), F_SETFL, O_NONBLOCK);
+  }
+  return child;
+}
+
+Child::~Child() {
+  if (group_.id != 0) {
+    kill(-group_.id, SIGKILL);
+    waitpid(group_.id, nullptr, 0);
+  }
+}
+
+std::optional<std::string_view> Child::read(int descriptor) {
+  static std::array<char, kReadBytes> buffer;
+  const ssize_t count = ::read(descriptor, buffer.data(), buffer.size());
+  if (count < 0 && (errno == EAGAIN || errno == EINTR)) {
+    return std::nullopt;
+  }
+  return std::string_view(buffer.data(), count > 0 ? static_cast<size_t>(count) : 0);
+}
+
+void Child::signal(int number) const {
+  kill(-group_.id, number);
+  if (number == SIGKILL) {
+    end_marked(mark_);
+  }
+}
+
+// The process stays a zombie until the destructor: meanwhile no other process gets its number, and
+// the number of its group remains valid.
+std::optional<Ending> Child::look(int options) const {
+  siginfo_t info = {};
+  if (waitid(P_PID, static_cast<id_t>(group_.id), &info, WEXITED | WNOWAIT | options) != 0 ||
+      info.si_pid == 0) {
+    return std::nullopt;
+  }
+  Ending ending;
+  (info.si_code == CLD_EXITED ? ending.exit_code : ending.signal) = info.si_status;
+  return ending;
+}
+
+std::optional<Ending> Child::ending() const { return look(WNOHANG); }
+
+Ending Child::wait() const {
+  std::optional<Ending> ending = look(0);
+  while (!ending) {  // interrupted by a signal
+    ending = look(0);
+  }
+  return *ending;
+}
+
+std::string Child::start_error() {
+  int error = 0;
+  const bool failed = ::read(errors_.get(), &error, sizeof(error)) == sizeof(error);
+  return failed ? std::strerror(error) : "";
+}
+
+}  // namespace quorate::runner

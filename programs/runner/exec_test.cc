@@ -1,0 +1,221 @@
+// SPDX-License-Identifier: Apache-2.0
+// The parts of exec that work on text, and a machine with real processes.
+#include <gtest/gtest.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <filesystem>
+#include <fstream>
+
+#include <sstream>
+
+#include "programs/runner/gtest_output.h"
+#include "programs/runner/gtest_report.h"
+#include "programs/runner/machine.h"
+
+namespace quorate::runner {
+namespace {
+
+TEST(output, keeps_the_beginning_and_the_end) {
+  Output output;
+  output.add("begin\n");
+  for (int line = 0; line < 100'000; ++line) {
+    output.add("0123456789\n");
+  }
+  output.add("end\n");
+  const std::string text = output.text();
+  EXPECT_TRUE(text.starts_with("begin\n0123456789\n"));
+  EXPECT_TRUE(text.ends_with("0123456789\nend\n"));
+  EXPECT_EQ(text.size(), 64U * 1024 + std::string("\n[... 1034474 bytes left out ...]\n").size());
+}
+
+std::string said_by(std::string_view text, size_t piece) {
+  std::string said;
+  GtestOutput lines(
+      {"a.b", "a.c/0"}, [&said](const std::string& name) { said += "start " + name + "; "; },
+      [&said](const std::string& name, const Report& report) {
+        said += std::string(name_of(report.outcome)) + " " + name + " " +
+                std::to_string(report.duration.millis()) + " '" + report.output + "'; ";
+      });
+  for (size_t at = 0; at < text.size(); at += piece) {
+    lines.add(text.substr(at, piece));
+  }
+  return said + lines.rest();
+}
+
+TEST(gtest_output, finds_the_marks_however_the_text_arrives) {
+  const std::string_view text =
+      "[ RUN      ] a.b\n"
+      "[ RUN      ] of.another_program\n"
+      "no line end[       OK ] a.b (12 ms)\n"
+      "[ RUN      ] a.c/0\n"
+      "x.cc:1: Failure\n"
+      "[  FAILED  ] a.c/0, where GetParam() = 1 (3 ms)\n"
+      "[  FAILED  ] a.c/0, where GetParam() = 1\n"
+      "rest";
+  const std::string expected =
+      "start a.b; passed a.b 12 '[ RUN      ] of.another_program\nno line end'; "
+      "start a.c/0; failed a.c/0 3 'x.cc:1: Failure\n'; "
+      "[  FAILED  ] a.c/0, where GetParam() = 1\nrest";
+  for (const size_t piece : {size_t{1}, size_t{7}, text.size()}) {
+    EXPECT_EQ(said_by(text, piece), expected) << piece;
+  }
+}
+
+TEST(gtest_report, tells_outcomes_and_survives_anything) {
+  const auto reports = read_gtest_report(R"({"testsuites": [{"name": "s", "testsuite": [
+      {"name": "a", "status": "RUN", "result": "COMPLETED", "time": "0.012s"},
+      {"name": "b", "status": "RUN", "result": "COMPLETED", "time": "0s",
+       "failures": [{"failure": "x.cc:1\nwrong"}]},
+      {"name": "c", "status": "RUN", "result": "SKIPPED", "time": "0s"},
+      {"name": "d", "status": "NOTRUN", "result": "SUPPRESSED", "time": "0s"}]}]})");
+  ASSERT_EQ(reports.size(), 3U);
+  EXPECT_EQ(reports.at("s.a").duration, Duration::millis(12));
+  EXPECT_EQ(reports.at("s.b").outcome, Outcome::kFailed);
+  EXPECT_EQ(reports.at("s.c").outcome, Outcome::kSkipped);
+  for (const char* text : {"", "[]", "{\"testsuites\": 1}", "{\"testsuites\": [1, {}]}"}) {
+    EXPECT_TRUE(read_gtest_report(text).empty()) << text;
+  }
+}
+
+Process shell(const std::string& script, Duration limit = Duration::seconds(60)) {
+  Process process;
+  process.id = 1;
+  process.names = {""};
+  process.command.words = {"sh", "-c", script};
+  process.command.time_limit = limit;
+  return process;
+}
+
+Report run(const Process& process) {
+  const Signals signals;
+  Report report;
+  bool ended = false;
+  MachineOptions options;
+  options.environment = inherited_environment();
+  options.signals = &signals;
+  Machine machine(options, [&](const Event& event) {
+    if (event.type == Event::Type::kResult) {
+      report = event.report;
+    }
+    ended = ended || event.type == Event::Type::kEnded;
+  });
+  machine.start(process);
+  while (!ended) {
+    machine.turn(Instant::never());
+  }
+  return report;
+}
+
+// Runs one shell command, and returns its result.
+Report run_shell(const std::string& script, Duration limit = Duration::seconds(60)) {
+  return run(shell(script, limit));
+}
+
+TEST(machine, takes_in_all_output_and_the_exit_code) {
+  const Report report = run_shell("echo out; echo error >&2; exit 3");
+  EXPECT_EQ(report.output, "out\nerror\n");
+  EXPECT_EQ(report.message, "exit code 3");
+}
+
+TEST(machine, a_command_gets_its_input) {
+  Process process = shell("wc -c");
+  process.command.input = std::string(100'000, 'x');
+  EXPECT_EQ(run(std::move(process)).output, "100000\n");
+  EXPECT_EQ(run_shell("wc -c").output, "0\n");
+}
+
+TEST(machine, finds_a_program_by_the_path_that_the_program_gets) {
+  const std::string folder = ::testing::TempDir() + "own-programs-" + std::to_string(getpid());
+  std::filesystem::create_directories(folder);
+  std::ofstream(folder + "/only-there") << "#!/bin/sh\necho \"$0 found\"\n";
+  std::filesystem::permissions(folder + "/only-there", std::filesystem::perms::owner_all);
+  Process process = shell("");
+  process.command.words = {"only-there"};
+  EXPECT_EQ(run(process).message, "cannot run only-there: No such file or directory");
+  process.command.environment = {"PATH=/nowhere::" + folder + ":/bin"};
+  EXPECT_EQ(run(process).output, folder + "/only-there found\n");
+  process.command.words = {"sh"};
+  process.command.environment = {"PATH=" + folder};
+  EXPECT_EQ(run(process).message, "cannot run sh: No such file or directory");
+  std::filesystem::remove_all(folder);
+}
+
+TEST(machine, notices_a_process_that_ends_while_signals_are_taken) {
+  const Signals signals;
+  MachineOptions options;
+  options.environment = inherited_environment();
+  options.signals = &signals;
+  bool ended = false;
+  Machine machine(options, [&](const Event& event) { ended |= event.type == Event::Type::kEnded; });
+  const std::string end = ::testing::TempDir() + "may-end-" + std::to_string(getpid());
+  machine.start(shell("exec >&- 2>&-; until [ -e " + end + " ]; do sleep 0.01; done"));
+  machine.turn(Instant::never());  // it closes its output, and runs on
+  ASSERT_FALSE(ended);
+  std::ofstream(end).close();
+  siginfo_t info = {};
+  ASSERT_EQ(waitid(P_ALL, 0, &info, WEXITED | WNOWAIT), 0);
+  EXPECT_TRUE(signals.take().empty());
+  const Instant before = Machine::now();
+  machine.turn(before + Duration::seconds(30));
+  EXPECT_TRUE(ended);
+  EXPECT_LT(Machine::now() - before, Duration::seconds(20));
+  std::filesystem::remove(end);
+}
+
+TEST(machine, ends_the_whole_group_at_the_time_limit) {
+  const std::string script = "sleep 1000 & echo $!; wait";
+  const Report report = run_shell(script, Duration::millis(2'500));
+  EXPECT_EQ(report.outcome, Outcome::kTimedOut);
+  EXPECT_EQ(report.message, "it did not end within 2.5 s");
+  // A zombie at most: the process does not run any more.
+  const std::string status = "/proc/" + std::to_string(std::stol(report.output)) + "/status";
+  EXPECT_EQ(run_shell("grep -s 'State:.[RSD]' " + status).outcome, Outcome::kFailed);
+}
+
+TEST(machine, ends_processes_in_sessions_of_their_own_at_the_time_limit) {
+  const std::string script =
+      "setsid sh -c 'echo $$; exec sleep 1000' & (setsid sh -c 'echo $$; exec sleep 1000' &); wait";
+  const Report report = run_shell(script, Duration::millis(2'500));
+  EXPECT_EQ(report.outcome, Outcome::kTimedOut);
+  std::istringstream lines(report.output);
+  size_t processes = 0;
+  for (std::string pid; std::getline(lines, pid); ++processes) {
+    EXPECT_EQ(run_shell("grep -s 'State:.[RSD]' /proc/" + pid + "/status").outcome,
+              Outcome::kFailed);
+    kill(std::stoi(pid), SIGKILL);
+  }
+  EXPECT_EQ(processes, 2u) << report.output;
+}
+
+// A pytest process that gives up its test at the time limit, and ends without any file.
+constexpr std::string_view kLatePytest = R"(
+channel=${QUORATE_PYTEST#*'"write":'}
+say() { echo "{\"type\":\"$1\",\"name\":\"a\",\"outcome\":\"failed\"}" >/dev/fd/${channel%%,*}; }
+trap 'say result; say ended; exit 1' ABRT
+say ready; say begun; say started
+sleep 60 & wait
+)";
+
+TEST(machine, a_pytest_process_may_end_after_its_late_test) {
+  const Signals signals;
+  MachineOptions options;
+  options.environment = inherited_environment();
+  options.signals = &signals;
+  std::vector<Event> events;
+  Machine machine(options, [&](const Event& event) { events.push_back(event); });
+  Process process = shell(std::string(kLatePytest), Duration::millis(100));
+  process.kind = Kind::kPytest;
+  machine.start(process);
+  while (!machine.is_idle()) {
+    machine.turn(Instant::never());
+  }
+  ASSERT_GE(events.size(), 2U);
+  EXPECT_EQ(events[events.size() - 2].type, Event::Type::kComplete);
+  EXPECT_EQ(events.back().type, Event::Type::kEnded);
+  EXPECT_EQ(events.back().process, 0U);
+  EXPECT_EQ(events.back().report.message, "") << "the limit of a file that is gone";
+}
+
+}  // namespace
+}  // namespace quorate::runner

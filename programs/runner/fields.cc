@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/fields.h"
+
+#include <boost/json/array.hpp>
+#include <boost/json/parse.hpp>
+#include <cmath>
+
+namespace quorate::runner {
+
+namespace json = boost::json;
+
+namespace {
+
+// JavaScript writes half of a surrogate pair as "\ud800", which the parser refuses.
+std::string without_lone_surrogates(std::string text) {
+  constexpr size_t kEscapeBytes = 6;
+  const auto is_half = [&text](size_t at, std::string_view digits) {
+    return at + kEscapeBytes <= text.size() && text.compare(at, 3, "\\ud") == 0 &&
+           digits.find(text[at + 3]) != std::string_view::npos;
+  };
+  for (size_t at = text.find('\\'); at != std::string::npos; at = text.find('\\', at + 2)) {
+    if (is_half(at, "89ab") && is_half(at + kEscapeBytes, "cdef")) {
+      at += kEscapeBytes;
+    } else if (is_half(at, "89abcdef")) {
+      text.replace(at, kEscapeBytes, "\\ufffd");
+    }
+  }
+  return text;
+}
+
+}  // namespace
+
+json::object object_from(std::string_view text) {
+  json::parse_options options;
+  options.allow_invalid_utf8 = true;
+  options.max_depth = 1'000;  // a report of Jest has the values that a test compared
+  boost::system::error_code error;
+  json::value value = json::parse(without_lone_surrogates(std::string(text)), error, {}, options);
+  return !error && value.is_object() ? std::move(value.get_object()) : json::object();
+}
+
+const json::object& object_of(const json::object& object, std::string_view name) {
+  static const json::object kEmpty;
+  const json::value* value = object.if_contains(name);
+  return value != nullptr && value->is_object() ? value->get_object() : kEmpty;
+}
+
+std::string text_of(const json::object& object, std::string_view name) {
+  const json::value* value = object.if_contains(name);
+  return value != nullptr && value->is_string() ? std::string(value->get_string()) : "";
+}
+
+double number_of(const json::object& object, std::string_view name) {
+  const json::value* value = object.if_contains(name);
+  return value != nullptr && value->is_number() ? value->to_number<double>() : 0;
+}
+
+bool truth_of(const json::object& object, std::string_view name) {
+  const json::value* value = object.if_contains(name);
+  return value != nullptr && value->is_bool() && value->get_bool();
+}
+
+const json::array& array_of(const json::object& object, std::string_view name) {
+  static const json::array kEmpty;
+  const json::value* value = object.if_contains(name);
+  return value != nullptr && value->is_array() ? value->get_array() : kEmpty;
+}
+
+std::vector<std::string> texts_of(const json::value& value) {
+  std::vector<std::string> texts;
+  if (value.is_string()) {
+    texts.emplace_back(value.get_string());
+  }
+  for (const json::value& each : value.is_array() ? value.get_array() : json::array()) {
+    if (each.is_string()) {
+      texts.emplace_back(each.get_string());
+    }
+  }
+  return texts;
+}
+
+Duration from_seconds(double seconds) {
+  constexpr double kMicrosPerSecond = 1e6;
+  return Duration::micros(std::llround(seconds * kMicrosPerSecond));
+}
+
+}  // namespace quorate::runner

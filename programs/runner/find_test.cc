@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <gtest/gtest.h>
+
+#include "programs/runner/ctest.h"
+#include "programs/runner/programs.h"
+
+namespace quorate::runner {
+namespace {
+
+constexpr std::string_view kCtest = R"({"kind": "ctestInfo", "tests": [
+  {"name": "cleanup", "command": ["true"], "properties": [
+    {"name": "DEPENDS", "value": ["setup", "user"]},
+    {"name": "FIXTURES_CLEANUP", "value": ["f"]}]},
+  {"name": "setup", "command": ["true"], "properties": [
+    {"name": "FIXTURES_SETUP", "value": ["f"]}, {"name": "TIMEOUT", "value": 0.0}]},
+  {"name": "user", "command": ["/bin/x", "1"], "properties": [
+    {"name": "DEPENDS", "value": ["setup", "missing"]},
+    {"name": "FIXTURES_REQUIRED", "value": ["f"]},
+    {"name": "TIMEOUT", "value": 2.5}, {"name": "PROCESSORS", "value": 3},
+    {"name": "RESOURCE_LOCK", "value": ["l"]}, {"name": "FAIL_REGULAR_EXPRESSION", "value": ["(x"]},
+    {"name": "RESOURCE_GROUPS", "value": [{"requirements": [{".type": "gpus", "slots": 2}]}]}]},
+  {"name": "not_built"}]})";
+
+TEST(ctest, properties_become_items_and_commands) {
+  const Result<Found> found = read_ctest(kCtest, Duration::seconds(9));
+  ASSERT_TRUE(found.ok()) << found.status().message();
+  ASSERT_EQ(found->tests.size(), 4U);
+  const runner::Test& cleanup = found->tests[0];
+  EXPECT_EQ(cleanup.after, (std::vector<TestId>{1, 2}));
+  EXPECT_TRUE(cleanup.needs.empty());
+  EXPECT_EQ(cleanup.cleans_up, (std::vector<TestId>{1}));
+  EXPECT_EQ(cleanup.command.time_limit, Duration::seconds(9));
+  EXPECT_EQ(found->tests[1].command.time_limit, Duration());
+  const runner::Test& user = found->tests[2];
+  EXPECT_EQ(user.needs, (std::vector<TestId>{1}));
+  EXPECT_TRUE(user.after.empty());
+  EXPECT_EQ(user.slots, 3U);
+  EXPECT_EQ(user.locks, (std::vector<std::string>{"l"}));
+  EXPECT_EQ(user.groups.at(0).at(0).slots, 2U);
+  EXPECT_EQ(user.command.time_limit, Duration::millis(2'500));
+  EXPECT_EQ(found->tests[3].refusal, "not built: its program does not exist");
+  ASSERT_EQ(found->warnings.size(), 1U);
+  EXPECT_NE(found->warnings[0].find("'(x' matches nothing"), std::string::npos);
+}
+
+TEST(ctest, something_else_is_an_error) {
+  for (const char* text : {"", "{}", "{\"tests\": [1]}", "{\"tests\": [{}]}"}) {
+    EXPECT_FALSE(read_ctest(text, {}).ok()) << text;
+  }
+}
+
+TEST(list, names_the_line_and_the_field_that_are_wrong) {
+  const std::pair<const char*, const char*> rows[] = {
+      {"{\"name\": \"x\"}", "line 1: command is missing"},
+      {"\n{x", "line 2: this is no JSON object"},
+      {"{\"command\": []}", "line 1: command must be"},
+      {"{\"command\": \"x\", \"timeout\": -1}", "line 1: timeout is no field"},
+      {"{\"command\": \"x\", \"env\": {\"A\": 1}}", "line 1: env.A must be a string"},
+      {"{\"command\": \"x\", \"needs\": {\"slots\": 0}}", "line 1: needs has slots"}};
+  for (const auto& [text, error] : rows) {
+    const std::string message = read_list(text, {}).status().message();
+    EXPECT_TRUE(message.starts_with(error)) << text << ": " << message;
+  }
+}
+
+TEST(gtest, the_list_has_names_and_places) {
+  const auto cases = read_gtest_list(R"({"testsuites": [{"name": "s", "testsuite": [
+      {"name": "a", "file": "x.cc", "line": 7}, {"name": "b/0"}]}]})");
+  ASSERT_TRUE(cases.ok());
+  EXPECT_EQ(cases->at(0).name + " " + cases->at(0).place, "s.a x.cc:7");
+  EXPECT_EQ(cases->at(1).name, "s.b/0");
+  EXPECT_FALSE(read_gtest_list("Usage: true").ok());
+}
+
+}  // namespace
+}  // namespace quorate::runner

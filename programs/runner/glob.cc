@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/glob.h"
+
+#include <fnmatch.h>
+
+#include <algorithm>
+#include <filesystem>
+#include <span>
+
+namespace quorate::runner {
+namespace {
+
+enum class Match : uint8_t { kNo, kMaybeBelow, kYes };
+
+std::vector<std::string> names_in(std::string_view path) {
+  std::vector<std::string> names;
+  for (const std::filesystem::path& name : std::filesystem::path(path)) {
+    if (!name.empty() && name != ".") {
+      names.push_back(name.string());
+    }
+  }
+  return names;
+}
+
+Match match(std::span<const std::string> pattern, std::span<const std::string> path) {
+  if (pattern.empty() || path.empty()) {
+    return pattern.empty() ? Match::kYes : Match::kMaybeBelow;
+  }
+  if (pattern.front() == "**") {
+    return std::max(match(pattern.subspan(1), path), match(pattern, path.subspan(1)));
+  }
+  return fnmatch(pattern.front().c_str(), path.front().c_str(), 0) == 0
+             ? match(pattern.subspan(1), path.subspan(1))
+             : Match::kNo;
+}
+
+}  // namespace
+
+bool is_inner_glob(std::string_view pattern) {
+  const std::vector<std::string> names = names_in(pattern);
+  return !names.empty() && names.front() != "/" &&
+         std::find(names.begin(), names.end(), "..") == names.end();
+}
+
+bool matches_glob(std::string_view pattern, std::string_view path) {
+  return match(names_in(pattern), names_in(path)) == Match::kYes;
+}
+
+std::vector<std::string> expand_glob(const std::string& folder, std::string_view pattern) {
+  namespace fs = std::filesystem;
+  const std::vector<std::string> wanted = names_in(pattern);
+  std::vector<std::string> files;
+  for (std::vector<fs::path> open = {""}; !open.empty();) {
+    const fs::path inner = open.back();
+    open.pop_back();
+    std::error_code error;
+    fs::directory_iterator at(fs::path(folder.empty() ? "." : folder) / inner, error);
+    for (; !error && at != fs::directory_iterator(); at.increment(error)) {
+      const fs::path path = inner / at->path().filename();
+      const Match found = match(wanted, names_in(path.string()));
+      std::error_code gone;
+      const fs::file_type type =
+          found == Match::kNo ? fs::file_type::none : at->symlink_status(gone).type();
+      if (type == fs::file_type::directory) {
+        open.push_back(path);
+      } else if (type == fs::file_type::regular && found == Match::kYes) {
+        files.push_back(path.string());
+      }
+    }
+  }
+  std::sort(files.begin(), files.end());
+  return files;
+}
+
+}  // namespace quorate::runner

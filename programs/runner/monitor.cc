@@ -1,0 +1,135 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/monitor.h"
+
+#include <algorithm>
+
+namespace quorate::runner {
+namespace {
+
+// A process may write faster than this one reads. Its time limit and the other processes must get
+// their turn, too.
+constexpr int kPiecesMost = 16;
+
+// The finder has reported expressions that are not valid. Like CTest, we treat them as never found.
+std::vector<Scanner> scanners_of(const std::vector<std::string>& texts) {
+  std::vector<Scanner> scanners;
+  for (const std::string& text : texts) {
+    Result<Pattern> pattern = Pattern::compile(text);
+    if (pattern.ok()) {
+      scanners.emplace_back(std::move(*pattern));
+    }
+  }
+  return scanners;
+}
+
+void feed(std::vector<Scanner>& scanners, std::string_view bytes) {
+  for (Scanner& each : scanners) {
+    each.feed(bytes);
+  }
+}
+
+bool any_found(std::vector<Scanner>& scanners) {
+  return std::any_of(scanners.begin(), scanners.end(), [](Scanner& each) { return each.finish(); });
+}
+
+}  // namespace
+
+bool Monitor::read(Instant now) {
+  bool may_have_more = read_messages(now);
+  for (const Stream stream : kStreams) {
+    may_have_more = read_output(stream, now) || may_have_more;
+  }
+  return may_have_more;
+}
+
+bool Monitor::read_output(Stream stream, Instant now) {
+  for (int pieces = 0; child_.output(stream) >= 0; ++pieces) {
+    const auto bytes = pieces < kPiecesMost ? Child::read(child_.output(stream)) : std::nullopt;
+    if (!bytes) {
+      return true;
+    }
+    if (bytes->empty()) {
+      child_.close_output(stream);
+      continue;
+    }
+    if (on_output_) {
+      on_output_(stream, *bytes);
+    }
+    stream == Stream::kOutput ? take_output(*bytes, now) : take_errors(*bytes, now);
+  }
+  return false;
+}
+
+void Monitor::pass_limit(Instant /*now*/) {
+  timed_out_ = true;
+  limit_ = Instant::never();
+  child_.signal(SIGKILL);
+}
+
+CommandMonitor::CommandMonitor(Child child, OnEvent on_event, const Process& process, Instant now)
+    : Monitor(std::move(child), std::move(on_event)),
+      process_(process),
+      began_(now),
+      limit_length_(process.command.time_limit),
+      pass_(scanners_of(process.command.rules.pass)),
+      fail_(scanners_of(process.command.rules.fail)),
+      skip_(scanners_of(process.command.rules.skip)),
+      limit_starts_(scanners_of(process.command.rules.limit_starts)) {
+  limit_ = limit_from(now, limit_length_);
+  emit({Event::Type::kBegun, process.id, now});
+  emit({Event::Type::kStarted, process.id, now, process.names.front()});
+}
+
+void CommandMonitor::take_output(std::string_view bytes, Instant now) {
+  output_.add(bytes);
+  feed(pass_, bytes);
+  feed(fail_, bytes);
+  feed(skip_, bytes);
+  feed(limit_starts_, bytes);
+  if (std::any_of(limit_starts_.begin(), limit_starts_.end(),
+                  [](const Scanner& each) { return each.found(); })) {
+    limit_starts_.clear();
+    limit_length_ = process_.command.rules.limit_after_start;
+    limit_ = limit_from(now, limit_length_);
+  }
+}
+
+void CommandMonitor::end(Ending ending, Instant now) {
+  const std::string error = child_.start_error();
+  ending.timed_out = timed_out_;
+  ending.could_not_start = !error.empty();
+  ending.found_pass = any_found(pass_);
+  ending.found_fail = any_found(fail_);
+  ending.found_skip = any_found(skip_);
+  Event result = {Event::Type::kResult, process_.id, now, process_.names.front()};
+  Report& report = result.report;
+  report.duration = now - began_;
+  report.code = code_of(ending);
+  report.output = output_.text();
+  if (!error.empty()) {
+    report.outcome = Outcome::kFailed;
+    report.message = std::string(kCannotRun) + process_.command.words.front() + ": " + error;
+  } else {
+    judge(process_.command.rules, ending, report);
+    if (timed_out_) {
+      report.message = time_limit_message(limit_length_);
+    }
+  }
+  if (left_behind_ && report.message.empty()) {
+    report.message = "it left a process behind that held its output";
+  }
+  emit(std::move(result));
+  emit({Event::Type::kEnded, process_.id, now, {}, {}, {}, ending});
+}
+
+std::string time_limit_message(Duration limit) {
+  const int64_t millis = limit.millis();
+  std::string text = std::to_string(millis / 1'000);
+  if (millis % 1'000 != 0) {
+    const std::string part = std::to_string(1'000 + millis % 1'000).substr(1);
+    text += "." + part.substr(0, part.find_last_not_of('0') + 1);
+  }
+  return "it did not end within " + text + " s";
+}
+
+}  // namespace quorate::runner

@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/output.h"
+
+#include <algorithm>
+
+namespace quorate::runner {
+namespace {
+
+constexpr size_t kHeadBytes = 16 * 1024;
+constexpr size_t kTailBytes = 48 * 1024;
+
+}  // namespace
+
+void Output::add(std::string_view bytes) {
+  total_ += bytes.size();
+  const size_t room = std::min(kHeadBytes - head_.size(), bytes.size());
+  head_.append(bytes.substr(0, room));
+  bytes.remove_prefix(room);
+  bytes.remove_prefix(bytes.size() - std::min(bytes.size(), kTailBytes));
+  tail_.append(bytes);
+  if (tail_.size() > 2 * kTailBytes) {
+    tail_.erase(0, tail_.size() - kTailBytes);
+  }
+}
+
+std::string Output::text() const {
+  const size_t tail = std::min(tail_.size(), kTailBytes);
+  const uint64_t left_out = total_ - head_.size() - tail;
+  std::string text = head_;
+  if (left_out > 0) {
+    text += "\n[... " + std::to_string(left_out) + " bytes left out ...]\n";
+  }
+  return text.append(tail_, tail_.size() - tail);
+}
+
+}  // namespace quorate::runner

@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/plan/conclusion.h"
+
+#include <algorithm>
+
+#include "programs/runner/plan/words.h"
+
+namespace quorate::runner {
+
+Conclusion conclude(const Progress& run) {
+  const Ledger& ledger = run.ledger();
+  if (ledger.failures() > ledger.count(Outcome::kLost)) {
+    return Conclusion::kFailed;
+  }
+  const bool has_all = std::all_of(ledger.records().begin(), ledger.records().end(),
+                                   [](const Record& record) { return record.is_done; });
+  if (ledger.failures() > 0 || !has_all || !run.is_complete()) {
+    return Conclusion::kIncomplete;
+  }
+  return ledger.records().empty() ? Conclusion::kEmpty : Conclusion::kPassed;
+}
+
+std::string repetition_in_words(size_t tests) {
+  return "Repeating " + in_words(tests, "test") + ": pytest was lost before its session ended.\n";
+}
+
+Report loss_of_session(size_t tests) {
+  Report report;
+  report.outcome = Outcome::kLost;
+  report.message = "no process that ran " + in_words(tests, "test") +
+                   " has reported the end of its session, which may have failed";
+  return report;
+}
+
+std::optional<Report> failure_of_session(const Event& ended) {
+  if (ended.ending.exit_code == 0 && ended.ending.signal == 0) {
+    return std::nullopt;
+  }
+  Report report;
+  report.outcome = ended.ending.signal == 0 ? Outcome::kFailed : Outcome::kCrashed;
+  report.message = "outside of any test, pytest ended with " + describe(ended.ending);
+  report.output = ended.report.output;
+  return report;
+}
+
+}  // namespace quorate::runner

@@ -1,0 +1,202 @@
+// SPDX-License-Identifier: Apache-2.0
+// A run has passed only if every test has passed, whatever happens to its processes.
+#include "programs/runner/plan/conclusion.h"
+
+#include <gtest/gtest.h>
+
+#include <algorithm>
+
+#include "base/prng.h"
+#include "programs/runner/plan/run.h"
+#include "programs/runner/plan/tracker.h"
+#include "testing/seed.h"
+
+namespace quorate::runner {
+namespace {
+
+Report report_with(Outcome outcome) {
+  Report made;
+  made.outcome = outcome;
+  return made;
+}
+
+// Plays pytest processes that fail, crash, leave out results and change the ids of tests. It keeps
+// its own account of what became of each test.
+class RandomPytest {
+ public:
+  RandomPytest(runner::Run& run, Prng& prng)
+      : run_(run), prng_(prng), rarity_(2 + prng.below(30)) {}
+
+  void play(const Process& process) {
+    if (happens()) {
+      run_.handle({Event::Type::kReturned, process.id, {}});
+      return;
+    }
+    run_.handle({Event::Type::kBegun, process.id, {}});
+    if (happens()) {
+      has_passed_[process.file] = false;
+      crash(process);
+      return;
+    }
+    const std::vector<std::string> names = collect(process);
+    run_.handle({Event::Type::kFound, process.id, {}, {}, names});
+    for (const std::string& name : names) {
+      run_.handle({Event::Type::kStarted, process.id, {}, name});
+      if (happens()) {
+        crash(process);
+        return;
+      }
+      if (!happens()) {
+        has_passed_[name] = !happens();
+        const Outcome outcome = has_passed_[name] ? Outcome::kPassed : Outcome::kFailed;
+        run_.handle({Event::Type::kResult, process.id, {}, name, {}, report_with(outcome)});
+      }
+    }
+    run_.handle({Event::Type::kComplete, process.id, {}});
+  }
+
+  [[nodiscard]] bool have_all_passed() const {
+    return std::all_of(has_passed_.begin(), has_passed_.end(),
+                       [](const auto& each) { return each.second; });
+  }
+
+ private:
+  bool happens() { return prng_.below(rarity_) == 0; }
+
+  std::vector<std::string> collect(const Process& process) {
+    std::vector<std::string> names;
+    for (const std::string function : {"::a", "::b", "::c"}) {
+      const std::string name =
+          process.file + function + (happens() ? std::to_string(process.id) : "");
+      if (process.names.empty() ||
+          std::count(process.names.begin(), process.names.end(), name) > 0) {
+        names.push_back(name);
+        has_passed_.try_emplace(name, false);
+      }
+    }
+    return names;
+  }
+
+  void crash(const Process& process) {
+    constexpr int kSignals[] = {0, 9, 11};
+    Ending ending;
+    ending.signal = kSignals[prng_.below(3)];
+    run_.handle({Event::Type::kEnded, process.id, {}, {}, {}, {}, ending});
+  }
+
+  runner::Run& run_;
+  Prng& prng_;
+  const uint64_t rarity_;
+  std::map<std::string, bool> has_passed_;
+};
+
+TEST(conclusion, a_run_has_passed_exactly_if_each_test_and_each_check_has_passed) {
+  std::map<Conclusion, size_t> seen;
+  for (uint64_t round = 0; round < 3'000; ++round) {
+    Prng prng(quorate::testing::seed(round));
+    const auto below = [&prng](uint64_t bound) { return static_cast<uint32_t>(prng.below(bound)); };
+    runner::Run run({1 + below(3), below(3), below(2), {}}, {});
+    for (const char* const name : {"f", "g"}) {
+      run.add_file({name, {}, false, {}, 0, {}});
+    }
+    RandomPytest pytest(run, prng);
+    while (const auto process = run.take()) {
+      pytest.play(*process);
+    }
+    const bool check_fails = below(10) == 0;
+    if (check_fails) {
+      run.add_result(std::string(kPytestSession), report_with(Outcome::kFailed));
+    }
+    const bool is_good = pytest.have_all_passed() && !check_fails;
+    ASSERT_EQ(conclude(run), is_good ? Conclusion::kPassed : Conclusion::kFailed) << round;
+    ++seen[conclude(run)];
+  }
+  EXPECT_GT(seen[Conclusion::kPassed], 300U);
+  EXPECT_GT(seen[Conclusion::kFailed], 300U);
+}
+
+// Plays one run of a suite, and takes the tests that it reports out of `missing`. Returns the
+// failed ones, and "" if the command itself has failed.
+std::set<std::string> play_suite(runner::Run& run, const Process& process, Prng& prng,
+                                 std::set<std::string>& missing) {
+  std::set<std::string> failed;
+  for (const std::string name : {"p::a", "p::b", "p"}) {
+    const uint64_t fate = prng.below(6);  // 0: it is missing; 1: it fails
+    if (fate == 1 || (fate > 1 && name != "p")) {
+      const Report report = report_with(fate == 1 ? Outcome::kFailed : Outcome::kPassed);
+      run.handle({Event::Type::kResult, process.id, {}, name, {}, report});
+      missing.erase(name);
+    }
+    if (fate == 1) {
+      failed.insert(name);
+    }
+  }
+  const Outcome outcome = prng.below(4) == 0 ? Outcome::kFailed : Outcome::kPassed;
+  run.handle({Event::Type::kEnded, process.id, {}, {}, {}, report_with(outcome)});
+  if (is_failure(outcome)) {
+    failed.insert("");
+  }
+  return failed;
+}
+
+TEST(conclusion, a_suite_has_passed_exactly_if_its_last_run_has_and_no_failed_test_is_missing) {
+  std::map<Conclusion, size_t> seen;
+  for (uint64_t round = 0; round < 2'000; ++round) {
+    Prng prng(quorate::testing::seed(round));
+    runner::Run run({1, static_cast<uint32_t>(prng.below(3)), 0, {}}, {});
+    runner::Test suite;
+    suite.name = "tool";
+    suite.command.adapter = "any";
+    run.add_test(suite);
+    std::set<std::string> failed;
+    std::set<std::string> ever_failed;
+    std::set<std::string> missing;  // in the last run
+    while (const auto process = run.take()) {
+      missing = {"p::a", "p::b"};
+      failed = play_suite(run, *process, prng, missing);
+      ever_failed.insert(failed.begin(), failed.end());
+    }
+    const bool is_bad = !failed.empty() ||
+                        std::any_of(missing.begin(), missing.end(),
+                                    [&](const auto& name) { return ever_failed.contains(name); });
+    ASSERT_EQ(conclude(run) == Conclusion::kFailed, is_bad) << round;
+    ASSERT_NE(conclude(run), Conclusion::kIncomplete) << round;
+    ++seen[conclude(run)];
+  }
+  EXPECT_GT(seen[Conclusion::kPassed], 300U);
+  EXPECT_GT(seen[Conclusion::kFailed], 300U);
+}
+
+TEST(conclusion, a_run_without_tests_or_without_a_result_has_not_passed) {
+  runner::Run run({1, 0, 0, {}}, {});
+  EXPECT_EQ(conclude(run), Conclusion::kEmpty);
+  run.add_file({"f", {}, false, {}, 0, {}});
+  const auto process = run.take();
+  run.handle({Event::Type::kFound, process->id, {}, {}, {"f::a"}});
+  run.stop();
+  run.handle({Event::Type::kComplete, process->id, {}});
+  EXPECT_EQ(conclude(run), Conclusion::kIncomplete);
+}
+
+// The client has listed two tests, and a worker reports that these have passed.
+Conclusion conclude_after(const std::vector<std::string>& passed, Outcome of_task) {
+  Tracker tracker;
+  (void)tracker.add_task({"f::a[10:00]", "f::b"}, {});
+  TaskNews news = {1, "f", TaskNews::State::kEnded, "w", "7-1-50", report_with(of_task)};
+  for (const std::string& name : passed) {
+    news.records.push_back({name, std::vector<Attempt>(1), true});
+  }
+  tracker.take({news}, {});
+  return conclude(tracker);
+}
+
+TEST(conclusion, a_worker_must_report_each_test_that_the_client_has_listed) {
+  EXPECT_EQ(conclude_after({"f::a[10:00]", "f::b"}, Outcome::kPassed), Conclusion::kPassed);
+  EXPECT_EQ(conclude_after({"f::a[10:01]", "f::b"}, Outcome::kPassed), Conclusion::kPassed);
+  EXPECT_EQ(conclude_after({"f::a[10:00]", "f::c"}, Outcome::kPassed), Conclusion::kFailed);
+  EXPECT_EQ(conclude_after({"f::b"}, Outcome::kPassed), Conclusion::kFailed);
+  EXPECT_EQ(conclude_after({"f::a[10:00]", "f::b"}, Outcome::kFailed), Conclusion::kFailed);
+}
+
+}  // namespace
+}  // namespace quorate::runner

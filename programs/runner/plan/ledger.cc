@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/plan/ledger.h"
+
+#include "programs/runner/plan/explain.h"
+
+namespace quorate::runner {
+namespace {
+
+// The outputs of all failures together have at most this size. Beyond it, only the lines that
+// explain a failure are kept.
+constexpr size_t kOutputBytesMax = 64 * 1024 * 1024;
+
+}  // namespace
+
+RecordId Ledger::add(std::string name) {
+  records_.push_back({std::move(name), {}, false});
+  return static_cast<RecordId>(records_.size() - 1);
+}
+
+bool Ledger::close(RecordId test, Attempt attempt, bool may_retry) {
+  Record& record = records_[test];
+  const Outcome outcome = attempt.report.outcome;
+  if (is_failure(outcome)) {
+    explain(attempt.report);
+    kept_bytes_ += attempt.report.output.size();
+    if (kept_bytes_ > kOutputBytesMax) {
+      attempt.report.output = attempt.report.detail;
+    }
+  } else if (!keeps_output_) {
+    attempt.report.output.clear();
+  }
+  record.attempts.push_back(std::move(attempt));
+  if (may_retry && is_failure(outcome) && record.attempts.size() <= retries_) {
+    return false;
+  }
+  record.is_done = true;
+  ++done_;
+  ++counts_[static_cast<size_t>(outcome)];
+  failures_ += is_failure(outcome) ? 1 : 0;
+  if (is_failure(outcome) || record.is_flaky()) {
+    news_.push_back(test);
+  }
+  return true;
+}
+
+}  // namespace quorate::runner

@@ -1,0 +1,239 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/plan/pattern.h"
+
+#include <string>
+#include <utility>
+
+namespace quorate::runner {
+namespace {
+
+// Parentheses inside parentheses; the parser calls itself for each.
+constexpr uint32_t kDepthMax = 200;
+
+}  // namespace
+
+// Builds the program from its end to its beginning is not possible while reading forwards, so each
+// part is a fragment whose open ends are patched when what follows is known.
+class PatternParser {
+ public:
+  explicit PatternParser(std::string_view text) : text_(text) {}
+
+  Result<Pattern> parse() {
+    Fragment whole = alternatives();
+    if (error_.empty() && at_ < text_.size()) {
+      error_ = "a ')' has no '('";
+    }
+    if (!error_.empty()) {
+      return Status(Code::kInvalidArgument, error_);
+    }
+    patch(whole, add({Pattern::Step::kFound}));
+    pattern_.start_ = whole.start;
+    return std::move(pattern_);
+  }
+
+ private:
+  struct Fragment {
+    uint32_t start = 0;
+    // Instructions whose way on is open; the flag says which of a split's two ways.
+    std::vector<std::pair<uint32_t, bool>> ends;
+  };
+
+  uint32_t add(Pattern::Instruction instruction) {
+    pattern_.program_.push_back(instruction);
+    return static_cast<uint32_t>(pattern_.program_.size() - 1);
+  }
+
+  Fragment single(Pattern::Instruction instruction) {
+    const uint32_t at = add(instruction);
+    return {at, {{at, false}}};
+  }
+
+  void patch(const Fragment& fragment, uint32_t target) {
+    for (const auto& [at, is_other] : fragment.ends) {
+      Pattern::Instruction& instruction = pattern_.program_[at];
+      (is_other ? instruction.other : instruction.next) = target;
+    }
+  }
+
+  Fragment alternatives() {
+    if (++depth_ > kDepthMax) {
+      error_ = "too many parentheses inside each other";
+      return {};
+    }
+    Fragment all = sequence();
+    while (error_.empty() && at_ < text_.size() && text_[at_] == '|') {
+      ++at_;
+      const Fragment right = sequence();
+      all.start = add({Pattern::Step::kSplit, all.start, right.start});
+      all.ends.insert(all.ends.end(), right.ends.begin(), right.ends.end());
+    }
+    --depth_;
+    return all;
+  }
+
+  Fragment sequence() {
+    // An empty sequence matches the empty text: a split with one way does that.
+    Fragment all = single({Pattern::Step::kSplit});
+    all.ends.push_back({all.start, true});
+    while (error_.empty() && at_ < text_.size() && text_[at_] != '|' && text_[at_] != ')') {
+      Fragment part = repeated();
+      patch(all, part.start);
+      all.ends = std::move(part.ends);
+    }
+    return all;
+  }
+
+  Fragment repeated() {
+    Fragment part = atom();
+    while (error_.empty() && at_ < text_.size() && is_repetition(text_[at_])) {
+      const char kind = text_[at_++];
+      const uint32_t split = add({Pattern::Step::kSplit, part.start});
+      if (kind == '?') {
+        part.start = split;
+        part.ends.push_back({split, true});
+      } else {
+        patch(part, split);
+        part = {kind == '*' ? split : part.start, {{split, true}}};
+      }
+    }
+    return part;
+  }
+
+  static bool is_repetition(char c) { return c == '*' || c == '+' || c == '?'; }
+
+  Fragment atom() {
+    const char c = text_[at_++];
+    if (c == '(') {
+      Fragment inner = alternatives();
+      if (error_.empty() && (at_ == text_.size() || text_[at_] != ')')) {
+        error_ = "a '(' has no ')'";
+      }
+      ++at_;
+      return inner;
+    }
+    if (is_repetition(c)) {
+      error_ = std::string("nothing stands before '") + c + "'";
+      return {};
+    }
+    if (c == '^' || c == '$') {
+      return single({c == '^' ? Pattern::Step::kBegin : Pattern::Step::kEnd});
+    }
+    Pattern::Instruction instruction = {Pattern::Step::kByte};
+    if (c == '[') {
+      read_set(instruction.bytes);
+    } else if (c == '.') {
+      instruction.bytes.set();
+    } else if (c == '\\' && at_ == text_.size()) {
+      error_ = "nothing stands behind the last backslash";
+    } else {
+      instruction.bytes.set(static_cast<uint8_t>(c == '\\' ? text_[at_++] : c));
+    }
+    return single(instruction);
+  }
+
+  // Starts after "[": a ']' that comes first is a member, and a backslash always is one.
+  void read_set(std::bitset<256>& bytes) {
+    const bool is_negated = at_ < text_.size() && text_[at_] == '^';
+    at_ += is_negated ? 1 : 0;
+    const size_t begin = at_;
+    while (at_ < text_.size() && (text_[at_] != ']' || at_ == begin)) {
+      const auto first = static_cast<uint8_t>(text_[at_++]);
+      uint8_t last = first;
+      if (at_ + 1 < text_.size() && text_[at_] == '-' && text_[at_ + 1] != ']') {
+        last = static_cast<uint8_t>(text_[at_ + 1]);
+        at_ += 2;
+      }
+      if (last < first) {
+        error_ = "a range in [] ends before it begins";
+      }
+      for (uint32_t byte = first; byte <= last; ++byte) {
+        bytes.set(byte);
+      }
+    }
+    if (at_ == text_.size()) {
+      error_ = "a '[' has no ']'";
+    }
+    ++at_;
+    if (is_negated) {
+      bytes.flip();
+    }
+  }
+
+  std::string_view text_;
+  size_t at_ = 0;
+  uint32_t depth_ = 0;
+  std::string error_;
+  Pattern pattern_;
+};
+
+Result<Pattern> Pattern::compile(std::string_view text) { return PatternParser(text).parse(); }
+
+Scanner::Scanner(Pattern pattern)
+    : pattern_(std::move(pattern)), seen_(pattern_.program_.size(), 0) {
+  follow(pattern_.start_, false);
+  states_.swap(next_);
+  at_begin_ = false;
+}
+
+void Scanner::feed(std::string_view piece) {
+  for (size_t at = 0; at < piece.size() && !found_; ++at) {
+    const auto byte = static_cast<uint8_t>(piece[at]);
+    ++round_;
+    next_.clear();
+    for (const uint32_t state : states_) {
+      const Pattern::Instruction& instruction = pattern_.program_[state];
+      if (instruction.step == Pattern::Step::kByte && instruction.bytes.test(byte)) {
+        follow(instruction.next, false);
+      }
+    }
+    follow(pattern_.start_, false);  // a match may begin at the next byte
+    states_.swap(next_);
+  }
+}
+
+bool Scanner::finish() {
+  const std::vector<uint32_t> last = states_;
+  ++round_;
+  for (const uint32_t state : last) {
+    if (pattern_.program_[state].step == Pattern::Step::kEnd) {
+      follow(state, true);
+    }
+  }
+  return found_;
+}
+
+// Adds everything that can be reached from `at` without reading a byte.
+void Scanner::follow(uint32_t at, bool is_end) {
+  stack_.push_back(at);
+  while (!stack_.empty()) {
+    const uint32_t state = stack_.back();
+    stack_.pop_back();
+    if (seen_[state] == round_) {
+      continue;
+    }
+    seen_[state] = round_;
+    const Pattern::Instruction& instruction = pattern_.program_[state];
+    switch (instruction.step) {
+      case Pattern::Step::kFound: found_ = true; break;
+      case Pattern::Step::kByte: next_.push_back(state); break;
+      case Pattern::Step::kSplit:
+        stack_.push_back(instruction.next);
+        stack_.push_back(instruction.other);
+        break;
+      case Pattern::Step::kBegin:
+        if (at_begin_) {
+          stack_.push_back(instruction.next);
+        }
+        break;
+      case Pattern::Step::kEnd:
+        if (is_end) {
+          stack_.push_back(instruction.next);
+        } else {
+          next_.push_back(state);
+        }
+        break;
+    }
+  }
+}
+
+}  // namespace quorate::runner

@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/plan/pattern.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+
+namespace quorate::runner {
+namespace {
+
+bool finds(std::string_view pattern, std::string_view text) {
+  const Result<Pattern> compiled = Pattern::compile(pattern);
+  if (!compiled.ok()) {
+    ADD_FAILURE() << pattern << ": " << compiled.status().message();
+    return false;
+  }
+  Scanner whole(*compiled);
+  whole.feed(text);
+  Scanner pieces(*compiled);
+  for (const char byte : text) {
+    pieces.feed({&byte, 1});
+  }
+  const bool found = whole.finish();
+  EXPECT_EQ(pieces.finish(), found) << pattern << " depends on how '" << text << "' arrives";
+  return found;
+}
+
+struct PatternRow {
+  const char* pattern;
+  const char* text;
+  bool found;
+};
+
+TEST(pattern, matches_as_cmake_does) {
+  const PatternRow rows[] = {{"ab", "xxabxx", true},
+                             {"ab", "a b", false},
+                             {"a.c", "a\nc", true},
+                             {"^ab", "abx", true},
+                             {"^ab", "x\nab", false},  // the beginning of the text, not of a line
+                             {"ab$", "xab", true},
+                             {"ab$", "ab\n", false},
+                             {"^$", "", true},
+                             {"a+b", "aaab", true},
+                             {"a+b", "b", false},
+                             {"a*b", "b", true},
+                             {"ab?c", "ac", true},
+                             {"(ab)+c", "ababc", true},
+                             {"x(a|bc|)y", "xy", true},
+                             {"x(a|bc)y", "xbcy", true},
+                             {"one|two", "it is two", true},
+                             {"[a-c]x", "bx", true},
+                             {"[^a-c]x", "bx", false},
+                             {"[]]", "]", true},
+                             {"[a-]", "-", true},
+                             {"\\[  SKIPPED \\]", "[  SKIPPED ] a.b", true},
+                             {"a{2}", "aa", false},  // the dialect has no counts
+                             {"a{2}", "a{2}", true},
+                             {"\\d", "5", false},
+                             {"(a*)*b", "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaac", false}};
+  for (const PatternRow& row : rows) {
+    EXPECT_EQ(finds(row.pattern, row.text), row.found) << row.pattern << " in " << row.text;
+  }
+}
+
+TEST(pattern, a_wrong_expression_says_what_is_wrong) {
+  const std::pair<const char*, const char*> rows[] = {
+      {"(a", "a '(' has no ')'"},
+      {"a)", "a ')' has no '('"},
+      {"[a", "a '[' has no ']'"},
+      {"*a", "nothing stands before '*'"},
+      {"a\\", "nothing stands behind the last backslash"},
+      {"[b-a]", "a range in [] ends before it begins"}};
+  for (const auto& [pattern, error] : rows) {
+    EXPECT_EQ(Pattern::compile(pattern).status().message(), error) << pattern;
+  }
+  EXPECT_FALSE(Pattern::compile(std::string(100'000, '(')).ok());
+}
+
+}  // namespace
+}  // namespace quorate::runner

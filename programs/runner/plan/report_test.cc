@@ -1,0 +1,184 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <gtest/gtest.h>
+
+#include "programs/runner/plan/result.h"
+#include "programs/runner/plan/run.h"
+#include "programs/runner/plan/screen.h"
+#include "programs/runner/plan/tracker.h"
+#include "programs/runner/plan/words.h"
+
+namespace quorate::runner {
+namespace {
+
+TEST(words, durations_are_as_exact_as_people_want) {
+  const std::pair<int64_t, const char*> rows[] = {
+      {0, "0.00 s"},           {7, "0.01 s"},
+      {94, "0.09 s"},          {96, "0.1 s"},
+      {2'649, "2.6 s"},        {9'949, "9.9 s"},
+      {9'951, "10 s"},         {59'400, "59 s"},
+      {70'000, "1 min 10 s"},  {3'599'000, "59 min 59 s"},
+      {7'500'000, "2 h 5 min"}};
+  for (const auto& [millis, text] : rows) {
+    EXPECT_EQ(in_words(Duration::millis(millis)), text) << millis;
+  }
+  EXPECT_EQ(in_seconds(Duration::micros(1'234'567)), "1.235");
+  EXPECT_EQ(in_seconds(Duration::millis(-1'500)), "0.000");
+  EXPECT_EQ(in_words(uint64_t{1'234'567}), "1,234,567");
+  EXPECT_EQ(in_words(1, "test") + in_words(999, "test"), "1 test999 tests");
+}
+
+TEST(words, names_are_cut_by_characters) {
+  EXPECT_EQ(without_begin("añbcd", 4), "…bcd");
+  EXPECT_EQ(without_begin("abcd", 4), "abcd");
+  EXPECT_EQ(without_end("añbcd", 3), "añ…");
+  EXPECT_EQ(plain_text("\x1b[1;31mred\x1b[0m\x1b]0;title\a\r\n\x01."), "red\n.");
+}
+
+// A run of commands whose ends the test decides.
+struct Story {
+  runner::Run run{{2, 1, 0, {}}, {}};
+  Instant now = Instant::from_nanos(0) + Duration::seconds(100);
+
+  void add(const std::string& name, int64_t expected_millis) {
+    runner::Test test;
+    test.name = name;
+    test.command.words = {name};
+    test.expected = Duration::millis(expected_millis);
+    run.add_test(test);
+  }
+
+  uint32_t start() {
+    const auto process = run.take();
+    run.handle({Event::Type::kBegun, process->id, now});
+    run.handle({Event::Type::kStarted, process->id, now, ""});
+    return process->id;
+  }
+
+  void end(uint32_t process, Outcome outcome, const std::string& output = "") {
+    Event result = {Event::Type::kResult, process, now, ""};
+    result.report.outcome = outcome;
+    result.report.duration = Duration::millis(1'500);
+    result.report.output = output;
+    run.handle(result);
+    run.handle({Event::Type::kEnded, process, now});
+  }
+};
+
+Look terminal(size_t width) { return {true, false, width, 24}; }
+
+TEST(screen, shows_the_bar_and_what_runs) {
+  Story story;
+  story.add("tests/a_long_name_of_a_test", 6'000);
+  story.add("b", 2'000);
+  const Instant began = story.now;
+  (void)story.start();
+  const uint32_t second = story.start();
+  story.now = story.now + Duration::seconds(2);
+  const Screen wide(story.run, terminal(70), began);
+  EXPECT_EQ(wide.opening(), "2 tests, 2 slots on this machine, about 4.0 s\n");
+  EXPECT_EQ(wide.area(story.now),
+            "━━━━━━━━━━━━━━━━━━━━────────────────────  0 of 2, 2.0 s left\n"
+            "  1  tests/a_long_name_of_a_test                                 2.0 s\n"
+            "  2  b                                                           2.0 s");
+  story.end(second, Outcome::kPassed);
+  EXPECT_EQ(Screen(story.run, terminal(40), began).area(story.now),
+            "━━━━━━━────────  1/2  2.0 s left");
+}
+
+TEST(screen, a_failure_tells_its_reason_and_the_next_command) {
+  Story story;
+  story.add("a", 0);
+  const Instant began = story.now;
+  story.end(story.start(), Outcome::kFailed, "x.cc:7: Failure\nexpected 1\n");
+  story.end(story.start(), Outcome::kFailed, "x.cc:7: Failure\nexpected 1\n");
+  const Screen screen(story.run, terminal(60), began);
+  ASSERT_EQ(story.run.take_news(), (std::vector<RecordId>{0}));
+  EXPECT_EQ(screen.news(0),
+            "FAIL     a                                             1.5 s\n"
+            "         x.cc:7: expected 1\n");
+  EXPECT_EQ(screen.summary(story.now),
+            "1 failed, in 0.00 s\n"
+            "FAILED   a\n"
+            "         x.cc:7: Failure\n"
+            "         expected 1\n"
+            "slowest  1.5 s  a\n"
+            "again    quorate test --last-failed\n");
+  EXPECT_EQ(Screen(story.run, {}, began).news(0),
+            "FAIL a (1.5 s, attempt 2)\n"
+            "    x.cc:7: expected 1\n"
+            "    x.cc:7: Failure\n"
+            "    expected 1\n");
+}
+
+TEST(screen, a_green_run_ends_with_one_line) {
+  Story story;
+  story.add("a", 0);
+  story.end(story.start(), Outcome::kPassed);
+  EXPECT_EQ(Screen(story.run, terminal(80), story.now).summary(story.now), "1 passed, in 0.00 s\n");
+}
+
+TEST(screen, shows_the_workers_of_a_cluster) {
+  Tracker tracker;
+  (void)tracker.add_task({"tests/a_long_name_of_a_test"}, Duration::seconds(6));
+  (void)tracker.add_task({"b"}, Duration::seconds(2));
+  (void)tracker.take_workers({{"build-1", 4, 2}, {"laptop", 2, 0}, {"x", 2, 1}}, {});
+  const Instant began = Instant() + Duration::seconds(100);
+  TaskNews news;
+  news.task = 1;
+  news.state = TaskNews::State::kRunning;
+  news.worker = "build-1";
+  news.attempt = "3-1-50";
+  TaskNews other = news;
+  other.task = 2;
+  other.worker = "x";
+  other.attempt = "3-2-60";
+  tracker.take({news, other}, began);
+  const auto lost =
+      tracker.take_workers({{"build-1", 4, 2}, {"laptop", 2, 0}}, began + Duration::seconds(1));
+  ASSERT_EQ(lost.size(), 1U);
+  const Screen screen(tracker, terminal(70), began);
+  EXPECT_EQ(screen.opening(), "2 tests, 3 workers with 6 slots, about 1.3 s\n");
+  EXPECT_EQ(screen.lost("x", 1), "LOST     x does not respond. Its test runs elsewhere.\n");
+  EXPECT_EQ(screen.area(began + Duration::seconds(4)),
+            "━━━━━━━━━━━━━━━━━━━━━━━━━━━━━━──────────  0 of 2, 0.3 s left\n"
+            "  build-1  2 of 4     tests/a_long_name_of_a_test                4.0 s\n"
+            "  laptop   0 of 2\n"
+            "  x        lost       3.0 s ago");
+}
+
+TEST(reports, a_flaky_and_a_failed_test_keep_their_attempts) {
+  Story story;
+  story.add("Suite.flaky", 2);
+  story.add("tests/test_a.py::TestB::test_c[x.y]", 1);
+  RunFacts facts;
+  facts.id = "7";
+  facts.command = "quorate test <x>";
+  facts.machine = "laptop";
+  facts.began = story.now;
+  facts.duration = Duration::seconds(2);
+  for (int attempt = 0; attempt < 2; ++attempt) {
+    story.end(story.start(), attempt == 0 ? Outcome::kFailed : Outcome::kPassed, "\x1b[1m&\x02");
+  }
+  for (int attempt = 0; attempt < 2; ++attempt) {
+    story.end(story.start(), Outcome::kFailed, "bad");
+  }
+  const std::string xml = junit_xml(facts, story.run.ledger().records());
+  for (const char* part :
+       {"name=\"quorate test &lt;x&gt;\" tests=\"2\" failures=\"1\" errors=\"0\" skipped=\"0\"",
+        "name=\"flaky\" classname=\"Suite\" time=\"1.500\"",
+        "<flakyFailure message=\"failed\" type=\"failed\"><stackTrace>&amp;</stackTrace>"
+        "<system-out>on laptop, slot 1</system-out></flakyFailure>",
+        "name=\"test_c[x.y]\" classname=\"tests.test_a.TestB\"",
+        "<failure message=\"failed\" type=\"failed\">bad</failure>", "<rerunFailure"}) {
+    EXPECT_NE(xml.find(part), std::string::npos) << part << "\n" << xml;
+  }
+  const std::string lines = json_lines(facts, story.run.ledger().records());
+  EXPECT_EQ(lines.substr(0, lines.find(",\"started\"")),
+            "{\"run\":\"7\",\"test\":\"Suite.flaky\",\"outcome\":\"passed\",\"flaky\":true,"
+            "\"attempts\":2,\"seconds\":1.500");
+  EXPECT_NE(html_page(facts, story.run.ledger().records()).find("1 failed, 1 passed"),
+            std::string::npos);
+}
+
+}  // namespace
+}  // namespace quorate::runner

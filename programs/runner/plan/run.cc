@@ -1,0 +1,572 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/plan/run.h"
+
+#include <algorithm>
+
+#include "base/assert.h"
+
+namespace quorate::runner {
+namespace {
+
+constexpr int kKillSignal = 9;
+
+bool ended_well(const Ending& ending) {
+  return ending.exit_code == 0 && ending.signal == 0 && !ending.timed_out;
+}
+
+}  // namespace
+
+Run::Run(RunOptions options, Resources resources)
+    : options_(std::move(options)),
+      schedule_(options_.slots, std::move(resources), options_.families),
+      ledger_(options_.retries, options_.keeps_output) {}
+
+void Run::add_program(const std::string& family, Command program) {
+  programs_.emplace(family, std::move(program));
+}
+
+void Run::add_test(Test test) {
+  if (!schedule_.can_hold(test.groups)) {
+    test.refusal = "the machine has not enough resources for RESOURCE_GROUPS";
+    test.groups.clear();
+  }
+  if (!test.refusal.empty()) {
+    test.family.clear();  // it must not share a process with others of its program
+  }
+  TestState entry;
+  if (test.command.adapter.empty()) {
+    entry.record = ledger_.add(test.name);
+  } else {
+    entry.part.file = test.name;
+    has_suites_ = has_new_files_ = true;
+    ++files_;
+  }
+  entry.test = std::move(test);
+  add_planned(std::move(entry));
+}
+
+void Run::add_file(FilePart part) {
+  TestState entry;
+  entry.test.expected = part.expected;
+  entry.test.locks = part.locks;
+  planned_in_files_ += part.tests;
+  has_new_files_ = has_new_files_ || part.tests == 0;
+  entry.part = std::move(part);
+  add_planned(std::move(entry));
+  ++files_;
+}
+
+void Run::repeat_tests(const std::vector<std::string>& names) {
+  std::map<TestId, std::vector<std::string>> by_test;
+  for (const std::string& name : names) {
+    if (const auto found = ran_in_.find(name); found != ran_in_.end()) {
+      by_test[found->second].push_back(name);
+    }
+  }
+  for (auto& [id, tests] : by_test) {
+    repeat_in_file(id, std::move(tests), false);
+  }
+}
+
+void Run::add_result(const std::string& name, Report report) {
+  const auto [known, is_new] = in_files_.try_emplace(name, 0);
+  if (is_new) {  // each worker reports the same
+    known->second = ledger_.add(name);
+    ledger_.close(known->second, {std::move(report), 0, Instant()}, false);
+  }
+}
+
+void Run::add_planned(TestState entry) {
+  const Duration expected = entry.test.expected;
+  expected_ = expected_ + expected;
+  tests_without_time_ += expected == Duration() && !entry.is_repeated ? 1 : 0;
+  schedule_.add(entry.test);
+  tests_.push_back(std::move(entry));
+}
+
+Status Run::begin() {
+  if (const auto stuck = schedule_.find_cycle()) {
+    return Status(
+        Code::kInvalidArgument,
+        "the tests depend on each other in a circle; one of them is " + tests_[*stuck].test.name);
+  }
+  for (const TestState& entry : tests_) {
+    for (const auto* others : {&entry.test.after, &entry.test.needs}) {
+      for (const TestId other : *others) {
+        ++tests_[other].followers;
+      }
+    }
+  }
+  return Status::success();
+}
+
+std::optional<Process> Run::take() {
+  while (!is_stopped_) {
+    std::optional<Process> next = schedule_.take();
+    if (!next) {
+      return std::nullopt;
+    }
+    const Test& first = tests_[next->tests.front()].test;
+    if (!first.refusal.empty()) {
+      Report report = failure(first.refusal);
+      report.outcome = first.is_disabled ? Outcome::kSkipped : Outcome::kFailed;
+      refuse(next->tests.front(), std::move(report));
+      continue;
+    }
+    ProcessState state = describe_process(std::move(*next));
+    return processes_.emplace(state.process.id, std::move(state)).first->second.process;
+  }
+  return std::nullopt;
+}
+
+uint32_t Run::free_slot() const {
+  std::vector<bool> used(options_.slots + processes_.size() + 1);
+  for (const auto& [id, state] : processes_) {
+    if (state.holds_slot) {
+      used[state.process.slot] = true;
+    }
+  }
+  return static_cast<uint32_t>(std::find(used.begin(), used.end(), false) - used.begin());
+}
+
+// The schedule has only chosen the tests. This adds everything that the machine needs to run them.
+Run::ProcessState Run::describe_process(Process chosen) {
+  ProcessState state;
+  state.process = std::move(chosen);
+  Process& process = state.process;
+  process.id = ++last_process_;
+  process.slot = free_slot();
+  TestState& first = tests_[process.tests.front()];
+  const bool is_alone = process.tests.size() == 1;
+  if (!first.test.command.adapter.empty()) {
+    process.kind = Kind::kSuite;
+    process.command = first.test.command;
+    process.file = first.test.name;
+    process.folder = process.own_folder = process.command.folder;
+  } else if (!first.part.file.empty()) {
+    process.kind = Kind::kPytest;
+    process.command = options_.pytest;
+    process.file = first.part.file;
+    process.names = first.part.names;
+    process.without_names = first.part.without_names;
+  } else if (is_alone && !first.test.command.words.empty()) {
+    process.command = first.test.command;
+  } else {
+    process.kind = Kind::kGtest;
+    process.command = programs_.at(first.test.family);
+  }
+  for (const TestId test : process.tests) {
+    TestState& entry = tests_[test];
+    entry.process = process.id;
+    state.expected = state.expected + entry.test.expected;
+    process.keeps_descendants = process.keeps_descendants || entry.followers > 0;
+    if (entry.part.file.empty()) {
+      process.names.push_back(entry.test.case_name);
+      state.records.push_back(entry.record);
+      state.by_name.emplace(entry.test.case_name, entry.record);
+    }
+  }
+  if (!process.resources.empty()) {
+    const std::vector<std::string> lines = resource_environment(process.resources);
+    process.command.environment.insert(process.command.environment.end(), lines.begin(),
+                                       lines.end());
+  }
+  return state;
+}
+
+void Run::handle(const Event& event) {
+  const auto found = processes_.find(event.process);
+  if (found == processes_.end()) {
+    return;
+  }
+  ProcessState& state = found->second;
+  switch (event.type) {
+    case Event::Type::kBegun: state.began = event.at; return;
+    case Event::Type::kFound: find_tests(state, event.names); return;
+    case Event::Type::kStarted:
+      find_tests(state, {event.name});
+      state.current = state.by_name.find(event.name)->second;
+      state.current_began = event.at;
+      return;
+    case Event::Type::kResult: report(state, event); return;
+    case Event::Type::kReady:
+      schedule_.free_slots(state.process.tests.front());
+      state.holds_slot = false;
+      return;
+    case Event::Type::kReturned:
+      for (const TestId test : state.process.tests) {
+        schedule_.repeat(test, false);
+      }
+      processes_.erase(found);
+      return;
+    case Event::Type::kFiles:
+    case Event::Type::kLog: return;
+    case Event::Type::kComplete:
+    case Event::Type::kEnded: break;
+  }
+  ProcessState ended = std::move(state);
+  ended.began = ended.began == Instant() ? event.at : ended.began;  // if it could not start
+  processes_.erase(found);
+  switch (ended.process.kind) {
+    case Kind::kCommand: end_command(ended, event); break;
+    case Kind::kGtest: end_program(ended, event); break;
+    case Kind::kPytest: end_file(ended, event); break;
+    case Kind::kSuite: end_suite(ended, event); break;
+  }
+  stop_after_failures();
+}
+
+void Run::stop_after_failures() {
+  is_stopped_ =
+      is_stopped_ || (options_.failures_max > 0 && ledger_.failures() >= options_.failures_max);
+}
+
+// Tests of a file are known when pytest has imported it. After a crash the rest of the file runs
+// again, and its tests have their numbers already.
+void Run::find_tests(ProcessState& state, const std::vector<std::string>& names) {
+  for (const std::string& name : names) {
+    if (state.by_name.contains(name)) {
+      continue;
+    }
+    const auto [known, is_new] = in_files_.try_emplace(name, 0);
+    if (is_new) {
+      known->second = ledger_.add(name);
+    }
+    state.by_name.emplace(name, known->second);
+    state.records.push_back(known->second);
+  }
+}
+
+// The results of pytest count at once. Those of other processes count when the process has ended,
+// because its exit code may contradict them.
+void Run::report(ProcessState& state, const Event& event) {
+  if (state.process.kind == Kind::kSuite) {
+    report_in_suite(state, event.name, event);
+    return;
+  }
+  find_tests(state, {event.name});
+  const RecordId record_id = state.by_name.find(event.name)->second;
+  if (!state.reports.emplace(record_id, event.report).second) {
+    return;
+  }
+  state.current = state.current == record_id ? std::nullopt : state.current;
+  if (state.process.kind == Kind::kPytest) {
+    close_in_file(state, record_id, event.report, event.at);
+    stop_after_failures();
+  }
+}
+
+void Run::end_command(const ProcessState& state, const Event& event) {
+  const auto report = state.reports.find(state.records.front());
+  close_test(state, state.process.tests.front(),
+             report == state.reports.end()
+                 ? report_of_crash(event.report, event.ending, event.at - state.began)
+                 : report->second,
+             event.at);
+}
+
+void Run::end_program(const ProcessState& state, const Event& event) {
+  const bool is_whole = state.reports.size() == state.records.size();
+  const bool any_failed =
+      std::any_of(state.reports.begin(), state.reports.end(),
+                  [](const auto& each) { return is_failure(each.second.outcome); });
+  // All tests have passed, but the process has not: a leak check at its end, for example.
+  const bool is_contradiction = is_whole && !any_failed && !ended_well(event.ending);
+  for (size_t at = 0; at < state.process.tests.size(); ++at) {
+    const TestId test = state.process.tests[at];
+    const auto found = state.reports.find(state.records[at]);
+    if (found == state.reports.end()) {
+      continue;
+    }
+    Report report = found->second;
+    const bool runs_alone_in_ctest = !tests_[test].test.command.words.empty();
+    if ((is_contradiction && state.process.tests.size() > 1) ||
+        (runs_alone_in_ctest && is_failure(report.outcome))) {
+      schedule_.repeat(test, true);
+      continue;
+    }
+    if (is_contradiction) {
+      report = failure("the test passed, but its process ended with " + describe(event.ending));
+      report.output = event.report.output;
+    }
+    close_test(state, test, std::move(report), event.at);
+  }
+  if (!is_whole) {
+    lose_program_tests(state, event);
+  }
+}
+
+// Some tests have no report. The one that was running is to blame. If none was, the process crashed
+// between two tests, and the next one shows by itself whether it is the reason.
+void Run::lose_program_tests(const ProcessState& state, const Event& event) {
+  std::optional<RecordId> suspect = state.current;
+  for (size_t at = 0; at < state.process.tests.size(); ++at) {
+    const TestId test = state.process.tests[at];
+    const RecordId record_id = state.records[at];
+    if (state.reports.contains(record_id)) {
+      continue;
+    }
+    suspect = suspect.value_or(record_id);
+    if (suspect != record_id || is_interrupted_) {
+      schedule_.repeat(test, false);
+    } else if (deserves_another_run(state, test, event)) {
+      schedule_.repeat(test, true);
+    } else if (state.current == record_id) {
+      close_test(state, test,
+                 report_of_crash(event.report, event.ending, event.at - state.current_began),
+                 event.at);
+    } else {
+      Report report = report_of_crash(event.report, event.ending, event.at - state.began);
+      report.message = "the program did not run the test; it ended with " + describe(event.ending);
+      close_test(state, test, std::move(report), event.at);
+    }
+  }
+}
+
+bool Run::deserves_another_run(const ProcessState& state, TestId id, const Event& event) {
+  TestState& entry = tests_[id];
+  if (event.ending.signal == kKillSignal && !event.ending.timed_out && !entry.was_killed) {
+    entry.was_killed = true;
+    return true;
+  }
+  const bool was_running = state.current == entry.record;
+  const bool runs_alone_in_ctest = !entry.test.command.words.empty() && !event.ending.timed_out;
+  return state.process.tests.size() > 1 && (!was_running || runs_alone_in_ctest);
+}
+
+void Run::end_file(ProcessState& state, const Event& event) {
+  const TestId test = state.process.tests.front();
+  if (event.type == Event::Type::kEnded) {
+    lose_file_tests(state, event);
+  } else if (!is_stopped_) {  // otherwise the worker has left out the rest of the file
+    for (const RecordId record_id : state.records) {
+      if (!state.reports.contains(record_id)) {
+        close_in_file(state, record_id,
+                      failure("pytest ended the file without a result of this test"), event.at);
+      }
+    }
+  }
+  if (tests_[test].is_repeated && !is_stopped_) {
+    give_up_missing(state, event.at);
+  }
+  files_done_ += tests_[test].is_repeated ? 0 : 1;
+  tests_[test].is_over = !is_interrupted_ || !state.records.empty();
+  finish(test, true);
+}
+
+// A test should run again, but this process does not have it: its id may contain a random value or
+// the time. An earlier failure then remains its result.
+void Run::give_up_missing(const ProcessState& state, Instant now) {
+  for (const std::string& name : state.process.names) {
+    const RecordId record_id = in_files_.find(name)->second;
+    const Record& record = ledger_.records()[record_id];
+    if (state.by_name.contains(name) || record.is_done) {
+      continue;
+    }
+    Report report = record.attempts.empty() ? failure("") : record.attempts.back().report;
+    report.message += report.message.empty() ? "" : "; ";
+    report.message += "it could not run again, because another pytest process has no such test";
+    ledger_.close(record_id, {std::move(report), state.process.slot, now}, false);
+  }
+}
+
+// The pytest process has died. What is left of the file goes to a new one.
+void Run::lose_file_tests(ProcessState& state, const Event& event) {
+  if (is_interrupted_) {
+    return;
+  }
+  if (state.records.empty()) {  // it died while it imported the file
+    find_tests(state, {state.process.file});
+    state.current = state.records.front();
+    state.current_began = state.began;
+  }
+  std::vector<std::string> left;
+  for (const RecordId record_id : state.records) {
+    const std::string& name = ledger_.records()[record_id].name;
+    if (state.reports.contains(record_id)) {
+      continue;
+    }
+    if (state.current != record_id) {
+      left.push_back(name);
+    } else if (deserves_another_run(state, state.process.tests.front(), event)) {
+      repeat_in_file(state.process.tests.front(), {name}, true);
+    } else {
+      close_in_file(state, record_id,
+                    report_of_crash(event.report, event.ending, event.at - state.current_began),
+                    event.at);
+    }
+  }
+  if (!left.empty()) {
+    repeat_in_file(state.process.tests.front(), std::move(left), false);
+  }
+}
+
+void Run::repeat_in_file(TestId test, std::vector<std::string> names, bool was_killed) {
+  TestState entry;
+  entry.part.file = tests_[test].part.file;
+  entry.part.names = std::move(names);
+  entry.part.locks = tests_[test].part.locks;
+  entry.test.locks = entry.part.locks;
+  entry.is_repeated = true;
+  entry.was_killed = was_killed;
+  add_planned(std::move(entry));
+}
+
+void Run::report_in_suite(ProcessState& state, const std::string& name, const Event& event) {
+  if (is_failure(event.report.outcome) && is_interrupted_) {
+    return;
+  }
+  state.has_failure = state.has_failure || is_failure(event.report.outcome);
+  const Instant started = std::max(state.began, event.at - event.report.duration);
+  state.results.emplace_back(name, Attempt{event.report, state.process.slot, started});
+  if (tests_[state.process.tests.front()].retries == options_.retries) {
+    close_in_suite(state);
+    stop_after_failures();
+  }
+}
+
+void Run::close_in_suite(ProcessState& state) {
+  auto& failed_before = tests_[state.process.tests.front()].failed_before;
+  for (auto& [name, attempt] : std::exchange(state.results, {})) {
+    const auto known = failed_before.extract(name);
+    ledger_.close(known ? known.mapped() : ledger_.add(name), std::move(attempt), false);
+  }
+}
+
+// The report of the event is that of the command. It is a result of its own, unless it says no more
+// than the results of the tests.
+void Run::end_suite(ProcessState& state, const Event& event) {
+  const TestId test = state.process.tests.front();
+  TestState& entry = tests_[test];
+  const Outcome outcome = event.report.outcome;
+  if (outcome != Outcome::kPassed && (outcome != Outcome::kFailed || !state.has_failure)) {
+    report_in_suite(state, state.process.file, event);
+  }
+  if (state.has_failure && entry.retries < options_.retries && !is_stopped_) {
+    ++entry.retries;
+    for (auto& [name, attempt] : state.results) {
+      if (is_failure(attempt.report.outcome)) {
+        const auto [known, is_new] = entry.failed_before.try_emplace(name, 0);
+        known->second = is_new ? ledger_.add(name) : known->second;
+        ledger_.close(known->second, std::move(attempt));
+      }
+    }
+    schedule_.repeat(test, true);
+    return;
+  }
+  close_in_suite(state);
+  // A group has no result when all is well. A test that is missing now keeps its failure.
+  for (const auto& [name, record_id] : std::exchange(entry.failed_before, {})) {
+    const bool is_group = name == state.process.file || name.find("::") == std::string::npos;
+    const bool has_passed = is_group && !state.has_failure && !is_interrupted_;
+    Report report = has_passed ? Report() : ledger_.records()[record_id].attempts.back().report;
+    ledger_.close(record_id, {std::move(report), state.process.slot, event.at}, false);
+  }
+  ++files_done_;
+  entry.is_over = !is_interrupted_;
+  finish(test, true);
+}
+
+void Run::close_test(const ProcessState& state, TestId id, Report report, Instant now) {
+  const bool failed = is_failure(report.outcome);
+  if (failed && is_interrupted_) {
+    schedule_.repeat(id, true);
+    return;
+  }
+  const Instant started = now - report.duration;
+  if (ledger_.close(tests_[id].record, {std::move(report), state.process.slot, started})) {
+    finish(id, !failed);
+  } else {
+    schedule_.repeat(id, true);
+  }
+}
+
+void Run::close_in_file(const ProcessState& state, RecordId record_id, Report report, Instant now) {
+  const bool failed = is_failure(report.outcome);
+  // Several processes may report the same error of a file. A final failure is never replaced.
+  const Record& record = ledger_.records()[record_id];
+  const bool was_done = record.is_done;
+  ran_in_[record.name] = state.process.tests.front();
+  if ((failed && is_interrupted_) || (was_done && (!failed || record.has_failed()))) {
+    return;
+  }
+  // The tests of a file that could not be imported are unknown, so a retry would not run them.
+  const bool may_retry = !was_done && record.name != state.process.file;
+  const Instant started = now - report.duration;
+  if (!ledger_.close(record_id, {std::move(report), state.process.slot, started}, may_retry)) {
+    repeat_in_file(state.process.tests.front(), {ledger_.records()[record_id].name}, false);
+  }
+}
+
+void Run::refuse(TestId id, Report report) {
+  const bool failed = is_failure(report.outcome);
+  ledger_.close(tests_[id].record, {std::move(report), 0, Instant()}, false);
+  finish(id, !failed);
+}
+
+void Run::finish(TestId id, bool succeeded) {
+  schedule_.finish(id, succeeded);
+  const Test& ended = tests_[id].test;
+  for (const auto* others : {&ended.after, &ended.needs}) {
+    for (const TestId other : *others) {
+      if (--tests_[other].followers == 0 && tests_[other].process != 0) {
+        released_.push_back(tests_[other].process);
+      }
+    }
+  }
+  while (const auto blocked = schedule_.take_blocked()) {
+    refuse(*blocked, failure("a test that sets up its fixture has failed"));
+  }
+}
+
+size_t Run::planned() const {
+  const size_t known = ledger_.records().size();
+  return files_ == 0 ? known : has_new_files_ ? 0 : std::max(known, planned_in_files_);
+}
+
+void Run::record_rest() {
+  for (const TestState& entry : tests_) {
+    if (entry.part.file.empty() || entry.is_over) {
+      continue;
+    }
+    const bool is_whole = entry.part.names.empty() || entry.part.without_names;
+    for (const std::string& name :
+         is_whole ? std::vector<std::string>{entry.part.file} : entry.part.names) {
+      if (in_files_.try_emplace(name, 0).second) {
+        in_files_[name] = ledger_.add(name);
+      }
+    }
+  }
+}
+
+Duration Run::expected() const {
+  return tests_without_time_ * 2 > tests_.size() ? Duration() : expected_;
+}
+
+Duration Run::expected_left(Instant now) const {
+  Duration left = schedule_.expected_left();
+  for (const auto& [id, state] : processes_) {
+    const Duration passed = state.began == Instant() ? Duration() : now - state.began;
+    left = left + std::max(Duration(), state.expected - passed);
+  }
+  return left;
+}
+
+std::vector<Running> Run::running() const {
+  std::vector<Running> all;
+  for (const auto& [id, state] : processes_) {
+    if (state.current) {
+      all.push_back(
+          {ledger_.records()[*state.current].name, state.process.slot, state.current_began});
+    } else if (state.began != Instant()) {
+      all.push_back({state.process.file.empty() ? ledger_.records()[state.records.front()].name
+                                                : state.process.file,
+                     state.process.slot, state.began});
+    }
+  }
+  std::sort(all.begin(), all.end(),
+            [](const Running& a, const Running& b) { return a.slot < b.slot; });
+  return all;
+}
+
+}  // namespace quorate::runner

@@ -1,0 +1,292 @@
+// SPDX-License-Identifier: Apache-2.0
+// Stories of runs: a table says how each process behaves, and the test reads the verdicts.
+#include "programs/runner/plan/run.h"
+
+#include <gtest/gtest.h>
+
+#include <functional>
+
+namespace quorate::runner {
+namespace {
+
+Report report(Outcome outcome) {
+  Report made;
+  made.outcome = outcome;
+  made.duration = Duration::millis(1);
+  return made;
+}
+
+Ending exited(int code, int signal = 0) {
+  Ending made;
+  made.exit_code = code;
+  made.signal = signal;
+  return made;
+}
+
+// A player that runs everything at once and does what a script says.
+class Player {
+ public:
+  explicit Player(runner::Run& run) : run_(run) {}
+
+  // The outcome of each test; one without an entry passes. The functions get the number of the
+  // attempt.
+  std::map<std::string, std::function<Outcome(int)>> tests;
+  // A test in whose middle its process ends.
+  std::map<std::string, Ending> crashes;
+  // How a process ends that has run all its tests.
+  Ending end = exited(0);
+  std::vector<std::string> log;  // the tests of each process
+
+  void run_all() {
+    while (const auto process = run_.take()) {
+      run(*process);
+    }
+  }
+
+ private:
+  void run(const Process& process) {
+    std::string line;
+    for (const std::string& name : process.names) {
+      line += (line.empty() ? "" : " ") + name;
+    }
+    log.push_back(line);
+    now_ = now_ + Duration::seconds(1);
+    run_.handle({Event::Type::kBegun, process.id, now_});
+    for (const std::string& name : process.names) {
+      run_.handle({Event::Type::kStarted, process.id, now_, name});
+      const auto crash = crashes.find(name);
+      if (crash != crashes.end()) {
+        const Ending ending = crash->second;
+        if (ending.signal == 9) {
+          crashes.erase(crash);  // a person or the kernel killed it, and does not do it again
+        }
+        run_.handle({Event::Type::kEnded, process.id, now_, {}, {}, {}, ending});
+        return;
+      }
+      const Outcome outcome =
+          tests.contains(name) ? tests[name](++attempts_[name]) : Outcome::kPassed;
+      run_.handle({Event::Type::kResult, process.id, now_, name, {}, report(outcome)});
+    }
+    run_.handle({Event::Type::kEnded, process.id, now_, {}, {}, {}, end});
+  }
+
+  runner::Run& run_;
+  std::map<std::string, int> attempts_;
+  Instant now_;
+};
+
+// Tests of one GoogleTest program. From CTest, each also has a command of its own.
+void add_program(runner::Run& run, const std::vector<std::string>& names, bool from_ctest) {
+  Command program;
+  program.words = {"program"};
+  run.add_program("family", program);
+  for (const std::string& name : names) {
+    runner::Test test;
+    test.name = test.case_name = name;
+    test.family = "family";
+    test.expected = Duration::millis(1);
+    test.is_disabled = name.starts_with("DISABLED_");
+    test.refusal = test.is_disabled ? "disabled" : "";
+    if (from_ctest) {
+      test.command.words = {"program", name};
+    }
+    run.add_test(test);
+  }
+  ASSERT_TRUE(run.begin().ok());
+}
+
+std::string verdicts(const runner::Run& run) {
+  std::string all;
+  for (const Record& record : run.ledger().records()) {
+    all += all.empty() ? "" : ", ";
+    all += record.name + " " +
+           (!record.is_done     ? "not run"
+            : record.is_flaky() ? "flaky"
+                                : std::string(name_of(record.report().outcome)));
+  }
+  return all;
+}
+
+// Short enough to share a process.
+const std::vector<std::string> kNames = {"a", "b", "c"};
+
+TEST(run, a_crash_marks_one_test_and_the_rest_runs_again) {
+  runner::Run run({1, 0, 0, {}}, {});
+  add_program(run, kNames, false);
+  Player machine(run);
+  machine.crashes = {{"b", exited(0, 11)}};
+  machine.run_all();
+  EXPECT_EQ(verdicts(run), "a passed, b crashed, c passed");
+  EXPECT_TRUE(run.is_over());
+}
+
+TEST(run, a_process_that_ends_with_zero_without_a_result_has_failed) {
+  runner::Run run({1, 0, 0, {}}, {});
+  add_program(run, kNames, false);
+  Player machine(run);
+  machine.crashes = {{"b", exited(0)}};
+  machine.run_all();
+  EXPECT_EQ(verdicts(run), "a passed, b crashed, c passed");
+}
+
+TEST(run, a_killed_test_gets_a_second_chance) {
+  runner::Run run({1, 0, 0, {}}, {});
+  add_program(run, kNames, false);
+  Player machine(run);
+  machine.crashes = {{"b", exited(0, 9)}};
+  machine.run_all();
+  EXPECT_EQ(verdicts(run), "a passed, b passed, c passed");
+}
+
+TEST(run, a_test_from_ctest_fails_only_if_it_fails_alone) {
+  for (const bool alone_too : {false, true}) {
+    runner::Run run({1, 0, 0, {}}, {});
+    add_program(run, kNames, true);
+    Player machine(run);
+    machine.tests["b"] = [alone_too](int attempt) {
+      return attempt == 1 || alone_too ? Outcome::kFailed : Outcome::kPassed;
+    };
+    machine.run_all();
+    EXPECT_EQ(verdicts(run),
+              alone_too ? "a passed, b failed, c passed" : "a passed, b passed, c passed");
+  }
+}
+
+TEST(run, a_program_that_fails_after_its_tests_have_passed_is_not_green) {
+  runner::Run run({1, 0, 0, {}}, {});
+  add_program(run, {"a"}, false);
+  Player machine(run);
+  machine.end = exited(23);  // a leak was found
+  machine.run_all();
+  EXPECT_EQ(verdicts(run), "a failed");
+}
+
+TEST(run, retries_tell_flaky_from_failed_and_run_alone) {
+  runner::Run run({1, 2, 0, {}}, {});
+  add_program(run, kNames, false);
+  Player machine(run);
+  machine.tests["a"] = [](int attempt) {
+    return attempt < 3 ? Outcome::kFailed : Outcome::kPassed;
+  };
+  machine.tests["b"] = [](int) { return Outcome::kFailed; };
+  machine.run_all();
+  EXPECT_EQ(verdicts(run), "a flaky, b failed, c passed");
+  EXPECT_EQ(run.ledger().records()[1].attempts.size(), 3U);
+  EXPECT_EQ(run.ledger().failures(), 1U);
+}
+
+TEST(run, fail_fast_starts_nothing_more) {
+  runner::Run run({1, 0, 1, {}}, {});
+  for (const std::string& name : kNames) {
+    runner::Test test;
+    test.name = name;
+    test.command.words = {name};
+    run.add_test(test);
+  }
+  Player machine(run);
+  machine.tests[""] = [](int) { return Outcome::kFailed; };
+  machine.run_all();
+  EXPECT_EQ(verdicts(run), "a failed, b not run, c not run");
+  EXPECT_TRUE(run.is_over());
+  EXPECT_FALSE(run.is_complete());
+}
+
+TEST(run, a_failed_setup_fails_what_needs_it) {
+  runner::Run run({1, 0, 0, {}}, {});
+  std::vector<runner::Test> tests(4);
+  tests[0].refusal = "not built";
+  tests[1].needs = {0};
+  tests[2].after = {0, 1};
+  tests[3].refusal = "disabled";
+  tests[3].is_disabled = true;
+  for (size_t at = 0; at < tests.size(); ++at) {
+    tests[at].name = std::string(1, static_cast<char>('a' + at));
+    tests[at].command.words = {"x"};
+    run.add_test(tests[at]);
+  }
+  Player machine(run);
+  machine.run_all();
+  EXPECT_EQ(verdicts(run), "a failed, b failed, c passed, d skipped");
+}
+
+TEST(run, a_disabled_test_is_not_run_with_the_others_of_its_program) {
+  for (const bool from_ctest : {false, true}) {
+    runner::Run run({1, 0, 0, {}}, {});
+    add_program(run, {"DISABLED_a", "b", "DISABLED_c", "d"}, from_ctest);
+    Player machine(run);
+    machine.run_all();
+    EXPECT_EQ(verdicts(run), "DISABLED_a skipped, b passed, DISABLED_c skipped, d passed");
+  }
+}
+
+TEST(run, an_interrupt_leaves_no_failures) {
+  runner::Run run({2, 0, 0, {}}, {});
+  runner::Test test;
+  test.name = "a";
+  test.command.words = {"a"};
+  run.add_test(test);
+  const auto process = run.take();
+  ASSERT_TRUE(process);
+  run.interrupt();
+  run.handle({Event::Type::kResult, process->id, {}, "", {}, report(Outcome::kCrashed)});
+  run.handle({Event::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 2)});
+  EXPECT_EQ(verdicts(run), "a not run");
+  EXPECT_TRUE(run.is_over());
+}
+
+// ---- files of pytest ----------------------------------------------------------------------------
+
+FilePart file(const std::string& name) { return {name, {}, false, {}, 0, {}}; }
+
+TEST(run, the_rest_of_a_file_runs_again_after_a_crash) {
+  runner::Run run({1, 0, 0, {}}, {});
+  run.add_file(file("f"));
+  auto process = run.take();
+  ASSERT_TRUE(process);
+  run.handle({Event::Type::kFound, process->id, {}, {}, {"f::a", "f::b", "f::c", "f::d"}});
+  run.handle({Event::Type::kStarted, process->id, {}, "f::a"});
+  run.handle({Event::Type::kResult, process->id, {}, "f::a", {}, report(Outcome::kPassed)});
+  run.handle({Event::Type::kStarted, process->id, {}, "f::b"});
+  run.handle({Event::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 11)});
+  process = run.take();
+  ASSERT_TRUE(process);
+  EXPECT_EQ(process->names, (std::vector<std::string>{"f::c", "f::d"}));
+  EXPECT_EQ(verdicts(run), "f::a passed, f::b crashed, f::c not run, f::d not run");
+}
+
+TEST(run, a_file_that_ends_without_a_result_of_a_test_is_not_green) {
+  runner::Run run({1, 0, 0, {}}, {});
+  run.add_file(file("f"));
+  const auto process = run.take();
+  run.handle({Event::Type::kFound, process->id, {}, {}, {"f::a"}});
+  run.handle({Event::Type::kComplete, process->id, {}});
+  EXPECT_EQ(verdicts(run), "f::a failed");
+}
+
+TEST(run, a_crash_while_a_file_is_imported_is_the_files_failure) {
+  runner::Run run({1, 0, 0, {}}, {});
+  run.add_file(file("f"));
+  const auto process = run.take();
+  run.handle({Event::Type::kBegun, process->id, {}});
+  run.handle({Event::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 11)});
+  EXPECT_EQ(verdicts(run), "f crashed");
+  EXPECT_TRUE(run.is_over());
+}
+
+TEST(run, a_ready_worker_gets_more_before_its_last_result) {
+  runner::Run run({1, 0, 0, {}}, {});
+  run.add_file(file("f"));
+  run.add_file(file("g"));
+  const auto first = run.take();
+  EXPECT_FALSE(run.take());
+  run.handle({Event::Type::kReady, first->id, {}});
+  const auto second = run.take();
+  ASSERT_TRUE(second);
+  EXPECT_EQ(second->slot, first->slot);
+  run.handle({Event::Type::kComplete, first->id, {}});
+  run.handle({Event::Type::kReturned, second->id, {}});
+  EXPECT_EQ(run.take()->file, "g");  // its worker died before it began
+}
+
+}  // namespace
+}  // namespace quorate::runner

@@ -1,0 +1,239 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/plan/schedule.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/assert.h"
+
+namespace quorate::runner {
+namespace {
+
+// Tests share a process for at most this long: when the run ends, no slot waits longer for another.
+constexpr Duration kProcessMost = Duration::seconds(1);
+// With fewer tests, a process would take longer to start than to run them.
+constexpr Duration kProcessLeast = Duration::millis(20);
+// Processes per slot that the rest of the run is divided into.
+constexpr uint32_t kShares = 4;
+// Tests without a recorded time may be slow: few of them share a process.
+constexpr size_t kUnknownMost = 64;
+
+}  // namespace
+
+Schedule::Schedule(uint32_t slots, Resources resources, Families families)
+    : slots_(std::max(slots, 1U)), families_(families), resources_(std::move(resources)) {}
+
+TestId Schedule::add(const Test& test) {
+  const auto id = static_cast<TestId>(entries_.size());
+  followers_.resize(std::max<size_t>(followers_.size(), id + 1));
+  Entry& entry = entries_.emplace_back();
+  entry.expected = test.expected;
+  entry.slots = std::clamp(test.slots, 1U, slots_);
+  entry.is_serial = test.is_serial;
+  entry.family = test.family;
+  entry.locks = test.locks;
+  entry.groups = test.groups;
+  link(id, test.after, false);
+  link(id, test.needs, true);
+  ++waiting_;
+  expected_left_ = expected_left_ + entry.expected;
+  if (entry.open == 0) {
+    make_ready(id);
+  }
+  return id;
+}
+
+void Schedule::link(TestId id, const std::vector<TestId>& others, bool needs_success) {
+  for (const TestId other : others) {
+    followers_.resize(std::max<size_t>(followers_.size(), other + 1));
+    followers_[other].push_back({id, needs_success});
+    ++entries_[id].open;
+  }
+}
+
+// Ends tests as if they all ran; what cannot end that way is in a cycle, or behind one.
+std::optional<TestId> Schedule::find_cycle() const {
+  std::vector<uint32_t> open(entries_.size());
+  std::vector<TestId> free;
+  for (TestId id = 0; id < entries_.size(); ++id) {
+    open[id] = entries_[id].open;
+    if (open[id] == 0) {
+      free.push_back(id);
+    }
+  }
+  size_t ended = 0;
+  for (; ended < free.size(); ++ended) {
+    for (const Follower& follower : followers_[free[ended]]) {
+      if (--open[follower.id] == 0) {
+        free.push_back(follower.id);
+      }
+    }
+  }
+  const auto stuck = std::find_if(open.begin(), open.end(), [](uint32_t n) { return n > 0; });
+  return stuck == open.end() ? std::nullopt
+                             : std::optional(static_cast<TestId>(stuck - open.begin()));
+}
+
+Schedule::Rank Schedule::rank_of(TestId id) const {
+  const int64_t nanos = entries_[id].expected.nanos();
+  return {nanos > 0, -nanos, id};
+}
+
+void Schedule::make_ready(TestId id) {
+  entries_[id].state = State::kReady;
+  ready_.insert(rank_of(id));
+}
+
+bool Schedule::may_start(const Entry& entry) const {
+  if (serial_runs_ || used_slots_ + entry.slots > slots_ || (entry.is_serial && running_ > 0)) {
+    return false;
+  }
+  return std::none_of(entry.locks.begin(), entry.locks.end(),
+                      [this](const std::string& name) { return locks_.contains(name); });
+}
+
+std::optional<Process> Schedule::take() {
+  for (const Rank& rank : ready_) {
+    if (used_slots_ == slots_ || serial_runs_) {
+      break;
+    }
+    Entry& entry = entries_[rank.id];
+    if (!may_start(entry)) {
+      continue;
+    }
+    Process process;
+    process.tests = {rank.id};
+    if (resources_.known() && !entry.groups.empty()) {
+      auto taken = resources_.take(entry.groups);
+      if (!taken) {
+        continue;
+      }
+      entry.resources = *taken;
+      process.resources = std::move(*taken);
+    }
+    fill(process);
+    // The process needs the slots once, however many tests share it.
+    for (size_t at = 0; at < process.tests.size(); ++at) {
+      start(process.tests[at]);
+      entries_[process.tests[at]].holds_slots = at + 1 == process.tests.size();
+    }
+    used_slots_ += entries_[process.tests.back()].slots;
+    return process;
+  }
+  return std::nullopt;
+}
+
+void Schedule::start(TestId id) {
+  Entry& entry = entries_[id];
+  ready_.erase(rank_of(id));
+  entry.state = State::kRunning;
+  locks_.insert(entry.locks.begin(), entry.locks.end());
+  serial_runs_ = serial_runs_ || entry.is_serial;
+  ++running_;
+  --waiting_;
+  expected_left_ = expected_left_ - entry.expected;
+}
+
+// Adds neighbours of the first test, which are likely to share what is expensive to set up.
+void Schedule::fill(Process& process) {
+  const TestId first = process.tests.front();
+  const Entry& model = entries_[first];
+  if (model.family.empty()) {
+    return;
+  }
+  const Duration most =
+      std::clamp(expected_left_ / (kShares * slots_), kProcessLeast, kProcessMost);
+  const size_t unknown_most = std::clamp<size_t>(waiting_ / (kShares * slots_), 1, kUnknownMost);
+  const bool is_whole = families_ == Families::kWhole;
+  Duration length = model.expected;
+  size_t unknown = model.expected == Duration() ? 1 : 0;
+  const auto fits = [&](TestId id) {
+    const Entry& entry = entries_[id];
+    const bool is_unknown = entry.expected == Duration();
+    const bool has_room =
+        length + entry.expected <= most && unknown + (is_unknown ? 1 : 0) <= unknown_most;
+    return entry.state == State::kReady && entry.family == model.family && (is_whole || has_room);
+  };
+  const auto add = [&](TestId id) {
+    process.tests.push_back(id);
+    length = length + entries_[id].expected;
+    unknown += entries_[id].expected == Duration() ? 1 : 0;
+  };
+  for (TestId id = first + 1;
+       id < entries_.size() && entries_[id].family == model.family && (is_whole || length <= most);
+       ++id) {
+    if (fits(id)) {
+      add(id);
+    }
+  }
+  for (TestId id = first; id > 0 && entries_[id - 1].family == model.family; --id) {
+    if (!fits(id - 1)) {
+      break;
+    }
+    add(id - 1);
+  }
+  std::sort(process.tests.begin(), process.tests.end());
+}
+
+void Schedule::free_slots(TestId id) {
+  if (entries_[id].holds_slots) {
+    used_slots_ -= entries_[id].slots;
+    entries_[id].holds_slots = false;
+  }
+}
+
+// Releases everything that a running test holds.
+void Schedule::release(TestId id) {
+  Entry& entry = entries_[id];
+  free_slots(id);
+  for (const std::string& lock : entry.locks) {
+    locks_.erase(lock);
+  }
+  resources_.release(std::exchange(entry.resources, {}));
+  serial_runs_ = serial_runs_ && !entry.is_serial;
+  --running_;
+}
+
+void Schedule::repeat(TestId id, bool alone) {
+  ASSERT(entries_[id].state == State::kRunning);
+  release(id);
+  Entry& entry = entries_[id];
+  if (alone) {
+    entry.family.clear();
+  }
+  ++waiting_;
+  expected_left_ = expected_left_ + entry.expected;
+  make_ready(id);
+}
+
+void Schedule::finish(TestId id, bool succeeded) {
+  if (entries_[id].state == State::kRunning) {
+    release(id);
+  }
+  entries_[id].state = State::kEnded;
+  for (const Follower& follower : followers_[id]) {
+    Entry& entry = entries_[follower.id];
+    entry.is_blocked = entry.is_blocked || (follower.needs_success && !succeeded);
+    if (--entry.open > 0) {
+      continue;
+    }
+    if (entry.is_blocked) {
+      --waiting_;
+      expected_left_ = expected_left_ - entry.expected;
+      blocked_.push_back(follower.id);
+    } else {
+      make_ready(follower.id);
+    }
+  }
+}
+
+std::optional<TestId> Schedule::take_blocked() {
+  if (blocked_.empty()) {
+    return std::nullopt;
+  }
+  const TestId id = blocked_.front();
+  blocked_.pop_front();
+  return id;
+}
+
+}  // namespace quorate::runner

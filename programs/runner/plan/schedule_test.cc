@@ -1,0 +1,213 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/plan/schedule.h"
+
+#include <gtest/gtest.h>
+
+#include "programs/runner/plan/select.h"
+
+namespace quorate::runner {
+namespace {
+
+runner::Test lasting(int64_t millis) {
+  runner::Test made;
+  made.expected = Duration::millis(millis);
+  return made;
+}
+
+// The tests that start at once, in order, by process.
+std::vector<std::vector<TestId>> take_all(Schedule& schedule) {
+  std::vector<std::vector<TestId>> all;
+  while (const auto process = schedule.take()) {
+    all.push_back(process->tests);
+  }
+  return all;
+}
+
+using Processes = std::vector<std::vector<TestId>>;
+
+TEST(schedule, the_longest_goes_first_and_the_unknown_before_it) {
+  Schedule schedule(4, {});
+  for (const int64_t millis : {10, 30, 0, 20}) {
+    schedule.add(lasting(millis));
+  }
+  EXPECT_EQ(take_all(schedule), (Processes{{2}, {1}, {3}, {0}}));
+}
+
+TEST(schedule, no_more_runs_than_there_are_slots) {
+  Schedule schedule(3, {});
+  runner::Test wide = lasting(30);
+  wide.slots = 2;
+  schedule.add(wide);
+  schedule.add(lasting(20));
+  schedule.add(lasting(10));
+  EXPECT_EQ(take_all(schedule), (Processes{{0}, {1}}));
+  schedule.finish(1, true);
+  EXPECT_EQ(take_all(schedule), (Processes{{2}}));
+}
+
+TEST(schedule, an_item_that_wants_more_slots_than_there_are_gets_all) {
+  Schedule schedule(2, {});
+  runner::Test wide = lasting(30);
+  wide.slots = 16;
+  schedule.add(wide);
+  EXPECT_EQ(take_all(schedule), (Processes{{0}}));
+}
+
+TEST(schedule, a_serial_item_runs_by_itself) {
+  Schedule schedule(4, {});
+  runner::Test serial = lasting(20);
+  serial.is_serial = true;
+  schedule.add(lasting(30));
+  schedule.add(serial);
+  schedule.add(lasting(10));
+  EXPECT_EQ(take_all(schedule), (Processes{{0}, {2}}));
+  schedule.finish(0, true);
+  EXPECT_EQ(take_all(schedule), (Processes{}));
+  schedule.finish(2, true);
+  schedule.add(lasting(5));
+  EXPECT_EQ(take_all(schedule), (Processes{{1}}));
+  schedule.finish(1, true);
+  EXPECT_EQ(take_all(schedule), (Processes{{3}}));
+}
+
+TEST(schedule, a_lock_is_held_by_one_at_a_time) {
+  Schedule schedule(4, {});
+  runner::Test first = lasting(30);
+  first.locks = {"port", "db"};
+  runner::Test second = lasting(20);
+  second.locks = {"db"};
+  schedule.add(first);
+  schedule.add(second);
+  EXPECT_EQ(take_all(schedule), (Processes{{0}}));
+  schedule.repeat(0, true);  // gives the lock back, and wants it again
+  EXPECT_EQ(take_all(schedule), (Processes{{0}}));
+  schedule.finish(0, true);
+  EXPECT_EQ(take_all(schedule), (Processes{{1}}));
+}
+
+TEST(schedule, a_failure_blocks_only_what_needs_success) {
+  Schedule schedule(4, {});
+  runner::Test after = lasting(1);
+  after.after = {0};
+  runner::Test needs = lasting(1);
+  needs.needs = {0};
+  runner::Test last = lasting(1);
+  last.after = {2};
+  schedule.add(lasting(5));
+  schedule.add(after);
+  schedule.add(needs);
+  schedule.add(last);
+  EXPECT_EQ(take_all(schedule), (Processes{{0}}));
+  schedule.finish(0, false);
+  EXPECT_EQ(take_all(schedule), (Processes{{1}}));
+  EXPECT_EQ(schedule.take_blocked(), TestId{2});
+  schedule.finish(2, false);
+  EXPECT_EQ(take_all(schedule), (Processes{{3}}));
+  EXPECT_EQ(schedule.waiting(), 0U);
+}
+
+TEST(schedule, a_cycle_is_found) {
+  Schedule schedule(1, {});
+  runner::Test first = lasting(1);
+  first.after = {1};
+  runner::Test second = lasting(1);
+  second.after = {0};
+  schedule.add(first);
+  schedule.add(second);
+  EXPECT_TRUE(schedule.find_cycle().has_value());
+}
+
+TEST(schedule, short_neighbours_share_a_process) {
+  Schedule schedule(1, {});
+  for (const int64_t millis : {900, 10, 10, 10, 10, 2'000}) {
+    runner::Test each = lasting(millis);
+    each.family = "program";
+    schedule.add(each);
+  }
+  const Processes processes = take_all(schedule);
+  ASSERT_EQ(processes.size(), 1U);
+  EXPECT_EQ(processes[0], (std::vector<TestId>{5}));  // too long to share a process: alone
+  schedule.finish(5, true);
+  EXPECT_EQ(take_all(schedule), (Processes{{0}}));
+  schedule.finish(0, true);
+  EXPECT_EQ(schedule.take()->tests.front(), TestId{1});
+}
+
+TEST(schedule, a_whole_family_shares_one_process_however_long_it_takes) {
+  Schedule schedule(1, {}, Families::kWhole);
+  for (const int64_t millis : {900, 0, 2'000, 0, 10}) {
+    runner::Test each = lasting(millis);
+    each.family = "program";
+    schedule.add(each);
+  }
+  EXPECT_EQ(take_all(schedule), (Processes{{0, 1, 2, 3, 4}}));
+}
+
+TEST(schedule, resources_are_shared_out_and_given_back) {
+  Resources resources;
+  resources.add("gpus", "a", 4);
+  resources.add("gpus", "b", 2);
+  Schedule schedule(8, resources);
+  runner::Test large = lasting(30);
+  large.groups = {{{"gpus", 4}}, {{"gpus", 1}}};
+  runner::Test small = lasting(20);
+  small.groups = {{{"gpus", 2}}};
+  schedule.add(large);
+  schedule.add(small);
+  const auto process = schedule.take();
+  ASSERT_TRUE(process);
+  EXPECT_EQ(resource_environment(process->resources),
+            (std::vector<std::string>{
+                "CTEST_RESOURCE_GROUP_COUNT=2", "CTEST_RESOURCE_GROUP_0_GPUS=id:a,slots:4",
+                "CTEST_RESOURCE_GROUP_0=gpus", "CTEST_RESOURCE_GROUP_1_GPUS=id:b,slots:1",
+                "CTEST_RESOURCE_GROUP_1=gpus"}));
+  EXPECT_FALSE(schedule.take());
+  schedule.finish(0, true);
+  EXPECT_TRUE(schedule.take());
+  EXPECT_FALSE(schedule.can_hold({{{"gpus", 5}}}));
+  EXPECT_FALSE(schedule.can_hold({{{"tpus", 1}}}));
+}
+
+// ---- select -------------------------------------------------------------------------------------
+
+// 0 sets up, 1 and 2 use it, 3 cleans up, 4 stands alone, 5 comes after 4.
+std::vector<runner::Test> project() {
+  std::vector<runner::Test> tests(6);
+  for (size_t at = 0; at < tests.size(); ++at) {
+    tests[at].name = std::string(1, static_cast<char>('a' + at));
+  }
+  tests[1].needs = {0};
+  tests[2].needs = {0};
+  tests[3].after = {0, 1, 2};
+  tests[3].cleans_up = {0};
+  tests[5].after = {4};
+  return tests;
+}
+
+std::string names(const std::vector<runner::Test>& tests) {
+  std::string all;
+  for (const runner::Test& test : tests) {
+    all += test.name;
+  }
+  return all;
+}
+
+TEST(select, brings_the_fixtures_of_what_was_chosen) {
+  const std::vector<runner::Test> chosen =
+      select(project(), {false, false, true, false, false, true});
+  EXPECT_EQ(names(chosen), "acdf");
+  EXPECT_EQ(chosen[1].needs, (std::vector<TestId>{0}));
+  EXPECT_EQ(chosen[2].after, (std::vector<TestId>{0, 1}));
+  EXPECT_TRUE(chosen[3].after.empty());
+}
+
+TEST(select, shards_are_disjoint_and_complete) {
+  std::string all;
+  for (uint32_t index = 0; index < 2; ++index) {
+    all += names(select(project(), shard_of(project(), index, 2))) + " ";
+  }
+  EXPECT_EQ(all, "abcd ef ");
+}
+
+}  // namespace
+}  // namespace quorate::runner

@@ -1,0 +1,349 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/plan/screen.h"
+
+#include <algorithm>
+#include <map>
+
+#include "programs/runner/plan/words.h"
+
+namespace quorate::runner {
+namespace {
+
+constexpr size_t kLabelWidth = 9;
+constexpr size_t kNarrow = 60;  // below, there is no room for what runs
+constexpr size_t kWidthMax = 110;
+constexpr size_t kBarWidth = 40;
+constexpr size_t kNarrowBarWidth = 15;
+constexpr size_t kTimeWidth = 12;
+constexpr size_t kDetailedFailuresMax = 20;
+constexpr size_t kListedFailuresMax = 100;
+constexpr size_t kRunningMost = 8;
+constexpr size_t kWorkersMost = 16;
+constexpr size_t kWorkerWidthMax = 20;
+constexpr size_t kBusyWidth = 11;
+// A test that runs for less has no time beside it.
+constexpr Duration kLong = Duration::seconds(1);
+// Less is left out: "0.00 s left" says nothing.
+constexpr Duration kShortest = Duration::millis(50);
+
+std::string_view word_of(Outcome outcome) {
+  return outcome == Outcome::kCrashed    ? "CRASH"
+         : outcome == Outcome::kTimedOut ? "TIMEOUT"
+                                         : "FAIL";
+}
+
+// "test_a.py:12: assert 1 == 2"
+std::string reason_of(const Report& report) {
+  std::string text = report.place;
+  text += text.empty() || report.message.empty() ? "" : ": ";
+  return plain_text(text + report.message);
+}
+
+std::string padded(std::string text, size_t width) {
+  const size_t now = width_of(text);
+  return text + std::string(now < width ? width - now : 0, ' ');
+}
+
+std::string padded_left(const std::string& text, size_t width) {
+  const size_t now = width_of(text);
+  return std::string(now < width ? width - now : 0, ' ') + text;
+}
+
+std::string indented(std::string_view text, size_t columns) {
+  std::string all;
+  for (const std::string& line : lines_of(plain_text(text))) {
+    all += std::string(columns, ' ') + line + "\n";
+  }
+  return all;
+}
+
+std::string files_in_words(const Progress& run) {
+  return in_words(run.files(), run.has_suites() ? "command" : "file");
+}
+
+}  // namespace
+
+void Screen::resize(size_t width, size_t height) {
+  look_.width = width;
+  look_.height = height;
+}
+
+std::string Screen::paint(std::string_view text, Colour colour) const {
+  return !look_.has_colours ? std::string(text)
+                            : "\x1b[" + std::to_string(static_cast<int>(colour)) + "m" +
+                                  std::string(text) + "\x1b[0m";
+}
+
+std::string Screen::label(std::string_view word, Colour colour) const {
+  return paint(word, colour) + std::string(kLabelWidth - word.size(), ' ');
+}
+
+std::string Screen::opening() const {
+  std::string text = look_.is_terminal ? "" : "quorate: ";
+  text += run_.planned() == 0 ? files_in_words(run_) : in_words(run_.planned(), "test");
+  const size_t workers = run_.workers().size();
+  text += workers == 0
+              ? ", " + in_words(run_.slots(), "slot") + " on this machine"
+              : ", " + in_words(workers, "worker") + " with " + in_words(run_.slots(), "slot");
+  const Duration expected = run_.expected() / std::max(run_.slots(), 1U);
+  return text + (expected == Duration() ? "" : ", about " + in_words(expected)) + "\n";
+}
+
+std::string Screen::reason_of_flaky(const Record& record) const {
+  const Attempt& first = record.attempts.front();
+  const std::string reason = reason_of(first.report);
+  const std::string text =
+      first.worker.empty()
+          ? "passed on attempt " + std::to_string(record.attempts.size())
+          : "failed on " + first.worker + ", passed on " + record.attempts.back().worker;
+  return text + (reason.empty() ? "" : "; before: " + reason);
+}
+
+std::string Screen::lost(const std::string& worker, size_t tests) const {
+  const std::string text =
+      plain_text(worker) + " does not respond. " +
+      (tests == 1 ? "Its test runs" : "Its " + in_words(tests) + " tests run") + " elsewhere.\n";
+  return look_.is_terminal ? label("LOST", Colour::kYellow) + text : "LOST " + text;
+}
+
+std::string Screen::news(RecordId test) const {
+  const Record& record = run_.ledger().records()[test];
+  const Report& report =
+      record.is_flaky() ? record.attempts.front().report : record.attempts.back().report;
+  const std::string_view word = record.is_flaky() ? "FLAKY" : word_of(report.outcome);
+  const Colour colour = record.is_flaky() ? Colour::kYellow : Colour::kRed;
+  const std::string reason = record.is_flaky() ? reason_of_flaky(record) : reason_of(report);
+  const std::string name = plain_text(record.name);
+  if (!look_.is_terminal) {
+    std::string text = std::string(word) + " " + name + " (" + in_words(report.duration);
+    text += record.attempts.back().worker.empty() ? "" : " on " + record.attempts.back().worker;
+    if (record.attempts.size() > 1) {
+      text += ", attempt " + std::to_string(record.attempts.size());
+    }
+    text += ")\n" + indented(reason, 4);
+    return record.is_flaky() ? text : text + indented(report.output, 4);
+  }
+  const size_t width = std::min(look_.width, kWidthMax);
+  if (width < kNarrow) {
+    return label(word, colour) + without_begin(name, width - std::min(width, kLabelWidth)) + "\n";
+  }
+  const size_t room = width - kLabelWidth - kTimeWidth;
+  std::string text = label(word, colour) + padded(name, room) +
+                     paint(padded_left(in_words(report.duration), kTimeWidth), Colour::kGrey) +
+                     "\n";
+  if (!reason.empty()) {
+    text += std::string(kLabelWidth, ' ') + without_end(reason, width - kLabelWidth) + "\n";
+  }
+  return text;
+}
+
+std::string Screen::time_left(Instant now) const {
+  const Duration left = run_.expected_left(now) / std::max(run_.slots(), 1U);
+  return run_.expected() == Duration() || left < kShortest ? "" : in_words(left) + " left";
+}
+
+// The filled part stands for recorded time. Without it, for tests or files.
+std::string Screen::bar(Instant now) const {
+  const size_t width = look_.width < kNarrow ? kNarrowBarWidth : kBarWidth;
+  const int64_t expected = run_.expected().nanos();
+  size_t filled = 0;
+  if (expected > 0) {
+    const int64_t done =
+        std::clamp<int64_t>(expected - run_.expected_left(now).nanos(), 0, expected);
+    filled =
+        static_cast<size_t>(done / std::max<int64_t>(1, expected / static_cast<int64_t>(width)));
+  } else {
+    const bool by_files = run_.planned() == 0;
+    const size_t all = by_files ? run_.files() : run_.planned();
+    const size_t done = by_files ? run_.files_done() : run_.ledger().done();
+    filled = done * width / std::max<size_t>(1, all);
+  }
+  filled = std::min(filled, width);
+  std::string full;
+  std::string rest;
+  for (size_t at = 0; at < width; ++at) {
+    (at < filled ? full : rest) += at < filled ? "━" : "─";
+  }
+  return paint(full, Colour::kGreen) + paint(rest, Colour::kGrey);
+}
+
+std::string Screen::running_line(const Running& running, Instant now) const {
+  const Duration passed = now - running.started;
+  const size_t width = std::min(look_.width, kWidthMax);
+  const std::string slot = padded_left(std::to_string(running.slot + 1), 3) + "  ";
+  const size_t room = width - slot.size() - kTimeWidth;
+  const std::string name = without_begin(plain_text(running.name), room);
+  if (passed < kLong) {
+    return slot + name;
+  }
+  return slot + padded(name, room) +
+         paint(padded_left(in_words(passed), kTimeWidth), Colour::kGrey);
+}
+
+// One line per worker, with the test that has been running longest there.
+std::string Screen::worker_lines(Instant now, size_t most) const {
+  std::map<std::string, const Running*> longest;
+  const std::vector<Running> all = run_.running();
+  for (const Running& each : all) {
+    const Running*& known = longest[each.worker];
+    known = known == nullptr || each.started < known->started ? &each : known;
+  }
+  size_t name_width = 0;
+  const std::vector<WorkerState> workers = run_.workers();
+  for (const WorkerState& worker : workers) {
+    name_width = std::max(name_width, std::min(kWorkerWidthMax, width_of(worker.name)));
+  }
+  const size_t width = std::min(look_.width, kWidthMax);
+  std::string text;
+  for (size_t at = 0; at < std::min(most, workers.size()); ++at) {
+    const WorkerState& worker = workers[at];
+    text += "\n  " + padded(without_end(plain_text(worker.name), name_width), name_width + 2);
+    if (worker.is_lost) {
+      text += padded("lost", kBusyWidth) + in_words(now - worker.lost_at) + " ago";
+      continue;
+    }
+    const std::string busy = std::to_string(worker.busy) + " of " + std::to_string(worker.slots);
+    const auto found = longest.find(worker.name);
+    text += found == longest.end() ? busy : padded(busy, kBusyWidth);
+    if (found == longest.end()) {
+      continue;
+    }
+    const size_t room = width - std::min(width, name_width + 4 + kBusyWidth + kTimeWidth);
+    const Duration passed = now - found->second->started;
+    const std::string name = without_begin(plain_text(found->second->name), room);
+    text += passed < kLong ? name
+                           : padded(name, room) +
+                                 paint(padded_left(in_words(passed), kTimeWidth), Colour::kGrey);
+  }
+  return text;
+}
+
+std::string Screen::area(Instant now) const {
+  const Ledger& ledger = run_.ledger();
+  const bool is_narrow = look_.width < kNarrow;
+  const std::string gap = is_narrow ? "  " : ", ";
+  std::string text = bar(now) + "  ";
+  if (run_.planned() == 0) {
+    text += std::to_string(run_.files_done()) + " of " + files_in_words(run_) + gap +
+            in_words(ledger.records().size(), "test");
+  } else {
+    text += in_words(ledger.done()) + (is_narrow ? "/" : " of ") + in_words(run_.planned());
+  }
+  text += ledger.failures() > 0 ? gap + in_words(ledger.failures()) + " failed" : "";
+  const std::string left = time_left(now);
+  text += left.empty() ? "" : gap + left;
+  if (is_narrow) {
+    return text;
+  }
+  const size_t room = look_.height > 6 ? look_.height - 6 : 1;
+  if (!run_.workers().empty()) {
+    return text + worker_lines(now, std::min(kWorkersMost, room));
+  }
+  std::vector<Running> running = run_.running();
+  const size_t most = std::min(kRunningMost, room);
+  if (running.size() > most) {  // those that have been running longest
+    std::sort(running.begin(), running.end(),
+              [](const Running& a, const Running& b) { return a.started < b.started; });
+    running.resize(most);
+  }
+  for (const Running& each : running) {
+    text += "\n" + running_line(each, now);
+  }
+  return text;
+}
+
+std::string Screen::progress(Instant now) const {
+  const Ledger& ledger = run_.ledger();
+  std::string text = "quorate: after " + in_words(now - began_) + ": " + in_words(ledger.done()) +
+                     (run_.planned() == 0 ? "" : " of " + in_words(run_.planned())) + " done";
+  text += ledger.failures() > 0 ? ", " + in_words(ledger.failures()) + " failed" : "";
+  const std::string left = time_left(now);
+  return text + (left.empty() ? "" : ", about " + left) + "\n";
+}
+
+std::string counts_in_words(const Ledger& ledger) {
+  const size_t flaky =
+      static_cast<size_t>(std::count_if(ledger.records().begin(), ledger.records().end(),
+                                        [](const Record& record) { return record.is_flaky(); }));
+  const size_t expected = ledger.count(Outcome::kExpectedFailure);
+  const size_t unexpected = ledger.count(Outcome::kUnexpectedPass);
+  const std::pair<size_t, std::string> parts[] = {
+      {ledger.failures(), "failed"},
+      {ledger.count(Outcome::kPassed), "passed"},
+      {flaky, "of them flaky"},
+      {ledger.count(Outcome::kSkipped), "skipped"},
+      {expected, expected == 1 ? "expected failure" : "expected failures"},
+      {unexpected, unexpected == 1 ? "unexpected pass" : "unexpected passes"}};
+  std::string text;
+  for (const auto& [count, word] : parts) {
+    if (count > 0) {
+      text += (text.empty() ? "" : ", ") + in_words(count) + " " + word;
+    }
+  }
+  return text.empty() ? "no test ran" : text;
+}
+
+std::string Screen::failures() const {
+  std::string text;
+  size_t shown = 0;
+  for (const Record& record : run_.ledger().records()) {
+    if (!record.has_failed() || ++shown > kListedFailuresMax) {
+      continue;
+    }
+    text += label("FAILED", Colour::kRed) + plain_text(record.name) + "\n";
+    if (look_.is_terminal && shown <= kDetailedFailuresMax) {
+      text += indented(record.report().detail, kLabelWidth);
+    }
+  }
+  if (shown > kListedFailuresMax) {
+    text += std::string(kLabelWidth, ' ') + "and " + in_words(shown - kListedFailuresMax) +
+            " more: quorate test results --failed\n";
+  }
+  return text;
+}
+
+std::string Screen::flaky() const {
+  std::string text;
+  for (const Record& record : run_.ledger().records()) {
+    text +=
+        record.is_flaky() ? label("flaky", Colour::kYellow) + plain_text(record.name) + "\n" : "";
+  }
+  return text;
+}
+
+std::string Screen::slowest() const {
+  const Record* slowest = nullptr;
+  for (const Record& record : run_.ledger().records()) {
+    const bool counts = record.is_done && (slowest == nullptr ||
+                                           record.report().duration > slowest->report().duration);
+    slowest = counts ? &record : slowest;
+  }
+  return slowest == nullptr
+             ? ""
+             : label("slowest", Colour::kGrey) + in_words(slowest->report().duration) + "  " +
+                   plain_text(slowest->name) + "\n";
+}
+
+std::string Screen::summary(Instant now) const {
+  const Ledger& ledger = run_.ledger();
+  const bool is_whole = run_.is_complete();
+  std::string first = counts_in_words(ledger) + ", in " + in_words(now - began_);
+  if (!is_whole) {
+    first += "; " + in_words(ledger.done()) + " of " + in_words(ledger.records().size()) + " ran";
+  }
+  const bool is_green = ledger.failures() == 0 && is_whole;
+  std::string text =
+      (is_green ? paint(first, Colour::kGreen) : first) + "\n" + failures() + flaky();
+  for (const WorkerState& worker : run_.workers()) {
+    text += worker.is_lost ? label("lost", Colour::kYellow) + plain_text(worker.name) + "\n" : "";
+  }
+  if (ledger.failures() > 0) {
+    text += slowest() + label("again", Colour::kGrey) + "quorate test --last-failed\n";
+  }
+  if (!is_whole) {
+    text += label("rest", Colour::kGrey) + "quorate test rerun\n";
+  }
+  return text;
+}
+
+}  // namespace quorate::runner

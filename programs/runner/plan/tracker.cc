@@ -1,0 +1,294 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/plan/tracker.h"
+
+#include <algorithm>
+
+namespace quorate::runner {
+
+std::string batch_of(const std::string& attempt) {
+  const size_t first = std::min(attempt.find('-'), attempt.size());
+  const size_t last = std::min(attempt.rfind('-'), attempt.size());
+  return attempt.substr(0, first) + attempt.substr(last);
+}
+
+TaskPosition Tracker::add_task(const std::vector<std::string>& tests, Duration expected,
+                               std::string file) {
+  Task& task = tasks_.emplace_back();
+  task.file = tests.empty() ? std::move(file) : "";
+  has_unknown_tests_ = has_unknown_tests_ || tests.empty();
+  for (const std::string& name : tests) {
+    task.tests.push_back(ledger_.add(name));
+    names_.emplace(name, task.tests.back());
+  }
+  task.expected = expected;
+  expected_ = expected_ + expected;
+  expected_left_ = expected_left_ + expected;
+  tasks_without_time_ += expected == Duration() ? 1 : 0;
+  return static_cast<TaskPosition>(tasks_.size());
+}
+
+TaskPosition Tracker::add_repetition() {
+  tasks_.emplace_back().is_repetition = true;
+  return static_cast<TaskPosition>(tasks_.size());
+}
+
+void Tracker::add_result(const std::string& name, Report report) {
+  ledger_.close(ledger_.add(name), {std::move(report), 0, Instant()}, false);
+}
+
+void Tracker::record_rest(const std::vector<std::string>& unlisted) {
+  for (const Task& task : tasks_) {
+    if (!task.file.empty()) {
+      (void)test_named(task.file);
+    }
+  }
+  for (const std::string& file : unlisted) {
+    (void)test_named(file);
+  }
+}
+
+void Tracker::take(const std::vector<TaskNews>& news, Instant now) {
+  // If tasks of a batch ended before this client saw them run, they began one after the other.
+  std::map<std::string, Duration> lengths;
+  for (const TaskNews& each : news) {
+    if (each.state == TaskNews::State::kEnded && each.report) {
+      Duration& length = lengths[batch_of(each.attempt)];
+      length = length + each.report->duration;
+    }
+  }
+  for (const TaskNews& each : news) {
+    if (each.task == 0 || each.task > tasks_.size() || tasks_[each.task - 1].has_ended) {
+      continue;
+    }
+    Task& task = tasks_[each.task - 1];
+    if (each.state != TaskNews::State::kWaiting && !each.attempt.empty()) {
+      begin(task, each, now - lengths[batch_of(each.attempt)]);
+    }
+    if (each.state == TaskNews::State::kEnded) {
+      end(task, each, now);
+    }
+    if (each.state != TaskNews::State::kRunning) {
+      stop(task, each.task);
+    }
+  }
+}
+
+void Tracker::begin(Task& task, const TaskNews& news, Instant at) {
+  const std::string token = batch_of(news.attempt);
+  if (task.token == token) {
+    return;
+  }
+  stop(task, news.task);
+  const auto [found, is_new] = batches_.try_emplace(token);
+  if (is_new) {
+    found->second = {news.worker, free_slot(news.worker), at, {}};
+  }
+  found->second.tasks.insert(news.task);
+  task.token = token;
+}
+
+void Tracker::stop(Task& task, TaskPosition position) {
+  const auto found = batches_.find(std::exchange(task.token, {}));
+  if (found != batches_.end()) {
+    if (!task.has_ended) {
+      ++left_[found->second.worker];
+    }
+    found->second.tasks.erase(position);
+    if (found->second.tasks.empty()) {
+      batches_.erase(found);
+    }
+  }
+}
+
+uint32_t Tracker::free_slot(const std::string& worker) const {
+  std::vector<bool> used(batches_.size() + 1);
+  for (const auto& [token, batch] : batches_) {
+    if (batch.worker == worker && !batch.tasks.empty() && batch.slot < used.size()) {
+      used[batch.slot] = true;
+    }
+  }
+  return static_cast<uint32_t>(std::find(used.begin(), used.end(), false) - used.begin());
+}
+
+RecordId Tracker::test_named(const std::string& name) {
+  const auto [known, is_new] = names_.try_emplace(name, 0);
+  if (is_new) {
+    known->second = ledger_.add(name);
+  }
+  return known->second;
+}
+
+void Tracker::end(Task& task, const TaskNews& news, Instant now) {
+  task.has_ended = true;
+  ++ended_;
+  expected_left_ = expected_left_ - task.expected;
+  const auto found = batches_.find(task.token);
+  Batch batch = found == batches_.end() ? Batch{news.worker, 0, now, {}} : found->second;
+  if (task.is_repetition) {
+    end_repetition(news);
+    return;
+  }
+  const bool has_passed = news.report && !is_failure(news.report->outcome);
+  if (!news.records.empty() || (news.has_records && has_passed)) {
+    task.file.clear();
+    close_records(task, news, batch);
+    return;
+  }
+  if (!news.report) {
+    return;
+  }
+  if (found != batches_.end()) {
+    found->second.next = batch.next + news.report->duration;
+  }
+  task.file.clear();
+  if (task.tests.empty()) {  // nobody could tell which tests it has
+    task.tests.push_back(test_named(news.name));
+  }
+  for (const RecordId test : task.tests) {
+    for (Attempt failure : news.failures) {
+      failure.started = batch.next + (failure.started - Instant());
+      ledger_.close(test, std::move(failure));
+    }
+    ledger_.close(test, {*news.report, batch.slot, batch.next, news.worker, news.attempt}, false);
+  }
+}
+
+void Tracker::end_repetition(const TaskNews& news) {
+  if (!news.report || !is_failure(news.report->outcome)) {
+    return;
+  }
+  const auto failed = std::find_if(news.records.begin(), news.records.end(),
+                                   [](const Record& record) { return record.has_failed(); });
+  Report report = *news.report;
+  report.output = failed != news.records.end() ? failed->report().output
+                  : news.has_records           ? ""
+                                               : report.output;
+  ledger_.close(ledger_.add(news.name + " (repeated)"),
+                {std::move(report), 0, Instant(), news.worker, news.attempt}, false);
+}
+
+// Returns the test of each record. The parameters in the id of a pytest test may differ between
+// processes, if they contain the time. Such tests of one function are matched in their order.
+std::vector<RecordId> Tracker::match(const Task& task, const std::vector<Record>& records) {
+  const auto function_of = [](const std::string& name) { return name.substr(0, name.find('[')); };
+  std::set<std::string_view> reported;
+  for (const Record& record : records) {
+    reported.insert(record.name);
+  }
+  std::multimap<std::string, RecordId> missing;
+  for (const RecordId test : task.tests) {
+    const std::string& name = ledger_.records()[test].name;
+    if (!reported.contains(name)) {
+      missing.emplace(function_of(name), test);
+    }
+  }
+  std::vector<RecordId> tests;
+  for (const Record& record : records) {
+    const auto [first, end] = missing.equal_range(function_of(record.name));
+    const bool is_renamed = first != end && !names_.contains(record.name);
+    tests.push_back(is_renamed ? first->second : test_named(record.name));
+    if (is_renamed) {
+      missing.erase(first);
+    }
+  }
+  return tests;
+}
+
+// The worker recorded when each test began, counted from the begin of the task.
+void Tracker::close_records(const Task& task, const TaskNews& news, const Batch& batch) {
+  const std::vector<RecordId> tests = match(task, news.records);
+  for (size_t number = 0; number < tests.size(); ++number) {
+    const Record& record = news.records[number];
+    const RecordId test = tests[number];
+    if (ledger_.records()[test].is_done || !record.is_done) {
+      continue;
+    }
+    for (size_t at = 0; at < record.attempts.size(); ++at) {
+      Attempt attempt = record.attempts[at];
+      attempt.started = batch.next + (attempt.started - Instant());
+      attempt.slot += batch.slot;
+      attempt.worker = news.worker;
+      attempt.attempt = news.attempt;
+      ledger_.close(test, std::move(attempt), at + 1 < record.attempts.size());
+    }
+  }
+  // The task has failed, but the records that fit into its result may not show that.
+  if (news.report && is_failure(news.report->outcome) &&
+      std::none_of(tests.begin(), tests.end(),
+                   [this](RecordId test) { return ledger_.records()[test].has_failed(); })) {
+    add_result(news.name + " (task)", *news.report);
+  }
+  for (const RecordId test : task.tests) {
+    if (!ledger_.records()[test].is_done) {
+      Report report;
+      report.outcome = Outcome::kFailed;
+      report.message = "the worker has reported no result of this test";
+      ledger_.close(test, {report, batch.slot, batch.next, news.worker, news.attempt}, false);
+    }
+  }
+}
+
+std::vector<std::pair<std::string, size_t>> Tracker::take_workers(std::vector<WorkerState> workers,
+                                                                  Instant now) {
+  std::map<std::string, size_t> tests = std::exchange(left_, {});
+  for (const auto& [token, batch] : batches_) {
+    tests[batch.worker] += batch.tasks.size();
+  }
+  std::vector<std::pair<std::string, size_t>> lost;
+  for (WorkerState& known : workers_) {
+    const bool is_there =
+        std::any_of(workers.begin(), workers.end(),
+                    [&known](const WorkerState& each) { return each.name == known.name; });
+    if (is_there || (!known.is_lost && !tests.contains(known.name))) {
+      continue;
+    }
+    if (!known.is_lost) {
+      lost.emplace_back(known.name, tests[known.name]);
+      known.is_lost = true;
+      known.lost_at = now;
+    }
+    known.slots = known.busy = 0;
+    workers.push_back(known);
+  }
+  std::sort(workers.begin(), workers.end(),
+            [](const WorkerState& a, const WorkerState& b) { return a.name < b.name; });
+  workers_ = std::move(workers);
+  return lost;
+}
+
+uint32_t Tracker::slots() const {
+  uint32_t slots = 0;
+  for (const WorkerState& worker : workers_) {
+    slots += worker.slots;
+  }
+  return slots;
+}
+
+// The first task of a batch that has not ended is the one that runs.
+std::vector<Running> Tracker::running() const {
+  std::vector<Running> all;
+  for (const auto& [token, batch] : batches_) {
+    const Task& task = tasks_[*batch.tasks.begin() - 1];
+    const std::string& name =
+        task.tests.empty() ? task.file : ledger_.records()[task.tests.front()].name;
+    if (!name.empty()) {
+      all.push_back({name, batch.slot, batch.next, batch.worker});
+    }
+  }
+  return all;
+}
+
+Duration Tracker::expected() const {
+  return tasks_without_time_ * 2 > tasks_.size() ? Duration() : expected_;
+}
+
+Duration Tracker::expected_left(Instant now) const {
+  Duration left = expected_left_;
+  for (const auto& [token, batch] : batches_) {
+    const Duration expected = tasks_[*batch.tasks.begin() - 1].expected;
+    left = left - std::clamp(now - batch.next, Duration(), expected);
+  }
+  return std::max(left, Duration());
+}
+
+}  // namespace quorate::runner

@@ -1,0 +1,141 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/plan/words.h"
+
+#include <algorithm>
+
+#include "base/text.h"
+
+namespace quorate::runner {
+namespace {
+
+constexpr int64_t kMinute = 60;
+constexpr int64_t kHour = 3'600;
+
+bool continues(char byte) { return (static_cast<uint8_t>(byte) & 0xC0U) == 0x80; }
+
+std::string decimal(int64_t whole, int64_t part, size_t digits) {
+  std::string text = std::to_string(part);
+  return std::to_string(whole) + "." + std::string(digits - text.size(), '0') + text;
+}
+
+// Returns the position after the whole escape sequence that begins at `at`.
+size_t skip_escape(std::string_view text, size_t at) {
+  ++at;
+  if (at < text.size() && text[at] == ']') {  // ends with BEL or ESC backslash
+    while (at < text.size() && text[at] != '\a' && text[at] != '\x1b') {
+      ++at;
+    }
+    return at + (at < text.size() && text[at] == '\x1b' ? 2 : 1);
+  }
+  if (at < text.size() && text[at] == '[') {
+    ++at;
+    while (at < text.size() && (text[at] < '@' || text[at] > '~')) {
+      ++at;
+    }
+  }
+  return at + 1;
+}
+
+// Times of two clocks may differ a little, and their difference be negative.
+int64_t millis_of(Duration duration) {
+  return std::max<int64_t>(0, duration.micros() + 500) / 1'000;
+}
+
+}  // namespace
+
+std::string in_words(uint64_t count) {
+  std::string text = std::to_string(count);
+  for (size_t at = text.size(); at > 3; at -= 3) {
+    text.insert(at - 3, ",");
+  }
+  return text;
+}
+
+std::string in_words(uint64_t count, std::string_view noun) {
+  return in_words(count) + " " + std::string(noun) + (count == 1 ? "" : "s");
+}
+
+std::string in_words(Duration duration) {
+  const int64_t millis = millis_of(duration);
+  const int64_t seconds = (millis + 500) / 1'000;
+  if (millis < 95) {
+    return decimal(0, (millis + 5) / 10, 2) + " s";
+  }
+  if (millis < 9'950) {
+    const int64_t tenths = (millis + 50) / 100;
+    return decimal(tenths / 10, tenths % 10, 1) + " s";
+  }
+  if (seconds < kMinute) {
+    return std::to_string(seconds) + " s";
+  }
+  if (seconds < kHour) {
+    return std::to_string(seconds / kMinute) + " min " + std::to_string(seconds % kMinute) + " s";
+  }
+  return std::to_string(seconds / kHour) + " h " + std::to_string(seconds % kHour / kMinute) +
+         " min";
+}
+
+std::string in_seconds(Duration duration) {
+  const int64_t millis = millis_of(duration);
+  return decimal(millis / 1'000, millis % 1'000, 3);
+}
+
+size_t width_of(std::string_view text) {
+  size_t width = 0;
+  for (const char byte : text) {
+    width += continues(byte) ? 0 : 1;
+  }
+  return width;
+}
+
+std::string without_begin(std::string_view text, size_t width) {
+  size_t left = width_of(text);
+  if (left <= width) {
+    return std::string(text);
+  }
+  size_t at = 0;
+  while (at < text.size() && (left >= width || continues(text[at]))) {
+    left -= continues(text[at]) ? 0 : 1;
+    ++at;
+  }
+  return "…" + std::string(text.substr(at));
+}
+
+std::string without_end(std::string_view text, size_t width) {
+  if (width_of(text) <= width) {
+    return std::string(text);
+  }
+  size_t at = 0;
+  for (size_t taken = 0; at < text.size() && (taken + 1 < width || continues(text[at])); ++at) {
+    taken += continues(text[at]) ? 0 : 1;
+  }
+  return std::string(text.substr(0, at)) + "…";
+}
+
+std::vector<std::string> lines_of(std::string_view text) {
+  std::vector<std::string> lines;
+  while (!text.empty()) {
+    const size_t end = text.find('\n');
+    lines.emplace_back(text.substr(0, end));
+    text.remove_prefix(end == std::string_view::npos ? text.size() : end + 1);
+  }
+  return lines;
+}
+
+std::string plain_text(std::string_view text) {
+  std::string plain;
+  for (size_t at = 0; at < text.size();) {
+    const char c = text[at];
+    if (c == '\x1b') {
+      at = skip_escape(text, at);
+      continue;
+    }
+    if (static_cast<uint8_t>(c) >= 0x20 || c == '\n' || c == '\t') {
+      plain += c == '\x7f' ? '?' : c;
+    }
+    ++at;
+  }
+  return plain;
+}
+
+}  // namespace quorate::runner

@@ -1,0 +1,208 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/programs.h"
+
+#include <algorithm>
+#include <boost/json/parse.hpp>
+#include <filesystem>
+
+#include "programs/runner/fields.h"
+#include "programs/runner/glob.h"
+
+namespace quorate::runner {
+
+namespace json = boost::json;
+
+namespace {
+
+constexpr int kSkipCode = 77;  // as in Automake and Meson
+
+bool is_disabled_case(std::string_view name) {
+  return name.starts_with("DISABLED_") || name.find(".DISABLED_") != std::string_view::npos ||
+         name.find("/DISABLED_") != std::string_view::npos;
+}
+
+// ---- list ---------------------------------------------------------------------------------------
+
+Status wrong_line(size_t number, const std::string& text) {
+  return Status(Code::kInvalidArgument, "line " + std::to_string(number) + ": " + text);
+}
+
+std::vector<std::string> shell(const std::string& text) { return {"sh", "-c", text}; }
+
+// "needs": {"slots": 2, "lock": "port 80"} or {"lock": ["a", "b"]}
+Status read_needs(const json::value& value, size_t line, Test& test) {
+  if (!value.is_object()) {
+    return wrong_line(line, "needs must be an object");
+  }
+  for (const auto& [name, need] : value.get_object()) {
+    if (name == "slots" && need.is_int64() && need.get_int64() > 0) {
+      test.slots = static_cast<uint32_t>(need.get_int64());
+    } else if (name == "lock" && need.is_string()) {
+      test.locks.emplace_back(need.get_string());
+    } else if (name == "lock" && need.is_array()) {
+      for (const json::value& each : need.get_array()) {
+        test.locks.push_back(each.is_string() ? std::string(each.get_string()) : "");
+      }
+    } else {
+      return wrong_line(line,
+                        "needs has slots (a number) and lock (names), not " + std::string(name));
+    }
+  }
+  return Status::success();
+}
+
+Status read_command(const json::value& value, size_t line, Test& test) {
+  if (value.is_string()) {
+    test.command.words = shell(std::string(value.get_string()));
+    return Status::success();
+  }
+  for (const json::value& each : value.is_array() ? value.get_array() : json::array()) {
+    test.command.words.push_back(each.is_string() ? std::string(each.get_string()) : "");
+  }
+  return test.command.words.empty()
+             ? wrong_line(line, "command must be a shell command or an array of words")
+             : Status();
+}
+
+Status read_field(std::string_view name, const json::value& value, size_t line, Test& test) {
+  if (name == "command") {
+    return read_command(value, line, test);
+  }
+  if (name == "needs") {
+    return read_needs(value, line, test);
+  }
+  if ((name == "name" || name == "cwd") && value.is_string()) {
+    (name == "name" ? test.name : test.command.folder) = value.get_string();
+    return Status::success();
+  }
+  if (name == "timeout" && value.is_number() && value.to_number<double>() > 0) {
+    test.command.time_limit = from_seconds(value.to_number<double>());
+    return Status::success();
+  }
+  const bool is_junit = name == "junit" && value.is_string() && is_inner_glob(value.get_string());
+  if ((is_junit || (name == "tap" && value == true)) && test.command.adapter.empty()) {
+    test.command.adapter = name;
+    test.command.reports = is_junit ? value.get_string() : "";
+    return Status::success();
+  }
+  if (name == "env" && value.is_object()) {
+    for (const auto& [key, text] : value.get_object()) {
+      if (!text.is_string()) {
+        return wrong_line(line, "env." + std::string(key) + " must be a string");
+      }
+      test.command.environment.push_back(std::string(key) + "=" + std::string(text.get_string()));
+    }
+    return Status::success();
+  }
+  return wrong_line(line, std::string(name) +
+                              " is no field, or has a wrong value; the fields are name, command, "
+                              "cwd, env, timeout (seconds), needs, and either junit (files below "
+                              "cwd) or tap (true)");
+}
+
+Status read_object(std::string_view text, size_t line, Test& test) {
+  boost::system::error_code error;
+  const json::value value = json::parse({text.data(), text.size()}, error);
+  if (error || !value.is_object()) {
+    return wrong_line(line, "this is no JSON object: " + error.message());
+  }
+  for (const auto& [name, each] : value.get_object()) {
+    RETURN_IF_ERROR(read_field(name, each, line, test));
+  }
+  if (test.command.words.empty()) {
+    return wrong_line(line, "command is missing");
+  }
+  return Status::success();
+}
+
+}  // namespace
+
+Result<std::vector<ListedCase>> read_gtest_list(std::string_view text) {
+  std::vector<ListedCase> cases;
+  try {
+    const json::value whole = json::parse({text.data(), text.size()});
+    for (const json::value& suite : whole.as_object().at("testsuites").as_array()) {
+      const std::string suite_name = text_of(suite.as_object(), "name");
+      for (const json::value& each : suite.as_object().at("testsuite").as_array()) {
+        const json::object& test = each.as_object();
+        const json::value* line = test.if_contains("line");
+        const bool has_line = line != nullptr && line->is_int64();
+        cases.push_back(
+            {suite_name + "." + text_of(test, "name"),
+             has_line ? text_of(test, "file") + ":" + std::to_string(line->get_int64()) : ""});
+      }
+    }
+  } catch (const std::exception& error) {
+    return Status(Code::kInvalidArgument, error.what());
+  }
+  return cases;
+}
+
+Result<Found> find_gtest(const ProgramOptions& options) {
+  Found found;
+  for (const std::string& path : options.programs) {
+    std::error_code error;
+    Command program;
+    program.time_limit = options.time_limit;
+    program.words = {std::filesystem::absolute(path, error).string()};
+    program.words.insert(program.words.end(), options.arguments.begin(), options.arguments.end());
+    // A batch is a part of the tests: the program must not divide it once more.
+    program.modifications = {"GTEST_TOTAL_SHARDS=unset:", "GTEST_SHARD_INDEX=unset:"};
+    const std::string list = options.folder + "/list.json";
+    Command lister = program;
+    lister.words.insert(lister.words.end(), {"--gtest_list_tests", "--gtest_output=json:" + list});
+    const Result<Captured> captured = capture(lister);
+    RETURN_IF_ERROR(captured);
+    const Result<std::string> text = read_text(list);
+    const Result<std::vector<ListedCase>> cases =
+        text.ok() ? read_gtest_list(*text) : Result<std::vector<ListedCase>>(text.status());
+    std::filesystem::remove(list, error);
+    if (!cases.ok()) {
+      return Status(Code::kInvalidArgument, path + " does not list its tests as GoogleTest does (" +
+                                                describe(captured->ending) + ")");
+    }
+    // The filter has selected the tests; each batch gets a filter of its own.
+    std::erase_if(program.words,
+                  [](const std::string& word) { return word.starts_with("--gtest_filter"); });
+    const std::string prefix =
+        options.programs.size() > 1 ? std::filesystem::path(path).filename().string() + ": " : "";
+    for (size_t at = 0; at < cases->size(); ++at) {
+      const ListedCase& each = (*cases)[at];
+      Test test;
+      test.name = prefix + each.name;
+      test.case_name = each.name;
+      test.is_disabled = is_disabled_case(each.name);
+      test.refusal = test.is_disabled ? "disabled" : "";
+      test.family = path + (options.alone ? " " + std::to_string(at) : "");
+      found.programs.emplace(test.family, program);
+      found.tests.push_back(std::move(test));
+    }
+  }
+  return found;
+}
+
+Result<Found> read_list(std::string_view text, Duration time_limit) {
+  Found found;
+  for (size_t number = 1; !text.empty(); ++number) {
+    const size_t end = text.find('\n');
+    std::string line(text.substr(0, end));
+    text.remove_prefix(end == std::string_view::npos ? text.size() : end + 1);
+    const size_t begin = line.find_first_not_of(" \t\r");
+    if (begin == std::string::npos || line[begin] == '#') {
+      continue;
+    }
+    Test test;
+    test.command.time_limit = time_limit;
+    test.command.rules.skip_code = kSkipCode;
+    if (line[begin] == '{') {
+      RETURN_IF_ERROR(read_object(line, number, test));
+    } else {
+      test.command.words = shell(line);
+    }
+    test.name = test.name.empty() ? line.substr(begin) : test.name;
+    found.tests.push_back(std::move(test));
+  }
+  return found;
+}
+
+}  // namespace quorate::runner

@@ -1,0 +1,253 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/pytest_monitor.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <boost/json/parse.hpp>
+#include <boost/json/serialize.hpp>
+#include <cerrno>
+#include <functional>
+
+#include "programs/runner/fields.h"
+
+namespace quorate::runner {
+
+namespace json = boost::json;
+
+namespace {
+
+// pytest writes the stacks of all threads when it gets SIGABRT, and then ends.
+constexpr Duration kForStacks = Duration::seconds(2);
+
+Outcome outcome_of(std::string_view word) {
+  constexpr std::pair<std::string_view, Outcome> kWords[] = {{"passed", Outcome::kPassed},
+                                                             {"skipped", Outcome::kSkipped},
+                                                             {"xfailed", Outcome::kExpectedFailure},
+                                                             {"xpassed", Outcome::kUnexpectedPass}};
+  for (const auto& [known, outcome] : kWords) {
+    if (known == word) {
+      return outcome;
+    }
+  }
+  return Outcome::kFailed;
+}
+
+Report report_from(const json::object& message) {
+  Report report;
+  report.outcome = outcome_of(text_of(message, "outcome"));
+  report.duration = from_seconds(number_of(message, "seconds"));
+  report.message = text_of(message, "message");
+  report.detail = text_of(message, "detail");
+  report.output = text_of(message, "output");
+  report.place = text_of(message, "place");
+  report.group = text_of(message, "group");
+  return report;
+}
+
+// The settings that the plugin reads when it is loaded.
+std::string settings_of(const PytestOptions& options, const Environment& environment, int reading,
+                        int writing) {
+  const auto path = environment.find("PYTHONPATH");
+  json::object settings = {{"read", reading},
+                           {"write", writing},
+                           {"worker", "gw" + std::to_string(options.slot)},
+                           {"workers", options.workers},
+                           {"run", options.run},
+                           {"seed", std::hash<std::string>()(options.run) % UINT32_MAX},
+                           {"whole", options.whole},
+                           {"stop", stop_path(options.folder)},
+                           {"failures_max", options.failures_max},
+                           {"pythonpath", nullptr}};
+  if (path != environment.end()) {
+    settings["pythonpath"] = path->second;
+  }
+  return json::serialize(settings);
+}
+
+}  // namespace
+
+std::string stop_path(const std::string& folder) { return folder + "/stop"; }
+
+Result<std::unique_ptr<PytestMonitor>> PytestMonitor::start(ChildOptions child,
+                                                            const PytestOptions& options,
+                                                            OnEvent on_event) {
+  Result<Pipe> to_worker = make_pipe();
+  RETURN_IF_ERROR(to_worker);
+  Result<Pipe> from_worker = make_pipe();
+  RETURN_IF_ERROR(from_worker);
+  Environment& environment = child.environment;
+  const int reading = to_worker->read.get();
+  const int writing = from_worker->write.get();
+  environment["QUORATE_PYTEST"] = settings_of(options, environment, reading, writing);
+  const std::string before = environment["PYTHONPATH"];
+  environment["PYTHONPATH"] = options.folder + (before.empty() ? "" : ":" + before);
+  // Plugins and tests know these from pytest-xdist: each worker has a database of its own, say.
+  environment["PYTEST_XDIST_WORKER"] = "gw" + std::to_string(options.slot);
+  environment["PYTEST_XDIST_WORKER_COUNT"] = std::to_string(options.workers);
+  environment["PYTEST_XDIST_TESTRUNUID"] = options.run;
+  child.descriptors = {reading, writing};
+  Result<Child> started = Child::start(child);
+  RETURN_IF_ERROR(started);
+  fcntl(from_worker->read.get(), F_SETFL, O_NONBLOCK);
+  std::unique_ptr<PytestMonitor> monitor(new PytestMonitor(std::move(*started), std::move(on_event),
+                                                           std::move(to_worker->write),
+                                                           std::move(from_worker->read)));
+  monitor->run_ = options.run;
+  return monitor;
+}
+
+PytestMonitor::PytestMonitor(Child child, OnEvent on_event, Descriptor to_worker,
+                             Descriptor from_worker)
+    : Monitor(std::move(child), std::move(on_event)),
+      to_worker_(std::move(to_worker)),
+      from_worker_(std::move(from_worker)) {}
+
+void PytestMonitor::send(const json::object& message) const {
+  const std::string line = json::serialize(message) + "\n";
+  std::string_view rest = line;
+  while (!rest.empty()) {
+    const ssize_t count = write(to_worker_.get(), rest.data(), rest.size());
+    if (count < 0 && errno != EINTR) {
+      return;  // the worker has died; its end tells the rest
+    }
+    rest.remove_prefix(count > 0 ? static_cast<size_t>(count) : 0);
+  }
+}
+
+void PytestMonitor::give(const Process& process) {
+  files_.push_back(process);
+  send_next();
+}
+
+// Sends the last of the files, the only one that the worker does not know, if it reads.
+void PytestMonitor::send_next() {
+  if (!is_waiting_ || files_.size() == (has_begun_ ? 1 : 0)) {
+    return;
+  }
+  is_waiting_ = false;
+  asks_for_next_ = false;
+  json::array names;
+  for (const std::string& name : files_.back().names) {
+    names.emplace_back(name);
+  }
+  send({{"type", files_.back().only_lists ? "list" : "run"},
+        {"file", files_.back().file},
+        {"names", std::move(names)},
+        {"without", files_.back().without_names}});
+}
+
+void PytestMonitor::settle(Fixtures which) {
+  if (asks_for_next_) {
+    asks_for_next_ = false;  // it still waits for a message, but no fixture waits with it
+    send({{"type", which == Fixtures::kAll ? "idle" : "hold"}});
+  }
+}
+
+void PytestMonitor::quit() { to_worker_.close(); }
+
+void PytestMonitor::take_output(std::string_view bytes, Instant /*now*/) { output_.add(bytes); }
+
+bool PytestMonitor::read_messages(Instant now) {
+  while (from_worker_.is_open()) {
+    const auto bytes = Child::read(from_worker_.get());
+    if (!bytes) {
+      return true;
+    }
+    if (bytes->empty()) {
+      from_worker_.close();
+      break;
+    }
+    line_ += *bytes;
+    size_t begin = 0;
+    for (size_t end = line_.find('\n'); end != std::string::npos; end = line_.find('\n', begin)) {
+      boost::system::error_code error;
+      const json::value message = json::parse(line_.substr(begin, end - begin), error);
+      if (!error && message.is_object()) {
+        take_message(message.get_object(), now);
+      }
+      begin = end + 1;
+    }
+    line_.erase(0, begin);
+  }
+  return false;
+}
+
+void PytestMonitor::take_message(const json::object& message, Instant now) {
+  const std::string type = text_of(message, "type");
+  const uint32_t process = files_.empty() ? 0 : files_.front().id;
+  const Duration limit = files_.empty() ? Duration() : files_.front().command.time_limit;
+  if (type == "files") {
+    emit({Event::Type::kFiles, 0, now, {}, texts_of(array_of(message, "files"))});
+    for (const json::value& each : array_of(message, "lost")) {
+      const json::object& report = each.as_object();
+      emit({Event::Type::kResult, 0, now, text_of(report, "name"), {}, report_from(report)});
+    }
+  } else if (type == "log") {
+    Event log = {Event::Type::kLog, 0, now, text_of(message, "log")};
+    log.report.group = run_;
+    emit(std::move(log));
+  } else if (type == "ready") {
+    was_ready_ = true;
+    is_waiting_ = true;
+    asks_for_next_ = has_begun_;
+    if (has_begun_) {
+      emit({Event::Type::kReady, process, now});
+    }
+    send_next();
+  } else if (type == "begun") {
+    has_begun_ = true;
+    limit_ = limit_from(now, limit);
+    emit({Event::Type::kBegun, process, now});
+  } else if (type == "found") {
+    Event found = {Event::Type::kFound, process, now, {}, texts_of(array_of(message, "names"))};
+    found.groups = texts_of(array_of(message, "groups"));
+    emit(std::move(found));
+  } else if (type == "started") {
+    output_.clear();
+    limit_ = limit_from(now, limit);
+    emit({Event::Type::kStarted, process, now, text_of(message, "name")});
+  } else if (type == "result") {
+    limit_ = Instant::never();
+    emit({Event::Type::kResult, process, now, text_of(message, "name"), {}, report_from(message)});
+  } else if (type == "ended") {
+    limit_ = Instant::never();
+    has_begun_ = false;
+    files_.pop_front();
+    emit({Event::Type::kComplete, process, now});
+  }
+}
+
+void PytestMonitor::pass_limit(Instant now) {
+  timed_out_ = true;
+  child_.signal(was_aborted_ ? SIGKILL : SIGABRT);
+  limit_ = was_aborted_ ? Instant::never() : now + kForStacks;
+  was_aborted_ = true;
+}
+
+void PytestMonitor::end(Ending ending, Instant now) {
+  ending.timed_out = timed_out_;
+  Event ended = {Event::Type::kEnded, 0, now, {}, {}, {}, ending};
+  ended.report.output = output_.text();
+  const std::string error = child_.start_error();
+  ended.ending.could_not_start = !error.empty();
+  if (!error.empty()) {
+    ended.report.message = std::string(kCannotRun) + "pytest: " + error;
+  } else if (timed_out_ && !files_.empty()) {
+    ended.report.message = time_limit_message(files_.front().command.time_limit);
+  }
+  // A file that the worker never began is not to blame, unless no worker gets that far.
+  const bool is_to_blame = has_begun_ || !was_ready_;
+  ended.blames_machine = !was_ready_;
+  for (size_t at = 0; at < files_.size(); ++at) {
+    ended.process = files_[at].id;
+    ended.type = at == 0 && is_to_blame ? Event::Type::kEnded : Event::Type::kReturned;
+    emit(ended);
+  }
+  if (files_.empty()) {
+    ended.report.group = run_;
+    emit(std::move(ended));
+  }
+}
+
+}  // namespace quorate::runner

@@ -1,0 +1,247 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/store.h"
+
+#include <fcntl.h>
+#include <sys/stat.h>
+
+#include <algorithm>
+#include <boost/json/parse.hpp>
+#include <boost/json/serialize.hpp>
+#include <cstdlib>
+#include <filesystem>
+#include <fstream>
+
+#include "base/text.h"
+#include "programs/runner/child.h"
+#include "programs/runner/fields.h"
+#include "programs/runner/found.h"
+#include "programs/runner/plan/result.h"
+#include "programs/runner/plan/words.h"
+
+namespace quorate::runner {
+
+namespace fs = std::filesystem;
+namespace json = boost::json;
+
+namespace {
+
+constexpr size_t kRunsKept = 20;
+constexpr uint32_t kHistoryFormat = 1;
+constexpr int64_t kOldWeight = 3;  // of the old mean, against 1 for the new time
+
+// The file name of a project: readable, and different for each folder.
+std::string name_of_project(const std::string& project) {
+  uint64_t hash = 14'695'981'039'346'656'037U;  // FNV-1a, the same in every version of the program
+  for (const char c : project) {
+    hash = (hash ^ static_cast<uint8_t>(c)) * 1'099'511'628'211U;
+  }
+  constexpr std::string_view kHex = "0123456789abcdef";
+  std::string digits;
+  for (int at = 0; at < 12; ++at, hash >>= 4U) {
+    digits += kHex[hash & 15U];
+  }
+  return fs::path(project).filename().string() + "-" + digits;
+}
+
+std::string file_of_run(const std::string& id) {
+  return "run-" + std::string(id.size() < 6 ? 6 - id.size() : 0, '0') + id;
+}
+
+std::vector<json::object> objects_of(const std::string& text) {
+  std::vector<json::object> objects;
+  for (const std::string& line : lines_of(text)) {
+    boost::system::error_code error;
+    json::value value = json::parse(line, error);
+    if (!error && value.is_object()) {
+      objects.push_back(std::move(value.get_object()));
+    }
+  }
+  return objects;
+}
+
+void take_in(const Record& record, History& history) {
+  // A refused test took no time, and a test at its time limit would have taken longer.
+  const Duration took = record.report().duration;
+  if (took > Duration()) {
+    history.mean =
+        history.mean == Duration() ? took : (history.mean * kOldWeight + took) / (kOldWeight + 1);
+  }
+  history.group = record.report().group;
+  ++history.runs;
+  history.failures += record.has_failed() ? 1 : 0;
+  history.flaky += record.is_flaky() ? 1 : 0;
+}
+
+}  // namespace
+
+bool PastResult::has_failed() const {
+  return outcome == name_of(Outcome::kFailed) || outcome == name_of(Outcome::kCrashed) ||
+         outcome == name_of(Outcome::kTimedOut) || outcome == name_of(Outcome::kLost);
+}
+
+std::string Store::user_cache() {
+  const char* const cache = std::getenv("XDG_CACHE_HOME");
+  if (cache != nullptr && *cache == '/') {
+    return cache;
+  }
+  const char* const home = std::getenv("HOME");
+  return std::string(home == nullptr ? "/tmp" : home) + "/.cache";
+}
+
+Store::Store(const std::string& cache, const std::string& project)
+    : folder_((fs::path(cache) / "quorate" / "tests" / name_of_project(project)).string()) {
+  load();
+}
+
+void Store::load() {
+  for (const json::object& line : objects_of(text_or_nothing(fs::path(folder_) / "times.jsonl"))) {
+    History& history = suites_[text_of(line, "suite")][text_of(line, "test")];
+    history.mean = from_seconds(number_of(line, "seconds"));
+    history.runs = static_cast<uint32_t>(number_of(line, "runs"));
+    history.failures = static_cast<uint32_t>(number_of(line, "failures"));
+    history.flaky = static_cast<uint32_t>(number_of(line, "flaky"));
+    history.group = text_of(line, "group");
+  }
+}
+
+const std::map<std::string, History, std::less<>>& Store::tests_of(std::string_view suite) const {
+  static const std::map<std::string, History, std::less<>> kNone;
+  const auto found = suites_.find(suite);
+  return found == suites_.end() ? kNone : found->second;
+}
+
+const History* Store::find(std::string_view suite, std::string_view test) const {
+  const auto& tests = tests_of(suite);
+  const auto found = tests.find(test);
+  return found == tests.end() ? nullptr : &found->second;
+}
+
+std::vector<std::string> Store::suites() const {
+  std::vector<std::string> names;
+  for (const auto& [suite, tests] : suites_) {
+    names.push_back(suite);
+  }
+  return names;
+}
+
+Status Store::learn(const std::string& suite, const std::vector<Record>& records) {
+  auto& tests = suites_[suite];
+  for (const Record& record : records) {
+    if (record.is_done) {
+      take_in(record, tests[record.name]);
+    }
+  }
+  std::string text;
+  for (const auto& [name, histories] : suites_) {
+    for (const auto& [test, history] : histories) {
+      // Microseconds: most unit tests take less than a millisecond.
+      const std::string micros = std::to_string(1'000'000 + history.mean.micros() % 1'000'000);
+      text += "{\"suite\":" + json_string(name) + ",\"test\":" + json_string(test) +
+              ",\"seconds\":" + std::to_string(history.mean.micros() / 1'000'000) + "." +
+              micros.substr(1) + ",\"runs\":" + std::to_string(history.runs) +
+              ",\"failures\":" + std::to_string(history.failures) +
+              ",\"flaky\":" + std::to_string(history.flaky) +
+              (history.group.empty() ? "" : ",\"group\":" + json_string(history.group)) + "}\n";
+    }
+  }
+  return write("times.jsonl", text);
+}
+
+Status Store::write(const std::string& name, std::string_view text) const {
+  std::error_code error;
+  fs::create_directories(folder_, error);
+  const fs::path path = fs::path(folder_) / name;
+  const fs::path part = path.string() + ".part";
+  // The key of a run is for its user alone.
+  const Descriptor created(open(part.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, S_IRUSR | S_IWUSR));
+  std::ofstream file(part, std::ios::binary | std::ios::trunc);
+  file.write(text.data(), static_cast<std::streamsize>(text.size()));
+  file.close();
+  if (file) {
+    fs::rename(part, path, error);
+  }
+  return file && !error ? Status() : Status(Code::kUnavailable, "cannot write " + path.string());
+}
+
+std::vector<uint32_t> Store::runs() const {
+  std::vector<uint32_t> numbers;
+  std::error_code error;
+  for (const auto& entry : fs::directory_iterator(folder_, error)) {
+    const std::string stem = entry.path().stem().string();
+    uint32_t number = 0;
+    if (entry.path().extension() == ".json" && stem.starts_with("run-") &&
+        read_whole(std::string_view(stem).substr(4), number)) {
+      numbers.push_back(number);
+    }
+  }
+  std::sort(numbers.begin(), numbers.end());
+  return numbers;
+}
+
+std::string Store::next_run() const {
+  const std::vector<uint32_t> all = runs();
+  return std::to_string(all.empty() ? 1 : all.back() + 1);
+}
+
+std::string Store::path_of_results(const std::string& id) const {
+  return (fs::path(folder_) / (file_of_run(id) + ".jsonl")).string();
+}
+
+Status Store::add_run(const PastRun& run, const std::string& lines) {
+  json::array words;
+  for (const std::string& word : run.words) {
+    words.emplace_back(word);
+  }
+  const json::object facts = {{"format", kHistoryFormat},
+                              {"words", std::move(words)},
+                              {"date", run.date},
+                              {"summary", run.summary},
+                              {"cluster_run", run.cluster_run},
+                              {"pool", run.pool},
+                              {"key", run.key},
+                              {"nodes", run.nodes}};
+  RETURN_IF_ERROR(write(file_of_run(run.id) + ".jsonl", lines));
+  RETURN_IF_ERROR(write(file_of_run(run.id) + ".json", json::serialize(facts) + "\n"));
+  std::vector<uint32_t> all = runs();
+  std::error_code error;
+  for (size_t at = 0; at + kRunsKept < all.size(); ++at) {
+    const std::string name = file_of_run(std::to_string(all[at]));
+    fs::remove(fs::path(folder_) / (name + ".json"), error);
+    fs::remove(fs::path(folder_) / (name + ".jsonl"), error);
+  }
+  return Status::success();
+}
+
+Result<PastRun> Store::run(const std::string& id) const {
+  const std::vector<uint32_t> all = runs();
+  if (all.empty()) {
+    return Status(Code::kNotFound, "no tests have been run in this folder");
+  }
+  PastRun run;
+  run.id = id.empty() ? std::to_string(all.back()) : id;
+  const std::vector<json::object> facts =
+      objects_of(text_or_nothing(fs::path(folder_) / (file_of_run(run.id) + ".json")));
+  if (facts.empty()) {
+    return Status(Code::kNotFound,
+                  "there is no run " + run.id + "; the last one is " + std::to_string(all.back()));
+  }
+  if (number_of(facts[0], "format") > kHistoryFormat) {
+    return Status(Code::kPreconditionFailed, "run " + run.id + " was written by a later release");
+  }
+  run.date = text_of(facts[0], "date");
+  run.summary = text_of(facts[0], "summary");
+  run.cluster_run = text_of(facts[0], "cluster_run");
+  run.pool = text_of(facts[0], "pool");
+  run.key = text_of(facts[0], "key");
+  run.nodes = text_of(facts[0], "nodes");
+  run.words = texts_of(array_of(facts[0], "words"));
+  for (const json::object& line : objects_of(text_or_nothing(path_of_results(run.id)))) {
+    run.results.push_back({text_of(line, "test"), text_of(line, "outcome"), truth_of(line, "flaky"),
+                           from_seconds(number_of(line, "seconds")), text_of(line, "place"),
+                           text_of(line, "message"), text_of(line, "detail"),
+                           text_of(line, "output"), text_of(line, "attempt")});
+  }
+  return run;
+}
+
+}  // namespace quorate::runner

@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/suite_monitor.h"
+
+#include <fcntl.h>
+#include <sys/stat.h>
+
+#include <algorithm>
+#include <cstdio>
+#include <filesystem>
+
+#include "programs/runner/glob.h"
+
+namespace quorate::runner {
+namespace {
+
+// The rest of a longer line is dropped.
+constexpr size_t kSuiteLineBytesMax = 1024 * 1024;
+constexpr uint32_t kNotFoundCode = 127;  // as shells say it
+
+}  // namespace
+
+Result<std::unique_ptr<Monitor>> SuiteMonitor::start(ChildOptions child, const Process& process,
+                                                     const std::string& report_path,
+                                                     OnEvent on_event, Instant now) {
+  const Adapter* const adapter = find_adapter(process.command.adapter);
+  if (adapter == nullptr) {
+    return Status(Code::kInvalidArgument,
+                  "this version of Quorate has no adapter " + process.command.adapter);
+  }
+  for (std::string& word : child.words) {
+    if (process.command.reports == kReportFile && word.ends_with(kReportFile)) {
+      word.replace(word.size() - kReportFile.size(), kReportFile.size(), report_path);
+    }
+  }
+  (void)std::remove(report_path.c_str());  // a worker that was killed may have left it
+  Files old_reports = find_reports(process, report_path);
+  child.errors = adapter->reads_errors ? Errors::kWithOutput : Errors::kSeparate;
+  Result<Child> started = Child::start(child);
+  RETURN_IF_ERROR(started);
+  std::unique_ptr<SuiteMonitor> monitor(
+      new SuiteMonitor(std::move(*started), std::move(on_event), process, now));
+  monitor->is_tool_ = adapter->plan != nullptr;
+  monitor->report_path_ = report_path;
+  monitor->old_reports_ = std::move(old_reports);
+  monitor->reader_ =
+      adapter->make_reader({process.file, process.folder, child.words, child.environment,
+                            [self = monitor.get()](std::string name, Report report) {
+                              self->take_result(std::move(name), std::move(report));
+                            }});
+  return std::unique_ptr<Monitor>(std::move(monitor));
+}
+
+SuiteMonitor::SuiteMonitor(Child child, OnEvent on_event, Process process, Instant now)
+    : Monitor(std::move(child), std::move(on_event)),
+      process_(std::move(process)),
+      began_(now),
+      now_(now) {
+  limit_ = limit_from(now, process_.command.time_limit);
+  emit({Event::Type::kBegun, process_.id, now});
+}
+
+SuiteMonitor::~SuiteMonitor() { (void)std::remove(report_path_.c_str()); }
+
+SuiteMonitor::Files SuiteMonitor::find_reports(const Process& process,
+                                               const std::string& report_path) {
+  namespace fs = std::filesystem;
+  const std::string& pattern = process.command.reports;
+  const std::vector<std::string> paths = pattern == kReportFile ? std::vector{report_path}
+                                         : pattern.empty()
+                                             ? std::vector<std::string>()
+                                             : expand_glob(process.own_folder, pattern);
+  Files files;
+  for (const std::string& each : paths) {
+    const fs::path path =
+        pattern == kReportFile ? fs::path(each) : fs::path(process.own_folder) / each;
+    struct statx facts = {};
+    if (statx(AT_FDCWD, path.c_str(), 0, STATX_INO | STATX_BTIME | STATX_CTIME, &facts) == 0) {
+      const Result<std::string> text = read_text(path);
+      files[path.string()] = {
+          {static_cast<int64_t>(facts.stx_ino), facts.stx_btime.tv_sec, facts.stx_btime.tv_nsec},
+          {facts.stx_ctime.tv_sec, facts.stx_ctime.tv_nsec},
+          text.ok() ? std::hash<std::string>()(*text) : 0};
+    }
+  }
+  return files;
+}
+
+void SuiteMonitor::take_output(std::string_view bytes, Instant now) {
+  now_ = now;
+  while (!bytes.empty()) {
+    const size_t end = std::min(bytes.find('\n'), bytes.size());
+    line_ += bytes.substr(0, std::min(end, kSuiteLineBytesMax - line_.size()));
+    if (end < bytes.size()) {
+      take_line();
+    }
+    bytes.remove_prefix(std::min(end + 1, bytes.size()));
+  }
+}
+
+void SuiteMonitor::take_errors(std::string_view bytes, Instant /*now*/) { output_.add(bytes); }
+
+void SuiteMonitor::take_line() {
+  if (!reader_->take_line(line_, now_)) {
+    output_.add(line_ + "\n");
+  }
+  line_.clear();
+}
+
+// The second result with one name would be taken for a repetition of the first.
+void SuiteMonitor::take_result(std::string name, Report report) {
+  for (const std::string given = name; counts_.contains(name);) {
+    name = given + " #" + std::to_string(++counts_[given]);
+  }
+  counts_[name] = 1;
+  emit({Event::Type::kResult, process_.id, now_, std::move(name), {}, std::move(report)});
+}
+
+// The reports of an earlier run may still be there, and must not count.
+Status SuiteMonitor::read_reports() {
+  bool has_any = process_.command.reports.empty();
+  for (const auto& [path, stamp] : find_reports(process_, report_path_)) {
+    const std::string report = "the report " + std::filesystem::path(path).filename().string();
+    const auto old = old_reports_.find(path);
+    if (old != old_reports_.end() && old->second.identity == stamp.identity &&
+        old->second.contents == stamp.contents) {
+      if (old->second.changed == stamp.changed) {
+        continue;
+      }
+      return Status(Code::kNotFound, report +
+                                         " has a new time but its old contents; if the command "
+                                         "writes the same each time, let it delete the file first");
+    }
+    has_any = true;
+    const Result<std::string> text = read_text(path);
+    const Status status = text.ok() ? reader_->take_report(*text) : text.status();
+    if (!status.ok()) {
+      return status.saying(report + " is not valid: " + status.message());
+    }
+  }
+  return has_any ? Status() : Status(Code::kNotFound, "the command has written no new report");
+}
+
+void SuiteMonitor::end(Ending ending, Instant now) {
+  now_ = now;
+  if (!line_.empty()) {
+    take_line();
+  }
+  Status status = read_reports();
+  status = status.ok() ? reader_->finish(now) : status;
+  ending.timed_out = timed_out_;
+  Event ended = {Event::Type::kEnded, process_.id, now, {}, {}, {}, ending};
+  Report& report = ended.report;
+  judge(process_.command.rules, ending, report);
+  report.duration = now - began_;
+  report.code = code_of(ending);
+  report.output = output_.text();
+  const std::string error = child_.start_error();
+  ended.ending.could_not_start = !error.empty();
+  if (!error.empty()) {
+    report.message = std::string(kCannotRun) + process_.command.words.front() + ": " + error;
+  } else if (timed_out_) {
+    report.message = time_limit_message(process_.command.time_limit);
+  } else if (!status.ok() && (report.outcome == Outcome::kPassed ||
+                              (report.outcome == Outcome::kFailed && !counts_.empty()))) {
+    Report missing = report;
+    missing.outcome = Outcome::kFailed;
+    missing.message = status.message();
+    take_result(process_.file, std::move(missing));
+  }
+  ended.blames_machine = is_tool_ && counts_.empty() && report.code == kNotFoundCode;
+  emit(std::move(ended));
+}
+
+}  // namespace quorate::runner

@@ -1,0 +1,214 @@
+// SPDX-License-Identifier: Apache-2.0
+// Clocks that are wrong when a node starts, and disks that were taken back to an older copy.
+#include <gtest/gtest.h>
+
+#include <string>
+
+#include "kv/api.h"
+#include "programs/sim/workloads/registers.h"
+#include "programs/sim/workloads/services.h"
+#include "programs/sim/workloads/store_door.h"
+#include "programs/sim/world/cluster.h"
+
+namespace quorate::sim {
+namespace {
+
+namespace kv = service::kv;
+
+constexpr GroupId kOnly{1};
+constexpr Duration kHour = Duration::seconds(3'600);
+
+class clocks : public ::testing::Test {
+ protected:
+  void run(Duration span) { world.run_until(world.now() + span); }
+  void start(NodeId id) { ASSERT_TRUE(all.start(id)) << id.value(); }
+  void start_all() {
+    for (const NodeId id : all.ids()) {
+      start(id);
+    }
+    run(Duration::seconds(2));
+  }
+  void end(NodeId id) { all.end(id, Cluster::End::kKill); }
+  void put(NodeId at, const std::string& key, Duration ttl) {
+    bool done = false;
+    all.door<StoreDoor>(at)->api().write(
+        kv::Put{.key = key, .value = "v", .lifetime = kv::Lifetime::lasting(ttl)}, {},
+        [&done](const Result<kv::Written>& written, const service::Origin&) {
+          EXPECT_TRUE(written.ok()) << written.status().to_string();
+          done = true;
+        });
+    run(Duration::millis(500));
+    EXPECT_TRUE(done);
+  }
+  bool is_there(NodeId at, const std::string& key) {
+    Status said(Code::kTimeout, "nothing was said");
+    all.door<StoreDoor>(at)->api().get(
+        {{}, key}, {},
+        [&said](const Result<kv::Found>& found, const service::Origin&) { said = found.status(); });
+    run(Duration::millis(500));
+    EXPECT_TRUE(said.ok() || said.code() == Code::kNotFound) << said.to_string();
+    return said.ok();
+  }
+  void let_lead(NodeId id) {
+    while (all.leader_of(kOnly) != id) {
+      const NodeId leader = all.leader_of(kOnly);
+      if (!leader.none()) {
+        (void)all.node(leader)->group(kOnly)->transfer(id);
+      }
+      run(Duration::millis(500));
+    }
+  }
+
+  const Plan plan = parse_plan("test", "nodes 3\ngroups 1\nstore_clients 1\n").value();
+  World world{11};
+  Cluster all{world, plan, simulated_services()};
+};
+
+TEST_F(clocks, a_key_ends_in_time_after_its_leader_whose_clock_was_ahead_has_died) {
+  all.clock(NodeId(1)).jump(kHour);
+  start_all();
+  let_lead(NodeId(1));
+  put(NodeId(1), "a", Duration::seconds(4));
+  EXPECT_TRUE(is_there(NodeId(1), "a"));
+  end(NodeId(1));
+  run(Duration::seconds(5));
+  EXPECT_FALSE(is_there(NodeId(2), "a"));
+}
+
+TEST_F(clocks, a_node_that_starts_with_its_clock_ahead_ends_no_key_early) {
+  start_all();
+  let_lead(NodeId(1));
+  put(NodeId(1), "a", Duration::seconds(60));
+  end(NodeId(2));
+  all.clock(NodeId(2)).jump(kHour);
+  start(NodeId(2));
+  run(Duration::seconds(2));
+  let_lead(NodeId(2));
+  put(NodeId(2), "b", Duration::seconds(60));
+  EXPECT_TRUE(is_there(NodeId(2), "a"));
+  EXPECT_TRUE(is_there(NodeId(2), "b"));
+  run(Duration::seconds(70));
+  EXPECT_FALSE(is_there(NodeId(2), "a"));
+  EXPECT_FALSE(is_there(NodeId(2), "b"));
+}
+
+class old_copy : public ::testing::Test {
+ protected:
+  explicit old_copy(const std::string& settings = "snapshot_log_bytes 8192\n")
+      : plan(parse_plan("test", kPlan + settings).value()) {
+    for (const NodeId id : all.ids()) {
+      all.start(id);
+    }
+    registers.start();
+  }
+  void run(Duration span) { world.run_until(world.now() + span); }
+  void end(uint32_t id) { all.end(NodeId(id), Cluster::End::kKill); }
+  void start(uint32_t id) { ASSERT_TRUE(all.start(NodeId(id))); }
+  DiskImage::Copy copy_of(uint32_t id) {
+    end(id);
+    DiskImage::Copy copy = all.disk(NodeId(id)).copy();
+    start(id);
+    return copy;
+  }
+  void let_lead(NodeId id) {
+    while (all.leader_of(kOnly) != id) {
+      if (const NodeId leader = all.leader_of(kOnly); !leader.none()) {
+        (void)all.node(leader)->group(kOnly)->transfer(id);
+      }
+      run(Duration::millis(300));
+    }
+  }
+  uint64_t diverged(uint32_t id) { return all.node(NodeId(id))->counters().replicas_diverged; }
+  void expect_equal_states() {
+    registers.stop();
+    run(Duration::seconds(12));
+    for (const NodeId id : all.ids()) {
+      EXPECT_EQ(all.node(id)->group(kOnly)->machine().digest(),
+                all.node(NodeId(1))->group(kOnly)->machine().digest())
+          << id.value();
+      EXPECT_TRUE(all.node(id)->replicas().replaced().empty());
+    }
+  }
+
+  static constexpr const char* kPlan =
+      "nodes 3\ngroups 1\nthink 5ms\nsegment_bytes 65536\ncached_bytes 4096\nchunk_bytes 1024\n"
+      "keys 64\nvalue_bytes 300\nreads_percent 10\n";
+  const Plan plan;
+  World world{7};
+  Cluster all{world, plan};
+  Registers registers{all};
+};
+
+// Two nodes have acknowledged what came since the copy; one of them goes back to it, and the other
+// is away. The last leader decides whether the terms of the new entries are new.
+class lost_by_an_old_copy : public old_copy, public ::testing::WithParamInterface<uint32_t> {};
+
+TEST_P(lost_by_an_old_copy, is_told_by_the_node_that_has_it_and_all_are_equal_again) {
+  run(Duration::seconds(1));
+  const DiskImage::Copy copy = copy_of(1);
+  run(Duration::seconds(1));
+  let_lead(NodeId(GetParam()));
+  end(3);
+  run(Duration::seconds(2));
+  end(1);
+  end(2);
+  all.disk(NodeId(1)).put_back(copy);
+  start(1);
+  start(3);
+  run(Duration::millis(700));
+  start(2);
+  run(Duration::seconds(4));
+  EXPECT_GT(diverged(2), 0u);
+  EXPECT_FALSE(all.node(NodeId(2))->replicas().replaced().empty());
+  expect_equal_states();
+  EXPECT_EQ(diverged(1) + diverged(3), 0u);
+}
+
+INSTANTIATE_TEST_SUITE_P(last_leader, lost_by_an_old_copy, ::testing::Values(1u, 2u, 3u));
+
+class quiet_old_copy : public old_copy, public ::testing::WithParamInterface<int> {
+ protected:
+  quiet_old_copy() : old_copy("quiet_after 100ms\nsnapshot_log_bytes 100000000\n") {}
+};
+
+// The new entries have the indexes and terms of the lost ones, so the leader takes the logs for
+// equal and becomes quiet. Then the replica is replaced by an empty one, which knows no peers that
+// it could ask.
+TEST_P(quiet_old_copy, wakes_its_leader_to_be_replaced) {
+  run(Duration::seconds(1));
+  const DiskImage::Copy copy = copy_of(1);
+  run(Duration::seconds(1));
+  let_lead(NodeId(3));
+  end(3);
+  run(Duration::seconds(1));
+  end(1);
+  end(2);
+  all.disk(NodeId(1)).put_back(copy);
+  start(1);
+  start(3);
+  run(Duration::seconds(3));
+  registers.stop();
+  run(Duration::millis(150 * GetParam()));  // leaders compare states once a second
+  start(2);
+  run(Duration::seconds(4));
+  EXPECT_GT(diverged(2), 0u);
+  expect_equal_states();
+}
+
+INSTANTIATE_TEST_SUITE_P(later, quiet_old_copy, ::testing::Range(0, 7));
+
+TEST_F(old_copy, loses_nothing_beside_two_that_have_everything) {
+  run(Duration::seconds(1));
+  const DiskImage::Copy copy = copy_of(1);
+  run(Duration::seconds(2));
+  end(1);
+  all.disk(NodeId(1)).put_back(copy);
+  start(1);
+  run(Duration::seconds(2));
+  expect_equal_states();
+  EXPECT_EQ(registers.check(), "");
+  EXPECT_EQ(diverged(1) + diverged(2) + diverged(3), 0u);
+}
+
+}  // namespace
+}  // namespace quorate::sim

@@ -1,0 +1,446 @@
+// SPDX-License-Identifier: Apache-2.0
+// Whole nodes in situations that a plan would have to wait long for.
+#include "programs/sim/world/cluster.h"
+
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <map>
+
+#include "kv/api.h"
+#include "service/lock/api.h"
+#include "programs/sim/workloads/lock_door.h"
+#include "programs/sim/workloads/registers.h"
+#include "programs/sim/workloads/services.h"
+#include "programs/sim/workloads/store_door.h"
+#include "programs/sim/world/nemesis.h"
+#include "programs/sim/world/register_machine.h"
+#include "state/sessions.h"
+
+namespace quorate::sim {
+namespace {
+
+class cluster : public ::testing::Test {
+ protected:
+  cluster() {
+    for (const NodeId id : all.ids()) {
+      all.start(id);
+    }
+    registers.start();
+  }
+  ~cluster() override { all.end_all(); }
+  void run(Duration span) { world.run_until(world.now() + span); }
+
+  Plan plan = parse_plan("test",
+                         "nodes 3\ngroups 1\nthink 5ms\nsnapshot_log_bytes 8192\n"
+                         "segment_bytes 65536\ncached_bytes 4096\nchunk_bytes 1024\n"
+                         "keys 64\nvalue_bytes 300\nreads_percent 10\n")
+                  .value();
+  World world{7};
+  Cluster all{world, plan};
+  Registers registers{all};
+  const NodeId late{3};
+};
+
+TEST_F(cluster, a_snapshot_that_cannot_be_read_while_it_is_installed_stops_the_node_in_good_order) {
+  run(Duration::seconds(2));
+  all.end(late, Cluster::End::kKill);
+  run(Duration::seconds(4));  // long enough for the others' logs to be cut
+  ASSERT_TRUE(all.start(late));
+  DiskModel failing = plan.disk;
+  failing.read_fails_ppm = 300'000;
+  all.disk(late).set_model(failing);
+  for (int i = 0; i < 20'000 && all.node(late)->failure().ok(); ++i) {
+    run(Duration::millis(1));
+  }
+  const Status failure = all.node(late)->failure();
+  ASSERT_FALSE(failure.ok());
+  EXPECT_NE(failure.message().find("being installed"), std::string::npos) << failure.to_string();
+  const service::LocalRead read =
+      all.node(late)->read_here(GroupId(1), kRegisters, {service::Consistency::kEventual, {}});
+  EXPECT_EQ(read.machine, nullptr) << "half a machine answers nothing";
+
+  all.disk(late).set_model(plan.disk);
+  all.end(late, Cluster::End::kKill);
+  run(Duration::seconds(4));  // what it has received whole is old by then
+  ASSERT_TRUE(all.start(late));
+  run(Duration::seconds(3));
+  registers.stop();
+  run(Duration::seconds(2));
+  const node::Node* const leader = all.node(all.leader_of(GroupId(1)));
+  EXPECT_EQ(all.node(late)->group(GroupId(1))->machine().digest(),
+            leader->group(GroupId(1))->machine().digest());
+  EXPECT_GT(all.node(late)->counters().snapshots_installed, 0u);
+}
+
+TEST_F(cluster, a_node_that_loses_power_while_it_recovers_starts_again) {
+  run(Duration::seconds(2));
+  for (uint64_t operations = 1; operations <= 60; ++operations) {
+    all.end(late, Cluster::End::kKill);
+    all.disk(late).arm_freeze(operations);
+    (void)all.start(late);
+    run(Duration::millis(600));
+    all.disk(late).arm_freeze(0);
+    if (!all.running(late)) {
+      all.end(late, Cluster::End::kKill);
+      ASSERT_TRUE(all.start(late)) << "after " << operations;
+    }
+    ASSERT_EQ(all.complaint(), "") << "after " << operations;
+  }
+}
+
+// A run heals its cluster after that, and expects it to be equal soon.
+TEST(nemesis, loses_no_disk_after_it_was_stopped) {
+  const Plan plan = parse_plan("test",
+                               "nodes 3\nplacement 1\ngroups 1\n"
+                               "fault lose_directory every 100ms for 100ms\n")
+                        .value();
+  for (uint64_t seed = 1; seed <= 8; ++seed) {
+    World world{seed};
+    Cluster all{world, plan};
+    Nemesis nemesis{all};
+    for (const NodeId id : all.ids()) {
+      ASSERT_TRUE(all.start(id));
+    }
+    world.run_until(world.now() + Duration::seconds(5));
+    ASSERT_EQ(all.unsettled(), "");
+    nemesis.start();
+    world.run_until(world.now() + Duration::millis(250));
+    ASSERT_GT(nemesis.injected(), 0u);
+    nemesis.stop();
+    const auto lost = [&] { return world.counts().contains("directory_lost"); };
+    const bool lost_before = lost();
+    world.run_until(world.now() + Duration::seconds(2));
+    EXPECT_EQ(lost(), lost_before) << "seed " << seed;
+    all.end_all();
+  }
+}
+
+// The process may have other tasks than to be a node, so it continues to run.
+TEST(idleness, what_a_node_led_whose_disk_has_failed_others_lead_also_if_it_was_quiet) {
+  const Plan quiet = parse_plan("test", "nodes 3\ngroups 2\nquiet_after 100ms\n").value();
+  World still{3};
+  Cluster idle{still, quiet};
+  for (const NodeId id : idle.ids()) {
+    ASSERT_TRUE(idle.start(id));
+  }
+  still.run_until(still.now() + Duration::seconds(4));
+  const NodeId failed = idle.leader_of(GroupId(1));
+  ASSERT_TRUE(idle.node(failed)->group(GroupId(1))->raft().quiet());
+  DiskModel failing = quiet.disk;
+  failing.write_fails_ppm = 1'000'000;
+  idle.disk(failed).set_model(failing);
+  const std::string nothing = service::encode(service::ExpireSessions{});
+  idle.node(failed)->propose(
+      {.group = GroupId(2), .service = service::ServiceId::kNode, .session = {}, .body = nothing},
+      [](const Status&, std::string_view, const service::Origin&) {});
+  still.run_until(still.now() + Duration::seconds(2));
+  ASSERT_FALSE(idle.node(failed)->failure().ok());
+  EXPECT_NE(idle.leader_of(GroupId(1)), failed);
+}
+
+// The broken link tells the followers, so that they need not miss the node's heartbeats first.
+TEST(idleness, a_killed_leader_of_a_quiet_group_is_replaced_within_one_election_timeout) {
+  const Plan quiet = parse_plan("test", "nodes 3\ngroups 1\nquiet_after 100ms\n").value();
+  for (uint64_t seed = 1; seed <= 8; ++seed) {
+    World still{seed};
+    Cluster idle{still, quiet};
+    for (const NodeId id : idle.ids()) {
+      ASSERT_TRUE(idle.start(id));
+    }
+    still.run_until(still.now() + Duration::seconds(4));
+    const NodeId killed = idle.leader_of(GroupId(1));
+    ASSERT_TRUE(idle.node(killed)->group(GroupId(1))->raft().quiet());
+    idle.end(killed, Cluster::End::kKill);
+    still.run_until(still.now() + Duration::millis(350));
+    EXPECT_FALSE(idle.leader_of(GroupId(1)).none()) << seed;
+  }
+}
+
+// A process that never had a link to the dead node does not hear that it is down.
+TEST(idleness, groups_go_quiet_beside_a_dead_node_also_after_a_restart_of_another) {
+  const Plan quiet = parse_plan("test", "nodes 3\ngroups 4\nquiet_after 100ms\n").value();
+  World still{5};
+  Cluster idle{still, quiet};
+  for (const NodeId id : idle.ids()) {
+    ASSERT_TRUE(idle.start(id));
+  }
+  still.run_until(still.now() + Duration::seconds(4));
+  idle.end(NodeId(3), Cluster::End::kKill);
+  still.run_until(still.now() + Duration::seconds(4));
+  idle.end(NodeId(1), Cluster::End::kKill);
+  still.run_until(still.now() + Duration::seconds(1));
+  ASSERT_TRUE(idle.start(NodeId(1)));
+  still.run_until(still.now() + Duration::seconds(10));
+  for (uint32_t number = 0; number <= 4; ++number) {
+    const NodeId leader = idle.leader_of(GroupId(number));
+    ASSERT_FALSE(leader.none()) << number;
+    EXPECT_TRUE(idle.node(leader)->group(GroupId(number))->raft().quiet()) << number;
+  }
+}
+
+TEST_F(cluster, a_leader_that_keeps_its_log_for_a_slow_follower_takes_one_snapshot) {
+  run(Duration::seconds(1));
+  registers.stop();
+  run(Duration::seconds(1));
+  node::Node* const leader = all.node(all.leader_of(GroupId(1)));
+  const NodeId slow = leader->id() == late ? NodeId(1) : late;
+  DiskModel stuck = plan.disk;
+  stuck.sync_min = stuck.sync_max = Duration::seconds(60);
+  all.disk(slow).set_model(stuck);
+  const uint64_t before = leader->counters().snapshots_taken;
+  const std::string nothing = service::encode(service::ExpireSessions{});
+  for (int i = 0; i < 1'000 && leader->counters().snapshots_taken == before; ++i) {
+    leader->propose(
+        {.group = GroupId(1), .service = service::ServiceId::kNode, .session = {}, .body = nothing},
+        [](const Status&, std::string_view, const service::Origin&) {});
+    run(Duration::millis(5));
+  }
+  run(Duration::seconds(1));
+  EXPECT_EQ(leader->counters().snapshots_taken, before + 1);
+}
+
+TEST_F(cluster, who_leads_no_more_keeps_no_snapshot_for_those_whom_it_was_sending_it) {
+  run(Duration::seconds(2));
+  all.end(late, Cluster::End::kKill);
+  run(Duration::seconds(4));
+  ASSERT_TRUE(all.start(late));
+  const NodeId sender = all.leader_of(GroupId(1));
+  node::Group& group = *all.node(sender)->group(GroupId(1));
+  const uint64_t before = all.node(sender)->counters().snapshots_sent;
+  while (all.node(sender)->counters().snapshots_sent == before) {
+    run(Duration::micros(100));
+  }
+  ASSERT_TRUE(group.transfer(NodeId(3 - sender.value())).ok());
+  run(Duration::seconds(4));
+  ASSERT_FALSE(group.leads());
+  const Result<std::vector<std::string>> names =
+      Disk(all.disk(sender), all.life(sender)).list("snapshots");
+  const auto whole = std::count_if(names->begin(), names->end(), [](const std::string& name) {
+    return name.starts_with("snapshot-1-") && name.find('.') == std::string::npos;
+  });
+  EXPECT_EQ(whole, 1);
+}
+
+// Another leader's entries displace those that a leader proposed while it was cut off. No client
+// should notice: the commands, and those that came to the node meanwhile, follow in their order.
+class displacement : public ::testing::Test {
+ protected:
+  displacement() {
+    for (const NodeId id : all.ids()) {
+      all.start(id);
+    }
+    run(Duration::seconds(2));
+    old_leader = all.leader_of(kGroup);
+  }
+  void run(Duration span) { world.run_until(world.now() + span); }
+  void cut_off() {
+    for (const NodeId id : all.ids()) {
+      if (id != old_leader) {
+        all.network().cut(id, old_leader);
+        all.network().cut(old_leader, id);
+      }
+    }
+  }
+  void put(NodeId at, const std::string& value) {
+    all.door<StoreDoor>(at)->api().write(
+        service::kv::Put{.keyspace = service::kv::KeyspaceId(1), .key = "k", .value = value},
+        {.timeout = Duration::seconds(20)},
+        [this, value](const Result<service::kv::Written>& written, const service::Origin&) {
+          heard[value] = written.ok() ? std::to_string(written->version)
+                                      : std::string(row_of(written.status().code()).name);
+        });
+  }
+  [[nodiscard]] uint64_t displaced() { return all.node(old_leader)->counters().displaced; }
+
+  static constexpr GroupId kGroup{1};
+  Plan plan = parse_plan("test", "nodes 3\ngroups 1\nstore_clients 1\n").value();
+  World world{11};
+  Cluster all{world, plan, simulated_services()};
+  NodeId old_leader;
+  std::map<std::string, std::string> heard;
+};
+
+// A client that gets an answer may send the next request at once, in the middle of a turn. If the
+// process was suspended in between, the lease that was valid at the beginning of the turn may have
+// expired.
+TEST_F(displacement, a_read_asked_late_in_a_turn_does_not_count_on_the_lease_of_its_beginning) {
+  // This node treats few groups as many, so that a turn also handles the requests that it has
+  // caused.
+  const NodeId crowded(1);
+  (void)all.node(old_leader)->group(kGroup)->transfer(crowded);
+  run(Duration::millis(300));
+  old_leader = all.leader_of(kGroup);
+  ASSERT_EQ(old_leader, crowded);
+  const auto put_at = [this](NodeId at, const std::string& value, auto done) {
+    all.door<StoreDoor>(at)->api().write(
+        service::kv::Put{.keyspace = service::kv::KeyspaceId(1), .key = "k", .value = value}, {},
+        [done](const auto& result, const auto&) {
+          ASSERT_TRUE(result.ok()) << result.status().to_string();
+          done();
+        });
+  };
+  std::string read;
+  put_at(old_leader, "old", [&] {
+    all.pause(old_leader);
+    run(Duration::seconds(1));
+    bool is_written = false;
+    put_at(all.leader_of(kGroup), "new", [&] { is_written = true; });
+    run(Duration::millis(100));
+    ASSERT_TRUE(is_written);
+    all.resume(old_leader);
+    all.door<StoreDoor>(old_leader)
+        ->api()
+        .get({.keyspace = service::kv::KeyspaceId(1), .key = "k"}, {},
+             [&](const Result<service::kv::Found>& found, const auto&) {
+               read = found.ok() ? std::string(found->item.value) : found.status().to_string();
+             });
+  });
+  run(Duration::seconds(3));
+  EXPECT_EQ(read, "new");
+}
+
+TEST_F(displacement, commands_of_displaced_entries_are_proposed_again_in_their_order) {
+  cut_off();
+  put(old_leader, "a");
+  run(Duration::millis(5));
+  put(old_leader, "b");
+  run(Duration::millis(450));  // it has given up the lead, and the others have a leader
+  ASSERT_FALSE(all.node(old_leader)->group(kGroup)->leads());
+  put(old_leader, "c");
+  const NodeId leader = all.leader_of(kGroup);
+  ASSERT_NE(leader, old_leader);
+  put(leader, "x");
+  run(Duration::millis(100));
+  EXPECT_EQ(heard, (std::map<std::string, std::string>{{"x", "1"}}));
+  all.network().heal_all();
+  run(Duration::seconds(3));
+  EXPECT_EQ(heard,
+            (std::map<std::string, std::string>{{"x", "1"}, {"a", "2"}, {"b", "3"}, {"c", "4"}}));
+  EXPECT_EQ(displaced(), 2u);
+}
+
+TEST_F(displacement, commands_that_were_overtaken_are_not_proposed_again) {
+  cut_off();
+  put(old_leader, "a");
+  run(Duration::millis(450));
+  put(old_leader, "b");
+  run(Duration::seconds(3));  // b has waited long enough, and leaves the node
+  all.network().heal_all();
+  run(Duration::seconds(3));
+  EXPECT_EQ(heard["a"], "unavailable");
+  EXPECT_EQ(heard["b"] == "1" || heard["b"] == "unknown_outcome", true) << heard["b"];
+  EXPECT_EQ(displaced(), 0u);
+}
+
+// Seed 720101 of the plan lock_clocks: a newly elected leader, whose clock is an hour ahead, finds
+// an expired wait, and in its log a grant that it has not applied yet.
+class succession : public ::testing::Test {
+ protected:
+  succession() {
+    for (const NodeId id : all.ids()) {
+      all.start(id);
+    }
+    run(Duration::seconds(2));
+    old_leader = all.leader_of(kGroup);
+    for (const NodeId id : all.ids()) {
+      if (id != old_leader) {
+        (successor.none() ? successor : third) = id;
+      }
+    }
+  }
+  void run(Duration span) { world.run_until(world.now() + span); }
+  void acquire(NodeId at, const std::string& owner, const std::string& name, Duration wait) {
+    all.door<LockDoor>(at)->api().call(service::lock::Acquire{.who = {kDomain, owner},
+                                                              .items = {{.name = name}},
+                                                              .wait = wait,
+                                                              .lease = Duration::seconds(10)},
+                                       {},
+                                       [this, owner](const auto& answer, const service::Origin&) {
+                                         granted += answer.ok() ? owner + " " : "";
+                                       });
+  }
+  void cut_off(NodeId alone) {
+    for (const NodeId id : all.ids()) {
+      if (id != alone) {
+        all.network().cut(id, alone);
+        all.network().cut(alone, id);
+      }
+    }
+  }
+
+  static constexpr GroupId kGroup{1};
+  static constexpr service::lock::DomainId kDomain{0};
+  Plan plan = parse_plan("test", "nodes 3\ngroups 1\nlock_clients 1\n").value();
+  World world{5};
+  Cluster all{world, plan, simulated_services()};
+  NodeId old_leader;
+  NodeId successor;
+  NodeId third;
+  std::string granted;
+};
+
+// No other node can take over in a cluster of one, or if the whole machine was suspended.
+TEST(solitude, who_stood_still_for_longer_than_a_lease_gives_its_owner_time_to_speak) {
+  constexpr service::lock::DomainId kDomain{0};
+  const Plan plan = parse_plan("test", "nodes 1\ngroups 1\nlock_clients 1\n").value();
+  World world(5);
+  Cluster all(world, plan, simulated_services());
+  const NodeId only(1);
+  ASSERT_TRUE(all.start(only));
+  world.run_until(world.now() + Duration::seconds(1));
+  all.door<LockDoor>(only)->api().call(service::lock::Acquire{.who = {kDomain, "owner"},
+                                                              .items = {{.name = "a"}},
+                                                              .wait = Duration(),
+                                                              .lease = Duration::seconds(5)},
+                                       {}, [](const auto& answer, const service::Origin&) {
+                                         EXPECT_TRUE(answer.ok()) << answer.status().to_string();
+                                       });
+  world.run_until(world.now() + Duration::seconds(1));
+  all.pause(only);
+  world.run_until(world.now() + Duration::seconds(60));
+  all.resume(only);
+  const auto is_held = [&] {
+    bool held = false;
+    all.door<LockDoor>(only)->api().call(service::lock::Info{kDomain, "a"}, {},
+                                         [&held](const auto& lock, const service::Origin&) {
+                                           held = lock.ok() && !lock->holders.empty();
+                                         });
+    world.run_until(world.now() + Duration::millis(100));
+    return held;
+  };
+  world.run_until(world.now() + Duration::seconds(3));
+  EXPECT_TRUE(is_held());
+  world.run_until(world.now() + Duration::seconds(5));
+  EXPECT_FALSE(is_held());
+}
+
+TEST_F(succession, a_leader_whose_clock_is_ahead_ends_no_lease_that_it_has_not_seen_yet) {
+  all.end(successor, Cluster::End::kKill);
+  all.clock(successor).jump(Duration::seconds(3'600));
+  ASSERT_TRUE(all.start(successor));
+  run(Duration::seconds(1));
+  acquire(old_leader, "first", "a", Duration());
+  run(Duration::millis(100));
+  acquire(old_leader, "waits", "a", Duration::seconds(600));
+  run(Duration::seconds(1));
+  cut_off(third);
+  acquire(old_leader, "second", "b", Duration());
+  while (granted != "first second ") {
+    run(Duration::micros(50));
+  }
+  all.end(old_leader, Cluster::End::kKill);
+  all.network().heal_all();
+  run(Duration::seconds(2));
+  ASSERT_EQ(all.leader_of(kGroup), successor);
+  std::string holder;
+  all.door<LockDoor>(successor)->api().call(
+      service::lock::Info{kDomain, "b"}, {}, [&holder](const auto& lock, const service::Origin&) {
+        holder = lock.ok() ? std::string(lock->holders.front().owner) : "nobody";
+      });
+  run(Duration::millis(100));
+  EXPECT_EQ(holder, "second");
+}
+
+}  // namespace
+}  // namespace quorate::sim

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+// Observer: examines each replica after each event that may have changed it, and compares it with
+// everything that was seen before.
+//
+//   1. election safety       at most one node leads a group in a term
+//   2. log matching          committed entries of equal index and term are equal everywhere
+//   3. leader completeness   a leader has every entry that was committed in an earlier term (not in
+//                            a later one: a process that slept through its election wakes to lead,
+//                            for a moment, a term that is over)
+//   4. committed prefix      what is committed at an index never differs and never changes
+//   5. state machine safety  machines that applied as far have equal digests
+//   6. monotony              term and commit of a process never go back
+//   7. leases                nobody begins to lead while the lease of an earlier term still runs
+//   8. promises              a vote and an acknowledgement outlive the process that gave them
+//   9. configurations        the newest in a replica's log is in effect, committed or not
+//  10. releases              only a node that was downgraded meets a command that it does not know
+// A violation ends the run; its text names the node, the group and the problem.
+#pragma once
+
+#include <limits>
+#include <map>
+#include <string>
+#include <vector>
+
+#include "programs/sim/promises.h"
+#include "programs/sim/world/cluster.h"
+
+namespace quorate::sim {
+
+class Observer {
+ public:
+  explicit Observer(Cluster& cluster);
+
+  // Called after an event of this node's process.
+  void look(NodeId id);
+  // Compares all running replicas of each group, which must have applied the same entries and be
+  // equal. Returns "" or the differences.
+  [[nodiscard]] std::string differences();
+  [[nodiscard]] const std::string& breach() const { return breach_; }
+  [[nodiscard]] uint64_t committed() const;
+
+ private:
+  struct Committed {
+    Term term;
+    Term committed_in;  // of the leader that committed it
+    uint64_t hash = 0;  // zero: nobody showed it yet
+    NodeId first_seen_at;
+  };
+  // Everything known about a group, over all nodes and times.
+  struct History {
+    std::map<Term, NodeId> leaders;
+    std::vector<Committed> entries;  // by index; slot 0 is unused
+    std::map<Index, uint64_t> digests;
+  };
+  // The last known state of one replica of one process.
+  struct Seen {
+    LifeId life;
+    uint64_t birth = 0;
+    uint64_t changes = std::numeric_limits<uint64_t>::max();
+    raft::Role role = raft::Role::kFollower;
+    Term term;
+    Index commit;
+    Index applied;
+    Index last;
+    Term last_term;
+    bool holes = false;
+    bool quiet = false;
+  };
+
+  void meet(NodeId id, const node::Group& group);
+  void look(NodeId id, const node::Group& group, Seen& seen);
+  void look_at_role(NodeId id, const node::Group& group, Seen& seen);
+  void look_at_commit(NodeId id, const node::Group& group, Seen& seen);
+  void look_at_config(NodeId id, const node::Group& group, Seen& seen);
+  void look_at_digest(NodeId id, const node::Group& group, Seen& seen);
+  void check_leader(NodeId id, const node::Group& group, const History& history);
+  void check_leases(NodeId id, const node::Group& group);
+  void breach(NodeId id, const std::string& what);
+  void report(NodeId id, const node::Group& group, const std::string& what);
+  // The state of each running replica of a group, as text.
+  [[nodiscard]] std::string replicas_of(GroupId id) const;
+
+  Cluster& cluster_;
+  World& world_;
+  std::map<GroupId, History> histories_;
+  std::vector<std::vector<Seen>> seen_;  // by node, by group
+  Promises promises_;
+  std::string breach_;
+};
+
+}  // namespace quorate::sim

@@ -1,0 +1,272 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/run.h"
+
+#include <algorithm>
+#include <iterator>
+#include <sstream>
+
+#include "programs/sim/observer.h"
+#include "programs/sim/workloads/administrator.h"
+#include "programs/sim/workloads/commands.h"
+#include "programs/sim/workloads/documents.h"
+#include "programs/sim/workloads/fleet.h"
+#include "programs/sim/workloads/jobs.h"
+#include "programs/sim/workloads/locks.h"
+#include "programs/sim/workloads/queues.h"
+#include "programs/sim/workloads/registers.h"
+#include "programs/sim/workloads/services.h"
+#include "programs/sim/workloads/store.h"
+#include "programs/sim/workloads/unlogged.h"
+#include "programs/sim/workloads/written_back.h"
+#include "programs/sim/world/nemesis.h"
+
+namespace quorate::sim {
+namespace {
+
+constexpr Duration kHealStep = Duration::millis(100);
+// Queues take 12 to 20 s to run empty.
+constexpr Duration kLastReadsMax = Duration::seconds(60);
+
+class Simulation {
+ public:
+  Simulation(const Plan& plan, uint64_t seed, const RunOptions& options)
+      : plan_(plan),
+        // The same seed gives other random choices in each plan.
+        world_(mix64(seed ^ hash64_of(plan.name))),
+        tracing_(world_, options),
+        cluster_(world_, plan_, simulated_services()),
+        observer_(cluster_),
+        nemesis_(cluster_),
+        registers_(cluster_),
+        locks_(cluster_),
+        queues_(cluster_),
+        jobs_(cluster_),
+        fleet_(cluster_),
+        documents_(cluster_),
+        store_(cluster_),
+        unlogged_(cluster_),
+        written_back_(cluster_),
+        commands_(cluster_),
+        administrator_(cluster_) {
+    world_.set_after_event([this](LifeId life) { after_event(life); });
+  }
+  ~Simulation() {
+    world_.set_after_event(nullptr);
+    cluster_.end_all();
+  }
+
+  // A run has three phases: load with faults, healing without either, and the last reads. The
+  // histories are checked only if all three succeed. Returns the first failure, or nothing.
+  [[nodiscard]] std::string run() {
+    for (const NodeId id : cluster_.ids()) {
+      world_.after(world_.between(Duration(), Duration::millis(200)),
+                   [this, id] { cluster_.start(id); });
+    }
+    for (const Load& load : loads_) {
+      load.workload.start();
+    }
+    nemesis_.start();
+    world_.run_until(Instant() + plan_.duration);
+    if (broken().empty()) {
+      for (const Load& load : loads_) {
+        load.workload.stop();
+      }
+      nemesis_.stop();
+      cluster_.upgrade();
+      heal();
+    }
+    if (broken().empty()) {
+      last_reads();
+    }
+    cluster_.harvest_all();
+    if (!broken().empty()) {
+      return broken();
+    }
+    const std::string story = store_.check() + commands_.check();
+    return story.empty() ? registers_.check() : story;
+  }
+
+  void fill(Report& report) const {
+    report.hash = world_.hash();
+    report.events = world_.events();
+    report.operations = registers_.operations() + store_.operations();
+    report.answered = registers_.answered() + store_.answered();
+    report.unknown = registers_.unknown();
+    report.undecided = registers_.undecided();
+    report.faults = nemesis_.injected();
+    report.committed = observer_.committed();
+    report.simulated = world_.now() - Instant();
+    report.counts = {world_.counts().begin(), world_.counts().end()};
+  }
+
+ private:
+  struct Load {
+    Workload& workload;
+    std::string_view when_left;  // what a healed cluster does if the workload is not idle
+  };
+  // This is a member so that tracing is set before the constructors of the later members run.
+  struct Tracing {
+    Tracing(World& world, const RunOptions& options) { world.set_tracing(options.print_timeline); }
+  };
+
+  static uint64_t hash64_of(const std::string& text) {
+    uint64_t hash = 0;
+    for (const char c : text) {
+      hash = mix64(hash ^ static_cast<unsigned char>(c));
+    }
+    return hash;
+  }
+
+  void after_event(LifeId life) {
+    const NodeId id = cluster_.node_of(life);
+    if (!id.none()) {
+      // A node whose disk is frozen has already crashed, so its state is not checked.
+      if (cluster_.speaks(id)) {
+        observer_.look(id);
+        for (const Load& load : loads_) {
+          load.workload.after_event(id);
+        }
+      }
+      cluster_.after_event(life);
+    }
+  }
+
+  void heal() {
+    const Instant limit = world_.now() + plan_.heal;
+    std::string why = "?";
+    while (world_.now() < limit && broken().empty() && !why.empty()) {
+      world_.run_until(world_.now() + kHealStep);
+      why = observer_.differences();
+    }
+    if (!why.empty() && broken().empty()) {
+      failure_ = "not healed " + show(plan_.heal) + " after the last fault: " + why;
+    }
+  }
+
+  void last_reads() {
+    registers_.finish();
+    const Instant limit = world_.now() + kLastReadsMax;
+    while (world_.now() < limit && broken().empty() && !idle()) {
+      world_.run_until(world_.now() + kHealStep);
+    }
+    for (const Load& load : loads_) {
+      if (!load.workload.idle() && broken().empty()) {
+        failure_ =
+            "a healed cluster " + std::string(load.when_left) + ": " + load.workload.unfinished();
+      }
+    }
+    // The replicas only have to be equal at one moment, because a group's own work may never stop.
+    const Instant last = world_.now() + Duration::seconds(2);
+    std::string why = observer_.differences();
+    while (world_.now() < last && broken().empty() && !why.empty()) {
+      world_.run_until(world_.now() + kHealStep);
+      why = observer_.differences();
+    }
+    if (!why.empty() && broken().empty()) {
+      failure_ = "after the last reads: " + why;
+    }
+  }
+
+  [[nodiscard]] bool idle() {
+    return std::all_of(std::begin(loads_), std::end(loads_),
+                       [](const Load& load) { return load.workload.idle(); });
+  }
+
+  [[nodiscard]] const std::string& broken() const {
+    if (!failure_.empty()) {
+      return failure_;
+    }
+    if (!observer_.breach().empty()) {
+      return observer_.breach();
+    }
+    for (const Load& load : loads_) {
+      if (!load.workload.complaint().empty()) {
+        return load.workload.complaint();
+      }
+    }
+    return cluster_.complaint();
+  }
+
+  const Plan& plan_;
+  World world_;
+  Tracing tracing_;
+  Cluster cluster_;
+  Observer observer_;
+  Nemesis nemesis_;
+  Registers registers_;
+  Locks locks_;
+  Queues queues_;
+  Jobs jobs_;
+  Fleet fleet_;
+  Documents documents_;
+  Store store_;
+  Unlogged unlogged_;
+  WrittenBack written_back_;
+  Commands commands_;
+  Administrator administrator_;
+  const Load loads_[11] = {{registers_, "does not answer"},
+                           {locks_, "keeps locks"},
+                           {queues_, "does not empty its queues"},
+                           {jobs_, "does not finish its jobs"},
+                           {fleet_, "does not end its runs"},
+                           {documents_, "does not show its documents"},
+                           {store_, "leaves the store's clients waiting"},
+                           {unlogged_, "leaves cached values unwritten"},
+                           {written_back_, "leaves cached values unsaved"},
+                           {commands_, "leaves the clients of Redis waiting"},
+                           {administrator_, "leaves the administrator waiting"}};
+  std::string failure_;
+};
+
+}  // namespace
+
+Report run(const Plan& plan, uint64_t seed, const RunOptions& options) {
+  Report report;
+  report.plan = plan.name;
+  report.seed = seed;
+  Simulation simulation(plan, seed, options);
+  report.failure = simulation.run();
+  simulation.fill(report);
+  return report;
+}
+
+// The failure may contain spaces and line breaks, so it comes last, after its length.
+std::string encode(const Report& report) {
+  std::ostringstream out;
+  out << report.plan << ' ' << report.seed << ' ' << report.hash << ' ' << report.events << ' '
+      << report.operations << ' ' << report.answered << ' ' << report.unknown << ' '
+      << report.undecided << ' ' << report.faults << ' ' << report.committed << ' '
+      << report.simulated.nanos() << ' ' << report.counts.size();
+  for (const auto& [path, times] : report.counts) {
+    out << ' ' << path << ' ' << times;
+  }
+  out << ' ' << report.failure.size() << ' ' << report.failure;
+  return out.str();
+}
+
+bool decode(const std::string& line, Report& report) {
+  std::istringstream in(line);
+  int64_t nanos = 0;
+  size_t counts = 0;
+  in >> report.plan >> report.seed >> report.hash >> report.events >> report.operations >>
+      report.answered >> report.unknown >> report.undecided >> report.faults >> report.committed >>
+      nanos >> counts;
+  report.simulated = Duration::nanos(nanos);
+  for (size_t i = 0; i < counts && in; ++i) {
+    std::string path;
+    uint64_t times = 0;
+    in >> path >> times;
+    report.counts[path] = times;
+  }
+  size_t size = 0;
+  in >> size;
+  in.get();
+  if (!in && size > 0) {
+    return false;
+  }
+  report.failure.resize(size);
+  in.read(report.failure.data(), static_cast<std::streamsize>(size));
+  return static_cast<size_t>(in.gcount()) == size;
+}
+
+}  // namespace quorate::sim

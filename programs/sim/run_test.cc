@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+// The plans themselves: each holds, decides every register, and is the same run every time.
+#include "programs/sim/run.h"
+
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <ostream>
+#include <string>
+#include <vector>
+
+namespace quorate::sim {
+namespace {
+
+// Each is a test of its own, so that several run at once: under a sanitizer one takes ten seconds.
+std::vector<std::string> names_of_plans() {
+  std::vector<std::string> names;
+  for (const EmbeddedPlan& plan : embedded_plans()) {
+    names.emplace_back(plan.name);
+  }
+  return names;
+}
+
+Plan plan_of(const std::string& name) {
+  const Result<std::vector<Plan>> plans = load_plans();
+  EXPECT_TRUE(plans.ok()) << plans.status().to_string();
+  return *std::find_if(plans->begin(), plans->end(),
+                       [&name](const Plan& plan) { return plan.name == name; });
+}
+
+class EveryPlan : public ::testing::TestWithParam<std::string> {};
+
+TEST_P(EveryPlan, holds_and_leaves_no_register_undecided) {
+  const Report report = run(plan_of(GetParam()), 1);
+  EXPECT_EQ(report.failure, "");
+  EXPECT_EQ(report.undecided, 0u);
+  EXPECT_GT(report.answered, 0u);
+}
+
+INSTANTIATE_TEST_SUITE_P(run, EveryPlan, ::testing::ValuesIn(names_of_plans()),
+                         [](const auto& plan) { return plan.param; });
+
+struct Once {
+  const char* plan;
+  uint64_t seed;
+  const char* what;
+
+  friend void PrintTo(const Once& once, std::ostream* out) {
+    *out << once.plan << ", seed " << once.seed;
+  }
+};
+
+class FailedOnce : public ::testing::TestWithParam<Once> {};
+
+TEST_P(FailedOnce, and_passes) {
+  EXPECT_EQ(run(plan_of(GetParam().plan), GetParam().seed).failure, "") << GetParam().what;
+}
+
+INSTANTIATE_TEST_SUITE_P(
+    run, FailedOnce,
+    ::testing::Values(
+        Once{"lost_disks", 19, "a second disk was lost before the first had been rebuilt"},
+        Once{"full_disk", 3'000'000'408, "a lost committed entry was given the term behind it"},
+        Once{"lock_deadlocks", 4'200'002'613, "a search waited for a group without a leader"},
+        Once{"locks", 10'001'200, "who entered a lock that it had was said to overtake"},
+        Once{"store_snapshots", 4'201'004'115, "a key was read in the microsecond of its end"},
+        Once{"store_moves", 100'759, "an old command to drain came after the one to go on"}),
+    [](const auto& once) { return std::string(once.param.plan); });
+
+class SameRun : public ::testing::TestWithParam<std::string> {};
+
+TEST_P(SameRun, every_time) {
+  const Plan plan = plan_of(GetParam());
+  EXPECT_EQ(run(plan, 2).hash, run(plan, 2).hash);
+}
+
+INSTANTIATE_TEST_SUITE_P(run, SameRun, ::testing::Values("placement", "crashes"),
+                         [](const auto& plan) { return plan.param; });
+
+}  // namespace
+}  // namespace quorate::sim

@@ -1,0 +1,269 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/runner.h"
+
+#include <poll.h>
+#include <signal.h>
+#include <sys/resource.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <chrono>
+#include <cstdio>
+#include <map>
+#include <memory>
+
+#include "base/mutant.h"
+
+namespace quorate::sim {
+namespace {
+
+using WallClock = std::chrono::steady_clock;
+
+// How often the gate runs more seeds of a plan that has not reached all of its counters.
+constexpr uint64_t kMoreRounds = 4;
+
+double seconds_since(WallClock::time_point begin) {
+  return std::chrono::duration<double>(WallClock::now() - begin).count();
+}
+
+void write_all(int fd, const std::string& text) {
+  for (size_t done = 0; done < text.size();) {
+    const ssize_t n = ::write(fd, text.data() + done, text.size() - done);
+    if (n <= 0) {
+      return;
+    }
+    done += static_cast<size_t>(n);
+  }
+}
+
+// One simulation in a child process, and its output so far.
+class Worker {
+ public:
+  Worker(const Plan& plan, uint64_t seed, const RunnerOptions& options) : plan_(plan), seed_(seed) {
+    int ends[2];
+    ASSERT(::pipe(ends) == 0);
+    std::fflush(nullptr);
+    child_ = ::fork();
+    ASSERT(child_ >= 0);
+    if (child_ == 0) {
+      ::close(ends[0]);
+      // The last output of the child (of an ASSERT) is part of the report.
+      ::dup2(ends[1], STDERR_FILENO);
+      // The limit is CPU time, so that a seed that waits for a busy machine does not look like an
+      // endless loop.
+      const rlimit limit{options.seconds_max, options.seconds_max + 1};
+      ASSERT(::setrlimit(RLIMIT_CPU, &limit) == 0);
+      set_mutant(options.mutant);
+      const Report report = run(plan, seed);
+      write_all(ends[1], std::string(1, '\0') + encode(report));
+      ::_exit(0);
+    }
+    ::close(ends[1]);
+    fd_ = ends[0];
+  }
+  Worker(const Worker&) = delete;
+  Worker& operator=(const Worker&) = delete;
+  ~Worker() { ::close(fd_); }
+
+  [[nodiscard]] int fd() const { return fd_; }
+  void kill() { ::kill(child_, SIGKILL); }
+  // Reads the available output; returns false at its end.
+  bool take() {
+    char buffer[65536];
+    const ssize_t n = ::read(fd_, buffer, sizeof buffer);
+    if (n > 0) {
+      text_.append(buffer, static_cast<size_t>(n));
+    }
+    return n > 0;
+  }
+  Report finish() {
+    int status = 0;
+    ::waitpid(child_, &status, 0);
+    Report report;
+    const size_t mark = text_.find('\0');
+    if (mark != std::string::npos && decode(text_.substr(mark + 1), report)) {
+      return report;
+    }
+    report = Report{};
+    report.plan = plan_.name;
+    report.seed = seed_;
+    const bool endless = WIFSIGNALED(status) && WTERMSIG(status) == SIGXCPU;
+    report.failure = endless ? "runs without end" : "died: " + text_.substr(0, mark);
+    return report;
+  }
+
+ private:
+  const Plan& plan_;
+  uint64_t seed_;
+  pid_t child_ = 0;
+  int fd_ = -1;
+  std::string text_;
+};
+
+class Sums {
+ public:
+  void add(const Report& report, const RunnerOptions& options) {
+    ++totals.seeds;
+    totals.events += report.events;
+    totals.operations += report.operations;
+    totals.unknown += report.unknown;
+    totals.undecided += report.undecided;
+    totals.faults += report.faults;
+    totals.simulated_hours += static_cast<double>(report.simulated.millis()) / 3.6e6;
+    ++seeds_[report.plan];
+    for (const auto& [path, times] : report.counts) {
+      counts_[report.plan][path] += times;
+    }
+    if (report.undecided != 0 && !options.quiet) {
+      std::printf("undecided: %llu registers of seed %llu plan %s\n",
+                  static_cast<unsigned long long>(report.undecided),
+                  static_cast<unsigned long long>(report.seed), report.plan.c_str());
+    }
+    if (report.failure.empty()) {
+      return;
+    }
+    ++totals.failures;
+    if (totals.first_failure.empty()) {
+      totals.first_failure = report.failure;
+      totals.first_failure_seed = report.seed;
+    }
+    if (!options.quiet) {
+      std::printf("FAILED seed %llu plan %s: %s\n  replay: quorate-sim --seed %llu --plan %s\n",
+                  static_cast<unsigned long long>(report.seed), report.plan.c_str(),
+                  report.failure.c_str(), static_cast<unsigned long long>(report.seed),
+                  report.plan.c_str());
+      std::fflush(stdout);
+    }
+  }
+  // The counters that a plan should have reached by now, and has not.
+  std::vector<std::string> unreached(const Plan& plan) {
+    std::vector<std::string> paths;
+    for (const std::string& path : plan.must_reach) {
+      if (seeds_[plan.name] >= plan.reach_seeds && counts_[plan.name][path] == 0) {
+        paths.push_back(path);
+      }
+    }
+    return paths;
+  }
+
+  Totals totals;
+
+ private:
+  std::map<std::string, uint64_t> seeds_;
+  std::map<std::string, std::map<std::string, uint64_t>> counts_;
+};
+
+// Waits until one worker is done; the others continue.
+Report wait_for_one(std::vector<std::unique_ptr<Worker>>& workers) {
+  while (true) {
+    std::vector<pollfd> polls;
+    for (const auto& worker : workers) {
+      polls.push_back({worker->fd(), POLLIN, 0});
+    }
+    ::poll(polls.data(), polls.size(), -1);
+    for (size_t i = 0; i < workers.size(); ++i) {
+      if (polls[i].revents != 0 && !workers[i]->take()) {
+        Report report = workers[i]->finish();
+        workers.erase(workers.begin() + static_cast<std::ptrdiff_t>(i));
+        return report;
+      }
+    }
+  }
+}
+
+// The running workers, at most one per job.
+class Crew {
+ public:
+  Crew(const RunnerOptions& options, Sums& sums) : options_(options), sums_(sums) {}
+
+  // Waits for a free place before it starts a worker.
+  void begin(const Plan& plan, uint64_t seed) {
+    while (workers_.size() >= options_.jobs) {
+      end_one();
+    }
+    if (!is_over()) {
+      workers_.push_back(std::make_unique<Worker>(plan, seed, options_));
+    }
+  }
+  void finish() {
+    while (!workers_.empty() && !is_over()) {
+      end_one();
+    }
+    for (const auto& worker : workers_) {
+      worker->kill();
+      while (worker->take()) {
+      }
+      (void)worker->finish();
+    }
+    workers_.clear();
+  }
+  [[nodiscard]] bool is_over() const {
+    return options_.stop_at_failure && sums_.totals.failures > 0;
+  }
+
+ private:
+  void end_one() { sums_.add(wait_for_one(workers_), options_); }
+
+  const RunnerOptions& options_;
+  Sums& sums_;
+  std::vector<std::unique_ptr<Worker>> workers_;
+};
+
+}  // namespace
+
+Report run_isolated(const Plan& plan, uint64_t seed, const RunnerOptions& options) {
+  std::vector<std::unique_ptr<Worker>> workers;
+  workers.push_back(std::make_unique<Worker>(plan, seed, options));
+  return wait_for_one(workers);
+}
+
+bool passed(const Totals& totals) {
+  const uint64_t undecided_max = (totals.seeds + kSeedsPerUndecided - 1) / kSeedsPerUndecided;
+  return totals.seeds > 0 && totals.failures == 0 && totals.unreached.empty() &&
+         totals.undecided <= undecided_max;
+}
+
+Totals run_many(const std::vector<Plan>& plans, const RunnerOptions& options) {
+  const WallClock::time_point began = WallClock::now();
+  std::vector<const Plan*> chosen;
+  for (const Plan& plan : plans) {
+    if (options.plan.empty() || options.plan == plan.name) {
+      chosen.push_back(&plan);
+    }
+  }
+  if (chosen.empty()) {
+    return {};
+  }
+  Sums sums;
+  Crew crew(options, sums);
+  const bool is_gate = options.seeds == 0;
+  uint64_t each = 0;
+  for (const Plan* const plan : chosen) {
+    each = std::max(each, plan->reach_seeds);
+  }
+  const uint64_t end = options.first + (is_gate ? each * chosen.size() : options.seeds);
+  uint64_t next = options.first;
+  for (; next < end && !crew.is_over(); ++next) {
+    crew.begin(*chosen[next % chosen.size()], next);
+  }
+  crew.finish();
+  for (uint64_t round = 0; is_gate && round < kMoreRounds; ++round) {
+    for (const Plan* const plan : chosen) {
+      for (uint64_t i = 0; i < plan->reach_seeds && !sums.unreached(*plan).empty(); ++i) {
+        // One at a time: otherwise the seeds would depend on which worker is done first.
+        crew.begin(*plan, next++);
+        crew.finish();
+      }
+    }
+  }
+  for (const Plan* const plan : chosen) {
+    for (const std::string& path : sums.unreached(*plan)) {
+      sums.totals.unreached.push_back(plan->name + ": " + path);
+    }
+  }
+  sums.totals.wall_seconds = seconds_since(began);
+  return sums.totals;
+}
+
+}  // namespace quorate::sim

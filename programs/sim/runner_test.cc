@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/runner.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+#include <vector>
+
+namespace quorate::sim {
+namespace {
+
+RunnerOptions quiet_options() {
+  RunnerOptions options;
+  options.quiet = true;
+  return options;
+}
+
+// Short ones, of which only the first two can reach what they must.
+std::vector<Plan> short_plans() {
+  std::vector<Plan> plans;
+  for (const std::string& name : std::vector<std::string>{"one", "two", "three"}) {
+    const std::string path = name == "three" ? "never_counted" : "read_local";
+    Result<Plan> plan = parse_plan(name, "duration 1s\nreach_seeds 2\nmust_reach " + path);
+    EXPECT_TRUE(plan.ok());
+    plans.push_back(*plan);
+  }
+  return plans;
+}
+
+TEST(runner, the_gate_holds_every_plan_to_what_it_must_reach) {
+  const Totals totals = run_many(short_plans(), quiet_options());
+  EXPECT_EQ(totals.failures, 0u) << totals.first_failure;
+  EXPECT_EQ(totals.unreached, std::vector<std::string>{"three: never_counted"});
+}
+
+TEST(runner, a_number_of_seeds_is_kept_to_and_holds_nobody_who_ran_too_seldom) {
+  RunnerOptions options = quiet_options();
+  options.seeds = 4;
+  const Totals totals = run_many(short_plans(), options);
+  EXPECT_EQ(totals.seeds, 4u);
+  EXPECT_TRUE(totals.unreached.empty());
+}
+
+TEST(runner, a_run_that_leaves_too_much_undecided_has_not_passed) {
+  Totals totals;
+  totals.seeds = 300;
+  totals.undecided = 3;
+  EXPECT_TRUE(passed(totals));
+  totals.undecided = 4;
+  EXPECT_FALSE(passed(totals));
+}
+
+}  // namespace
+}  // namespace quorate::sim

@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/workloads/administrator.h"
+
+namespace quorate::sim {
+namespace {
+
+namespace queue = service::queue;
+
+constexpr Duration kAdministeredLease = Duration::seconds(77);
+constexpr Duration kAdministratorPatience = Duration::seconds(2);
+// The keys of the messages, which spread them over the partitions.
+constexpr std::string_view kAdministeredKeys[] = {"a", "b", "c", "d", "e", "f"};
+
+}  // namespace
+
+// A node may lag only just after a change, so half of the requests follow at once.
+void Administrator::attempt_later() {
+  ++attempt_;
+  world_.after(Duration::millis(prng_.chance(1, 2) ? 1 : prng_.between(1, 600)),
+               [this] { attempt(); });
+}
+
+void Administrator::attempt() {
+  if (stopped_) {
+    return;
+  }
+  switch (step_) {
+    case Step::kCreate: return send(queue::Configure{.queue = queue_, .lease = kAdministeredLease});
+    case Step::kSpread:
+      return send(queue::Configure{
+          .queue = queue_, .lease = kAdministeredLease, .partitions = cluster_.plan().groups});
+    case Step::kFill: {
+      queue::Produce produce{.queue = queue_};
+      for (const std::string_view key : kAdministeredKeys) {
+        produce.messages.push_back({.body = key, .key = key, .dedup = key});
+      }
+      return send(produce);
+    }
+    case Step::kPurge: return send(queue::Purge{.queue = queue_});
+    case Step::kDrop: return send(queue::Drop{.queue = queue_});
+    case Step::kSeeFull:
+    case Step::kSeeEmpty:
+    case Step::kSeeGone: return send(queue::Info{queue_});
+  }
+}
+
+template <class Verb>
+void Administrator::send(const Verb& verb) {
+  NodeId node;
+  AdministratorDoor* const via = any_door<AdministratorDoor>(node);
+  if (via == nullptr) {
+    return attempt_later();
+  }
+  const auto on_result = [this, attempt = attempt_](const Result<typename Verb::Answer>& answer,
+                                                    const service::Origin&) {
+    if (attempt == attempt_) {
+      on_answer(answer);
+    }
+  };
+  world_.after(kAdministratorPatience,
+               [on_result] { on_result(Status(Code::kUnknownOutcome, "the node is silent"), {}); });
+  via->queues.call(verb, {.timeout = Duration::seconds(1)}, on_result);
+}
+
+template <class Answer>
+void Administrator::on_answer(const Result<Answer>& answer) {
+  if (answer.ok()) {
+    return advance();
+  }
+  const bool is_final = row_of(answer.status().code()).retry == Retry::kNo;
+  if (is_final && is_sure_) {
+    return complain("a request about " + queue_ + " was refused: " + answer.status().to_string());
+  }
+  is_sure_ = false;
+  is_final ? begin_round() : attempt_later();
+}
+
+void Administrator::on_answer(const Result<queue::QueueDetails>& details) {
+  if (!details.ok() && row_of(details.status().code()).retry != Retry::kNo) {
+    return attempt_later();
+  }
+  bool is_right = false;
+  if (step_ == Step::kSeeGone) {
+    is_right = !is_sure_ || details.status().code() == Code::kNotFound;
+  } else if (details.ok()) {
+    const uint64_t sent = step_ == Step::kSeeFull ? std::size(kAdministeredKeys) : 0;
+    is_right = details->settings.lease == kAdministeredLease &&
+               details->settings.partitions == cluster_.plan().groups &&
+               (is_sure_ ? details->counts.waiting == sent : details->counts.waiting >= sent);
+  }
+  if (!is_right) {
+    return complain("after step " + std::to_string(static_cast<int>(step_)) + ", " + queue_ +
+                    (details.ok()
+                         ? " has " + std::to_string(details->counts.waiting) + " messages in " +
+                               std::to_string(details->settings.partitions) + " partitions"
+                         : " is not shown: " + details.status().to_string()));
+  }
+  advance();
+}
+
+void Administrator::advance() {
+  world_.count("administered");
+  if (step_ == Step::kSeeGone) {
+    return begin_round();
+  }
+  step_ = static_cast<Step>(static_cast<uint8_t>(step_) + 1);
+  attempt_later();
+}
+
+void Administrator::begin_round() {
+  queue_ = "administered-" + std::to_string(++round_);
+  step_ = Step::kCreate;
+  is_sure_ = true;
+  attempt_later();
+}
+
+}  // namespace quorate::sim

@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+// Administrator: changes settings while faults happen. It takes part in every plan.
+//
+// In each round it creates a queue, gives it a partition in every group, fills it, purges it and
+// drops it. Each request goes to a random node, and is repeated until it succeeds. A node routes by
+// its own copy of the settings, which may lag; the checks show that a client cannot notice that:
+//
+//   settings   every node shows the settings that were acknowledged, and the messages of all parts
+//   purge      a purged queue has no messages
+//   drop       a dropped queue is not found
+//
+// An attempt without a result may take effect later. In a round that had one, only what such an
+// attempt cannot undo is checked.
+#pragma once
+
+#include <cstdint>
+#include <string>
+
+#include "service/queue/state.h"
+#include "programs/sim/world/door.h"
+#include "programs/sim/world/workload.h"
+#include "verb/api.h"
+
+namespace quorate::sim {
+
+// No client waits at this door.
+class AdministratorDoor final : public Door {
+ public:
+  explicit AdministratorDoor(node::Node& node) : queues(node) {}
+  [[nodiscard]] bool needs_polls() const override { return false; }
+  void poll(Instant) override {}
+
+  service::Api<service::queue::State> queues;
+};
+
+class Administrator final : public Workload {
+ public:
+  explicit Administrator(Cluster& cluster) : Workload(cluster, 1) {}
+
+  void start() override { attempt_later(); }
+
+ private:
+  enum class Step : uint8_t {
+    kCreate,
+    kSpread,
+    kFill,
+    kSeeFull,
+    kPurge,
+    kSeeEmpty,
+    kDrop,
+    kSeeGone
+  };
+
+  void attempt_later();
+  void attempt();
+  template <class Verb>
+  void send(const Verb& verb);
+  template <class Answer>
+  void on_answer(const Result<Answer>& answer);
+  void on_answer(const Result<service::queue::QueueDetails>& details);
+  void advance();
+  void begin_round();
+
+  uint64_t round_ = 0;
+  std::string queue_ = "administered-0";
+  Step step_ = Step::kCreate;
+  uint64_t attempt_ = 0;  // the answers to earlier ones are ignored
+  bool is_sure_ = true;   // every command of this round has had its result
+};
+
+}  // namespace quorate::sim

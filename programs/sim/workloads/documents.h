@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+// Documents: clients of the store that keep JSON texts under indexes, and one that watches them.
+//
+// All keys are of one keyspace in one group. Each document has an owner, whom several share, and a
+// badge, which an index keeps unique; the index of owners is dropped and rebuilt now and then. The
+// checks, at any node and with any kind of read, are:
+//
+//   entries     whatever an index gives has the value by which it was found
+//   complete    an index and a scan of one revision have the same documents, in order of values
+//   unique      no two documents have one badge
+//   watch       revisions grow; each write that was answered is seen once, with what it wrote, or
+//               the watcher was told that its place is gone (compacted)
+//   no way back a linearizable read has reached every revision that was answered before it began
+#pragma once
+
+#include <map>
+#include <set>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "kv/api.h"
+#include "programs/sim/workloads/lock_door.h"
+#include "programs/sim/world/cluster.h"
+#include "programs/sim/world/workload.h"
+
+namespace quorate::sim {
+
+class Documents final : public Workload {
+ public:
+  explicit Documents(Cluster& cluster);
+
+  void start() override;
+  // True if, in the healed cluster, an index was compared with a scan and the watcher has caught
+  // up. Until then clients continue to read, if necessary an index that they create for that.
+  [[nodiscard]] bool idle() override;
+  [[nodiscard]] std::string unfinished() override;
+
+ private:
+  using Document = std::pair<std::string, std::string>;  // key, value
+  struct Client {
+    uint32_t number = 0;
+    uint64_t step = 0;  // grows: answers to earlier ones are not heard
+  };
+  // An index and a scan that were requested at the same time.
+  struct Comparison {
+    std::string index;
+    Revision least;  // what a linearizable read has to have reached
+    bool failed = false;
+    int answers_left = 2;
+    Revision found_at;
+    Revision scanned_at;
+    std::vector<std::string> found;  // ordered value and key
+    std::vector<Document> scanned;
+  };
+
+  void rest(Client& client);
+  void begin(Client& client);
+  void write(Client& client, LockDoor& via);
+  void declare(Client& client, LockDoor& via);
+  void look_at_building();
+  void compare(Client& client, LockDoor& via);
+  void take_hits(Comparison& comparison, const Status& status, const service::kv::Hits& hits);
+  void take_page(Comparison& comparison, const Status& status, const service::kv::Page& page);
+  void end_comparison(const Comparison& comparison);
+  void check_unique(const Comparison& comparison);
+  void watch(Client& client, LockDoor& via);
+  void on_changes(const service::ReadMode& mode, const Status& status,
+                  const service::kv::ChangeList& list);
+  void look_for_lost(Revision from, Revision through);
+  void start_watch_anew(Client& client, LockDoor& via);
+  void note_written(Revision revision, const Document& document);
+  void next(Client& client, uint64_t step);
+  [[nodiscard]] service::ReadMode any_mode();
+  [[nodiscard]] LockDoor* any_lock_door();
+
+  std::vector<Client> clients_;
+  // The acknowledged writes. A document without a value was deleted.
+  std::map<Revision, Document> written_;
+  std::map<Revision, Document> seen_;  // by the watcher
+  Revision newest_;                    // that was answered
+  Revision begun_;                     // the watch began here, or anew
+  Revision watched_;
+  bool watch_is_lost_ = false;  // compacted: a new place has to be asked for
+  // No client writes before the index of badges exists. If it were created later, it would mostly
+  // be refused, because two documents would already have the same badge.
+  bool needs_badges_ = false;
+  bool compared_ = false;  // since stop()
+};
+
+}  // namespace quorate::sim

@@ -1,0 +1,263 @@
+// SPDX-License-Identifier: Apache-2.0
+// People: they submit runs, cancel some, and follow all of them to their ends. The workers are in
+// workers.cc.
+#include "programs/sim/workloads/fleet.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/text.h"
+
+namespace quorate::sim {
+namespace {
+
+namespace task = service::task;
+
+constexpr std::string_view kPools[] = {"near", "far"};
+constexpr uint64_t kFleetLocks = 2;
+constexpr uint64_t kTasksMax = 8;
+constexpr Duration kFleetTimeout = Duration::seconds(1);
+// A request whose answer may never come is repeated.
+constexpr Duration kAgain = Duration::millis(1'200);
+
+}  // namespace
+
+Fleet::Fleet(Cluster& cluster)
+    : Workload(cluster, cluster.plan().task_workers), workers_(cluster.plan().task_workers) {}
+
+void Fleet::start() {
+  for (size_t i = 0; i < workers_.size(); ++i) {
+    workers_[i].name = "worker-" + std::to_string(i);
+    workers_[i].pool = kPools[i % std::size(kPools)];
+    begin(workers_[i]);
+  }
+  if (!workers_.empty()) {
+    submit();
+  }
+}
+
+void Fleet::stop() {
+  stopped_ = true;
+  for (const Worker& worker : workers_) {
+    world_.resume(worker.life);
+  }
+}
+
+Fleet::Task& Fleet::task_of(const Named& attempt) {
+  return runs_.at(leases_.at(attempt).run).tasks.at(attempt.second.task.value() - 1);
+}
+
+void Fleet::submit() {
+  if (stopped_) {
+    return;
+  }
+  world_.after(pause() * 8, [this] { submit(); });
+  const uint64_t number = runs_.size() + 1;
+  Run& run = runs_[number];
+  run.name = std::to_string(number);
+  run.pool = kPools[prng_.below(std::size(kPools))];
+  run.retries = prng_.below(3);
+  run.tasks.resize(1 + prng_.below(kTasksMax));
+  for (uint64_t at = 0; at < run.tasks.size(); ++at) {
+    Task& task = run.tasks[at];
+    task.cpu = 1 + prng_.below(2);
+    task.lock = prng_.chance(1, 3) ? "lock-" + std::to_string(prng_.below(kFleetLocks)) : "";
+    task.needs_success = prng_.chance(1, 2);
+    while (at > 0 && prng_.chance(1, 3)) {
+      task.after.emplace_back(static_cast<uint32_t>(1 + prng_.below(at)));
+    }
+  }
+  send(number);
+  if (prng_.chance(1, 10)) {
+    world_.after(Duration::millis(prng_.between(1, 1'500)), [this, number] { cancel(number); });
+  }
+}
+
+// In parts, each again and again until the cluster has it.
+void Fleet::send(uint64_t number) {
+  Run& run = runs_.at(number);
+  if (run.sent == run.tasks.size()) {
+    return;
+  }
+  world_.after(kAgain, [this, number] { send(number); });
+  NodeId node;
+  TaskDoor* const via = any_door<TaskDoor>(node);
+  if (via == nullptr) {
+    return;
+  }
+  const uint64_t end = run.sent + 1 + prng_.below(run.tasks.size() - run.sent);
+  task::Submit part{.run = run.name, .pool = run.pool, .first = run.sent + 1};
+  part.last = end == run.tasks.size();
+  part.plan.retries = run.retries;
+  part.plan.backoff = Duration::millis(50);
+  for (uint64_t at = run.sent; at < end; ++at) {
+    const Task& task = run.tasks[at];
+    task::Submit::Task& sent = part.tasks.emplace_back();
+    sent.name = run.name;
+    sent.cpu = task.cpu;
+    if (!task.lock.empty()) {
+      sent.locks = {task.lock};
+    }
+    (task.needs_success ? sent.after_success : sent.after) = task.after;
+  }
+  via->api().call(
+      part, {.timeout = kFleetTimeout},
+      [this, number, end](const Result<task::Submitted>& answer, const service::Origin&) {
+        Run& sent = runs_.at(number);
+        if (answer.ok() && end > sent.sent) {
+          world_.count(answer->known > 0 ? "task_known" : "task_submitted");
+          const bool is_first = std::exchange(sent.sent, end) == 0;
+          is_first ? follow(number) : static_cast<void>(0);
+          send(number);
+        } else if (!answer.ok() && sent.is_cancelled &&
+                   answer.status().code() == Code::kPreconditionFailed) {
+          sent.tasks.resize(sent.sent);  // the rest will never come
+        }
+      });
+}
+
+void Fleet::cancel(uint64_t number) {
+  Run& run = runs_.at(number);
+  run.is_cancelled = true;
+  NodeId node;
+  if (TaskDoor* const via = any_door<TaskDoor>(node)) {
+    via->api().call(task::Cancel{.run = run.name, .pool = run.pool}, {.timeout = kFleetTimeout},
+                    [this](const Result<task::Cancelled>& answer, const service::Origin&) {
+                      world_.count(answer.ok() ? "task_run_cancelled" : "task_run_not_cancelled");
+                    });
+  }
+}
+
+// ---- who follows a run --------------------------------------------------------------------------
+
+void Fleet::follow(uint64_t number) {
+  Run& run = runs_.at(number);
+  if (run.is_over) {
+    return;
+  }
+  NodeId node;
+  TaskDoor* const via = any_door<TaskDoor>(node);
+  if (via == nullptr) {
+    world_.after(Duration::millis(50), [this, number] { follow(number); });
+    return;
+  }
+  const auto heard = std::make_shared<bool>(false);
+  const service::ReadMode mode = {.consistency = prng_.chance(1, 2)
+                                                     ? service::Consistency::kEventual
+                                                     : service::Consistency::kLinearizable,
+                                  .bound = {}};
+  via->api().call(
+      task::Events{.run = run.name,
+                   .pool = run.pool,
+                   .after = run.seen,
+                   .only_ends = true,
+                   .limit = 1 + prng_.below(4)},
+      {.timeout = kFleetTimeout, .mode = mode, .until = world_.now() + Duration::millis(500)},
+      [this, number, heard](const Result<task::EventPage>& page, const service::Origin&) {
+        if (std::exchange(*heard, true)) {
+          return;
+        }
+        if (page.ok()) {
+          on_events(number, *page);
+        }
+        world_.after(pause(), [this, number] { follow(number); });
+      });
+  world_.after(kFleetTimeout * 2, [this, number, heard] {
+    if (!std::exchange(*heard, true)) {
+      follow(number);
+    }
+  });
+}
+
+void Fleet::on_events(uint64_t number, const task::EventPage& page) {
+  Run& run = runs_.at(number);
+  for (const task::TaskView& view : page.tasks) {
+    if (view.sequence <= run.seen || !run.ended.insert(view.task).second) {
+      complain("the end of a task of run " + run.name + " was seen twice");
+      return;
+    }
+    run.seen = view.sequence;
+  }
+  if (page.ended && !std::exchange(run.is_over, true)) {
+    if (run.ended.size() < run.sent) {
+      complain("run " + run.name + " has ended, and the end of a task was not seen");
+      return;
+    }
+    world_.count("task_run_ended");
+    audit(number, 0);
+  }
+}
+
+void Fleet::audit(uint64_t number, uint64_t after) {
+  Run& run = runs_.at(number);
+  NodeId node;
+  TaskDoor* const via = any_door<TaskDoor>(node);
+  if (via == nullptr) {
+    world_.after(Duration::millis(50), [this, number, after] { audit(number, after); });
+    return;
+  }
+  via->api().call(
+      task::Audit{run.name, run.pool, after, 3}, {.timeout = kFleetTimeout},
+      [this, number, after](const Result<task::ProofPage>& page, const service::Origin&) {
+        if (!page.ok()) {
+          world_.after(kAgain, [this, number, after] { audit(number, after); });
+          return;
+        }
+        Run& ended = runs_.at(number);
+        if (page->submitted != page->ended || page->submitted < ended.sent) {
+          complain("run " + ended.name + " has tasks without an end");
+        }
+        for (const task::Proof& proof : page->tasks) {
+          check_proof(ended, proof, proofs_[number]);
+        }
+        if (page->more) {
+          audit(number, page->tasks.back().task.value());
+        }
+      });
+}
+
+void Fleet::check_proof(Run& run, const task::Proof& proof,
+                        std::map<TaskNumber, task::Proof>& proofs) {
+  proofs[proof.task] = proof;
+  const std::string name = "task " + std::to_string(proof.task.value()) + " of run " + run.name;
+  if (proof.verdict == task::Verdict::kNone) {
+    complain(name + " has no verdict");
+  }
+  world_.count("task_" +
+               std::string(service::kNamesOf<task::Verdict>[static_cast<size_t>(proof.verdict)]));
+  if (proof.superseded != 0) {
+    world_.count("task_superseded");
+  }
+  const auto lease = std::find_if(leases_.begin(), leases_.end(), [&](const auto& each) {
+    return each.first.second.task == proof.task && each.first.second.token == proof.token &&
+           runs_.at(each.second.run).name == run.name;
+  });
+  const bool was_reported = task::is_success(proof.verdict) || task::is_failure(proof.verdict);
+  if (was_reported && (lease == leases_.end() || lease->second.reported != proof.verdict)) {
+    complain(name + " has a verdict that nobody reported");
+  }
+  if (proof.token.none() || proof.task.value() > run.tasks.size()) {
+    return;
+  }
+  for (const TaskNumber other : run.tasks[proof.task.value() - 1].after) {
+    const auto before = proofs.find(other);
+    if (before == proofs.end() || before->second.counted > proof.token) {
+      complain(name + " began before one that it waits for had ended");
+    }
+  }
+}
+
+std::string Fleet::unfinished() {
+  for (const auto& [number, run] : runs_) {
+    if (run.sent < run.tasks.size()) {
+      return "run " + run.name + " is not submitted";
+    }
+    if (!run.tasks.empty() && !run.is_over) {
+      return "run " + run.name + " has not ended: " + std::to_string(run.ended.size()) + " of " +
+             std::to_string(run.tasks.size()) + " tasks have";
+    }
+  }
+  return "";
+}
+
+}  // namespace quorate::sim

@@ -1,0 +1,140 @@
+// SPDX-License-Identifier: Apache-2.0
+// Locks: random clients of the lock service that use random nodes, like an edge.
+//
+// A client has one session after the other. In each it is a new owner, which acquires locks of
+// several domains one after the other (shared, exclusive, two at once, permits; upgrades some),
+// uses them, and releases them. Meanwhile it renews its lease by heartbeats, waits, cancels waits
+// and runs into deadlocks. Now and then it dies, or continues with locks that it has lost.
+//
+// A client believes that it holds a lock from the answer until it releases it, but no longer than
+// its lease after the last request that was answered. The checks are:
+//
+//   exclusion   no two clients believe in conflicting holds, and a token is larger than every token
+//               of that lock that a client had received when it was requested. So a resource that
+//               remembers the largest token refuses all clients that have lost the lock
+//   leases      a client that loses its lease had it for the promised time
+//   once        no token is granted twice; an owner that enters a lock that it still has receives
+//               it once more (given.h)
+//   fencing     writes to keys under these tokens take effect in their order, however late they
+//               come (fenced.h)
+//   fairness    owners in a queue are granted before those that request the same later
+//   no loss     no owner waits for a lock that is free
+//   deadlocks   never within a domain; across several, each ends in time (in plans without faults),
+//               and only an owner that was in one, or would have been, is refused as a victim
+//   no leak     when the clients are gone and their leases have expired, nothing is left
+//
+// Holders and queues are read from the replica of each group that has applied most. The graph of
+// who waits for whom is then computed by a rule that is not the service's own (waits.h).
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <set>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "service/lock/state.h"
+#include "programs/sim/workloads/fenced.h"
+#include "programs/sim/workloads/given.h"
+#include "programs/sim/workloads/lock_door.h"
+#include "programs/sim/workloads/waits.h"
+#include "programs/sim/world/cluster.h"
+#include "programs/sim/world/workload.h"
+
+namespace quorate::sim {
+
+class Locks final : public Workload {
+ public:
+  explicit Locks(Cluster& cluster);
+
+  void start() override;
+  // Called for a running process after each event, because a deadlock may come and be broken
+  // between two regular looks.
+  void after_event(NodeId id) override;
+  // Every client releases its locks; idle() is true when the machines have no trace of them.
+  [[nodiscard]] bool idle() override;
+  [[nodiscard]] std::string unfinished() override;
+
+ private:
+  using LockKey = Fenced::LockKey;
+  struct Held {
+    LockKey key;
+    service::lock::Mode mode = service::lock::Mode::kExclusive;
+    Token token;
+    Instant since;  // when it was told
+  };
+  struct Client {
+    uint32_t number = 0;
+    uint64_t session = 0;  // grows: answers to earlier ones are not heard
+    uint64_t step = 0;     // grows: nor those to earlier steps
+    std::string owner;
+    NodeId node;
+    Duration lease;
+    int steps_left = 0;
+    bool silent = false;  // it sends no heartbeats
+    bool resting = true;
+    std::map<uint32_t, Instant> valid;  // until when it believes, by domain
+    std::vector<Held> held;
+    std::set<LockKey> parted;  // given back in this session, and not asked for again
+    // The present acquire or upgrade.
+    service::lock::Acquire asked;
+    std::vector<std::string> names;  // what `asked` views
+    bool is_upgrade = false;
+    Instant sent;
+    std::map<LockKey, Token> floors;                     // greatest token told by then
+    Instant queued;                                      // seen in the queue first; never: not seen
+    std::vector<std::pair<uint32_t, Token>> overtakers;  // asked later, by client and token
+  };
+  struct Told {
+    Token greatest;
+  };
+
+  void rest(Client& client);
+  void begin(Client& client);
+  void beat(Client& client, uint64_t session);
+  void on_beat(Client& client, uint32_t domain, Instant sent, const Status& status);
+  void renew(Client& client, uint32_t domain, Instant sent);
+  void check_lease(const Client& client, uint32_t domain, Instant sent);
+  void step(Client& client);
+  void use(Client& client);
+  void write(Client& client);
+  void part_with_one(Client& client);
+  void go_on(Client& client);
+  void choose(Client& client);
+  void ask(Client& client, Duration wait);
+  void on_answer(Client& client, const Result<service::lock::Acquired>& answer,
+                 const service::Origin& origin);
+  void granted(Client& client, Token token);
+  void give_back(Client& client);
+  void abandon(Client& client);
+  [[nodiscard]] LockDoor* door(Client& client);
+
+  void look();
+  void look_at_domain(const Waits& waits);
+  void look_at_circles(const std::set<std::string>& owners);
+  // One for each domain in which clients may wait.
+  [[nodiscard]] std::vector<Waits> waits_by_domain();
+  // According to the replica that has applied most; null if there is none.
+  [[nodiscard]] const service::lock::State* state_of(GroupId group);
+  void judge_deadlock(const Client& client, const Status& status, const service::Origin& origin);
+  void check_refused(const Client& client, const Status& status, const service::Origin& origin);
+  void check_belief(const Client& client, const Held& held);
+  [[nodiscard]] bool is_given_first(const Client& client, Token token);
+  void check_fair(const Client& client, Token token);
+  [[nodiscard]] bool believes(const Client& client, const Held& held) const;
+  [[nodiscard]] GroupId group_of(uint32_t domain) const;
+  [[nodiscard]] bool has_fault(std::string_view kind) const;
+  void note(const Client& client, const std::string& what);
+
+  Fenced fenced_;
+  std::vector<Client> clients_;
+  std::map<LockKey, Told> told_;
+  Given given_;
+  std::map<std::pair<std::string, uint64_t>, Instant> stuck_since_;  // by owner and step
+  std::set<std::string> ever_stuck_;                                 // owners
+  std::map<NodeId, uint64_t> applied_;  // entries of all groups, when last seen
+  uint64_t queued_ = 0;                 // waits begun in all groups, when last looked at
+};
+
+}  // namespace quorate::sim

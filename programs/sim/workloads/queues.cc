@@ -1,0 +1,315 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/workloads/queues.h"
+
+#include <algorithm>
+
+namespace quorate::sim {
+namespace {
+
+namespace queue = service::queue;
+
+// In the second queue messages can die; the third one has partitions.
+constexpr std::string_view kNames[] = {"patient", "strict", "spread"};
+constexpr size_t kStrict = 1;
+constexpr size_t kSpread = 2;
+constexpr uint64_t kPartitions = 2;
+constexpr uint64_t kDeliveriesMax = 3;
+constexpr uint64_t kQueueKeys = 3;
+constexpr std::string_view kLock = "leader";
+// Longer than any request: after this time the client repeats it.
+constexpr Duration kQueuePatience = Duration::seconds(2);
+
+// Most bodies are long enough to be stored in a file.
+std::string body_of(uint64_t number) {
+  return std::to_string(number) + std::string(1 + number * 37 % 900, ' ');
+}
+
+}  // namespace
+
+Queues::Queues(Cluster& cluster)
+    : Workload(cluster, cluster.plan().queue_clients),
+      clients_(cluster.plan().queue_clients),
+      fences_(std::size(kNames)) {}
+
+void Queues::start() {
+  for (uint32_t client = 0; client < clients_; ++client) {
+    world_.after(pause(), [this, client] { client % 2 == 0 ? produce(client) : consume(client); });
+  }
+  if (clients_ != 0) {
+    redrive();
+  }
+}
+
+// ---- producers ----------------------------------------------------------------------------------
+
+void Queues::produce(uint32_t client) {
+  if (stopped_) {
+    return;
+  }
+  Message message{.number = ++last_number_, .queue = prng_.below(std::size(kNames))};
+  message.queue = message.queue == kSpread && !has_partitions_ ? 0 : message.queue;
+  message.key = prng_.chance(2, 3) ? "k" + std::to_string(prng_.below(kQueueKeys)) : "";
+  messages_.emplace(message.number, message);
+  send(message.number, cluster_.any_door(prng_));
+  world_.after(pause(), [this, client] { produce(client); });
+}
+
+// Repeats the request until the message is known to be accepted, however long that takes.
+void Queues::send(uint64_t number, NodeId node) {
+  Message& message = messages_.at(number);
+  if (message.is_taken) {
+    return;
+  }
+  world_.after(kQueuePatience, [this, number, node] { send(number, node); });
+  QueueDoor* const via = any_door<QueueDoor>(node);
+  if (via == nullptr) {
+    return;
+  }
+  const std::string text = std::to_string(number);
+  const std::string body = body_of(number);
+  queue::Produce::Message sent{.body = body, .key = message.key, .dedup = text};
+  sent.priority = prng_.below(3);
+  sent.delay = prng_.chance(1, 5) ? Duration::millis(prng_.between(1, 400)) : Duration();
+  via->api().call(queue::Produce{kNames[message.queue], {sent}}, {.timeout = Duration::seconds(1)},
+                  [this, number](const Result<queue::Produced>& produced, const service::Origin&) {
+                    if (!produced.ok()) {
+                      return;
+                    }
+                    Message& taken = messages_.at(number);
+                    taken.is_taken = true;
+                    taken.id = taken.id.none() ? produced->messages.front().id : taken.id;
+                    world_.count(produced->messages.front().is_new ? "queue_taken" : "queue_known");
+                  });
+}
+
+// ---- consumers ----------------------------------------------------------------------------------
+
+void Queues::consume(uint32_t client) {
+  NodeId node;
+  QueueDoor* const via = any_door<QueueDoor>(node);
+  if (via == nullptr) {
+    world_.after(Duration::millis(50), [this, client] { consume(client); });
+    return;
+  }
+  const size_t at = prng_.below(std::size(kNames));
+  // Once all other consumers have stopped, fences would only cause refusals.
+  const bool is_fenced = !stopped_ && at != kSpread && prng_.chance(1, 4);
+  const Token token = is_fenced ? ++last_token_ : Token();
+  service::Fence fence;
+  if (!token.none()) {
+    fence = {{}, kLock, token};
+  }
+  const auto heard = std::make_shared<bool>(false);
+  const queue::Consume command{.queue = kNames[at],
+                               .limit = 1 + prng_.below(4),
+                               .lease = Duration::millis(prng_.between(200, 1'500))};
+  const uint64_t wait = via->api().call(
+      command,
+      {.timeout = Duration::seconds(1),
+       .fence = fence,
+       .until = world_.now() + Duration::millis(prng_.between(0, stopped_ ? 50 : 1'000))},
+      [=, this](const Result<queue::Delivered>& delivered, const service::Origin& origin) {
+        if (!std::exchange(*heard, true)) {
+          take(client, at, token, delivered, origin);
+        }
+      });
+  // Some consumers leave before they get an answer, and the process may end.
+  const bool leaves = prng_.chance(1, 10);
+  world_.after(leaves ? Duration::millis(prng_.between(1, 300)) : kQueuePatience * 2,
+               [=, this, life = cluster_.life(node)] {
+                 if (std::exchange(*heard, true)) {
+                   return;
+                 }
+                 if (cluster_.running(node) && cluster_.life(node) == life) {
+                   cluster_.door<QueueDoor>(node)->api().give_up(wait);
+                 }
+                 world_.count("queue_left");
+                 consume(client);
+               });
+}
+
+void Queues::take(uint32_t client, size_t at, Token token,
+                  const Result<queue::Delivered>& delivered, const service::Origin& origin) {
+  if (delivered.ok() && !delivered->messages.empty()) {
+    if (!token.none()) {
+      fences_[at].used[origin.index] = std::max(fences_[at].used[origin.index], token);
+    }
+    for (const queue::MessageView& view : delivered->messages) {
+      const auto found = messages_.find(std::stoull(std::string(view.body)));
+      if (found == messages_.end() || found->second.queue != at ||
+          view.body != body_of(found->first)) {
+        complain("a message came that nobody sent there: " + std::string(view.body));
+        return;
+      }
+      check_delivery(found->second, view, origin.index);
+      const Taken taken{found->first, delivered->receipt_of(view), token};
+      world_.after(Duration::millis(prng_.between(0, stopped_ ? 50 : 800)),
+                   [this, taken] { settle(taken); });
+    }
+  }
+  world_.after(pause(), [this, client] { consume(client); });
+}
+
+void Queues::check_delivery(Message& message, const queue::MessageView& view, Index at) {
+  world_.count(view.deliveries > 1 ? "queue_redelivered" : "queue_delivered");
+  const std::string name = "message " + std::to_string(message.number);
+  if (message.done != Index() && message.done < at) {
+    complain(name + " came after it was acknowledged");
+  }
+  // A message that died and was sent again has another number.
+  if (message.queue != kStrict && !message.id.none() && message.id != view.id) {
+    complain(name + " is there twice");
+  }
+  message.id = view.id;
+  if (view.delivery > message.last) {
+    message.last = view.delivery;
+    message.last_at = at;
+  }
+  if (message.done != Index() && view.delivery > message.done_by && at < message.done) {
+    complain(name + " was acknowledged with a receipt that was stale");
+  }
+  check_order(message);
+}
+
+// If an earlier message's end was requested, the request may have succeeded without an answer.
+void Queues::check_order(const Message& message) {
+  if (message.key.empty() || message.queue == kStrict) {
+    return;
+  }
+  for (const auto& [number, other] : messages_) {
+    if (other.queue == message.queue && other.key == message.key && !other.id.none() &&
+        other.id < message.id && !other.is_settling) {
+      complain("message " + std::to_string(message.number) + " overtook message " +
+               std::to_string(number) + " of its key");
+    }
+  }
+}
+
+void Queues::settle(const Taken& taken) {
+  const uint64_t choice = stopped_ ? 9 : prng_.below(10);
+  NodeId node;
+  QueueDoor* const via = any_door<QueueDoor>(node);
+  if (choice == 0 || via == nullptr) {
+    world_.count("queue_forsaken");
+    return;
+  }
+  if (choice > 2) {
+    acknowledge(taken);
+    return;
+  }
+  const std::string_view name = kNames[messages_.at(taken.message).queue];
+  const auto unheard = [](const Result<queue::Settled>&, const service::Origin&) {};
+  if (choice == 1) {
+    const Duration delay = prng_.chance(1, 2) ? Duration::millis(100) : Duration();
+    via->api().call(queue::Nack{name, {taken.receipt}, delay, false}, {}, unheard);
+  } else {
+    via->api().call(queue::Extend{name, {taken.receipt}, Duration::seconds(1)}, {}, unheard);
+    world_.after(Duration::millis(500), [this, taken] { settle(taken); });
+  }
+}
+
+void Queues::acknowledge(const Taken& taken) {
+  NodeId node;
+  QueueDoor* const via = any_door<QueueDoor>(node);
+  if (via == nullptr) {
+    return;
+  }
+  Message& message = messages_.at(taken.message);
+  message.is_settling = true;
+  service::Fence fence;
+  if (!taken.token.none()) {
+    fence = {{}, kLock, taken.token};
+  }
+  via->api().call(
+      queue::Ack{kNames[message.queue], {taken.receipt}},
+      {.timeout = Duration::seconds(1), .fence = fence},
+      [this, taken](const Result<queue::Settled>& settled, const service::Origin& origin) {
+        if (settled.ok()) {
+          on_acknowledged(taken, origin.index);
+        } else {
+          world_.count("queue_ack_" + std::string(row_of(settled.status().code()).name));
+        }
+      });
+}
+
+void Queues::on_acknowledged(const Taken& taken, Index at) {
+  world_.count("queue_acknowledged");
+  Message& message = messages_.at(taken.message);
+  const std::string name = "message " + std::to_string(message.number);
+  if (message.done != Index()) {
+    complain(name + " was acknowledged twice");
+  }
+  if (message.last > taken.receipt.delivery && message.last_at < at) {
+    complain(name + " was acknowledged with a receipt that was stale");
+  }
+  const std::map<Index, Token>& used = fences_[message.queue].used;
+  for (auto each = used.begin(); each != used.end() && each->first < at; ++each) {
+    if (!taken.token.none() && each->second > taken.token) {
+      complain(name + " was acknowledged under a fence that a later token had passed");
+    }
+  }
+  message.done = at;
+  message.done_by = taken.receipt.delivery;
+}
+
+// ---- operators ----------------------------------------------------------------------------------
+
+void Queues::redrive() {
+  world_.after(Duration::seconds(1), [this] { redrive(); });
+  NodeId node;
+  if (QueueDoor* const via = any_door<QueueDoor>(node)) {
+    const auto unheard = [](const Result<queue::Configured>&, const service::Origin&) {};
+    via->api().call(queue::Configure{.queue = kNames[kStrict], .deliveries_max = kDeliveriesMax},
+                    {}, unheard);
+    via->api().call(queue::Configure{.queue = kNames[0], .deliveries_max = 0}, {}, unheard);
+    via->api().call(
+        queue::Configure{.queue = kNames[kSpread], .deliveries_max = 0, .partitions = kPartitions},
+        {}, [this](const Result<queue::Configured>& done, const service::Origin&) {
+          has_partitions_ = has_partitions_ || done.ok();
+          world_.count(done.ok() ? "queue_spread" : "queue_not_spread");
+        });
+    via->api().call(queue::Redrive{kNames[kStrict], {}}, {},
+                    [this](const Result<queue::Moved>& moved, const service::Origin&) {
+                      if (moved.ok() && moved->count != 0) {
+                        world_.count("queue_redriven");
+                      }
+                    });
+  }
+}
+
+uint64_t Queues::left_in(std::string_view name) {
+  uint64_t left = 0;
+  for (uint32_t group = 1; group <= cluster_.plan().groups; ++group) {
+    const service::LocalRead here = newest(GroupId(group), service::ServiceId::kQueue);
+    if (const auto* const state = service::typed<queue::State>(here.machine)) {
+      const queue::Answer answer = state->query(queue::Info{name}, here.now);
+      if (const auto* const details = std::get_if<queue::QueueDetails>(&answer)) {
+        const queue::Counts& counts = details->counts;
+        left += counts.waiting + counts.delayed + counts.in_flight + counts.dead;
+      }
+    }
+  }
+  return left;
+}
+
+// Once no messages are left, a client must have ended each of them.
+std::string Queues::unfinished() {
+  for (const auto& [number, message] : messages_) {
+    if (!message.is_taken) {
+      return "message " + std::to_string(number) + " was not taken";
+    }
+  }
+  for (const std::string_view name : kNames) {
+    if (const uint64_t left = left_in(name); left != 0) {
+      return std::string(name) + " keeps " + std::to_string(left) + " messages";
+    }
+  }
+  for (const auto& [number, message] : messages_) {
+    if (!message.is_settling) {
+      return "message " + std::to_string(number) + " was taken, and is lost";
+    }
+  }
+  return "";
+}
+
+}  // namespace quorate::sim

@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+// Queues: random producers and consumers that use random nodes, like an edge.
+//
+// A producer repeats a message until it gets an answer, each time with the same id. A consumer
+// waits for messages, keeps them for a while, and acknowledges them, returns them, extends their
+// lease, or dies; some requests have a fence. The first queue never gives up a message. In the
+// second, a message that was delivered three times is dead until an operator sends it again. The
+// third has two partitions. The checks are:
+//
+//   no loss     an accepted message is delivered until it is acknowledged
+//   once        it is never delivered after that, and exists once, however often it was sent
+//   order       messages of one key are delivered one after the other, as they were accepted
+//   receipts    a consumer cannot settle a message that another one has received since
+//   fences      a consumer cannot acknowledge once a later token of its lock has been used
+//
+// Answers arrive in any order, so they are compared by the index at which the group gave them.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "service/queue/state.h"
+#include "programs/sim/world/cluster.h"
+#include "programs/sim/world/verb_door.h"
+#include "programs/sim/world/workload.h"
+
+namespace quorate::sim {
+
+using QueueDoor = VerbDoor<service::queue::State>;
+
+class Queues final : public Workload {
+ public:
+  explicit Queues(Cluster& cluster);
+
+  void start() override;
+  [[nodiscard]] bool idle() override { return clients_ == 0 || unfinished().empty(); }
+  [[nodiscard]] std::string unfinished() override;
+
+ private:
+  struct Message {
+    uint64_t number = 0;
+    size_t queue = 0;
+    std::string key = {};
+    service::queue::MessageId id = {};  // none: nobody was told it yet
+    bool is_taken = false;              // the producer was told so
+    bool is_settling = false;           // somebody has asked for its end
+    Index done = {};                    // the index of its end; zero: it is not known to have ended
+    service::queue::DeliveryNumber last = {};  // of the deliveries that were seen
+    Index last_at = {};
+    // The delivery number of the receipt with which it was acknowledged, and the fence.
+    service::queue::DeliveryNumber done_by = {};
+  };
+  struct Taken {
+    uint64_t message = 0;
+    service::queue::Receipt receipt;
+    Token token;  // of the fence; none: there is none
+  };
+  struct Fences {
+    std::map<Index, Token> used;  // the greatest that was heard of by then
+  };
+
+  void produce(uint32_t client);
+  void send(uint64_t number, NodeId node);
+  void consume(uint32_t client);
+  void take(uint32_t client, size_t queue, Token token,
+            const Result<service::queue::Delivered>& delivered, const service::Origin& origin);
+  void check_delivery(Message& message, const service::queue::MessageView& view, Index at);
+  void check_order(const Message& message);
+  void settle(const Taken& taken);
+  void acknowledge(const Taken& taken);
+  void on_acknowledged(const Taken& taken, Index at);
+  void redrive();
+  // According to the replicas that have applied most.
+  [[nodiscard]] uint64_t left_in(std::string_view queue);
+
+  const uint64_t clients_;
+  std::map<uint64_t, Message> messages_;
+  std::vector<Fences> fences_;  // of each queue
+  Token last_token_;
+  uint64_t last_number_ = 0;
+  bool has_partitions_ = false;  // the queue that is to have them
+};
+
+}  // namespace quorate::sim

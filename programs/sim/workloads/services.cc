@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/workloads/services.h"
+
+#include "coherence/state.h"
+#include "meta/state.h"
+#include "redis/lua/lua.h"
+#include "service/cache/caches.h"
+#include "service/cache/kv_rule.h"
+#include "kv/state.h"
+#include "service/lock/state.h"
+#include "service/queue/state.h"
+#include "service/stream/state.h"
+#include "service/task/state.h"
+#include "programs/sim/workloads/administrator.h"
+#include "programs/sim/workloads/lock_door.h"
+#include "programs/sim/workloads/store_door.h"
+#include "programs/sim/world/verb_door.h"
+
+namespace quorate::sim {
+namespace {
+
+template <class M>
+void add_machine(const Plan&, service::SpillDisk&, service::Registry& registry) {
+  registry.add(M::kService, [] { return service::host<M>(); });
+}
+
+void add_queues(const Plan&, service::SpillDisk& disk, service::Registry& registry) {
+  // Small blocks, and no memory for them: most bodies go through files.
+  const service::queue::State::Options options = {.disk = &disk, .spill_block_bytes = 4096};
+  registry.add(service::ServiceId::kQueue,
+               [options] { return service::host<service::queue::State>(options); });
+}
+
+void add_keys(const Plan& plan, service::SpillDisk&, service::Registry& registry) {
+  service::kv::State::Options options;
+  options.tend_items = plan.tend_items;
+  options.make_interpreter = redis::make_lua;
+  registry.add(service::ServiceId::kKv,
+               [options] { return service::host<service::kv::State>(options); });
+}
+
+template <class D>
+std::unique_ptr<Door> open_door(node::Node& node) {
+  return std::make_unique<D>(node);
+}
+
+constexpr SimulatedService kSimulated[] = {
+    {.is_used = [](const Plan& plan) { return plan.cached_percent + plan.write_back_clients != 0; },
+     .add =
+         [](const Plan&, service::SpillDisk&, service::Registry& registry) {
+           registry.add(service::ServiceId::kCache,
+                        [] { return service::host<coherence::State>(); });
+         }},
+    {.is_used = [](const Plan& plan) { return plan.lock_clients + plan.document_clients != 0; },
+     .add = add_machine<service::lock::State>,
+     .open = open_door<LockDoor>},
+    {.is_used = [](const Plan&) { return true; },
+     .add = add_queues,
+     .open = open_door<AdministratorDoor>},
+    {.is_used = [](const Plan& plan) { return plan.queue_clients != 0; },
+     .open = open_door<VerbDoor<service::queue::State>>},
+    {.is_used = [](const Plan& plan) { return plan.stream_workers != 0; },
+     .add = add_machine<service::stream::State>,
+     .open = open_door<VerbDoor<service::stream::State>>},
+    {.is_used = [](const Plan& plan) { return plan.task_workers != 0; },
+     .add = add_machine<service::task::State>,
+     .open = open_door<VerbDoor<service::task::State>>},
+    {.is_used =
+         [](const Plan& plan) {
+           return plan.lock_clients + plan.document_clients + plan.store_clients +
+                      plan.redis_clients + plan.write_back_clients !=
+                  0;
+         },
+     .add = add_keys},
+    {.is_used = [](const Plan& plan) { return plan.store_clients != 0; },
+     .open = open_door<StoreDoor>},
+    {.is_used = [](const Plan& plan) { return plan.write_back_clients != 0; },
+     .add =
+         [](const Plan&, service::SpillDisk&, service::Registry& registry) {
+           registry.add(service::ServiceId::kMeta,
+                        [] { return service::host<service::meta::State>(); });
+         },
+     .open = open_door<VerbDoor<service::cache::Verbs>>,
+     .cached =
+         [](coherence::Rules& rules) {
+           rules.add(service::ServiceId::kKv, service::cache::kv_rule());
+         }},
+};
+
+}  // namespace
+
+SimulatedServices simulated_services() { return kSimulated; }
+
+}  // namespace quorate::sim

@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+// Store: random clients and watchers of the key-value service that use random nodes, like an edge.
+//
+// Each group has a keyspace of its own with a quota and two indexes, one of them unique, that are
+// created before the first key; a third is created and dropped under load. Clients put, delete, put
+// many, write pairs in a transaction, read keys, search indexes and take tokens from buckets.
+// Watchers follow the changes, continue at another node when theirs fails, and start again when the
+// history does not reach back. store_judge.h checks the results.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "programs/sim/workloads/store_door.h"
+#include "programs/sim/workloads/store_judge.h"
+#include "programs/sim/world/cluster.h"
+#include "programs/sim/world/workload.h"
+
+namespace quorate::sim {
+
+class Store final : public Workload {
+ public:
+  explicit Store(Cluster& cluster);
+
+  void start() override;
+  void after_event(NodeId id) override;
+  // No client waits, and every watcher has come to the end.
+  [[nodiscard]] bool idle() override;
+  [[nodiscard]] std::string unfinished() override;
+  // "" or the story of the first violation.
+  [[nodiscard]] std::string check();
+  [[nodiscard]] uint64_t operations() const { return operations_; }
+  [[nodiscard]] uint64_t answered() const { return answered_; }
+
+ private:
+  class Ear;
+  struct Client {
+    uint64_t operation = 0;  // grows: answers to earlier ones are not heard
+    bool busy = false;
+    NodeId node;
+    GroupId group;
+    uint64_t floor = 0;  // what was known to be applied when it asked
+  };
+  struct Watcher {
+    uint64_t number = 0;
+    GroupId group;
+    std::string prefix;
+    NodeId node;
+    LifeId life;
+    std::shared_ptr<Ear> ear;
+    bool started = false;  // there is a position
+    StoreJudge::Watched watched;
+  };
+  struct Bucket {
+    uint64_t number = 0;
+    uint64_t sent = 0;
+    uint64_t allowed = 0;
+  };
+
+  void rest(Client& client);
+  void begin(Client& client);
+  // Steps that a keyspace needs before its first key, each until it is done.
+  void prepare(Client& client, service::kv::Api& api, uint64_t step);
+  void act(Client& client, service::kv::Api& api);
+  void put(Client& client, service::kv::Api& api);
+  void put_many(Client& client, service::kv::Api& api);
+  void put_pair(Client& client, service::kv::Api& api, bool first);
+  void remove(Client& client, service::kv::Api& api);
+  void get(Client& client, service::kv::Api& api);
+  [[nodiscard]] Stamp clock_of(NodeId node);
+  void look(GroupId group, const std::string& key);
+  void find(Client& client, service::kv::Api& api);
+  void take_token(Client& client, service::kv::Api& api);
+  void turn_index(Client& client, service::kv::Api& api);
+  [[nodiscard]] std::string make(StoreValue value);
+  [[nodiscard]] StoreValue any_value();
+  // True for the answer that the client still waits for; it rests then.
+  [[nodiscard]] bool hears(Client& client, uint64_t operation, NodeId node, const Status& status);
+  void prepared(Client& client, uint64_t step, const Status& status);
+
+  void follow(Watcher& watcher);
+  void open(Watcher& watcher);
+  void on_end(Watcher& watcher, const Status& status);
+
+  StoreJudge judge_;
+  std::vector<Client> clients_;
+  std::vector<Watcher> watchers_;
+  std::map<GroupId, uint64_t> prepared_;  // steps
+  std::map<GroupId, Bucket> buckets_;
+  std::map<std::pair<NodeId, GroupId>, Index> applied_;
+  uint64_t next_value_ = 1;
+  uint64_t operations_ = 0;
+  uint64_t answered_ = 0;
+};
+
+}  // namespace quorate::sim

@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+// StoreDoor: the Api of the keys and their watches. Each group has a keyspace of its own, with its
+// number: unique indexes need one group, and so has every answer a revision.
+#pragma once
+
+#include "kv/api.h"
+#include "kv/watches.h"
+#include "programs/sim/world/door.h"
+
+namespace quorate::sim {
+
+class StoreDoor final : public Door {
+ public:
+  explicit StoreDoor(node::Node& node) : api_(node), watches_(api_) {
+    for (uint32_t number = 1; number <= node.groups(); ++number) {
+      api_.define(service::kv::KeyspaceId(number), {GroupId(number)});
+    }
+  }
+
+  [[nodiscard]] service::kv::Api& api() { return api_; }
+  [[nodiscard]] service::kv::Watches& watches() { return watches_; }
+  void poll(Instant now) override { poll_if_due(watches_.loop(), now); }
+
+ private:
+  service::kv::Api api_;
+  service::kv::Watches watches_;
+};
+
+}  // namespace quorate::sim

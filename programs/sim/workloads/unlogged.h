@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+// Unlogged: clients of cached values that no log has, which live in the memory of a leader.
+//
+// Each client counts up a key of its own and reads those of others, at any node. A value may be
+// lost with its leader. What is checked: a read returns nothing, or at least
+//
+//   - the largest number that was acknowledged before the read began
+//   - the largest number that an earlier read has seen; if that one saw nothing, something newer
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "base/prng.h"
+#include "programs/sim/world/cluster.h"
+#include "programs/sim/world/workload.h"
+#include "programs/sim/world/world.h"
+
+namespace quorate::sim {
+
+class Unlogged final : public Workload {
+ public:
+  explicit Unlogged(Cluster& cluster);
+
+  void start() override;
+
+ private:
+  struct Client {
+    uint32_t number = 0;
+    uint64_t step = 0;   // grows: answers to earlier ones are not heard
+    uint64_t epoch = 0;  // of the key: a write of unknown outcome may come at any time later
+    uint64_t written = 0;
+    uint64_t acknowledged = 0;
+    uint64_t floor = 0;  // what reads must reach from now on
+  };
+  using Answered = UniqueFunction<void(const Status& status, std::string_view answer)>;
+
+  void rest(Client& client);
+  void begin(Client& client);
+  void write(Client& client, node::Node& node);
+  void read(Client& client, node::Node& node);
+  void judge(Client& owner, uint64_t epoch, uint64_t floor, uint64_t acknowledged, uint64_t seen);
+  [[nodiscard]] service::Done answered(Client& client, Answered take);
+  [[nodiscard]] static std::string key_of(const Client& client);
+
+  std::vector<Client> clients_;
+};
+
+}  // namespace quorate::sim

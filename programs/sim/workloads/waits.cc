@@ -1,0 +1,181 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/workloads/waits.h"
+
+#include <algorithm>
+
+#include "base/assert.h"
+
+namespace quorate::sim {
+
+namespace lock = service::lock;
+
+void Waits::add(const LockKey& key, const lock::LockDetails& shown) {
+  ASSERT(shown.holders.size() == shown.holder_count && shown.waiters.size() == shown.waiter_count);
+  const auto [at, is_new] = locks_.try_emplace(key);
+  if (!is_new) {
+    return;
+  }
+  Lock& lock = at->second;
+  lock.limit = shown.limit;
+  for (const lock::Holder& holder : shown.holders) {
+    lock.holders.push_back({std::string(holder.owner), holder.mode, holder.count, false});
+  }
+  for (const lock::Waiter& waiter : shown.waiters) {
+    lock.queue.push_back(
+        {std::string(waiter.owner), waiter.mode, waiter.permits, waiter.is_upgrade});
+    waits_[{std::string(waiter.owner), key.first}].push_back(key);
+  }
+}
+
+void Waits::join(const Waits& other) {
+  locks_.insert(other.locks_.begin(), other.locks_.end());
+  waits_.insert(other.waits_.begin(), other.waits_.end());
+}
+
+// An upgrade goes before all others, except earlier upgrades.
+void Waits::ask(const lock::Acquire& asked, bool is_upgrade) {
+  const Who who(asked.who.owner, asked.who.domain.value());
+  for (const lock::Acquire::Item& item : asked.items) {
+    const LockKey key(who.second, item.name);
+    Lock& lock = locks_[key];
+    lock.limit = item.limit;
+    const auto at = !is_upgrade ? lock.queue.end()
+                                : std::find_if(lock.queue.begin(), lock.queue.end(),
+                                               [](const Place& one) { return !one.is_upgrade; });
+    lock.queue.insert(at, {who.first, item.mode, item.permits, is_upgrade});
+    waits_[who].push_back(key);
+  }
+}
+
+std::set<Waits::Who> Waits::all() const {
+  std::set<Who> all;
+  for (const auto& [who, keys] : waits_) {
+    all.insert(who);
+  }
+  return all;
+}
+
+std::set<Waits::Who> Waits::needless() const {
+  std::set<Who> needless;
+  for (const auto& [who, keys] : waits_) {
+    if (in_the_way(who).empty()) {
+      needless.insert(who);
+    }
+  }
+  return needless;
+}
+
+std::set<std::string> Waits::stuck() const {
+  Waits rest = *this;
+  for (bool moved = true; moved;) {
+    moved = rest.give_back();
+    for (const auto& [who, keys] : waits_) {
+      if (rest.waits_.contains(who) && rest.in_the_way(who).empty()) {
+        rest.grant(who);
+        moved = true;
+      }
+    }
+  }
+  std::set<std::string> stuck;
+  for (const auto& [who, keys] : rest.waits_) {
+    stuck.insert(who.first);
+  }
+  return stuck;
+}
+
+std::set<std::string> Waits::in_circles() const {
+  const std::set<std::string> stuck = this->stuck();
+  std::map<std::string, std::set<std::string>> before;
+  for (const auto& [who, keys] : waits_) {
+    if (stuck.contains(who.first)) {
+      before[who.first].merge(in_the_way(who));
+    }
+  }
+  std::set<std::string> found;
+  for (const std::string& owner : stuck) {
+    std::set<std::string> reached;
+    std::vector<std::string> line{owner};
+    while (!line.empty()) {
+      const std::string one = std::move(line.back());
+      line.pop_back();
+      for (const std::string& next : before[one]) {
+        if (stuck.contains(next) && reached.insert(next).second) {
+          line.push_back(next);
+        }
+      }
+    }
+    if (reached.contains(owner)) {
+      found.insert(owner);
+    }
+  }
+  return found;
+}
+
+bool Waits::exclude(const Place& one, const Place& other) {
+  return one.mode != lock::Mode::kShared || other.mode != lock::Mode::kShared;
+}
+
+// The owners that block `owner`: those before it in the queue that cannot share the lock with it,
+// and the holders of the lock. For permits its own hold counts too, because owners keep their
+// permits while they wait.
+std::set<std::string> Waits::in_the_way(const Lock& lock, const std::string& owner) {
+  std::set<std::string> names;
+  const auto mine = std::find_if(lock.queue.begin(), lock.queue.end(),
+                                 [&owner](const Place& one) { return one.owner == owner; });
+  const bool has_it = std::any_of(lock.holders.begin(), lock.holders.end(),
+                                  [&owner](const Place& holder) { return holder.owner == owner; });
+  if (has_it && lock.limit == 0 && !mine->is_upgrade) {
+    return names;  // it enters once more
+  }
+  for (auto at = lock.queue.begin(); at != mine; ++at) {
+    if (exclude(*at, *mine)) {
+      names.insert(at->owner);
+    }
+  }
+  uint64_t used = mine->permits;
+  for (const Place& holder : lock.holders) {
+    used += holder.permits;
+  }
+  for (const Place& holder : lock.holders) {
+    const bool is_in_the_way =
+        lock.limit != 0 ? used > lock.limit : holder.owner != owner && exclude(holder, *mine);
+    if (is_in_the_way) {
+      names.insert(holder.owner);
+    }
+  }
+  return names;
+}
+
+std::set<std::string> Waits::in_the_way(const Who& who) const {
+  std::set<std::string> names;
+  for (const LockKey& key : waits_.at(who)) {
+    names.merge(in_the_way(locks_.at(key), who.first));
+  }
+  return names;
+}
+
+bool Waits::waits(const std::string& owner) const {
+  const auto first = waits_.lower_bound({owner, 0});
+  return first != waits_.end() && first->first.first == owner;
+}
+
+bool Waits::give_back() {
+  size_t given = 0;
+  for (auto& [key, lock] : locks_) {
+    given += std::erase_if(lock.holders, [this](const Place& one) { return !waits(one.owner); });
+  }
+  return given != 0;
+}
+
+void Waits::grant(const Who& who) {
+  for (const LockKey& key : waits_.at(who)) {
+    Lock& lock = locks_.at(key);
+    const auto mine = std::find_if(lock.queue.begin(), lock.queue.end(),
+                                   [&who](const Place& one) { return one.owner == who.first; });
+    lock.holders.push_back(*mine);
+    lock.queue.erase(mine);
+  }
+  waits_.erase(who);
+}
+
+}  // namespace quorate::sim

@@ -1,0 +1,369 @@
+// SPDX-License-Identifier: Apache-2.0
+// The workers of a fleet.
+#include <algorithm>
+#include <utility>
+
+#include "programs/sim/workloads/fleet.h"
+
+namespace quorate::sim {
+namespace {
+
+namespace task = service::task;
+
+constexpr Duration kWorkerLease = Duration::millis(1'500);
+constexpr Duration kWorkerTimeout = Duration::seconds(1);
+constexpr Duration kBeatInterval = Duration::millis(300);
+// Stamps of the cluster and the time of a worker differ by this at most.
+constexpr Duration kWorkerMargin = Duration::millis(20);
+
+}  // namespace
+
+// A process that begins finds the results that an earlier one has written to the disk.
+void Fleet::begin(Worker& worker) {
+  worker.life = world_.begin_life();
+  worker.cpu = 2 + prng_.below(3);
+  worker.instance = {};
+  worker.takes = 0;
+  worker.heard = {};
+  worker.is_pushed = false;
+  worker.running.clear();
+  worker.stopping.clear();
+  worker.refused.clear();
+  later(worker, pause(), [this, &worker] {
+    enlist(worker);
+    report(worker);
+  });
+  later(worker, Duration::millis(prng_.between(1'000, 8'000)),
+        [this, &worker] { disturb(worker); });
+}
+
+// It stalls for longer than its lease, or it dies.
+void Fleet::disturb(Worker& worker) {
+  if (stopped_) {
+    return;
+  }
+  if (prng_.chance(1, 2)) {
+    world_.count("task_worker_stalled");
+    const LifeId life = worker.life;
+    world_.pause(life);
+    world_.after(kWorkerLease * prng_.between(1, 3), [this, life] { world_.resume(life); });
+    later(worker, Duration::millis(prng_.between(1'000, 5'000)),
+          [this, &worker] { disturb(worker); });
+    return;
+  }
+  world_.count("task_worker_killed");
+  world_.end_life(worker.life);
+  doubt(worker);
+  begin(worker);
+}
+
+void Fleet::doubt(const Worker& worker) {
+  for (const std::set<Attempt>* const all : {&worker.running, &worker.done}) {
+    for (const Attempt& attempt : *all) {
+      leases_.at({worker.pool, attempt}).is_certain = false;
+    }
+  }
+}
+
+void Fleet::enlist(Worker& worker) {
+  NodeId node;
+  TaskDoor* const via = any_door<TaskDoor>(node);
+  if (via == nullptr) {
+    later(worker, Duration::millis(50), [this, &worker] { enlist(worker); });
+    return;
+  }
+  const auto heard = std::make_shared<bool>(false);
+  via->api().call(
+      task::Register{
+          .worker = worker.name, .pool = worker.pool, .cpu = worker.cpu, .lease = kWorkerLease},
+      {.timeout = kWorkerTimeout},
+      [this, &worker, heard, life = worker.life](const Result<task::Registered>& answer,
+                                                 const service::Origin&) {
+        if (!world_.alive(life) || !answer.ok() || std::exchange(*heard, true)) {
+          return;
+        }
+        worker.instance = answer->instance;
+        later(worker, {}, [this, &worker] {
+          take(worker);
+          beat(worker);
+        });
+      });
+  later(worker, kWorkerTimeout * 2, [this, &worker, heard] {
+    if (!std::exchange(*heard, true)) {
+      enlist(worker);
+    }
+  });
+}
+
+// ---- taking -------------------------------------------------------------------------------------
+
+void Fleet::take(Worker& worker) {
+  NodeId node;
+  TaskDoor* const via = any_door<TaskDoor>(node);
+  if (via == nullptr || worker.instance.none()) {
+    later(worker, Duration::millis(50), [this, &worker] { take(worker); });
+    return;
+  }
+  ++worker.takes;
+  const bool is_next = worker.is_pushed && !prng_.chance(1, 4);
+  worker.is_pushed = is_next;  // a take decides that anew, once its response has come
+  const auto heard = std::make_shared<bool>(false);
+  const auto on_answer = [this, &worker, heard, life = worker.life, number = worker.takes](
+                             const Result<task::Taken>& taken, const service::Origin& origin) {
+    if (!world_.alive(life) || world_.paused(life) || number != worker.takes ||
+        std::exchange(*heard, true)) {
+      return;
+    }
+    if (taken.ok()) {
+      worker.last = taken->last;
+      // A wait that was in vain names no lease: the next take compares what both sides know.
+      worker.is_pushed = !taken->last.none();
+      on_taken(worker, *taken, origin.index);
+    } else if (taken.status().code() == Code::kNotFound) {
+      doubt(worker);
+      worker.instance = {};
+      worker.is_pushed = false;
+      later(worker, pause(), [this, &worker] { enlist(worker); });
+      return;
+    }
+    later(worker, pause(), [this, &worker] { take(worker); });
+  };
+  const service::CallOptions options = {
+      .timeout = kWorkerTimeout, .until = world_.now() + Duration::millis(prng_.between(0, 700))};
+  uint64_t wait = 0;
+  if (is_next) {
+    wait = via->api().call(task::Next{worker.name, worker.pool, worker.instance, worker.last},
+                           options, on_answer);
+  } else {
+    task::Take command{.worker = worker.name,
+                       .pool = worker.pool,
+                       .instance = worker.instance,
+                       .number = worker.takes,
+                       .limit = 1 + prng_.below(3),
+                       .push = prng_.chance(1, 2)};
+    command.held.assign(worker.running.begin(), worker.running.end());
+    command.held.insert(command.held.end(), worker.done.begin(), worker.done.end());
+    wait = via->api().call(command, options, on_answer);
+  }
+  later(worker, kWorkerTimeout * 2, [=, this, &worker, node_life = cluster_.life(node)] {
+    if (std::exchange(*heard, true)) {
+      return;
+    }
+    if (cluster_.running(node) && cluster_.life(node) == node_life) {
+      cluster_.door<TaskDoor>(node)->api().give_up(wait);
+    }
+    world_.count("task_take_unheard");
+    worker.is_pushed = false;
+    take(worker);
+  });
+}
+
+void Fleet::on_taken(Worker& worker, const task::Taken& taken, Index at) {
+  for (const task::Lease& given : taken.tasks) {
+    if (worker.refused.contains(given.attempt)) {
+      continue;
+    }
+    const uint64_t run = std::stoull(std::string(given.name));
+    world_.count(given.tries > 0 ? "task_taken_again" : "task_taken");
+    if (leases_.contains({worker.pool, given.attempt})) {
+      complain("an attempt was given to two workers");
+      return;
+    }
+    leases_[{worker.pool, given.attempt}] = {.run = run, .at = at, .instance = worker.instance};
+    world_.count(worker.is_pushed ? "task_pushed" : "task_asked_for");
+    check_locks(worker, given.attempt);
+    worker.running.insert(given.attempt);
+    later(worker, Duration::millis(prng_.between(1, prng_.chance(1, 8) ? 2'000 : 200)),
+          [this, &worker, attempt = given.attempt] { finish(worker, attempt); });
+  }
+}
+
+// True if the cluster cannot have lost the worker yet.
+bool Fleet::is_registered(const Worker& worker) const {
+  return !worker.instance.none() && worker.heard != Instant() &&
+         world_.now() + kWorkerMargin < worker.heard + kWorkerLease;
+}
+
+// A process begins. No other one in the pool may have its lock.
+void Fleet::check_locks(const Worker& worker, const Attempt& attempt) {
+  const std::string& lock = task_of({worker.pool, attempt}).lock;
+  if (lock.empty() || !is_registered(worker)) {
+    return;
+  }
+  for (const Worker& other : workers_) {
+    if (other.pool != worker.pool || !is_registered(other)) {
+      continue;
+    }
+    for (const Attempt& running : other.running) {
+      const Named named = {other.pool, running};
+      if (leases_.at(named).instance == other.instance && task_of(named).lock == lock) {
+        complain("two processes have the same lock");
+      }
+    }
+  }
+}
+
+// ---- the word that a worker is alive ------------------------------------------------------------
+
+void Fleet::beat(Worker& worker) {
+  if (worker.instance.none()) {
+    return;  // enlist() begins again
+  }
+  later(worker, kBeatInterval, [this, &worker, instance = worker.instance] {
+    if (worker.instance == instance) {
+      beat(worker);
+    }
+  });
+  NodeId node;
+  TaskDoor* const via = any_door<TaskDoor>(node);
+  if (via == nullptr) {
+    return;
+  }
+  const std::vector<Attempt> held(worker.running.begin(), worker.running.end());
+  via->api().call(
+      task::Beat{worker.name, worker.pool, worker.instance, held}, {.timeout = kBeatInterval},
+      [this, &worker, held, life = worker.life, instance = worker.instance, sent = world_.now()](
+          const Result<task::Beaten>& beaten, const service::Origin& origin) {
+        if (!world_.alive(life) || world_.paused(life) || worker.instance != instance) {
+          return;
+        }
+        if (beaten.ok()) {
+          std::vector<Attempt> living;
+          std::copy_if(held.begin(), held.end(), std::back_inserter(living),
+                       [&](const Attempt& attempt) {
+                         const auto& stop = beaten->stop;
+                         return std::find(stop.begin(), stop.end(), attempt) == stop.end();
+                       });
+          check_living(worker, living, origin.index);
+        }
+        on_beat(worker, sent, beaten, origin.index);
+      });
+}
+
+void Fleet::on_beat(Worker& worker, Instant sent, const Result<task::Beaten>& beaten, Index) {
+  if (beaten.ok()) {
+    worker.heard = std::max(worker.heard, sent);
+    for (const Attempt& attempt : beaten->stop) {
+      if (worker.running.contains(attempt)) {
+        stop_process(worker, attempt);
+      } else if (!worker.done.contains(attempt)) {
+        worker.refused.insert(attempt);
+        confirm_stop(worker, attempt);
+      }
+    }
+  } else if (beaten.status().code() == Code::kNotFound) {
+    if (worker.heard != Instant() && world_.now() + kWorkerMargin < worker.heard + kWorkerLease) {
+      complain(worker.name + " was lost before its lease was over");
+    }
+    world_.count("task_worker_lost");
+  }
+}
+
+// The process needs some time for its end.
+void Fleet::stop_process(Worker& worker, const Attempt& attempt) {
+  if (!worker.stopping.insert(attempt).second) {
+    return;
+  }
+  world_.count("task_stopped");
+  leases_.at({worker.pool, attempt}).is_certain = false;
+  later(worker, Duration::millis(prng_.between(0, 400)), [this, &worker, attempt] {
+    worker.stopping.erase(attempt);
+    if (worker.running.erase(attempt) != 0) {
+      confirm_stop(worker, attempt);
+    }
+  });
+}
+
+// If this is lost, the next take says the same.
+void Fleet::confirm_stop(const Worker& worker, const Attempt& attempt) {
+  NodeId node;
+  if (TaskDoor* const via = any_door<TaskDoor>(node)) {
+    via->api().call(task::Report{worker.pool, {{attempt, task::Verdict::kLost}}},
+                    {.timeout = kWorkerTimeout},
+                    [](const Result<task::Reported>&, const service::Origin&) {});
+  }
+}
+
+// At this index the cluster took these attempts of the worker for those that count.
+void Fleet::check_living(const Worker& worker, const std::vector<Attempt>& living, Index at) {
+  uint64_t cpu = 0;
+  for (const Attempt& attempt : living) {
+    const Lease& lease = leases_.at({worker.pool, attempt});
+    const Task& task = task_of({worker.pool, attempt});
+    if (!lease.is_certain) {
+      continue;
+    }
+    cpu += task.cpu;
+    for (const auto& [other, later_lease] : leases_) {
+      if (later_lease.at <= lease.at || later_lease.at > at || other.first != worker.pool) {
+        continue;
+      }
+      if (other.second.run == attempt.run && other.second.task == attempt.task) {
+        complain("two workers have the same task");
+      } else if (!task.lock.empty() && task_of(other).lock == task.lock) {
+        complain("two workers have the same lock");
+      }
+    }
+  }
+  if (cpu > worker.cpu) {
+    complain(worker.name + " has more tasks than it has room for");
+  }
+}
+
+// ---- results ------------------------------------------------------------------------------------
+
+void Fleet::finish(Worker& worker, const Attempt& attempt) {
+  if (worker.running.erase(attempt) == 0) {
+    return;  // it was stopped
+  }
+  worker.done.insert(attempt);
+  leases_.at({worker.pool, attempt}).reported =
+      prng_.chance(1, 6) ? task::Verdict::kFailed : task::Verdict::kPassed;
+}
+
+void Fleet::report(Worker& worker) {
+  later(worker, Duration::millis(prng_.between(1, 300)), [this, &worker] { report(worker); });
+  NodeId node;
+  TaskDoor* const via = worker.done.empty() ? nullptr : any_door<TaskDoor>(node);
+  if (via == nullptr) {
+    return;
+  }
+  task::Report command{.pool = worker.pool};
+  for (const Attempt& attempt : worker.done) {
+    command.results.push_back({.attempt = attempt,
+                               .verdict = leases_.at({worker.pool, attempt}).reported,
+                               .duration = Duration::millis(prng_.between(1, 50))});
+  }
+  via->api().call(command, {.timeout = kWorkerTimeout},
+                  [this, &worker, results = command.results, life = worker.life](
+                      const Result<task::Reported>& answer, const service::Origin& origin) {
+                    for (size_t at = 0; answer.ok() && at < results.size(); ++at) {
+                      on_fate({worker.pool, results[at].attempt}, answer->fates[at], origin.index);
+                      if (world_.alive(life)) {
+                        worker.done.erase(results[at].attempt);
+                      }
+                    }
+                  });
+}
+
+void Fleet::on_fate(const Named& attempt, task::Fate fate, Index at) {
+  world_.count("task_result_" +
+               std::string(service::kNamesOf<task::Fate>[static_cast<size_t>(fate)]));
+  if (fate != task::Fate::kCounted) {
+    return;
+  }
+  Task& task = task_of(attempt);
+  if (task.counted != Attempt() && task.counted != attempt.second) {
+    complain("two results of a task have counted");
+  }
+  task.counted = attempt.second;
+  for (const auto& [other, lease] : leases_) {
+    if (other.first == attempt.first && other.second.run == attempt.second.run &&
+        other.second.task == attempt.second.task && lease.is_certain &&
+        lease.at > leases_.at(attempt).at && lease.at < at) {
+      complain("a late result has counted, while another attempt was under way");
+    }
+  }
+}
+
+}  // namespace quorate::sim

@@ -1,0 +1,186 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/workloads/written_back.h"
+
+#include <algorithm>
+#include <cstdlib>
+
+#include "coherence/home_request.h"
+#include "meta/api.h"
+
+namespace quorate::sim {
+namespace {
+
+constexpr std::string_view kSavedRegion = "saved-later";
+constexpr uint64_t kSavedEntries = 4;
+constexpr Duration kSavedAfter = Duration::millis(50);
+constexpr Duration kSavedPatience = Duration::seconds(2);
+constexpr uint64_t kSavedReadsPercent = 70;
+constexpr service::cache::Configure kSavedSettings = {
+    .region = kSavedRegion, .entries_max = kSavedEntries, .write_back = kSavedAfter};
+
+}  // namespace
+
+WrittenBack::WrittenBack(Cluster& cluster)
+    : Workload(cluster, cluster.plan().write_back_clients),
+      clients_(cluster.plan().write_back_clients) {
+  for (uint32_t i = 0; i < clients_.size(); ++i) {
+    clients_[i].number = i + 1;
+  }
+}
+
+void WrittenBack::start() {
+  if (!clients_.empty()) {
+    configure();
+  }
+}
+
+// Repeats the request until it has succeeded. Only then do the clients begin.
+void WrittenBack::configure() {
+  if (is_configured_ || stopped_) {
+    return;
+  }
+  world_.after(Duration::millis(300), [this] { configure(); });
+  const NodeId id = cluster_.any_door(prng_);
+  if (!cluster_.running(id) || cluster_.is_paused(id)) {
+    return;
+  }
+  world_.after(cluster_.life(id), Duration(), [this, id] {
+    // Settings of regions stand in the catalogue of a cluster. Repeating this changes nothing.
+    service::meta::Bootstrap cluster;
+    cluster.settings.cluster_id = 1;
+    cluster.groups = static_cast<uint32_t>(cluster_.plan().groups);
+    for (const NodeId member : cluster_.ids()) {
+      service::meta::NodeSpec& node = cluster.nodes.emplace_back();
+      node.id = member;
+      node.addresses.raft = Network::address_of(member);
+    }
+    service::meta::Api(*cluster_.node(id)).apply(cluster, [](const auto&, const auto&) {});
+    cluster_.door<CacheDoor>(id)->api().call(
+        kSavedSettings, {},
+        [this](const Result<service::cache::Configured>& done, const service::Origin&) {
+          if (done.ok() && !std::exchange(is_configured_, true)) {
+            for (Client& client : clients_) {
+              rest(client);
+            }
+            move();
+          }
+        });
+  });
+}
+
+// An administrator removes the settings and makes them again, at any node and whatever has become
+// of the last request. The values move between the homes and the log each time.
+void WrittenBack::move() {
+  if (stopped_) {
+    return;
+  }
+  world_.after(world_.between(kSavedAfter, kSavedPatience), [this] { move(); });
+  const NodeId id = cluster_.any_door(prng_);
+  if (!cluster_.running(id)) {
+    return;
+  }
+  world_.after(cluster_.life(id), Duration(), [this, id, removes = prng_.chance(1, 3)] {
+    if (!cluster_.speaks(id)) {
+      return;
+    }
+    const auto count = [this](const auto& done, const service::Origin&) {
+      world_.count(done.ok() ? "saved_later_moved" : "saved_later_not_moved");
+    };
+    auto& api = cluster_.door<CacheDoor>(id)->api();
+    removes ? api.call(service::cache::Drop{kSavedRegion}, {}, count)
+            : api.call(kSavedSettings, {}, count);
+  });
+}
+
+std::string WrittenBack::key_of(const Client& client) {
+  return "count-" + std::to_string(client.number) + "-" + std::to_string(client.epoch);
+}
+
+void WrittenBack::rest(Client& client) {
+  world_.after(pause(), [this, &client, step = ++client.step] {
+    if (client.step == step && !stopped_) {
+      begin(client);
+    }
+  });
+}
+
+// Asks a node, as an event of that node's process: a paused one answers late, a dead one never.
+void WrittenBack::begin(Client& client) {
+  const NodeId id = cluster_.any_door(prng_);
+  if (!cluster_.running(id)) {
+    return rest(client);
+  }
+  const bool reads = prng_.chance(kSavedReadsPercent, 100);
+  const uint64_t step = ++client.step;
+  world_.after(cluster_.life(id), Duration(), [this, &client, id, step, reads] {
+    if (client.step == step && cluster_.speaks(id)) {
+      reads ? read(client, *cluster_.door<CacheDoor>(id))
+            : write(client, *cluster_.door<CacheDoor>(id));
+    }
+  });
+  world_.after(kSavedPatience, [this, &client, step, reads] {
+    if (client.step == step) {
+      client = reads ? client : Client{client.number, client.step, client.epoch + 1};
+      rest(client);
+    }
+  });
+}
+
+void WrittenBack::write(Client& client, CacheDoor& door) {
+  const std::string key = key_of(client);
+  const std::string value = std::to_string(++client.written);
+  door.api().call(service::cache::Put{.region = kSavedRegion, .key = key, .value = value},
+                  {.timeout = cluster_.plan().attempt},
+                  [this, &client, step = client.step](
+                      const Result<service::cache::Written>& written, const service::Origin&) {
+                    if (client.step != step) {
+                      return;
+                    }
+                    if (written.ok()) {
+                      world_.count("saved_later_written");
+                      client.floors[coherence::term_of_number(written->version)] = client.written;
+                    } else if (row_of(written.status().code()).retry != Retry::kSafe) {
+                      client = Client{client.number, client.step, client.epoch + 1};
+                    }
+                    rest(client);
+                  });
+}
+
+void WrittenBack::read(Client& client, CacheDoor& door) {
+  Client& owner = clients_[prng_.below(clients_.size())];
+  const std::string key = key_of(owner);
+  door.api().call(
+      service::cache::Get{.region = kSavedRegion, .key = key}, {.timeout = cluster_.plan().attempt},
+      [this, &client, step = client.step, &owner, epoch = owner.epoch, floors = owner.floors](
+          const Result<service::cache::Entry>& entry, const service::Origin&) {
+        if (client.step != step) {
+          return;
+        }
+        if (entry.ok()) {
+          const Term term = coherence::term_of_number(entry->version);
+          const uint64_t seen = std::strtoull(std::string(entry->value).c_str(), nullptr, 10);
+          judge(owner, floors, term, seen);
+          if (owner.epoch == epoch) {
+            owner.floors[term] = std::max(owner.floors[term], seen);
+          }
+        }
+        if (entry.status().code() == Code::kNotFound) {
+          judge(owner, floors, Term(), 0);
+        }
+        world_.count(entry.ok() ? "saved_later_read" : "saved_later_missing");
+        rest(client);
+      });
+}
+
+// The version of a value in the log has the term zero. No later read may fall behind such a value.
+void WrittenBack::judge(const Client& owner, const Floors& floors, Term term, uint64_t seen) {
+  for (const auto& [floor_term, floor] : floors) {
+    if ((floor_term == term || floor_term.none()) && seen < floor) {
+      complain("a cached value that is saved later went back: " + std::to_string(seen) +
+               " was read of client " + std::to_string(owner.number) + " after " +
+               std::to_string(floor) + ", in term " + std::to_string(term.value()));
+    }
+  }
+}
+
+}  // namespace quorate::sim

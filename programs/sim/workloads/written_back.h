@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: Apache-2.0
+// WrittenBack: clients of a cache region that answers writes before they are saved, through the API
+// that servers use.
+//
+// Each client counts up a key of its own and reads those of others, at any node. The region has
+// room for a few values only, so most reads load a value from the keyspace behind it. Writes that
+// were not saved may be lost with the leader of their group. While one leader stays, nothing may be
+// lost: a read returns at least the largest number that this leader had acknowledged, or returned,
+// before the read began. Versions of values begin with the leader's term.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <string>
+#include <vector>
+
+#include "base/prng.h"
+#include "service/cache/caches.h"
+#include "programs/sim/world/cluster.h"
+#include "programs/sim/world/verb_door.h"
+#include "programs/sim/world/workload.h"
+#include "programs/sim/world/world.h"
+
+namespace quorate::sim {
+
+using CacheDoor = VerbDoor<service::cache::Verbs>;
+
+class WrittenBack final : public Workload {
+ public:
+  explicit WrittenBack(Cluster& cluster);
+
+  void start() override;
+
+ private:
+  using Floors = std::map<Term, uint64_t>;  // what reads must reach, by the leader's term
+  struct Client {
+    uint32_t number = 0;
+    uint64_t step = 0;   // grows: answers to earlier ones are not heard
+    uint64_t epoch = 0;  // of the key: a write of unknown outcome may come at any time later
+    uint64_t written = 0;
+    Floors floors = {};
+  };
+
+  void configure();
+  void move();
+  void rest(Client& client);
+  void begin(Client& client);
+  void write(Client& client, CacheDoor& door);
+  void read(Client& client, CacheDoor& door);
+  void judge(const Client& owner, const Floors& floors, Term term, uint64_t seen);
+  [[nodiscard]] static std::string key_of(const Client& client);
+
+  std::vector<Client> clients_;
+  bool is_configured_ = false;
+};
+
+}  // namespace quorate::sim

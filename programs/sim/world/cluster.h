@@ -1,0 +1,202 @@
+// SPDX-License-Identifier: Apache-2.0
+// Cluster: whole nodes, as in production, on virtual machines.
+//
+// A machine (clock, disk) outlives the processes that run on it. A process is a node::Node with its
+// own Clock, Timer, Net and Disk. A crash destroys the process between two events or, by a frozen
+// disk image, as if in the middle of one; a restart opens a new node on the same disk. A process
+// whose node reports a failure (a flush that failed) is ended and restarted, as by a supervisor.
+//
+// Replicas are placed in one of two ways. With `placement 1` each process runs node::Placement as
+// in production, machines are added and removed (admit, retire), and numbers are never reused.
+// Without it, the faults of a plan propose the members of a group, and the simulator creates the
+// replicas that they need: so changes can be tested that placement never makes.
+#pragma once
+
+#include <memory>
+#include <string>
+#include <typeinfo>
+#include <vector>
+
+#include "node/node.h"
+#include "node/placement.h"
+#include "node/spill_files.h"
+#include "programs/sim/world/disk.h"
+#include "programs/sim/world/door.h"
+#include "programs/sim/world/net.h"
+#include "programs/sim/world/plan.h"
+#include "programs/sim/world/process.h"
+#include "programs/sim/world/world.h"
+#include "state/registry.h"
+
+namespace quorate::sim {
+
+class Cluster {
+ public:
+  // How a process ends.
+  enum class End : uint8_t {
+    kKill,      // the process alone: what it wrote is safe in the machine's memory
+    kPowerCut,  // the machine: what was not synced is at chance's mercy
+  };
+
+  // `services`: those that its processes have if the plan uses them.
+  Cluster(World& world, const Plan& plan, SimulatedServices services = {});
+  ~Cluster();
+
+  // ---- processes ------------------------------------------------------------------------------
+  // Starts the processes of the machine that are not running. Returns false if the node refused its
+  // disk.
+  bool start(NodeId id);
+  void end(NodeId id, End how);
+  // A node that ends answers its pending requests, so this must be called while their callers live.
+  void end_all();
+  void pause(NodeId id);
+  void resume(NodeId id);
+  // Ends the process, and restarts it after the delay unless it was restarted before.
+  void restart_after(NodeId id, End how, Duration delay);
+  // For plans with two releases: restarts the node with the other one, unless it already runs the
+  // requested one.
+  void run_release(NodeId id, bool is_newer);
+  // Ends with the newer release on all nodes, and prevents further changes.
+  void upgrade();
+  // Commands of the newer release need this format level.
+  static constexpr uint8_t kNewerLevel = service::kFormatLevel + 1;
+
+  // ---- machines, with placement ---------------------------------------------------------------
+  // Adds a machine with the next number. Returns none if the plan's spares are used up.
+  [[nodiscard]] NodeId admit();
+  // Switches a machine off for good.
+  void retire(NodeId id);
+
+  // ---- views ----------------------------------------------------------------------------------
+  // Null while no process runs.
+  [[nodiscard]] node::Node* node(NodeId id);
+  [[nodiscard]] LifeId life(NodeId id) const;
+  [[nodiscard]] bool running(NodeId id) const;
+  [[nodiscard]] bool is_paused(NodeId id) const;
+  // True if messages that the process sends now may still arrive.
+  [[nodiscard]] bool speaks(NodeId id) const;
+  // The node found damage on its disk that it cannot work around, and waits for an operator.
+  [[nodiscard]] bool refused(NodeId id) const { return machine(id).refused; }
+  // True if the newer of two releases has run here, so that other nodes may know that it supports
+  // more.
+  [[nodiscard]] bool has_run_newer(NodeId id) const { return machine(id).has_run_newer; }
+  // Null while no process runs, and without placement.
+  [[nodiscard]] node::Placement* placement(NodeId id);
+  // The door of this type. Null while no process runs, and in plans that do not use its service.
+  template <class D>
+  [[nodiscard]] D* door(NodeId id) {
+    const Machine& m = machine(id);
+    for (size_t i = 0; m.process != nullptr && i < m.process->doors.size(); ++i) {
+      Door& door = *m.process->doors[i];
+      if (typeid(door) == typeid(D)) {
+        return &static_cast<D&>(door);
+      }
+    }
+    return nullptr;
+  }
+  // All machines: first the original members of the cluster, then the spares.
+  [[nodiscard]] const std::vector<NodeId>& ids() const { return ids_; }
+  // A random machine that a client may use.
+  [[nodiscard]] NodeId any_door(Prng& prng) const;
+  // Grows when a process creates a replica of the group again. Earlier observations of the replica
+  // are void then.
+  [[nodiscard]] uint64_t birth(NodeId id, GroupId group) const;
+  // With placement: the differences between the cluster and its map, over all nodes and groups. ""
+  // if there are none and no replica lacks anything.
+  [[nodiscard]] std::string unsettled();
+  [[nodiscard]] bool is_spare(NodeId id) const { return id.value() > plan_.nodes; }
+  // The node that believes to lead the group, with the highest term.
+  [[nodiscard]] NodeId leader_of(GroupId group);
+  [[nodiscard]] Network& network() { return network_; }
+  [[nodiscard]] DiskImage& disk(NodeId id) { return machine(id).image; }
+  [[nodiscard]] ClockModel& clock(NodeId id) { return machine(id).clock; }
+  [[nodiscard]] const Plan& plan() const { return plan_; }
+  [[nodiscard]] World& world() { return world_; }
+  // The reason to end a run early: an impossible state of a process, or damage that no fault has
+  // caused.
+  [[nodiscard]] const std::string& complaint() const { return complaint_; }
+
+  // Ends the run with this complaint.
+  void complain(std::string what) {
+    complaint_ = std::move(what);
+    world_.stop();
+  }
+
+  // Must be called after each event: ends processes that died in it.
+  void after_event(LifeId life);
+  // The node whose process this life is; zero if none is.
+  [[nodiscard]] NodeId node_of(LifeId life) const;
+  // Adds the counters of all running processes to the world's; those of ended processes are there
+  // already.
+  void harvest_all();
+  void forgive_damage(NodeId id) { machine(id).damaged = true; }
+  [[nodiscard]] bool damaged(NodeId id) const { return machine(id).damaged; }
+
+ private:
+  struct Process {
+    LifeId life;
+    std::unique_ptr<Clock> clock;
+    std::unique_ptr<Timer> timer;
+    std::unique_ptr<Net> net;
+    std::unique_ptr<Disk> disk;
+    std::unique_ptr<node::SpillFiles> spill;
+    service::Registry registry;
+    std::unique_ptr<node::Node> node;
+    std::unique_ptr<node::Placement> placement;
+    std::vector<std::unique_ptr<Door>> doors;
+    ~Process() {
+      doors.clear();
+      placement.reset();
+      spill->end();
+      node.reset();
+    }
+  };
+  struct Machine {
+    explicit Machine(World& world) : clock(world), image(world) {}
+    ClockModel clock;
+    DiskImage image;
+    std::unique_ptr<Process> process;
+    std::vector<uint64_t> births;  // by group; odd: it is here
+    uint64_t starts = 0;
+    uint64_t boots = 0;
+    bool is_off = true;     // it boots before its next process
+    bool is_newer = false;  // the release that started last
+    bool wants_newer = false;
+    bool has_run_newer = false;
+    bool retired = false;
+    bool refused = false;
+    bool damaged = false;  // synced bytes were rotted: it may refuse
+  };
+
+  Machine& machine(NodeId id) { return *machines_.at(id.value() - 1); }
+  [[nodiscard]] const Machine& machine(NodeId id) const { return *machines_.at(id.value() - 1); }
+  [[nodiscard]] node::Options options_of(NodeId id, uint64_t start) const;
+  void add_services(service::Registry& registry, bool is_newer, service::SpillDisk& disk) const;
+  void add_machine();
+  void enter(NodeId id, Process& process);
+  void poll(LifeId life, Door& door);
+  void count_births(Machine& machine);
+  [[nodiscard]] std::string unsettled(NodeId id, const service::meta::Map& map);
+  [[nodiscard]] bool is_exposed(const std::vector<NodeId>& voters,
+                                const service::meta::Map& map) const;
+  // Replaces the placement of a real cluster. Each node that is a member of a group, by the
+  // configuration of any replica (the leader that proposed it may be gone), gets a replica of that
+  // group.
+  void place();
+  void invite(GroupId group, const raft::Config& config);
+  void harvest(const node::Node& node);
+  void open_failed(NodeId id, const Status& status);
+
+  World& world_;
+  const Plan& plan_;
+  const SimulatedServices services_;
+  Network network_;
+  bool upgraded_ = false;
+  Prng prng_;
+  std::vector<std::unique_ptr<Machine>> machines_;  // by number, from 1 on
+  std::vector<NodeId> lives_;                       // by life: whose process it is
+  std::vector<NodeId> ids_;
+  std::string complaint_;
+};
+
+}  // namespace quorate::sim

@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+// Operator: simulates the administrator who adds and removes the machines of a cluster, in plans
+// with `placement 1`.
+//
+// Each task is a command to the meta group. It is repeated through some node until the map shows
+// its effect or the group refuses it; the nodes do everything else themselves (node/placement.h).
+//
+//   join             a new machine, with a number never used before
+//   leave            a node is drained and removed; then its machine is switched off
+//   rest             a node is drained, and takes its share again some time later
+//   replace          a machine is lost for good; a new one takes over its share
+//   lose_node        a machine is lost for good, and nobody does anything about it
+//   lose_directory   a machine loses its disk and comes back under its own number
+//
+// An acknowledged write is on a majority of the replicas, but perhaps on no more. So a disk may
+// only be lost while every replica is where it should be and is trusted (Cluster::unsettled()), and
+// the next one only when the data of the first has been rebuilt.
+#pragma once
+
+#include <vector>
+
+#include "meta/commands.h"
+#include "programs/sim/world/cluster.h"
+#include "programs/sim/world/plan.h"
+
+namespace quorate::sim {
+
+class Operator {
+ public:
+  explicit Operator(Cluster& cluster);
+
+  // Each of these may decide to do nothing at present.
+  void join();
+  void leave();
+  void rest(Duration length);
+  void replace();
+  void lose_node();
+  // The machine whose disk is lost next, if that is allowed now. No other disk is lost before that.
+  [[nodiscard]] NodeId choose_loss();
+  void lose_directory(NodeId id, Duration length);
+  // Begins nothing new, and resumes all drained nodes; tasks that have begun are completed.
+  void stop();
+
+ private:
+  enum class Kind : uint8_t { kJoin, kLeave, kDrain, kResume };
+  struct Errand {
+    Kind kind = Kind::kJoin;
+    NodeId node;
+    NodeId replaces;
+  };
+
+  void work();
+  [[nodiscard]] bool done(const Errand& errand, const service::meta::Map& map);
+  void say(const Errand& errand);
+  void answered(const Errand& errand, const Status& status);
+  void begin(Kind kind, NodeId node, NodeId replaces = {});
+  void resume_rested(const service::meta::Map& map);
+  void switch_off_removed(const service::meta::Map& map);
+  [[nodiscard]] const service::meta::Map* newest_map();
+  // An active node of the map that the cluster can spare, if there is one.
+  [[nodiscard]] NodeId spare_node();
+  void note(const std::string& what);
+
+  Cluster& cluster_;
+  World& world_;
+  Prng prng_;
+  std::vector<Errand> errands_;
+  std::vector<NodeId> resting_;
+  bool losing_ = false;
+  bool stopped_ = false;
+};
+
+}  // namespace quorate::sim

@@ -1,0 +1,38 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/world/workload.h"
+
+namespace quorate::sim {
+
+Workload::Workload(Cluster& cluster, uint64_t clients)
+    : cluster_(cluster),
+      world_(cluster.world()),
+      prng_(clients == 0 ? Prng(1) : world_.fork_prng()) {}
+
+void Workload::complain(const std::string& text) {
+  if (complaint_.empty()) {
+    complaint_ = text;
+    world_.trace(NodeId(), "COMPLAINT " + text);
+    world_.stop();
+  }
+}
+
+Duration Workload::pause() {
+  return Duration::nanos(prng_.between(0, 2 * cluster_.plan().think.nanos()));
+}
+
+service::LocalRead Workload::newest(GroupId group, service::ServiceId service) {
+  service::LocalRead newest;
+  for (const NodeId id : cluster_.ids()) {
+    if (!cluster_.running(id)) {
+      continue;
+    }
+    const service::LocalRead here = cluster_.node(id)->read_here(
+        group, service, {.consistency = service::Consistency::kEventual, .bound = {}});
+    if (here.machine != nullptr && here.origin.index >= newest.origin.index) {
+      newest = here;
+    }
+  }
+  return newest;
+}
+
+}  // namespace quorate::sim

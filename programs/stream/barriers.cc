@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/barriers.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace quorate::stream {
+
+Barriers::~Barriers() {
+  if (writing_.valid()) {
+    writing_.wait();  // it reads checkpoint_
+  }
+}
+
+Result<std::optional<Checkpoint>> Barriers::newest() {
+  auto checkpoint = store_->newest();
+  if (checkpoint.ok() && checkpoint->has_value()) {
+    number_ = (*checkpoint)->name.number;
+  }
+  next_ = Clock::now() + pause_;
+  return checkpoint;
+}
+
+void Barriers::begin(Checkpoint checkpoint, Fill fill, Clock::time_point since) {
+  checkpoint_ = std::move(checkpoint);
+  number_ = checkpoint_.name.number;
+  next_ = since + pause_;
+  begun_ = since;
+  writing_ = std::async(std::launch::async, [this, fill = std::move(fill)]() mutable {
+    Status status = fill(checkpoint_);
+    fill = nullptr;
+    status = status.ok() ? store_->complete(checkpoint_) : status;
+    bytes_ = checkpoint_.bytes.size();
+    written_ = Clock::now();
+    checkpoint_ = {};  // here, since it takes a while to free a large state
+    return status;
+  });
+  ++costs_.count;
+  const auto pause = Clock::now() - since;
+  costs_.pause += pause;
+  costs_.pause_max = std::max<std::chrono::nanoseconds>(costs_.pause_max, pause);
+}
+
+Result<bool> Barriers::completed(bool wait) {
+  if (!writing_.valid() ||
+      (!wait && writing_.wait_for(std::chrono::seconds(0)) != std::future_status::ready)) {
+    return false;
+  }
+  RETURN_IF_ERROR(writing_.get());
+  costs_.bytes += bytes_;
+  costs_.bytes_max = std::max(costs_.bytes_max, bytes_);
+  costs_.took_last = written_ - begun_;
+  costs_.took += costs_.took_last;
+  costs_.took_max = std::max(costs_.took_max, costs_.took_last);
+  return true;
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/connectors/changes.h"
+
+#include <algorithm>
+
+#include "base/text.h"
+#include "programs/stream/connectors/field_name.h"
+#include "programs/stream/connectors/json_scanner.h"
+#include "programs/stream/connectors/names.h"
+#include "programs/stream/connectors/options.h"
+#include "programs/stream/connectors/table_query.h"
+
+namespace quorate::stream {
+namespace {
+
+// Empty if there is no such field, or if it is null.
+std::string_view value_of(const std::vector<JsonFields::Member>& fields, const std::string& name) {
+  std::vector<std::string> names;
+  for (const JsonFields::Member& field : fields) {
+    names.push_back(field.name);
+  }
+  const size_t found = find_name(name, names).number;
+  return found == FoundName::kNone || fields[found].value == "null" ? "" : fields[found].value;
+}
+
+Status no_change(const std::string& why) { return Status(Code::kInvalidArgument, why); }
+
+}  // namespace
+
+Changes::Changes(const kernel::Table& table)
+    : is_debezium_(option(table, "format") == "debezium"), has_keys_(is_in_kafka(table)) {
+  for (const kernel::Column& column : read_table(table).columns) {
+    if (std::find(table.key.begin(), table.key.end(), column.name) != table.key.end()) {
+      is_text_key_ = key_.empty() ? column.type == "VARCHAR" : is_text_key_;
+      key_.push_back(column.name);
+    }
+  }
+  if (key_.size() < table.key.size()) {  // then the table reads the key of a message itself
+    key_.clear();
+  }
+}
+
+Status Changes::add(std::string_view key, std::string_view value,
+                    std::vector<std::string>& objects) {
+  if (is_debezium_) {
+    value = payload_of(value);
+    if (!value.empty() && value != "null") {
+      return add_event(value, objects);
+    }
+    // A tombstone follows the event of a deletion, which compaction may have removed since.
+    const Key known = key_of_message(key);
+    if (!known.empty()) {
+      objects.push_back(object_of({}, known, true));
+    }
+    return Status::success();
+  }
+  const Key known = key_of_message(key);
+  Fields fields;
+  if (!value.empty() && !json_.split(value, fields)) {
+    return no_change("the line is no object of JSON");
+  }
+  const std::string_view mark = value_of(fields, kernel::kDeleted);
+  if (!mark.empty() && mark != "true" && mark != "false") {
+    return no_change("the field _deleted must be true or false");
+  }
+  objects.push_back(object_of(fields, known, (value.empty() && has_keys_) || mark == "true"));
+  return Status::success();
+}
+
+Status Changes::add_event(std::string_view value, std::vector<std::string>& objects) {
+  Fields event;
+  if (!json_.split(value, event) || value_of(event, "op").empty()) {
+    return no_change("the line is no change event of Debezium, which has op, before and after");
+  }
+  const std::string_view op = value_of(event, "op");
+  Fields before;
+  Fields after;
+  const bool has_before = json_.split(value_of(event, "before"), before);
+  if (op == "\"d\"") {
+    if (!has_before) {
+      return no_change("a deletion must have the row in the field before");
+    }
+    objects.push_back(object_of(before, {}, true));
+    return Status::success();
+  }
+  if (op != "\"c\"" && op != "\"r\"" && op != "\"u\"") {
+    return no_change("the operation " + as_text(op) +
+                     " changes no single row, as c, r, u and d do");
+  }
+  if (!json_.split(value_of(event, "after"), after)) {
+    return no_change("the event must have the row in the field after");
+  }
+  if (const Key old = key_in(before); !old.empty() && old != key_in(after)) {
+    objects.push_back(object_of(before, {}, true));
+  }
+  objects.push_back(object_of(after, {}, false));
+  return Status::success();
+}
+
+std::string_view Changes::payload_of(std::string_view text) {
+  Fields fields;
+  const auto has = [&fields](std::string_view name) {
+    return std::ranges::any_of(fields, [name](const auto& field) { return field.name == name; });
+  };
+  const bool is_envelope = text.find("\"payload\"") != std::string_view::npos &&
+                           json_.split(text, fields) && fields.size() == 2 && has("schema") &&
+                           has("payload");
+  return is_envelope ? value_of(fields, "payload") : text;
+}
+
+Changes::Key Changes::key_in(const Fields& fields) const {
+  Key key;
+  for (const std::string& column : key_) {
+    if (key.emplace_back(value_of(fields, column)).empty()) {
+      return {};
+    }
+  }
+  return key;
+}
+
+// An object with the columns of the key; or the value of its only column, as JSON or as plain text.
+Changes::Key Changes::key_of_message(std::string_view key) {
+  key = has_keys_ ? payload_of(key) : "";
+  Fields fields;
+  if (Key known = json_.split(key, fields) ? key_in(fields) : Key(); !known.empty()) {
+    return known;
+  }
+  if (key.empty() || key_.size() != 1 || is_debezium_) {
+    return {};
+  }
+  int64_t number = 0;
+  if (!is_text_key_ && read_whole(key, number)) {
+    return {std::to_string(number)};
+  }
+  std::deque<std::string> unescaped;
+  JsonScanner scanner(key, unescaped);
+  std::string_view text;
+  const bool is_json = scanner.take_exactly("\"") && scanner.read_text(text) && scanner.is_at_end();
+  return {json_text(as_text(is_json ? text : key))};
+}
+
+std::string Changes::object_of(const Fields& fields, const Key& key, bool deletes) const {
+  std::string object = deletes ? R"({"_deleted":true)" : R"({"_deleted":false)";
+  for (size_t i = 0; i < key.size(); ++i) {
+    object += "," + json_text(key_[i]) + ":" + key[i];
+  }
+  for (const JsonFields::Member& field : fields) {
+    const bool is_replaced =
+        field.name == kernel::kDeleted || (!key.empty() && find_name(field.name, key_).is_exact);
+    if (!is_replaced) {
+      object.append(",").append(json_text(field.name)).append(":").append(field.value);
+    }
+  }
+  return object + "}";
+}
+
+}  // namespace quorate::stream

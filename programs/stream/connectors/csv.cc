@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/connectors/csv.h"
+
+#include <algorithm>
+
+#include "programs/stream/connectors/field_name.h"
+
+namespace quorate::stream {
+
+bool has_header(const kernel::Table& table) {
+  const auto format = table.options.find("format");
+  const auto header = table.options.find("header");
+  return format != table.options.end() && format->second == "csv" &&
+         (header == table.options.end() || header->second != "false");
+}
+
+Result<CsvColumns> csv_columns(const kernel::Table& table, std::string_view header) {
+  CsvColumns result;
+  if (!has_header(table)) {
+    result.count = table.columns.size();
+    for (size_t i = 0; i < result.count; ++i) {
+      result.of_column.push_back(i);
+    }
+    return result;
+  }
+  std::vector<std::string> names;
+  std::vector<std::string> unquoted;
+  const size_t fields =
+      static_cast<size_t>(std::count(header.begin(), header.end(), ',')) + 1;  // or fewer
+  unquoted.reserve(fields);
+  (void)split_csv(header, fields, unquoted,
+                  [&](size_t, std::string_view name) { names.emplace_back(name); });
+  result.count = names.size();
+  for (const kernel::Column& column : table.columns) {
+    const size_t found = find_name(column.name, names).number;
+    if (found == FoundName::kNone) {
+      std::string known;
+      for (const std::string& name : names) {
+        known += (known.empty() ? "" : ", ") + name;
+      }
+      return Status(Code::kInvalidArgument, "table " + table.name +
+                                                ": the header of its file has no column " +
+                                                column.name + ", only " + known);
+    }
+    result.of_column.push_back(found);
+  }
+  return result;
+}
+
+size_t end_of_csv_row(std::string_view text, size_t begin) {
+  bool is_quoted = false;
+  size_t at = begin;
+  for (; at < text.size() && (is_quoted || text[at] != '\n'); ++at) {
+    is_quoted = is_quoted != (text[at] == '"');
+  }
+  return at;
+}
+
+Status split_csv(std::string_view line, size_t fields, std::vector<std::string>& unquoted,
+                 const std::function<void(size_t, std::string_view)>& visit) {
+  size_t field = 0;
+  size_t at = 0;
+  while (true) {
+    if (at < line.size() && line[at] == '"') {
+      std::string& text = unquoted.emplace_back();
+      for (++at; at < line.size(); ++at) {
+        if (line[at] == '"' && (at + 1 == line.size() || line[at + 1] != '"')) {
+          break;
+        }
+        at += line[at] == '"' ? 1 : 0;
+        text += line[at];
+      }
+      if (at++ >= line.size()) {
+        return Status(Code::kInvalidArgument, "a quoted field does not end");
+      }
+      visit(field++, text);
+    } else {
+      const size_t end = std::min(line.find(',', at), line.size());
+      visit(field++, end == at ? std::string_view() : line.substr(at, end - at));
+      at = end;
+    }
+    if (at >= line.size() || field == fields) {
+      break;
+    }
+    ++at;  // the comma
+  }
+  if (at < line.size() || field < fields) {
+    return Status(Code::kInvalidArgument,
+                  "the line must have " + std::to_string(fields) + " fields");
+  }
+  return Status::success();
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,33 @@
+// SPDX-License-Identifier: Apache-2.0
+// CSV in the format of RFC 4180, except that quoted fields cannot contain line ends.
+#pragma once
+
+#include <functional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "programs/stream/kernel/engine.h"
+
+namespace quorate::stream {
+
+// Maps the columns of the table to the fields of a line.
+struct CsvColumns {
+  size_t count = 0;
+  std::vector<size_t> of_column;
+};
+
+// Uses the names of the header, or the order of the table if the option `header` is 'false'.
+[[nodiscard]] Result<CsvColumns> csv_columns(const kernel::Table& table, std::string_view header);
+[[nodiscard]] bool has_header(const kernel::Table& table);
+
+// An empty field without quotes is NULL: a text without data. Fields with quotes in them are built
+// in `unquoted`, which must have room for them.
+[[nodiscard]] Status split_csv(std::string_view line, size_t fields,
+                               std::vector<std::string>& unquoted,
+                               const std::function<void(size_t, std::string_view)>& visit);
+
+// Returns where the row ends that begins there: at the first line end outside of quotes.
+[[nodiscard]] size_t end_of_csv_row(std::string_view text, size_t begin);
+
+}  // namespace quorate::stream

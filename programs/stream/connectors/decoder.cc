@@ -1,0 +1,327 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/connectors/decoder.h"
+
+#include <algorithm>
+#include <numeric>
+#include <utility>
+
+#include "base/text.h"
+#include "programs/stream/connectors/clock.h"
+#include "programs/stream/connectors/csv.h"
+#include "programs/stream/connectors/names.h"
+#include "programs/stream/connectors/options.h"
+#include "programs/stream/connectors/table_query.h"
+
+namespace quorate::stream {
+namespace {
+
+using kernel::Column;
+using kernel::Table;
+
+// {"name":"TYPE"}, as json_transform wants it.
+std::string structure(const std::vector<const Column*>& columns) {
+  std::string text;
+  for (const Column* column : columns) {
+    text += (text.empty() ? "{" : ",") + json_text(column->name) + ":" + json_text(column->type);
+  }
+  return literal(text.empty() ? "{}" : text + "}");
+}
+
+std::string json_query(const Table& table, const std::vector<bool>& used) {
+  const std::vector<Column> columns = read_columns(table);
+  std::vector<const Column*> wanted;
+  std::vector<std::string> values;
+  for (size_t i = 0; i < columns.size(); ++i) {
+    const Column& column = columns[i];
+    values.push_back(used[i] ? "(j)." + stream::quoted(column.name) : "");
+    if (used[i]) {
+      wanted.push_back(&column);
+    }
+  }
+  return read_query(
+      table, values,
+      "(SELECT json_transform_strict(line, " + structure(wanted) + ") AS j FROM edge)");
+}
+
+// The columns that queries use are there already.
+std::string plain_json(const Table& table, const std::vector<Column>& columns) {
+  std::vector<std::string> values;
+  for (const Column& column : table.columns) {
+    const bool is_used = std::any_of(columns.begin(), columns.end(), [&column](const Column& one) {
+      return one.name == column.name;
+    });
+    values.push_back(is_used ? stream::quoted(column.name) : "");
+  }
+  return read_query(table, values, "edge");
+}
+
+// A day is more than any time zone is away from another. So a stream whose clock is set to local
+// time goes on as it is.
+constexpr kernel::Time kAhead = 24 * 3'600 * kernel::Time{1'000'000};
+
+constexpr const char* kTimeHint =
+    ". If times are numbers, such as milliseconds since 1970, set the option timestamps = 'ms'";
+
+// The text is to blame, and not a lack of memory, say.
+bool is_unreadable(const Status& status) { return status.code() == Code::kInvalidArgument; }
+
+// The JSON functions refuse all other values that are no object.
+bool is_json_null(std::string_view line) {
+  return line.substr(std::min(line.find_first_not_of(" \t\r\n"), line.size())).starts_with("null");
+}
+
+// Returns the first place from `at` on where the texts of another line begin. An update of a key is
+// two texts, which must be read or skipped together.
+size_t next_line_at(std::span<const size_t> origins, size_t at) {
+  while (at < origins.size() && origins[at] == origins[at - 1]) {
+    ++at;
+  }
+  return std::min(at, origins.size());
+}
+
+}  // namespace
+
+Result<std::unique_ptr<Decoder>> Decoder::make(kernel::Engine& engine, const Table& table,
+                                               std::string_view header) {
+  std::unique_ptr<Decoder> decoder(new Decoder());
+  const std::vector<bool> used = wanted_columns(engine, table);
+  decoder->skip_ = option(table, "on_error") == "skip";
+  decoder->csv_ = option(table, "format") == "csv";
+  RETURN_IF_ERROR(decoder->csv_ ? decoder->prepare_csv(engine, read_table(table), used, header)
+                                : decoder->prepare_json(engine, read_table(table), used));
+  RETURN_IF_ERROR(decoder->prepare_rows(engine, table));
+  decoder->texts_ = std::make_unique<kernel::TextRows>(decoder->fields_);
+  decoder->numbers_.resize(kernel::kBatchRowsMax);
+  std::iota(decoder->numbers_.begin(), decoder->numbers_.end(), 0);
+  return decoder;
+}
+
+Status Decoder::prepare_csv(kernel::Engine& engine, const Table& table,
+                            const std::vector<bool>& used, std::string_view header) {
+  const auto fields = csv_columns(table, header);
+  RETURN_IF_ERROR(fields);
+  fields_ = fields->count;
+  std::vector<Column> input;
+  for (size_t i = 0; i < fields_; ++i) {
+    input.push_back({"f" + std::to_string(i), "VARCHAR"});
+  }
+  std::vector<std::string> values;
+  for (size_t i = 0; i < used.size(); ++i) {
+    values.push_back(used[i] ? input[fields->of_column[i]].name : "");
+  }
+  auto chain = engine.compile(input, read_query(table, values, "edge"));
+  RETURN_IF_ERROR(chain);
+  chain_ = std::move(*chain);
+  return Status::success();
+}
+
+Status Decoder::prepare_json(kernel::Engine& engine, const Table& table,
+                             const std::vector<bool>& used) {
+  const std::vector<Column> columns = read_columns(table);
+  std::vector<Column> wanted;
+  shape_.kind = kernel::Shape::Kind::kObject;
+  for (size_t i = 0; i < columns.size(); ++i) {
+    if (used[i]) {
+      wanted.push_back(columns[i]);
+      shape_.names.push_back(columns[i].name);
+      shape_.parts.push_back(table.shapes[i]);
+    }
+  }
+  found_.resize(wanted.size());
+  if ((plain_rows_ = JsonRows::make(wanted)) != nullptr) {
+    auto plain = engine.compile(wanted, plain_json(table, wanted));
+    RETURN_IF_ERROR(plain);
+    plain_ = std::move(*plain);
+  }
+  auto chain = engine.compile({{"line", "VARCHAR"}}, json_query(table, used));
+  RETURN_IF_ERROR(chain);
+  chain_ = std::move(*chain);
+  return Status::success();
+}
+
+Status Decoder::prepare_rows(kernel::Engine& engine, const Table& table) {
+  watermark_ = table.columns.size();
+  if (!table.event_time.empty()) {
+    ahead_ = table.ahead == 0 ? kAhead : table.ahead;
+  }
+  if (table.is_changing) {
+    changes_.emplace(table);
+  }
+  std::vector<Column> input = read_table(table).columns;
+  std::string from = "edge";
+  if (!table.message.empty()) {
+    for (const Column& column : message_rows_.emplace(table).columns()) {
+      input.push_back(column);
+      if (column.name == "_headers") {
+        from = "(SELECT * REPLACE (_headers::JSON::MAP(VARCHAR, VARCHAR) AS _headers) FROM edge)";
+      }
+    }
+  }
+  auto rows = engine.compile(input, table_query(table, from));
+  RETURN_IF_ERROR(rows);
+  rows_ = std::move(*rows);
+  return Status::success();
+}
+
+Status Decoder::fill(Lines lines) {
+  if (!csv_ && std::ranges::any_of(lines, is_json_null)) {
+    return Status(Code::kInvalidArgument, "the line is no object of JSON");
+  }
+  if (has_gaps_) {
+    fill_complete(lines);
+    return Status::success();
+  }
+  if (!csv_) {
+    for (size_t row = 0; row < lines.size(); ++row) {
+      texts_->set(0, row, lines[row]);
+    }
+    return Status::success();
+  }
+  unquoted_.clear();
+  unquoted_.reserve(lines.size() * fields_);  // texts must not move
+  for (size_t row = 0; row < lines.size(); ++row) {
+    if (!is_utf8(lines[row])) {
+      return Status(Code::kInvalidArgument, "the line is not UTF-8");
+    }
+    RETURN_IF_ERROR(split_csv(lines[row], fields_, unquoted_, [&](size_t field, auto text) {
+      if (text.data() == nullptr) {
+        texts_->set_null(field, row);
+      } else {
+        texts_->set(field, row, text);
+      }
+    }));
+  }
+  return Status::success();
+}
+
+void Decoder::fill_complete(Lines lines) {
+  completed_.resize(std::max(completed_.size(), lines.size()));
+  for (size_t row = 0; row < lines.size(); ++row) {
+    const bool is_complete = json_.complete(lines[row], shape_, completed_[row]);
+    for (size_t i = 0; is_complete && i < found_.size(); ++i) {
+      found_[i] = found_[i] || json_.has_field(i);
+    }
+    texts_->set(0, row, is_complete ? completed_[row] : lines[row]);
+  }
+}
+
+Status Decoder::push(Lines lines, const std::string& name, uint64_t first,
+                     const kernel::Visit& visit, std::span<const Message> messages) {
+  const Input input{lines, name, first, visit, messages};
+  return changes_ ? push_changes(input)
+                  : push_texts(lines, Origins(numbers_).first(lines.size()), input);
+}
+
+Status Decoder::push_changes(const Input& input) {
+  std::vector<std::string> objects;
+  std::vector<size_t> origins;
+  for (size_t line = 0; line < input.lines.size(); ++line) {
+    const auto key = input.messages.empty() ? "" : input.messages[line].key.value_or("");
+    if (const Status status = changes_->add(key, input.lines[line], objects); !status.ok()) {
+      RETURN_IF_ERROR(reject(input, line, status));
+    }
+    origins.resize(objects.size(), line);
+  }
+  const std::vector<std::string_view> texts(objects.begin(), objects.end());
+  for (size_t begin = 0, count = 0; begin < texts.size(); begin += count) {
+    count = next_line_at(origins, begin + kernel::kBatchRowsMax - 1) - begin;
+    RETURN_IF_ERROR(push_texts(Lines(texts).subspan(begin, count),
+                               Origins(origins).subspan(begin, count), input));
+  }
+  return Status::success();
+}
+
+Status Decoder::push_texts(Lines texts, Origins origins, const Input& input) {
+  // Nothing is handed on unless all lines could be read, so that they can be tried again.
+  Status status;
+  const auto is_done = [&](const kernel::Chain& chain, kernel::Batch batch) {
+    bool is_read = false;
+    status = convert(chain, batch, origins, input, is_read);
+    return is_read || !is_unreadable(status);
+  };
+  if (plain_rows_ != nullptr && plain_rows_->read(texts) &&
+      is_done(plain_, plain_rows_->batch(texts.size()))) {
+    plain_rows_->note_found(found_);
+    return status;
+  }
+  if (fill(texts).ok() && is_done(chain_, texts_->batch(texts.size()))) {
+    if (!has_gaps_) {
+      found_.assign(found_.size(), true);
+    }
+    return status;
+  }
+  if (!csv_ && !std::exchange(has_gaps_, true)) {
+    return push_texts(texts, origins, input);
+  }
+  return push_each(texts, origins, input);
+}
+
+Status Decoder::convert(const kernel::Chain& chain, kernel::Batch batch, Origins origins,
+                        const Input& input, bool& is_read) {
+  const auto make_rows = [&](kernel::Batch& columns) {
+    return rows_.push(columns, [&](kernel::Batch& rows) {
+      is_read = true;
+      return give(rows, input.visit);
+    });
+  };
+  return chain.push(batch, [&](kernel::Batch& columns) {
+    if (!message_rows_) {
+      return make_rows(columns);
+    }
+    Status status;
+    kernel::beside(columns, message_rows_->batch(input.messages, origins),
+                   [&](kernel::Batch& both) { status = make_rows(both); });
+    return status;
+  });
+}
+
+std::vector<std::string> Decoder::missing_columns() const {
+  std::vector<std::string> missing;
+  for (size_t i = 0; i < found_.size(); ++i) {
+    if (!found_[i]) {
+      missing.push_back(shape_.names[i]);
+    }
+  }
+  return missing;
+}
+
+Status Decoder::give(kernel::Batch& rows, const kernel::Visit& visit) const {
+  if (ahead_ == 0) {
+    return visit(rows);
+  }
+  const kernel::Time now = clock_time();
+  return kernel::without_times_after(now + std::min(ahead_, kernel::kEndOfTime - now), rows,
+                                     watermark_, visit);
+}
+
+Status Decoder::push_each(Lines texts, Origins origins, const Input& input) {
+  for (size_t row = 0, count = 0; row < texts.size(); row += count) {
+    count = next_line_at(origins, row + 1) - row;
+    bool is_read = false;
+    Status status = fill(texts.subspan(row, count));
+    if (status.ok()) {
+      status = convert(chain_, texts_->batch(count), origins.subspan(row, count), input, is_read);
+    }
+    RETURN_IF_ERROR(is_read || !is_unreadable(status) ? status
+                                                      : reject(input, origins[row], status));
+  }
+  return Status::success();
+}
+
+Status Decoder::reject(const Input& input, size_t line, const Status& why) {
+  const uint64_t number = input.messages.empty()
+                              ? input.first + line
+                              : static_cast<uint64_t>(input.messages[line].offset);
+  const std::string place = input.name + ":" + std::to_string(number);
+  if (!skip_) {
+    const bool is_time = why.message().ends_with("to TIMESTAMP");
+    return Status(Code::kInvalidArgument, place + ": " + why.message() +
+                                              (is_time ? kTimeHint : "") + "\n  " +
+                                              std::string(input.lines[line].substr(0, 200)));
+  }
+  ++skipped_;
+  unread_.push_back({as_text(place), as_text(input.lines[line]), as_text(why.message())});
+  return Status::success();
+}
+
+}  // namespace quorate::stream

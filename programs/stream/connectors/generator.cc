@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/connectors/generator.h"
+
+#include <algorithm>
+#include <array>
+#include <chrono>
+#include <ctime>
+#include <limits>
+#include <thread>
+
+#include "base/codec.h"
+#include "base/text.h"
+#include "programs/stream/connectors/names.h"
+#include "programs/stream/connectors/nexmark.h"
+#include "programs/stream/connectors/options.h"
+#include "programs/stream/connectors/table_query.h"
+#include "programs/stream/kernel/input.h"
+
+namespace quorate::stream {
+namespace {
+
+// Numbers lie in stripes, so that several readers can share them, and others can take over:
+//
+//   |0 1|2 3|4 5|...|126 127|128 129|...      blocks of two numbers
+//     0   1   2       63      0               their stripes
+constexpr size_t kStripes = 64;
+
+// The time that this thread has run.
+std::chrono::nanoseconds processor_time() {
+  timespec time = {};
+  (void)::clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time);
+  return std::chrono::seconds(time.tv_sec) + std::chrono::nanoseconds(time.tv_nsec);
+}
+
+class Generator final : public Source {
+ public:
+  // `query` makes the rows from the column n of `edge`. Rate: rows per second; 0: no limit.
+  Generator(kernel::Engine& engine, kernel::Table table, std::string query, int64_t rows,
+            int64_t rate)
+      : engine_(engine),
+        table_(std::move(table)),
+        query_(std::move(query)),
+        rows_(rows),
+        rate_(rate),
+        // Slow rows must not wait for those of the same block.
+        block_(rate == 0 ? static_cast<int64_t>(kernel::kBatchRowsMax)
+                         : std::clamp<int64_t>(rate / 1'000, 1, kernel::kBatchRowsMax)) {}
+
+  bool divide(const Share& share) override {
+    share_ = share;
+    return true;
+  }
+
+  Result<bool> read(const kernel::Visit& visit) override {
+    if (!is_compiled_) {
+      RETURN_IF_ERROR(compile());
+    }
+    const Clock::time_point due_at = due();
+    std::this_thread::sleep_until(due_at);
+    const size_t stripe = next_stripe();
+    const int64_t first = stripe == kStripes ? rows_ : number(stripe);
+    if (first >= rows_) {
+      return false;
+    }
+    const int64_t count = std::min(rows_ - first, block_ - done_[stripe] % block_);
+    kernel::Batch numbers = numbers_.batch(first, static_cast<size_t>(count));
+    done_[stripe] += count;
+    made_ += count;
+    const std::chrono::nanoseconds begin = processor_time();
+    std::chrono::nanoseconds others = {};  // the time of those that get the rows
+    RETURN_IF_ERROR(chain_.push(numbers, [&](kernel::Batch& rows) {
+      const std::chrono::nanoseconds made = processor_time();
+      Status status = visit(rows);
+      others += processor_time() - made;
+      return status;
+    }));
+    making_.processor_time += processor_time() - begin - others;
+    if (rate_ > 0) {  // that of the first row, which has waited for the others
+      const std::chrono::nanoseconds took = Clock::now() - due_at;
+      making_.latencies.record_many(static_cast<uint64_t>(took.count()),
+                                    static_cast<uint64_t>(count));
+    }
+    return true;
+  }
+
+  bool is_ready() const override { return Clock::now() >= due(); }
+
+  const Making* making() const override { return &making_; }
+
+  // The position is the size of a block, and how many numbers of each stripe were made. The size
+  // must stay when the rate changes, because it decides which numbers a stripe has.
+  Result<std::string> position() const override {
+    std::string bytes;
+    Writer writer(bytes);
+    writer.varint(static_cast<uint64_t>(block_));
+    for (size_t stripe = 0; stripe < kStripes; ++stripe) {
+      writer.varint(share_.has(stripe) ? static_cast<uint64_t>(done_[stripe]) : 0);
+    }
+    return bytes;
+  }
+
+  Status resume(std::string_view position) override {
+    Reader reader(position);
+    block_ = static_cast<int64_t>(std::clamp<uint64_t>(reader.varint(), 1, kernel::kBatchRowsMax));
+    for (int64_t& done : done_) {
+      done = std::max(done, static_cast<int64_t>(reader.varint()));
+    }
+    return reader.done() ? Status::success()
+                         : Status(Code::kCorrupted, "the position of a generator is damaged");
+  }
+
+ private:
+  using Clock = std::chrono::steady_clock;
+
+  // The wanted columns are known only when all queries are.
+  Status compile() {
+    const std::vector<bool> wanted = wanted_columns(engine_, table_);
+    std::vector<std::string> values;
+    for (const kernel::Column& column : read_table(table_).columns) {
+      values.push_back(wanted[values.size()] ? stream::quoted(column.name) : "");
+    }
+    auto chain = engine_.compile(
+        {{"n", "BIGINT"}}, table_query(table_, "(" + read_query(table_, values, query_) + ")"));
+    RETURN_IF_ERROR(chain);
+    chain_ = std::move(*chain);
+    begin_ = Clock::now();
+    is_compiled_ = true;
+    return Status::success();
+  }
+
+  // When the next row is due.
+  [[nodiscard]] Clock::time_point due() const {
+    return rate_ == 0
+               ? begin_
+               : begin_ + std::chrono::microseconds(made_ * 1'000'000 *
+                                                    static_cast<int64_t>(share_.count) / rate_);
+  }
+
+  [[nodiscard]] int64_t number(size_t stripe) const {
+    const int64_t round = done_[stripe] / block_;
+    const int64_t block = round * int64_t{kStripes} + static_cast<int64_t>(stripe);
+    return block * block_ + done_[stripe] % block_;
+  }
+  // Returns the stripe of ours whose next number is the smallest; kStripes: none is ours.
+  [[nodiscard]] size_t next_stripe() const {
+    size_t next = kStripes;
+    for (size_t stripe = 0; stripe < kStripes; ++stripe) {
+      if (share_.has(stripe) && (next == kStripes || number(stripe) < number(next))) {
+        next = stripe;
+      }
+    }
+    return next;
+  }
+
+  kernel::Engine& engine_;
+  const kernel::Table table_;
+  const std::string query_;
+  const int64_t rows_;
+  const int64_t rate_;
+  int64_t block_;
+  Share share_;
+  std::array<int64_t, kStripes> done_ = {};  // by stripe
+  kernel::NumberRows numbers_;
+  kernel::Chain chain_;
+  int64_t made_ = 0;  // by this process
+  Making making_;
+  bool is_compiled_ = false;
+  Clock::time_point begin_;
+};
+
+Result<int64_t> number(const kernel::Table& table, std::string_view name, int64_t otherwise) {
+  const std::string text = option(table, name);
+  int64_t value = otherwise;
+  if (!text.empty() && (!read_whole(text, value) || value < 0)) {
+    return Status(Code::kInvalidArgument, "table " + table.name + ": the option " +
+                                              std::string(name) + " must be a number, not '" +
+                                              text + "'");
+  }
+  return value;
+}
+
+Result<std::unique_ptr<Source>> make(kernel::Engine& engine, const kernel::Table& table,
+                                     std::string query, int64_t rows) {
+  const auto rate = number(table, "rows_per_second", 0);
+  RETURN_IF_ERROR(rate);
+  return std::unique_ptr<Source>(
+      std::make_unique<Generator>(engine, table, std::move(query), rows, *rate));
+}
+
+}  // namespace
+
+Result<std::unique_ptr<Source>> open_generator(kernel::Engine& engine, const kernel::Table& table) {
+  const auto rows = number(table, "rows", std::numeric_limits<int64_t>::max());
+  RETURN_IF_ERROR(rows);
+  return make(engine, table, generated_rows(table), *rows);
+}
+
+Result<std::unique_ptr<Source>> open_nexmark(kernel::Engine& engine, const kernel::Table& table) {
+  const auto events = number(table, "events", std::numeric_limits<int64_t>::max() / 100);
+  RETURN_IF_ERROR(events);
+  const auto rate = number(table, "events_per_second", 10'000);
+  RETURN_IF_ERROR(rate);
+  const Nexmark nexmark = nexmark_events(option(table, "kind"), std::max<int64_t>(*rate, 1));
+  return make(engine, table, "(" + nexmark.query + ")", nexmark.rows_in(*events));
+}
+
+}  // namespace quorate::stream

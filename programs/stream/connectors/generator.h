@@ -1,0 +1,17 @@
+// SPDX-License-Identifier: Apache-2.0
+// Sources that make their rows: from expressions over a counter, or the events of the Nexmark
+// benchmark (an auction house: persons, auctions and bids). The same options give the same rows.
+#pragma once
+
+#include <memory>
+
+#include "programs/stream/connectors/source.h"
+
+namespace quorate::stream {
+
+[[nodiscard]] Result<std::unique_ptr<Source>> open_generator(kernel::Engine& engine,
+                                                             const kernel::Table& table);
+[[nodiscard]] Result<std::unique_ptr<Source>> open_nexmark(kernel::Engine& engine,
+                                                           const kernel::Table& table);
+
+}  // namespace quorate::stream

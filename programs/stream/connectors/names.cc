@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/connectors/names.h"
+
+#include <algorithm>
+
+#include "base/text.h"
+
+namespace quorate::stream {
+namespace {
+
+// Puts `mark` around the text, and doubles each mark in it.
+std::string between(std::string_view text, char mark) {
+  std::string result(1, mark);
+  for (const char c : text) {
+    result.append(c == mark ? 2 : 1, c);
+  }
+  return result + mark;
+}
+
+}  // namespace
+
+std::string quoted(std::string_view name) { return between(name, '"'); }
+std::string literal(std::string_view text) { return between(text, '\''); }
+
+std::string as_text(std::string_view bytes) {
+  if (is_utf8(bytes)) {
+    return std::string(bytes);
+  }
+  constexpr std::string_view kDigits = "0123456789ABCDEF";
+  std::string text;
+  for (const unsigned char byte : bytes) {
+    if (byte >= ' ' && byte <= '~' && byte != '\\') {
+      text += static_cast<char>(byte);
+    } else {
+      text += {'\\', 'x', kDigits[byte >> 4], kDigits[byte & 15]};
+    }
+  }
+  return text;
+}
+
+std::string with_types(std::string_view type,
+                       const std::map<std::string_view, std::string_view>& others) {
+  std::string result;
+  while (!type.empty()) {
+    const bool is_quoted = type[0] == '"' || type[0] == '\'';  // a doubled quote begins anew
+    const size_t end = is_quoted ? std::min(type.find(type[0], 1), type.size() - 1) + 1
+                                 : std::max<size_t>(type.find_first_of(" ,()[]"), 1);
+    const std::string_view word = type.substr(0, end);
+    type.remove_prefix(word.size());
+    // A space follows the name of a field, and the words of a longer type.
+    const auto other = type.starts_with(' ') ? others.end() : others.find(word);
+    result += other == others.end() ? word : other->second;
+  }
+  return result;
+}
+
+bool has_type(std::string_view type, std::string_view part) {
+  return with_types(type, {{part, ""}}) != type;
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,407 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/connectors/rotating_sink.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <cstring>
+#include <ctime>
+#include <filesystem>
+#include <fstream>
+#include <iomanip>
+#include <random>
+#include <sstream>
+
+#include "base/codec.h"
+#include "base/text.h"
+#include "programs/stream/connectors/clock.h"
+#include "programs/stream/connectors/names.h"
+#include "programs/stream/connectors/options.h"
+
+namespace quorate::stream {
+namespace {
+
+namespace fs = std::filesystem;
+
+// A file is complete at this size, because its rows pass through memory, while the job waits.
+constexpr uint64_t kRotatedBytesMax = 64 << 20;
+// Without checkpoints, so many bytes are gathered for one write.
+constexpr size_t kStagedBytes = 1 << 20;
+
+Status file_error(const fs::path& path, const std::error_code& error) {
+  return error ? Status(Code::kUnavailable, path.string() + ": " + error.message())
+               : Status::success();
+}
+
+// For files and directories.
+Status sync_path(const fs::path& path) {
+  const int descriptor = ::open(path.c_str(), O_RDONLY | O_CLOEXEC);
+  const int error = descriptor < 0 || ::fsync(descriptor) != 0 ? errno : 0;
+  if (descriptor >= 0) {
+    ::close(descriptor);
+  }
+  return file_error(path, {error, std::generic_category()});
+}
+
+// Syncs the file or directory, and those above it up to `top`.
+Status sync_up(fs::path path, const fs::path& top) {
+  for (; path != top && path.has_relative_path(); path = path.parent_path()) {
+    RETURN_IF_ERROR(sync_path(path));
+  }
+  return sync_path(top);
+}
+
+Result<std::string> read_file(const fs::path& path) {
+  std::error_code error;
+  std::string bytes;
+  const auto size = fs::file_size(path, error);
+  RETURN_IF_ERROR(file_error(path, error));
+  bytes.resize(size);
+  if (!std::ifstream(path).read(bytes.data(), static_cast<std::streamsize>(size))) {
+    return file_error(path, std::make_error_code(std::errc::io_error));
+  }
+  return bytes;
+}
+
+// All files below the directory, if that is there.
+Result<std::vector<fs::path>> files_below(const fs::path& directory) {
+  std::vector<fs::path> files;
+  std::error_code error;
+  if (fs::exists(directory, error)) {
+    for (fs::recursive_directory_iterator each(directory, error), end; !error && each != end;
+         each.increment(error)) {
+      if (each->is_regular_file(error)) {
+        files.push_back(each->path());
+      }
+    }
+  }
+  RETURN_IF_ERROR(file_error(directory, error));
+  return files;
+}
+
+// OpenFile: the file that is being filled.
+struct OpenFile {
+  uint64_t writer = std::random_device()() * (uint64_t{1} << 32) + std::random_device()();
+  uint64_t number = 1;
+  Time begun = 0;      // by the clock; only if it has rows
+  uint64_t bytes = 0;  // of the hidden file
+
+  [[nodiscard]] OpenFile next() const { return {.writer = writer, .number = number + 1}; }
+};
+
+// Layout: how rows become files.
+struct Layout {
+  std::string format;
+  bool has_partitions = false;
+  kernel::RowFiles files = {};  // without a path
+
+  void write(Writer& writer) const {
+    writer.bytes(format);
+    writer.boolean(has_partitions);
+    writer.bytes(files.select);
+    writer.bytes(files.options);
+    writer.varint(files.names.size());
+    for (const std::string& name : files.names) {
+      writer.bytes(name);
+    }
+  }
+  [[nodiscard]] static Layout read(Reader& reader) {
+    Layout layout{std::string(reader.bytes()), reader.boolean()};
+    layout.files.select = reader.bytes();
+    layout.files.options = reader.bytes();
+    for (size_t left = reader.count(1); left > 0; --left) {
+      layout.files.names.emplace_back(reader.bytes());
+    }
+    return layout;
+  }
+  // The select list has the names and the types.
+  bool operator==(const Layout& other) const {
+    return files.select == other.files.select && files.options == other.files.options;
+  }
+};
+
+// Portion: what a checkpoint holds of this sink.
+struct Portion {
+  OpenFile file;  // before these rows
+  Layout layout;
+  bool completes = false;
+  std::string_view rows = {};
+
+  [[nodiscard]] std::string bytes() const {
+    std::string bytes;
+    Writer writer(bytes);
+    for (const uint64_t value : {file.writer, file.number, uint64_t(file.begun), file.bytes}) {
+      writer.varint(value);
+    }
+    layout.write(writer);
+    writer.boolean(completes);
+    writer.raw(rows);
+    return bytes;
+  }
+  [[nodiscard]] static Result<Portion> read(std::string_view bytes) {
+    Reader reader(bytes);
+    const Portion portion{
+        {reader.varint(), reader.varint(), Time(reader.varint()), reader.varint()},
+        Layout::read(reader),
+        reader.boolean(),
+        reader.rest()};
+    if (!reader.ok()) {
+      return Status(Code::kCorrupted, "the state of rotating files is damaged");
+    }
+    return portion;
+  }
+  [[nodiscard]] OpenFile file_after() const {
+    return completes ? file.next()
+                     : OpenFile{file.writer, file.number, file.begun, file.bytes + rows.size()};
+  }
+};
+
+class RotatingSink final : public Sink {
+ public:
+  RotatingSink(kernel::Engine& engine, const kernel::Table& table, fs::path directory,
+               Layout layout, std::unique_ptr<FileGuard> guard)
+      : engine_(engine),
+        period_(table.rotate),
+        directory_(std::move(directory)),
+        layout_(std::move(layout)),
+        guard_(std::move(guard)) {}
+
+  Status push(size_t, Batch& batch) override {
+    note_rows();
+    return kernel::append_batch(batch, rows_);
+  }
+
+  Status flush() override {
+    return is_held_ || (rows_.size() < kStagedBytes && !is_due()) ? Status::success()
+                                                                  : put_out(take(is_due()));
+  }
+  // With checkpoints, the last one has all rows. If this is repeated, it finds the file done.
+  Status finish() override { return put_out(take(has_rows())); }
+
+  void hold() override { is_held_ = true; }
+  size_t held_bytes() const override { return rows_.size(); }
+  Result<std::string> seal() override { return take(is_due()); }
+
+  Status absorb(std::string_view sealed) override {
+    const auto portion = Portion::read(sealed);
+    RETURN_IF_ERROR(portion);
+    note_rows();
+    rows_ += portion->rows;
+    return Status::success();
+  }
+
+  Status resume(std::string_view sealed) override {
+    const auto portion = Portion::read(sealed);
+    RETURN_IF_ERROR(portion);
+    open_ = portion->file_after();
+    const auto done = last_done(open_);
+    RETURN_IF_ERROR(done);
+    // The input had ended, or this is an old savepoint, or put_out() completes the file.
+    if (*done >= open_.number || portion->layout != layout_) {
+      open_ = OpenFile();
+    }
+    return Status::success();
+  }
+
+  Status put_out(std::string_view sealed) override {
+    auto portion = Portion::read(sealed);
+    RETURN_IF_ERROR(portion);
+    if (portion->layout != layout_) {  // the script has changed, and a file has one layout
+      portion->completes = portion->file.bytes + portion->rows.size() > 0;
+    }
+    const bool is_first = !std::exchange(has_put_, true);
+    if (portion->rows.empty() && !portion->completes && !is_first) {
+      return Status::success();
+    }
+    return guard_ == nullptr ? put(*portion) : guard_->write([&] { return put(*portion); });
+  }
+
+ private:
+  [[nodiscard]] bool has_rows() const { return open_.bytes + rows_.size() > 0; }
+  void note_rows() { open_.begun = has_rows() ? open_.begun : clock_time(); }
+  [[nodiscard]] bool is_due() const {
+    return has_rows() && (clock_time() / period_ != open_.begun / period_ ||
+                          open_.bytes + rows_.size() >= kRotatedBytesMax);
+  }
+
+  std::string take(bool completes) {
+    const Portion portion{open_, layout_, completes, rows_};
+    std::string sealed = portion.bytes();
+    open_ = portion.file_after();
+    rows_.clear();
+    return sealed;
+  }
+
+  [[nodiscard]] static std::string writer_of(const OpenFile& file) {
+    return (std::ostringstream() << std::hex << file.writer).str();
+  }
+  [[nodiscard]] fs::path hidden(const OpenFile& file, const std::string& end) const {
+    return directory_ / ("." + writer_of(file) + "-" + std::to_string(file.number) + end);
+  }
+  [[nodiscard]] fs::path mark_of(const OpenFile& file) const {
+    return directory_ / ("." + writer_of(file) + ".done");
+  }
+
+  Result<uint64_t> last_done(const OpenFile& file) const {
+    std::error_code error;
+    uint64_t number = 0;
+    if (!fs::exists(mark_of(file), error)) {
+      RETURN_IF_ERROR(file_error(mark_of(file), error));
+      return number;
+    }
+    const auto text = read_file(mark_of(file));
+    RETURN_IF_ERROR(text);
+    if (!read_whole(*text, number)) {
+      return Status(Code::kCorrupted, mark_of(file).string() + " is damaged");
+    }
+    return number;
+  }
+
+  Status put(const Portion& portion) const {
+    const OpenFile& file = portion.file;
+    const auto done = last_done(file);
+    RETURN_IF_ERROR(done);
+    if (*done < file.number) {
+      if (file.bytes + portion.rows.size() > 0) {
+        RETURN_IF_ERROR(put_file(hidden(file, ".rows"), file.bytes, portion.rows));
+      }
+      if (!portion.completes) {
+        return Status::success();
+      }
+      RETURN_IF_ERROR(convert(file, portion.layout));
+      RETURN_IF_ERROR(mark_done(file));
+    }
+    return reveal(file, portion.layout.format);
+  }
+
+  Status put_file(const fs::path& path, uint64_t place, std::string_view bytes) const {
+    kernel::Table file;
+    file.options = {{"connector", "file"}, {"path", path}};
+    const auto output = open_output(file, true);
+    RETURN_IF_ERROR(output);
+    RETURN_IF_ERROR(output->put(place, bytes));
+    return place == 0 ? sync_path(directory_) : Status::success();
+  }
+
+  Status convert(const OpenFile& file, const Layout& layout) const {
+    const fs::path ready = hidden(file, ".ready");
+    std::error_code error;
+    fs::remove_all(ready, error);
+    if (!error) {
+      fs::create_directory(ready, error);
+    }
+    RETURN_IF_ERROR(file_error(ready, error));
+    const auto rows = read_file(hidden(file, ".rows"));
+    RETURN_IF_ERROR(rows);
+    kernel::RowFiles files = layout.files;
+    files.path = layout.has_partitions ? ready : ready / "data_0";
+    RETURN_IF_ERROR(engine_.write_files(
+        files, [&rows](const kernel::Visit& visit) { return kernel::each_batch(*rows, visit); }));
+    const auto made = files_below(ready);
+    RETURN_IF_ERROR(made);
+    for (const fs::path& path : *made) {
+      RETURN_IF_ERROR(sync_up(path, directory_));
+    }
+    return Status::success();
+  }
+
+  Status mark_done(const OpenFile& file) const {
+    const fs::path next = mark_of(file).replace_extension(".next");
+    RETURN_IF_ERROR(put_file(next, 0, std::to_string(file.number)));
+    std::error_code error;
+    fs::rename(next, mark_of(file), error);
+    RETURN_IF_ERROR(file_error(next, error));
+    return sync_path(directory_);
+  }
+
+  Status reveal(const OpenFile& file, const std::string& format) const {
+    const fs::path ready = hidden(file, ".ready");
+    const auto made = files_below(ready);
+    RETURN_IF_ERROR(made);
+    std::error_code error;
+    for (const fs::path& path : *made) {
+      const fs::path target = directory_ / path.lexically_relative(ready).replace_filename(
+                                               name_of(file, path.stem()) + "." + format);
+      fs::create_directories(target.parent_path(), error);
+      if (!error) {
+        fs::rename(path, target, error);
+      }
+      RETURN_IF_ERROR(file_error(target, error));
+      RETURN_IF_ERROR(sync_up(target.parent_path(), directory_));
+    }
+    fs::remove_all(ready, error);
+    fs::remove(hidden(file, ".rows"), error);  // whatever stays is hidden
+    return Status::success();
+  }
+
+  // 20260101T100000Z-WRITER-000001. DuckDB may write data_1 after data_0 in a partition.
+  [[nodiscard]] std::string name_of(const OpenFile& file, const std::string& part) const {
+    const std::time_t seconds = file.begun / 1'000'000;
+    std::tm time = {};
+    ::gmtime_r(&seconds, &time);
+    std::ostringstream name;
+    name << std::put_time(&time, "%Y%m%dT%H%M%SZ-") << writer_of(file) << '-' << std::setfill('0')
+         << std::setw(6) << file.number << (part == "data_0" ? "" : "-" + part);
+    return name.str();
+  }
+
+  kernel::Engine& engine_;
+  const Time period_;
+  const fs::path directory_;
+  const Layout layout_;
+  const std::unique_ptr<FileGuard> guard_;  // none: there is one attempt at a time
+  OpenFile open_;
+  std::string rows_;  // that are not sealed
+  bool is_held_ = false;
+  bool has_put_ = false;  // the first time, a file may wait for the last step
+};
+
+Layout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& columns) {
+  const std::string format = option(table, "format").empty() ? "json" : option(table, "format");
+  kernel::RowFiles files{.select = "", .options = "FORMAT " + format};
+  for (const kernel::Column& column : columns) {
+    files.names.push_back(column.name);
+    const std::string name = stream::quoted(column.name);
+    // Parquet has no integers of this size, and DuckDB would round them to a DOUBLE.
+    const std::string type = format == "parquet"
+                                 ? with_types(column.type, {{"HUGEINT", "DECIMAL(38, 0)"},
+                                                            {"UHUGEINT", "DECIMAL(38, 0)"}})
+                                 : column.type;
+    files.select += (files.select.empty() ? "" : ", ") +
+                    (format == "json" ? json_value(column) : name + "::" + type) + " AS " + name;
+  }
+  if (format == "csv") {
+    files.options += option(table, "header") == "false" ? ", HEADER false" : ", HEADER true";
+  }
+  if (const auto keys = partition_columns(table); keys.ok() && !keys->empty()) {
+    // A pattern such as **/*.parquet must not find the files while they are hidden.
+    files.options += ", FILE_EXTENSION 'part', WRITE_PARTITION_COLUMNS true";
+    files.options += ", PARTITION_BY (" + *keys + ")";
+  }
+  return {format, !option(table, "partition_by").empty(), files};
+}
+
+}  // namespace
+
+Result<std::unique_ptr<Sink>> open_rotating_sink(kernel::Engine& engine, const kernel::Table& table,
+                                                 const std::vector<kernel::Column>& columns,
+                                                 const std::optional<Attempt>& attempt) {
+  std::error_code error;
+  fs::path directory = option(table, "path");
+  fs::create_directories(directory, error);
+  if (!error) {
+    directory = fs::canonical(directory, error);
+  }
+  RETURN_IF_ERROR(file_error(option(table, "path"), error));
+  std::unique_ptr<FileGuard> guard;
+  if (attempt.has_value()) {
+    auto claimed = FileGuard::claim(directory / ("." + percent_encode(table.name)), *attempt);
+    RETURN_IF_ERROR(claimed);
+    guard = std::move(*claimed);
+  }
+  return std::unique_ptr<Sink>(std::make_unique<RotatingSink>(
+      engine, table, std::move(directory), layout_of(table, columns), std::move(guard)));
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,303 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/connectors/sink.h"
+
+#include <fcntl.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <set>
+
+#include "base/codec.h"
+#include "programs/stream/connectors/names.h"
+#include "programs/stream/connectors/options.h"
+
+namespace quorate::stream {
+namespace {
+
+constexpr size_t kWriteBytes = 64 << 10;
+
+Status failed_at(const std::string& name) {
+  return Status(Code::kUnavailable, name + ": " + std::strerror(errno));
+}
+
+Status write_all(int descriptor, const std::string& name, std::string_view text) {
+  while (!text.empty()) {
+    const ssize_t done = ::write(descriptor, text.data(), text.size());
+    if (done < 0 && errno != EINTR) {
+      return failed_at(name);
+    }
+    text.remove_prefix(static_cast<size_t>(done < 0 ? 0 : done));
+  }
+  return Status::success();
+}
+
+Status truncate_at(int descriptor, const std::string& name, uint64_t place) {
+  return ::ftruncate(descriptor, static_cast<off_t>(place)) == 0 ? Status::success()
+                                                                 : failed_at(name);
+}
+
+Status put_at(int descriptor, const std::string& name, uint64_t place, std::string_view text) {
+  struct stat about = {};
+  if (::fstat(descriptor, &about) == 0 && static_cast<uint64_t>(about.st_size) < place) {
+    return Status(Code::kPreconditionFailed,
+                  name + " has lost rows that were written before the checkpoint: it has " +
+                      std::to_string(about.st_size) + " bytes instead of " + std::to_string(place) +
+                      ". Bring it back, or begin without the state");
+  }
+  RETURN_IF_ERROR(truncate_at(descriptor, name, place));
+  return ::lseek(descriptor, static_cast<off_t>(place), SEEK_SET) < 0
+             ? failed_at(name)
+             : write_all(descriptor, name, text);
+}
+
+// Each name once, as an object needs them: count_star(), count_star()_1.
+std::vector<kernel::Column> distinct(std::vector<kernel::Column> columns) {
+  std::set<std::string> names;
+  for (kernel::Column& column : columns) {
+    const std::string name = column.name;
+    for (int i = 1; !names.insert(column.name).second; ++i) {
+      column.name = name + "_" + std::to_string(i);
+    }
+  }
+  return columns;
+}
+
+std::string encoding(const std::vector<kernel::Column>& columns, bool csv) {
+  if (!csv) {
+    return "SELECT " + json_expression(columns) + " FROM edge";
+  }
+  std::string list;
+  for (const kernel::Column& column : columns) {
+    const std::string name = stream::quoted(column.name);
+    const std::string text = name + "::VARCHAR";
+    list += (list.empty() ? "" : " || ',' || ") + ("coalesce(CASE WHEN regexp_matches(" + text) +
+            ", '[\",\\r\\n]') OR " + text + " = '' THEN '\"' || replace(" + text +
+            ", '\"', '\"\"') || '\"' ELSE " + text + " END, '')";
+  }
+  return "SELECT " + list + " FROM edge";
+}
+
+// A condition that holds at least if the value has a number that is not finite. Empty: it cannot.
+std::string may_be_infinite(const kernel::Column& column) {
+  const std::string name = stream::quoted(column.name);
+  if (column.type == "DOUBLE" || column.type == "FLOAT") {
+    return "NOT isfinite(" + name + ")";
+  }
+  const bool has_numbers = has_type(column.type, "DOUBLE") || has_type(column.type, "FLOAT") ||
+                           has_type(column.type, "JSON") || has_type(column.type, "VARIANT");
+  return has_numbers ? "regexp_matches(" + name + "::VARCHAR, '(?i)inf|nan')" : "";
+}
+
+// The value as a text of JSON. DuckDB writes numbers that are not finite as bare words. If the
+// condition holds, these get a mark on both sides, which becomes a quote; texts get an empty pair.
+std::string valid_json(const std::string& value, const std::string& condition) {
+  const std::string text = "to_json(" + value + ")::VARCHAR";
+  const std::string marked = "regexp_replace(" + text +
+                             R"sql(, '("(?:[^"\\]|\\.)*")|((?i)-?(?:nan|inf(?:inity)?))', )sql"
+                             R"sql('\1' || chr(1) || '\2' || chr(1), 'g'))sql";
+  return condition.empty() ? text
+                           : "CASE WHEN " + condition + " THEN replace(replace(" + marked +
+                                 ", chr(1) || chr(1), ''), chr(1), '\"') ELSE " + text + " END";
+}
+
+class LineSink final : public Sink {
+ public:
+  LineSink(kernel::Chain encode, std::string header, Output output)
+      : encode_(std::move(encode)),
+        output_(std::move(output)),
+        text_(std::move(header)),
+        place_(output_.begin.value_or(0)) {}
+
+  Status push(size_t, Batch& batch) override {
+    RETURN_IF_ERROR(encode_.push(batch, [this](Batch& lines) {
+      lines.each_text(0, [this](std::string_view line) {
+        text_ += line;
+        text_ += '\n';
+      });
+      return Status::success();
+    }));
+    return text_.size() < kWriteBytes ? Status::success() : flush();
+  }
+
+  Status flush() override {
+    if (text_.empty() || is_held_) {
+      return Status::success();
+    }
+    const Status status = output_.write(text_);
+    text_.clear();
+    return status;
+  }
+
+  void hold() override { is_held_ = true; }
+  size_t held_bytes() const override { return text_.size(); }
+
+  // The place of the text in the whole output, then the text.
+  Result<std::string> seal() override {
+    std::string sealed;
+    Writer writer(sealed);
+    writer.varint(place_);
+    writer.raw(text_);
+    place_ += places_of(text_);
+    text_.clear();
+    return sealed;
+  }
+
+  Status put_out(std::string_view sealed) override {
+    Reader reader(sealed);
+    const uint64_t place = reader.varint();
+    const std::string_view text = reader.rest();
+    if (output_.put) {
+      return output_.put(place, text);
+    }
+    return text.empty() ? Status::success() : output_.write(text);
+  }
+
+  Status absorb(std::string_view sealed) override {
+    Reader reader(sealed);
+    (void)reader.varint();
+    text_ += reader.rest();
+    return Status::success();
+  }
+
+  Status resume(std::string_view sealed) override {
+    Reader reader(sealed);
+    const uint64_t place = reader.varint();
+    place_ = output_.begin.value_or(place + places_of(reader.rest()));
+    text_.clear();
+    return Status::success();
+  }
+
+ private:
+  [[nodiscard]] uint64_t places_of(std::string_view text) const {
+    return output_.count ? output_.count(text) : text.size();
+  }
+
+  const kernel::Chain encode_;
+  const Output output_;
+  std::string text_;
+  bool is_held_ = false;
+  uint64_t place_;  // of text_ in the whole output
+};
+
+}  // namespace
+
+std::string json_value(const kernel::Column& column) {
+  const std::string value = stream::quoted(column.name) + "::" + column.type;
+  const std::string condition = may_be_infinite(column);
+  return condition.empty() ? value : "(" + valid_json(value, condition) + ")::JSON";
+}
+
+std::string json_expression(const std::vector<kernel::Column>& columns) {
+  std::string list;
+  std::string conditions;
+  const auto object = [&](const std::string& more) {
+    return valid_json("struct_pack(" + list + more + ")", conditions);
+  };
+  for (const kernel::Column& column : columns) {
+    const std::string name = stream::quoted(column.name);
+    if (column.marks_deletion) {
+      return "CASE WHEN " + name + " THEN " + object(", " + name + " := true") + " ELSE " +
+             object("") + " END";
+    }
+    list += (list.empty() ? "" : ", ") + name + " := " + name;
+    if (const std::string condition = may_be_infinite(column); !condition.empty()) {
+      conditions += (conditions.empty() ? "" : " OR ") + condition;
+    }
+  }
+  return object("");
+}
+
+std::string key_expression(const kernel::Table& table) {
+  if (std::string key = option(table, "key"); !key.empty()) {
+    return key;
+  }
+  const bool is_named = option(table, "connector") == "keys";
+  if (!is_named && table.key.size() > 1) {  // a form from which a source reads the columns again
+    std::vector<kernel::Column> columns = table.columns;
+    std::erase_if(columns, [&table](const kernel::Column& column) {
+      return std::ranges::count(table.key, column.name) == 0;
+    });
+    return json_expression(columns);
+  }
+  std::string key = is_named ? literal(table.name) : "";
+  for (const std::string& column :
+       is_named&& table.key.empty() ? std::vector{table.columns.front().name} : table.key) {
+    key += (key.empty() ? "" : " || ':' || ") + stream::quoted(column) + "::VARCHAR";
+  }
+  return key;
+}
+
+std::string value_expression(const kernel::Table& table, std::vector<kernel::Column> columns) {
+  const bool may_delete = columns.back().marks_deletion && !key_expression(table).empty();
+  columns.resize(columns.size() - (may_delete ? 1 : 0));
+  std::string value = option(table, "value");
+  value = value.empty() ? json_expression(columns) : value;
+  return may_delete ? "CASE WHEN NOT " + std::string(kernel::kDeleted) + " THEN " + value + " END"
+                    : value;
+}
+
+Result<std::unique_ptr<Sink>> make_line_sink(kernel::Engine& engine,
+                                             const std::vector<kernel::Column>& columns, bool csv,
+                                             bool header, Output output) {
+  const std::vector<kernel::Column> named = distinct(columns);
+  auto encode = engine.compile(named, encoding(named, csv));
+  RETURN_IF_ERROR(encode);
+  std::string first;
+  for (const kernel::Column& column : named) {
+    first += (first.empty() ? "" : ",") + column.name;
+  }
+  return std::unique_ptr<Sink>(std::make_unique<LineSink>(
+      std::move(*encode), csv && header ? first + "\n" : "", std::move(output)));
+}
+
+Write standard_output() {
+  return [](std::string_view text) { return write_all(STDOUT_FILENO, "standard output", text); };
+}
+
+Result<Output> open_output(const kernel::Table& table, bool is_resumed,
+                           const std::optional<Attempt>& attempt) {
+  const std::string connector = option(table, "connector");
+  if (connector == "stdout") {
+    return Output{standard_output()};
+  }
+  if (connector != "file") {
+    return Status(Code::kInvalidArgument, "table " + table.name + " has the connector '" +
+                                              connector + "', to which nothing can be written");
+  }
+  const std::string path = option(table, "path");
+  const int descriptor = ::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0666);
+  if (descriptor < 0) {
+    return failed_at(path);
+  }
+  const std::shared_ptr<void> file(nullptr, [descriptor](void*) { ::close(descriptor); });
+  Output output{[file, descriptor, path](std::string_view text) {
+    return write_all(descriptor, path, text);
+  }};
+  struct stat about = {};
+  if (::fstat(descriptor, &about) != 0 || !S_ISREG(about.st_mode)) {
+    return output;
+  }
+  std::shared_ptr<const FileGuard> guard;  // none: there is one attempt at a time
+  if (attempt.has_value()) {
+    auto claimed = FileGuard::claim(path, *attempt);
+    RETURN_IF_ERROR(claimed);
+    guard = std::move(*claimed);
+  }
+  const auto write = [guard](const std::function<Status()>& function) {
+    return guard == nullptr ? function() : guard->write(function);
+  };
+  if (!is_resumed) {
+    RETURN_IF_ERROR(write([&] { return truncate_at(descriptor, path, 0); }));
+  }
+  output.put = [file, descriptor, path, write](uint64_t place, std::string_view text) {
+    RETURN_IF_ERROR(write([&] { return put_at(descriptor, path, place, text); }));
+    // The next checkpoint does not hold this text any more.
+    return ::fdatasync(descriptor) == 0 ? Status::success() : failed_at(path);
+  };
+  return output;
+}
+
+}  // namespace quorate::stream

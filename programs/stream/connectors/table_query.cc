@@ -1,0 +1,190 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/connectors/table_query.h"
+
+#include <algorithm>
+#include <cctype>
+#include <set>
+#include <tuple>
+
+#include "base/text.h"
+#include "programs/stream/connectors/names.h"
+#include "programs/stream/connectors/options.h"
+#include "programs/stream/kernel/input.h"
+
+namespace quorate::stream {
+
+kernel::Table read_table(const kernel::Table& table) {
+  kernel::Table read = table;
+  for (size_t i = table.columns.size(); i-- > 0;) {
+    const std::string& name = table.columns[i].name;
+    const auto is_named = [&name](const kernel::Computed& one) { return one.name == name; };
+    if (name == table.arrival || std::ranges::any_of(table.computed, is_named)) {
+      read.columns.erase(read.columns.begin() + static_cast<ptrdiff_t>(i));
+      read.shapes.erase(read.shapes.begin() + static_cast<ptrdiff_t>(i));
+    }
+  }
+  return read;
+}
+
+std::vector<bool> wanted_columns(const kernel::Engine& engine, const kernel::Table& table) {
+  std::set<std::string> names(table.inputs.begin(), table.inputs.end());
+  names.insert(table.key.begin(), table.key.end());
+  names.insert({table.event_time, kernel::kDeleted});
+  for (const std::string& name : {table.name, kernel::late_table(table.name)}) {
+    const std::vector<bool> used = engine.used_columns(name);
+    for (size_t i = 0; i < std::min(used.size(), table.columns.size()); ++i) {
+      names.insert(used[i] ? table.columns[i].name : "");
+    }
+  }
+  // Lines are skipped for the same reasons, whichever columns the other queries use.
+  const bool wants_all = !engine.used_columns(kernel::skipped_table(table.name)).empty();
+  std::vector<bool> wanted;
+  for (const kernel::Column& column : read_table(table).columns) {
+    wanted.push_back(wants_all || names.contains(column.name));
+  }
+  if (std::find(wanted.begin(), wanted.end(), true) == wanted.end()) {
+    wanted[0] = true;  // count(*) names no column, but a line is read by its columns
+  }
+  return wanted;
+}
+
+namespace {
+
+// How a source has the values of a column: their type, and an expression over `value` with such a
+// value.
+struct Form {
+  std::string type;
+  std::string value;
+};
+
+Form form_of(const kernel::Table& table, const kernel::Column& column, const std::string& value) {
+  const std::string form = has_timestamps(column) ? option(table, "timestamps") : "";
+  const std::string cast = "::" + column.type;
+  if (form.empty() || form == "text") {
+    return {column.type, value + cast};
+  }
+  if (form == "zoned") {
+    const std::string plain =
+        with_types(column.type, {{"TIMESTAMP_S", "TIMESTAMP"}, {"TIMESTAMP_MS", "TIMESTAMP"}});
+    const std::string zoned =
+        with_types(plain, {{"TIMESTAMP", "TIMESTAMPTZ"}, {"TIMESTAMP_NS", "TIMESTAMPTZ_NS"}});
+    return {zoned, value + "::" + zoned + "::" + plain + cast};
+  }
+  if (form == "us") {
+    return {"BIGINT", "make_timestamp(" + value + "::BIGINT)" + cast};
+  }
+  // Many programs write seconds with a fraction. A double has the microseconds of such a time.
+  const std::string unit = form == "ms" ? "1000" : "1000000";
+  return {"DOUBLE", "make_timestamp(round(" + value + "::DOUBLE * " + unit + ")::BIGINT)" + cast};
+}
+
+bool has_word(const std::string& text, const std::string& word) {
+  const auto is_letter = [&text](size_t at) {
+    return at < text.size() && (std::isalnum(static_cast<unsigned char>(text[at])) != 0);
+  };
+  size_t at = text.find(word);
+  while (at != std::string::npos && (is_letter(at - 1) || is_letter(at + word.size()))) {
+    at = text.find(word, at + 1);
+  }
+  return at != std::string::npos;
+}
+
+// A deletion may have nothing but its key, so it computes only the columns that the key may need.
+kernel::Table sparing_deletions(kernel::Table table) {
+  std::string needed;  // the expressions of those
+  for (size_t i = table.computed.size(); table.is_changing && i-- > 0;) {
+    auto& [name, expression] = table.computed[i];
+    if (std::ranges::count(table.key, name) > 0 || name.find('"') != std::string::npos ||
+        has_word(needed, lower_case(name))) {
+      needed += lower_case(expression) + " ";
+    } else {
+      expression =
+          "CASE WHEN NOT " + std::string(kernel::kDeleted) + " THEN " + expression + " END";
+    }
+  }
+  return table;
+}
+
+}  // namespace
+
+std::vector<kernel::Column> read_columns(const kernel::Table& table) {
+  std::vector<kernel::Column> columns = table.columns;
+  for (kernel::Column& column : columns) {
+    column.type = form_of(table, column, "").type;
+  }
+  return columns;
+}
+
+std::string read_query(const kernel::Table& table, const std::vector<std::string>& values,
+                       const std::string& from) {
+  std::string columns;
+  auto value = values.begin();
+  for (const kernel::Column& column : read_table(table).columns) {
+    columns += (columns.empty() ? "" : ", ") +
+               (value->empty() ? "NULL::" + column.type : form_of(table, column, *value).value) +
+               " AS " + stream::quoted(column.name);
+    ++value;
+  }
+  return "SELECT " + columns + " FROM " + from;
+}
+
+std::string table_query(const kernel::Table& table, const std::string& from) {
+  std::string columns;
+  for (const kernel::Column& column : table.columns) {
+    std::string value = stream::quoted(column.name);
+    if (column.name == table.arrival) {
+      value = "NULL::TIMESTAMP AS " + value;
+    } else if (table.is_changing && std::ranges::count(table.key, column.name) > 0) {
+      value = "CASE WHEN " + value + " IS NULL THEN error(" +
+              literal("the key " + column.name + " is missing or NULL") + ") ELSE " + value +
+              " END AS " + value;
+    }
+    columns += (columns.empty() ? "" : ", ") + value;
+  }
+  const std::string watermark = option(table, "watermark");
+  return "SELECT *, CAST(" + (watermark.empty() ? "NULL" : watermark) +
+         " AS TIMESTAMP) AS \"the watermark\" FROM (SELECT " + columns + " FROM " +
+         kernel::with_computed(sparing_deletions(table), from) + ")";
+}
+
+std::string generated_rows(const kernel::Table& table) {
+  std::string names;
+  for (const kernel::Column& column : read_table(table).columns) {
+    names += (names.empty() ? "" : ", ") + stream::quoted(column.name);
+  }
+  return "(SELECT " + option(table, "values") + " FROM edge) AS " + stream::quoted(table.name) +
+         "(" + names + ")";
+}
+
+Status check_expressions(kernel::Engine& engine, const kernel::Table& table) {
+  std::vector<std::string> names;
+  for (const kernel::Column& column : read_table(table).columns) {
+    names.push_back(stream::quoted(column.name));
+  }
+  const std::tuple<const char*, std::vector<kernel::Column>, std::string> queries[] = {
+      {"values", {{"n", "BIGINT"}}, read_query(table, names, generated_rows(table))},
+      {"watermark", table.columns,
+       "SELECT CAST(" + option(table, "watermark") + " AS TIMESTAMP) FROM edge"},
+      {"key", table.columns, "SELECT (" + option(table, "key") + ")::VARCHAR FROM edge"},
+      {"value", table.columns, "SELECT (" + option(table, "value") + ")::VARCHAR FROM edge"}};
+  for (const auto& [name, columns, query] : queries) {
+    if (option(table, name).empty()) {
+      continue;
+    }
+    const auto chain = engine.compile(columns, query);
+    Status status = chain.status();
+    // Some casts fail only with a row. Functions outside of the engine must not run yet.
+    if (status.ok() && name == std::string_view("values") && !chain->is_volatile()) {
+      kernel::NumberRows numbers;
+      kernel::Batch first = numbers.batch(0, 1);
+      status = chain->push(first, [](kernel::Batch&) { return Status::success(); });
+    }
+    if (!status.ok()) {
+      return status.saying("table " + table.name + ": the option " + name + ": " +
+                           status.message());
+    }
+  }
+  return Status::success();
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,206 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/connectors/table_sink.h"
+
+#include <algorithm>
+#include <chrono>
+#include <set>
+#include <string>
+#include <tuple>
+#include <utility>
+
+#include "programs/stream/connectors/names.h"
+
+namespace quorate::stream {
+namespace {
+
+using Clock = std::chrono::steady_clock;
+
+constexpr auto kPause = std::chrono::milliseconds(200);
+constexpr int kRestPerPreview = 4;  // a preview may take a fifth of the time
+constexpr size_t kPreviewRowsMax = 20;
+constexpr size_t kCellMax = 40;
+
+using Row = std::vector<std::string>;
+
+// Numbers come in their order too.
+struct ByCells {
+  bool operator()(const Row& one, const Row& other) const {
+    return std::lexicographical_compare(
+        one.begin(), one.end(), other.begin(), other.end(),
+        [](const auto& left, const auto& right) {
+          return std::tuple(digits_of(left), std::string_view(left)) <
+                 std::tuple(digits_of(right), std::string_view(right));
+        });
+  }
+  static size_t digits_of(const std::string& text) {
+    return std::min(text.find_first_not_of("0123456789"), text.size());
+  }
+};
+
+class TableSink final : public Sink {
+ public:
+  TableSink(kernel::Chain texts, Row names, Write write, bool is_updating)
+      : texts_(std::move(texts)),
+        names_(std::move(names)),
+        write_(std::move(write)),
+        is_updating_(is_updating) {
+    widen(names_);
+  }
+
+  Status push(size_t, Batch& batch) override {
+    return texts_.push(batch, [this](Batch& rows) {
+      add(rows);
+      return Status::success();
+    });
+  }
+
+  Status finish() override {
+    if (is_updating_) {
+      final_.assign(current_.begin(), current_.end());
+      preview_.clear();
+      has_new_preview_ = true;
+      has_changed_ = false;
+    }
+    return flush();
+  }
+
+  Status flush() override {
+    if (std::exchange(has_changed_, false)) {
+      const auto shown = static_cast<ptrdiff_t>(std::min(current_.size(), kPreviewRowsMax));
+      preview_.assign(current_.begin(), std::next(current_.begin(), shown));
+      has_new_preview_ = true;
+    }
+    if (final_.empty() && !has_new_preview_) {
+      return Status::success();
+    }
+    std::string text;
+    if (drawn_ > 0) {  // back over the last preview
+      text += "\x1b[" + std::to_string(drawn_) + "A\x1b[J";
+    }
+    if (!final_.empty() && !has_header_) {
+      text += line(names_);
+      has_header_ = true;
+    }
+    for (const Row& row : final_) {
+      text += line(row);
+    }
+    drawn_ = preview_.empty() ? 0 : preview_.size() + 1;
+    if (drawn_ > 0) {
+      text += line(names_);
+    }
+    for (const Row& row : preview_) {
+      text += line(row);
+    }
+    final_.clear();
+    has_new_preview_ = false;
+    return write_(text);
+  }
+
+  bool wants_preview() override { return Clock::now() >= next_preview_; }
+
+  void begin_preview() override {
+    begin_ = Clock::now();
+    preview_.clear();
+    in_preview_ = true;
+  }
+
+  void end_preview() override {
+    const auto end = Clock::now();
+    in_preview_ = false;
+    has_new_preview_ = true;
+    next_preview_ = end + std::max<Clock::duration>(kPause, kRestPerPreview * (end - begin_));
+  }
+
+ private:
+  void add(Batch& texts) {
+    std::vector<Row> rows(texts.rows(), Row(names_.size()));
+    for (size_t column = 0; column < names_.size(); ++column) {
+      size_t row = 0;
+      texts.each_text(
+          column, [&](std::string_view text) { rows[row++][column] = text.substr(0, kCellMax); });
+    }
+    if (is_updating_) {
+      return change(rows, kernel::flags_in(texts, names_.size()));
+    }
+    for (Row& row : rows) {
+      if (in_preview_ && preview_.size() == kPreviewRowsMax) {
+        return;
+      }
+      widen(row);
+      (in_preview_ ? preview_ : final_).push_back(std::move(row));
+    }
+    if (!in_preview_) {
+      preview_.clear();  // what is final needs none
+    }
+  }
+
+  void change(std::vector<Row>& rows, const std::vector<bool>& are_taken_back) {
+    for (size_t row = 0; row < rows.size(); ++row) {
+      widen(rows[row]);
+      if (!are_taken_back[row]) {
+        current_.insert(std::move(rows[row]));
+      } else if (const auto found = current_.find(rows[row]); found != current_.end()) {
+        current_.erase(found);
+      }
+    }
+    has_changed_ = true;
+  }
+
+  void widen(const Row& row) {
+    widths_.resize(names_.size());
+    for (size_t column = 0; column < row.size(); ++column) {
+      widths_[column] = std::max(widths_[column], row[column].size());
+    }
+  }
+
+  [[nodiscard]] std::string line(const Row& row) const {
+    std::string text;
+    for (size_t column = 0; column < row.size(); ++column) {
+      text += row[column] + std::string(widths_[column] - row[column].size() + 2, ' ');
+    }
+    text.erase(text.find_last_not_of(' ') + 1);
+    return text + "\n";
+  }
+
+  const kernel::Chain texts_;
+  const Row names_;
+  const Write write_;
+  const bool is_updating_;
+  std::multiset<Row, ByCells> current_;  // of an updating result, which is all a preview
+  bool has_changed_ = false;
+  std::vector<size_t> widths_;
+  std::vector<Row> final_;  // not written yet
+  std::vector<Row> preview_;
+  size_t drawn_ = 0;  // lines of the preview on the terminal
+  bool has_header_ = false;
+  bool in_preview_ = false;
+  bool has_new_preview_ = false;
+  Clock::time_point begin_;
+  Clock::time_point next_preview_ = Clock::now() + kPause;
+};
+
+}  // namespace
+
+Result<std::unique_ptr<Sink>> make_table_sink(kernel::Engine& engine,
+                                              const std::vector<kernel::Column>& columns,
+                                              Write write) {
+  // Columns are matched by number, because two columns of a query may have the same name.
+  std::vector<kernel::Column> numbered;
+  Row names;
+  std::string list;
+  for (const kernel::Column& column : columns) {
+    numbered.push_back({"c" + std::to_string(names.size()), column.type});
+    if (column.marks_deletion) {
+      list += ", " + numbered.back().name;
+      break;
+    }
+    names.push_back(column.name);
+    list += (list.empty() ? "" : ", ") + numbered.back().name + "::VARCHAR";
+  }
+  auto texts = engine.compile(numbered, "SELECT " + list + " FROM edge");
+  RETURN_IF_ERROR(texts);
+  return std::unique_ptr<Sink>(std::make_unique<TableSink>(
+      std::move(*texts), std::move(names), std::move(write), columns.back().marks_deletion));
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,263 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/feed.h"
+
+#include <algorithm>
+#include <numeric>
+#include <utility>
+
+#include "base/codec.h"
+#include "programs/stream/connectors/clock.h"
+#include "programs/stream/connectors/options.h"
+#include "programs/stream/kernel/input.h"
+
+namespace quorate::stream {
+namespace {
+
+Status push_part(Batch& rows, size_t begin, size_t end, const std::function<Status(Batch&)>& push) {
+  if (begin == 0 && end == rows.rows()) {
+    return push(rows);
+  }
+  Status status;
+  kernel::slice(rows, begin, end, [&](Batch& part) { status = push(part); });
+  return status;
+}
+
+}  // namespace
+
+Status Feed::push_to(const std::vector<Target>& targets, Batch& rows) {
+  for (const Target& target : targets) {
+    RETURN_IF_ERROR(kernel::error_at(target.place, target.source->receive(0, rows)));
+  }
+  return Status::success();
+}
+
+void Feed::add(Operator& target, const std::vector<kernel::Window>& windows,
+               const std::string& place) {
+  targets_.push_back({&target, place});
+  for (const kernel::Window& window : windows) {
+    grain_ = std::gcd(grain_, window.slide);
+    windows_.push_back(window);
+  }
+}
+
+void Feed::open(std::unique_ptr<Source> source, const kernel::Table& table) {
+  source_ = std::move(source);
+  table_ = table.name;
+  columns_ = table.columns.size();
+  for (size_t i = 0; i < columns_; ++i) {
+    time_column_ = table.columns[i].name == table.event_time ? i : time_column_;
+    if (table.columns[i].name == table.arrival) {
+      arrival_columns_.push_back(i);
+    }
+  }
+  goes_by_clock_ = !table.arrival.empty() && table.arrival == table.event_time;
+  if (goes_by_clock_) {
+    arrival_columns_.push_back(columns_);
+  }
+}
+
+Status Feed::read() {
+  using Clock = std::chrono::steady_clock;
+  const bool waits = !source_->is_ready();
+  const Clock::time_point begin = Clock::now();
+  Clock::duration delivered = {};
+  bool is_of_query = false;  // the error, which names its place then
+  const auto more = source_->read([&](Batch& rows) {
+    rows_ += rows.rows();
+    const Clock::time_point since = Clock::now();
+    Status status = receive(rows);
+    delivered += Clock::now() - since;
+    is_of_query = !status.ok();
+    return status;
+  });
+  RETURN_IF_ERROR(is_of_query ? more.status() : error_of(table_, more.status()));
+  work_ += waits ? Clock::duration() : Clock::now() - begin - delivered;
+  RETURN_IF_ERROR(push_skipped());
+  const Time limit = !*more           ? kernel::kEndOfTime
+                     : goes_by_clock_ ? arrival_time()
+                                      : source_->limit();
+  if (limit <= reached_ || (*more && limit == kernel::kEndOfTime)) {
+    return Status::success();
+  }
+  reached_ = limit;
+  return follows_ ? Status::success() : advance(limit);
+}
+
+Time Feed::arrival_time() const {
+  return goes_by_clock_ && !has_ended() ? std::max(clock_time(), reached_) : clock_time();
+}
+
+Status Feed::receive(Batch& rows) {
+  if (arrival_columns_.empty()) {
+    return deliver(rows);
+  }
+  Status status;
+  kernel::stamp(rows, arrival_columns_, arrival_time(),
+                [&](Batch& stamped) { status = deliver(stamped); });
+  return status;
+}
+
+Status Feed::push_skipped() {
+  const std::vector<SkippedLine> lines = source_->take_skipped();
+  for (size_t begin = 0; !skipped_targets_.empty() && begin < lines.size();) {
+    kernel::TextRows texts(3);
+    size_t row = 0;
+    for (; row < kernel::kBatchRowsMax && begin < lines.size(); ++row, ++begin) {
+      texts.set(0, row, lines[begin].place);
+      texts.set(1, row, lines[begin].line);
+      texts.set(2, row, lines[begin].error);
+    }
+    Batch rows = texts.batch(row);
+    RETURN_IF_ERROR(push_to(skipped_targets_, rows));
+  }
+  return Status::success();
+}
+
+// Time advances between two rows where a window may end there, and otherwise after the batch: so
+// the same rows are late however the input was cut into batches.
+Status Feed::deliver(Batch& rows) {
+  const std::vector<Time> watermarks = rows.times(columns_);
+  const Time limit = goes_by_clock_ ? kernel::kEndOfTime : source_->limit();
+  const Time newest =
+      watermarks.empty() ? kernel::kBeginOfTime : std::min(std::ranges::max(watermarks), limit);
+  if (follows_) {
+    reached_ = std::max(reached_, newest);
+    return push(rows);
+  }
+  const auto may_end = [this](Time from, Time to) {
+    return grain_ > 0 && to > from &&
+           (from == kernel::kBeginOfTime || grain_of(to, grain_) != grain_of(from, grain_));
+  };
+  // No window ends within most batches, and they save two divisions for each row.
+  if (!watermarks.empty() && !may_end(time_, newest)) {
+    const Time time = std::max(time_, newest);
+    RETURN_IF_ERROR(push(rows));
+    return advance(time);
+  }
+  Time time = time_;
+  size_t begin = 0;
+  for (size_t row = 0; row < watermarks.size(); ++row) {
+    const Time next = std::max(time, std::min(watermarks[row], limit));
+    if (may_end(std::exchange(time, next), next) || row + 1 == watermarks.size()) {
+      RETURN_IF_ERROR(push_part(rows, begin, row + 1, [this](Batch& part) { return push(part); }));
+      RETURN_IF_ERROR(advance(time));
+      begin = row + 1;
+    }
+  }
+  return Status::success();
+}
+
+Status Feed::push(Batch& rows) {
+  if (!late_targets_.empty()) {
+    RETURN_IF_ERROR(push_late(rows));
+  }
+  return push_to(targets_, rows);
+}
+
+Status Feed::push_late(Batch& rows) {
+  const std::vector<Time> times = rows.times(time_column_);
+  for (size_t begin = 0; begin < times.size(); ++begin) {
+    size_t end = begin;
+    while (end < times.size() && is_late(times[end])) {
+      ++end;
+    }
+    if (end > begin) {
+      RETURN_IF_ERROR(push_part(rows, begin, end,
+                                [this](Batch& late) { return push_to(late_targets_, late); }));
+      begin = end;
+    }
+  }
+  return Status::success();
+}
+
+// True if the last window that the time is in has ended.
+bool Feed::is_late(Time time) const {
+  if (time_ == kernel::kBeginOfTime || time == kernel::kBeginOfTime) {
+    return false;
+  }
+  return std::any_of(windows_.begin(), windows_.end(), [&](const kernel::Window& window) {
+    const Time rest = ((time % window.slide) + window.slide) % window.slide;
+    return time - rest + window.size <= time_;
+  });
+}
+
+Result<std::string> Feed::save() const {
+  std::string bytes;
+  Writer writer(bytes);
+  writer.u64(static_cast<uint64_t>(time_));
+  writer.varint(rows_);
+  writer.varint(source_ == nullptr ? positions_.size() : 1);
+  if (source_ != nullptr) {
+    const auto position = source_->position();
+    RETURN_IF_ERROR(position);
+    writer.bytes(*position);
+  }
+  for (const std::string& position : positions_) {
+    writer.bytes(position);
+  }
+  return bytes;
+}
+
+Status Feed::each_position(Reader& reader,
+                           const std::function<Status(std::string_view)>& visit) const {
+  for (size_t left = reader.count(1); left > 0; --left) {
+    RETURN_IF_ERROR(visit(reader.bytes()));
+  }
+  return reader.done() ? Status::success()
+                       : Status(Code::kCorrupted, "the state of a source is damaged");
+}
+
+Status Feed::restore(std::string_view bytes) {
+  Reader reader(bytes);
+  time_ = reached_ = static_cast<Time>(reader.u64());
+  rows_ = reader.varint();
+  return each_position(reader, [this](std::string_view position) {
+    if (source_ == nullptr) {
+      positions_.emplace_back(position);
+      return Status::success();
+    }
+    return source_->resume(position);
+  });
+}
+
+Status Feed::release(std::string_view bytes) {
+  Reader reader(bytes);
+  (void)reader.u64();
+  (void)reader.varint();
+  return each_position(reader, [this](std::string_view position) {
+    if (source_ == nullptr) {
+      released_.emplace_back(position);
+      return Status::success();
+    }
+    return source_->release(position);
+  });
+}
+
+void Feed::note(Progress progress) {
+  positions_ = std::move(progress.positions);
+  rows_ += progress.rows;
+  skipped_ = progress.skipped;
+  lag_ = progress.lag;
+  partitions_ = std::move(progress.partitions);
+}
+
+std::vector<Partition> Feed::partitions() const {
+  auto partitions = source_ == nullptr ? partitions_ : source_->partitions();
+  if (partitions.empty() && time_ != kernel::kBeginOfTime && !has_ended()) {
+    partitions.push_back({"", time_, lag()});
+  }
+  return partitions;
+}
+
+Status Feed::advance(Time time) {
+  time_ = time;
+  reached_ = std::max(reached_, time);
+  for (const auto* targets : {&targets_, &late_targets_, &skipped_targets_}) {
+    for (const Target& target : *targets) {
+      RETURN_IF_ERROR(kernel::error_at(target.place, target.source->advance(0, time)));
+    }
+  }
+  return Status::success();
+}
+
+}  // namespace quorate::stream

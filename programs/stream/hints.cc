@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/hints.h"
+
+#include <algorithm>
+#include <cctype>
+
+namespace quorate::stream {
+namespace {
+
+struct Hint {
+  std::string_view word;  // at which the parser stops
+  std::string_view line;  // the line has this text
+  std::string_view text;
+};
+
+constexpr std::string_view kSource = "Write CREATE TABLE name (...) WITH (connector = '...')";
+constexpr std::string_view kWindow = "Write FROM tumble(table, time, INTERVAL 10 MINUTE)";
+
+constexpr Hint kHints[] = {
+    {"FOR", "WATERMARK", "Write WITH (..., watermark = 'time - INTERVAL 5 SECOND')"},
+    {"TABLE", "TABLE(", kWindow},
+    {"TABLE", "(TABLE ", kWindow},
+    {"NOT", "ENFORCED", "Leave NOT ENFORCED out"},
+    {"EMIT", "", "Leave EMIT out: a window gives its rows when it closes"},
+    {"STREAM", "CREATE", kSource},
+    {"SOURCE", "CREATE", kSource},
+    {"SINK", "CREATE", kSource},
+    {"MATERIALIZED", "CREATE",
+     "Write INSERT INTO a table that CREATE TABLE name (...) WITH (connector = '...') connects"}};
+
+std::string upper(std::string_view text) {
+  std::string result(text);
+  std::transform(result.begin(), result.end(), result.begin(),
+                 [](unsigned char byte) { return static_cast<char>(std::toupper(byte)); });
+  return result;
+}
+
+}  // namespace
+
+std::string hint_for(std::string_view error) {
+  const std::string text = upper(error);
+  if (text.find("NOT ALLOWED INSIDE OF GENERATED COLUMN") != std::string::npos) {
+    return "A computed column names a nested field like this: (payload).sent";
+  }
+  for (const Hint& hint : kHints) {
+    const std::string stop = "SYNTAX ERROR AT OR NEAR \"" + std::string(hint.word) + "\"\n";
+    const size_t found = text.find(stop);
+    if (found != std::string::npos &&
+        text.find(hint.line, found + stop.size()) != std::string::npos) {
+      return std::string(hint.text);
+    }
+  }
+  return "";
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/job_functions.h"
+
+#include <iostream>
+
+namespace quorate::stream {
+namespace {
+
+// Each has a process for each thread of the job.
+constexpr size_t kFunctionsMax = 64;
+
+}  // namespace
+
+Status JobFunctions::start() {
+  for (PythonProcess& process : processes_) {
+    RETURN_IF_ERROR(process.start());
+  }
+  return Status::success();
+}
+
+Result<kernel::Outside::Call> JobFunctions::define(const kernel::PythonFunction& function) {
+  RETURN_IF_ERROR(PythonProcess::check(function));
+  if (processes_.size() == kFunctionsMax) {
+    return Status(
+        Code::kInvalidArgument,
+        "a job can have at most " + std::to_string(kFunctionsMax) + " functions in Python");
+  }
+  PythonProcess& process = processes_.emplace_back(python_, function);
+  return Call([this, &process, name = function.name](std::string_view rows) -> Result<std::string> {
+    auto answer = process.call(rows);
+    RETURN_IF_ERROR(answer);
+    if (answer->failures > 0) {
+      note(name, *answer);
+    }
+    return std::move(answer->result);
+  });
+}
+
+void JobFunctions::note(const std::string& function, const PythonProcess::Answer& answer) {
+  const std::lock_guard guard(failures_->mutex);
+  if (!failures_->counts.contains(function)) {
+    std::cerr << "quorate stream: the function " + function +
+                     " gives NULL where it fails. The first failure:\n" + answer.traceback + "\n";
+  }
+  failures_->counts[function] += answer.failures;
+}
+
+std::map<std::string, uint64_t> JobFunctions::failures() const {
+  const std::lock_guard guard(failures_->mutex);
+  return failures_->counts;
+}
+
+Result<kernel::Outside::Values> JobFunctions::look_up(const std::string& keyspace,
+                                                      const std::vector<std::string>& keys) {
+  if (cluster_ == nullptr) {
+    return Status(Code::kPreconditionFailed,
+                  "get_key() reads the keys of a cluster; say which one by --cluster");
+  }
+  return cluster_->look_up(keyspace, keys);
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/kafka/client.h"
+
+#include <algorithm>
+#include <cstdlib>
+#include <iostream>
+
+#include "programs/stream/connectors/options.h"
+
+namespace quorate::stream::kafka {
+namespace {
+
+constexpr int kWarning = 4;  // as syslog has it
+
+void log(const rd_kafka_t*, int level, const char*, const char* text) {
+  if (level <= kWarning) {
+    std::cerr << "quorate stream: kafka: " << text << "\n";
+  }
+}
+
+// "name=value; name=value"
+Result<Settings> read_settings(std::string_view text) {
+  Settings settings;
+  while (!text.empty()) {
+    const size_t end = std::min(text.find(';'), text.size());
+    std::string_view one = text.substr(0, end);
+    text.remove_prefix(std::min(end + 1, text.size()));
+    one.remove_prefix(std::min(one.find_first_not_of(" \n"), one.size()));
+    if (one.empty()) {
+      continue;
+    }
+    const size_t equals = one.find('=');
+    if (equals == std::string_view::npos) {
+      return Status(Code::kInvalidArgument, "a setting of Kafka must be name=value");
+    }
+    settings.emplace_back(one.substr(0, equals), one.substr(equals + 1));
+  }
+  return settings;
+}
+
+Result<Settings> all_settings(const kernel::Table& table, const Settings& ours) {
+  const char* const environment = std::getenv("QUORATE_KAFKA_SETTINGS");
+  auto all = read_settings(environment == nullptr ? "" : environment);
+  RETURN_IF_ERROR(all);
+  const auto own = read_settings(option(table, "settings"));
+  RETURN_IF_ERROR(own);
+  all->insert(all->end(), own->begin(), own->end());
+  all->emplace_back("bootstrap.servers", option(table, "brokers"));
+  all->insert(all->end(), ours.begin(), ours.end());
+  return all;
+}
+
+}  // namespace
+
+Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type, const Settings& settings) {
+  const auto all = all_settings(table, settings);
+  RETURN_IF_ERROR(all);
+  char why[512] = {};
+  const auto refuse = [&] {
+    return Status(Code::kInvalidArgument, "table " + table.name + ": " + why);
+  };
+  std::unique_ptr<rd_kafka_conf_t, Destroy<rd_kafka_conf_destroy>> made(rd_kafka_conf_new());
+  for (const auto& [name, value] : *all) {
+    if (rd_kafka_conf_set(made.get(), name.c_str(), value.c_str(), why, sizeof(why)) !=
+        RD_KAFKA_CONF_OK) {
+      return refuse();
+    }
+  }
+  rd_kafka_conf_set_log_cb(made.get(), log);
+  Client client(rd_kafka_new(type, made.get(), why, sizeof(why)));
+  if (client == nullptr) {
+    return refuse();
+  }
+  (void)made.release();  // the client owns it now
+  return client;
+}
+
+std::string topic_of(const kernel::Table& table) {
+  const std::string topic = option(table, "topic");
+  return topic.empty() ? table.name : topic;
+}
+
+Status failure(const kernel::Table& table, rd_kafka_resp_err_t error, std::string_view text) {
+  constexpr rd_kafka_resp_err_t kForGood[] = {
+      RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED,
+      RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED,
+      RD_KAFKA_RESP_ERR_CLUSTER_AUTHORIZATION_FAILED,
+      RD_KAFKA_RESP_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+      RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE,
+      RD_KAFKA_RESP_ERR_INVALID_RECORD,
+  };
+  // A broker that has just started may not know its topics yet.
+  constexpr rd_kafka_resp_err_t kUnknown[] = {
+      RD_KAFKA_RESP_ERR__UNKNOWN_TOPIC,
+      RD_KAFKA_RESP_ERR__UNKNOWN_PARTITION,
+      RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART,
+  };
+  const auto is_one_of = [error](const auto& errors) {
+    return std::find(std::begin(errors), std::end(errors), error) != std::end(errors);
+  };
+  return {is_one_of(kForGood)   ? Code::kInvalidArgument
+          : is_one_of(kUnknown) ? Code::kTimeout
+                                : Code::kUnavailable,
+          "table " + table.name + ", topic " + topic_of(table) + ": " + std::string(text)};
+}
+
+}  // namespace quorate::stream::kafka

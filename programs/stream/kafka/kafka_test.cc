@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: Apache-2.0
+// Sinks and sources of Kafka without a broker, or with the toy brokers of librdkafka.
+#include <gtest/gtest.h>
+
+#include "base/codec.h"
+#include "programs/stream/kafka/sink.h"
+#include "programs/stream/kafka/source.h"
+#include "programs/stream/kafka/toy_brokers.h"
+#include "programs/stream/kernel/input.h"
+
+namespace quorate::stream::kafka {
+namespace {
+
+// Sealed reads what a sink has sealed.
+struct Sealed {
+  explicit Sealed(std::string_view bytes) {
+    Reader reader(bytes);
+    id = reader.bytes();
+    end = reader.varint();
+    records = reader.rest();
+  }
+  std::string id;
+  uint64_t end = 0;  // the number of all records so far
+  std::string records;
+};
+
+class Topics : public testing::Test {
+ protected:
+  Topics() {
+    auto engine = kernel::Engine::open();
+    EXPECT_TRUE(engine.ok());
+    engine_ = std::move(*engine);
+  }
+
+  kernel::Table table(const std::string& options) {
+    const auto read = engine_->read("test.sql",
+                                    "CREATE OR REPLACE TABLE t (n BIGINT) WITH "
+                                    "(connector = 'kafka'" +
+                                        options + "); SELECT * FROM t");
+    EXPECT_TRUE(read.ok()) << read.status().message();
+    return read->front().table;
+  }
+
+  std::unique_ptr<Sink> sink() {
+    auto made = open_sink(*engine_, table(", brokers = '127.0.0.1:1'"), {{"n", "BIGINT"}});
+    EXPECT_TRUE(made.ok()) << made.status().message();
+    (*made)->hold();
+    return std::move(*made);
+  }
+
+  static void push(Sink& sink, size_t rows) {
+    kernel::NumberRows numbers;
+    Batch batch = numbers.batch(0, rows);
+    EXPECT_TRUE(sink.push(0, batch).ok());
+  }
+
+  std::unique_ptr<kernel::Engine> engine_;
+};
+
+// A part whose end is not behind that of the part before counts as sent.
+TEST_F(Topics, rows_of_other_copies_of_a_sink_count) {
+  const auto copy = sink();
+  push(*copy, 3);
+  const auto whole = sink();
+  push(*whole, 2);
+  ASSERT_TRUE(whole->absorb(*copy->seal()).ok());
+  const Sealed sealed(*whole->seal());
+  EXPECT_EQ(sealed.end, 5u);
+  EXPECT_FALSE(sealed.records.empty());
+}
+
+// The topic may get more partitions.
+TEST_F(Topics, a_reader_without_a_partition_waits_for_one) {
+  ToyBrokers brokers;
+  brokers.create("t", 1);
+  for (const bool is_bounded : {false, true}) {
+    auto source = open_source(*engine_, table(", brokers = '" + brokers.address() + "'" +
+                                              (is_bounded ? ", stop = 'latest'" : "")));
+    ASSERT_TRUE(source.ok()) << source.status().message();
+    ASSERT_TRUE((*source)->divide({.index = 1, .count = 2}));
+    const auto more = (*source)->read([](Batch&) { return Status::success(); });
+    ASSERT_TRUE(more.ok()) << more.status().message();
+    EXPECT_EQ(*more, !is_bounded);
+    EXPECT_TRUE((*source)->is_idle());
+  }
+}
+
+// A reader of one of several partitions must know, too, when its silence means nothing.
+TEST_F(Topics, a_partition_is_not_idle_while_no_broker_responds) {
+  ToyBrokers brokers;
+  brokers.create("t", 1);
+  auto source = open_source(*engine_, table(", brokers = '" + brokers.address() + "', idle = 1"));
+  ASSERT_TRUE(source.ok()) << source.status().message();
+  ASSERT_TRUE((*source)->divide({.index = 0, .count = 2}));
+  const auto wait_until_idle = [&](bool wanted) {
+    for (int reads = 0; reads < 1'000 && (*source)->is_idle() != wanted; ++reads) {  // some 20 s
+      const auto more = (*source)->read([](Batch&) { return Status::success(); });
+      ASSERT_TRUE(more.ok()) << more.status().message();
+    }
+    EXPECT_EQ((*source)->is_idle(), wanted);
+  };
+  wait_until_idle(true);
+  brokers.stop();
+  wait_until_idle(false);
+}
+
+}  // namespace
+}  // namespace quorate::stream::kafka

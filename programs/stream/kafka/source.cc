@@ -1,0 +1,463 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/kafka/source.h"
+
+#include <algorithm>
+#include <chrono>
+#include <future>
+#include <map>
+#include <span>
+#include <utility>
+#include <vector>
+
+#include "base/codec.h"
+#include "base/text.h"
+#include "programs/stream/connectors/decoder.h"
+#include "programs/stream/connectors/options.h"
+#include "programs/stream/kafka/client.h"
+
+namespace quorate::stream::kafka {
+namespace {
+
+using kernel::Time;
+using Clock = std::chrono::steady_clock;
+
+// The wait is short, so that checkpoints continue while no messages come.
+constexpr int kWaitMillis = 20;
+// The time that a broker has to respond, when the job can wait.
+constexpr int kAnswerMillis = 200;
+// Another thread can wait longer. Its answer comes behind that to a request for messages, which a
+// broker keeps for half a second if there are none.
+constexpr int kSlowAnswerMillis = 2'000;
+constexpr auto kLookInterval = std::chrono::seconds(30);
+constexpr auto kAskInterval = std::chrono::milliseconds(500);
+constexpr uint32_t kIdleSeconds = 5;
+constexpr int64_t kNever = -1;
+
+// Messages that librdkafka lent us.
+class Messages {
+ public:
+  Messages() : all_(kernel::kBatchRowsMax) {}
+  Messages(const Messages&) = delete;
+  Messages& operator=(const Messages&) = delete;
+  ~Messages() {
+    for (const rd_kafka_message_t* message : messages()) {
+      rd_kafka_message_destroy(const_cast<rd_kafka_message_t*>(message));
+    }
+  }
+
+  // Waits for the first one only.
+  void read(rd_kafka_queue_t* queue) {
+    rd_kafka_message_t* const first = rd_kafka_consume_queue(queue, kWaitMillis);
+    if (first == nullptr) {
+      return;
+    }
+    all_[count_++] = first;
+    const ssize_t more = rd_kafka_consume_batch_queue(queue, 0, all_.data() + 1, all_.size() - 1);
+    count_ += static_cast<size_t>(std::max<ssize_t>(more, 0));
+  }
+  [[nodiscard]] std::span<const rd_kafka_message_t* const> messages() const {
+    return {all_.data(), count_};
+  }
+
+ private:
+  std::vector<rd_kafka_message_t*> all_;
+  size_t count_ = 0;
+};
+
+Message message_of(const rd_kafka_message_t& source) {
+  const auto view = [](const void* bytes, size_t size) {
+    return bytes == nullptr
+               ? std::nullopt
+               : std::optional(std::string_view(static_cast<const char*>(bytes), size));
+  };
+  Message message{.key = view(source.key, source.key_len),
+                  .partition = source.partition,
+                  .offset = source.offset};
+  const int64_t millis = rd_kafka_message_timestamp(&source, nullptr);
+  if (millis >= 0 && millis < kernel::kEndOfTime / 1'000) {
+    message.time = millis * 1'000;
+  }
+  rd_kafka_headers_t* headers = nullptr;
+  if (rd_kafka_message_headers(&source, &headers) == RD_KAFKA_RESP_ERR_NO_ERROR) {
+    const char* name = nullptr;
+    const void* value = nullptr;
+    size_t size = 0;
+    for (size_t i = 0; rd_kafka_header_get_all(headers, i, &name, &value, &size) == 0; ++i) {
+      message.headers[name] = view(value, size);
+    }
+  }
+  return message;
+}
+
+// Progress: how far a partition was read.
+struct Progress {
+  int64_t next = RD_KAFKA_OFFSET_BEGINNING;  // the offset of the next message
+  int64_t stop = kNever;                     // the end of what is to be read
+  Time time = kernel::kBeginOfTime;          // the latest watermark
+  bool is_at_end = false;                    // there was nothing more to read
+  Clock::time_point since = Clock::now();    // when the last message came
+
+  [[nodiscard]] bool is_over() const { return stop != kNever && next >= stop; }
+};
+
+class KafkaSource final : public Source {
+ public:
+  KafkaSource(kernel::Engine& engine, kernel::Table table, Client client)
+      : engine_(engine),
+        table_(std::move(table)),
+        client_(std::move(client)),
+        topic_(rd_kafka_topic_new(client_.get(), topic_of(table_).c_str(), nullptr)),
+        queue_(rd_kafka_queue_new(client_.get())) {}
+  ~KafkaSource() override {
+    for (const auto& [id, partition] : partitions_) {
+      if (decoder_) {
+        (void)rd_kafka_consume_stop(topic_.get(), id);
+      }
+    }
+  }
+
+  Status open() {
+    uint32_t idle = kIdleSeconds;
+    if (const std::string text = option(table_, "idle"); !text.empty() && !read_whole(text, idle)) {
+      return Status(Code::kInvalidArgument,
+                    "table " + table_.name + ": the option idle must be a number of seconds");
+    }
+    idle_ = std::chrono::seconds(idle);
+    is_bounded_ = option(table_, "stop") == "latest";
+    return find_partitions(kTimeoutMillis, option(table_, "start") == "latest");
+  }
+
+  Result<bool> read(const kernel::Visit& visit) override {
+    RETURN_IF_ERROR(start());
+    if (Clock::now() >= look_at_) {
+      // A broker that cannot answer now will do so later.
+      const Status found = find_partitions(kAnswerMillis, false);
+      if (found.code() == Code::kInvalidArgument) {
+        return found;
+      }
+    }
+    ask_about_silence();
+    // A topic may get more partitions, unless its end was fixed.
+    if (is_bounded_ && std::all_of(partitions_.begin(), partitions_.end(),
+                                   [](const auto& one) { return one.second.is_over(); })) {
+      return false;
+    }
+    Messages messages;
+    messages.read(queue_.get());
+    for (auto rest = messages.messages(); !rest.empty();) {
+      const auto taken = take(rest, visit);
+      RETURN_IF_ERROR(taken);
+      rest = rest.subspan(*taken);
+    }
+    return true;
+  }
+
+  bool divide(const Share& share) override {
+    share_ = share;
+    std::erase_if(partitions_, [this](const auto& one) { return !is_ours(one.first); });
+    return true;
+  }
+
+  // Nothing comes before the first read().
+  bool is_ready() const override { return !decoder_ || rd_kafka_queue_length(queue_.get()) > 0; }
+  bool is_idle() const override {
+    return std::none_of(partitions_.begin(), partitions_.end(), [this](const auto& one) {
+      return !one.second.is_over() && !is_silent(one.second);
+    });
+  }
+  uint64_t lag() const override {
+    uint64_t lag = 0;
+    for (const auto& [id, partition] : partitions_) {
+      lag += lag_of(id, partition);
+    }
+    return lag;
+  }
+  std::vector<Partition> partitions() const override {
+    std::vector<Partition> active;
+    for (const auto& [id, partition] : partitions_) {
+      if (!partition.is_over() && !is_silent(partition)) {
+        active.push_back({std::to_string(id), partition.time, lag_of(id, partition)});
+      }
+    }
+    return active;
+  }
+  std::vector<std::string> missing_columns() const override {
+    return decoder_ ? decoder_->missing_columns() : std::vector<std::string>();
+  }
+  std::vector<SkippedLine> take_skipped() override {
+    return decoder_ ? decoder_->take_skipped() : std::vector<SkippedLine>();
+  }
+  uint64_t skipped() const override {
+    return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);
+  }
+
+  // The partition that is furthest behind. One that has been silent for a while does not count.
+  Time limit() const override {
+    Time limit = kernel::kEndOfTime;
+    Time latest = kernel::kBeginOfTime;
+    for (const auto& [id, partition] : partitions_) {
+      latest = std::max(latest, partition.time);
+      if (!partition.is_over() && !is_silent(partition)) {
+        limit = std::min(limit, partition.time);
+      }
+    }
+    return limit == kernel::kEndOfTime ? latest : limit;
+  }
+
+  Result<std::string> position() const override {
+    std::string bytes;
+    Writer writer(bytes);
+    writer.varint(skipped());
+    writer.varint(partitions_.size());
+    for (const auto& [id, partition] : partitions_) {
+      writer.varint(static_cast<uint64_t>(id));
+      writer.u64(static_cast<uint64_t>(partition.next));
+      writer.u64(static_cast<uint64_t>(partition.stop));
+      writer.u64(static_cast<uint64_t>(partition.time));
+    }
+    return bytes;
+  }
+
+  // Partitions that this position does not have are new, and read from their begin.
+  Status resume(std::string_view position) override {
+    if (!std::exchange(is_resumed_, true)) {
+      for (auto& [id, partition] : partitions_) {
+        partition.next = RD_KAFKA_OFFSET_BEGINNING;
+      }
+    }
+    Reader reader(position);
+    const uint64_t skipped = reader.varint();
+    skipped_before_ += share_.index == 0 ? skipped : 0;  // all of them resume from all positions
+    for (size_t left = reader.count(25); left > 0; --left) {
+      const auto id = static_cast<int32_t>(reader.varint());
+      Progress partition;
+      partition.next = static_cast<int64_t>(reader.u64());
+      partition.stop = static_cast<int64_t>(reader.u64());
+      partition.time = static_cast<Time>(reader.u64());
+      if (is_ours(id)) {
+        partitions_.insert_or_assign(id, partition);
+      }
+    }
+    return reader.done() ? Status::success()
+                         : Status(Code::kCorrupted,
+                                  "the position in topic " + topic_of(table_) + " is damaged");
+  }
+
+ private:
+  [[nodiscard]] bool is_ours(int32_t partition) const {
+    return share_.has(static_cast<uint64_t>(partition));
+  }
+  // The broker reported it with the last messages.
+  [[nodiscard]] uint64_t lag_of(int32_t id, const Progress& partition) const {
+    int64_t first = 0;
+    int64_t end = 0;
+    const bool is_known =
+        rd_kafka_get_watermark_offsets(client_.get(), topic_of(table_).c_str(), id, &first, &end) ==
+        RD_KAFKA_RESP_ERR_NO_ERROR;
+    return is_known && partition.next >= 0 && end > partition.next
+               ? static_cast<uint64_t>(end - partition.next)
+               : 0;
+  }
+  [[nodiscard]] bool is_silent(const Progress& partition) const {
+    return partition.is_at_end && answered_at_ - std::max(partition.since, failed_at_) > idle_;
+  }
+
+  // The wanted columns are known only when all queries are.
+  Status start() {
+    if (decoder_) {
+      return Status::success();
+    }
+    auto decoder = Decoder::make(engine_, table_, "");
+    RETURN_IF_ERROR(decoder);
+    decoder_ = std::move(*decoder);
+    for (const auto& [id, partition] : partitions_) {
+      RETURN_IF_ERROR(consume(id, partition));
+    }
+    return Status::success();
+  }
+
+  Status consume(int32_t id, const Progress& partition) {
+    if (rd_kafka_consume_start_queue(topic_.get(), id, partition.next, queue_.get()) != 0) {
+      return last_failure();
+    }
+    return Status::success();
+  }
+
+  Status last_failure() const {
+    const rd_kafka_resp_err_t error = rd_kafka_last_error();
+    return failure(table_, error, rd_kafka_err2str(error));
+  }
+
+  // A topic may get more partitions at any time.
+  Status find_partitions(int timeout, bool from_end) {
+    look_at_ = Clock::now() + kLookInterval;
+    const rd_kafka_metadata_t* found = nullptr;
+    rd_kafka_resp_err_t error = rd_kafka_metadata(client_.get(), 0, topic_.get(), &found, timeout);
+    if (error != RD_KAFKA_RESP_ERR_NO_ERROR) {
+      return failure(table_, error,
+                     "no broker of " + option(table_, "brokers") + " responds (" +
+                         rd_kafka_err2str(error) + ")");
+    }
+    const std::unique_ptr<const rd_kafka_metadata_t, Destroy<rd_kafka_metadata_destroy>> metadata(
+        found);
+    const rd_kafka_metadata_topic_t& topic = metadata->topics[0];
+    if (topic.err != RD_KAFKA_RESP_ERR_NO_ERROR) {
+      return failure(table_, topic.err, rd_kafka_err2str(topic.err));
+    }
+    for (int i = 0; i < topic.partition_cnt; ++i) {
+      const int32_t id = topic.partitions[i].id;
+      if (partitions_.contains(id) || !is_ours(id) || (decoder_ && is_bounded_)) {
+        continue;
+      }
+      Progress partition;
+      if (decoder_) {
+        RETURN_IF_ERROR(consume(id, partition));
+      } else {
+        RETURN_IF_ERROR(place(id, partition, from_end));
+      }
+      partitions_.emplace(id, partition);
+    }
+    return Status::success();
+  }
+
+  // Finds where a partition begins and ends that no checkpoint knows.
+  Status place(int32_t id, Progress& partition, bool from_end) const {
+    const auto first = offset_of(id, RD_KAFKA_OFFSET_BEGINNING, kTimeoutMillis);
+    RETURN_IF_ERROR(first);
+    const auto end = offset_of(id, RD_KAFKA_OFFSET_END, kTimeoutMillis);
+    RETURN_IF_ERROR(end);
+    partition.next = from_end ? *end : *first;
+    partition.stop = is_bounded_ ? *end : kNever;
+    return Status::success();
+  }
+
+  // Asks the broker that leads the partition. rd_kafka_query_watermark_offsets would do so, too,
+  // but it has been seen to wait for minutes, whatever its time-out, if that broker is away.
+  Result<int64_t> offset_of(int32_t id, int64_t place, int timeout) const {
+    const Offsets asked(rd_kafka_topic_partition_list_new(1));
+    rd_kafka_topic_partition_list_add(asked.get(), topic_of(table_).c_str(), id)->offset = place;
+    rd_kafka_resp_err_t error = rd_kafka_offsets_for_times(client_.get(), asked.get(), timeout);
+    const rd_kafka_topic_partition_t& found = asked->elems[0];
+    error = error == RD_KAFKA_RESP_ERR_NO_ERROR ? found.err : error;
+    return error == RD_KAFKA_RESP_ERR_NO_ERROR
+               ? Result<int64_t>(found.offset)
+               : Result<int64_t>(failure(table_, error, rd_kafka_err2str(error)));
+  }
+
+  // A partition is silent only while brokers respond: after a failure its messages are late, and
+  // they must not find that time went on without them. One partition is asked about at a time, and
+  // another thread waits for the answer.
+  void ask_about_silence() {
+    const Clock::time_point now = Clock::now();
+    if (answer_.valid() && answer_.wait_for(std::chrono::seconds(0)) == std::future_status::ready) {
+      answer_.get() ? answered_at_ = asked_at_ : failed_at_ = now;
+    }
+    const bool is_alone = share_.count == 1 && partitions_.size() == 1;  // it holds up nobody
+    if (partitions_.empty() || is_alone || answer_.valid() || now < asked_at_ + kAskInterval) {
+      return;
+    }
+    asked_at_ = now;
+    auto asked = partitions_.upper_bound(last_asked_);
+    asked = asked == partitions_.end() ? partitions_.begin() : asked;
+    last_asked_ = asked->first;
+    answer_ = std::async(std::launch::async, [this, id = last_asked_] {
+      return offset_of(id, RD_KAFKA_OFFSET_END, kSlowAnswerMillis).ok();
+    });
+  }
+
+  // The messages at the begin that follow each other in one partition; how many that were.
+  Result<size_t> take(std::span<const rd_kafka_message_t* const> messages,
+                      const kernel::Visit& visit) {
+    const rd_kafka_message_t& first = *messages.front();
+    Progress& partition = partitions_.at(first.partition);
+    if (first.err != RD_KAFKA_RESP_ERR_NO_ERROR) {
+      RETURN_IF_ERROR(on_error(first, partition));
+      return 1;
+    }
+    lines_.clear();
+    messages_.clear();
+    for (const rd_kafka_message_t* message : messages) {
+      const bool follows = message->err == RD_KAFKA_RESP_ERR_NO_ERROR &&
+                           message->partition == first.partition &&
+                           message->offset == first.offset + static_cast<int64_t>(lines_.size());
+      if (!follows || (message->len == 0 && !table_.is_changing) || partition.is_over()) {
+        break;
+      }
+      lines_.emplace_back(static_cast<const char*>(message->payload), message->len);
+      if (decoder_->needs_messages()) {
+        messages_.push_back(message_of(*message));
+      }
+      partition.next = message->offset + 1;
+    }
+    partition.since = Clock::now();
+    partition.is_at_end = false;
+    if (lines_.empty()) {  // it is behind the end, or it has no value, as a deletion has it
+      partition.next = std::max(partition.next, first.offset + 1);
+      return 1;
+    }
+    RETURN_IF_ERROR(decoder_->push(
+        lines_, topic_of(table_) + "[" + std::to_string(first.partition) + "]",
+        static_cast<uint64_t>(first.offset),
+        [&](kernel::Batch& rows) {
+          for (const Time time : rows.times(table_.columns.size())) {
+            partition.time = std::max(partition.time, time);
+          }
+          return visit(rows);
+        },
+        messages_));
+    return lines_.size();
+  }
+
+  Status on_error(const rd_kafka_message_t& message, Progress& partition) const {
+    switch (message.err) {
+      case RD_KAFKA_RESP_ERR__PARTITION_EOF:
+        // After the last message there may be marks of transactions, which count as offsets.
+        partition.next = std::max(partition.next, message.offset);
+        partition.is_at_end = true;
+        return Status::success();
+      case RD_KAFKA_RESP_ERR__AUTO_OFFSET_RESET:
+      case RD_KAFKA_RESP_ERR_OFFSET_OUT_OF_RANGE:
+        return {Code::kNotFound, "table " + table_.name + ": the broker has deleted messages of " +
+                                     topic_of(table_) + "[" + std::to_string(message.partition) +
+                                     "] that were not read yet, from offset " +
+                                     std::to_string(partition.next) + " on"};
+      default: return failure(table_, message.err, rd_kafka_message_errstr(&message));
+    }
+  }
+
+  kernel::Engine& engine_;
+  const kernel::Table table_;
+  const Client client_;
+  const Topic topic_;
+  const Queue queue_;  // of all partitions
+  Share share_;
+  bool is_resumed_ = false;
+  std::map<int32_t, Progress> partitions_;
+  std::unique_ptr<Decoder> decoder_;  // none: nothing was read yet
+  std::vector<std::string_view> lines_;
+  std::vector<Message> messages_;  // of those lines
+  std::chrono::seconds idle_ = {};
+  bool is_bounded_ = false;
+  Clock::time_point look_at_;  // when to look for new partitions
+  int32_t last_asked_ = -1;
+  Clock::time_point asked_at_;                  // about silent partitions
+  Clock::time_point answered_at_;               // the last question that a broker has answered
+  Clock::time_point failed_at_ = Clock::now();  // when one had no answer
+  uint64_t skipped_before_ = 0;                 // by the process whose position this one took over
+  std::future<bool> answer_;                    // the last member: its thread uses the others
+};
+
+}  // namespace
+
+Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine, const kernel::Table& table) {
+  auto client = connect(table, RD_KAFKA_CONSUMER,
+                        {{"enable.partition.eof", "true"},
+                         {"auto.offset.reset", "error"},
+                         {"isolation.level", "read_committed"}});
+  RETURN_IF_ERROR(client);
+  auto source = std::make_unique<KafkaSource>(engine, table, std::move(*client));
+  RETURN_IF_ERROR(source->open());
+  return std::unique_ptr<Source>(std::move(source));
+}
+
+}  // namespace quorate::stream::kafka

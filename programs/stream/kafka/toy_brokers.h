@@ -1,0 +1,38 @@
+// SPDX-License-Identifier: Apache-2.0
+// ToyBrokers: a Kafka cluster within this process, for tests. It keeps messages and offsets, but
+// does not undo transactions.
+#pragma once
+
+#include <librdkafka/rdkafka.h>
+// After the header that it needs.
+#include <librdkafka/rdkafka_mock.h>
+
+#include <string>
+
+#include "programs/stream/kafka/client.h"
+
+namespace quorate::stream::kafka {
+
+class ToyBrokers {
+ public:
+  ToyBrokers() {
+    char why[512] = {};
+    client_.reset(rd_kafka_new(RD_KAFKA_PRODUCER, rd_kafka_conf_new(), why, sizeof(why)));
+    cluster_ = rd_kafka_mock_cluster_new(client_.get(), 1);
+  }
+  ~ToyBrokers() { rd_kafka_mock_cluster_destroy(cluster_); }
+  ToyBrokers(const ToyBrokers&) = delete;
+  ToyBrokers& operator=(const ToyBrokers&) = delete;
+
+  [[nodiscard]] std::string address() const { return rd_kafka_mock_cluster_bootstraps(cluster_); }
+  void create(const std::string& topic, int partitions) {
+    (void)rd_kafka_mock_topic_create(cluster_, topic.c_str(), partitions, 1);
+  }
+  void stop() { (void)rd_kafka_mock_broker_set_down(cluster_, 1); }
+
+ private:
+  Client client_;
+  rd_kafka_mock_cluster_t* cluster_ = nullptr;
+};
+
+}  // namespace quorate::stream::kafka

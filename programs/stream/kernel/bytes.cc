@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+// The number of chunks, then each in the format of DuckDB. It could write a whole collection, but
+// does so value by value.
+#include "programs/stream/kernel/bytes.h"
+
+#include <algorithm>
+
+#include "base/codec.h"
+
+namespace quorate::stream::kernel {
+
+namespace {
+
+class TextStream final : public duckdb::WriteStream {
+ public:
+  explicit TextStream(std::string& out) : out_(out) {}
+  void WriteData(duckdb::const_data_ptr_t bytes, duckdb::idx_t size) override {
+    out_.append(duckdb::const_char_ptr_cast(bytes), size);
+  }
+
+ private:
+  std::string& out_;
+};
+
+class ViewStream final : public duckdb::ReadStream {
+ public:
+  explicit ViewStream(std::string_view text) : text_(text) {}
+  void ReadData(duckdb::data_ptr_t bytes, duckdb::idx_t size) override {
+    if (size > text_.size()) {
+      throw duckdb::SerializationException("the state ends too early");
+    }
+    std::copy_n(duckdb::const_data_ptr_cast(text_.data()), size, bytes);
+    text_.remove_prefix(size);
+  }
+  void ReadData(duckdb::QueryContext, duckdb::data_ptr_t bytes, duckdb::idx_t size) override {
+    ReadData(bytes, size);
+  }
+
+ private:
+  std::string_view text_;
+};
+
+}  // namespace
+
+void write_rows(const std::vector<const duckdb::ColumnDataCollection*>& rows, std::string& out) {
+  size_t bytes = 0;
+  size_t chunks = 0;
+  for (const duckdb::ColumnDataCollection* const some : rows) {
+    bytes += some->SizeInBytes();
+    chunks += some->ChunkCount();
+  }
+  out.reserve(out.size() + bytes);
+  Writer(out).varint(chunks);
+  TextStream stream(out);
+  for (const duckdb::ColumnDataCollection* const some : rows) {
+    for (duckdb::DataChunk& chunk : some->Chunks()) {
+      duckdb::BinarySerializer serializer(stream);
+      serializer.Begin();
+      chunk.Serialize(serializer);
+      serializer.End();
+    }
+  }
+}
+
+duckdb::unique_ptr<duckdb::ColumnDataCollection> from_bytes(
+    std::string_view bytes, const duckdb::vector<duckdb::LogicalType>& types) {
+  auto rows =
+      duckdb::make_uniq<duckdb::ColumnDataCollection>(duckdb::Allocator::DefaultAllocator(), types);
+  Reader reader(bytes);
+  const uint64_t chunks = reader.varint();
+  ViewStream stream(reader.rest());
+  for (uint64_t i = 0; i < chunks; ++i) {
+    duckdb::BinaryDeserializer deserializer(stream);
+    deserializer.Begin();
+    duckdb::DataChunk chunk;
+    chunk.Deserialize(deserializer);
+    deserializer.End();
+    if (chunk.GetTypes() != types) {
+      throw duckdb::InvalidInputException("the state has other columns than the query");
+    }
+    rows->Append(chunk);
+  }
+  return rows;
+}
+
+}  // namespace quorate::stream::kernel

@@ -1,0 +1,566 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/kernel/engine.h"
+
+#include <algorithm>
+#include <cctype>
+#include <duckdb/optimizer/cte_inlining.hpp>
+#include <duckdb/parser/parsed_data/create_view_info.hpp>
+#include <duckdb/parser/statement/drop_statement.hpp>
+#include <duckdb/parser/statement/multi_statement.hpp>
+#include <duckdb/storage/buffer_manager.hpp>
+
+#include "programs/stream/kernel/declaration.h"
+#include "programs/stream/kernel/function_text.h"
+#include "programs/stream/kernel/guarded.h"
+#include "programs/stream/kernel/planner.h"
+#include "programs/stream/kernel/rewrite.h"
+
+namespace quorate::stream::kernel {
+namespace {
+
+constexpr const char* kEdgeTable = "edge";
+
+void run(duckdb::Connection& connection, const std::string& sql) {
+  connection.Query(sql)->ThrowIfError();
+}
+
+// Only what keeps one node for each clause; a query gets all of them when it runs.
+std::string optimizers_off(duckdb::Connection& connection) {
+  const auto rows = connection.Query(
+      "SELECT string_agg(name, ',') FROM duckdb_optimizers() WHERE name NOT IN "
+      "('expression_rewriter', 'common_subexpressions', 'unused_columns', 'cte_inlining')");
+  rows->ThrowIfError();
+  return rows->Collection().GetValue(0, 0).ToString();
+}
+
+// `begin`: where the statement begins in the script, for errors that have no place of their own.
+std::string describe(const duckdb::ErrorData& error, std::string_view name, std::string_view script,
+                     size_t begin) {
+  const auto known = error.ExtraInfo().find("position");
+  return show_error(error.RawMessage(), name, script,
+                    known == error.ExtraInfo().end() ? begin : std::stoull(known->second));
+}
+
+// True if the statement changes nothing outside this process, and does not load code either.
+bool stays_inside(const duckdb::SQLStatement& statement) {
+  switch (statement.type) {
+    case duckdb::StatementType::CREATE_STATEMENT:
+      return statement.Cast<duckdb::CreateStatement>().info->type !=
+             duckdb::CatalogType::SECRET_ENTRY;
+    case duckdb::StatementType::DROP_STATEMENT:
+      return statement.Cast<duckdb::DropStatement>().info->type !=
+             duckdb::CatalogType::SECRET_ENTRY;
+    case duckdb::StatementType::ALTER_STATEMENT:
+    case duckdb::StatementType::SET_STATEMENT:
+    case duckdb::StatementType::SELECT_STATEMENT:
+    case duckdb::StatementType::INSERT_STATEMENT:
+    case duckdb::StatementType::UPDATE_STATEMENT:
+    case duckdb::StatementType::DELETE_STATEMENT:
+    case duckdb::StatementType::EXPLAIN_STATEMENT: return true;
+    default: return false;
+  }
+}
+
+void check_target(const Table& target) {
+  if (target.is_companion) {
+    throw duckdb::BinderException(
+        "%s gets the late rows or skipped lines of another table: no query can write there",
+        target.name);
+  }
+  if (!target.computed.empty() || !target.arrival.empty()) {
+    throw duckdb::BinderException("table %s has computed columns, so no query can write there",
+                                  target.name);
+  }
+}
+
+// PlanCheck: sees the plan of each statement that DuckDB is about to run. To plan a statement only
+// to check it would open its files twice, and a pipe gives its rows once.
+struct PlanCheck final : duckdb::OptimizerExtensionInfo {
+  using Check = std::function<void(const duckdb::LogicalOperator&)>;
+  explicit PlanCheck(Check function) : check(std::move(function)) {}
+
+  static void add_to(duckdb::DuckDB& database, Check check) {
+    duckdb::OptimizerExtension extension;
+    extension.optimizer_info = duckdb::make_shared_ptr<PlanCheck>(std::move(check));
+    extension.pre_optimize_function = [](duckdb::OptimizerExtensionInput& input,
+                                         duckdb::unique_ptr<duckdb::LogicalOperator>& plan) {
+      static_cast<PlanCheck&>(*input.info).check(*plan);
+    };
+    duckdb::OptimizerExtension::Register(duckdb::DBConfig::GetConfig(*database.instance),
+                                         std::move(extension));
+  }
+
+  const Check check;
+};
+
+}  // namespace
+
+std::string engine_version() { return duckdb::DuckDB::LibraryVersion(); }
+
+struct Engine::Body {
+  Body() : database(nullptr), connection(database) {}
+
+  duckdb::unique_ptr<duckdb::LogicalOperator> plan(duckdb::unique_ptr<duckdb::SQLStatement> query,
+                                                   Plan* result);
+  const duckdb::CatalogEntry& look_up(Table& table);
+  const Table* stream_named(const duckdb::QualifiedName& name);
+  const Table* stream_in(const duckdb::LogicalOperator& plan) const;
+  void check_ordinary(const duckdb::LogicalOperator& plan) const;
+  void execute(duckdb::unique_ptr<duckdb::SQLStatement> statement);
+  Statement read(duckdb::unique_ptr<duckdb::SQLStatement> parsed);
+  void read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
+  void plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
+                  const std::set<std::string>& live);
+  void create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
+  void keep(const duckdb::CatalogEntry& table);
+  void keep_tables_of(const duckdb::LogicalOperator& plan);
+  void check_kept();
+  void add_companion(const std::string& name, const std::string& definition);
+  std::shared_ptr<Query> make_query(const duckdb::vector<duckdb::LogicalType>& columns,
+                                    const std::string& sql);
+  std::vector<Node> plan_edge(const std::vector<Column>& columns, const std::string& sql);
+
+  duckdb::DuckDB database;
+  duckdb::Connection connection;
+  std::string optimizers_off;
+  std::map<std::string, Table> tables;
+  std::map<std::string, std::vector<bool>> used;
+  // Streams, and tables that queries read. The plans refer to these very entries of the catalogue.
+  std::map<const duckdb::CatalogEntry*, duckdb::QualifiedName> kept;
+  bool is_ordinary = false;  // the statement that runs now may not use a stream
+  std::function<bool(const Table&)> will_end = [](const Table&) { return false; };
+  size_t macro_copies = 0;
+  Outside* outside = nullptr;
+  bool only_checks = false;
+  bool is_blind = false;  // it only checks, and cannot know what the next statements mean
+};
+
+Engine::Engine(std::unique_ptr<Body> body) : body_(std::move(body)) {}
+Engine::~Engine() = default;
+
+Result<std::unique_ptr<Engine>> Engine::open() {
+  std::unique_ptr<Body> body;
+  RETURN_IF_ERROR(guarded([&] {
+    body = std::make_unique<Body>();
+    run(body->connection, "SET threads = 1");  // a slot is one thread, and results keep an order
+    run(body->connection, "SET TimeZone = 'UTC'");
+    run(body->connection, "SET autoinstall_known_extensions = false");
+    run(body->connection, "SET delim_join_as_cte = false");  // a subquery stays below its join
+    body->optimizers_off = optimizers_off(body->connection);
+    let_the_clock_run(body->connection);
+    add_window_functions(body->connection);
+    PlanCheck::add_to(body->database,
+                      [&owner = *body](const auto& plan) { owner.check_ordinary(plan); });
+  }));
+  return std::unique_ptr<Engine>(new Engine(std::move(body)));
+}
+
+duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
+    duckdb::unique_ptr<duckdb::SQLStatement> query, Plan* result) {
+  run(connection, "SET disabled_optimizers = '" + optimizers_off + "'");
+  duckdb::unique_ptr<duckdb::LogicalOperator> plan;
+  const auto restore = [&] { run(connection, "SET disabled_optimizers = ''"); };
+  try {
+    connection.context->RunFunctionInTransaction([&] {
+      duckdb::Planner planner(*connection.context);
+      planner.CreatePlan(std::move(query));
+      refuse_sequences(*planner.plan);
+      if (result != nullptr) {
+        find_unrepeatable(*planner.plan, result->unrepeatable);
+      }
+      refuse_row_ids(*planner.plan, tables);
+      give_whole_columns(*planner.plan);
+      inline_ctes(*planner.plan);
+      duckdb::Optimizer optimizer(*planner.binder, *connection.context);
+      plan = optimizer.Optimize(std::move(planner.plan));
+      inline_ctes(*plan);  // the optimizer writes mode() beside other aggregates with a new one
+      plan = duckdb::CTEInlining(optimizer).Optimize(std::move(plan));
+      plan->ResolveOperatorTypes();
+      for (size_t i = 0; result != nullptr && i < planner.names.size(); ++i) {
+        result->columns.push_back(
+            {planner.names[i].GetIdentifierName(), planner.types[i].ToString()});
+      }
+    });
+  } catch (...) {
+    restore();
+    throw;
+  }
+  restore();
+  return plan;
+}
+
+// Sets what the catalogue knows of the table.
+const duckdb::CatalogEntry& Engine::Body::look_up(Table& table) {
+  const duckdb::TableCatalogEntry* entry = nullptr;
+  connection.context->RunFunctionInTransaction([&] {
+    entry = &duckdb::Catalog::GetEntry<duckdb::TableCatalogEntry>(*connection.context,
+                                                                  duckdb::Identifier(table.name));
+  });
+  table.id = entry->oid;
+  table.columns.clear();
+  table.shapes.clear();
+  for (const auto& column : entry->GetColumns().Logical()) {
+    table.columns.push_back({column.Name().GetIdentifierName(), column.Type().ToString()});
+    table.shapes.push_back(shape_of(column.Type()));
+  }
+  return *entry;
+}
+
+// `definition`: what follows the name in CREATE TABLE.
+void Engine::Body::add_companion(const std::string& name, const std::string& definition) {
+  const auto known = tables.find(name);  // if the stream itself was replaced
+  const bool replaces = known != tables.end() && known->second.is_companion;
+  run(connection, std::string(replaces ? "CREATE OR REPLACE" : "CREATE") + " TABLE " +
+                      duckdb::SQLIdentifier::ToString(name) + definition);
+  Table companion;
+  companion.name = name;
+  companion.is_companion = true;
+  keep(look_up(companion));
+  tables[name] = std::move(companion);
+}
+
+void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
+                              Statement& statement) {
+  if (!parsed->named_param_map.empty()) {
+    throw duckdb::BinderException("a script has no parameters, such as ? and $1");
+  }
+  statement.kind = Statement::Kind::kQuery;
+  std::set<std::string> live;
+  for (const auto& [name, table] : tables) {
+    if (table.is_changing || (!table.is_companion && !will_end(table))) {
+      live.insert({name, late_table(name), skipped_table(name)});
+    }
+  }
+  try {
+    plan_query(parsed->Copy(), statement, live);
+  } catch (const Obstacle& obstacle) {
+    statement.plan = {};
+    statement.plan.obstacle = obstacle.text;
+    plan_query(std::move(parsed), statement, {});
+  }
+  if (statement.plan.nodes.back().is_updating) {
+    statement.plan.columns.push_back({kDeleted, "BOOLEAN", true});
+  }
+}
+
+void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
+                              const std::set<std::string>& live) {
+  auto plan = this->plan(std::move(parsed), &statement.plan);
+  if (plan->type == duckdb::LogicalOperatorType::LOGICAL_INSERT) {
+    const Table* const target = find_stream(tables, plan->Cast<duckdb::LogicalInsert>().table);
+    if (target != nullptr) {  // EXPLAIN can be about an ordinary table
+      check_target(*target);
+      statement.target = target->name;
+      statement.plan.columns = target->columns;
+    }
+    plan = std::move(plan->children[0]);
+  }
+  keep_tables_of(*plan);
+  if (!statement.plan.obstacle.empty() && reads_changing_table(*plan, tables)) {
+    throw duckdb::BinderException("this query cannot follow a changing table: " +
+                                  statement.plan.obstacle);
+  }
+  Planner planner(
+      connection, tables, used, live,
+      [this](const auto& columns, const std::string& sql) { return make_query(columns, sql); });
+  statement.plan.nodes = planner.run(std::move(plan));
+}
+
+// The stream of this name; null: there is none.
+const Table* Engine::Body::stream_named(const duckdb::QualifiedName& name) {
+  const Table* stream = nullptr;
+  connection.context->RunFunctionInTransaction([&] {
+    const auto entry =
+        duckdb::Catalog::GetEntry(*connection.context, {duckdb::CatalogType::TABLE_ENTRY, name},
+                                  duckdb::OnEntryNotFound::RETURN_NULL);
+    stream = entry ? find_stream(tables, *entry) : nullptr;
+  });
+  return stream;
+}
+
+// A stream that the plan reads or writes; null: there is none.
+const Table* Engine::Body::stream_in(const duckdb::LogicalOperator& plan) const {
+  const Table* stream = nullptr;
+  if (plan.type == duckdb::LogicalOperatorType::LOGICAL_GET) {
+    const auto table = plan.Cast<duckdb::LogicalGet>().GetTable();
+    stream = table ? find_stream(tables, *table) : nullptr;
+  } else if (plan.type == duckdb::LogicalOperatorType::LOGICAL_INSERT) {
+    stream = find_stream(tables, plan.Cast<duckdb::LogicalInsert>().table);
+  }
+  for (auto child = plan.children.begin(); stream == nullptr && child != plan.children.end();
+       ++child) {
+    stream = stream_in(**child);
+  }
+  return stream;
+}
+
+// A statement that runs while the script is read would find a stream empty, and lose what it writes
+// there.
+void Engine::Body::check_ordinary(const duckdb::LogicalOperator& plan) const {
+  if (const Table* const stream = is_ordinary ? stream_in(plan) : nullptr; stream != nullptr) {
+    throw duckdb::BinderException(
+        "%s is a stream: only SELECT, CREATE VIEW, and INSERT INTO a table that WITH (...) "
+        "connects can use it",
+        stream->name);
+  }
+}
+
+void Engine::Body::keep(const duckdb::CatalogEntry& table) {
+  kept[&table] =
+      duckdb::QualifiedName(table.ParentCatalog().GetName(), table.ParentSchema().name, table.name);
+}
+
+void Engine::Body::keep_tables_of(const duckdb::LogicalOperator& plan) {
+  if (plan.type == duckdb::LogicalOperatorType::LOGICAL_GET) {
+    if (const auto table = plan.Cast<duckdb::LogicalGet>().GetTable();
+        table && table->IsDuckTable()) {  // others change with each transaction
+      keep(*table);
+    }
+  }
+  for (const auto& child : plan.children) {
+    keep_tables_of(*child);
+  }
+}
+
+void Engine::Body::check_kept() {
+  connection.context->RunFunctionInTransaction([&] {
+    for (const auto& [table, name] : kept) {
+      const auto found =
+          duckdb::Catalog::GetEntry(*connection.context, {duckdb::CatalogType::TABLE_ENTRY, name},
+                                    duckdb::OnEntryNotFound::RETURN_NULL);
+      if (found.get() != table) {
+        throw duckdb::BinderException(
+            "table %s cannot be dropped, altered or replaced: it is a stream, or a query reads it",
+            name.Name().GetIdentifierName());
+      }
+    }
+  });
+}
+
+void Engine::Body::execute(duckdb::unique_ptr<duckdb::SQLStatement> statement) {
+  const bool is_call = statement->type == duckdb::StatementType::CALL_STATEMENT;  // for its effect
+  is_ordinary = true;
+  const auto result = connection.Query(std::move(statement));
+  is_ordinary = false;
+  result->ThrowIfError();
+  if (!is_call &&
+      result->GetStatementProperties().return_type == duckdb::StatementReturnType::QUERY_RESULT &&
+      result->RowCount() > 0) {
+    throw duckdb::BinderException("the rows of this statement would be lost: write a SELECT");
+  }
+  check_kept();
+}
+
+void Engine::Body::create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement) {
+  auto& info = *parsed->Cast<duckdb::CreateStatement>().info;
+  if (info.type == duckdb::CatalogType::VIEW_ENTRY) {
+    copy_window_macros(connection, *info.Cast<duckdb::CreateViewInfo>().query->node, macro_copies);
+  }
+  const bool is_stream = info.type == duckdb::CatalogType::TABLE_ENTRY &&
+                         !info.Cast<duckdb::CreateTableInfo>().options.empty();
+  if (!is_stream) {
+    return execute(std::move(parsed));
+  }
+  if (info.on_conflict == duckdb::OnCreateConflict::IGNORE_ON_CONFLICT &&
+      connection.TableInfo(info.GetQualifiedName().Name()) != nullptr) {
+    return;  // IF NOT EXISTS, and it does
+  }
+  const duckdb::QualifiedName name = info.GetQualifiedName();
+  const bool has_rows = info.Cast<duckdb::CreateTableInfo>().query != nullptr;
+  statement.kind = Statement::Kind::kTable;
+  Table& table = statement.table;
+  take_declaration(*connection.context, info.Cast<duckdb::CreateTableInfo>(), table);
+  std::erase_if(kept, [&](const auto& each) {  // a stream can replace another one
+    const Table* const stream = find_stream(tables, *each.first);
+    return stream != nullptr &&
+           (stream->name == table.name || stream->name == late_table(table.name) ||
+            stream->name == skipped_table(table.name));
+  });
+  execute(std::move(parsed));
+  if (has_rows) {
+    throw duckdb::BinderException(
+        "table %s: name its columns here, and write its rows by INSERT INTO", table.name);
+  }
+  keep(look_up(table));
+  complete_declaration(*connection.context, table);
+  tables[table.name] = table;
+  if (stream_named(name) == nullptr) {
+    throw duckdb::BinderException("table %s: a stream must be in the default schema", table.name);
+  }
+  if (!table.event_time.empty() && !table.is_changing) {
+    add_companion(late_table(table.name),
+                  " AS FROM " + duckdb::SQLIdentifier::ToString(table.name));
+  }
+  if (table.options.contains("on_error") && table.options.at("on_error") == "skip") {
+    add_companion(skipped_table(table.name), "(place VARCHAR, line VARCHAR, error VARCHAR)");
+  }
+}
+
+Statement Engine::Body::read(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
+  Statement statement;
+  switch (parsed->type) {
+    case duckdb::StatementType::CREATE_STATEMENT: create(std::move(parsed), statement); break;
+    case duckdb::StatementType::INSERT_STATEMENT:
+      stream_named(parsed->Cast<duckdb::InsertStatement>().node->qualified_name) != nullptr
+          ? read_query(std::move(parsed), statement)
+          : execute(std::move(parsed));
+      break;
+    case duckdb::StatementType::SELECT_STATEMENT: read_query(std::move(parsed), statement); break;
+    case duckdb::StatementType::EXPLAIN_STATEMENT:
+      read_query(std::move(parsed->Cast<duckdb::ExplainStatement>().stmt), statement);
+      statement.kind = Statement::Kind::kExplain;
+      break;
+    case duckdb::StatementType::MULTI_STATEMENT: {  // a PIVOT that has to look up its columns first
+      auto& parts = parsed->Cast<duckdb::MultiStatement>().statements;
+      for (size_t i = 0; i + 1 < parts.size(); ++i) {
+        execute(std::move(parts[i]));
+      }
+      return read(std::move(parts.back()));
+    }
+    default: execute(std::move(parsed));
+  }
+  return statement;
+}
+
+void Engine::only_check() { body_->only_checks = true; }
+
+void Engine::know_ends(std::function<bool(const Table&)> will_end) {
+  body_->will_end = std::move(will_end);
+}
+
+uint64_t Engine::memory_limit() const {
+  return duckdb::BufferManager::GetBufferManager(*body_->connection.context).GetMaxMemory();
+}
+
+Status Engine::connect(Outside& outside) {
+  body_->outside = &outside;
+  return guarded([&] { add_lookups(body_->connection, outside); });
+}
+
+Status Engine::limit_memory(uint64_t bytes) {
+  return guarded(
+      [&] { run(body_->connection, "SET memory_limit = '" + std::to_string(bytes) + " bytes'"); });
+}
+
+Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_view script) {
+  std::vector<Statement> statements;
+  std::string text(script);
+  size_t begin = 0;
+  try {
+    auto functions = body_->outside ? take_functions(name, text) : std::deque<FunctionText>();
+    duckdb::Parser parser(*body_->connection.context);
+    parser.ParseQuery(text);
+    for (auto& statement : parser.statements) {
+      const bool is_function = !functions.empty() && is_placeholder(*statement);
+      body_->is_blind |= body_->only_checks && !is_function && !stays_inside(*statement);
+      if (body_->is_blind) {
+        break;
+      }
+      // DuckDB would put the line into the message, and lose the place.
+      const std::string own = std::exchange(statement->query, {});
+      if (is_function) {
+        create_function(body_->connection, std::move(functions.front()), *body_->outside);
+        functions.pop_front();
+        statements.emplace_back().kind = Statement::Kind::kFunction;
+      } else {
+        statements.push_back(body_->read(std::move(statement)));
+      }
+      statements.back().text = own;
+      const std::string shown = show_error("", name, script, begin);
+      statements.back().place = shown.substr(0, shown.find(": \n"));
+      begin += own.size();
+    }
+  } catch (const std::exception& error) {
+    const duckdb::ErrorData data(error);
+    body_->is_blind |= body_->only_checks && is_of_this_machine(data);
+    if (!body_->is_blind || data.Type() == duckdb::ExceptionType::PARSER ||
+        data.Type() == duckdb::ExceptionType::SYNTAX) {
+      return Status(Code::kInvalidArgument, describe(data, name, script, begin));
+    }
+  }
+  return statements;
+}
+
+Status Engine::write_files(const RowFiles& files, const Produce& rows) {
+  return copy_rows(body_->database, files, rows);
+}
+
+std::vector<bool> Engine::used_columns(const std::string& table) const {
+  const auto found = body_->used.find(table);
+  return found == body_->used.end() ? std::vector<bool>() : found->second;
+}
+
+std::vector<Node> Engine::Body::plan_edge(const std::vector<Column>& columns,
+                                          const std::string& sql) {
+  Table table;
+  table.name = kEdgeTable;
+  table.columns = columns;
+  std::string list;
+  for (const Column& column : columns) {
+    list += (list.empty() ? "" : ", ") + duckdb::SQLIdentifier::ToString(column.name) + " " +
+            column.type;
+  }
+  // The script may have a table of this name. Meanwhile this one stands before it.
+  run(connection, "CREATE TEMP TABLE " + table.name + "(" + list + ")");
+  const auto forget = [&] { run(connection, "DROP TABLE temp." + table.name); };
+  std::vector<Node> nodes;
+  try {
+    look_up(table);
+    auto parsed = connection.ExtractStatements(sql);
+    auto plan = this->plan(std::move(parsed[0]), nullptr);
+    const std::map<std::string, Table> edge = {{table.name, table}};
+    std::map<std::string, std::vector<bool>> ignored;
+    nodes = Planner(connection, edge, ignored, {}, nullptr).run(std::move(plan));
+  } catch (...) {
+    forget();
+    throw;
+  }
+  forget();
+  return nodes;
+}
+
+std::shared_ptr<Query> Engine::Body::make_query(const duckdb::vector<duckdb::LogicalType>& columns,
+                                                const std::string& sql) {
+  std::vector<Column> named;
+  for (const auto& type : columns) {
+    named.push_back({"c" + std::to_string(named.size()), type.ToString()});
+  }
+  return plan_edge(named, sql).back().query;
+}
+
+Result<Chain> Engine::compile(const std::vector<Column>& columns, const std::string& sql) {
+  std::vector<std::shared_ptr<Map>> maps;
+  RETURN_IF_ERROR(guarded([&] {
+    for (const Node& node : body_->plan_edge(columns, sql)) {
+      if (node.kind == Node::Kind::kMap) {
+        maps.push_back(node.map);
+      } else if (node.kind != Node::Kind::kSource) {
+        throw duckdb::BinderException("an expression over single rows is expected here");
+      }
+    }
+  }));
+  return Chain(std::move(maps));
+}
+
+std::string show_error(std::string_view message, std::string_view name, std::string_view script,
+                       size_t position) {
+  position = std::min(position, script.size());
+  while (position < script.size() && std::isspace(static_cast<unsigned char>(script[position]))) {
+    ++position;
+  }
+  const std::string_view before = script.substr(0, position);
+  const auto line = std::count(before.begin(), before.end(), '\n') + 1;
+  const size_t line_begin = before.rfind('\n') + 1;  // npos + 1 is the begin of the script
+  const auto column = static_cast<size_t>(
+      std::count_if(before.begin() + static_cast<std::ptrdiff_t>(line_begin), before.end(),
+                    [](char byte) { return (byte & 0xC0) != 0x80; }));  // characters in UTF-8
+  const size_t line_end = std::min(script.find('\n', position), script.size());
+  std::string text(name);
+  text += ":" + std::to_string(line) + ":" + std::to_string(column + 1) + ": " +
+          std::string(message) + "\n";
+  text += "  " + std::string(script.substr(line_begin, line_end - line_begin)) + "\n";
+  text += "  " + std::string(column, ' ') + "^";
+  return text;
+}
+
+}  // namespace quorate::stream::kernel

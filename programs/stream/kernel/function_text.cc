@@ -1,0 +1,213 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/kernel/function_text.h"
+
+#include <algorithm>
+#include <cctype>
+#include <span>
+
+#include "base/text.h"
+
+namespace quorate::stream::kernel {
+namespace {
+
+constexpr std::string_view kPlaceholder = "CALL stream_function()";
+constexpr const char* kFunctionForm =
+    "write CREATE FUNCTION name(a TYPE, ...) RETURNS TYPE LANGUAGE python AS $$ ... $$";
+
+using Token = std::string_view;
+using Tokens = std::span<const Token>;
+
+bool is_in_word(char c) {
+  const auto byte = static_cast<unsigned char>(c);
+  return std::isalnum(byte) != 0 || c == '_' || byte >= 0x80;
+}
+
+// The length of $$ or $tag$ at the begin of the text; 0: there is none.
+size_t dollar_length(std::string_view text) {
+  if (!text.starts_with('$')) {
+    return 0;
+  }
+  const auto end = std::find_if_not(text.begin() + 1, text.end(), is_in_word);
+  return end != text.end() && *end == '$' ? static_cast<size_t>(end - text.begin()) + 1 : 0;
+}
+
+size_t comment_length(std::string_view text) {
+  size_t at = 2;
+  for (int depth = 1; depth > 0 && at < text.size();) {  // they nest
+    const int step = text.substr(at, 2) == "/*" ? 1 : text.substr(at, 2) == "*/" ? -1 : 0;
+    depth += step;
+    at += step == 0 ? 1 : 2;
+  }
+  return at;
+}
+
+// The length of the token or the comment at the begin of the text.
+size_t token_length(std::string_view text) {
+  const auto through = [text](std::string_view end, size_t from) {
+    const size_t found = text.find(end, from);
+    return found == std::string_view::npos ? text.size() : found + end.size();
+  };
+  if (text.starts_with("--")) {
+    return through("\n", 0);
+  }
+  if (text.starts_with("/*")) {
+    return comment_length(text);
+  }
+  if (text[0] == '\'' || text[0] == '"') {
+    return through(text.substr(0, 1), 1);
+  }
+  if (const size_t tag = dollar_length(text); tag > 0) {
+    return through(text.substr(0, tag), tag);
+  }
+  size_t at = 1;
+  if (is_word(text.substr(0, 2), "e'")) {  // a text with backslashes
+    for (at = 2; at < text.size() && text[at] != '\''; ++at) {
+      at += text[at] == '\\' ? 1 : 0;
+    }
+    return std::min(at + 1, text.size());
+  }
+  while (is_in_word(text[0]) && at < text.size() && (is_in_word(text[at]) || text[at] == '$')) {
+    ++at;
+  }
+  return at;
+}
+
+std::vector<Token> tokens_of(std::string_view text) {
+  std::vector<Token> tokens;
+  while (!text.empty()) {
+    const Token token = text.substr(0, token_length(text));
+    if (std::isspace(static_cast<unsigned char>(token[0])) == 0 && !token.starts_with("--") &&
+        !token.starts_with("/*")) {
+      tokens.push_back(token);
+    }
+    text.remove_prefix(token.size());
+  }
+  return tokens;
+}
+
+// FunctionParser reads the tokens of one statement.
+class FunctionParser {
+ public:
+  FunctionParser(std::string_view script, Tokens tokens)
+      : script_(script), rest_(tokens), last_(tokens.back()) {}
+
+  // None: it is another statement, for example a macro.
+  std::optional<FunctionText> parse() {
+    if (!take("create") || (take("or") && !take("replace")) || !take("function") || rest_.empty()) {
+      return std::nullopt;
+    }
+    text_.function.name = next();
+    if (!take("(")) {
+      return std::nullopt;
+    }
+    text_.parameters = until({")"});
+    if (!take(")") || !(is_next("returns") || is_next("language"))) {
+      return std::nullopt;
+    }
+    while (!rest_.empty()) {
+      read_clause();
+    }
+    const std::string& name = text_.function.name;
+    expect(std::all_of(name.begin(), name.end(), is_in_word) && has_language_ &&
+           !text_.result.empty() && text_.function.line > 0);
+    return std::move(text_);
+  }
+
+ private:
+  void read_clause() {
+    if (take("returns")) {
+      text_.result = until({"language", "with", "as"});
+    } else if (take("language")) {
+      has_language_ = take("python");
+      expect(has_language_);
+    } else if (take("with")) {
+      read_options();
+    } else {
+      expect(take("as") && !rest_.empty());
+      const Token body = rest_.front();
+      const size_t tag = dollar_length(body);
+      expect(tag > 0 && body.size() >= 2 * tag && body.ends_with(body.substr(0, tag)));
+      text_.function.source = next().substr(tag, body.size() - 2 * tag);
+      text_.function.line = static_cast<size_t>(std::count(script_.data(), body.data(), '\n')) + 1;
+    }
+  }
+
+  void read_options() {
+    expect(take("("));
+    do {
+      const std::string name = lower_case(next());
+      expect(take("="));
+      const Token value = next();
+      text_.function.options[name] = value.starts_with('\'')
+                                         ? std::string(value.substr(1, value.size() - 2))
+                                         : lower_case(value);
+    } while (take(","));
+    expect(take(")"));
+  }
+
+  // The tokens before the next of these that is outside of parentheses.
+  std::string until(std::initializer_list<std::string_view> ends) {
+    std::string text;
+    const auto is_end = [this](std::string_view end) {
+      return is_next(end) && !(end == "with" && rest_.size() > 1 && is_word(rest_[1], "time"));
+    };
+    for (int depth = 0; !rest_.empty() && (depth > 0 || std::ranges::none_of(ends, is_end));) {
+      depth += is_next("(") ? 1 : is_next(")") ? -1 : 0;
+      const Token token = next();
+      const bool touches = !rest_.empty() && rest_.front().data() == token.data() + token.size();
+      text.append(token).append(touches ? "" : " ");
+    }
+    return text;
+  }
+
+  [[nodiscard]] bool is_next(std::string_view word) const {
+    return !rest_.empty() && is_word(rest_.front(), word);
+  }
+  bool take(std::string_view word) { return is_next(word) && !next().empty(); }
+  Token next() {
+    expect(!rest_.empty());
+    return std::exchange(rest_, rest_.subspan(1)).front();
+  }
+  void expect(bool condition) const {
+    if (!condition) {
+      const auto place = (rest_.empty() ? last_ : rest_.front()).data() - script_.data();
+      throw duckdb::Exception({{"position", std::to_string(place)}}, duckdb::ExceptionType::PARSER,
+                              kFunctionForm);
+    }
+  }
+
+  const std::string_view script_;
+  Tokens rest_;
+  const Token last_;
+  FunctionText text_;
+  bool has_language_ = false;
+};
+
+}  // namespace
+
+std::deque<FunctionText> take_functions(std::string_view name, std::string& script) {
+  std::deque<FunctionText> functions;
+  const std::string original = script;
+  const std::vector<Token> tokens = tokens_of(original);
+  for (auto begin = tokens.begin(); begin != tokens.end();) {
+    const auto end = std::find(begin, tokens.end(), ";");
+    auto text = begin == end ? std::nullopt : FunctionParser(original, {begin, end}).parse();
+    if (text) {
+      text->function.script = name;
+      functions.push_back(std::move(*text));
+      std::string placeholder(kPlaceholder);
+      placeholder.resize(static_cast<size_t>(end[-1].data() - begin->data()) + end[-1].size(), ' ');
+      script.replace(static_cast<size_t>(begin->data() - original.data()), placeholder.size(),
+                     placeholder);
+    }
+    begin = end == tokens.end() ? end : end + 1;
+  }
+  return functions;
+}
+
+bool is_placeholder(const duckdb::SQLStatement& statement) {
+  return statement.type == duckdb::StatementType::CALL_STATEMENT &&
+         statement.query.find(kPlaceholder) != std::string::npos;
+}
+
+}  // namespace quorate::stream::kernel

@@ -1,0 +1,475 @@
+// SPDX-License-Identifier: Apache-2.0
+// A DISTINCT aggregate has a table of its own, whose keys are the group and the value: each value
+// is there once, however many panes and workers saw it. finish() feeds it to the function.
+//
+// Rows go into small tables, so that a checkpoint finds there what has changed. At a barrier the
+// operator gets new ones. The thread that writes the snapshot merges the others into the large
+// tables, so that the operator need not wait. A window that closes earlier does so itself.
+#include <algorithm>
+#include <mutex>
+#include <utility>
+
+#include "base/codec.h"
+#include "programs/stream/kernel/bytes.h"
+#include "programs/stream/kernel/guarded.h"
+#include "programs/stream/kernel/input.h"
+#include "programs/stream/kernel/program_body.h"
+#include "programs/stream/kernel/state.h"
+#include "programs/stream/kernel/state_table.h"
+
+namespace quorate::stream::kernel {
+namespace {
+
+using duckdb::DataChunk;
+using duckdb::idx_t;
+
+// Makes `target` show columns of `source`.
+void refer(DataChunk& target, DataChunk& source, size_t first) {
+  for (idx_t column = 0; column < target.ColumnCount(); ++column) {
+    target.data[column].Reference(source.data[first + column]);
+  }
+  target.SetCardinalityUnsafe(source.size());
+}
+
+void write_table(const StateTable::Collections& rows, std::string& out) {
+  const size_t begin = out.size();
+  Writer(out).u64(0);
+  std::vector<const duckdb::ColumnDataCollection*> views;
+  for (const auto& some : rows) {
+    views.push_back(some.get());
+  }
+  write_rows(views, out);
+  std::string size;
+  Writer(size).u64(out.size() - begin - sizeof(uint64_t));
+  out.replace(begin, size.size(), size);
+}
+
+duckdb::unique_ptr<DataChunk> chunk_of(const duckdb::vector<duckdb::LogicalType>& types) {
+  auto chunk = duckdb::make_uniq<DataChunk>();
+  chunk->InitializeEmpty(types);
+  return chunk;
+}
+
+size_t first_argument(const Aggregation& aggregation, size_t function) {
+  size_t first = 0;
+  for (size_t i = 0; i < function; ++i) {
+    first += aggregation.functions[i]->GetChildren().size();
+  }
+  return first;
+}
+
+duckdb::vector<duckdb::LogicalType> distinct_keys(const Aggregation& aggregation, size_t function) {
+  auto keys = aggregation.keys;
+  for (const auto& argument : aggregation.functions[function]->GetChildren()) {
+    keys.push_back(argument->GetReturnType());
+  }
+  return keys;
+}
+
+StateTable::Types result_types(const Aggregation& aggregation) {
+  auto types = aggregation.keys;
+  types.insert(types.end(), aggregation.results.begin(), aggregation.results.end());
+  return types;
+}
+
+std::unique_ptr<StateTable> main_table(const Aggregation& aggregation) {
+  std::vector<duckdb::BoundAggregateExpression*> functions;
+  for (const auto& function : aggregation.functions) {
+    functions.push_back(function.get());
+  }
+  return std::make_unique<StateTable>(aggregation.context, aggregation.keys,
+                                      aggregation.keys.size(), aggregation.arguments, functions);
+}
+
+Status visit_results(const Aggregation& aggregation, StateTable& table, const Visit& visit) {
+  Status result;
+  const auto rows = chunk_of(result_types(aggregation));
+  table.scan(aggregation.results, [&](DataChunk& keys, DataChunk& values) {
+    for (idx_t column = 0; column < rows->ColumnCount(); ++column) {
+      rows->data[column].Reference(column < keys.ColumnCount()
+                                       ? keys.data[column]
+                                       : values.data[column - keys.ColumnCount()]);
+    }
+    rows->SetCardinalityUnsafe(keys.size());
+    Batch batch(*rows);
+    result = visit(batch);
+    return result.ok();
+  });
+  return result;
+}
+
+Status visit_states(StateTable& table, const Visit& visit) {
+  for (const auto& rows : table.exported()) {
+    for (DataChunk& chunk : rows->Chunks()) {
+      Batch batch(chunk);
+      RETURN_IF_ERROR(visit(batch));
+    }
+  }
+  return Status::success();
+}
+
+// Keeps the rows for which the filter of the function, a column of the arguments, is true.
+void select_rows(const duckdb::BoundAggregateExpression& function, DataChunk& arguments,
+                 DataChunk& rows) {
+  if (!function.GetFilter()) {
+    return;
+  }
+  const auto column = function.GetFilter()->Cast<duckdb::BoundReferenceExpression>().Index();
+  duckdb::UnifiedVectorFormat format;
+  arguments.data[column].ToUnifiedFormat(format);
+  const auto* values = duckdb::UnifiedVectorFormat::GetData<bool>(format);
+  duckdb::SelectionVector selection(rows.size());
+  idx_t count = 0;
+  for (idx_t row = 0; row < rows.size(); ++row) {
+    const auto index = format.sel->get_index(row);
+    if (format.validity.RowIsValid(index) && values[index]) {
+      selection.set_index(count++, row);
+    }
+  }
+  rows.Slice(selection, count);
+}
+
+}  // namespace
+
+std::string key_of(const Aggregation& aggregation, const Batch& batch, size_t row) {
+  std::string text;
+  for (idx_t column = 0; column < aggregation.keys.size() && !aggregation.without_keys; ++column) {
+    text += (column == 0 ? "" : ", ") + batch.chunk().GetValue(column, row).ToString();
+  }
+  return text;
+}
+
+Rows results_of(const Aggregation& aggregation) {
+  return Rows(aggregation.context, std::make_unique<duckdb::ColumnDataCollection>(
+                                       aggregation.context, result_types(aggregation)));
+}
+
+// Changes: the tables that were filled between two barriers.
+struct Groups::Changes {
+  Tables tables;
+  Scope scope = Scope::kNothing;  // of the snapshot
+  bool is_first = false;
+  std::string bytes = {};  // of the snapshot, once it is written
+};
+
+struct Groups::Saved {
+  Saved(Tables empty, bool are_shared) : is_shared(are_shared), tables(std::move(empty)) {}
+
+  const bool is_shared;
+  std::mutex mutex;  // guards all below
+  Tables tables;
+  std::vector<std::shared_ptr<Changes>> changes = {};  // that are not in the tables
+
+  // Writes the snapshots that nobody has asked for yet, and merges their changes.
+  void settle();
+  void absorb(Tables& fresh);
+  // Merges everything into the hash tables.
+  void gather(Tables& fresh);
+};
+
+Groups::Groups(std::shared_ptr<const Aggregation> aggregation, size_t expected, bool is_shared)
+    : aggregation_(std::move(aggregation)),
+      saved_(std::make_shared<Saved>(make_tables(), is_shared)),
+      fresh_(make_tables()) {
+  fresh_.main->expect(expected);
+}
+
+size_t Groups::groups() const { return fresh_.main->groups(); }
+
+size_t Groups::rows() const {
+  const std::lock_guard lock(saved_->mutex);
+  size_t rows = fresh_.rows() + saved_->tables.rows();
+  for (const std::shared_ptr<Changes>& one : saved_->changes) {
+    rows += one->tables.rows();
+  }
+  return rows;
+}
+
+size_t Groups::Tables::rows() const {
+  size_t rows = main->rows();
+  for (const auto& table : distinct) {
+    rows += table ? table->rows() : 0;
+  }
+  return rows;
+}
+
+size_t Groups::bytes() const {
+  if (const std::unique_lock lock(saved_->mutex, std::try_to_lock); lock.owns_lock()) {
+    saved_bytes_ = saved_->tables.bytes();
+  }
+  return saved_bytes_ + fresh_.bytes();
+}
+
+size_t Groups::Tables::bytes() const {
+  size_t bytes = main->bytes();
+  for (const auto& table : distinct) {
+    bytes += table ? table->bytes() : 0;
+  }
+  return bytes;
+}
+
+void Groups::Tables::divide() const {
+  main->parts();
+  for (const auto& table : distinct) {
+    if (table) {
+      table->parts();
+    }
+  }
+}
+
+Groups::Tables Groups::make_tables() const {
+  Tables tables;
+  for (size_t i = 0; i < aggregation_->functions.size(); ++i) {
+    tables.distinct.push_back(
+        aggregation_->functions[i]->IsDistinct()
+            ? std::make_unique<StateTable>(aggregation_->context, distinct_keys(*aggregation_, i),
+                                           aggregation_->keys.size(), StateTable::Types(),
+                                           std::vector<duckdb::BoundAggregateExpression*>())
+            : nullptr);
+  }
+  tables.main = main_table(*aggregation_);
+  return tables;
+}
+
+void Groups::Saved::absorb(Tables& fresh) {
+  const auto absorb_one = [](std::unique_ptr<StateTable>& saved,
+                             std::unique_ptr<StateTable>& table) {
+    if (saved && saved->empty()) {
+      saved.swap(table);
+    } else if (saved && !table->empty()) {
+      saved->absorb(*table);
+    }
+  };
+  absorb_one(tables.main, fresh.main);
+  for (size_t i = 0; i < tables.distinct.size(); ++i) {
+    absorb_one(tables.distinct[i], fresh.distinct[i]);
+  }
+  if (is_shared && tables.rows() > kRowsPerStep) {
+    tables.divide();
+  }
+}
+
+// The fresh groups come last, because first() and list() go by the order.
+void Groups::Saved::gather(Tables& fresh) {
+  settle();
+  tables.main->gather();
+  for (const auto& table : tables.distinct) {
+    if (table) {
+      table->gather();
+    }
+  }
+  absorb(fresh);
+}
+
+void Groups::Saved::settle() {
+  for (const std::shared_ptr<Changes>& one : std::exchange(changes, {})) {
+    if (one->scope == Scope::kChanges) {
+      one->bytes = to_bytes(one->tables, one->is_first);
+    }
+    absorb(one->tables);
+    if (one->scope == Scope::kAll) {
+      one->bytes = to_bytes(tables, true);
+    }
+    one->tables = {};
+  }
+}
+
+Groups::~Groups() = default;
+Groups::Groups(Groups&&) noexcept = default;
+Groups& Groups::operator=(Groups&&) noexcept = default;
+
+Status Groups::push(Batch& batch) {
+  return guarded([&] {
+    const auto keys = chunk_of(aggregation_->keys);
+    refer(*keys, batch.chunk(), 0);
+    const auto arguments = chunk_of(aggregation_->arguments);
+    refer(*arguments, batch.chunk(), keys->ColumnCount());
+    duckdb::unsafe_vector<idx_t> plain;
+    for (size_t i = 0; i < fresh_.distinct.size(); ++i) {
+      if (!fresh_.distinct[i]) {
+        plain.push_back(i);
+        continue;
+      }
+      const auto rows = chunk_of(distinct_keys(*aggregation_, i));
+      const size_t first = first_argument(*aggregation_, i);
+      for (size_t column = 0; column < rows->ColumnCount(); ++column) {
+        rows->data[column].Reference(column < keys->ColumnCount()
+                                         ? keys->data[column]
+                                         : arguments->data[first + column - keys->ColumnCount()]);
+      }
+      rows->SetCardinalityUnsafe(keys->size());
+      select_rows(*aggregation_->functions[i], *arguments, *rows);
+      DataChunk nothing;
+      nothing.SetCardinalityUnsafe(rows->size());
+      if (rows->size() > 0) {
+        fresh_.distinct[i]->push(*rows, nothing, {});
+      }
+    }
+    fresh_.main->push(*keys, *arguments, plain);
+  });
+}
+
+Status Groups::merge(Groups& other, size_t first, size_t end) {
+  return guarded([&] {
+    const std::lock_guard lock(other.saved_->mutex);
+    other.saved_->settle();
+    for (const Tables* const tables : {&other.saved_->tables, &other.fresh_}) {
+      fresh_.main->merge(*tables->main, first, end);
+      for (size_t i = 0; i < tables->distinct.size(); ++i) {
+        if (tables->distinct[i]) {
+          fresh_.distinct[i]->merge(*tables->distinct[i], first, end);
+        }
+      }
+    }
+  });
+}
+
+Status Groups::divide() {
+  return guarded([&] {
+    const std::lock_guard lock(saved_->mutex);
+    saved_->settle();
+    saved_->tables.divide();
+    fresh_.divide();
+  });
+}
+
+// The main table, then those of the DISTINCT aggregates, each behind its length; nothing if
+// there are no groups.
+std::string Groups::to_bytes(const Tables& tables, bool is_whole) {
+  std::string bytes;
+  Writer(bytes).boolean(is_whole);
+  if (!tables.main->empty()) {
+    write_table(tables.main->exported(), bytes);
+    for (const auto& table : tables.distinct) {
+      if (table) {
+        write_table(table->exported(), bytes);
+      }
+    }
+  }
+  return bytes;
+}
+
+Snapshot Groups::snapshot(Scope scope) {
+  const size_t expected = groups();
+  moved_ += fresh_.rows();
+  auto changes = std::make_shared<Changes>(
+      Changes{std::exchange(fresh_, make_tables()), scope, std::exchange(is_new_, false)});
+  fresh_.main->expect(expected);
+  const std::lock_guard lock(saved_->mutex);
+  saved_->changes.push_back(changes);
+  return [saved = saved_, changes]() -> Result<std::string> {
+    const std::lock_guard settling(saved->mutex);
+    RETURN_IF_ERROR(guarded([&] { saved->settle(); }));
+    return std::move(changes->bytes);
+  };
+}
+
+Status Groups::import(const Pieces& pieces) {
+  return guarded([&] {
+    const auto is_whole = [](std::string_view piece) { return piece.starts_with('\1'); };
+    auto piece = std::find_if(pieces.rbegin(), pieces.rend(), is_whole).base();
+    for (piece -= piece == pieces.begin() ? 0 : 1; piece != pieces.end(); ++piece) {
+      Reader reader(*piece);
+      (void)reader.boolean();
+      if (reader.left() == 0) {
+        continue;
+      }
+      const auto import = [&](StateTable& table) {
+        table.import(*from_bytes(reader.raw(reader.u64()), table.exported_types()));
+      };
+      import(*fresh_.main);
+      for (const auto& table : fresh_.distinct) {
+        if (table) {
+          import(*table);
+        }
+      }
+      if (!reader.done()) {
+        throw duckdb::InvalidInputException("the state of an aggregate is damaged");
+      }
+    }
+  });
+}
+
+Status Groups::gather() {
+  return guarded([&] {
+    const std::lock_guard lock(saved_->mutex);
+    saved_->gather(fresh_);
+  });
+}
+
+StateTable& Groups::complete(const Select& select) {
+  saved_->gather(fresh_);
+  Tables& all = saved_->tables;
+  if (aggregation_->without_keys && all.main->empty()) {
+    DataChunk keys;
+    keys.Initialize(aggregation_->context, aggregation_->keys);
+    keys.data[0].Reference(duckdb::Value::TINYINT(0), duckdb::count_t(1));
+    keys.SetCardinalityUnsafe(1);
+    all.main->touch(keys);
+  }
+  all.main->gather();
+  for (size_t i = 0; i < all.distinct.size(); ++i) {
+    if (!all.distinct[i]) {
+      continue;
+    }
+    const auto keys = chunk_of(aggregation_->keys);
+    DataChunk arguments;
+    arguments.Initialize(aggregation_->context, aggregation_->arguments);
+    const size_t first = first_argument(*aggregation_, i);
+    const auto count = [&](Batch& values) {
+      DataChunk& rows = values.chunk();
+      refer(*keys, rows, 0);
+      arguments.Reset();
+      for (size_t column = keys->ColumnCount(); column < rows.ColumnCount(); ++column) {
+        arguments.data[first + column - keys->ColumnCount()].Reference(rows.data[column]);
+      }
+      arguments.SetCardinalityUnsafe(rows.size());
+      all.main->push(*keys, arguments, {i});
+    };
+    all.distinct[i]->scan({}, [&](DataChunk& rows, DataChunk&) {
+      Batch values(rows);
+      select ? pick(values, select(i, values), count) : count(values);
+      return true;
+    });
+  }
+  return *all.main;
+}
+
+Status Groups::finish(const Visit& visit) {
+  Status result;
+  const Status scan = guarded([&] {
+    const std::lock_guard lock(saved_->mutex);
+    result = visit_results(*aggregation_, complete(nullptr), visit);
+  });
+  return result.ok() ? scan : result;
+}
+
+Status Groups::drain(const Select& select, const Visit& visit) {
+  Status result;
+  const Status scan = guarded([&] {
+    const std::lock_guard lock(saved_->mutex);
+    result = visit_states(complete(select), visit);
+  });
+  return result.ok() ? scan : result;
+}
+
+Status merge_states(const Aggregation& aggregation, const Produce& states_in_order,
+                    const Visit& results, const Visit& states) {
+  Status result;
+  const Status run = guarded([&] {
+    const auto table = main_table(aggregation);
+    table->expect(kBatchRowsMax);
+    result = states_in_order(
+        [&](Batch& rows) { return guarded([&] { table->combine(rows.chunk()); }); });
+    result = result.ok() ? visit_results(aggregation, *table, results) : result;
+    result = result.ok() ? visit_states(*table, states) : result;
+  });
+  return result.ok() ? run : result;
+}
+
+std::vector<RowFormat> formats_of(const Aggregation& aggregation) {
+  return {format_of(result_types(aggregation)),
+          format_of(main_table(aggregation)->exported_types())};
+}
+
+}  // namespace quorate::stream::kernel

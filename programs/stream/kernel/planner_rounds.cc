@@ -1,0 +1,569 @@
+// SPDX-License-Identifier: Apache-2.0
+// The clauses that work in rounds. Most of them keep their rows by the hash of a key, and run the
+// clause itself over the rows of some keys. That is right if rows with different keys do not affect
+// each other, so all that the planner has to know of a clause is such a key. It may be empty.
+#include <algorithm>
+#include <duckdb/function/function_binder.hpp>
+#include <duckdb/planner/expression_binder.hpp>
+#include <utility>
+
+#include "programs/stream/kernel/planner.h"
+#include "programs/stream/kernel/rewrite.h"
+
+namespace quorate::stream::kernel {
+namespace {
+
+using ClauseType = duckdb::LogicalOperatorType;
+using ExpressionList = duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>;
+
+duckdb::ColumnBinding hash_column(size_t side) { return own_column(1 + side); }
+
+const duckdb::BoundWindowExpression& over_of(const duckdb::unique_ptr<duckdb::Expression>& call) {
+  return call->Cast<duckdb::BoundWindowExpression>();
+}
+
+ExpressionList copy_of(const ExpressionList& expressions) {
+  ExpressionList copies;
+  for (const auto& expression : expressions) {
+    copies.push_back(expression->Copy());
+  }
+  return copies;
+}
+
+// The expressions by which all functions of the clause partition.
+ExpressionList common_partitions(const duckdb::LogicalOperator& clause) {
+  ExpressionList keys = copy_of(over_of(clause.expressions[0]).Partitions());
+  for (const auto& call : clause.expressions) {
+    const ExpressionList& own = over_of(call).Partitions();
+    std::erase_if(keys, [&own](const auto& key) {
+      return std::none_of(own.begin(), own.end(),
+                          [&](const auto& one) { return one->Equals(*key); });
+    });
+  }
+  return keys;
+}
+
+// A key is computed when its row comes, and again by the clause in each round.
+bool are_repeatable(const ExpressionList& keys) {
+  return std::none_of(keys.begin(), keys.end(), [](const auto& key) { return key->IsVolatile(); });
+}
+
+ExpressionList common_groups(const duckdb::LogicalAggregate& clause) {
+  ExpressionList keys;
+  for (size_t i = 0; i < clause.groups.size(); ++i) {
+    if (is_in_all_sets(clause, i)) {
+      keys.push_back(clause.groups[i]->Copy());
+    }
+  }
+  return keys;
+}
+
+std::optional<int64_t> count_in(const duckdb::Expression& expression) {
+  if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT ||
+      expression.GetReturnType() != duckdb::LogicalType::BIGINT) {
+    return std::nullopt;
+  }
+  const duckdb::Value& value = expression.Cast<duckdb::BoundConstantExpression>().GetValue();
+  return value.IsNull() || value.GetValue<int64_t>() < 0 ? std::nullopt
+                                                         : std::optional(value.GetValue<int64_t>());
+}
+
+bool is_column(const duckdb::Expression& expression, const duckdb::ColumnBinding& column) {
+  return expression.GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF &&
+         expression.Cast<duckdb::BoundColumnRefExpression>().Binding() == column;
+}
+
+// The largest value of the column that the condition may accept.
+std::optional<int64_t> bound_in(const duckdb::Expression& condition,
+                                const duckdb::ColumnBinding& column) {
+  using Comparison = duckdb::BoundComparisonExpression;
+  using Type = duckdb::ExpressionType;
+  if (!Comparison::IsComparison(condition)) {
+    return std::nullopt;
+  }
+  const auto& call = condition.Cast<duckdb::BoundFunctionExpression>();
+  const Type type = condition.GetExpressionType();
+  const bool is_upper = type == Type::COMPARE_EQUAL || type == Type::COMPARE_LESSTHAN ||
+                        type == Type::COMPARE_LESSTHANOREQUALTO;
+  return is_upper && is_column(Comparison::Left(call), column) ? count_in(Comparison::Right(call))
+                                                               : std::nullopt;
+}
+
+bool is_rank(const duckdb::Expression& call) {
+  const duckdb::ExpressionType type = call.GetExpressionType();
+  return (type == duckdb::ExpressionType::WINDOW_ROW_NUMBER ||
+          type == duckdb::ExpressionType::WINDOW_RANK ||
+          type == duckdb::ExpressionType::WINDOW_RANK_DENSE) &&
+         call.Cast<duckdb::BoundWindowExpression>().ArgOrders().empty();
+}
+
+// Adds the earlier rows that the frame of a function has. False: it may have later ones.
+bool add_frame(const duckdb::BoundWindowExpression& call, Memory& memory) {
+  using duckdb::WindowBoundary;
+  const WindowBoundary end = call.WindowEnd();
+  if (end != WindowBoundary::CURRENT_ROW_RANGE && end != WindowBoundary::CURRENT_ROW_ROWS &&
+      end != WindowBoundary::EXPR_PRECEDING_RANGE &&
+      (end != WindowBoundary::EXPR_PRECEDING_ROWS || !count_in(*call.EndExpr()))) {
+    return false;
+  }
+  const WindowBoundary start = call.WindowStart();
+  const auto rows =
+      start == WindowBoundary::EXPR_PRECEDING_ROWS ? count_in(*call.StartExpr()) : std::nullopt;
+  const auto range =
+      start == WindowBoundary::EXPR_PRECEDING_RANGE ? shift_of(*call.StartExpr()) : std::nullopt;
+  if (rows) {
+    memory.last = std::max(memory.last, static_cast<size_t>(*rows));
+  } else if (range) {
+    memory.length = std::max(memory.length, -range->length);
+  } else if (start != WindowBoundary::CURRENT_ROW_RANGE &&
+             start != WindowBoundary::CURRENT_ROW_ROWS) {
+    memory.has_all = true;
+  }
+  return true;
+}
+
+// The same for any function.
+bool add_needs(const duckdb::BoundWindowExpression& call, Memory& memory) {
+  using Type = duckdb::ExpressionType;
+  switch (call.GetExpressionType()) {
+    case Type::WINDOW_AGGREGATE:
+    case Type::WINDOW_FIRST_VALUE:
+    case Type::WINDOW_LAST_VALUE:
+    case Type::WINDOW_NTH_VALUE: return add_frame(call, memory);
+    case Type::WINDOW_LAG: {
+      const auto rows = call.GetChildren().size() > 1 ? count_in(*call.GetChildren()[1]) : 1;
+      memory.last = std::max(memory.last, static_cast<size_t>(rows.value_or(0)));
+      memory.has_all |= call.IgnoreNulls();
+      return rows && call.ArgOrders().empty();
+    }
+    default: memory.has_all = true; return is_rank(call);
+  }
+}
+
+// True if the function tells rows with equal times apart. It must then see them in the same order
+// in each round.
+bool counts_rows(const duckdb::BoundWindowExpression& call) {
+  const bool is_of_rows = call.WindowEnd() == duckdb::WindowBoundary::CURRENT_ROW_ROWS ||
+                          call.WindowEnd() == duckdb::WindowBoundary::EXPR_PRECEDING_ROWS;
+  const duckdb::ExpressionType type = call.GetExpressionType();
+  return type == duckdb::ExpressionType::WINDOW_LAG ||
+         type == duckdb::ExpressionType::WINDOW_ROW_NUMBER || (!is_rank(call) && is_of_rows);
+}
+
+void add_filter(duckdb::unique_ptr<duckdb::LogicalOperator>& plan,
+                const duckdb::ColumnBinding& column, duckdb::ExpressionType comparison,
+                int64_t value) {
+  auto filter = duckdb::make_uniq<duckdb::LogicalFilter>(duckdb::BoundComparisonExpression::Create(
+      comparison,
+      duckdb::make_uniq<duckdb::BoundColumnRefExpression>(duckdb::LogicalType::BIGINT, column),
+      constant(duckdb::Value::BIGINT(value))));
+  filter->children.push_back(std::move(plan));
+  plan = std::move(filter);
+}
+
+// Lets the clause give the hash of its input too, and returns that column.
+duckdb::ColumnBinding hand_on_hash(duckdb::LogicalOperator& clause) {
+  auto hash = duckdb::make_uniq<duckdb::BoundColumnRefExpression>(duckdb::LogicalType::UBIGINT,
+                                                                  hash_column(0));
+  switch (clause.type) {
+    case ClauseType::LOGICAL_AGGREGATE_AND_GROUP_BY: {
+      auto& aggregate = clause.Cast<duckdb::LogicalAggregate>();
+      const duckdb::ProjectionIndex index(aggregate.groups.size());
+      for (duckdb::GroupingSet& set : aggregate.grouping_sets) {
+        set.insert(index);
+      }
+      aggregate.groups.push_back(std::move(hash));
+      return {aggregate.group_index, index};
+    }
+    case ClauseType::LOGICAL_PROJECTION:
+      clause.expressions.push_back(std::move(hash));
+      return clause.GetColumnBindings().back();
+    case ClauseType::LOGICAL_UNION:
+    case ClauseType::LOGICAL_EXCEPT:
+    case ClauseType::LOGICAL_INTERSECT:
+      ++clause.Cast<duckdb::LogicalSetOperation>().column_count;
+      return clause.GetColumnBindings().back();
+    default: return hash_column(0);
+  }
+}
+
+std::string text_of_orders(const duckdb::vector<duckdb::BoundOrderByNode>& orders) {
+  std::string text = "order by";
+  for (const duckdb::BoundOrderByNode& order : orders) {
+    text += (&order == &orders.front() ? " " : ", ") + order.ToString();
+  }
+  return text;
+}
+
+std::string text_of_limit(const duckdb::BoundLimitNode& limit) {
+  switch (limit.Type()) {
+    case duckdb::LimitNodeType::CONSTANT_VALUE: return std::to_string(limit.GetConstantValue());
+    case duckdb::LimitNodeType::CONSTANT_PERCENTAGE:
+      return std::to_string(limit.GetConstantPercentage()) + "%";
+    default: return limit.GetExpression() ? limit.GetExpression()->ToString() : "0";
+  }
+}
+
+// A checkpoint fits only a clause with the same text, so this has all that decides on its rows.
+// `input`: the first clause below it that is not part of the node.
+std::string title_of(const duckdb::LogicalOperator& clause, const duckdb::LogicalOperator& input) {
+  std::string text = duckdb::StringUtil::Lower(clause.GetName());
+  if (clause.type == ClauseType::LOGICAL_ORDER_BY) {
+    text = text_of_orders(clause.Cast<duckdb::LogicalOrder>().orders);
+  } else if (clause.type == ClauseType::LOGICAL_LIMIT) {
+    const auto& limit = clause.Cast<duckdb::LogicalLimit>();
+    text += " " + text_of_limit(limit.limit_val) + " offset " + text_of_limit(limit.offset_val);
+  } else {
+    std::string_view separator = " ";
+    duckdb::LogicalOperatorVisitor::EnumerateExpressions(
+        clause, [&](const duckdb::unique_ptr<duckdb::Expression>* expression) {
+          text.append(std::exchange(separator, ", ")).append((*expression)->ToString());
+        });
+  }
+  if (clause.type == ClauseType::LOGICAL_DISTINCT) {
+    const auto& order = clause.Cast<duckdb::LogicalDistinct>().order_by;
+    text += order ? " " + text_of_orders(order->orders) : "";
+  }
+  return clause.children[0].get() == &input ? text
+                                            : title_of(*clause.children[0], input) + " " + text;
+}
+
+}  // namespace
+
+Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
+  const std::vector<duckdb::LogicalOperator*> inputs = inputs_of(clause);
+  switch (clause.type) {
+    case ClauseType::LOGICAL_COMPARISON_JOIN:
+    case ClauseType::LOGICAL_ASOF_JOIN:
+    case ClauseType::LOGICAL_ANY_JOIN:
+    case ClauseType::LOGICAL_CROSS_PRODUCT: return updating_join(clause);
+    case ClauseType::LOGICAL_AGGREGATE_AND_GROUP_BY:
+      return partitions(clause, common_groups(clause.Cast<duckdb::LogicalAggregate>()));
+    case ClauseType::LOGICAL_WINDOW: return partitions(clause, common_partitions(clause));
+    case ClauseType::LOGICAL_DISTINCT:
+      return partitions(clause, copy_of(clause.Cast<duckdb::LogicalDistinct>().distinct_targets));
+    case ClauseType::LOGICAL_LIMIT: return partitions(clause, {});
+    case ClauseType::LOGICAL_PROJECTION:  // with now(), say: its rows cannot be computed again
+    case ClauseType::LOGICAL_FILTER: return partitions(clause, names_of(*inputs[0]));
+    case ClauseType::LOGICAL_UNION:
+    case ClauseType::LOGICAL_EXCEPT:
+    case ClauseType::LOGICAL_INTERSECT: return partitions(clause, keys_of_set(clause, *inputs[0]));
+    case ClauseType::LOGICAL_ORDER_BY:
+      if (const auto& below = *inputs[0]; below.type == ClauseType::LOGICAL_DISTINCT &&
+                                          below.Cast<duckdb::LogicalDistinct>().order_by) {
+        return flows_.at(&below);  // DISTINCT ON has used the order to choose its rows
+      }
+      throw Obstacle{
+          "ORDER BY needs all rows. Leave it out, add a LIMIT, or order by the event time"};
+    default:
+      throw Obstacle{"the clause " + clause.GetName() +
+                     " needs all rows. Write it with joins, GROUP BY and window functions"};
+  }
+}
+
+// Afterwards the flow of the clause has the columns that the node keeps: its own, and the hash.
+void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions& keys,
+                              Node& node) {
+  Flow& input = flows_.at(&clause);
+  expand(input);
+  Expressions values;
+  for (const auto& key : keys) {
+    values.push_back(resolve(*key, input));
+  }
+  const bool is_updating = input.is_updating();
+  Expressions columns = columns_of(as_updating(input));
+  columns.back() = is_updating ? std::move(columns.back()) : constant(duckdb::Value(false));
+  columns.insert(columns.end() - 1, hash_of(std::move(values)));
+  // A subquery that got the same values again would give its rows twice.
+  const bool may_expire = !is_updating && clause.type != ClauseType::LOGICAL_DELIM_GET;
+  node.ttls.push_back(may_expire ? ttl_of(input.node) : 0);
+  input = {map(input.node, {}, std::move(columns), "hash of the key"), clause.GetColumnBindings(),
+           clause.types};
+  input.add(hash_column(node.inputs.size()), duckdb::LogicalType::UBIGINT);
+  node.inputs.push_back(input.node);
+  node.formats.push_back(format_of(input.types));
+}
+
+// The binder has applied collations to the keys of all other clauses.
+Planner::Expressions Planner::keys_of_set(const duckdb::LogicalOperator& set,
+                                          duckdb::LogicalOperator& input) const {
+  Expressions keys = names_of(input);
+  context_.RunFunctionInTransaction([&] {
+    for (size_t i = 0; i < keys.size(); ++i) {
+      duckdb::ExpressionBinder::PushCollation(context_, keys[i], set.types[i]);
+    }
+  });
+  return keys;
+}
+
+duckdb::unique_ptr<duckdb::Expression> Planner::hash_of(Expressions values) const {
+  auto hash = constant(duckdb::Value::UBIGINT(0));
+  if (!values.empty()) {
+    context_.RunFunctionInTransaction([&] {
+      hash = duckdb::FunctionBinder(context_).BindScalarFunction(
+          duckdb::Identifier("main"), duckdb::Identifier("hash"), std::move(values));
+    });
+  }
+  return hash;
+}
+
+// State is forgotten only if all tables that it comes from allow it. Behind a window, even a busy
+// key has rows only when one closes, so it gets that much more time.
+Time Planner::ttl_of(size_t node) const {
+  const Node& one = nodes_[node];
+  Time longest = one.kind == Node::Kind::kSource ? tables_.at(one.table).state_ttl : 0;
+  for (const size_t input : one.inputs) {
+    const Time ttl = ttl_of(input);
+    if (ttl == 0) {
+      return 0;
+    }
+    longest = std::max(longest, ttl);
+  }
+  const bool is_window = one.kind == Node::Kind::kAggregate || one.kind == Node::Kind::kQuery ||
+                         one.kind == Node::Kind::kSession;
+  return is_window && longest > 0 ? longest + one.windows[0].size + one.windows[0].slide : longest;
+}
+
+void Planner::never_expire(Node& node, bool grows) {
+  if (grows && std::any_of(node.ttls.begin(), node.ttls.end(), [](Time ttl) { return ttl > 0; })) {
+    throw duckdb::BinderException(
+        "state_ttl forgets idle keys, but the step '%s' has no key, so it would grow for ever. "
+        "Give "
+        "it one (GROUP BY outside of ROLLUP, PARTITION BY, = in a join), use a window, or leave "
+        "the "
+        "option out",
+        node.text.substr(0, node.text.find('\n')));
+  }
+  node.ttls.assign(node.ttls.size(), 0);
+}
+
+// The rows end with the columns of the key, and the one that says whether it is deleted.
+Planner::Flow Planner::upsert(const Table& table, Flow rows) {
+  Node node;
+  node.kind = Node::Kind::kUpsert;
+  node.text = "newest row of each key";
+  Expressions columns = columns_of(rows);
+  Expressions keys;
+  for (size_t i = rows.columns.size() - table.key.size() - 1; i + 1 < columns.size(); ++i) {
+    node.keys.push_back(i);
+    keys.push_back(columns[i]->Copy());
+  }
+  columns.insert(columns.end() - 1, hash_of(std::move(keys)));
+  node.inputs = {map(rows.node, {}, std::move(columns), "hash of the key")};
+  node.result = format_of({rows.types.begin(), rows.types.end() - 1});
+  node.ttls = {table.state_ttl};
+  node.is_updating = true;
+  const std::string signature = "upsert " + std::to_string(node.inputs[0]);
+  rows.node = add(std::move(node), signature);
+  return rows;
+}
+
+Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Expressions& keys) {
+  if (!are_repeatable(keys)) {
+    throw Obstacle{
+        "the keys of GROUP BY, PARTITION BY and DISTINCT ON must be the same each time they are "
+        "computed. Call get_key(), now() and functions in Python in a subquery, and use its "
+        "column"};
+  }
+  const std::vector<duckdb::LogicalOperator*> inputs = inputs_of(clause);
+  const bool only_grows = !flows_.at(inputs[0]).is_updating();
+  const auto rank_max = rank_limit(clause);
+  const bool is_distinct = clause.type == ClauseType::LOGICAL_DISTINCT;
+  const bool is_top =
+      clause.type == ClauseType::LOGICAL_LIMIT &&
+      clause.children[0]->type == ClauseType::LOGICAL_ORDER_BY &&
+      clause.Cast<duckdb::LogicalLimit>().offset_val.Type() == duckdb::LimitNodeType::UNSET &&
+      clause.Cast<duckdb::LogicalLimit>().limit_val.Type() == duckdb::LimitNodeType::CONSTANT_VALUE;
+  Node node;
+  node.kind = Node::Kind::kPartitions;
+  node.text = title_of(clause, *inputs[0]);
+  node.keeps_result_only = only_grows && (rank_max || is_distinct || is_top);
+  node.is_updating =
+      !(only_grows && is_distinct) || clause.Cast<duckdb::LogicalDistinct>().order_by;
+  node.is_one_group = keys.empty();
+  for (duckdb::LogicalOperator* const input : inputs) {
+    add_keyed_input(*input, input == inputs[0] ? copy_of(keys) : keys_of_set(clause, *input), node);
+  }
+  if (keys.empty()) {
+    never_expire(node, !node.keeps_result_only);
+  }
+  Draft draft = draft_of(clause);
+  Flow result = node.keeps_result_only ? draft.inputs[0] : Flow();
+  const auto columns = clause.GetColumnBindings();
+  for (size_t i = 0; i < columns.size(); ++i) {
+    result.add(columns[i], clause.types[i]);
+  }
+  if (!keys.empty()) {
+    node.result_key = result.add(hand_on_hash(*draft.plan), duckdb::LogicalType::UBIGINT);
+  }
+  if (rank_max) {
+    add_filter(draft.plan, columns.back(), duckdb::ExpressionType::COMPARE_LESSTHANOREQUALTO,
+               *rank_max);
+  }
+  node.query = query_of(std::move(draft), names_of(result));
+  node.result = format_of(result.types);
+  return add_rounds(std::move(node), std::move(result), clause);
+}
+
+// `result`: the columns of the node, without the one that takes rows back.
+Planner::Flow Planner::add_rounds(Node node, Flow result, duckdb::LogicalOperator& clause) {
+  Flow flow{0, clause.GetColumnBindings(), clause.types};
+  if (node.is_updating) {
+    result = as_updating(result);
+    flow = as_updating(flow);
+    forget_times(flow);
+  }
+  Expressions columns;
+  for (const auto& name : names_of(flow)) {
+    columns.push_back(resolve(*name, result));
+  }
+  nodes_.push_back(std::move(node));
+  flow.node = map(nodes_.size() - 1, {}, std::move(columns), "columns");
+  return flow;
+}
+
+// The highest rank that a WHERE above lets pass, if the clause computes only a rank.
+std::optional<int64_t> Planner::rank_limit(duckdb::LogicalOperator& clause) const {
+  if (clause.type != ClauseType::LOGICAL_WINDOW || clause.expressions.size() != 1 ||
+      !is_rank(*clause.expressions[0])) {
+    return std::nullopt;
+  }
+  duckdb::ColumnBinding rank = clause.GetColumnBindings().back();
+  for (auto above = path_.rbegin(); above != path_.rend(); ++above) {
+    const Expressions& expressions = (*above)->expressions;
+    if ((*above)->type == ClauseType::LOGICAL_FILTER) {
+      for (const auto& condition : expressions) {
+        if (const auto bound = bound_in(*condition, rank)) {
+          return bound;
+        }
+      }
+      continue;
+    }
+    const auto found = std::find_if(expressions.begin(), expressions.end(),
+                                    [&rank](const auto& one) { return is_column(*one, rank); });
+    if ((*above)->type != ClauseType::LOGICAL_PROJECTION || found == expressions.end()) {
+      break;
+    }
+    rank = (*above)->GetColumnBindings()[static_cast<size_t>(found - expressions.begin())];
+  }
+  return std::nullopt;
+}
+
+// The column by which the clause orders first, if time passes it in this order.
+std::optional<duckdb::ColumnBinding> Planner::time_order(
+    const duckdb::vector<duckdb::BoundOrderByNode>& orders) const {
+  if (orders.empty() || orders[0].type != duckdb::OrderType::ASCENDING ||
+      orders[0].expression->GetExpressionClass() != duckdb::ExpressionClass::BOUND_COLUMN_REF) {
+    return std::nullopt;
+  }
+  const auto column = orders[0].expression->Cast<duckdb::BoundColumnRefExpression>().Binding();
+  const auto time = times_.of(column);
+  const bool is_passed = time && (time->kind == TimeColumn::Kind::kEvent ||
+                                  (time->names_window() && !time->names_session()));
+  return is_passed ? std::optional(column) : std::nullopt;
+}
+
+std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
+  const bool is_order = clause.type == ClauseType::LOGICAL_ORDER_BY;
+  const auto column = time_order(is_order ? clause.Cast<duckdb::LogicalOrder>().orders
+                                          : over_of(clause.expressions[0]).OrderBy());
+  Node node;
+  const Expressions keys = is_order ? Expressions() : common_partitions(clause);
+  for (const auto& call : clause.expressions) {
+    if (time_order(over_of(call).OrderBy()) != column || !add_needs(over_of(call), node.memory)) {
+      return std::nullopt;
+    }
+    node.memory.has_all |= over_of(call).Partitions().size() != keys.size();
+  }
+  if (!column || !are_repeatable(keys)) {
+    return std::nullopt;
+  }
+  if (const auto rank_max = rank_limit(clause);
+      rank_max &&
+      clause.expressions[0]->GetExpressionType() != duckdb::ExpressionType::WINDOW_RANK_DENSE) {
+    node.memory = {.first = static_cast<size_t>(*rank_max)};
+  }
+  node.kind = Node::Kind::kOver;
+  node.text = title_of(clause, *clause.children[0]);
+  add_keyed_input(*clause.children[0], keys, node);
+  if (keys.empty() || !is_live(clause)) {
+    never_expire(node, node.memory.has_all && is_live(clause));
+  }
+  Flow& input = flows_.at(clause.children[0].get());
+  const TimeColumn time = *times_.of(*column);
+  node.windows = {{.column = input.add(*column, duckdb::LogicalType::TIMESTAMP)}};
+  node.delay = time.kind == TimeColumn::Kind::kBegin ? time.size : 0;
+  const duckdb::ColumnBinding position = own_column(2);  // negative: the row was given before
+  input.add(position, duckdb::LogicalType::BIGINT);
+
+  Draft draft = draft_of(clause);
+  for (const auto& call : draft.plan->expressions) {
+    if (counts_rows(over_of(call))) {
+      call->Cast<duckdb::BoundWindowExpression>().OrderByMutable().emplace_back(
+          duckdb::OrderType::ASCENDING, duckdb::OrderByNullType::NULLS_LAST,
+          duckdb::make_uniq<duckdb::BoundColumnRefExpression>(input.types.back(), position));
+    }
+  }
+  add_filter(draft.plan, position, duckdb::ExpressionType::COMPARE_GREATERTHANOREQUALTO, 0);
+  node.query = query_of(std::move(draft), names_of(clause));
+  Flow flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
+  nodes_.push_back(std::move(node));
+  forget_times(flow);
+  if (time.kind == TimeColumn::Kind::kEvent) {
+    times_.set(*column, time);
+  }
+  return flow;
+}
+
+std::optional<Planner::Flow> Planner::limit(duckdb::LogicalLimit& clause) {
+  using Type = duckdb::LimitNodeType;
+  const bool has_offset = clause.offset_val.Type() == Type::CONSTANT_VALUE;
+  if (inputs_of(clause)[0] != clause.children[0].get() ||
+      clause.limit_val.Type() != Type::CONSTANT_VALUE ||
+      (!has_offset && clause.offset_val.Type() != Type::UNSET)) {
+    return std::nullopt;
+  }
+  Flow flow = flows_.at(clause.children[0].get());
+  expand(flow);
+  Node node;
+  node.kind = Node::Kind::kLimit;
+  node.offset = has_offset ? clause.offset_val.GetConstantValue() : 0;
+  node.limit = clause.limit_val.GetConstantValue();
+  node.text = title_of(clause, *clause.children[0]);
+  node.inputs = {flow.node};
+  node.result = format_of(flow.types);
+  flow.node = nodes_.size();
+  nodes_.push_back(std::move(node));
+  return flow;
+}
+
+Planner::Flow Planner::updating_join(duckdb::LogicalOperator& clause) {
+  const bool is_as_of = clause.type == ClauseType::LOGICAL_ASOF_JOIN;
+  if (is_volatile(clause)) {
+    throw Obstacle{
+        "a join whose rows can change needs a condition that gives the same each time. Compute "
+        "such values in a subquery"};
+  }
+  if (is_as_of) {
+    throw Obstacle{
+        "an ASOF JOIN needs left.time >= right.time between event times, and rows that do not "
+        "change. Read the versions of a table without a PRIMARY KEY"};
+  }
+  const auto keys = keys_of_join(clause);
+  Node node;
+  node.kind = Node::Kind::kUpdatingJoin;
+  node.text = text_of_join(clause);
+  node.is_updating = true;
+  for (const size_t side : {0, 1}) {
+    add_keyed_input(*clause.children[side], keys[side], node);
+    node.is_linear[side] = is_linear(clause, side);
+  }
+  if (keys[0].empty()) {
+    never_expire(node, true);
+  }
+  node.query = query_of(draft_of(clause), names_of(clause));
+  node.result = format_of(clause.types);
+  return add_rounds(std::move(node), {0, clause.GetColumnBindings(), clause.types}, clause);
+}
+
+}  // namespace quorate::stream::kernel

@@ -1,0 +1,396 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/kernel/program.h"
+
+#include <algorithm>
+#include <duckdb/catalog/catalog_entry/scalar_function_catalog_entry.hpp>
+#include <duckdb/transaction/meta_transaction.hpp>
+
+#include "programs/stream/kernel/function_text.h"
+#include "programs/stream/kernel/guarded.h"
+#include "programs/stream/kernel/input.h"
+#include "programs/stream/kernel/program_body.h"
+
+namespace quorate::stream::kernel {
+
+Map::Map(std::unique_ptr<Body> body) : body_(std::move(body)) {}
+Map::~Map() = default;
+
+Status Map::push(Batch& batch, const Visit& visit) {
+  duckdb::DataChunk* output = nullptr;
+  RETURN_IF_ERROR(guarded([&] { output = body_->run(batch.chunk()); }));
+  if (output->size() == 0) {
+    return Status::success();
+  }
+  Batch result(*output);
+  return visit(result);
+}
+
+namespace {
+
+// Adds a constant interval to times, or subtracts it.
+template <int kSign>
+void shift_times(duckdb::DataChunk& input, duckdb::ExpressionState&, duckdb::Vector& result) {
+  const Time shift =
+      kSign * duckdb::Interval::GetMicro(input.GetValue(1, 0).GetValue<duckdb::interval_t>());
+  duckdb::UnaryExecutor::Execute<duckdb::timestamp_t, duckdb::timestamp_t>(
+      input.data[0], result, [shift](duckdb::timestamp_t time) {
+        duckdb::timestamp_t shifted = time;
+        if (time.IsFinite() &&
+            (__builtin_add_overflow(time.value, shift, &shifted.value) || !shifted.IsFinite())) {
+          throw duckdb::OutOfRangeException("a timestamp is out of range");
+        }
+        return shifted;
+      });
+}
+
+// DuckDB adds intervals by way of the calendar, which only months need. A watermark does so for
+// each row.
+void speed_up(duckdb::unique_ptr<duckdb::Expression>& expression) {
+  duckdb::ExpressionIterator::VisitExpressionMutable<duckdb::BoundFunctionExpression>(
+      expression,
+      [](duckdb::BoundFunctionExpression& call, duckdb::unique_ptr<duckdb::Expression>&) {
+        const std::string name = call.Function().GetName().GetIdentifierName();
+        const auto& arguments = call.GetChildren();
+        if ((name != "+" && name != "-") || arguments.size() != 2 ||
+            arguments[0]->GetReturnType() != duckdb::LogicalType::TIMESTAMP ||
+            arguments[1]->GetReturnType() != duckdb::LogicalType::INTERVAL ||
+            arguments[1]->GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT) {
+          return;
+        }
+        const duckdb::Value& length =
+            arguments[1]->Cast<duckdb::BoundConstantExpression>().GetValue();
+        if (!length.IsNull() && length.GetValue<duckdb::interval_t>().months == 0) {
+          call.FunctionMutable().SetFunctionCallback(name == "+" ? shift_times<1>
+                                                                 : shift_times<-1>);
+        }
+      });
+}
+
+// localtime and localtimestamp. Those of DuckDB keep the time at which the query was planned.
+void read_local_time(duckdb::DataChunk& input, duckdb::ExpressionState& state,
+                     duckdb::Vector& result) {
+  duckdb::ClientContext& context = state.GetContext();
+  const duckdb::timestamp_tz_t now(duckdb::MetaTransaction::Get(context).start_timestamp);
+  const auto local =
+      duckdb::Value::TIMESTAMPTZ(now).CastAs(context, duckdb::LogicalType::TIMESTAMP);
+  result.Reference(local.DefaultCastAs(result.GetType()), duckdb::count_t(input.size()));
+}
+
+// Functions in Python and lookups are volatile only so that DuckDB does not move or repeat them.
+bool is_unrepeatable(const duckdb::Expression& expression) {
+  auto rest = expression.Copy();
+  duckdb::ExpressionIterator::EnumerateExpression(rest, [](duckdb::Expression& part) {
+    if (part.GetExpressionClass() == duckdb::ExpressionClass::BOUND_FUNCTION &&
+        runs_outside(part.Cast<duckdb::BoundFunctionExpression>())) {
+      part.Cast<duckdb::BoundFunctionExpression>().FunctionMutable().SetStability(
+          duckdb::FunctionStability::CONSISTENT);
+    }
+  });
+  return rest->IsVolatile();
+}
+
+}  // namespace
+
+// For DuckDB the time is a constant of each query. A job would keep it for as long as it runs, and
+// after a restart its query would have another constant, so that the state does not fit. As
+// volatile functions they are called when rows pass.
+void let_the_clock_run(duckdb::Connection& connection) {
+  connection.context->RunFunctionInTransaction([&context = *connection.context] {
+    for (const std::string name :
+         {"now", "get_current_timestamp", "transaction_timestamp", "current_date", "today",
+          "get_current_time", "current_localtime", "current_localtimestamp", "age"}) {
+      const bool is_local = name.starts_with("current_local");
+      duckdb::Catalog::GetSystemCatalog(context)
+          .GetEntry(context, duckdb::CatalogType::SCALAR_FUNCTION_ENTRY, duckdb::Identifier("main"),
+                    duckdb::Identifier(name))
+          .Cast<duckdb::ScalarFunctionCatalogEntry>()
+          .functions.ApplyToFunctions([is_local](duckdb::ScalarFunction& function) {
+            if (function.GetSignature().GetParameterCount() < 2) {  // age(a, b) needs no clock
+              function.SetVolatile();
+            }
+            if (is_local) {
+              function.SetBindCallback(nullptr);
+              function.SetFunctionCallback(read_local_time);
+            }
+          });
+    }
+  });
+}
+
+void find_unrepeatable(const duckdb::LogicalOperator& clause, std::vector<std::string>& found) {
+  duckdb::LogicalOperatorVisitor::EnumerateExpressions(
+      clause, [&found](const duckdb::unique_ptr<duckdb::Expression>* expression) {
+        if (is_unrepeatable(**expression)) {
+          found.push_back((*expression)->ToString());
+        }
+      });
+  for (const auto& child : clause.children) {
+    find_unrepeatable(*child, found);
+  }
+}
+
+void give_whole_columns(duckdb::LogicalOperator& clause) {
+  if (clause.type == duckdb::LogicalOperatorType::LOGICAL_GET) {
+    clause.Cast<duckdb::LogicalGet>().function.supports_pushdown_extract = nullptr;
+  }
+  for (const auto& child : clause.children) {
+    give_whole_columns(*child);
+  }
+}
+
+namespace {
+
+void refuse_sequence(const duckdb::Expression& expression) {
+  if (expression.GetExpressionClass() == duckdb::ExpressionClass::BOUND_FUNCTION) {
+    const auto& function = expression.Cast<duckdb::BoundFunctionExpression>().Function();
+    if (function.GetName() == "nextval" || function.GetName() == "currval") {
+      throw duckdb::BinderException(
+          expression,
+          "a query cannot use a sequence, because its rows would get other numbers after a "
+          "restart");
+    }
+  }
+  duckdb::ExpressionIterator::EnumerateChildren(
+      expression, [](const duckdb::Expression& child) { refuse_sequence(child); });
+}
+
+}  // namespace
+
+void refuse_sequences(const duckdb::LogicalOperator& clause) {
+  duckdb::LogicalOperatorVisitor::EnumerateExpressions(
+      clause, [](const duckdb::unique_ptr<duckdb::Expression>* expression) {
+        refuse_sequence(**expression);
+      });
+  for (const auto& child : clause.children) {
+    refuse_sequences(*child);
+  }
+}
+
+Map::Body::Body(duckdb::ClientContext& context,
+                duckdb::vector<duckdb::unique_ptr<duckdb::Expression>> conditions,
+                duckdb::vector<duckdb::unique_ptr<duckdb::Expression>> columns)
+    : condition_(conditions.empty()
+                     ? nullptr
+                     : duckdb::BoundConjunctionExpression::Create(
+                           duckdb::ExpressionType::CONJUNCTION_AND, std::move(conditions))),
+      columns_(std::move(columns)),
+      filter_(context),
+      project_(context),
+      selection_(kBatchRowsMax) {
+  if (condition_) {
+    filter_.AddExpression(*condition_);
+    is_volatile_ = condition_->IsVolatile();
+  }
+  duckdb::vector<duckdb::LogicalType> types;
+  for (auto& column : columns_) {
+    speed_up(column);
+    project_.AddExpression(*column);
+    is_volatile_ = is_volatile_ || column->IsVolatile();
+    types.push_back(column->GetReturnType());
+  }
+  output_.Initialize(context, types);
+}
+
+std::optional<size_t> Map::handed_on(size_t column) const { return body_->handed_on(column); }
+bool Map::is_volatile() const { return body_->is_volatile(); }
+
+std::optional<size_t> Map::Body::handed_on(size_t column) const {
+  const duckdb::Expression& expression = *columns_[column];
+  if (condition_ || expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_REF) {
+    return std::nullopt;
+  }
+  return expression.Cast<duckdb::BoundReferenceExpression>().Index();
+}
+
+duckdb::DataChunk* Map::Body::run(duckdb::DataChunk& input) {
+  if (!is_volatile_) {
+    return compute(input);
+  }
+  duckdb::DataChunk* output = nullptr;
+  filter_.GetContext().RunFunctionInTransaction([&] { output = compute(input); });
+  return output;
+}
+
+duckdb::DataChunk* Map::Body::compute(duckdb::DataChunk& input) {
+  duckdb::DataChunk* rows = &input;
+  duckdb::DataChunk selected;
+  if (condition_) {
+    const auto count = filter_.SelectExpression(input, selection_);
+    if (count < input.size()) {
+      selected.InitializeEmpty(input.GetTypes());
+      selected.Slice(input, selection_, count);
+      rows = &selected;
+    }
+  }
+  output_.Reset();
+  if (rows->size() > 0) {
+    project_.Execute(*rows, output_);
+  }
+  return &output_;
+}
+
+Query::Query(std::unique_ptr<Body> body) : body_(std::move(body)) {}
+Query::~Query() = default;
+
+std::vector<Rows> Query::make_inputs() const {
+  std::vector<Rows> inputs;
+  for (const auto& [index, types] : body_->inputs) {
+    duckdb::ClientContext& context = *body_->connection.context;
+    inputs.emplace_back(context, std::make_unique<duckdb::ColumnDataCollection>(context, types));
+  }
+  return inputs;
+}
+
+namespace {
+
+// Lets the scans of the plan read the inputs.
+void connect(duckdb::unique_ptr<duckdb::LogicalOperator>& plan, const Query::Body& body,
+             const std::vector<const Rows*>& inputs) {
+  for (auto& child : plan->children) {
+    connect(child, body, inputs);
+  }
+  if (plan->type != duckdb::LogicalOperatorType::LOGICAL_CHUNK_GET) {
+    return;
+  }
+  const auto index = plan->Cast<duckdb::LogicalColumnDataGet>().table_index;
+  for (size_t i = 0; i < inputs.size(); ++i) {
+    if (index == body.inputs[i].first) {
+      plan = duckdb::make_uniq<duckdb::LogicalColumnDataGet>(index, body.inputs[i].second,
+                                                             inputs[i]->collection());
+      return;
+    }
+  }
+}
+
+}  // namespace
+
+Status Query::run(const std::vector<const Rows*>& inputs, const Visit& visit) const {
+  Status result;
+  const Status run = guarded([&] {
+    duckdb::unique_ptr<duckdb::LogicalOperator> plan;
+    body_->connection.context->RunFunctionInTransaction(
+        [&] { plan = body_->plan->Copy(*body_->connection.context); });
+    connect(plan, *body_, inputs);
+    plan->ResolveOperatorTypes();
+    const auto rows =
+        body_->connection.Query(duckdb::make_uniq<duckdb::LogicalPlanStatement>(std::move(plan)));
+    rows->ThrowIfError();
+    while (result.ok()) {
+      const auto chunk = rows->FetchRaw();
+      if (!chunk || chunk->size() == 0) {
+        return;
+      }
+      Batch batch(*chunk);
+      result = visit(batch);
+    }
+  });
+  return result.ok() ? run : result;
+}
+
+Status with_window(Batch& batch, Time begin, Time end, const Visit& visit) {
+  Status result;
+  const Status run = guarded([&] {
+    auto types = batch.chunk().GetTypes();
+    const size_t columns = types.size();
+    types.insert(types.end(), 2, duckdb::LogicalType::TIMESTAMP);
+    duckdb::DataChunk rows;
+    rows.InitializeEmpty(types);
+    for (size_t column = 0; column < columns; ++column) {
+      rows.data[column].Reference(batch.chunk().data[column]);
+    }
+    const duckdb::count_t count(batch.rows());
+    rows.data[columns].Reference(duckdb::Value::TIMESTAMP(duckdb::timestamp_t(begin)), count);
+    rows.data[columns + 1].Reference(duckdb::Value::TIMESTAMP(duckdb::timestamp_t(end)), count);
+    rows.SetCardinalityUnsafe(batch.rows());
+    Batch output(rows);
+    result = visit(output);
+  });
+  return result.ok() ? run : result;
+}
+
+Status without_window(Batch& batch, const Visit& visit) {
+  Status result;
+  const Status run = guarded([&] {
+    auto types = batch.chunk().GetTypes();
+    types.resize(types.size() - 2);
+    duckdb::DataChunk rows;
+    rows.InitializeEmpty(types);
+    for (size_t column = 0; column < types.size(); ++column) {
+      rows.data[column].Reference(batch.chunk().data[column]);
+    }
+    rows.SetCardinalityUnsafe(batch.rows());
+    Batch output(rows);
+    result = visit(output);
+  });
+  return result.ok() ? run : result;
+}
+
+Status greatest_rows(Batch& batch, size_t column, int64_t& greatest, const Visit& visit) {
+  Status result;
+  const Status run = guarded([&] {
+    duckdb::UnifiedVectorFormat format;
+    batch.chunk().data[column].ToUnifiedFormat(format);
+    const auto* const values = duckdb::UnifiedVectorFormat::GetData<int64_t>(format);
+    std::vector<uint32_t> rows;
+    for (uint32_t row = 0; row < batch.rows(); ++row) {
+      const auto index = format.sel->get_index(row);
+      if (values[index] < greatest || !format.validity.RowIsValid(index)) {
+        continue;
+      }
+      if (values[index] > greatest) {
+        greatest = values[index];
+        rows.clear();
+      }
+      rows.push_back(row);
+    }
+    pick(batch, std::move(rows), [&](Batch& some) { result = visit(some); });
+  });
+  return result.ok() ? run : result;
+}
+
+Status without_times_after(Time limit, Batch& batch, size_t column, const Visit& visit) {
+  const std::vector<Time> times = batch.times(column);
+  if (std::none_of(times.begin(), times.end(), [limit](Time time) { return time > limit; })) {
+    return visit(batch);
+  }
+  Status result;
+  const Status run = guarded([&] {
+    duckdb::DataChunk kept;
+    kept.Initialize(duckdb::Allocator::DefaultAllocator(), {duckdb::LogicalType::TIMESTAMP});
+    for (size_t row = 0; row < times.size(); ++row) {
+      duckdb::FlatVector::GetDataMutable<duckdb::timestamp_t>(kept.data[0])[row].value = times[row];
+      if (times[row] > limit || times[row] == kBeginOfTime) {
+        duckdb::FlatVector::SetNull(kept.data[0], row, true);
+      }
+    }
+    kept.SetChildCardinality(times.size());
+    duckdb::DataChunk rows;
+    rows.InitializeEmpty(batch.chunk().GetTypes());
+    rows.Reference(batch.chunk());
+    rows.data[column].Reference(kept.data[0]);
+    Batch output(rows);
+    result = visit(output);
+  });
+  return result.ok() ? run : result;
+}
+
+Status shifted(Batch& batch, const std::vector<size_t>& columns, Time shift, const Visit& visit) {
+  Status result;
+  const Status run = guarded([&] {
+    duckdb::DataChunk rows;
+    rows.InitializeEmpty(batch.chunk().GetTypes());
+    rows.Reference(batch.chunk());
+    for (const size_t column : columns) {
+      duckdb::Vector times(duckdb::LogicalType::TIMESTAMP, batch.rows());
+      duckdb::UnaryExecutor::Execute<duckdb::timestamp_t, duckdb::timestamp_t>(
+          batch.chunk().data[column], times,
+          [shift](duckdb::timestamp_t time) { return duckdb::timestamp_t(time.value + shift); });
+      rows.data[column].Reference(times);
+    }
+    Batch output(rows);
+    result = visit(output);
+  });
+  return result.ok() ? run : result;
+}
+
+}  // namespace quorate::stream::kernel

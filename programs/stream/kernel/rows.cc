@@ -1,0 +1,212 @@
+// SPDX-License-Identifier: Apache-2.0
+// A piece of Rows: the removals since the piece before, each as a count and the distances between
+// the numbers of the rows that went; then the new rows, if there are any.
+#include <algorithm>
+#include <utility>
+
+#include "base/codec.h"
+#include "programs/stream/kernel/bytes.h"
+#include "programs/stream/kernel/guarded.h"
+#include "programs/stream/kernel/input.h"
+#include "programs/stream/kernel/state.h"
+
+namespace quorate::stream::kernel {
+namespace {
+
+using duckdb::ColumnDataCollection;
+
+constexpr uint64_t kRemoved = UINT64_MAX;
+
+// The rows from this number on.
+duckdb::unique_ptr<ColumnDataCollection> rows_from(const ColumnDataCollection& rows,
+                                                   uint64_t first) {
+  auto result =
+      duckdb::make_uniq<ColumnDataCollection>(duckdb::Allocator::DefaultAllocator(), rows.Types());
+  duckdb::DataChunk chunk;
+  rows.InitializeScanChunk(chunk);
+  duckdb::idx_t index = rows.ChunkCount();
+  for (uint64_t begin = rows.Count(); begin > first;) {  // from the end, which is near
+    rows.FetchChunk(--index, chunk);
+    begin -= chunk.size();
+    if (begin < first) {
+      Batch batch(chunk);
+      slice(batch, first - begin, chunk.size(), [&](Batch& part) { result->Append(part.chunk()); });
+      ++index;
+      break;
+    }
+  }
+  for (; index < rows.ChunkCount(); ++index) {
+    rows.FetchChunk(index, chunk);
+    result->Append(chunk);
+  }
+  return result;
+}
+
+void write_removals(const std::vector<std::vector<uint64_t>>& removals, Writer& writer) {
+  writer.varint(removals.size());
+  for (const std::vector<uint64_t>& numbers : removals) {
+    writer.varint(numbers.size());
+    uint64_t before = 0;
+    for (const uint64_t number : numbers) {
+      writer.varint(number - before);
+      before = number;
+    }
+  }
+}
+
+// Removes the numbers that stand at the places that one removal names.
+void apply_removal(Reader& reader, std::vector<uint64_t>& numbers) {
+  uint64_t place = 0;
+  for (uint64_t left = reader.count(1); left > 0; --left) {
+    place += reader.varint();
+    if (place >= numbers.size()) {
+      reader.fail();
+      return;
+    }
+    numbers[place] = kRemoved;
+  }
+  std::erase(numbers, kRemoved);
+}
+
+}  // namespace
+
+Rows::Rows(duckdb::ClientContext& context, std::unique_ptr<ColumnDataCollection> rows)
+    : context_(&context), rows_(std::move(rows)) {}
+Rows::~Rows() = default;
+Rows::Rows(Rows&&) noexcept = default;
+Rows& Rows::operator=(Rows&&) noexcept = default;
+
+size_t Rows::count() const { return rows_->Count(); }
+
+size_t Rows::bytes() const { return rows_->SizeInBytes(); }
+
+Status Rows::push(Batch& batch) {
+  return guarded([&] { rows_->Append(batch.chunk()); });
+}
+
+Status Rows::each(const Visit& visit) const {
+  Status result;
+  const Status scan = guarded([&] {
+    duckdb::ColumnDataScanState state;
+    rows_->InitializeScan(state);
+    duckdb::DataChunk chunk;
+    rows_->InitializeScanChunk(state, chunk);
+    while (result.ok() && rows_->Scan(state, chunk)) {
+      Batch batch(chunk);
+      result = visit(batch);
+    }
+  });
+  return result.ok() ? scan : result;
+}
+
+void Rows::clear() {
+  rows_->Reset();
+  is_new_ = true;
+  saved_ = 0;
+  removals_.clear();
+}
+
+Status Rows::remove(const Pick& pick, Rows& removed) {
+  auto rest = std::make_unique<ColumnDataCollection>(*context_, rows_->Types());
+  std::vector<uint64_t> known;
+  uint64_t first = 0;
+  RETURN_IF_ERROR(each([&](Batch& batch) {
+    std::vector<uint32_t> rows = pick(batch);
+    std::vector<uint32_t> others;
+    auto next = rows.begin();
+    for (uint32_t row = 0; row < batch.rows(); ++row) {
+      if (next == rows.end() || *next != row) {
+        others.push_back(row);
+        continue;
+      }
+      ++next;
+      if (first + row < saved_) {
+        known.push_back(first + row);
+      }
+    }
+    first += batch.rows();
+    Status status;
+    kernel::pick(batch, std::move(rows), [&](Batch& some) { status = removed.push(some); });
+    kernel::pick(batch, std::move(others), [&](Batch& some) { rest->Append(some.chunk()); });
+    return status;
+  }));
+  rows_ = std::move(rest);
+  saved_ -= known.size();
+  if (!known.empty()) {
+    removals_.push_back(std::move(known));
+  }
+  return Status::success();
+}
+
+// The changed rows are copied here, and written by the snapshot.
+Result<Snapshot> Rows::snapshot(Scope scope) {
+  const bool is_whole = scope == Scope::kAll || is_new_;
+  const uint64_t first = is_whole ? 0 : saved_;
+  std::shared_ptr<const ColumnDataCollection> rows;
+  if (scope != Scope::kNothing && count() > first) {
+    RETURN_IF_ERROR(guarded([&] { rows.reset(rows_from(*rows_, first).release()); }));
+  }
+  auto removals = std::exchange(removals_, {});
+  is_new_ = false;
+  saved_ = count();
+  if (scope == Scope::kNothing) {
+    return Snapshot([] { return Result<std::string>(std::string()); });
+  }
+  if (is_whole) {
+    removals.clear();
+  }
+  return Snapshot([is_whole, removals = std::move(removals), rows]() -> Result<std::string> {
+    std::string bytes;
+    Writer writer(bytes);
+    writer.boolean(is_whole);
+    write_removals(removals, writer);
+    RETURN_IF_ERROR(guarded([&] {
+      if (rows != nullptr) {
+        write_rows({rows.get()}, bytes);
+      }
+    }));
+    return bytes;
+  });
+}
+
+Status Rows::import(const Pieces& pieces) {
+  return guarded([&] {
+    std::vector<duckdb::unique_ptr<ColumnDataCollection>> parts;
+    std::vector<uint64_t> numbers;  // through all parts, of the rows that are still there
+    uint64_t count = 0;
+    for (const std::string_view piece : pieces) {
+      Reader reader(piece);
+      if (reader.boolean()) {
+        parts.clear();
+        numbers.clear();
+        count = 0;
+      }
+      for (uint64_t left = reader.count(1); left > 0; --left) {
+        apply_removal(reader, numbers);
+      }
+      if (!reader.ok()) {
+        throw duckdb::InvalidInputException("the state of a query is damaged");
+      }
+      if (reader.left() > 0) {
+        parts.push_back(from_bytes(reader.rest(), rows_->Types()));
+        for (uint64_t left = parts.back()->Count(); left > 0; --left) {
+          numbers.push_back(count++);
+        }
+      }
+    }
+    auto next = numbers.begin();
+    uint64_t first = 0;
+    for (const auto& part : parts) {
+      for (duckdb::DataChunk& chunk : part->Chunks()) {
+        std::vector<uint32_t> rows;
+        for (; next != numbers.end() && *next < first + chunk.size(); ++next) {
+          rows.push_back(static_cast<uint32_t>(*next - first));
+        }
+        first += chunk.size();
+        pick(Batch(chunk), std::move(rows), [&](Batch& some) { rows_->Append(some.chunk()); });
+      }
+    }
+  });
+}
+
+}  // namespace quorate::stream::kernel

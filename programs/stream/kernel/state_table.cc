@@ -1,0 +1,313 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/kernel/state_table.h"
+
+#include <algorithm>
+#include <numeric>
+#include <utility>
+
+namespace quorate::stream::kernel {
+namespace {
+
+using duckdb::ColumnDataCollection;
+using duckdb::DataChunk;
+using duckdb::FlatVector;
+using duckdb::Vector;
+using duckdb::VectorOperations;
+
+// DuckDB's buffer manager would take at least 256 KiB for each part.
+duckdb::unique_ptr<ColumnDataCollection> make_collection(duckdb::ClientContext& context,
+                                                         const StateTable::Types& types) {
+  return duckdb::make_uniq<ColumnDataCollection>(duckdb::Allocator::Get(context), types);
+}
+
+// Sorts rows into parts. Those of one key may change their order.
+class Sorter final : public duckdb::PartitionedColumnData {
+ public:
+  // `parts`: what is there already, or nothing.
+  Sorter(duckdb::ClientContext& client, const StateTable::Types& columns, size_t group_keys,
+         StateTable::Collections parts)
+      : PartitionedColumnData(duckdb::PartitionedColumnDataType::RADIX, client, columns),
+        keys_(group_keys) {
+    std::iota(keys_.begin(), keys_.end(), 0);
+    partitions = std::move(parts);
+    while (partitions.size() < Groups::kParts) {
+      partitions.push_back(make_collection(client, columns));
+    }
+  }
+
+  [[nodiscard]] StateTable::Collections sort(const ColumnDataCollection& rows) {
+    State state;
+    InitializeAppendState(state);
+    for (DataChunk& chunk : rows.Chunks()) {
+      Append(state, chunk);
+    }
+    FlushAppendState(state);
+    return std::move(partitions);
+  }
+
+ private:
+  using State = duckdb::PartitionedColumnDataAppendState;
+
+  void InitializeAppendStateInternal(State& state) const override {
+    for (const auto& part : partitions) {
+      state.partition_append_states.push_back(duckdb::make_uniq<duckdb::ColumnDataAppendState>());
+      part->InitializeAppend(*state.partition_append_states.back());
+      state.partition_buffers.push_back(CreatePartitionBuffer());
+    }
+    state.fixed_partition_entries.resize(Groups::kParts);
+  }
+
+  // A hash table finds its groups by the lowest and the highest bits of the same hash.
+  void ComputePartitionIndices(State& state, DataChunk& rows) override {
+    rows.Hash(keys_, hashes_);
+    duckdb::UnaryExecutor::Execute<duckdb::hash_t, duckdb::idx_t>(
+        hashes_, state.partition_indices,
+        [](duckdb::hash_t hash) { return (hash >> 40) % Groups::kParts; });
+  }
+
+  [[nodiscard]] duckdb::idx_t MaxPartitionIndex() const override { return Groups::kParts - 1; }
+  [[nodiscard]] duckdb::idx_t BufferSize() const override { return 256; }
+
+  duckdb::vector<duckdb::idx_t> keys_;
+  Vector hashes_{duckdb::LogicalType::HASH};
+};
+
+duckdb::AggregateStateSpillPlan plan_of(const duckdb::TupleDataLayout& layout) {
+  duckdb::AggregateStateSpillPlan plan;
+  plan.exported_types = layout.GetTypes();
+  for (const auto& function : layout.GetAggregates()) {
+    plan.state_layouts.push_back(function.function.GetStateType(function.GetFunctionData()));
+    plan.exported_types.push_back(plan.state_layouts.back().type);
+  }
+  return plan;
+}
+
+}  // namespace
+
+void StateTable::push(DataChunk& keys, DataChunk& arguments,
+                      const duckdb::unsafe_vector<duckdb::idx_t>& functions) {
+  open(expected_);
+  table_->AddChunk(keys, arguments, functions);
+}
+
+void StateTable::touch(DataChunk& keys) {
+  open();
+  Vector addresses(duckdb::LogicalType::POINTER);
+  table_->FindOrCreateGroups(keys, addresses);
+}
+
+const StateTable::Collections& StateTable::exported() {
+  export_table();
+  if (exported_rows() > 2 * merged_rows_ + kBatchRowsMax) {
+    merge_exported();
+  }
+  return exported_;
+}
+
+StateTable::Types StateTable::exported_types() {
+  open();
+  return plan_of(table_->GetLayout()).exported_types;
+}
+
+const StateTable::Collections& StateTable::parts() {
+  export_table();
+  if (!has_parts()) {
+    if (exported_rows() > merged_rows_) {
+      merge_exported();
+    }
+    for (const auto& rows : std::exchange(exported_, {})) {
+      add_parts(*rows);
+    }
+  }
+  return exported();
+}
+
+void StateTable::import(const ColumnDataCollection& rows) {
+  if (has_parts()) {
+    combine(rows);
+    return;
+  }
+  export_table();
+  if (exported_.empty()) {
+    exported_.push_back(make_collection(context_, rows.Types()));
+    merged_rows_ = 0;
+  }
+  exported_.front()->Append(rows);
+}
+
+void StateTable::merge(StateTable& other, size_t first, size_t end) {
+  if (other.empty()) {
+    return;
+  }
+  const bool is_whole = first == 0 && end == Groups::kParts;
+  const Collections& rows = is_whole ? other.exported() : other.parts();
+  for (size_t i = first; i < std::min(end, rows.size()); ++i) {
+    combine(*rows[i]);
+  }
+}
+
+void StateTable::absorb(StateTable& other) {
+  for (const auto& rows : other.exported()) {
+    if (has_parts()) {
+      add_parts(*rows);
+    } else {
+      combine(*rows);
+    }
+  }
+  other.exported_.clear();
+}
+
+void StateTable::gather() {
+  if (exported_rows() > 0) {
+    export_table();  // what came later is merged later: first() and list() go by that
+    open(exported_rows());
+    for (const auto& rows : std::exchange(exported_, {})) {
+      combine(*rows);
+    }
+  }
+}
+
+void StateTable::scan(const Types& results, const Visitor& visit) {
+  gather();
+  open();
+  duckdb::AggregateHTScanState state;
+  table_->InitializeScan(state);
+  DataChunk keys;
+  keys.Initialize(context_, keys_);
+  DataChunk values;
+  values.Initialize(context_, results);
+  duckdb::RowOperationsState finishing(*table_->GetAggregateAllocator());
+  while (table_->ScanGroups(state, keys)) {
+    if (keys.size() == 0) {
+      continue;
+    }
+    values.Reset();
+    values.SetChildCardinality(keys.size());
+    duckdb::RowOperations::FinalizeStates(finishing, *table_->GetLayoutPtr(),
+                                          state.scan_states.chunk_state.row_locations, values, 0);
+    if (!visit(keys, values)) {
+      return;
+    }
+  }
+}
+
+void StateTable::open(size_t expected) {
+  if (!table_) {
+    table_ = duckdb::make_uniq<HashTable>(
+        context_, duckdb::Allocator::Get(context_), keys_, arguments_, functions_,
+        std::max(HashTable::InitialCapacity(), HashTable::GetCapacityForCount(expected)));
+  }
+}
+
+size_t StateTable::bytes() const {
+  size_t bytes = table_ ? table_->GetSizeInBytes() : 0;
+  for (const auto& rows : exported_) {
+    bytes += rows->SizeInBytes();
+  }
+  return bytes;
+}
+
+size_t StateTable::exported_rows() const {
+  size_t count = 0;
+  for (const auto& rows : exported_) {
+    count += rows->Count();
+  }
+  return count;
+}
+
+// The table is gone afterwards, and all is in exported_.
+void StateTable::export_table() {
+  const auto table = std::move(table_);
+  if (!table || table->Count() == 0) {
+    return;
+  }
+  auto rows = export_states(*table);
+  if (has_parts()) {
+    add_parts(*rows);
+  } else if (exported_.empty()) {
+    merged_rows_ = rows->Count();
+    exported_.push_back(std::move(rows));
+  } else {
+    exported_.front()->Append(*rows);
+  }
+}
+
+duckdb::unique_ptr<ColumnDataCollection> StateTable::export_states(HashTable& table) const {
+  const auto layout = table.GetLayoutPtr();
+  const auto plan = plan_of(*layout);
+  Collections parts;
+  parts.push_back(make_collection(context_, plan.exported_types));
+  const auto rows = table.AcquirePartitionedData()->GetUnpartitioned();
+  duckdb::ArenaAllocator arena(duckdb::Allocator::Get(context_));
+  duckdb::AggregateStateSpilling::ExportStates(context_, *layout, plan, *rows, parts, 0, arena);
+  return std::move(parts.front());
+}
+
+// Each key may be there once, because some functions go by the order of the rows.
+void StateTable::add_parts(const ColumnDataCollection& rows) {
+  exported_ = Sorter(context_, rows.Types(), group_keys_, std::move(exported_)).sort(rows);
+}
+
+// Afterwards each key is there once. Before: nothing is in the table.
+void StateTable::merge_exported() {
+  for (auto& rows : exported_) {
+    open(rows->Count());
+    combine(*rows);
+    rows = export_states(*std::exchange(table_, nullptr));
+  }
+  merged_rows_ = exported_rows();
+}
+
+// Adds the states of these rows to those of the table.
+void StateTable::combine(const ColumnDataCollection& rows) {
+  open(std::max<size_t>(rows.Count(), expected_));
+  for (DataChunk& chunk : rows.Chunks()) {
+    combine(chunk);
+  }
+}
+
+void StateTable::combine(DataChunk& rows) {
+  open(expected_);
+  const duckdb::TupleDataLayout& layout = table_->GetLayout();
+  const auto plan = plan_of(layout);
+  DataChunk keys;
+  keys.InitializeEmpty(keys_);
+  Vector groups(duckdb::LogicalType::POINTER);
+  duckdb::SelectionVector created(kBatchRowsMax);
+  size_t column = 0;
+  for (; column < keys.ColumnCount(); ++column) {
+    keys.data[column].Reference(rows.data[column]);
+  }
+  keys.SetCardinalityUnsafe(rows.size());
+  table_->FindOrCreateGroups(keys, rows.data[column], groups, created);
+  VectorOperations::AddInPlace(groups, static_cast<int64_t>(layout.GetAggrOffset()));
+  for (size_t i = 0; i < plan.state_layouts.size(); ++i) {
+    const duckdb::AggregateObject& function = layout.GetAggregates()[i];
+    combine_states(function, plan.state_layouts[i], rows.data[++column], rows.size(), groups);
+    VectorOperations::AddInPlace(groups, static_cast<int64_t>(function.payload_size));
+  }
+}
+
+// AggregateStateSpilling::ImportStates() makes rows of the states first, which takes twice as long,
+// and drops what it reads.
+void StateTable::combine_states(const duckdb::AggregateObject& function,
+                                const duckdb::AggregateStateLayout& layout, const Vector& exported,
+                                size_t count, Vector& targets) {
+  duckdb::ArenaAllocator& arena = *table_->GetAggregateAllocator();
+  duckdb::AggregateStateInput input(function.function, function.GetFunctionData());
+  states_.resize(layout.total_state_size * count);
+  Vector sources(duckdb::LogicalType::POINTER);
+  auto* const addresses = FlatVector::GetDataMutable<duckdb::data_ptr_t>(sources);
+  for (size_t row = 0; row < count; ++row) {
+    addresses[row] = states_.data() + row * layout.total_state_size;
+    function.function.GetStateInitCallback()(input, &addresses[row], 1);
+  }
+  FlatVector::SetSize(sources, duckdb::count_t(count));
+  duckdb::AggregateStateSerialization::DeserializeStates(function.function, layout, exported, count,
+                                                         states_.data(), arena,
+                                                         duckdb::StateMemoryOwnership::OWNED);
+  duckdb::AggregateInputData data(function, arena, duckdb::AggregateCombineType::ALLOW_DESTRUCTIVE);
+  function.function.GetStateCombineCallback()(sources, targets, data, count);
+}
+
+}  // namespace quorate::stream::kernel

@@ -1,0 +1,527 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/kernel/window_columns.h"
+
+#include <algorithm>
+#include <duckdb/parser/expression/function_expression.hpp>
+#include <duckdb/parser/expression/subquery_expression.hpp>
+#include <duckdb/parser/tableref/table_function_ref.hpp>
+
+namespace quorate::stream::kernel {
+namespace {
+
+constexpr const char* kIsTime = "stream_is_time";              // (time)
+constexpr const char* kBegin = "stream_window_begin";          // (time, slide)
+constexpr const char* kEnd = "stream_window_end";              // (begin, size)
+constexpr const char* kBegins = "stream_window_begins";        // (pane, slide, size), a list
+constexpr const char* kSessionBegin = "stream_session_begin";  // (time, gap, key)
+constexpr const char* kSessionEnd = "stream_session_end";      // the same
+
+constexpr const char* kNeedsStream =
+    "this window needs a stream with an event time of type TIMESTAMP, before any join: a table "
+    "that WITH (...) connects";
+
+struct WindowMacro {
+  const char* name;
+  const char* parameters;
+  const char* columns;  // added to those of the source
+  bool has_end;         // false: the end is computed from the begin
+};
+constexpr WindowMacro kWindowMacros[] = {
+    {"tumble", "size", "stream_window_begin(event_time, size) AS window_start", false},
+    {"hop", "slide, size",
+     "unnest(stream_window_begins(stream_window_begin(event_time, slide), slide, size)) "
+     "AS window_start",
+     false},
+    {"session", "gap, key",
+     "stream_session_begin(event_time, gap, key) AS window_start, "
+     "stream_session_end(event_time, gap, key) AS window_end",
+     true}};
+
+using duckdb::DataChunk;
+using duckdb::ExpressionState;
+using duckdb::interval_t;
+using duckdb::LogicalType;
+using duckdb::timestamp_t;
+using duckdb::Vector;
+
+Time length_of(interval_t interval) {
+  const Time length = duckdb::Interval::GetMicro(interval);
+  if (interval.months != 0 || length <= 0) {
+    throw duckdb::InvalidInputException(
+        "a window must have a fixed length above zero, for example INTERVAL 10 SECOND");
+  }
+  return length;
+}
+
+Time floor_to(Time time, Time length) {
+  const Time rest = time % length;
+  return time - (rest < 0 ? rest + length : rest);
+}
+
+// Length: of a window. It is a constant, but comes with each row.
+class Length {
+ public:
+  Time of(interval_t interval) {
+    const bool is_known = time_ != 0 && interval.micros == last_.micros &&
+                          interval.days == last_.days && interval.months == last_.months;
+    if (!is_known) {
+      time_ = length_of(interval);
+      last_ = interval;
+    }
+    return time_;
+  }
+
+ private:
+  interval_t last_ = {};
+  Time time_ = 0;
+};
+
+// The begin of the window that all rows are in, if it is the same one.
+std::optional<timestamp_t> common_begin(DataChunk& input) {
+  if (input.size() == 0 || input.data[1].GetVectorType() != duckdb::VectorType::CONSTANT_VECTOR ||
+      duckdb::ConstantVector::IsNull(input.data[1])) {
+    return std::nullopt;
+  }
+  duckdb::UnifiedVectorFormat format;
+  input.data[0].ToUnifiedFormat(format);
+  const auto* times = duckdb::UnifiedVectorFormat::GetData<timestamp_t>(format);
+  const timestamp_t first = times[format.sel->get_index(0)];
+  if (format.validity.CanHaveNull() || !first.IsFinite()) {
+    return std::nullopt;
+  }
+  const Time length = length_of(input.GetValue(1, 0).GetValue<interval_t>());
+  const Time begin = floor_to(first.value, length);
+  const Time end = begin + length;
+  bool is_common = true;
+  for (duckdb::idx_t row = 0; row < input.size(); ++row) {
+    const Time time = times[format.sel->get_index(row)].value;
+    is_common &= begin <= time && time < end;
+  }
+  return is_common ? std::optional(timestamp_t(begin)) : std::nullopt;
+}
+
+// Most batches are in one window, and most rows in that of the row before.
+void window_begin(DataChunk& input, ExpressionState&, Vector& result) {
+  if (const auto begin = common_begin(input)) {
+    result.Reference(duckdb::Value::TIMESTAMP(*begin), duckdb::count_t(input.size()));
+    return;
+  }
+  Length slide;
+  Time begin = 0;
+  Time end = 0;
+  duckdb::BinaryExecutor::Execute<timestamp_t, interval_t, timestamp_t>(
+      input.data[0], input.data[1], result, [&](timestamp_t time, interval_t interval) {
+        const Time length = slide.of(interval);
+        if (!time.IsFinite()) {
+          return time;
+        }
+        if (time.value < begin || time.value >= end || end - begin != length) {
+          begin = floor_to(time.value, length);
+          end = begin + length;
+        }
+        return timestamp_t(begin);
+      });
+}
+
+void window_end(DataChunk& input, ExpressionState&, Vector& result) {
+  Length size;
+  duckdb::BinaryExecutor::Execute<timestamp_t, interval_t, timestamp_t>(
+      input.data[0], input.data[1], result, [&](timestamp_t begin, interval_t interval) {
+        const Time length = size.of(interval);
+        return begin.IsFinite() ? timestamp_t(begin.value + length) : begin;
+      });
+}
+
+void is_time(DataChunk& input, ExpressionState&, Vector& result) {
+  duckdb::UnaryExecutor::Execute<timestamp_t, bool>(
+      input.data[0], result, [](timestamp_t time) { return time.IsFinite(); });
+}
+
+// Only for rows that are no stream: the planner knows panes.
+void window_begins(DataChunk& input, ExpressionState&, Vector& result) {
+  for (duckdb::idx_t row = 0; row < input.size(); ++row) {
+    const duckdb::Value pane = input.GetValue(0, row);
+    duckdb::vector<duckdb::Value> begins;
+    if (!pane.IsNull()) {
+      const Time slide = length_of(input.GetValue(1, row).GetValue<interval_t>());
+      const Time size = length_of(input.GetValue(2, row).GetValue<interval_t>());
+      const Time last = pane.GetValue<timestamp_t>().value;
+      for (Time begin = last - size + slide; begin <= last; begin += slide) {
+        begins.push_back(duckdb::Value::TIMESTAMP(timestamp_t(begin)));
+      }
+    }
+    result.SetValue(row, duckdb::Value::LIST(LogicalType::TIMESTAMP, std::move(begins)));
+  }
+}
+
+void not_in_a_stream(DataChunk&, ExpressionState&, Vector&) {
+  throw duckdb::InvalidInputException(kNeedsStream);
+}
+
+const duckdb::BoundFunctionExpression* call_of(const duckdb::Expression& expression,
+                                               const char* name) {
+  if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_FUNCTION) {
+    return nullptr;
+  }
+  const auto& call = expression.Cast<duckdb::BoundFunctionExpression>();
+  return call.Function().GetName() == name ? &call : nullptr;
+}
+
+Time constant_length(const duckdb::Expression& expression) {
+  if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT) {
+    throw duckdb::BinderException("the size of a window must be a constant");
+  }
+  return length_of(expression.Cast<duckdb::BoundConstantExpression>()
+                       .GetValue()
+                       .DefaultCastAs(LogicalType::INTERVAL)
+                       .GetValue<interval_t>());
+}
+
+const duckdb::ColumnBinding* column_of(const duckdb::Expression& expression) {
+  return expression.GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF
+             ? &expression.Cast<duckdb::BoundColumnRefExpression>().Binding()
+             : nullptr;
+}
+
+bool begins_window(const duckdb::Expression& expression) {
+  bool found = false;
+  duckdb::ExpressionIterator::VisitExpression<duckdb::BoundFunctionExpression>(
+      expression, [&found](const duckdb::BoundFunctionExpression& call) {
+        found |= call_of(call, kBegin) || call_of(call, kBegins);
+      });
+  return found;
+}
+
+// The columns of the new window replace those of an earlier one, which would otherwise hide them.
+void create_macro(duckdb::Connection& connection, const WindowMacro& macro,
+                  const std::string& name) {
+  std::string query =
+      "SELECT COLUMNS(lambda stream_column: lower(stream_column) NOT IN ('window_start', "
+      "'window_end')), " +
+      std::string(macro.columns) + " FROM query_table(source)";
+  if (!macro.has_end) {
+    query = "SELECT *, stream_window_end(window_start, size) AS window_end FROM (" + query +
+            " WHERE stream_is_time(event_time))";
+  }
+  connection
+      .Query("CREATE MACRO " + name + "(source, event_time, " + macro.parameters + ") AS TABLE " +
+             query)
+      ->ThrowIfError();
+}
+
+}  // namespace
+
+void WindowColumns::keep_only(const std::string& window,
+                              const duckdb::vector<duckdb::ColumnBinding>& columns) {
+  for (const auto& column : columns) {
+    if (const auto time = of(column); time && time->names_window() && time->window != window) {
+      times_.erase(column);
+    }
+  }
+}
+
+std::optional<TimeColumn> WindowColumns::of(const duckdb::ColumnBinding& column) const {
+  const auto found = times_.find(column);
+  return found == times_.end() ? std::nullopt : std::optional(found->second);
+}
+
+std::optional<TimeColumn> WindowColumns::of(const duckdb::Expression& expression) const {
+  if (const auto* column = column_of(expression)) {
+    return of(*column);
+  }
+  if (const auto* call = call_of(expression, kBegin)) {
+    const auto time = of_column(*call->GetChildren()[0]);
+    if (!time || time->kind == TimeColumn::Kind::kKey) {
+      throw duckdb::BinderException(
+          "a window goes by the event time of its source: the column that the option watermark of "
+          "its CREATE TABLE names");
+    }
+    const Time slide = constant_length(*call->GetChildren()[1]);
+    // The rows of an earlier window come just before time passes its end.
+    const bool is_in_time =
+        time->kind == TimeColumn::Kind::kEvent ||
+        (time->names_window() && !time->names_session() &&
+         (time->kind == TimeColumn::Kind::kEnd || (!time->is_sliding && slide % time->size == 0)));
+    if (!is_in_time) {
+      return std::nullopt;  // an ordinary column, whose groups are never known to be complete
+    }
+    return TimeColumn{TimeColumn::Kind::kBegin, slide, slide,
+                      column_of(*call->GetChildren()[0])->ToString()};
+  }
+  if (const auto* call = call_of(expression, kEnd)) {
+    auto begin = of(*call->GetChildren()[0]);
+    if (begin && begin->kind == TimeColumn::Kind::kBegin) {
+      begin->kind = TimeColumn::Kind::kEnd;
+      return begin;
+    }
+  }
+  if (const auto* call = call_of(expression, kBegins)) {
+    auto pane = of(*call->GetChildren()[0]);
+    const Time size = constant_length(*call->GetChildren()[2]);
+    if (pane && size % pane->slide != 0) {
+      throw duckdb::BinderException("hop(): the size must be a multiple of the slide");
+    }
+    if (pane) {
+      pane->size = size;
+      pane->is_sliding = true;
+    }
+    return pane;
+  }
+  return std::nullopt;
+}
+
+std::optional<TimeColumn> WindowColumns::of_column(const duckdb::Expression& expression) const {
+  const auto* column = column_of(expression);
+  return column ? of(*column) : std::nullopt;
+}
+
+bool WindowColumns::is_event_time(const duckdb::ColumnBinding& column) const {
+  const auto time = of(column);
+  return time && time->kind == TimeColumn::Kind::kEvent;
+}
+
+bool WindowColumns::computes_with_pane(const duckdb::Expression& expression) const {
+  if (of(expression) && !call_of(expression, kBegin)) {
+    return false;
+  }
+  bool found = false;
+  duckdb::ExpressionIterator::VisitExpression<duckdb::BoundColumnRefExpression>(
+      expression, [&](const duckdb::BoundColumnRefExpression& column) {
+        const auto time = of(column.Binding());
+        found = found || (time && time->names_pane());
+      });
+  return found;
+}
+
+bool WindowColumns::names_window(const duckdb::Expression& expression) const {
+  const auto time = of_column(expression);
+  return time && time->names_window();
+}
+
+// Sessions of different keys may begin together and end apart. Those that end together are given
+// together.
+bool WindowColumns::close_together(
+    const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& keys) const {
+  bool has_begin = false;
+  bool has_key = false;
+  for (const auto& key : keys) {
+    const auto time = of_column(*key);
+    if (!time || time->is_optional) {
+      continue;
+    }
+    if (time->names_session() && time->kind == TimeColumn::Kind::kBegin) {
+      has_begin = true;
+    } else if (time->names_window()) {
+      return true;
+    }
+    has_key = has_key || time->kind == TimeColumn::Kind::kKey;
+  }
+  return has_begin && has_key;
+}
+
+bool WindowColumns::joins_by_window(const duckdb::LogicalComparisonJoin& join) const {
+  const auto compares_windows = [&](const duckdb::JoinCondition& condition) {
+    if (!condition.IsComparison() || !names_window(condition.GetLHS()) ||
+        !names_window(condition.GetRHS())) {
+      return false;
+    }
+    const TimeColumn left = *of(condition.GetLHS());
+    const TimeColumn right = *of(condition.GetRHS());
+    const duckdb::ExpressionType type = condition.GetComparisonType();
+    return left.kind == right.kind && (type == duckdb::ExpressionType::COMPARE_EQUAL ||
+                                       (type == duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM &&
+                                        !left.is_optional && !right.is_optional));
+  };
+  return is_null_safe(join) &&
+         std::any_of(join.conditions.begin(), join.conditions.end(), compares_windows);
+}
+
+// Marks the columns of a clause that are those of its input.
+void WindowColumns::hand_on(
+    duckdb::LogicalOperator& clause,
+    const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& expressions) {
+  const auto columns = clause.GetColumnBindings();
+  for (size_t i = 0; i < expressions.size() && i < columns.size(); ++i) {
+    if (const auto time = of_column(*expressions[i])) {
+      times_[columns[i]] = *time;
+    }
+  }
+}
+
+// Rows without a partner have NULL there in all windows, so these columns do not separate windows.
+void WindowColumns::mark_optional(duckdb::LogicalComparisonJoin& join) {
+  using duckdb::JoinType;
+  const JoinType type = join.join_type;
+  const bool is_optional[] = {
+      type == JoinType::RIGHT || type == JoinType::OUTER,
+      type == JoinType::LEFT || type == JoinType::OUTER || type == JoinType::SINGLE};
+  for (size_t side = 0; side < 2; ++side) {
+    for (const auto& column : join.children[side]->GetColumnBindings()) {
+      if (is_optional[side] && of(column)) {
+        times_[column].is_optional = true;
+      }
+    }
+  }
+}
+
+bool WindowColumns::are_apart(duckdb::LogicalOperator& clause, const IsInput& is_input) {
+  if (is_input(clause)) {
+    return true;
+  }
+  for (auto& child : clause.children) {
+    if (!are_apart(*child, is_input)) {
+      return false;
+    }
+  }
+  switch (clause.type) {
+    case duckdb::LogicalOperatorType::LOGICAL_FILTER:
+    case duckdb::LogicalOperatorType::LOGICAL_UNNEST:
+    case duckdb::LogicalOperatorType::LOGICAL_ORDER_BY: return true;
+    case duckdb::LogicalOperatorType::LOGICAL_PROJECTION:
+      hand_on(clause, clause.expressions);
+      // Only an operator begins another window.
+      return std::none_of(clause.expressions.begin(), clause.expressions.end(),
+                          [](const auto& one) { return begins_window(*one); });
+    case duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY: {
+      const auto& aggregate = clause.Cast<duckdb::LogicalAggregate>();
+      duckdb::vector<duckdb::unique_ptr<duckdb::Expression>> groups;
+      for (size_t i = 0; i < aggregate.groups.size(); ++i) {
+        groups.push_back(is_in_all_sets(aggregate, i)
+                             ? aggregate.groups[i]->Copy()
+                             : duckdb::make_uniq<duckdb::BoundConstantExpression>(duckdb::Value()));
+      }
+      hand_on(clause, groups);
+      return close_together(groups);
+    }
+    case duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN:
+      mark_optional(clause.Cast<duckdb::LogicalComparisonJoin>());
+      return joins_by_window(clause.Cast<duckdb::LogicalComparisonJoin>());
+    case duckdb::LogicalOperatorType::LOGICAL_DISTINCT:
+      return close_together(clause.Cast<duckdb::LogicalDistinct>().distinct_targets);
+    case duckdb::LogicalOperatorType::LOGICAL_WINDOW:
+      return std::all_of(
+          clause.expressions.begin(), clause.expressions.end(), [&](const auto& expression) {
+            return close_together(
+                expression->template Cast<duckdb::BoundWindowExpression>().Partitions());
+          });
+    default: return false;
+  }
+}
+
+std::optional<Shift> shift_of(const duckdb::Expression& expression) {
+  if (const auto* column = column_of(expression)) {
+    return Shift{*column};
+  }
+  const auto* const sum = call_of(expression, "+");
+  const auto* const call = sum ? sum : call_of(expression, "-");
+  if (call == nullptr || call->GetChildren().size() != 2 ||
+      call->GetReturnType() != LogicalType::TIMESTAMP) {
+    return std::nullopt;
+  }
+  const duckdb::Expression& length = *call->GetChildren()[1];
+  auto shift = shift_of(*call->GetChildren()[0]);
+  if (!shift || length.GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT ||
+      length.GetReturnType() != LogicalType::INTERVAL) {
+    return std::nullopt;
+  }
+  const duckdb::Value& value = length.Cast<duckdb::BoundConstantExpression>().GetValue();
+  if (value.IsNull() || value.GetValue<interval_t>().months != 0) {
+    return std::nullopt;
+  }
+  shift->length += (sum ? 1 : -1) * duckdb::Interval::GetMicro(value.GetValue<interval_t>());
+  return shift;
+}
+
+const duckdb::ColumnBinding* time_checked_by(const duckdb::Expression& condition) {
+  const auto* const call = call_of(condition, kIsTime);
+  return call && call->GetChildren()[0]->GetReturnType() == LogicalType::TIMESTAMP
+             ? column_of(*call->GetChildren()[0])
+             : nullptr;
+}
+
+bool is_null_safe(const duckdb::LogicalComparisonJoin& join) {
+  return join.join_type != duckdb::JoinType::MARK ||
+         std::all_of(join.conditions.begin(), join.conditions.end(), [](const auto& condition) {
+           return condition.IsComparison() && condition.GetComparisonType() ==
+                                                  duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM;
+         });
+}
+
+bool is_in_all_sets(const duckdb::LogicalAggregate& clause, size_t group) {
+  return std::all_of(
+      clause.grouping_sets.begin(), clause.grouping_sets.end(),
+      [group](const auto& set) { return set.contains(duckdb::ProjectionIndex(group)); });
+}
+
+void refuse_sessions(const duckdb::LogicalOperator& clause) {
+  for (const auto& expression : clause.expressions) {
+    if (session_of(*expression)) {
+      throw duckdb::BinderException(kNeedsStream);
+    }
+  }
+  for (const auto& child : clause.children) {
+    refuse_sessions(*child);
+  }
+}
+
+std::optional<Session> session_of(const duckdb::Expression& expression) {
+  for (const auto& [name, kind] : {std::pair(kSessionBegin, TimeColumn::Kind::kBegin),
+                                   std::pair(kSessionEnd, TimeColumn::Kind::kEnd)}) {
+    if (const auto* call = call_of(expression, name)) {
+      const auto& arguments = call->GetChildren();
+      return Session{*arguments[0], constant_length(*arguments[1]), *arguments[2], kind};
+    }
+  }
+  return std::nullopt;
+}
+
+void add_window_functions(duckdb::Connection& connection) {
+  const auto add = [&](const char* name, duckdb::vector<LogicalType> arguments,
+                       const LogicalType& result, const duckdb::scalar_function_t& function) {
+    duckdb::CreateScalarFunctionInfo info(
+        duckdb::ScalarFunction(name, std::move(arguments), result, function));
+    connection.context->RegisterFunction(info);
+  };
+  add(kBegin, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP,
+      window_begin);
+  add(kIsTime, {LogicalType::TIMESTAMP}, LogicalType::BOOLEAN, is_time);
+  // For a better error than that there is no such function.
+  add(kIsTime, {LogicalType::ANY}, LogicalType::BOOLEAN, not_in_a_stream);
+  add(kBegin, {LogicalType::ANY, LogicalType::INTERVAL}, LogicalType::TIMESTAMP, not_in_a_stream);
+  add(kEnd, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP, window_end);
+  add(kBegins, {LogicalType::TIMESTAMP, LogicalType::INTERVAL, LogicalType::INTERVAL},
+      LogicalType::LIST(LogicalType::TIMESTAMP), window_begins);
+  for (const char* name : {kSessionBegin, kSessionEnd}) {
+    add(name, {LogicalType::TIMESTAMP, LogicalType::INTERVAL, LogicalType::ANY},
+        LogicalType::TIMESTAMP, not_in_a_stream);
+  }
+  for (const WindowMacro& macro : kWindowMacros) {
+    create_macro(connection, macro, macro.name);
+  }
+}
+
+void copy_window_macros(duckdb::Connection& connection, duckdb::QueryNode& view, size_t& copies) {
+  const auto in_subqueries = [&](duckdb::unique_ptr<duckdb::ParsedExpression>& expression) {
+    duckdb::ParsedExpressionIterator::VisitExpressionMutable<duckdb::SubqueryExpression>(
+        *expression, [&](duckdb::SubqueryExpression& subquery) {
+          copy_window_macros(connection, *subquery.SubqueryMutable()->node, copies);
+        });
+  };
+  const auto in_table = [&](duckdb::TableRef& table) {
+    if (table.type != duckdb::TableReferenceType::TABLE_FUNCTION) {
+      return;
+    }
+    auto& call =
+        table.Cast<duckdb::TableFunctionRef>().function->Cast<duckdb::FunctionExpression>();
+    for (const WindowMacro& macro : kWindowMacros) {
+      if (call.FunctionName() == macro.name) {
+        const std::string name = "stream_window_" + std::to_string(++copies);
+        create_macro(connection, macro, name);
+        call.SetFunctionName(name);
+      }
+    }
+  };
+  duckdb::ParsedExpressionIterator::EnumerateQueryNodeChildren(view, in_subqueries, in_table);
+}
+
+}  // namespace quorate::stream::kernel

@@ -1,0 +1,261 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/operators/aggregate.h"
+
+#include <algorithm>
+#include <chrono>
+#include <utility>
+#include <vector>
+
+#include "base/codec.h"
+
+namespace quorate::stream {
+
+kernel::Groups& AggregateOperator::pane(Time begin) {
+  const auto found = panes_.find(begin);
+  if (found != panes_.end()) {
+    return found->second;
+  }
+  const size_t expected = is_dividing()    ? closing_->groups
+                          : panes_.empty() ? 0
+                                           : panes_.rbegin()->second.groups();
+  const bool is_shared = window_.slide < window_.size;
+  return panes_.try_emplace(begin, aggregation_, expected, is_shared).first->second;
+}
+
+Status AggregateOperator::push(size_t, Batch& batch) {
+  sample_.choose(batch.rows(), [&](size_t row) {
+    if (std::string key = kernel::key_of(*aggregation_, batch, row); !key.empty()) {
+      note_key(std::move(key));
+    }
+  });
+  if (!window_.is_timed()) {
+    return pane(0).push(batch);
+  }
+  Status result;
+  batch.split(window_.column, [&](Time time, Batch& rows) {
+    if (time == kernel::kBeginOfTime) {
+      timeless_rows_ += rows.rows();
+    } else if (result.ok()) {
+      result = push_pane(time - window_.offset, rows);
+    }
+  });
+  return result;
+}
+
+Status AggregateOperator::push_pane(Time begin, Batch& rows) {
+  if (begin < open_from(begin)) {  // the last window of a pane begins with it
+    late_rows_ += rows.rows();
+    return Status::success();
+  }
+  RETURN_IF_ERROR(close_before_change(begin));
+  return pane(begin).push(rows);
+}
+
+// The first window that has rows and is not closed. A pane as long as its window is one.
+Time AggregateOperator::first_open() const {
+  return open_from(panes_.begin()->first - window_.size + window_.slide);
+}
+
+// The first begin, of those that are a multiple of the slide away from this one, whose window is
+// not closed.
+Time AggregateOperator::open_from(Time begin) const {
+  if (closed_to_ == kernel::kBeginOfTime || begin > closed_to_ - window_.size) {
+    return begin;
+  }
+  const Time slides = (closed_to_ - window_.size - begin) / window_.slide + 1;
+  return begin + slides * window_.slide;
+}
+
+Status AggregateOperator::on_time(Time time) {
+  if (!window_.is_timed()) {
+    if (window_.is_whole ? panes_.empty() : time != kernel::kEndOfTime) {
+      return Status::success();
+    }
+    RETURN_IF_ERROR(finish(pane(0), 0));
+    panes_.clear();
+    return Status::success();
+  }
+  while (!panes_.empty() && first_open() <= time - window_.size) {
+    if (is_behind()) {  // one at a time
+      // The operators behind learn of this end now: in a backlog, the next window is still closing
+      // when the one after it is due, so that they would not learn of any.
+      const Time end = (closing_ ? closing_->begin : gathering_->begin) + window_.size;
+      RETURN_IF_ERROR(close_now());
+      RETURN_IF_ERROR(tell_time(end));
+      continue;
+    }
+    const Time begin = first_open();
+    closed_to_ = std::max(closed_to_, begin + window_.size);
+    if (window_.slide < window_.size) {
+      begin_closing(begin);
+      RETURN_IF_ERROR(is_dividing() ? Status::success() : close_part());
+    } else if (pane(begin).is_scattered()) {
+      begin_gathering(begin);
+    } else {
+      RETURN_IF_ERROR(finish(pane(begin), begin));
+      panes_.erase(begin);
+    }
+  }
+  closed_to_ = time;
+  return time == kernel::kEndOfTime ? close_now() : Status::success();
+}
+
+void AggregateOperator::begin_gathering(Time begin) {
+  gathering_ = std::make_unique<Gathering>(Gathering{begin, std::move(pane(begin)), {}});
+  panes_.erase(begin);
+  gathering_->done =
+      std::async(std::launch::async, [groups = &gathering_->groups] { return groups->gather(); });
+}
+
+Status AggregateOperator::finish_gathered() {
+  const std::unique_ptr<Gathering> window = std::move(gathering_);
+  RETURN_IF_ERROR(window->done.get());
+  return finish(window->groups, window->begin);
+}
+
+// While another thread works, this one must not wait for much longer than a step takes.
+Status AggregateOperator::on_catch_up() {
+  const std::future<Status>& work = closing_ ? closing_->divided : gathering_->done;
+  if (work.valid() && work.wait_for(std::chrono::milliseconds(1)) != std::future_status::ready) {
+    return Status::success();
+  }
+  return closing_ ? close_part() : finish_gathered();
+}
+
+void AggregateOperator::begin_closing(Time begin) {
+  closing_.emplace(Closing{.begin = begin, .results = kernel::results_of(*aggregation_)});
+  size_t rows = 0;
+  std::vector<kernel::Groups*> panes;
+  const auto end = panes_.lower_bound(begin + window_.size);
+  for (auto pane = panes_.lower_bound(begin); pane != end; ++pane) {
+    rows += pane->second.rows();
+    panes.push_back(&pane->second);
+  }
+  const size_t steps = rows / kernel::Groups::kRowsPerStep + 1;
+  if (rows < panes.size() * kernel::Groups::kRowsToDivide || steps == 1) {
+    return;
+  }
+  closing_->step = std::max<size_t>(kernel::Groups::kParts / steps, 1);
+  closing_->groups = panes_.rbegin()->second.groups();
+  closing_->divided = std::async(std::launch::async, [panes = std::move(panes)] {
+    for (kernel::Groups* const pane : panes) {
+      RETURN_IF_ERROR(pane->divide());
+    }
+    return Status::success();
+  });
+}
+
+Status AggregateOperator::finish_dividing() {
+  return is_dividing() ? closing_->divided.get() : Status::success();
+}
+
+Status AggregateOperator::close_part() {
+  RETURN_IF_ERROR(finish_dividing());
+  Closing& window = *closing_;
+  const size_t part = window.part;
+  window.part = std::min(part + window.step, kernel::Groups::kParts);
+  kernel::Groups groups(aggregation_);
+  const auto end = panes_.lower_bound(window.begin + window_.size);
+  for (auto pane = panes_.lower_bound(window.begin); pane != end; ++pane) {
+    RETURN_IF_ERROR(groups.merge(pane->second, part, window.part));
+  }
+  const auto keep = [&window](Batch& rows) { return window.results.push(rows); };
+  RETURN_IF_ERROR(groups.finish([&](Batch& rows) {
+    return greatest_ ? kernel::greatest_rows(rows, *greatest_, window.greatest, keep) : keep(rows);
+  }));
+  return window.part < kernel::Groups::kParts ? Status::success()
+                                              : give(*std::exchange(closing_, std::nullopt));
+}
+
+Status AggregateOperator::give(Closing window) {
+  panes_.erase(panes_.begin(), panes_.upper_bound(window.begin));  // no later window has them
+  RETURN_IF_ERROR(window.results.each([&](Batch& rows) {
+    return kernel::with_window(rows, window.begin, window.begin + window_.size,
+                               [this](Batch& result) { return emit(result); });
+  }));
+  return tell_window_end(window.begin + window_.size);
+}
+
+Status AggregateOperator::close_now() {
+  RETURN_IF_ERROR(gathering_ ? finish_gathered() : Status::success());
+  while (closing_) {
+    RETURN_IF_ERROR(close_part());
+  }
+  return Status::success();
+}
+
+// The window that closes must not have what comes now.
+Status AggregateOperator::close_before_change(Time pane) {
+  if (!closing_ || pane >= closing_->begin + window_.size) {
+    return Status::success();
+  }
+  RETURN_IF_ERROR(close_now());
+  return tell_time(now());
+}
+
+Status AggregateOperator::finish(kernel::Groups& groups, Time begin) {
+  RETURN_IF_ERROR(groups.finish([&](Batch& rows) {
+    return kernel::with_window(rows, begin, begin + window_.size,
+                               [this](Batch& result) { return emit(result); });
+  }));
+  return tell_window_end(window_.is_timed() ? begin + window_.size : kernel::kEndOfTime);
+}
+
+Status AggregateOperator::show(size_t, const ShowRows& visit) {
+  RETURN_IF_ERROR(finish_dividing());
+  for (auto& [begin, groups] : panes_) {
+    RETURN_IF_ERROR(groups.finish([&, pane = begin](Batch& rows) {
+      return window_.is_timed() ? kernel::with_window(rows, pane, pane + window_.slide, visit)
+                                : visit(rows);
+    }));
+  }
+  return Status::success();
+}
+
+size_t AggregateOperator::bytes() const {
+  size_t bytes = 0;
+  for (auto pane = is_dividing() ? panes_.end() : panes_.begin(); pane != panes_.end(); ++pane) {
+    bytes += pane->second.bytes();
+  }
+  return bytes;
+}
+
+Result<SavedState> AggregateOperator::save(Scope scope) {
+  if (gathering_) {
+    RETURN_IF_ERROR(finish_gathered());
+    RETURN_IF_ERROR(tell_time(now()));
+  }
+  RETURN_IF_ERROR(finish_dividing());
+  SavedState state;
+  Writer writer(state.values);
+  writer.u64(static_cast<uint64_t>(closed_to_));
+  if (closing_) {
+    writer.u64(static_cast<uint64_t>(closing_->begin));
+  }
+  for (auto& [begin, groups] : panes_) {
+    state.sections[{begin, 0}] = groups.snapshot(scope);
+  }
+  return state;
+}
+
+Result<std::string> AggregateOperator::join_pieces(const SavedState::Key&,
+                                                   const kernel::Pieces& pieces) const {
+  kernel::Groups groups(aggregation_);
+  RETURN_IF_ERROR(groups.import(pieces));
+  return groups.snapshot(Scope::kAll)();
+}
+
+Status AggregateOperator::restore(const FoundState& state) {
+  Reader reader(state.values);
+  closed_to_ = std::max(closed_to_, static_cast<Time>(reader.u64()));
+  for (const auto& [key, pieces] : state.sections) {
+    RETURN_IF_ERROR(close_before_change(key.first));
+    RETURN_IF_ERROR(pane(key.first).import(pieces));
+  }
+  if (reader.left() > 0) {
+    begin_closing(static_cast<Time>(reader.u64()));
+  }
+  return Status::success();
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,284 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/operators/graph.h"
+
+#include <algorithm>
+#include <numeric>
+
+#include "base/codec.h"
+#include "programs/stream/operators/aggregate.h"
+#include "programs/stream/operators/join.h"
+#include "programs/stream/operators/ordered.h"
+#include "programs/stream/operators/query.h"
+#include "programs/stream/operators/session.h"
+#include "programs/stream/operators/simple.h"
+#include "programs/stream/operators/unique.h"
+#include "programs/stream/operators/updating.h"
+
+namespace quorate::stream {
+namespace {
+
+std::unique_ptr<Operator> make_operator(const kernel::Node& node, Time grain) {
+  switch (node.kind) {
+    case kernel::Node::Kind::kSource: return std::make_unique<PassOperator>(1);
+    case kernel::Node::Kind::kUnion: return std::make_unique<PassOperator>(node.inputs.size());
+    case kernel::Node::Kind::kMap: return std::make_unique<MapOperator>(node.map);
+    case kernel::Node::Kind::kTimed: return std::make_unique<TimedOperator>(node);
+    case kernel::Node::Kind::kUnique: return std::make_unique<UniqueOperator>(node);
+    case kernel::Node::Kind::kExpand:
+      return std::make_unique<ExpandOperator>(node.windows.front(), node.times);
+    case kernel::Node::Kind::kAggregate:
+      return std::make_unique<AggregateOperator>(node.aggregation, node.windows.front(),
+                                                 node.greatest);
+    case kernel::Node::Kind::kSession:
+      return std::make_unique<SessionOperator>(node.query, node.windows.front(), node.is_ordered);
+    case kernel::Node::Kind::kJoin: return std::make_unique<JoinOperator>(node);
+    case kernel::Node::Kind::kLookup: return std::make_unique<LookupOperator>(node, grain);
+    case kernel::Node::Kind::kQuery:
+      return std::make_unique<QueryOperator>(node.query, node.windows);
+    case kernel::Node::Kind::kLimit: return std::make_unique<LimitOperator>(node);
+    case kernel::Node::Kind::kOver: return std::make_unique<OverOperator>(node);
+    case kernel::Node::Kind::kTotals: return std::make_unique<TotalsOperator>(node);
+    case kernel::Node::Kind::kPartitions: return std::make_unique<PartitionsOperator>(node);
+    case kernel::Node::Kind::kUpdatingJoin: return std::make_unique<UpdatingJoinOperator>(node);
+    case kernel::Node::Kind::kUpsert: return std::make_unique<UpsertOperator>(node);
+    case kernel::Node::Kind::kChanges: return std::make_unique<ChangesOperator>(node);
+  }
+  return nullptr;
+}
+
+struct SavedOperator {
+  std::string time;
+  SavedState state;
+};
+
+// Each operator: its time, its values, and the number of its sections; then the keys of these, each
+// with a piece.
+Result<std::string> to_bytes(const std::vector<SavedOperator>& operators) {
+  std::string bytes;
+  Writer writer(bytes);
+  for (const SavedOperator& one : operators) {
+    writer.bytes(one.time);
+    writer.bytes(one.state.values);
+    writer.varint(one.state.sections.size());
+    for (const auto& [key, snapshot] : one.state.sections) {
+      const auto piece = snapshot();
+      RETURN_IF_ERROR(piece);
+      writer.u64(static_cast<uint64_t>(key.first));
+      writer.varint(key.second);
+      writer.bytes(*piece);
+    }
+  }
+  return bytes;
+}
+
+// An operator in some states that follow each other.
+struct FoundOperator {
+  std::string_view time;  // in the last one
+  FoundState state;
+};
+
+// The time and the values of the last state replace earlier ones. The pieces of a section add up,
+// and a section that a later state does not name was dropped.
+Result<std::vector<FoundOperator>> read_states(const std::vector<std::string_view>& states,
+                                               size_t operators) {
+  std::vector<FoundOperator> found(operators);
+  for (const std::string_view bytes : states) {
+    Reader reader(bytes);
+    for (FoundOperator& one : found) {
+      one.time = reader.bytes();
+      one.state.values = reader.bytes();
+      auto before = std::exchange(one.state.sections, {});
+      for (uint64_t left = reader.count(10); left > 0; --left) {
+        const auto time = static_cast<Time>(reader.u64());
+        const SavedState::Key key(time, reader.varint());
+        kernel::Pieces& pieces = one.state.sections[key];
+        pieces = std::move(before[key]);
+        pieces.push_back(reader.bytes());
+      }
+    }
+    if (!reader.done()) {
+      return Status(Code::kCorrupted, "the state is damaged");
+    }
+  }
+  return found;
+}
+}  // namespace
+
+Graph::Graph(const kernel::Plan& plan, Operator& sink) {
+  // The greatest common divisor of all slides. Lookups use it (join.h).
+  Time grain = 0;
+  for (const kernel::Node& node : plan.nodes) {
+    grain = node.windows.empty() ? grain : std::gcd(grain, node.windows.front().slide);
+  }
+  for (const kernel::Node& node : plan.nodes) {
+    // The plan lists each node after its inputs, so their operators exist already.
+    operators_.push_back(make_operator(node, grain));
+    for (size_t i = 0; i < node.inputs.size(); ++i) {
+      operators_[node.inputs[i]]->connect(*operators_.back(), i);
+    }
+    if (node.kind == kernel::Node::Kind::kSource) {
+      sources_[node.table] = operators_.back().get();
+    } else if (node.inputs.empty()) {
+      fixed_.push_back(operators_.back().get());
+    }
+  }
+  operators_.back()->connect(sink, 0);
+  last_ = operators_.size() - 1;
+  // is_done() asks the operator in front of the final maps, such as a LIMIT.
+  while (plan.nodes[last_].kind == kernel::Node::Kind::kMap) {
+    last_ = plan.nodes[last_].inputs[0];
+  }
+}
+
+Operator* Graph::source(const std::string& table) const {
+  const auto found = sources_.find(table);
+  return found == sources_.end() ? nullptr : found->second;
+}
+
+bool Graph::is_behind() const {
+  return std::any_of(operators_.begin(), operators_.end(),
+                     [](const auto& one) { return one->is_behind(); });
+}
+
+bool Graph::delays_barrier() const {
+  return std::any_of(operators_.begin(), operators_.end(),
+                     [](const auto& one) { return one->delays_barrier(); });
+}
+
+Status Graph::catch_up() const {
+  for (const auto& one : operators_) {
+    RETURN_IF_ERROR(one->is_behind() ? one->catch_up() : Status::success());
+  }
+  return Status::success();
+}
+
+Status Graph::settle() const {
+  for (const auto& one : operators_) {
+    RETURN_IF_ERROR(one->measured([&one] { return one->settle(); }));
+  }
+  return Status::success();
+}
+
+Status Graph::update() const {
+  for (const auto& one : operators_) {
+    RETURN_IF_ERROR(one->measured([&one] { return one->update(); }));
+  }
+  return Status::success();
+}
+
+bool Graph::is_full() const {
+  return std::any_of(operators_.begin(), operators_.end(),
+                     [](const auto& one) { return one->is_full(); });
+}
+
+std::vector<size_t> Graph::bytes() const {
+  std::vector<size_t> bytes;
+  for (const auto& one : operators_) {
+    bytes.push_back(one->bytes());
+  }
+  return bytes;
+}
+
+Status Graph::end_inputs() const {
+  for (const auto& [table, source] : sources_) {
+    RETURN_IF_ERROR(source->advance(0, kernel::kEndOfTime));
+  }
+  return Status::success();
+}
+
+Status Graph::begin() const {
+  for (Operator* const query : fixed_) {
+    RETURN_IF_ERROR(query->advance(0, kernel::kEndOfTime));
+  }
+  return Status::success();
+}
+
+uint64_t Graph::late_rows() const {
+  uint64_t rows = 0;
+  for (const auto& one : operators_) {
+    rows += one->late_rows();
+  }
+  return rows;
+}
+
+uint64_t Graph::timeless_rows() const {
+  uint64_t rows = 0;
+  for (const auto& one : operators_) {
+    rows += one->timeless_rows();
+  }
+  return rows;
+}
+
+std::vector<Work> Graph::take_work() const {
+  std::vector<Work> work;
+  for (const auto& one : operators_) {
+    work.push_back(one->take_work());
+  }
+  return work;
+}
+
+// The operators only capture their state here. The returned function makes the bytes later, while
+// the graph goes on.
+Result<kernel::Snapshot> Graph::snapshot(Scope scope) const {
+  std::vector<SavedOperator> saved;
+  for (const auto& one : operators_) {
+    auto state = one->save(scope);
+    RETURN_IF_ERROR(state);
+    std::string time;
+    Writer writer(time);
+    one->save_time(writer);
+    saved.push_back({std::move(time), std::move(*state)});
+  }
+  return kernel::Snapshot([saved = std::move(saved)] { return to_bytes(saved); });
+}
+
+Result<std::string> Graph::save(Scope scope) const {
+  const auto snapshot = this->snapshot(scope);
+  RETURN_IF_ERROR(snapshot);
+  return (*snapshot)();
+}
+
+Result<std::string> Graph::take() const {
+  auto state = save(Scope::kAll);
+  for (const auto& one : operators_) {
+    one->clear();
+  }
+  return state;
+}
+
+Status Graph::restore(const std::vector<std::string_view>& states) {
+  const auto found = read_states(states, operators_.size());
+  RETURN_IF_ERROR(found);
+  for (size_t i = 0; i < found->size() && !states.empty(); ++i) {
+    const FoundOperator& one = (*found)[i];
+    Reader time(one.time);
+    operators_[i]->restore_time(time);
+    if (!one.state.values.empty() || !one.state.sections.empty()) {
+      Operator& restored = *operators_[i];
+      RETURN_IF_ERROR(restored.measured([&] { return restored.restore(one.state); }));
+    }
+  }
+  return Status::success();
+}
+
+Result<std::string> Graph::join_states(const std::vector<std::string_view>& states) const {
+  const auto found = read_states(states, operators_.size());
+  RETURN_IF_ERROR(found);
+  std::vector<SavedOperator> joined;
+  for (size_t i = 0; i < found->size(); ++i) {
+    const FoundOperator& one = (*found)[i];
+    SavedOperator& result = joined.emplace_back();
+    result.time = one.time;
+    result.state.values = one.state.values;
+    for (const auto& [section, pieces] : one.state.sections) {
+      // These pointers lead into `found`. They are valid because to_bytes() calls the function
+      // below.
+      result.state.sections[section] = [this, i, key = &section, of_section = &pieces] {
+        return operators_[i]->join_pieces(*key, *of_section);
+      };
+    }
+  }
+  return to_bytes(joined);
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,223 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/operators/join.h"
+
+#include <algorithm>
+
+#include "base/codec.h"
+#include "programs/stream/kernel/input.h"
+
+namespace quorate::stream {
+namespace {
+
+// A join may take this share of the time.
+constexpr int kRestPerJoin = 3;
+// A rest ends early when so many rows have come, or as many as are kept if that is more. Otherwise
+// each round of a backlog would be larger than the one before.
+constexpr size_t kWaitingRowsMax = 32'768;
+constexpr size_t kLookupRowsMax = 131'072;
+
+Status append(const kernel::Rows& rows, kernel::Rows& target) {
+  return rows.each([&](Batch& batch) { return target.push(batch); });
+}
+
+}  // namespace
+
+Status JoinOperator::push(size_t input, Batch& batch) {
+  arrived_ += batch.rows();
+  if (!node_.is_interval) {
+    if (!node_.left_waits && windows_[input].size > 0) {  // forget() takes them for old ones
+      timeless_rows_ += static_cast<uint64_t>(
+          std::ranges::count(batch.times(windows_[input].column), kernel::kBeginOfTime));
+    }
+    return fresh_[input].push(batch);
+  }
+  std::vector<uint32_t> rows;
+  const std::vector<Time> times = batch.times(windows_[input].column);
+  for (uint32_t row = 0; row < times.size(); ++row) {
+    if (times[row] >= now() || times[row] == kernel::kBeginOfTime) {
+      rows.push_back(row);
+    }
+  }
+  late_rows_ += node_.counts_late ? times.size() - rows.size() : 0;
+  Status status;
+  kernel::pick(batch, std::move(rows), [&](Batch& some) { status = fresh_[input].push(some); });
+  return status;
+}
+
+Status JoinOperator::on_time(Time time) {
+  const bool is_full = arrived_ >= std::max(kWaitingRowsMax, kept_[0].count() + kept_[1].count());
+  const bool is_idle = fresh_[0].count() + fresh_[1].count() == 0;
+  return time == kernel::kEndOfTime || is_full || is_idle || Clock::now() >= next_
+             ? join()
+             : Status::success();
+}
+
+Status JoinOperator::settle() {
+  RETURN_IF_ERROR(join());
+  return tell_time(done_to());
+}
+
+Status JoinOperator::join() {
+  const auto begin = Clock::now();
+  arrived_ = 0;
+  joined_to_ = now();
+  RETURN_IF_ERROR(node_.left_waits ? join_passed() : join_fresh());
+  RETURN_IF_ERROR(forget());
+  const auto end = Clock::now();
+  next_ = end + kRestPerJoin * (end - begin);
+  return Status::success();
+}
+
+Status JoinOperator::run(const kernel::Rows& left, const kernel::Rows& right) {
+  if (left.count() == 0) {
+    return Status::success();
+  }
+  return query_->run({&left, &right}, [this](Batch& rows) { return emit(rows); });
+}
+
+Status JoinOperator::join_fresh() {
+  // New left rows with all right ones, then old left rows with new right ones.
+  RETURN_IF_ERROR(append(fresh_[1], kept_[1]));
+  RETURN_IF_ERROR(run(fresh_[0], kept_[1]));
+  if (fresh_[1].count() > 0) {
+    RETURN_IF_ERROR(run(kept_[0], fresh_[1]));
+  }
+  RETURN_IF_ERROR(append(fresh_[0], kept_[0]));
+  for (kernel::Rows& side : fresh_) {
+    side.clear();
+  }
+  return Status::success();
+}
+
+Status JoinOperator::join_passed() {
+  RETURN_IF_ERROR(append(fresh_[1], kept_[1]));
+  fresh_[1].clear();
+  std::vector<kernel::Rows> ready = query_->make_inputs();
+  RETURN_IF_ERROR(take_before(before(now(), node_.delay), 0, fresh_[0], ready[0]));
+  return run(ready[0], kept_[1]);
+}
+
+Status JoinOperator::take_before(Time time, size_t side, kernel::Rows& rows,
+                                 kernel::Rows& before) const {
+  return rows.remove(
+      [&](const Batch& batch) {
+        std::vector<uint32_t> old;
+        const std::vector<Time> times = batch.times(windows_[side].column);
+        for (uint32_t row = 0; row < times.size(); ++row) {
+          if (times[row] < time) {
+            old.push_back(row);
+          }
+        }
+        return old;
+      },
+      before);
+}
+
+// Rows leave when they are older than they are kept, not one by one but a quarter at a time.
+Status JoinOperator::forget() {
+  for (size_t side = 0; side < kept_.size(); ++side) {
+    const Time keep = windows_[side].size;
+    if (keep == 0 || now() == kernel::kBeginOfTime || now() == kernel::kEndOfTime ||
+        (forgotten_to_[side] != kernel::kBeginOfTime &&
+         now() - keep < forgotten_to_[side] + keep / 4)) {
+      continue;
+    }
+    std::vector<kernel::Rows> old = query_->make_inputs();
+    forgotten_to_[side] = now() - keep;
+    RETURN_IF_ERROR(take_before(forgotten_to_[side], side, kept_[side], old[side]));
+    RETURN_IF_ERROR(side == 1 && node_.newest ? keep_newest(old[side]) : Status::success());
+  }
+  return Status::success();
+}
+
+Status JoinOperator::keep_newest(const kernel::Rows& old) {
+  if (old.count() == 0) {
+    return Status::success();
+  }
+  std::vector<kernel::Rows> keyed = node_.newest->make_inputs();
+  RETURN_IF_ERROR(old.each([&](Batch& batch) {
+    return node_.map->push(batch, [&](Batch& rows) { return keyed.front().push(rows); });
+  }));
+  return node_.newest->run({&keyed.front()}, [this](Batch& rows) { return kept_[1].push(rows); });
+}
+
+// The sections of rows that were joined have the time 0, and those of new rows 1.
+Result<SavedState> JoinOperator::save(Scope scope) {
+  SavedState state;
+  Writer writer(state.values);
+  for (const Time time : forgotten_to_) {
+    writer.u64(static_cast<uint64_t>(time));
+  }
+  for (size_t side = 0; side < kept_.size(); ++side) {
+    auto kept = kept_[side].snapshot(scope);
+    RETURN_IF_ERROR(kept);
+    auto fresh = fresh_[side].snapshot(scope);
+    RETURN_IF_ERROR(fresh);
+    state.sections[{0, side}] = std::move(*kept);
+    state.sections[{1, side}] = std::move(*fresh);
+  }
+  return state;
+}
+
+Status JoinOperator::restore(const FoundState& state) {
+  Reader reader(state.values);
+  for (Time& time : forgotten_to_) {
+    time = std::max(time, static_cast<Time>(reader.u64()));
+  }
+  for (const auto& [key, pieces] : state.sections) {
+    if (key.second >= kept_.size()) {
+      return Status(Code::kCorrupted, "the state of a join is damaged");
+    }
+    RETURN_IF_ERROR((key.first == 0 ? kept_ : fresh_)[key.second].import(pieces));
+  }
+  return Status::success();
+}
+
+Status LookupOperator::push(size_t, Batch& batch) {
+  const auto keep = [this](Batch& rows) { return rows_.front().push(rows); };
+  const auto first = static_cast<int64_t>(rows_.front().count());
+  RETURN_IF_ERROR(is_ordered_ ? kernel::with_numbers(batch, first, keep) : keep(batch));
+  const bool is_due =
+      rows_.front().count() >= kLookupRowsMax || std::chrono::steady_clock::now() >= next_;
+  return is_due ? run() : Status::success();
+}
+
+Status LookupOperator::on_time(Time time) {
+  const bool may_wait = rows_.front().count() > 0 && time != kernel::kEndOfTime &&
+                        (grain_ == 0 || grain_of(time, grain_) == grain_of(done_to_, grain_));
+  if (may_wait) {
+    return Status::success();
+  }
+  done_to_ = time;
+  return run();
+}
+
+Status LookupOperator::settle() {
+  RETURN_IF_ERROR(run());
+  done_to_ = now();
+  return tell_time(done_to_);
+}
+
+Status LookupOperator::end_window(Time end) {
+  RETURN_IF_ERROR(run());
+  return tell_window_end(end);
+}
+
+Result<SavedState> LookupOperator::save(Scope) {
+  RETURN_IF_ERROR(run());
+  return SavedState();
+}
+
+Status LookupOperator::run() {
+  if (rows_.front().count() == 0) {
+    return Status::success();
+  }
+  const auto begin = std::chrono::steady_clock::now();
+  RETURN_IF_ERROR(query_->run({&rows_.front()}, [this](Batch& rows) { return emit(rows); }));
+  rows_.front().clear();
+  const auto end = std::chrono::steady_clock::now();
+  next_ = end + kRestPerJoin * (end - begin);
+  return Status::success();
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,113 @@
+// SPDX-License-Identifier: Apache-2.0
+// Joins outside windows: each pair of rows is given once, as soon as both are there.
+#pragma once
+
+#include <chrono>
+#include <memory>
+#include <vector>
+
+#include "programs/stream/kernel/plan.h"
+#include "programs/stream/operators/operator.h"
+
+namespace quorate::stream {
+
+// JoinOperator joins two streams. New rows of one side meet all rows of the other; then they are
+// kept. Rows are gathered for a while, since each join reads all that is kept.
+class JoinOperator final : public Operator {
+ public:
+  // A window names the column of the event time, and how long rows are kept. If left rows wait
+  // until time has passed them, all their partners are there, and right rows meet nothing that came
+  // before. The node must outlive the operator.
+  explicit JoinOperator(const kernel::Node& node)
+      : Operator(2),
+        node_(node),
+        query_(node.query),
+        windows_(node.windows),
+        kept_(query_->make_inputs()),
+        fresh_(query_->make_inputs()) {}
+
+  [[nodiscard]] Status push(size_t input, Batch& batch) override;
+  [[nodiscard]] Status settle() override;
+  // Without event time, nothing else would make it join while the source has rows.
+  [[nodiscard]] Status update() override {
+    return now() == kernel::kBeginOfTime ? settle() : Status::success();
+  }
+  [[nodiscard]] size_t bytes() const override { return bytes_of(kept_) + bytes_of(fresh_); }
+  [[nodiscard]] Result<SavedState> save(Scope scope) override;
+  [[nodiscard]] Status restore(const FoundState& state) override;
+  [[nodiscard]] Result<std::string> join_pieces(const SavedState::Key& section,
+                                                const kernel::Pieces& pieces) const override {
+    return join_rows(*query_, section.second, pieces);
+  }
+  [[nodiscard]] Status show(size_t input, const ShowRows& visit) override {
+    return kept_[input].each(visit);
+  }
+  void clear() override {
+    Operator::clear();
+    kept_ = query_->make_inputs();
+    fresh_ = query_->make_inputs();
+  }
+
+ private:
+  using Clock = std::chrono::steady_clock;
+
+  [[nodiscard]] Status on_time(Time time) override;
+  // A later join must not forget the partners of rows that still wait here.
+  [[nodiscard]] Time done_to() const override { return before(joined_to_, node_.delay); }
+  [[nodiscard]] static Time before(Time time, Time length) {
+    return time == kernel::kBeginOfTime || time == kernel::kEndOfTime ? time : time - length;
+  }
+  [[nodiscard]] Status join();
+  [[nodiscard]] Status join_fresh();
+  [[nodiscard]] Status join_passed();
+  [[nodiscard]] Status run(const kernel::Rows& left, const kernel::Rows& right);
+  // Moves the rows of this side that are older than `time`.
+  [[nodiscard]] Status take_before(Time time, size_t side, kernel::Rows& rows,
+                                   kernel::Rows& before) const;
+  [[nodiscard]] Status forget();
+  // Puts the newest of these right rows of each key back.
+  [[nodiscard]] Status keep_newest(const kernel::Rows& old);
+
+  const kernel::Node& node_;
+  const std::shared_ptr<kernel::Query> query_;
+  const std::vector<kernel::Window> windows_;
+  std::vector<kernel::Rows> kept_;   // by side
+  std::vector<kernel::Rows> fresh_;  // have met nothing yet
+  std::vector<Time> forgotten_to_ = {kernel::kBeginOfTime, kernel::kBeginOfTime};
+  Time joined_to_ = kernel::kBeginOfTime;
+  Clock::time_point next_;
+  size_t arrived_ = 0;  // rows since old ones were last looked for
+};
+
+// LookupOperator runs a clause that treats each row alone: a join with tables that do not change,
+// or unnest. Each run reads these tables again, so it rests and gathers rows as a join does. It
+// keeps nothing at a barrier.
+class LookupOperator final : public Operator {
+ public:
+  // Windows end at multiples of `grain`. Rows do not wait beyond one, so the same rows are late.
+  LookupOperator(const kernel::Node& node, Time grain)
+      : Operator(1),
+        is_ordered_(node.is_ordered),
+        query_(is_ordered_ ? node.in_order : node.query),
+        grain_(grain),
+        rows_(query_->make_inputs()) {}
+  [[nodiscard]] Status push(size_t input, Batch& batch) override;
+  [[nodiscard]] Status settle() override;
+  [[nodiscard]] Status update() override { return settle(); }
+  [[nodiscard]] Status end_window(Time end) override;
+  [[nodiscard]] Result<SavedState> save(Scope scope) override;
+
+ private:
+  [[nodiscard]] Status on_time(Time time) override;
+  [[nodiscard]] Time done_to() const override { return done_to_; }
+  [[nodiscard]] Status run();
+
+  const bool is_ordered_;
+  const std::shared_ptr<kernel::Query> query_;
+  const Time grain_;
+  std::vector<kernel::Rows> rows_;
+  Time done_to_ = kernel::kBeginOfTime;
+  std::chrono::steady_clock::time_point next_;
+};
+
+}  // namespace quorate::stream

@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/operators/operator.h"
+
+#include <algorithm>
+
+namespace quorate::stream {
+
+Status Operator::advance(size_t input, Time time) {
+  times_[input] = std::max(times_[input], time);
+  const Time slowest = *std::min_element(times_.begin(), times_.end());
+  if (slowest <= now_) {
+    return Status::success();
+  }
+  now_ = slowest;
+  return measured([this] {
+    RETURN_IF_ERROR(on_time(now_));
+    return tell_time(done_to());
+  });
+}
+
+Status Operator::catch_up() {
+  return measured([this] {
+    RETURN_IF_ERROR(on_catch_up());
+    return tell_time(now_);
+  });
+}
+
+Status Operator::tell_time(Time time) {
+  const auto begin = std::chrono::steady_clock::now();
+  for (const auto& [next, input] : next_) {
+    RETURN_IF_ERROR(is_behind() ? Status::success() : next->advance(input, time));
+  }
+  work_.time -= std::chrono::steady_clock::now() - begin;
+  return Status::success();
+}
+
+Status Operator::tell_window_end(Time end) {
+  const auto begin = std::chrono::steady_clock::now();
+  for (const auto& [next, input] : next_) {
+    RETURN_IF_ERROR(next->measured([&, one = next] { return one->end_window(end); }));
+  }
+  work_.time -= std::chrono::steady_clock::now() - begin;
+  return Status::success();
+}
+
+void Operator::save_time(Writer& writer) const {
+  for (const Time time : times_) {
+    writer.u64(static_cast<uint64_t>(time));
+  }
+  writer.u64(static_cast<uint64_t>(now_));
+  writer.varint(late_rows_);
+  writer.varint(timeless_rows_);
+}
+
+void Operator::restore_time(Reader& reader) {
+  for (Time& time : times_) {
+    time = std::max(time, static_cast<Time>(reader.u64()));
+  }
+  now_ = std::max(now_, static_cast<Time>(reader.u64()));
+  late_rows_ += reader.varint();
+  timeless_rows_ += reader.varint();
+}
+
+Status Operator::receive(size_t input, Batch& batch) {
+  work_.rows += batch.rows();
+  return measured([&] { return push(input, batch); });
+}
+
+Status Operator::emit(Batch& batch) {
+  const auto begin = std::chrono::steady_clock::now();
+  for (const auto& [next, input] : next_) {
+    RETURN_IF_ERROR(next->receive(input, batch));
+  }
+  work_.time -= std::chrono::steady_clock::now() - begin;
+  return Status::success();
+}
+
+Status duplicate_key(std::string_view key) {
+  return Status(Code::kInvalidArgument,
+                "two rows of the result have the key '" + shortened(std::string(key)) +
+                    "'. Give the table a PRIMARY KEY that tells its rows apart");
+}
+
+size_t bytes_of(const std::vector<kernel::Rows>& inputs) {
+  size_t bytes = 0;
+  for (const kernel::Rows& rows : inputs) {
+    bytes += rows.bytes();
+  }
+  return bytes;
+}
+
+Result<std::string> join_rows(const kernel::Query& query, size_t input,
+                              const kernel::Pieces& pieces) {
+  std::vector<kernel::Rows> rows = query.make_inputs();
+  if (input >= rows.size()) {
+    return Status(Code::kCorrupted, "the state of a query is damaged");
+  }
+  RETURN_IF_ERROR(rows[input].import(pieces));
+  const auto snapshot = rows[input].snapshot(Scope::kAll);
+  RETURN_IF_ERROR(snapshot);
+  return (*snapshot)();
+}
+
+}  // namespace quorate::stream

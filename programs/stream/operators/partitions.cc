@@ -1,0 +1,193 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/operators/partitions.h"
+
+#include <unordered_map>
+
+namespace quorate::stream {
+namespace {
+
+// The allocator needs about so much more than the bytes of a string.
+constexpr size_t kBytesPerAllocation = 24;
+
+}  // namespace
+
+void Partitions::append(uint64_t hash, std::string_view records, kernel::Time time) {
+  if (records.empty() && index_.find(hash) == HashIndex::kNone) {
+    return;
+  }
+  note(Edit::kAppend, hash, records, time);
+  Partition& partition = find_or_add(hash);
+  partition.records += records;
+  partition.time = time;
+  record_bytes_ += records.size();
+}
+
+void Partitions::replace(uint64_t hash, std::string_view records, kernel::Time time) {
+  if (find(hash) == records) {
+    return append(hash, {}, time);
+  }
+  note(Edit::kReplace, hash, records, time);
+  set(hash, records, time);
+}
+
+Partitions::Partition& Partitions::find_or_add(uint64_t hash) {
+  const size_t position = index_.insert(hash, list_.size());
+  return position == list_.size() ? list_.emplace_back(hash, Partition()).second
+                                  : list_[position].second;
+}
+
+void Partitions::set(uint64_t hash, std::string_view records, kernel::Time time) {
+  Partition& partition = find_or_add(hash);
+  record_bytes_ += records.size() - partition.records.size();
+  if (records.empty()) {
+    const size_t position = index_.find(hash);
+    index_.move(list_.back().first, position);
+    index_.erase(hash);
+    std::swap(list_[position], list_.back());
+    list_.pop_back();
+    return;
+  }
+  partition.records = records;
+  partition.time = time;
+  if (partition.records.capacity() > 4 * records.size()) {
+    partition.records.shrink_to_fit();
+  }
+}
+
+bool Partitions::remove(uint64_t hash, std::string_view records, kernel::Time time) {
+  const std::string_view all = find(hash);
+  if (records.empty() || all.empty()) {
+    return records.empty();
+  }
+  note(Edit::kRemove, hash, records, time);
+  std::unordered_map<std::string_view, size_t> counts;
+  each_record(records, [&counts](std::string_view record) { ++counts[record]; });
+  std::string rest;
+  rest.reserve(all.size());
+  Reader reader(all);
+  while (reader.left() > 0 && !counts.empty()) {
+    const std::string_view record = reader.bytes();
+    if (const auto count = counts.find(record); count == counts.end()) {
+      Writer(rest).bytes(record);
+    } else if (--count->second == 0) {
+      counts.erase(count);
+    }
+  }
+  set(hash, rest.append(reader.rest()), time);
+  return counts.empty();
+}
+
+Partitions::List Partitions::take() { return std::exchange(*this, {}).list_; }
+
+std::vector<uint64_t> Partitions::idle_since(kernel::Time time, kernel::Time now) {
+  std::vector<uint64_t> idle;
+  for (auto& [hash, partition] : list_) {
+    partition.time = partition.time == kernel::kBeginOfTime ? now : partition.time;
+    if (partition.time < time) {
+      idle.push_back(hash);
+    }
+  }
+  return idle;
+}
+
+std::string_view Partitions::find(uint64_t hash) const {
+  const size_t position = index_.find(hash);
+  return position == HashIndex::kNone ? std::string_view() : list_[position].second.records;
+}
+
+void Partitions::prefetch(const std::vector<uint64_t>& hashes) const {
+  for (const uint64_t hash : hashes) {
+    index_.prefetch(hash);
+  }
+  std::vector<const Partition*> found;
+  for (const uint64_t hash : hashes) {
+    if (const size_t position = index_.find(hash); position != HashIndex::kNone) {
+      __builtin_prefetch(found.emplace_back(&list_[position].second));
+    }
+  }
+  for (const Partition* const partition : found) {
+    __builtin_prefetch(&partition->records.front());
+    __builtin_prefetch(&partition->records.back());
+  }
+}
+
+size_t Partitions::bytes() const {
+  return record_bytes_ + list_.size() * (sizeof(List::value_type) + kBytesPerAllocation) +
+         index_.bytes() + edits_.size();
+}
+
+void Partitions::write(Edit edit, uint64_t hash, std::string_view records, kernel::Time time,
+                       std::string& out) {
+  Writer writer(out);
+  writer.u8(static_cast<uint8_t>(edit));
+  writer.u64(hash);
+  writer.u64(static_cast<uint64_t>(time));
+  writer.bytes(records);
+}
+
+void Partitions::note(Edit edit, uint64_t hash, std::string_view records, kernel::Time time) {
+  if (!is_new_) {
+    write(edit, hash, records, time, edits_);
+  }
+}
+
+kernel::Snapshot Partitions::snapshot(kernel::Scope scope) {
+  const bool is_whole = std::exchange(is_new_, false) || scope == kernel::Scope::kAll;
+  auto bytes = std::make_shared<std::string>(std::exchange(edits_, {}));
+  if (is_whole && scope != kernel::Scope::kNothing) {
+    bytes->clear();
+    for (const auto& [hash, partition] : list_) {
+      write(Edit::kAppend, hash, partition.records, partition.time, *bytes);
+    }
+  }
+  return [is_whole, bytes]() -> Result<std::string> {
+    bytes->insert(bytes->begin(), is_whole ? '\1' : '\0');
+    return std::move(*bytes);
+  };
+}
+
+// Removals wait until the end, because each one reads its whole partition.
+Status Partitions::import(const kernel::Pieces& pieces) {
+  Partitions found;
+  std::unordered_map<uint64_t, std::string> removed;
+  bool is_right = true;
+  for (const std::string_view piece : pieces) {
+    Reader reader(piece);
+    if (reader.boolean()) {
+      found = {};
+      removed.clear();
+    }
+    while (reader.left() > 0) {
+      const auto edit = static_cast<Edit>(reader.u8());
+      const uint64_t hash = reader.u64();
+      const auto time = static_cast<kernel::Time>(reader.u64());
+      const std::string_view records = reader.bytes();
+      if (edit == Edit::kReplace) {
+        removed.erase(hash);
+        found.replace(hash, records, time);
+      } else if (edit == Edit::kRemove) {
+        removed[hash] += records;
+      }
+      found.append(hash, edit == Edit::kAppend ? records : std::string_view(), time);
+    }
+    is_right &= reader.ok();
+  }
+  for (const auto& [hash, records] : removed) {
+    const size_t position = found.index_.find(hash);
+    is_right &= position != HashIndex::kNone &&
+                found.remove(hash, records, found.list_[position].second.time);
+  }
+  if (!is_right) {
+    return Status(Code::kCorrupted, "the state of a query is damaged");
+  }
+  if (is_new_ && empty()) {
+    *this = std::move(found);
+    return Status::success();
+  }
+  for (const auto& [hash, partition] : found.list_) {
+    append(hash, partition.records, partition.time);
+  }
+  return Status::success();
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+// Partitions: records of bytes, found by the hash of a key. Keys with the same hash share a
+// partition, so the user must be right for a partition with several keys.
+//
+// A partition is one string, with its records in the order in which they came, each behind its
+// length. A piece of a snapshot is a list of edits, which a whole one makes on an empty map:
+//
+//   whole u8, then of each edit: kind u8, hash u64, time u64, records behind their length
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/codec.h"
+#include "programs/stream/kernel/state.h"
+#include "programs/stream/operators/hash_index.h"
+
+namespace quorate::stream {
+
+template <class Visit>
+void each_record(std::string_view records, const Visit& visit) {
+  for (Reader reader(records); reader.left() > 0;) {
+    visit(reader.bytes());
+  }
+}
+
+// Adds views of the records to the list.
+inline void list_records(std::string_view records, std::vector<std::string_view>& list) {
+  each_record(records, [&list](std::string_view record) { list.push_back(record); });
+}
+
+class Partitions {
+ public:
+  struct Partition {
+    std::string records;                       // never empty
+    kernel::Time time = kernel::kBeginOfTime;  // of its last edit
+  };
+  // With their hashes. They are in the order in which they came, until one is gone.
+  using List = std::vector<std::pair<uint64_t, Partition>>;
+
+  void append(uint64_t hash, std::string_view records, kernel::Time time);
+  // Without records, the partition is gone.
+  void replace(uint64_t hash, std::string_view records, kernel::Time time);
+  // Removes the first equal record for each of these. False: one was not there.
+  [[nodiscard]] bool remove(uint64_t hash, std::string_view records, kernel::Time time);
+  // Returns everything, and is empty afterwards.
+  [[nodiscard]] List take();
+  // Lists the partitions whose last edit was before `time`. Those from before event time began
+  // count from `now`.
+  [[nodiscard]] std::vector<uint64_t> idle_since(kernel::Time time, kernel::Time now);
+
+  [[nodiscard]] kernel::Snapshot snapshot(kernel::Scope scope);
+  // Appends the records of snapshots.
+  [[nodiscard]] Status import(const kernel::Pieces& pieces);
+
+  // Valid until the next edit. Empty: there is none.
+  [[nodiscard]] std::string_view find(uint64_t hash) const;
+  // Makes it faster to find these next, because the processor then waits for all of them at once.
+  void prefetch(const std::vector<uint64_t>& hashes) const;
+  [[nodiscard]] const List& all() const { return list_; }
+  [[nodiscard]] bool empty() const { return list_.empty(); }
+  [[nodiscard]] size_t bytes() const;
+
+ private:
+  enum class Edit : uint8_t { kAppend, kReplace, kRemove };
+  static void write(Edit edit, uint64_t hash, std::string_view records, kernel::Time time,
+                    std::string& out);
+  void note(Edit edit, uint64_t hash, std::string_view records, kernel::Time time);
+  Partition& find_or_add(uint64_t hash);
+  void set(uint64_t hash, std::string_view records, kernel::Time time);
+
+  List list_;
+  HashIndex index_;
+  size_t record_bytes_ = 0;
+  bool is_new_ = true;  // the next snapshot is a whole one, so edits need not be noted
+  std::string edits_;   // since the last snapshot
+};
+
+}  // namespace quorate::stream

@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/operators/query.h"
+
+namespace quorate::stream {
+
+std::vector<kernel::Rows>& QueryOperator::rows_of(Time begin) {
+  const auto found = open_.find(begin);
+  return found != open_.end() ? found->second
+                              : open_.emplace(begin, query_->make_inputs()).first->second;
+}
+
+Status QueryOperator::push(size_t input, Batch& batch) {
+  const kernel::Window& window = windows_[input];
+  if (!window.is_timed()) {
+    return rows_of(0)[input].push(batch);
+  }
+  Status result;
+  batch.split(window.column, [&](Time time, Batch& rows) {
+    const Time begin = time - window.offset;
+    if (time == kernel::kBeginOfTime) {
+      timeless_rows_ += rows.rows();
+    } else if (now() != kernel::kBeginOfTime && begin <= now() - window.size) {
+      late_rows_ += rows.rows();
+    } else if (result.ok()) {
+      result = rows_of(begin)[input].push(rows);
+    }
+  });
+  return result;
+}
+
+Status QueryOperator::on_time(Time time) {
+  const kernel::Window& window = windows_.front();
+  if (!window.is_timed() && !window.is_whole && time == kernel::kEndOfTime) {
+    (void)rows_of(0);  // a query may have a result without any row
+  }
+  const auto is_complete = [&](Time begin) {
+    return window.is_timed() ? begin <= time - window.size
+                             : window.is_whole || time == kernel::kEndOfTime;
+  };
+  while (!open_.empty() && is_complete(open_.begin()->first)) {
+    std::vector<const kernel::Rows*> inputs;
+    for (const kernel::Rows& rows : open_.begin()->second) {
+      inputs.push_back(&rows);
+    }
+    RETURN_IF_ERROR(query_->run(inputs, [this](Batch& rows) { return emit(rows); }));
+    RETURN_IF_ERROR(tell_window_end(window.is_timed() ? open_.begin()->first + window.size
+                                                      : kernel::kEndOfTime));
+    open_.erase(open_.begin());
+  }
+  return Status::success();
+}
+
+size_t QueryOperator::bytes() const {
+  size_t bytes = 0;
+  for (const auto& [begin, inputs] : open_) {
+    bytes += bytes_of(inputs);
+  }
+  return bytes;
+}
+
+Result<SavedState> QueryOperator::save(Scope scope) {
+  SavedState state;
+  for (auto& [begin, inputs] : open_) {
+    for (size_t input = 0; input < inputs.size(); ++input) {
+      auto snapshot = inputs[input].snapshot(scope);
+      RETURN_IF_ERROR(snapshot);
+      state.sections[{begin, input}] = std::move(*snapshot);
+    }
+  }
+  return state;
+}
+
+Status QueryOperator::restore(const FoundState& state) {
+  for (const auto& [key, pieces] : state.sections) {
+    const auto& [begin, input] = key;
+    if (input >= windows_.size()) {
+      return Status(Code::kCorrupted, "the state of a query is damaged");
+    }
+    RETURN_IF_ERROR(rows_of(begin)[input].import(pieces));
+  }
+  return Status::success();
+}
+
+}  // namespace quorate::stream

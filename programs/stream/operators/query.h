@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+// QueryOperator: gathers the rows of each window, and runs SQL over them when it closes.
+#pragma once
+
+#include <map>
+#include <memory>
+#include <vector>
+
+#include "programs/stream/kernel/plan.h"
+#include "programs/stream/operators/operator.h"
+
+namespace quorate::stream {
+
+class QueryOperator final : public Operator {
+ public:
+  // A window for each input; all have the same size.
+  QueryOperator(std::shared_ptr<kernel::Query> query, std::vector<kernel::Window> windows)
+      : Operator(windows.size()), query_(std::move(query)), windows_(std::move(windows)) {}
+
+  [[nodiscard]] Status push(size_t input, Batch& batch) override;
+  [[nodiscard]] Status end_window(Time) override {
+    return windows_.front().is_whole ? on_time(now()) : Status::success();
+  }
+  [[nodiscard]] Result<SavedState> save(Scope scope) override;
+  [[nodiscard]] Status restore(const FoundState& state) override;
+  [[nodiscard]] Result<std::string> join_pieces(const SavedState::Key& section,
+                                                const kernel::Pieces& pieces) const override {
+    return join_rows(*query_, section.second, pieces);
+  }
+  [[nodiscard]] Status show(size_t input, const ShowRows& visit) override {
+    for (const auto& [begin, inputs] : open_) {
+      RETURN_IF_ERROR(inputs[input].each(visit));
+    }
+    return Status::success();
+  }
+  [[nodiscard]] size_t bytes() const override;
+  void clear() override {
+    Operator::clear();
+    open_.clear();
+  }
+
+ private:
+  [[nodiscard]] Status on_time(Time time) override;
+  [[nodiscard]] std::vector<kernel::Rows>& rows_of(Time begin);
+
+  const std::shared_ptr<kernel::Query> query_;
+  const std::vector<kernel::Window> windows_;
+  std::map<Time, std::vector<kernel::Rows>> open_;  // by begin, then by input
+};
+
+}  // namespace quorate::stream

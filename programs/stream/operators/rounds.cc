@@ -1,0 +1,185 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/operators/rounds.h"
+
+#include <algorithm>
+
+namespace quorate::stream {
+namespace {
+
+// Rounds may take this share of the time.
+constexpr int kRestPerRound = 3;
+// A rest ends early when so many rows have come, or as many as the last round has read if that is
+// more. Otherwise each round of a backlog would be larger than the one before.
+constexpr size_t kRoundRowsMax = 131'072;
+// Each search for expired keys reads all of them.
+constexpr Time kLooksPerTtl = 4;
+
+}  // namespace
+
+void Difference::add(std::string_view row, int64_t count) {
+  const auto [found, is_new] = counts_.try_emplace(std::string(row), 0);
+  found->second += count;
+  if (is_new) {
+    order_.push_back(&*found);
+  }
+}
+
+std::vector<std::string_view> Difference::rows(bool are_taken_back) const {
+  std::vector<std::string_view> rows;
+  for (const auto* const one : order_) {
+    const int64_t count = are_taken_back ? -one->second : one->second;
+    rows.insert(rows.end(), static_cast<size_t>(std::max<int64_t>(count, 0)), one->first);
+  }
+  return rows;
+}
+
+Status RoundOperator::push(size_t input, Batch& batch) {
+  const kernel::RowFormat& format = node_.formats[input];
+  const std::vector<uint64_t> hashes = kernel::numbers_in(batch, format.columns() - 1);
+  const std::vector<bool> are_taken_back = kernel::flags_in(batch, format.columns());
+  return format.encode(batch, [&](size_t row, std::string_view bytes) {
+    wait(input, hashes[row], are_taken_back[row] ? "-" : "+", bytes);
+  });
+}
+
+void RoundOperator::wait(size_t input, uint64_t hash, std::string_view head, std::string_view row) {
+  record_.clear();
+  Writer(record_).varint(head.size() + row.size());
+  waiting_[input].append(hash, record_.append(head).append(row), now());
+  ++arrived_;
+}
+
+RoundOperator::Changes RoundOperator::changes_in(std::string_view records) {
+  Changes changes;
+  each_record(records, [&changes](std::string_view record) {
+    Writer(record.starts_with('-') ? changes.removed : changes.added).bytes(record.substr(1));
+  });
+  return changes;
+}
+
+Status RoundOperator::apply(const Changes& changes, uint64_t hash, Partitions& kept) {
+  kept.append(hash, changes.added, now());
+  return kept.remove(hash, changes.removed, now())
+             ? Status::success()
+             : Status(Code::kInvalidArgument,
+                      "a row that changes cannot be found again: a function or a fixed table of "
+                      "this query has given two results for the same values");
+}
+
+std::vector<uint64_t> RoundOperator::expired(size_t kept, Time ttl) {
+  if (ttl == 0 || now() == kernel::kBeginOfTime || now() == kernel::kEndOfTime) {
+    return {};
+  }
+  const auto [looked_at, is_first] = looked_at_.try_emplace(kept, now());
+  if (!is_first && now() - looked_at->second <= ttl / kLooksPerTtl) {
+    return {};
+  }
+  looked_at->second = now();
+  return kept_[kept].idle_since(now() - ttl, now());
+}
+
+Status RoundOperator::run(const std::vector<Rows>& inputs, const kernel::Visit& visit) {
+  std::vector<kernel::Rows> decoded = node_.query->make_inputs();
+  std::vector<const kernel::Rows*> views;
+  for (size_t input = 0; input < inputs.size(); ++input) {
+    RETURN_IF_ERROR(node_.formats[input].decode(
+        inputs[input], [&](Batch& rows) { return decoded[input].push(rows); }));
+    views.push_back(&decoded[input]);
+    reread_ += inputs[input].size();
+  }
+  return node_.query->run(views, visit);
+}
+
+Status RoundOperator::give(const kernel::RowFormat& format, const Rows& rows, bool are_taken_back) {
+  const auto hand_on = [this](Batch& batch) { return emit(batch); };
+  return format.decode(rows, [&](Batch& batch) {
+    return node_.is_updating ? kernel::with_flag(batch, are_taken_back, hand_on) : emit(batch);
+  });
+}
+
+Status RoundOperator::give(const Difference& difference) {
+  RETURN_IF_ERROR(node_.is_updating ? give(node_.result, difference.rows(true), true)
+                                    : Status::success());
+  return give(node_.result, difference.rows(false), false);
+}
+
+bool RoundOperator::is_full() const { return arrived_ >= std::max(kRoundRowsMax, reread_); }
+
+Status RoundOperator::on_time(Time time) {
+  const bool is_due = waiting_.front().empty() || is_full() || Clock::now() >= next_;
+  return time == kernel::kEndOfTime || (!node_.is_updating && is_due) ? run_round()
+                                                                      : Status::success();
+}
+
+Status RoundOperator::update() {
+  if (now() == kernel::kEndOfTime) {
+    return Status::success();
+  }
+  RETURN_IF_ERROR(run_round());
+  return tell_time(done_to());
+}
+
+Status RoundOperator::run_round() {
+  const auto begin = Clock::now();
+  reread_ = arrived_ > 0 ? 0 : reread_;
+  RETURN_IF_ERROR(round());
+  arrived_ = 0;
+  is_first_ = false;
+  done_to_ = now();
+  const auto end = Clock::now();
+  next_ = end + kRestPerRound * (end - begin);
+  return Status::success();
+}
+
+// The sections of rows that wait have the time 1, and the others 0.
+Result<SavedState> RoundOperator::save(Scope scope) {
+  SavedState state;
+  Writer(state.values).u64(static_cast<uint64_t>(done_to_));
+  for (std::vector<Partitions>* const all : {&kept_, &waiting_}) {
+    for (size_t i = 0; i < all->size(); ++i) {
+      state.sections[{all == &waiting_ ? 1 : 0, i}] = (*all)[i].snapshot(scope);
+    }
+  }
+  return state;
+}
+
+Status RoundOperator::restore(const FoundState& state) {
+  done_to_ = std::max(done_to_, static_cast<Time>(Reader(state.values).u64()));
+  for (const auto& [key, pieces] : state.sections) {
+    std::vector<Partitions>& all = key.first == 1 ? waiting_ : kept_;
+    if (key.first > 1) {
+      continue;  // of the subclass
+    }
+    if (key.second >= all.size()) {
+      return Status(Code::kCorrupted, "the state of a query is damaged");
+    }
+    RETURN_IF_ERROR(all[key.second].import(pieces));
+  }
+  return Status::success();
+}
+
+Result<std::string> RoundOperator::join_pieces(const SavedState::Key&,
+                                               const kernel::Pieces& pieces) const {
+  Partitions partitions;
+  RETURN_IF_ERROR(partitions.import(pieces));
+  return partitions.snapshot(Scope::kAll)();
+}
+
+size_t RoundOperator::bytes() const {
+  size_t bytes = 0;
+  for (const std::vector<Partitions>* const all : {&kept_, &waiting_}) {
+    for (const Partitions& partitions : *all) {
+      bytes += partitions.bytes();
+    }
+  }
+  return bytes;
+}
+
+void RoundOperator::clear() {
+  Operator::clear();
+  waiting_.assign(waiting_.size(), {});
+  kept_.assign(kept_.size(), {});
+  arrived_ = 0;
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,136 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/operators/session.h"
+
+#include <algorithm>
+
+#include "base/codec.h"
+#include "programs/stream/kernel/input.h"
+#include "programs/stream/kernel/row_files.h"
+
+namespace quorate::stream {
+namespace {
+
+// Each search for finished sessions reads all held rows, so there are only so many in each gap.
+constexpr Time kLooksPerGap = 4;
+
+// A row that comes exactly one gap after the last one belongs to the session, and it may come while
+// time is there.
+bool is_over(Time end, Time time) { return end < time; }
+
+}  // namespace
+
+// A row without a time is in no session.
+Status SessionOperator::push(size_t, Batch& batch) {
+  const std::vector<Time> times = batch.times(window_.column);
+  const std::vector<uint64_t> keys = kernel::hashes(batch, window_.column + 1);
+  std::vector<uint32_t> rows;
+  for (uint32_t row = 0; row < times.size(); ++row) {
+    if (times[row] != kernel::kBeginOfTime) {
+      note(keys[row], times[row]);
+      rows.push_back(row);
+    }
+  }
+  timeless_rows_ += times.size() - rows.size();
+  if (rows.size() == times.size()) {
+    return rows_.front().push(batch);
+  }
+  Status status;
+  kernel::pick(batch, std::move(rows), [&](Batch& some) { status = rows_.front().push(some); });
+  return status;
+}
+
+void SessionOperator::note(uint64_t key, Time time) {
+  const Time end = time + window_.size;
+  const auto [found, is_new] = spans_.try_emplace(key, Span{time, end});
+  Span& first = found->second;
+  if (is_new || time > first.end) {
+    return;  // a later session waits for its turn
+  }
+  if (end < first.begin) {
+    first = {time, end};
+  } else {
+    first = {std::min(first.begin, time), std::max(first.end, end)};
+  }
+}
+
+Status SessionOperator::on_time(Time time) {
+  const bool too_soon = time != kernel::kEndOfTime && closed_to_ != kernel::kBeginOfTime &&
+                        time < closed_to_ + window_.size / kLooksPerGap;
+  if (too_soon) {
+    return Status::success();
+  }
+  std::vector<kernel::Rows> over = query_->make_inputs();
+  RETURN_IF_ERROR(take_over(time, over.front()));
+  if (over.front().count() == 0) {
+    return Status::success();  // time stays: another copy may hold sessions that end before it
+  }
+  std::map<Time, std::string> by_end;
+  RETURN_IF_ERROR(query_->run({&over.front()},
+                              [&](Batch& sessions) { return sort_out(sessions, time, by_end); }));
+  for (const auto& [end, batches] : by_end) {
+    RETURN_IF_ERROR(kernel::each_batch(batches, [this](Batch& rows) { return emit(rows); }));
+    RETURN_IF_ERROR(tell_window_end(end));
+  }
+  closed_to_ = time;
+  return Status::success();
+}
+
+Status SessionOperator::take_over(Time time, kernel::Rows& over) {
+  const auto has_ended = [time](const auto& span) { return is_over(span.second.end, time); };
+  if (std::none_of(spans_.begin(), spans_.end(), has_ended)) {
+    return Status::success();
+  }
+  RETURN_IF_ERROR(rows_.front().remove(
+      [&](const Batch& batch) {
+        std::vector<uint32_t> rows;
+        const std::vector<uint64_t> keys = kernel::hashes(batch, window_.column + 1);
+        for (uint32_t row = 0; row < keys.size(); ++row) {
+          if (has_ended(*spans_.find(keys[row]))) {
+            rows.push_back(row);
+          }
+        }
+        return rows;
+      },
+      over));
+  std::erase_if(spans_, has_ended);
+  return Status::success();
+}
+
+Status SessionOperator::sort_out(Batch& sessions, Time time, std::map<Time, std::string>& by_end) {
+  Status result;
+  sessions.split(window_.column + 3, [&](Time end, Batch& rows) {
+    if (!result.ok()) {
+      return;
+    }
+    if (end == kernel::kBeginOfTime) {
+      timeless_rows_ += rows.rows();
+    } else if (is_over(end, closed_to_)) {  // the rest of its session was given before
+      late_rows_ += rows.rows();
+    } else if (is_over(end, time)) {
+      result = is_ordered_ ? kernel::append_batch(rows, by_end[end]) : emit(rows);
+    } else {
+      result = kernel::without_window(rows, [this](Batch& kept) { return push(0, kept); });
+    }
+  });
+  return result;
+}
+
+Result<SavedState> SessionOperator::save(Scope scope) {
+  SavedState state;
+  Writer(state.values).u64(static_cast<uint64_t>(closed_to_));
+  auto snapshot = rows_.front().snapshot(scope);
+  RETURN_IF_ERROR(snapshot);
+  state.sections[{0, 0}] = std::move(*snapshot);
+  return state;
+}
+
+Status SessionOperator::restore(const FoundState& state) {
+  closed_to_ = std::max(closed_to_, static_cast<Time>(Reader(state.values).u64()));
+  std::vector<kernel::Rows> more = query_->make_inputs();
+  for (const auto& [key, pieces] : state.sections) {
+    RETURN_IF_ERROR(more.front().import(pieces));
+  }
+  return more.front().each([this](Batch& batch) { return push(0, batch); });
+}
+
+}  // namespace quorate::stream

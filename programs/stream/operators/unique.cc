@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/operators/unique.h"
+
+#include "base/codec.h"
+#include "programs/stream/kernel/row_files.h"
+
+namespace quorate::stream {
+
+Status UniqueOperator::push(size_t, Batch& batch) {
+  return node_.is_ordered ? kernel::append_batch(batch, fresh_) : give(batch);
+}
+
+Status UniqueOperator::end_window(Time end) {
+  keys_ = std::unordered_set<std::string>();
+  if (!fresh_.empty()) {
+    waiting_[end] += std::exchange(fresh_, {});
+  }
+  return Status::success();
+}
+
+Status UniqueOperator::on_time(Time time) {
+  for (; !waiting_.empty() && waiting_.begin()->first <= time; waiting_.erase(waiting_.begin())) {
+    RETURN_IF_ERROR(
+        kernel::each_batch(waiting_.begin()->second, [this](Batch& rows) { return give(rows); }));
+    keys_ = std::unordered_set<std::string>();
+  }
+  return Status::success();
+}
+
+Status UniqueOperator::give(Batch& batch) {
+  RETURN_IF_ERROR(node_.sink_key->push(batch, [this](Batch& keys) {
+    Status status;
+    keys.each_text(0, [&](std::string_view key) {
+      status = status.ok() && !keys_.emplace(key).second ? duplicate_key(key) : status;
+    });
+    return status;
+  }));
+  return emit(batch);
+}
+
+Result<SavedState> UniqueOperator::save(Scope) {
+  SavedState state;
+  Writer writer(state.values);
+  for (const auto& [end, batches] : waiting_) {
+    writer.u64(static_cast<uint64_t>(end));
+    writer.bytes(batches);
+  }
+  return state;
+}
+
+Status UniqueOperator::restore(const FoundState& state) {
+  Reader reader(state.values);
+  while (reader.ok() && reader.left() > 0) {
+    const auto end = static_cast<Time>(reader.u64());
+    waiting_[end] += reader.bytes();
+  }
+  return reader.ok() ? Status::success()
+                     : Status(Code::kCorrupted, "the state of a query is damaged");
+}
+
+size_t UniqueOperator::bytes() const {
+  size_t bytes = 0;
+  for (const auto& [end, batches] : waiting_) {
+    bytes += batches.size();
+  }
+  return bytes;
+}
+
+}  // namespace quorate::stream

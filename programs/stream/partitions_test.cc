@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/operators/partitions.h"
+
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <map>
+#include <random>
+
+namespace quorate::stream {
+namespace {
+
+using RecordLists = std::map<uint64_t, std::vector<std::string>>;
+
+std::string as_records(const std::vector<std::string>& list) {
+  std::string records;
+  for (const std::string& record : list) {
+    Writer(records).bytes(record);
+  }
+  return records;
+}
+
+void expect_records(const Partitions& partitions, const RecordLists& lists) {
+  size_t count = 0;
+  for (const auto& [hash, list] : lists) {
+    EXPECT_EQ(partitions.find(hash), as_records(list)) << hash;
+    count += list.empty() ? 0 : 1;
+  }
+  EXPECT_EQ(partitions.all().size(), count);
+}
+
+TEST(Partitions, snapshots_of_random_edits_give_the_same_records_in_the_same_order) {
+  std::mt19937 chance(1);
+  Partitions partitions;
+  RecordLists lists;
+  std::vector<std::string> pieces;
+  for (kernel::Time time = 0; time < 2000; ++time) {
+    const uint64_t hash = chance() % 4 * 1024 + chance() % 3 - 1;  // they want the same slots
+    const std::string record(chance() % 4, 'x');
+    std::vector<std::string>& list = lists[hash];
+    const auto found = std::find(list.begin(), list.end(), record);
+    if (const auto kind = chance() % 20; kind < 2) {
+      list.assign(kind, record);
+      partitions.replace(hash, as_records(list), time);
+    } else if (kind < 11 && found != list.end()) {
+      list.erase(found);
+      EXPECT_TRUE(partitions.remove(hash, as_records({record}), time));
+    } else {
+      list.push_back(record);
+      partitions.append(hash, as_records({record}), time);
+    }
+    if (chance() % 10 > 0) {
+      continue;
+    }
+    const auto scope = chance() % 20 == 0 ? kernel::Scope::kAll : kernel::Scope::kChanges;
+    pieces.push_back(*partitions.snapshot(scope)());
+    Partitions copy;
+    ASSERT_TRUE(copy.import({pieces.begin(), pieces.end()}).ok());
+    expect_records(partitions, lists);
+    expect_records(copy, lists);
+    EXPECT_EQ(copy.idle_since(time - 5, time).size(), partitions.idle_since(time - 5, time).size());
+  }
+}
+
+TEST(Partitions, a_damaged_snapshot_is_refused) {
+  Partitions partitions;
+  partitions.append(1, as_records({"one", "two"}), 0);
+  const std::string piece = *partitions.snapshot(kernel::Scope::kAll)();
+  for (size_t size = 2; size < piece.size(); ++size) {
+    EXPECT_FALSE(Partitions().import({std::string_view(piece).substr(0, size)}).ok()) << size;
+  }
+  EXPECT_FALSE(partitions.remove(1, as_records({"three"}), 0));
+}
+
+}  // namespace
+}  // namespace quorate::stream

@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/parts.h"
+
+namespace quorate::stream {
+
+Result<std::unique_ptr<Parts>> Parts::start(size_t count, const Make& make) {
+  auto parts = std::make_unique<Parts>();
+  std::vector<std::future<Status>> made;
+  for (size_t index = 0; index < count; ++index) {
+    Runner& runner = *parts->runners_.emplace_back(std::make_unique<Runner>());
+    std::promise<Status> promise;
+    made.push_back(promise.get_future());
+    runner.thread = std::thread(
+        [&runner, &make, share = Share{index, count}, promise = std::move(promise)]() mutable {
+          const auto part = make(share);
+          promise.set_value(part.status());
+          if (part.ok()) {
+            run(runner, **part);
+          }
+        });
+  }
+  Status status;
+  for (std::future<Status>& one : made) {
+    const Status result = one.get();
+    status = status.ok() ? result : status;
+  }
+  RETURN_IF_ERROR(status);
+  return parts;
+}
+
+Parts::~Parts() {
+  for (const auto& runner : runners_) {
+    const std::lock_guard lock(runner->mutex);
+    runner->is_stopping = true;
+    runner->wake.notify_one();
+  }
+  for (const auto& runner : runners_) {
+    runner->thread.join();
+  }
+}
+
+Result<std::vector<Harvest>> Parts::take(const Order& order) {
+  std::vector<std::future<Result<Harvest>>> answers;
+  for (const auto& runner : runners_) {
+    const std::lock_guard lock(runner->mutex);
+    runner->answer = std::promise<Result<Harvest>>();
+    answers.push_back(runner->answer.get_future());
+    runner->order = &order;
+    runner->wake.notify_one();
+  }
+  std::vector<Harvest> harvests;
+  Status status;
+  for (auto& answer : answers) {  // all of them, since they read the order
+    Result<Harvest> harvest = answer.get();
+    if (harvest.ok()) {
+      harvests.push_back(std::move(*harvest));
+    } else if (status.ok()) {
+      status = harvest.status();
+    }
+  }
+  RETURN_IF_ERROR(status);
+  return harvests;
+}
+
+void Parts::run(Runner& runner, Part& part) {
+  Status failure;
+  bool has_work = true;
+  while (true) {
+    const Order* order = nullptr;
+    std::promise<Result<Harvest>> answer;  // here, since the next order replaces that of the runner
+    {
+      std::unique_lock lock(runner.mutex);
+      if (!has_work || !failure.ok()) {
+        runner.wake.wait(lock, [&] { return runner.order != nullptr || runner.is_stopping; });
+      }
+      if (runner.is_stopping) {
+        return;
+      }
+      order = std::exchange(runner.order, nullptr);
+      if (order != nullptr) {
+        answer = std::move(runner.answer);
+      }
+    }
+    if (order != nullptr) {
+      answer.set_value(failure.ok() ? part.take(*order) : Result<Harvest>(failure));
+      has_work = true;
+      continue;
+    }
+    const Result<bool> worked = part.work();
+    failure = worked.status();
+    has_work = worked.ok() && *worked;
+  }
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,210 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/python/process.h"
+
+#include <fcntl.h>
+#include <poll.h>
+#include <spawn.h>
+#include <sys/socket.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <csignal>
+#include <cstring>
+#include <vector>
+
+#include "base/codec.h"
+#include "base/text.h"
+#include "programs/stream/connectors/field_name.h"
+#include "programs/stream/connectors/names.h"
+
+namespace quorate::stream {
+namespace {
+
+// For a batch, by default. Imports get at least as long.
+constexpr std::chrono::seconds kFunctionTimeout(60);
+constexpr uint64_t kResponseBytesMax = 1 << 30;
+constexpr int kChildSocket = 3;
+
+std::string option_of(const kernel::PythonFunction& function, const std::string& name) {
+  const auto found = function.options.find(name);
+  return found == function.options.end() ? "" : found->second;
+}
+
+// The child gets only what Python needs, since any other variable may be a secret.
+std::vector<char*> child_environment() {
+  constexpr std::string_view kPassed[] = {"PATH=", "HOME=",   "LANG=",  "LC_",
+                                          "TZ=",   "TMPDIR=", "PYTHON", "LD_LIBRARY_PATH="};
+  std::vector<char*> passed;
+  for (char** each = environ; *each != nullptr; ++each) {
+    if (std::ranges::any_of(kPassed, [variable = std::string_view(*each)](std::string_view name) {
+          return variable.starts_with(name);
+        })) {
+      passed.push_back(*each);
+    }
+  }
+  passed.push_back(nullptr);
+  return passed;
+}
+
+std::string description_of(const kernel::PythonFunction& function) {
+  return "{\"name\":" + json_text(function.name) + ",\"signature\":" + function.signature +
+         ",\"source\":" + json_text(function.source) +
+         ",\"script\":" + json_text(as_text(function.script)) +
+         ",\"line\":" + std::to_string(function.line) +
+         ",\"skips\":" + (option_of(function, "on_error") == "skip" ? "true" : "false") +
+         ",\"takes_lists\":" + (option_of(function, "batch") == "true" ? "true" : "false") + "}";
+}
+
+}  // namespace
+
+Status PythonProcess::check(const kernel::PythonFunction& function) {
+  for (const auto& [name, value] : function.options) {
+    uint32_t seconds = 0;
+    const bool is_right = (name == "on_error" && (value == "fail" || value == "skip")) ||
+                          (name == "batch" && (value == "true" || value == "false")) ||
+                          (name == "timeout" && read_whole(value, seconds) && seconds > 0);
+    if (!is_right) {
+      return Status(Code::kInvalidArgument,
+                    "there is no option " + name + " = '" + value +
+                        "'. There are on_error ('fail' or 'skip'), batch (true or false), and "
+                        "timeout (a number of seconds)");
+    }
+  }
+  return is_utf8(function.source) ? Status::success()
+                                  : Status(Code::kInvalidArgument, "the source is not UTF-8");
+}
+
+PythonProcess::PythonProcess(std::string program, kernel::PythonFunction function)
+    : program_(std::move(program)), function_(std::move(function)) {
+  uint32_t seconds = 0;
+  timeout_ = read_whole(option_of(function_, "timeout"), seconds) ? std::chrono::seconds(seconds)
+                                                                  : kFunctionTimeout;
+}
+
+Status PythonProcess::start() {
+  const std::lock_guard guard(mutex_);
+  if (child_ != 0) {
+    return Status::success();
+  }
+  if (program_.empty()) {
+    return failure(Code::kPermissionDenied,
+                   "cannot run, because Python is not allowed here. The owner of a worker allows "
+                   "it by: quorate stream worker --python python3");
+  }
+  RETURN_IF_ERROR(spawn());
+  const auto ready = exchange(description_of(function_), std::max(timeout_, kFunctionTimeout));
+  if (!ready.ok()) {
+    stop();
+  }
+  return ready.status();
+}
+
+Result<PythonProcess::Answer> PythonProcess::call(std::string_view arguments) {
+  const std::lock_guard guard(mutex_);
+  RETURN_IF_ERROR(start());
+  return exchange(arguments, timeout_);
+}
+
+Status PythonProcess::spawn() {
+  int sockets[2];  // the first one stays here
+  if (::socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sockets) != 0) {
+    return failure(Code::kResourceExhausted, std::string("cannot start: ") + std::strerror(errno));
+  }
+  posix_spawn_file_actions_t actions;
+  ::posix_spawn_file_actions_init(&actions);
+  ::posix_spawn_file_actions_adddup2(&actions, sockets[1], kChildSocket);
+  // Standard input and output have the rows of the job, and other descriptors its connections.
+  ::posix_spawn_file_actions_addopen(&actions, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
+  ::posix_spawn_file_actions_adddup2(&actions, STDERR_FILENO, STDOUT_FILENO);
+  ::posix_spawn_file_actions_addclosefrom_np(&actions, kChildSocket + 1);
+  posix_spawnattr_t attributes;
+  ::posix_spawnattr_init(&attributes);
+  ::posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);  // to end its children with it
+  const char* const words[] = {program_.c_str(), "-uc", kFunctionProgram, nullptr};
+  const int error = ::posix_spawnp(&child_, words[0], &actions, &attributes,
+                                   const_cast<char* const*>(words), child_environment().data());
+  ::posix_spawnattr_destroy(&attributes);
+  ::posix_spawn_file_actions_destroy(&actions);
+  ::close(sockets[1]);
+  if (error != 0) {
+    child_ = 0;
+    ::close(sockets[0]);
+    return failure(Code::kUnavailable, "cannot start " + program_ + ": " + std::strerror(error));
+  }
+  socket_ = sockets[0];
+  return Status::success();
+}
+
+Result<PythonProcess::Answer> PythonProcess::exchange(std::string_view request,
+                                                      std::chrono::seconds timeout) {
+  const Clock::time_point deadline = Clock::now() + timeout;
+  std::string bytes;
+  Writer(bytes).u64(request.size());
+  bytes += request;
+  RETURN_IF_ERROR(transfer(bytes.data(), bytes.size(), POLLOUT, deadline));
+  RETURN_IF_ERROR(transfer(bytes.data(), sizeof(uint64_t), POLLIN, deadline));
+  const uint64_t size = Reader(bytes).u64();
+  if (size > kResponseBytesMax) {
+    stop();
+    return failure(Code::kTooLarge, "has returned more than 1 GiB for one batch");
+  }
+  bytes.resize(size);
+  RETURN_IF_ERROR(transfer(bytes.data(), bytes.size(), POLLIN, deadline));
+  Reader reader(bytes);
+  if (reader.u8() != 0) {
+    return failure(Code::kInvalidArgument, "has failed:\n" + as_text(reader.rest()));
+  }
+  Answer answer{.failures = reader.u32()};
+  answer.traceback = as_text(reader.raw(reader.u32()));
+  answer.result = reader.rest();
+  return answer;
+}
+
+Status PythonProcess::transfer(char* bytes, size_t size, short event, Clock::time_point deadline) {
+  while (size > 0) {
+    if (Clock::now() >= deadline) {
+      stop();
+      return failure(Code::kUnavailable,
+                     "has not returned in time, so its process was killed. If a batch of 2,048 "
+                     "rows needs more than " +
+                         std::to_string(timeout_.count()) + " s, add WITH (timeout = SECONDS)");
+    }
+    pollfd wanted{socket_, event, 0};
+    (void)::poll(&wanted, 1, 100);
+    const ssize_t done = event == POLLIN
+                             ? ::recv(socket_, bytes, size, MSG_DONTWAIT)
+                             : ::send(socket_, bytes, size, MSG_DONTWAIT | MSG_NOSIGNAL);
+    if (done == 0 || (done < 0 && errno != EAGAIN && errno != EINTR)) {
+      const int state = stop();
+      return failure(
+          Code::kUnavailable,
+          WIFSIGNALED(state)
+              ? "has crashed: its process died of signal " + std::to_string(WTERMSIG(state))
+              : "has ended its process, with exit code " + std::to_string(WEXITSTATUS(state)));
+    }
+    bytes += std::max<ssize_t>(done, 0);
+    size -= static_cast<size_t>(std::max<ssize_t>(done, 0));
+  }
+  return Status::success();
+}
+
+int PythonProcess::stop() {
+  int state = 0;
+  if (child_ != 0) {
+    ::kill(-child_, SIGKILL);
+    ::kill(child_, SIGKILL);  // it may have left its group
+    while (::waitpid(child_, &state, 0) < 0 && errno == EINTR) {
+    }
+    ::close(socket_);
+    child_ = 0;
+  }
+  return state;
+}
+
+Status PythonProcess::failure(Code code, const std::string& text) const {
+  return Status(code, "the function " + function_.name + " " + text);
+}
+
+}  // namespace quorate::stream

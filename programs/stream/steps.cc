@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/steps.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace quorate::stream {
+namespace {
+
+// The report is part of an entry in the log of the cluster.
+constexpr auto kLoadInterval = std::chrono::seconds(1);
+
+bool begins_step(const kernel::Node& node) {
+  switch (node.kind) {
+    case kernel::Node::Kind::kMap: return node.text.starts_with("where ");
+    case kernel::Node::Kind::kTimed:
+    case kernel::Node::Kind::kUnique:
+    case kernel::Node::Kind::kExpand: return false;
+    default: return true;
+  }
+}
+
+std::string name_of(const kernel::Node& node) {
+  return shortened(node.text.substr(0, node.text.find('\n')));
+}
+
+}  // namespace
+
+size_t Steps::add_step(std::string name, std::vector<size_t> inputs) {
+  steps_.push_back({std::move(name), std::move(inputs)});
+  return steps_.size() - 1;
+}
+
+void Steps::add(const kernel::Plan& plan, const std::string& target) {
+  Query query;
+  for (const kernel::Node& node : plan.nodes) {
+    std::vector<size_t> inputs;
+    for (const size_t input : node.inputs) {
+      inputs.push_back(query.steps[input]);
+    }
+    const auto source = sources_.find(node.table);
+    const bool is_first = begins_step(node) || inputs.empty();
+    query.is_first.push_back(is_first);
+    if (!is_first) {
+      query.steps.push_back(inputs.front());
+    } else if (node.kind == kernel::Node::Kind::kSource && source != sources_.end()) {
+      query.steps.push_back(source->second);
+    } else {
+      query.steps.push_back(add_step(name_of(node), std::move(inputs)));
+    }
+    if (node.kind == kernel::Node::Kind::kSource) {
+      sources_.emplace(node.table, query.steps.back());
+    }
+  }
+  const auto [known, is_new] = results_.emplace(target, steps_.size());
+  query.result = is_new ? add_step(target.empty() ? "output" : target, {}) : known->second;
+  steps_[query.result].inputs.push_back(query.steps.back());
+  queries_.push_back(std::move(query));
+}
+
+void Steps::add_reading(const std::string& table, std::chrono::nanoseconds time,
+                        std::vector<Work>& work) const {
+  if (const auto source = sources_.find(table); source != sources_.end()) {
+    work[source->second].time += time;
+  }
+}
+
+void Steps::add_query(size_t query, const std::vector<Work>& nodes, const Work& sink,
+                      std::vector<Work>& work) const {
+  const auto& [steps, is_first, result] = queries_[query];
+  for (size_t node = 0; node < nodes.size(); ++node) {
+    Work& step = work[steps[node]];
+    step.time += nodes[node].time;
+    step.keys.add(nodes[node].keys);
+    // Several queries may read a table, and get the same rows.
+    step.rows = is_first[node] ? std::max(step.rows, nodes[node].rows) : step.rows;
+  }
+  work[result].time += sink.time;
+  work[result].rows += sink.rows;
+}
+
+void Steps::note(size_t thread, const std::vector<Work>& work) {
+  threads_.resize(std::max(threads_.size(), thread + 1), begin_work());
+  for (size_t step = 0; step < work.size(); ++step) {
+    threads_[thread][step].rows += work[step].rows;
+    threads_[thread][step].time += work[step].time;
+    threads_[thread][step].keys.add(work[step].keys);
+  }
+}
+
+std::vector<StepLoad> Steps::take_load(Clock::time_point now) {
+  const auto passed = now - since_;
+  if (passed < kLoadInterval) {
+    return {};
+  }
+  const double seconds = std::chrono::duration<double>(passed).count();
+  std::vector<StepLoad> loads;
+  for (size_t step = 0; step < steps_.size(); ++step) {
+    StepLoad& load = loads.emplace_back();
+    load.name = steps_[step].name;
+    load.inputs = steps_[step].inputs;
+    uint64_t rows = 0;
+    Keys keys;
+    for (const std::vector<Work>& thread : threads_) {
+      rows += thread[step].rows;
+      keys.add(thread[step].keys);
+      load.busy.push_back(percent(std::chrono::duration<double>(thread[step].time) / passed));
+    }
+    load.rows_per_second = static_cast<uint64_t>(static_cast<double>(rows) / seconds);
+    Keys::Hot hot = keys.hottest();
+    load.hot_key = std::move(hot.key);
+    load.hot_share = hot.share;
+  }
+  threads_.clear();
+  since_ = now;
+  return loads;
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,339 @@
+// SPDX-License-Identifier: Apache-2.0
+// quorate-stream: runs SQL over streams on this machine.
+#include <unistd.h>
+
+#include <algorithm>
+#include <chrono>
+#include <cstdint>
+#include <cstdlib>
+#include <cstring>
+#include <ctime>
+#include <fstream>
+#include <iostream>
+#include <sstream>
+
+#include "base/text.h"
+#include "cli/client/environment.h"
+#include "programs/stream/job.h"
+#include "programs/stream/worker/cluster_tables.h"
+#include "programs/stream/worker/export.h"
+#include "programs/stream/worker/memory.h"
+#include "programs/stream/worker/run_job.h"
+#include "programs/stream/worker/worker.h"
+
+namespace {
+
+using quorate::stream::Job;
+
+constexpr int kFailed = 1;
+constexpr int kUsage = 2;
+
+constexpr std::string_view kHelp = R"(Runs SQL over streams of events, on this machine.
+
+Usage: quorate stream COMMAND [OPTIONS] SCRIPT...     later scripts see the tables of earlier ones
+
+  run       until the input ends; a table on a terminal, otherwise JSON lines
+  explain   the steps of each query, and what they wait for
+  validate  whether the queries can run for ever, and again after a restart
+  bench     like run, but writes nothing except how fast it was
+  export    writes the state of a job of a cluster into Parquet files: export JOB --to DIRECTORY
+  worker    runs jobs of a cluster on this machine, until it is told to stop
+
+Options of run and bench:
+  --checkpoints DIRECTORY   save the state there, and begin with the state that is there
+  --interval MILLISECONDS   from one checkpoint to the next (default: 1000)
+  --parallel N              read the sources on so many threads (default: 1)
+  --cluster HOST:PORT,...   the Redis ports of the cluster that has the tables
+  --python PROGRAM          the interpreter for functions in Python (default: python3)
+  --memory SIZE             a query fails if the state needs more, for example 512MB or 4GB
+
+Options of export:
+  --to DIRECTORY            for the files (default: the name of the job)
+  --savepoint N             of the job (default: its newest checkpoint)
+  --cluster, --pool         as of worker
+
+Options of worker:
+  --cluster HOST:PORT,...   the Redis ports of the cluster (default: 127.0.0.1:7001)
+  --slots N                 how many jobs it runs at a time (default: 1)
+  --pool NAME               whose jobs it runs (default: default)
+  --name NAME               another one for each worker process (default: HOST-PID)
+  --checkpoints PLACE       for state over 256 KiB: a directory that all workers share, or
+                            s3://BUCKET/FOLDER, with the environment variables of AWS
+  --python PROGRAM          lets jobs have functions in Python, which can do all that your account
+                            can, and names their interpreter (default: no Python)
+  --memory SIZE             for each job, of which its state may take half, for example 4GB
+                            (default: 80 % of the machine, divided by the slots)
+
+Options of all that use a cluster:
+  --tls-authority FILE      if it uses TLS: the authority that signed the nodes' certificates
+                            (QUORATE_TLS_AUTHORITY)
+  --tls-certificate FILE    your certificate, if the nodes require one
+  --tls-key FILE            its key
+If the cluster controls access: QUORATE_TOKEN, or QUORATE_USER and QUORATE_PASSWORD.
+
+Guide: docs/guide/streams.md
+)";
+
+int fail(const quorate::Status& status) {
+  std::cerr << status.message() << "\n";
+  return kFailed;
+}
+
+void warn_of_silence(const Job& job) {
+  for (const std::string& query : job.silent_queries()) {
+    std::cerr << "quorate stream: " << query << "\n";
+  }
+}
+
+int run(Job& job) {
+  const quorate::Status status = job.run();
+  for (const std::string& note : job.notes()) {
+    std::cerr << "quorate stream: " << note << "\n";
+  }
+  return status.ok() ? 0 : fail(status);
+}
+
+int explain(Job& job) {
+  std::cout << job.explain();
+  return 0;
+}
+
+int validate(Job& job) {
+  const auto objections = job.objections();
+  for (const std::string& objection : objections) {
+    std::cerr << objection << "\n";
+  }
+  return objections.empty() ? 0 : kFailed;
+}
+
+int bench(Job& job) {
+  const auto begin = std::chrono::steady_clock::now();
+  const std::clock_t cpu_begin = std::clock();
+  if (const int code = run(job); code != 0) {
+    return code;
+  }
+  const std::chrono::duration<double> wall = std::chrono::steady_clock::now() - begin;
+  const double cpu = static_cast<double>(std::clock() - cpu_begin) / CLOCKS_PER_SEC;
+  const auto rows = static_cast<double>(job.rows_read());
+  std::cout << job.rows_read() << " rows in " << wall.count() << " s, " << cpu
+            << " s of processor time: " << static_cast<uint64_t>(rows / cpu)
+            << " rows per processor second\n";
+  const auto millis = [](std::chrono::nanoseconds time) {
+    return static_cast<double>(time.count()) / 1e6;
+  };
+  const quorate::stream::Making making = job.making();
+  if (const double made = millis(making.processor_time) / 1e3; made > 0) {
+    std::cout << "generators took " << made << " s of it; without them "
+              << static_cast<uint64_t>(rows / std::max(cpu - made, 1e-3))
+              << " rows per processor second\n";
+  }
+  if (making.latencies.count() > 0) {
+    const auto of = [&](uint32_t part) {
+      return millis(std::chrono::nanoseconds(making.latencies.quantile(part)));
+    };
+    std::cout << "from the generator to the sink a row took " << of(500'000) << " ms (p50), "
+              << of(990'000) << " ms (p99), " << of(999'000) << " ms (p99.9)\n";
+  }
+  if (const auto costs = job.barrier_costs(); costs.count > 0) {
+    std::cout << costs.count << " checkpoints of " << costs.bytes / costs.count
+              << " bytes on average, " << costs.bytes_max << " at most; each stopped the job for "
+              << millis(costs.pause) / static_cast<double>(costs.count) << " ms on average, "
+              << millis(costs.pause_max) << " ms at most, and was complete after "
+              << millis(costs.took) / static_cast<double>(costs.count) << " ms on average, "
+              << millis(costs.took_max) << " ms at most\n";
+  }
+  return 0;
+}
+
+struct Options {
+  uint64_t interval = 1000;
+  uint64_t parallel = 1;
+  quorate::stream::WorkerOptions worker = {.nodes = ""};
+  quorate::stream::ExportOptions exported = {};
+  std::vector<std::string> scripts;
+};
+
+// Returns what is wrong with the words; empty: nothing.
+std::string read_options(const std::vector<std::string>& words, Options& options) {
+  std::string memory;
+  for (size_t i = 0; i < words.size(); ++i) {
+    if (!words[i].starts_with("--")) {
+      options.scripts.push_back(words[i]);
+      continue;
+    }
+    const std::pair<std::string_view, std::string*> texts[] = {
+        {"--checkpoints", &options.worker.checkpoints},
+        {"--cluster", &options.worker.nodes},
+        {"--python", &options.worker.python},
+        {"--memory", &memory},
+        {"--pool", &options.worker.pool},
+        {"--to", &options.exported.directory},
+        {"--savepoint", &options.exported.savepoint},
+        {"--name", &options.worker.name},
+        {"--tls-authority", &options.worker.tls_authority},
+        {"--tls-certificate", &options.worker.tls_certificate},
+        {"--tls-key", &options.worker.tls_key}};
+    const std::pair<std::string_view, uint64_t*> numbers[] = {{"--interval", &options.interval},
+                                                              {"--parallel", &options.parallel},
+                                                              {"--slots", &options.worker.slots}};
+    const auto named = [&](const auto& option) { return option.first == words[i]; };
+    const auto text = std::find_if(std::begin(texts), std::end(texts), named);
+    const auto number = std::find_if(std::begin(numbers), std::end(numbers), named);
+    if (text == std::end(texts) && number == std::end(numbers)) {
+      return "there is no option " + words[i];
+    }
+    if (i + 1 == words.size()) {
+      return words[i] + " needs a value";
+    }
+    const std::string& value = words[++i];
+    if (text != std::end(texts)) {
+      *text->second = value;
+    } else if (!quorate::read_whole(value, *number->second) || *number->second == 0) {
+      return words[i - 1] + " must be a number above 0, not " + value;
+    }
+  }
+  const auto bytes = quorate::stream::read_memory_size(memory);
+  options.worker.memory_bytes = bytes.value_or(0);
+  return bytes || memory.empty() ? ""
+                                 : "--memory must be a size such as 512MB or 4GB, not " + memory;
+}
+
+int export_state(Options options) {
+  options.exported.job = options.scripts.front();
+  if (options.exported.directory.empty()) {
+    options.exported.directory = options.exported.job;
+  }
+  const quorate::Status status = export_job(options.worker, options.exported);
+  return status.ok() ? 0 : fail(status);
+}
+
+int work(quorate::stream::WorkerOptions options) {
+  if (options.name.empty()) {
+    char host[256] = {};
+    (void)::gethostname(host, sizeof(host) - 1);
+    options.name = std::string(host) + "-" + std::to_string(::getpid());
+  }
+  const auto worker = quorate::stream::Worker::make(options);
+  if (!worker.ok()) {
+    return fail(worker.status());
+  }
+  const quorate::Status status = (*worker)->run();
+  return status.ok() ? 0 : fail(status);
+}
+
+struct Command {
+  std::string_view name;
+  int (*run)(Job& job);
+};
+constexpr Command kCommands[] = {
+    {"run", run}, {"explain", explain}, {"validate", validate}, {"bench", bench}};
+
+int start(const Command& command, const Options& options) {
+  std::vector<quorate::stream::Script> scripts;
+  for (const std::string& path : options.scripts) {
+    std::ifstream file(path);
+    std::stringstream text;
+    text << file.rdbuf();
+    if (!file) {
+      std::cerr << "quorate stream: cannot read " << path << "\n";
+      return kUsage;
+    }
+    scripts.push_back({path, text.str()});
+  }
+  const bool terminal =
+      ::isatty(STDOUT_FILENO) == 1 && options.worker.checkpoints.empty() && options.parallel == 1;
+  std::unique_ptr<quorate::Client> client;
+  std::unique_ptr<quorate::stream::ClusterTables> tables;
+  if (!options.worker.nodes.empty()) {
+    auto connected = quorate::stream::connect(options.worker);
+    if (!connected.ok()) {
+      return fail(connected.status());
+    }
+    client = std::move(*connected);
+    tables = std::make_unique<quorate::stream::ClusterTables>(*client, options.worker);
+  }
+  const quorate::stream::Allowance allowance{
+      .python = options.worker.python.empty() ? "python3" : options.worker.python,
+      .memory_bytes = options.worker.memory_bytes};
+  const auto job = Job::make(scripts,
+                             command.name == "bench"      ? Job::Output::kNowhere
+                             : command.name == "validate" ? Job::Output::kValidated
+                             : terminal                   ? Job::Output::kTable
+                                                          : Job::Output::kLines,
+                             tables.get(), nullptr, allowance);
+  if (!job.ok()) {
+    return fail(job.status());
+  }
+  if (command.name == "run" && !terminal) {  // which shows results before the end
+    warn_of_silence(**job);
+  }
+  (*job)->divide(options.parallel);
+  if (!options.worker.checkpoints.empty()) {
+    auto checkpoints = quorate::stream::open_checkpoints(options.worker.checkpoints);
+    if (!checkpoints.ok()) {
+      return fail(checkpoints.status());
+    }
+    (*job)->keep(std::move(*checkpoints), std::chrono::milliseconds(options.interval));
+  }
+  return command.run(**job);
+}
+
+// `quorate stream submit` asks whether the scripts are right: their names and sizes are arguments,
+// and standard input has their texts.
+int check_scripts(const std::vector<std::string>& words) {
+  std::vector<quorate::stream::Script> scripts;
+  for (size_t i = 0; i + 1 < words.size(); i += 2) {
+    uint64_t size = 0;
+    if (!quorate::read_whole(words[i + 1], size)) {
+      return kUsage;
+    }
+    std::string text(size, '\0');
+    std::cin.read(text.data(), static_cast<std::streamsize>(size));
+    scripts.push_back({words[i], std::move(text)});
+  }
+  auto engine = quorate::stream::kernel::Engine::open();
+  if (!std::cin || !engine.ok()) {
+    return kUsage;
+  }
+  (*engine)->only_check();
+  const auto job = Job::make(scripts, Job::Output::kRefused, nullptr, std::move(*engine));
+  return job.ok() ? 0 : fail(job.status());
+}
+
+}  // namespace
+
+int main(int count, char** words) {
+  quorate::client::hide_environment();
+  if (count == 1 && std::string_view(words[0]) == "run-assigned-job") {
+    return quorate::stream::run_assigned_job();  // a worker calls itself by this name
+  }
+  const std::vector<std::string> arguments(words + 1, words + count);
+  if (!arguments.empty() && arguments[0] == "check-scripts") {
+    return check_scripts({arguments.begin() + 1, arguments.end()});
+  }
+  Options options;
+  if (const char* const authority = std::getenv("QUORATE_TLS_AUTHORITY"); authority != nullptr) {
+    options.worker.tls_authority = authority;
+  }
+  const std::string fault =
+      arguments.empty() ? "" : read_options({arguments.begin() + 1, arguments.end()}, options);
+  if (!fault.empty()) {
+    std::cerr << "quorate stream: " << fault << "\n";
+    return kUsage;
+  }
+  const bool is_worker = !arguments.empty() && arguments[0] == "worker" && options.scripts.empty();
+  const bool is_export =
+      !arguments.empty() && arguments[0] == "export" && options.scripts.size() == 1;
+  if (is_worker || is_export) {
+    options.worker.nodes = options.worker.nodes.empty() ? "127.0.0.1:7001" : options.worker.nodes;
+    return is_worker ? work(options.worker) : export_state(options);
+  }
+  for (const Command& command : kCommands) {
+    if (!options.scripts.empty() && arguments[0] == command.name) {
+      return start(command, options);
+    }
+  }
+  const bool asked = !arguments.empty() && (arguments[0] == "help" || arguments[0] == "--help");
+  (asked ? std::cout : std::cerr) << kHelp;
+  return asked ? 0 : kUsage;
+}

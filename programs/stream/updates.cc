@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/updates.h"
+
+#include <algorithm>
+#include <optional>
+#include <set>
+
+#include "programs/stream/connectors/names.h"
+#include "programs/stream/connectors/options.h"
+#include "programs/stream/connectors/sink.h"
+
+namespace quorate::stream {
+namespace {
+
+// The numbers of the columns that are the key; none if it is another expression.
+std::vector<size_t> key_columns(const kernel::Table& table) {
+  std::vector<std::string> names = table.key;
+  if (const std::string key = option(table, "key"); !key.empty()) {
+    names = {key};
+  } else if (names.empty()) {
+    names = {table.columns.front().name};
+  }
+  std::vector<size_t> columns;
+  for (size_t i = 0; i < table.columns.size(); ++i) {
+    if (std::count(names.begin(), names.end(), table.columns[i].name) > 0) {
+      columns.push_back(i);
+    }
+  }
+  return columns;
+}
+
+// The column of the last node before the maps that this one of the result is.
+std::optional<size_t> column_before_maps(const kernel::Plan& plan, size_t column, size_t& node) {
+  std::optional<size_t> found = column;
+  for (node = plan.nodes.back().inputs[0]; plan.nodes[node].kind == kernel::Node::Kind::kMap;
+       node = plan.nodes[node].inputs[0]) {
+    found = found ? plan.nodes[node].map->handed_on(*found) : std::nullopt;
+  }
+  return found;
+}
+
+Result<kernel::Chain> compile_key(kernel::Engine& engine, const kernel::Table& target) {
+  return engine.compile(target.columns,
+                        "SELECT (" + key_expression(target) + ")::VARCHAR FROM edge");
+}
+
+// The moments at which a node gives its rows.
+enum class Pace : uint8_t { kEvents, kWindows, kSessions, kEnd, kMixed };
+
+// Also asks sessions and lookups to keep rows in order, and notes whether rows pass a union.
+Pace find_pace(kernel::Plan& plan, size_t number, bool& has_union) {
+  using enum kernel::Node::Kind;
+  kernel::Node& node = plan.nodes[number];
+  switch (node.kind) {
+    case kLookup: node.is_ordered = node.in_order != nullptr; [[fallthrough]];
+    case kMap:
+    case kTimed:
+    case kExpand: return find_pace(plan, node.inputs[0], has_union);
+    case kSession: node.is_ordered = true; return Pace::kSessions;
+    case kAggregate:
+    case kQuery:
+      return node.windows[0].is_whole     ? find_pace(plan, node.inputs[0], has_union)
+             : node.windows[0].is_timed() ? Pace::kWindows
+                                          : Pace::kEnd;
+    case kUnion: {
+      has_union = true;
+      std::set<Pace> paces;
+      for (const size_t input : node.inputs) {
+        paces.insert(find_pace(plan, input, has_union));
+      }
+      return paces.size() > 1 || paces.contains(Pace::kSessions) ? Pace::kMixed : *paces.begin();
+    }
+    default: return Pace::kEvents;
+  }
+}
+
+}  // namespace
+
+Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kernel::Plan& plan) {
+  const auto fail = [&target](const std::string& text) {
+    return Status(Code::kInvalidArgument, "table " + target.name + ": " + text);
+  };
+  const std::string key = key_expression(target);
+  if (key.empty()) {
+    return option(target, "value").empty()
+               ? Status::success()
+               : fail("the rows of this query change, so the option value needs a key");
+  }
+  size_t node = 0;
+  const std::vector<size_t> columns = key_columns(target);
+  std::set<size_t> groups;
+  for (const size_t column : columns) {
+    groups.insert(column_before_maps(plan, column, node).value_or(SIZE_MAX));
+  }
+  kernel::Node& totals = plan.nodes[node];
+  if (!groups.empty() && totals.kind == kernel::Node::Kind::kTotals && !totals.is_one_group &&
+      *groups.rbegin() < totals.keys.size()) {
+    if (groups.size() < totals.keys.size()) {
+      return fail(
+          "its key must have all columns of GROUP BY. Declare them as its PRIMARY KEY, or select "
+          "the others with any_value()");
+    }
+    if (columns.size() == 1) {  // each group has a key of its own, so nothing needs to check that
+      totals.gives_upserts = true;
+      plan.nodes.pop_back();
+      return Status::success();
+    }
+  }
+  auto chain = compile_key(engine, target);
+  RETURN_IF_ERROR(chain);
+  plan.nodes.back().sink_key = std::move(*chain);
+  plan.nodes.back().text += " by " + key;
+  return Status::success();
+}
+
+Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target, kernel::Plan& plan) {
+  // The option key of a topic only chooses the partition.
+  if (target.key.empty() && option(target, "connector") != "keys") {
+    return Status::success();
+  }
+  bool has_union = false;
+  const Pace pace = find_pace(plan, plan.nodes.size() - 1, has_union);
+  if (pace == Pace::kEvents) {
+    return Status::success();
+  }
+  if (pace == Pace::kMixed) {
+    return Status(Code::kInvalidArgument,
+                  "table " + target.name +
+                      ": a row replaces the one with its key, but the parts of this UNION ALL have "
+                      "no common order. They must all be events, or all be results of tumble or "
+                      "hop. Give each part an INSERT and keys of its own");
+  }
+  auto chain = compile_key(engine, target);
+  RETURN_IF_ERROR(chain);
+  kernel::Node& node = plan.nodes.emplace_back();
+  node.kind = kernel::Node::Kind::kUnique;
+  node.is_ordered = has_union;
+  node.text = "check of the key";
+  node.inputs = {plan.nodes.size() - 2};
+  node.sink_key = std::move(*chain);
+  return Status::success();
+}
+
+}  // namespace quorate::stream

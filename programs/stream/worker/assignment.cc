@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/worker/assignment.h"
+
+#include <algorithm>
+#include <cstdlib>
+
+#include "verb/bytes.h"
+
+namespace quorate::stream {
+namespace {
+
+std::string environment(const char* name) {
+  const char* const value = std::getenv(name);
+  return value == nullptr ? "" : value;
+}
+
+}  // namespace
+
+std::string to_bytes(const Assignment& assignment) { return service::encoded(assignment); }
+
+Result<Assignment> read_assignment(std::string_view bytes) {
+  Assignment assignment;
+  if (!service::read_value(bytes, assignment)) {
+    return Status(Code::kCorrupted, "these bytes are no assignment");
+  }
+  return assignment;
+}
+
+Assignment assignment_of(const verbs::Assignment& job, const WorkerOptions& worker) {
+  return {.worker = worker,
+          .job = std::string(job.job),
+          .token = job.token.value(),
+          .attempt = job.attempt,
+          .submitted_at_ms = static_cast<uint64_t>(job.submitted_at.millis()),
+          .script = std::string(job.script),
+          .interval_ms = static_cast<uint64_t>(job.interval.millis()),
+          .parallel = job.parallel,
+          .runner = std::string(job.runner),
+          .number = job.checkpoint.number,
+          .place = std::string(job.checkpoint.place),
+          .state = std::string(job.checkpoint.state)};
+}
+
+Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker, const std::string& keyspace) {
+  ClientOptions options{.nodes = {},
+                        .keyspace = keyspace,
+                        .token = environment("QUORATE_TOKEN"),
+                        .user = environment("QUORATE_USER"),
+                        .password = environment("QUORATE_PASSWORD"),
+                        .tls = !worker.tls_authority.empty(),
+                        .tls_authority = worker.tls_authority,
+                        .tls_certificate = worker.tls_certificate,
+                        .tls_key = worker.tls_key};
+  for (size_t begin = 0; begin <= worker.nodes.size();) {
+    const size_t end = std::min(worker.nodes.find(',', begin), worker.nodes.size());
+    options.nodes.push_back(worker.nodes.substr(begin, end - begin));
+    begin = end + 1;
+  }
+  return Client::connect(options);
+}
+
+// The heartbeat of the worker, which says what it should run.
+Status check_assignment(Client& client, const Assignment& assignment) {
+  const auto said = ask(client, verbs::Beat{assignment.worker.name, assignment.worker.pool}).wait();
+  if (!said.ok() && said.status().code() != Code::kNotFound) {
+    return said.status();
+  }
+  const bool is_ours = said.ok() && std::ranges::count(said->jobs, Token(assignment.token),
+                                                       &verbs::Beaten::Job::token) > 0;
+  return is_ours ? Status::success()
+                 : Status(Code::kLeaseLost, "another worker has the job, or it has ended");
+}
+
+Fence fence_of(const Assignment& assignment) {
+  return {.lock = "stream/" + assignment.worker.pool + "/" + assignment.job,
+          .token = assignment.token};
+}
+
+Status under_fence(const Status& status) {
+  const bool is_fenced =
+      status.code() == Code::kPreconditionFailed && status.reason() != Reason::kWrongType;
+  return is_fenced ? Status(Code::kLeaseLost, status.message()) : status;
+}
+
+Status end_assignment(Client& client, const Assignment& assignment, verbs::Outcome outcome,
+                      std::string_view error) {
+  const verbs::End end = {.worker = assignment.worker.name,
+                          .pool = assignment.worker.pool,
+                          .job = assignment.job,
+                          .token = Token(assignment.token),
+                          .outcome = outcome,
+                          .error = error.substr(0, limits::kStreamErrorBytesMax)};
+  return ask(client, end).wait();
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: Apache-2.0
+// Assignment: a job that the cluster gave to this worker, in the form that the worker passes to the
+// process that runs it; and the commands by which both communicate with the cluster about it.
+#pragma once
+
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "clients/cpp/verbs.h"
+#include "quorate/client.h"
+#include "service/stream/verbs.h"
+
+namespace quorate::stream {
+
+namespace verbs = service::stream;
+
+template <class V>
+[[nodiscard]] wire::Asked<V> ask(Client& client, const V& verb, Duration wait = {}) {
+  return wire::Asked<V>(client, "stream", verb, wait);
+}
+
+struct WorkerOptions {
+  std::string nodes = "127.0.0.1:7001";  // host:port of RESP, separated by commas
+  std::string name = {};                 // another one for each process
+  std::string pool = "default";
+  uint64_t slots = 1;
+  std::string checkpoints = {};  // a directory that all workers share; empty: there is none
+  std::string python = {};       // the interpreter for functions; empty: jobs may have none
+  uint64_t memory_bytes = 0;     // of each job; 0: a share of the machine
+  // PEM files. An authority turns on TLS; the others are for clusters that ask for certificates.
+  std::string tls_authority = {};
+  std::string tls_certificate = {};
+  std::string tls_key = {};
+  static void fields(auto& self, auto& io) {
+    io("nodes", self.nodes);
+    io("name", self.name);
+    io("pool", self.pool);
+    io("slots", self.slots);
+    io("checkpoints", self.checkpoints);
+    io("python", self.python);
+    io("memory_bytes", self.memory_bytes);
+    io("tls_authority", self.tls_authority);
+    io("tls_certificate", self.tls_certificate);
+    io("tls_key", self.tls_key);
+  }
+  bool operator==(const WorkerOptions&) const = default;
+};
+
+struct Assignment {
+  WorkerOptions worker = {};
+  std::string job = {};
+  uint64_t token = 0;
+  uint64_t attempt = 0;
+  uint64_t submitted_at_ms = 0;  // tells this job from earlier ones of its name
+  std::string script = {};
+  uint64_t interval_ms = 0;
+  uint64_t parallel = 1;
+  std::string runner = {};
+  // The checkpoint to begin with; 0: none. Its state is here, or in the file `place`.
+  uint64_t number = 0;
+  std::string place = {};
+  std::string state = {};
+  static void fields(auto& self, auto& io) {
+    io("worker", self.worker);
+    io("job", self.job);
+    io("token", self.token);
+    io("attempt", self.attempt);
+    io("submitted_at_ms", self.submitted_at_ms);
+    io("script", self.script);
+    io("interval_ms", self.interval_ms);
+    io("parallel", self.parallel);
+    io("runner", self.runner);
+    io("number", self.number);
+    io("place", self.place);
+    io("state", self.state);
+  }
+};
+
+[[nodiscard]] std::string to_bytes(const Assignment& assignment);
+[[nodiscard]] Result<Assignment> read_assignment(std::string_view bytes);
+[[nodiscard]] Assignment assignment_of(const verbs::Assignment& job, const WorkerOptions& worker);
+
+// The user comes from QUORATE_TOKEN, or QUORATE_USER and QUORATE_PASSWORD. Without a keyspace, the
+// client uses the default one.
+[[nodiscard]] Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker,
+                                                      const std::string& keyspace = {});
+
+// Fails with lease_lost if the cluster has given the job to another attempt, or has ended it.
+[[nodiscard]] Status check_assignment(Client& client, const Assignment& assignment);
+
+// Guards what the attempt reads and writes in the cluster: the token grows with each attempt. Once
+// a later one has used the fence, this one is refused.
+[[nodiscard]] Fence fence_of(const Assignment& assignment);
+// The result of a call under that fence: lease_lost if it was refused.
+[[nodiscard]] Status under_fence(const Status& status);
+
+// Tells the cluster how the attempt ended.
+[[nodiscard]] Status end_assignment(Client& client, const Assignment& assignment,
+                                    verbs::Outcome outcome, std::string_view error);
+
+}  // namespace quorate::stream

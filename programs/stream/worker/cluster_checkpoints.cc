@@ -1,0 +1,232 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/worker/cluster_checkpoints.h"
+
+#include <zstd.h>
+
+#include <algorithm>
+#include <chrono>
+#include <thread>
+#include <vector>
+
+#include "base/text.h"
+#include "programs/stream/worker/checkpoint_store.h"
+
+namespace quorate::stream {
+namespace {
+
+// Rows for the sinks are a part of the checkpoint. A job that has fallen behind would otherwise
+// read more at once than the log takes, although they are compressed.
+constexpr size_t kHeldBytesMax = 256 << 10;
+constexpr uint64_t kUnpackedBytesMax = 64 << 20;
+
+// An election takes a few seconds at most. After this the attempt counts as broken.
+constexpr auto kPatience = std::chrono::seconds(60);
+constexpr auto kPause = std::chrono::milliseconds(50);
+
+std::string folder_of(std::string_view place) {
+  return std::string(place.substr(0, place.rfind('/')));
+}
+std::string name_in(std::string_view place) {
+  return std::string(place.substr(place.rfind('/') + 1));
+}
+
+// A state that is too large for the log may fit when it is compressed. The first bytes of a frame
+// of zstd tell both forms apart.
+std::string packed(const std::string& state) {
+  std::string bytes(ZSTD_compressBound(state.size()), '\0');
+  const size_t size =
+      ZSTD_compress(bytes.data(), bytes.size(), state.data(), state.size(), ZSTD_CLEVEL_DEFAULT);
+  bytes.resize(ZSTD_isError(size) != 0 ? 0 : size);
+  return bytes;
+}
+
+Result<std::string> unpacked(const std::string& state) {
+  constexpr std::string_view kZstdMark = "\x28\xb5\x2f\xfd";
+  if (!state.starts_with(kZstdMark)) {
+    return state;
+  }
+  const uint64_t size = ZSTD_getFrameContentSize(state.data(), state.size());
+  std::string bytes(size <= kUnpackedBytesMax ? size : 0, '\0');
+  if (bytes.empty() ||
+      ZSTD_decompress(bytes.data(), bytes.size(), state.data(), state.size()) != size) {
+    return Status(Code::kCorrupted, "the checkpoint in the log of the cluster is damaged");
+  }
+  return bytes;
+}
+
+// All but the state and its place. The texts are views of both arguments.
+verbs::Complete completion_of(const Checkpoint& checkpoint, const Assignment& assignment) {
+  const Load& load = checkpoint.load;
+  verbs::Complete complete = {
+      .worker = assignment.worker.name,
+      .pool = assignment.worker.pool,
+      .job = assignment.job,
+      .token = Token(assignment.token),
+      .number = checkpoint.name.number,
+      .bytes = checkpoint.bytes.size(),
+      .rows = checkpoint.rows,
+      .event_time = static_cast<uint64_t>(std::max<int64_t>(checkpoint.event_time, 0)),
+      .load = {.lag = load.lag,
+               .busy = load.busy,
+               .blocked = load.blocked,
+               .checkpoint_time = Duration::millis(load.checkpoint_time.count()),
+               .slowest = checkpoint.slowest,
+               .late = checkpoint.losses.late + checkpoint.losses.timeless,
+               .skipped = checkpoint.losses.skipped},
+      .changes = checkpoint.name.first != 0};
+  for (const auto& [table, rows] : checkpoint.sources) {
+    complete.load.sources.push_back({table, rows});
+  }
+  for (const StepLoad& step : load.steps) {
+    complete.steps.push_back({step.name,
+                              {step.inputs.begin(), step.inputs.end()},
+                              step.rows_per_second,
+                              step.busy,
+                              step.hot_key,
+                              step.hot_key.empty() ? 0 : step.hot_share});
+  }
+  for (const PartitionLoad& each : load.partitions) {
+    complete.partitions.push_back(
+        {each.name, static_cast<uint64_t>(std::max<int64_t>(each.event_time, 0)), each.lag});
+  }
+  return complete;
+}
+
+class ClusterCheckpoints final : public Checkpoints {
+ public:
+  ClusterCheckpoints(Client& client, const Assignment& assignment)
+      : client_(client),
+        assignment_(assignment),
+        store_(assignment.worker.checkpoints),
+        has_files_(!assignment.worker.checkpoints.empty()) {}
+
+  uint64_t attempt() const override { return assignment_.token; }
+  size_t held_bytes_max() const override {
+    return assignment_.worker.checkpoints.empty() ? kHeldBytesMax : Checkpoints::held_bytes_max();
+  }
+
+  Result<std::optional<Checkpoint>> newest() override {
+    if (assignment_.number == 0) {
+      return std::optional<Checkpoint>();
+    }
+    auto checkpoint = read_checkpoint(assignment_.number, assignment_.place, assignment_.state);
+    RETURN_IF_ERROR(checkpoint);
+    checkpoint->is_foreign =
+        !assignment_.place.empty() && folder_of(assignment_.place) != directory();
+    return std::optional(std::move(*checkpoint));
+  }
+
+  Status complete(const Checkpoint& checkpoint) override {
+    verbs::Complete verb = completion_of(checkpoint, assignment_);
+    const std::string place = directory() + "/" + checkpoint.name.text();
+    const bool has_files = checkpoint.name.first != 0 || checkpoint.name.is_part;
+    const bool fits = checkpoint.bytes.size() <= limits::kStreamStateBytesMax;
+    const std::string small = has_files || fits || !assignment_.worker.checkpoints.empty()
+                                  ? ""
+                                  : packed(checkpoint.bytes);
+    if (!has_files && (fits || (!small.empty() && small.size() <= limits::kStreamStateBytesMax))) {
+      verb.state = fits ? checkpoint.bytes : small;
+    } else {
+      RETURN_IF_ERROR(write(checkpoint.name, checkpoint.bytes));
+      has_files_ = true;
+      verb.place = place;
+    }
+    // Repeating the request has no further effect.
+    const auto end = std::chrono::steady_clock::now() + kPatience;
+    while (true) {
+      const auto reply = ask(client_, verb).wait();
+      if (reply.ok()) {
+        remove_others(reply->keep);
+        has_files_ = !reply->keep.empty();
+        return Status::success();
+      }
+      if (row_of(reply.status().code()).retry == Retry::kNo ||
+          std::chrono::steady_clock::now() > end) {
+        return reply.status();
+      }
+      std::this_thread::sleep_for(kPause);
+    }
+  }
+
+  Result<std::string> read(const std::string& name) const override {
+    return CheckpointStore(directory()).read(directory() + "/" + name);
+  }
+
+  // With a store of its own, since two threads may write at a time.
+  Status write(const CheckpointName& name, std::string_view bytes) override {
+    if (assignment_.worker.checkpoints.empty()) {
+      return Status(
+          Code::kInvalidArgument,
+          "the state of the job is too large for the log of the cluster. Start the workers "
+          "with --checkpoints PLACE: a directory that all of them share, or s3://BUCKET");
+    }
+    return CheckpointStore(directory()).write(directory() + "/" + name.text(), bytes);
+  }
+
+ private:
+  // Another cluster may use the same place, and have a job of this name.
+  [[nodiscard]] std::string directory() const {
+    return assignment_.worker.checkpoints + "/" + percent_encode(assignment_.worker.pool) + "/" +
+           percent_encode(assignment_.job) + "/" + std::to_string(assignment_.submitted_at_ms);
+  }
+
+  // The cluster says which checkpoints somebody may still begin with.
+  void remove_others(const std::vector<std::string_view>& keep) {
+    if (!has_files_) {
+      return;
+    }
+    std::vector<std::string> kept;
+    for (const std::string_view place : keep) {
+      if (folder_of(place) == directory()) {
+        kept.push_back(name_in(place));
+      }
+    }
+    for (const std::string& name : needless_files(store_.list(directory()), kept, attempt())) {
+      store_.remove(directory() + "/" + name);
+    }
+  }
+
+  Client& client_;
+  const Assignment& assignment_;
+  CheckpointStore store_;
+  bool has_files_;  // perhaps those of an earlier attempt
+};
+
+}  // namespace
+
+Result<Checkpoint> read_checkpoint(uint64_t number, const std::string& place,
+                                   const std::string& state) {
+  Checkpoint checkpoint{.name = {.number = number}};
+  if (place.empty()) {
+    auto bytes = unpacked(state);
+    RETURN_IF_ERROR(bytes);
+    checkpoint.bytes = std::move(*bytes);
+    return checkpoint;
+  }
+  const auto name = CheckpointName::parse(name_in(place));
+  if (!name) {
+    return Status(Code::kInvalidArgument, place + " is no file of a checkpoint");
+  }
+  checkpoint.name = *name;
+  checkpoint.read = [folder = folder_of(place)](const std::string& file) {
+    auto bytes = CheckpointStore(folder).read(folder + "/" + file);
+    if (!bytes.ok()) {
+      bytes = bytes.status().saying(
+          bytes.status().message() +
+          ". The newest checkpoint needs this file. All workers must share the place "
+          "that --checkpoints names. If the file is lost, cancel the job, and submit "
+          "it with a savepoint, or from the start");
+    }
+    return bytes;
+  };
+  auto bytes = checkpoint.read(name_in(place));
+  RETURN_IF_ERROR(bytes);
+  checkpoint.bytes = std::move(*bytes);
+  return checkpoint;
+}
+
+std::unique_ptr<Checkpoints> cluster_checkpoints(Client& client, const Assignment& assignment) {
+  return std::make_unique<ClusterCheckpoints>(client, assignment);
+}
+
+}  // namespace quorate::stream

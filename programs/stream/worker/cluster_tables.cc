@@ -1,0 +1,406 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/worker/cluster_tables.h"
+
+#include <chrono>
+#include <map>
+#include <optional>
+#include <random>
+#include <span>
+#include <thread>
+#include <utility>
+
+#include "base/codec.h"
+#include "base/text.h"
+#include "programs/stream/connectors/csv.h"
+#include "programs/stream/connectors/names.h"
+#include "programs/stream/connectors/options.h"
+#include "programs/stream/worker/queue_source.h"
+
+namespace quorate::stream {
+namespace {
+
+using Clock = std::chrono::steady_clock;
+
+// Writes that are under way together share rounds of consensus.
+constexpr size_t kWritesAtOnce = 4'096;
+// One response has so many values, each of which may be large.
+constexpr size_t kLookupsAtOnce = 256;
+constexpr auto kPauseWhileFull = std::chrono::milliseconds(100);
+// After this time the cluster shows that the job waits for room.
+constexpr auto kPatienceWithKeys = std::chrono::seconds(5);
+
+// The keyspace or the queue has reached its quota, or a node is short of memory.
+bool is_full(Code code) { return code == Code::kResourceExhausted || code == Code::kQuotaExceeded; }
+
+// Sends all items. A sink without room holds up the job, as a slow one does: only what it has
+// refused is sent again. After `patience` this gives up.
+template <class Item, class Send>
+Status send_items(std::vector<Item> items, const Send& send, Clock::duration patience) {
+  const auto begin = Clock::now();
+  while (!items.empty()) {
+    std::vector<decltype(send(items.front()))> calls;
+    for (const Item& item : items) {
+      calls.push_back(send(item));
+    }
+    std::vector<Item> refused;
+    Status refusal;
+    Status status;
+    for (size_t i = 0; i < calls.size(); ++i) {
+      const Status result = calls[i].wait();
+      if (is_full(result.code())) {
+        refusal = result;
+        refused.push_back(std::move(items[i]));
+      } else {
+        status = status.ok() ? under_fence(result) : status;
+      }
+    }
+    RETURN_IF_ERROR(status);
+    items = std::move(refused);
+    if (!items.empty()) {
+      if (Clock::now() - begin >= patience) {
+        return Status(Code::kQuotaExceeded, refusal.message());
+      }
+      std::this_thread::sleep_for(kPauseWhileFull);
+    }
+  }
+  return Status::success();
+}
+
+// Each row sets a key. Of the rows between two checkpoints the last one of each key counts, so what
+// is put out can be put out again.
+class KeySink final : public Sink {
+ public:
+  KeySink(Client& client, const Fence& fence, std::string table, kernel::Chain encode, Duration ttl)
+      : client_(client),
+        fence_(fence),
+        table_(std::move(table)),
+        encode_(std::move(encode)),
+        ttl_(ttl) {}
+
+  Status push(size_t, Batch& batch) override {
+    return encode_.push(batch, [this](Batch& rows) {
+      std::vector<std::string_view> keys;
+      rows.each_text(0, [&keys](std::string_view key) { keys.push_back(key); });
+      auto key = keys.begin();
+      Status status;
+      rows.each_text(1, [&](std::string_view value) {
+        if (key->empty()) {
+          status = Status(Code::kInvalidArgument, "the key of a row is NULL or empty");
+        } else {
+          bytes_ += key->size() + value.size();
+          rows_.insert_or_assign(std::string(*key), std::string(value));
+        }
+        ++key;
+      });
+      return status;
+    });
+  }
+
+  Status flush() override {
+    if (is_held_ || rows_.empty()) {
+      return Status::success();
+    }
+    const auto sealed = seal();
+    RETURN_IF_ERROR(sealed);
+    return put_out(*sealed);
+  }
+
+  void hold() override { is_held_ = true; }
+  size_t held_bytes() const override { return bytes_; }
+
+  Result<std::string> seal() override {
+    std::string sealed;
+    Writer writer(sealed);
+    for (const auto& [key, value] : rows_) {
+      writer.bytes(key);
+      writer.bytes(value);
+    }
+    rows_.clear();
+    bytes_ = 0;
+    return sealed;
+  }
+
+  Status absorb(std::string_view sealed) override {
+    for (Reader reader(sealed); reader.left() > 0;) {
+      const std::string_view key = reader.bytes();
+      const std::string_view value = reader.bytes();
+      bytes_ += key.size() + value.size();
+      rows_.insert_or_assign(std::string(key), std::string(value));
+    }
+    return Status::success();
+  }
+
+  Status put_out(std::string_view sealed) override {
+    std::vector<Row> rows;
+    for (Reader reader(sealed); reader.left() > 0;) {
+      const std::string_view key = reader.bytes();
+      rows.emplace_back(key, reader.bytes());
+      if (rows.size() == kWritesAtOnce) {
+        RETURN_IF_ERROR(write(std::exchange(rows, {})));
+      }
+    }
+    return write(std::move(rows));
+  }
+
+ private:
+  using Row = std::pair<std::string_view, std::string_view>;
+
+  // Writing a row again changes nothing, so another attempt may continue when there is room.
+  // Without a fence there is none.
+  Status write(std::vector<Row> rows) {
+    const Fence* const fence = fence_.token == 0 ? nullptr : &fence_;
+    const auto send = [&](const Row& row) {
+      const auto& [key, value] = row;
+      // Before a value stands a mark, since NULL is another thing than an empty text.
+      return value.empty() ? client_.remove(key, fence)
+                           : client_.set(key, value.substr(1), {.ttl = ttl_, .fence = fence});
+    };
+    const Status status =
+        send_items(std::move(rows), send,
+                   fence == nullptr ? Clock::duration::max() : Clock::duration(kPatienceWithKeys));
+    return status.code() == Code::kQuotaExceeded
+               ? status.saying("the keys of table " + table_ + " have no room: " +
+                               status.message() + ". The job continues when there is room")
+               : status;
+  }
+
+  Client& client_;
+  const Fence fence_;
+  const std::string table_;
+  const kernel::Chain encode_;
+  const Duration ttl_;
+  std::map<std::string, std::string> rows_;  // since the last barrier
+  size_t bytes_ = 0;
+  bool is_held_ = false;
+};
+
+Result<std::unique_ptr<Sink>> open_keys(Client& client, const Fence& fence, kernel::Engine& engine,
+                                        const kernel::Table& table,
+                                        const std::vector<kernel::Column>& columns) {
+  uint32_t seconds = 0;
+  const std::string ttl = option(table, "ttl");
+  if (!ttl.empty() && (!read_whole(ttl, seconds) || seconds == 0)) {
+    return Status(Code::kInvalidArgument,
+                  "table " + table.name + ": the option ttl must be a number of seconds");
+  }
+  auto encode =
+      engine.compile(columns, "SELECT (" + key_expression(table) + ")::VARCHAR, '=' || (" +
+                                  value_expression(table, columns) + ")::VARCHAR FROM edge");
+  RETURN_IF_ERROR(encode);
+  return std::unique_ptr<Sink>(std::make_unique<KeySink>(
+      client, fence, table.name, std::move(*encode), Duration::seconds(seconds)));
+}
+
+// Sends rows to a queue. Each has a place, and the queue knows for a week which places it has
+// (QUEUE.APPEND). So a later attempt may send the rows of a checkpoint again, and an earlier one
+// does no harm.
+//
+//   place:  0 ...        4,096 ...     8,192 ...          262,144 ...
+//   lane:   0            1             2                  0
+//
+// Each lane is a writer of its own, and all rows of a writer go to one partition of the queue. The
+// lane follows from the place alone, so that rows find their partition again.
+class QueueWriter {
+ public:
+  QueueWriter(Client& client, std::string queue, bool is_csv)
+      : client_(client), queue_(std::move(queue)), is_csv_(is_csv) {}
+
+  // Sends them without a place: if this fails, some may come twice.
+  Status send(std::string_view text) const {
+    std::vector<std::string> rows = rows_of(text);
+    for (size_t begin = 0; begin < rows.size(); begin += kWritesAtOnce) {
+      std::vector<std::vector<std::string>> commands;
+      for (size_t row = begin; row < std::min(rows.size(), begin + kWritesAtOnce); ++row) {
+        commands.push_back({"QUEUE.PRODUCE", queue_, std::move(rows[row])});
+      }
+      RETURN_IF_ERROR(send_items(
+          std::move(commands),
+          [this](const std::vector<std::string>& words) { return client_.write(words); },
+          Clock::duration::max()));
+    }
+    return Status::success();
+  }
+
+  Status put(uint64_t place, std::string_view text) const {
+    const std::vector<std::string> rows = rows_of(text);
+    for (size_t begin = 0; begin < rows.size();) {
+      const size_t end = end_of_batch(rows, begin, place + begin);
+      RETURN_IF_ERROR(append(rows, begin, end, place + begin));
+      begin = end;
+    }
+    return Status::success();
+  }
+
+  [[nodiscard]] uint64_t count(std::string_view text) const {
+    uint64_t rows = 0;
+    for (size_t begin = 0; begin < text.size(); begin = end_of(text, begin) + 1) {
+      ++rows;
+    }
+    return rows;
+  }
+
+  // Another process that began at the same place would find its rows known, so each has writers of
+  // its own.
+  static uint64_t begin_of_places() {
+    std::random_device chance;
+    return ((uint64_t{chance()} << 32) + chance()) / kPlacesPerWriter * kPlacesPerWriter;
+  }
+
+ private:
+  static constexpr uint64_t kPlacesPerWriter = 1 << 24;
+  static constexpr uint64_t kPlacesAtOnce = 4'096;
+  static constexpr uint64_t kLanes = 64;
+  static constexpr size_t kBatchBytes = 1 << 20;
+
+  [[nodiscard]] std::vector<std::string> rows_of(std::string_view text) const {
+    std::vector<std::string> rows;
+    for (size_t begin = 0; begin < text.size();) {
+      const size_t end = end_of(text, begin);
+      rows.emplace_back(text.substr(begin, end - begin));
+      begin = end + 1;
+    }
+    return rows;
+  }
+
+  [[nodiscard]] size_t end_of(std::string_view text, size_t begin) const {
+    return is_csv_ ? end_of_csv_row(text, begin) : text.find('\n', begin);
+  }
+
+  static size_t end_of_batch(const std::vector<std::string>& rows, size_t begin, uint64_t place) {
+    const uint64_t most = kPlacesAtOnce - place % kPlacesAtOnce;
+    size_t end = begin;
+    for (size_t bytes = 0; end < rows.size() && end - begin < most && bytes < kBatchBytes; ++end) {
+      bytes += rows[end].size();
+    }
+    return end;
+  }
+
+  static std::string writer_of(uint64_t place) {
+    return "stream/" + std::to_string(place / kPlacesPerWriter) + "/" +
+           std::to_string(place / kPlacesAtOnce % kLanes);
+  }
+
+  // A queue without room for all of them gets one after the other.
+  Status append(const std::vector<std::string>& rows, size_t begin, size_t end,
+                uint64_t place) const {
+    const auto from = rows.begin() + static_cast<std::ptrdiff_t>(begin);
+    std::vector<std::string> words = {"QUEUE.APPEND", queue_, writer_of(place),
+                                      std::to_string(place % kPlacesPerWriter + 1)};
+    words.insert(words.end(), from, rows.begin() + static_cast<std::ptrdiff_t>(end));
+    Status status = client_.write(words).wait().status();
+    while (is_full(status.code()) && end - begin == 1) {
+      std::this_thread::sleep_for(kPauseWhileFull);
+      status = client_.write(words).wait().status();
+    }
+    if (!is_full(status.code())) {
+      return status;
+    }
+    for (size_t row = begin; row < end; ++row) {
+      RETURN_IF_ERROR(append(rows, row, row + 1, place + row - begin));
+    }
+    return Status::success();
+  }
+
+  Client& client_;
+  const std::string queue_;
+  const bool is_csv_;
+};
+
+Result<std::unique_ptr<Sink>> open_queue(Client& client, kernel::Engine& engine,
+                                         const kernel::Table& table,
+                                         const std::vector<kernel::Column>& columns) {
+  const std::string queue = option(table, "queue").empty() ? table.name : option(table, "queue");
+  const bool is_csv = option(table, "format") == "csv";
+  const QueueWriter writer(client, queue, is_csv);
+  return make_line_sink(
+      engine, columns, is_csv, false,
+      {.write = [writer](std::string_view text) { return writer.send(text); },
+       .put = [writer](uint64_t place, std::string_view text) { return writer.put(place, text); },
+       .begin = QueueWriter::begin_of_places(),
+       .count = [writer](std::string_view text) { return writer.count(text); }});
+}
+
+}  // namespace
+
+ClusterTables::ClusterTables(Client& client, const Assignment& assignment)
+    : client_(client),
+      cluster_(assignment.worker),
+      assignment_(&assignment),
+      fence_(fence_of(assignment)) {}
+
+std::optional<Attempt> ClusterTables::attempt() {
+  if (assignment_ == nullptr) {
+    return std::nullopt;
+  }
+  return Attempt{.name = fence_.lock + " " + std::to_string(fence_.token),
+                 .check = [this] { return check_assignment(client_, *assignment_); }};
+}
+
+Result<std::unique_ptr<Sink>> ClusterTables::open_sink(kernel::Engine& engine,
+                                                       const kernel::Table& table,
+                                                       const std::vector<kernel::Column>& columns) {
+  if (option(table, "connector") == "queue") {
+    return open_queue(client_, engine, table, columns);
+  }
+  const auto client = client_of(option(table, "keyspace"));
+  RETURN_IF_ERROR(client);
+  return open_keys(**client, fence_, engine, table, columns);
+}
+
+// A connection uses one keyspace, so each other one needs a client of its own. Fences work there as
+// well, because every group remembers the tokens that came with its writes.
+Result<Client*> ClusterTables::client_of(const std::string& keyspace) {
+  if (keyspace.empty()) {
+    return &client_;
+  }
+  const std::lock_guard guard(mutex_);
+  if (!keyspaces_.contains(keyspace)) {
+    auto client = connect(cluster_, keyspace);
+    RETURN_IF_ERROR(client);
+    // Without this, a wrong name would be found only when the first rows are written.
+    if (const Status status = (*client)->command({"PING"}).wait().status(); !status.ok()) {
+      return status.saying("keyspace " + keyspace + ": " + status.message());
+    }
+    keyspaces_[keyspace] = std::move(*client);
+  }
+  return keyspaces_[keyspace].get();
+}
+
+Result<kernel::Outside::Values> ClusterTables::look_up(const std::string& keyspace,
+                                                       const std::vector<std::string>& keys) {
+  const auto client = client_of(keyspace);
+  RETURN_IF_ERROR(client);
+  std::vector<Pending<std::vector<std::optional<Entry>>>> calls;
+  for (size_t begin = 0; begin < keys.size(); begin += kLookupsAtOnce) {
+    const auto some = std::span(keys).subspan(begin, std::min(kLookupsAtOnce, keys.size() - begin));
+    calls.push_back((*client)->get_many({some.begin(), some.end()}));
+  }
+  kernel::Outside::Values values;
+  for (auto& call : calls) {
+    const auto entries = call.wait();
+    if (!entries.ok()) {
+      return entries.status().saying("get_key(): " + entries.status().message());
+    }
+    for (const std::optional<Entry>& entry : *entries) {
+      if (entry && entry->is_collection()) {
+        return Status(Code::kInvalidArgument,
+                      "get_key(): the key " + as_text(keys[values.size()]) + " holds a " +
+                          entry->type + ", and only strings can be read. Store it as JSON");
+      }
+      values.push_back(entry ? std::optional(as_text(entry->value)) : std::nullopt);
+    }
+  }
+  return values;
+}
+
+Result<std::unique_ptr<Source>> ClusterTables::open_source(kernel::Engine& engine,
+                                                           const kernel::Table& table) {
+  if (option(table, "connector") == "queue") {
+    return open_queue_source(client_, engine, table, assignment_);
+  }
+  return Status(Code::kInvalidArgument, "table " + table.name + " has the connector '" +
+                                            option(table, "connector") +
+                                            "', from which nothing can be read");
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,360 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/worker/queue_source.h"
+
+#include <algorithm>
+#include <chrono>
+#include <map>
+#include <optional>
+#include <thread>
+#include <utility>
+#include <vector>
+
+#include "base/codec.h"
+#include "programs/stream/connectors/decoder.h"
+#include "programs/stream/connectors/options.h"
+#include "programs/stream/worker/settled_messages.h"
+
+namespace quorate::stream {
+namespace {
+
+using Clock = std::chrono::steady_clock;
+
+// Messages of a process that was killed come again after this time.
+constexpr Duration kMessageLease = Duration::seconds(3);
+constexpr auto kExtendInterval = std::chrono::seconds(1);
+// By then they have come, and been read.
+constexpr auto kAllAreBack = std::chrono::seconds(4);
+// A source returns now and then, so that checkpoints go on while nothing comes.
+constexpr Duration kReceiveWait = Duration::millis(20);
+// An empty queue may have messages again after this time. The job looks then, without waiting, even
+// if another source has rows all the time.
+constexpr auto kLookAgain = std::chrono::milliseconds(100);
+// Somebody may create the queue at this moment, one partition after the other. A queue that still
+// lacks some after so many looks is broken.
+constexpr int kLooksWhileCreated = 50;
+// How often an attempt makes sure that it still has the job, if it has no fence. Another attempt
+// begins after this one was silent for a second.
+constexpr auto kAskInterval = std::chrono::milliseconds(200);
+// How often the source looks for empty partitions. One of them delays event time by one to two
+// intervals, so that a batch which is on its way to several partitions is not late.
+constexpr auto kEmptyInterval = std::chrono::milliseconds(500);
+// A checkpoint names all of them, and must fit into the log of the cluster, which takes 256 KiB.
+constexpr size_t kHeldMessagesMax = 50'000;
+
+Message parts_of(const QueueMessage& source, size_t partition) {
+  Message message{.time = source.produced_at_ms * 1'000,
+                  .partition = static_cast<int64_t>(partition),
+                  .offset = static_cast<int64_t>(source.id)};
+  if (!source.key.empty()) {
+    message.key = source.key;
+  }
+  for (const auto& [name, value] : source.headers) {
+    message.headers[name] = value;
+  }
+  return message;
+}
+
+class QueueSource final : public Source {
+ public:
+  QueueSource(Client& client, kernel::Engine& engine, kernel::Table table,
+              const Assignment* assignment)
+      : client_(client),
+        engine_(engine),
+        table_(std::move(table)),
+        queue_(client, option(table_, "queue").empty() ? table_.name : option(table_, "queue")),
+        assignment_(assignment),
+        fence_(assignment == nullptr ? Fence() : fence_of(*assignment)),
+        expects_returns_(assignment != nullptr && assignment->attempt > 1) {}
+
+  // Must be called before all others. A job that was submitted anew cannot know that its
+  // predecessor has messages. But the queue shows how many were taken, of which this source has
+  // `ours`.
+  Status look_for_others(size_t ours) {
+    auto partitions = queue_.partitions().wait();
+    for (int looks = 1;
+         looks < kLooksWhileCreated && partitions.status().code() == Code::kPreconditionFailed;
+         ++looks) {
+      std::this_thread::sleep_for(kLookAgain);
+      partitions = queue_.partitions().wait();
+    }
+    if (partitions.status().code() == Code::kNotFound) {
+      return Status::success();  // no message was sent yet
+    }
+    RETURN_IF_ERROR(partitions);
+    is_divided_ = partitions->size() > 1;
+    if (is_divided_ && partitions->size() != times_.size()) {
+      times_.assign(partitions->size(), kernel::kBeginOfTime);
+    }
+    uint64_t taken = 0;
+    for (const QueuePartition& partition : *partitions) {
+      taken += partition.in_flight;
+    }
+    expects_returns_ = expects_returns_ || taken > ours;
+    return Status::success();
+  }
+
+  Result<bool> read(const kernel::Visit& visit) override {
+    if (!decoder_) {
+      auto decoder = Decoder::make(engine_, table_, "");
+      RETURN_IF_ERROR(decoder);
+      decoder_ = std::move(*decoder);
+    }
+    RETURN_IF_ERROR(check_job());
+    RETURN_IF_ERROR(extend());
+    pass_empty_partitions();
+    const Duration wait = is_ready() ? Duration() : kReceiveWait;
+    is_ready_ = false;
+    read_at_ = Clock::now();
+    if (held_.size() >= kHeldMessagesMax) {
+      std::this_thread::sleep_for(std::chrono::milliseconds(1));
+      return true;
+    }
+    const auto messages = receive(wait);
+    RETURN_IF_ERROR(messages);
+    is_ready_ = !messages->empty();
+    struct Fresh {
+      std::vector<std::string_view> bodies;
+      std::vector<Message> messages;
+    };
+    std::map<size_t, Fresh> fresh;  // by partition
+    Messages known;
+    for (const QueueMessage& message : *messages) {
+      const std::string id = message_of(message.receipt);
+      if (settled_.contains(id)) {
+        known.push_back({.receipt = message.receipt});
+      } else if (held_.insert_or_assign(id, message.receipt).second) {
+        const size_t partition = message.id % times_.size();
+        fresh[partition].bodies.emplace_back(message.body);
+        fresh[partition].messages.push_back(parts_of(message, partition));
+      }
+    }
+    RETURN_IF_ERROR(acknowledge(known));
+    for (const auto& some : fresh) {
+      RETURN_IF_ERROR(decoder_->push(
+          some.second.bodies, queue_.name(), 0,
+          [&](kernel::Batch& rows) { return note(some.first, rows, visit); },
+          some.second.messages));
+    }
+    RETURN_IF_ERROR(has_checkpoints_ ? Status::success() : acknowledge(*messages));
+    return true;
+  }
+
+  bool is_ready() const override { return is_ready_ || Clock::now() - read_at_ > kLookAgain; }
+  // Messages that an earlier process had are older than others that were read meanwhile. They must
+  // not be late, so event time waits for them. Then it follows the slowest partition.
+  kernel::Time limit() const override {
+    return all_are_back_ && Clock::now() >= *all_are_back_
+               ? *std::min_element(times_.begin(), times_.end())
+               : kernel::kBeginOfTime;
+  }
+  std::vector<SkippedLine> take_skipped() override {
+    return decoder_ ? decoder_->take_skipped() : std::vector<SkippedLine>();
+  }
+  uint64_t skipped() const override {
+    return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);
+  }
+
+  // The receipts of all messages that are in the state of the job, and may come again.
+  Result<std::string> position() const override {
+    has_checkpoints_ = true;
+    std::string bytes;
+    Writer writer(bytes);
+    writer.varint(skipped());
+    writer.varint(held_.size() + settled_.size());
+    for (const auto& [id, receipt] : held_) {
+      writer.bytes(receipt);
+    }
+    settled_.each_receipt([&writer](const std::string& receipt) { writer.bytes(receipt); });
+    return bytes;
+  }
+
+  Status resume(std::string_view position) override {
+    expects_returns_ = true;
+    skipped_before_ += Reader(position).varint();
+    return each_receipt(position, [this](std::string_view receipt) {
+      held_.insert_or_assign(message_of(receipt), std::string(receipt));
+    });
+  }
+
+  Status release(std::string_view position) override {
+    Messages done;
+    RETURN_IF_ERROR(each_receipt(position, [&](std::string_view receipt) {
+      if (const auto held = held_.find(message_of(receipt)); held != held_.end()) {
+        done.push_back({.receipt = held->second});  // it may have come again since
+      }
+    }));
+    settled_.forget_old();
+    return acknowledge(done);
+  }
+
+ private:
+  using Messages = Queue::Messages;
+
+  [[nodiscard]] const Fence* fence() const {
+    return is_divided_ || fence_.token == 0 ? nullptr : &fence_;
+  }
+
+  Result<Messages> receive(Duration wait) {
+    settled_.note_reading(read_at_);
+    auto messages = queue_
+                        .receive({.limit = kernel::kBatchRowsMax,
+                                  .lease = kMessageLease,
+                                  .wait = wait,
+                                  .fence = fence()})
+                        .wait();
+    if (messages.status().code() == Code::kInvalidArgument && fence() != nullptr) {
+      RETURN_IF_ERROR(look_for_others(0));
+      return is_divided_ ? Messages() : messages;  // somebody has divided it while it was empty
+    }
+    RETURN_IF_ERROR(under_fence(messages));
+    if (!all_are_back_) {
+      // From now on, the fence keeps earlier attempts out. Until then they may have taken messages,
+      // although nobody had any before.
+      RETURN_IF_ERROR(look_for_others(messages->size()));
+      all_are_back_ = Clock::now() + (expects_returns_ ? kAllAreBack : Clock::duration());
+    } else if (!has_read_ && !messages->empty()) {
+      RETURN_IF_ERROR(look_for_others(messages->size()));  // it may have been created since
+    }
+    has_read_ = has_read_ || !messages->empty();
+    return messages;
+  }
+
+  Status check_job() {
+    if (!is_divided_ || assignment_ == nullptr || Clock::now() < ask_at_) {
+      return Status::success();
+    }
+    RETURN_IF_ERROR(check_assignment(client_, *assignment_));
+    ask_at_ = Clock::now() + kAskInterval;
+    return Status::success();
+  }
+
+  // A partition that is empty now has delivered all that was sent before the previous look. So it
+  // is as far as the fastest partition was then. A partition without a leader gives no response,
+  // and keeps its time. The look does not block, because the other partitions still deliver.
+  void pass_empty_partitions() {
+    if (look_ && look_->ready()) {
+      const auto partitions = look_->wait();
+      look_.reset();
+      for (size_t i = 0; partitions.ok() && i < std::min(partitions->size(), times_.size()); ++i) {
+        if ((*partitions)[i].waiting == 0) {
+          times_[i] = std::max(times_[i], latest_at_look_);
+        }
+      }
+      latest_at_look_ = *std::max_element(times_.begin(), times_.end());
+      look_at_ = Clock::now() + kEmptyInterval;
+    }
+    if (is_divided_ && !look_ && !table_.event_time.empty() && Clock::now() >= look_at_) {
+      look_.emplace(queue_.partitions());
+    }
+  }
+
+  Status note(size_t partition, kernel::Batch& rows, const kernel::Visit& visit) {
+    for (const kernel::Time watermark : rows.times(table_.columns.size())) {
+      times_[partition] = std::max(times_[partition], watermark);
+    }
+    return visit(rows);
+  }
+
+  // A receipt names the queue, the message and the delivery, of which the last one changes.
+  static std::string message_of(std::string_view receipt) {
+    return std::string(receipt.substr(0, receipt.rfind('-')));
+  }
+
+  template <class Visitor>
+  static Status each_receipt(std::string_view position, const Visitor& visit) {
+    Reader reader(position);
+    (void)reader.varint();
+    for (size_t left = reader.count(1); left > 0; --left) {
+      visit(reader.bytes());
+    }
+    return reader.done() ? Status::success()
+                         : Status(Code::kCorrupted, "the position in a queue is damaged");
+  }
+
+  // If some receipts are stale, either an earlier process has acknowledged their messages, or a
+  // dying one has got them: then they come again.
+  Status acknowledge(const Messages& messages) {
+    for (size_t begin = 0; begin < messages.size(); begin += kernel::kBatchRowsMax) {
+      const auto first = messages.begin() + static_cast<ptrdiff_t>(begin);
+      const Messages some(first, first + static_cast<ptrdiff_t>(std::min(kernel::kBatchRowsMax,
+                                                                         messages.size() - begin)));
+      const Result<uint64_t> done = queue_.ack(some, fence()).wait();
+      if (!done.ok() && done.status().code() != Code::kLeaseLost) {
+        return under_fence(done);
+      }
+      const bool is_done = done.ok() && *done == some.size();
+      for (const QueueMessage& message : some) {
+        const std::string id = message_of(message.receipt);
+        held_.erase(id);
+        if (is_done) {
+          settled_.remove(id);
+        } else {
+          settled_.add(id, message.receipt);
+        }
+      }
+    }
+    return Status::success();
+  }
+
+  // Messages that wait for a checkpoint must not come again meanwhile.
+  Status extend() {
+    const auto now = Clock::now();
+    if (held_.empty() || now < extend_at_) {
+      return Status::success();
+    }
+    extend_at_ = now + kExtendInterval;
+    Messages messages;
+    for (auto held = held_.begin(); held != held_.end();) {
+      messages.push_back({.receipt = held->second});
+      if (++held == held_.end() || messages.size() == kernel::kBatchRowsMax) {
+        const Status status = queue_.extend(messages, kMessageLease, fence()).wait().status();
+        if (!status.ok() && status.code() != Code::kLeaseLost) {
+          return under_fence(status);
+        }
+        messages.clear();
+      }
+    }
+    return Status::success();
+  }
+
+  Client& client_;
+  kernel::Engine& engine_;
+  const kernel::Table table_;
+  Queue queue_;
+  const Assignment* const assignment_;
+  const Fence fence_;
+  bool is_divided_ = false;   // the queue has several partitions
+  Clock::time_point ask_at_;  // whether the job is still here
+  bool expects_returns_;      // another process may have messages that come again
+  std::unique_ptr<Decoder> decoder_;
+  // By message: its newest receipt. These rows are in the state of the job, but no complete
+  // checkpoint was seen to hold them.
+  std::map<std::string, std::string> held_;
+  SettledMessages settled_;
+  Clock::time_point extend_at_;
+  // The latest watermark of each partition. The id of a message modulo their number is its
+  // partition.
+  std::vector<kernel::Time> times_ = {kernel::kBeginOfTime};
+  std::optional<Pending<std::vector<QueuePartition>>> look_;  // for empty partitions
+  Clock::time_point look_at_;
+  kernel::Time latest_at_look_ = kernel::kBeginOfTime;
+  bool has_read_ = false;                          // any message
+  std::optional<Clock::time_point> all_are_back_;  // none: nothing was received yet
+  bool is_ready_ = true;                           // the last read() found messages
+  Clock::time_point read_at_;
+  // Nobody asks for positions otherwise; then messages are acknowledged as soon as they were read.
+  mutable bool has_checkpoints_ = false;
+  uint64_t skipped_before_ = 0;  // by the process whose position this one took over
+};
+
+}  // namespace
+
+Result<std::unique_ptr<Source>> open_queue_source(Client& client, kernel::Engine& engine,
+                                                  const kernel::Table& table,
+                                                  const Assignment* assignment) {
+  auto source = std::make_unique<QueueSource>(client, engine, table, assignment);
+  RETURN_IF_ERROR(source->look_for_others(0));
+  return std::unique_ptr<Source>(std::move(source));
+}
+
+}  // namespace quorate::stream

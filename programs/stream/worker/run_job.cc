@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/worker/run_job.h"
+
+#include <sys/prctl.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <iostream>
+#include <memory>
+#include <optional>
+#include <string>
+#include <thread>
+#include <utility>
+
+#include "programs/stream/job.h"
+#include "programs/stream/worker/assignment.h"
+#include "programs/stream/worker/cluster_checkpoints.h"
+#include "programs/stream/worker/cluster_tables.h"
+#include "programs/stream/worker/flink_job.h"
+
+namespace quorate::stream {
+namespace {
+
+// Reads some bytes from the worker, to which standard input is connected. False: it has died.
+bool read_all(char* bytes, size_t size) {
+  while (size > 0) {
+    const ssize_t got = ::read(STDIN_FILENO, bytes, size);
+    if (got == 0 || (got < 0 && errno != EINTR)) {
+      return false;
+    }
+    bytes += std::max<ssize_t>(got, 0);
+    size -= static_cast<size_t>(std::max<ssize_t>(got, 0));
+  }
+  return true;
+}
+
+std::optional<std::string> read_from_worker() {
+  uint64_t size = 0;
+  if (!read_all(reinterpret_cast<char*>(&size), sizeof(size))) {
+    return std::nullopt;
+  }
+  std::string bytes(size, '\0');
+  return read_all(bytes.data(), size) ? std::optional(bytes) : std::nullopt;
+}
+
+// Without its worker nobody says that this job is alive, so it ends too. The cluster is told,
+// because it would notice only when the lease of the worker is over.
+void end_with_worker(const WorkerOptions& worker) {
+  char none = 0;
+  (void)read_all(&none, 1);
+  ::alarm(1);  // ends this process in any case
+  if (const auto client = connect(worker); client.ok()) {
+    (void)ask(**client, verbs::Leave{worker.name, worker.pool}).wait();
+  }
+  ::_exit(1);
+}
+
+Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel::Engine> engine) {
+  if (!assignment.runner.empty()) {
+    return follow_in_flink(client, assignment);
+  }
+  ClusterTables tables(client, assignment);
+  // The other half is for what the engine does not count: checkpoints, buffers and functions.
+  const Allowance allowance{.python = assignment.worker.python,
+                            .memory_bytes = assignment.worker.memory_bytes / 2};
+  const auto job = Job::make({{assignment.job, assignment.script}}, Job::Output::kRefused, &tables,
+                             std::move(engine), allowance);
+  RETURN_IF_ERROR(job);
+  (*job)->divide(assignment.parallel);
+  (*job)->keep(cluster_checkpoints(client, assignment),
+               std::chrono::milliseconds(assignment.interval_ms));
+  return (*job)->run();
+}
+
+verbs::Outcome outcome_of(const Status& status) {
+  if (status.ok()) {
+    return verbs::Outcome::kFinished;
+  }
+  if (status.code() == Code::kQuotaExceeded) {
+    return verbs::Outcome::kFull;
+  }
+  return row_of(status.code()).retry == Retry::kNo ? verbs::Outcome::kHopeless
+                                                   : verbs::Outcome::kBroken;
+}
+
+}  // namespace
+
+int run_assigned_job() {
+  // The Python of another job must not read this memory, which has the worker's token.
+  ::prctl(PR_SET_DUMPABLE, 0);
+  // The worker starts this process before it has a job, so that the job need not wait for this.
+  auto engine = kernel::Engine::open();
+  const auto bytes = read_from_worker();
+  if (!bytes) {
+    return 0;
+  }
+  const auto assignment = read_assignment(*bytes);
+  const Status readiness = assignment.ok() ? engine.status() : assignment.status();
+  if (!readiness.ok()) {
+    std::cerr << readiness.message() << "\n";
+    return 1;
+  }
+  ::prctl(PR_SET_DUMPABLE, assignment->worker.python.empty() ? 1 : 0);
+  std::thread(end_with_worker, assignment->worker).detach();
+  const auto client = connect(assignment->worker);
+  if (!client.ok()) {
+    std::cerr << client.status().message() << "\n";
+    return 1;
+  }
+  const Status status = run(**client, *assignment, std::move(*engine));
+  if (status.code() == Code::kLeaseLost) {
+    return 0;  // another worker has the job, or it was cancelled
+  }
+  const Status told = end_assignment(**client, *assignment, outcome_of(status), status.message());
+  return told.ok() || told.code() == Code::kLeaseLost ? 0 : 1;
+}
+
+}  // namespace quorate::stream

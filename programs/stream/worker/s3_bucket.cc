@@ -1,0 +1,131 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/worker/s3_bucket.h"
+
+#include <algorithm>
+#include <cstdlib>
+#include <ctime>
+#include <utility>
+
+namespace quorate::stream::s3 {
+namespace {
+
+constexpr Duration kTimeout = Duration::seconds(60);
+
+std::string environment(const char* name, const std::string& otherwise) {
+  const char* const value = std::getenv(name);
+  return value == nullptr || *value == '\0' ? otherwise : value;
+}
+
+std::string region() { return environment("AWS_REGION", "us-east-1"); }
+
+std::string endpoint() {
+  return environment("AWS_ENDPOINT_URL", "https://s3." + region() + ".amazonaws.com");
+}
+
+// host:port of a URL.
+std::string host_of(const std::string& url) {
+  const size_t scheme = url.find("://");
+  std::string host = scheme == std::string::npos ? url : url.substr(scheme + 3);
+  host.resize(std::min(host.find('/'), host.size()));
+  const bool has_port = host.rfind(':') != std::string::npos && !host.ends_with(']');
+  return has_port ? host : host + (url.starts_with("http://") ? ":80" : ":443");
+}
+
+// "/bucket/folder/name", encoded.
+std::string path_of(const std::string& url) {
+  return encoded("/" + url.substr(kScheme.size()), true);
+}
+
+std::string text_of_xml(std::string_view text) {
+  constexpr std::pair<std::string_view, char> kEntities[] = {
+      {"&amp;", '&'}, {"&lt;", '<'}, {"&gt;", '>'}, {"&quot;", '"'}, {"&apos;", '\''}};
+  std::string result;
+  while (!text.empty()) {
+    size_t size = 1;
+    char c = text.front();
+    for (const auto& [entity, meaning] : kEntities) {
+      if (text.starts_with(entity)) {
+        size = entity.size();
+        c = meaning;
+      }
+    }
+    result += c;
+    text.remove_prefix(size);
+  }
+  return result;
+}
+
+// Returns the text of each element of this name.
+std::vector<std::string> texts_in(std::string_view xml, const std::string& name) {
+  const std::string begin = "<" + name + ">";
+  std::vector<std::string> texts;
+  for (size_t at = xml.find(begin); at != std::string_view::npos; at = xml.find(begin, at)) {
+    at += begin.size();
+    const size_t end = std::min(xml.find("</" + name + ">", at), xml.size());
+    texts.push_back(text_of_xml(xml.substr(at, end - at)));
+  }
+  return texts;
+}
+
+}  // namespace
+
+Bucket::Bucket()
+    : credentials_{environment("AWS_ACCESS_KEY_ID", ""), environment("AWS_SECRET_ACCESS_KEY", ""),
+                   region()},
+      host_(host_of(endpoint())),
+      http_({.nodes = {host_},
+             .timeout = kTimeout,
+             .try_timeout = kTimeout,
+             .tls = !endpoint().starts_with("http://")}) {}
+
+client::Call Bucket::call(const std::string& method, const std::string& path,
+                          const std::string& query, std::string body) const {
+  client::Call call{
+      .method = method, .target = query.empty() ? path : path + "?" + query, .idempotent = true};
+  for (const auto& [name, value] :
+       signed_headers({method, host_, path, query, body}, credentials_, std::time(nullptr))) {
+    call.headers.emplace_back(name, value);
+  }
+  call.body = std::move(body);
+  return call;
+}
+
+Status Bucket::put(const std::string& url, std::string bytes) {
+  return http_.call(call("PUT", path_of(url), "", std::move(bytes))).status();
+}
+
+Result<std::string> Bucket::get(const std::string& url) {
+  std::string bytes;
+  RETURN_IF_ERROR(http_.stream(call("GET", path_of(url), "", ""), kTimeout, [&](std::string piece) {
+    bytes += piece;
+    return true;
+  }));
+  return bytes;
+}
+
+Status Bucket::remove(const std::string& url) {
+  return http_.call(call("DELETE", path_of(url), "", "")).status();
+}
+
+Result<std::vector<std::string>> Bucket::list(const std::string& url) {
+  const std::string name = url.substr(kScheme.size());
+  const size_t slash = std::min(name.find('/'), name.size());
+  const std::string bucket = name.substr(0, slash);
+  const std::string prefix = name.substr(std::min(slash + 1, name.size()));
+  std::vector<std::string> urls;
+  std::string next;  // S3 lists a thousand objects at a time
+  do {
+    const std::string from = next.empty() ? "" : "continuation-token=" + encoded(next, false) + "&";
+    const auto answer = http_.call(call("GET", "/" + encoded(bucket, false),
+                                        from + "list-type=2&prefix=" + encoded(prefix, false), ""));
+    RETURN_IF_ERROR(answer);
+    for (const std::string& key : texts_in(answer->body, "Key")) {
+      urls.push_back(std::string(kScheme) + bucket + "/" + key);
+    }
+    const auto tokens = texts_in(answer->body, "NextContinuationToken");
+    next = tokens.empty() ? "" : tokens.front();
+  } while (!next.empty());
+  return urls;
+}
+
+}  // namespace quorate::stream::s3

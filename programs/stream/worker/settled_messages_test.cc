@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/worker/settled_messages.h"
+
+#include <gtest/gtest.h>
+
+namespace quorate::stream {
+namespace {
+
+using std::chrono::minutes;
+using std::chrono::seconds;
+
+class SettledMessagesTest : public testing::Test {
+ protected:
+  // A job reads once per second.
+  void read_for(seconds time) {
+    for (const auto end = now_ + time; now_ < end;) {
+      now_ += seconds(1);
+      messages_.note_reading(now_);
+    }
+  }
+
+  SettledMessages messages_;
+  SettledMessages::Clock::time_point now_{minutes(1'000)};
+};
+
+TEST_F(SettledMessagesTest, a_message_is_known_while_it_may_be_on_its_way) {
+  read_for(seconds(1));
+  messages_.add("1-17", "1-17-2");
+  read_for(seconds(119));
+  messages_.forget_old();
+  EXPECT_TRUE(messages_.contains("1-17"));
+  read_for(seconds(2));
+  messages_.forget_old();
+  EXPECT_EQ(messages_.size(), 0u);
+}
+
+// The leases of all messages end while a job waits for its sink. They come again when it reads.
+TEST_F(SettledMessagesTest, no_message_is_forgotten_while_nobody_reads) {
+  read_for(seconds(1));
+  messages_.add("1-17", "1-17-2");
+  for (int wait = 0; wait < 3; ++wait) {
+    now_ += minutes(5);
+    messages_.forget_old();
+    EXPECT_TRUE(messages_.contains("1-17")) << wait;
+    read_for(seconds(1));
+  }
+}
+
+}  // namespace
+}  // namespace quorate::stream

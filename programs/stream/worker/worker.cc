@@ -1,0 +1,278 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/worker/worker.h"
+
+#include <spawn.h>
+#include <sys/prctl.h>
+#include <sys/socket.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <atomic>
+#include <cerrno>
+#include <csignal>
+#include <cstring>
+#include <iostream>
+#include <set>
+#include <thread>
+#include <utility>
+#include <vector>
+
+#include "programs/stream/worker/memory.h"
+
+namespace quorate::stream {
+namespace {
+
+// A worker that is silent for so long is lost. Results must flow again two seconds after its death.
+constexpr auto kLease = std::chrono::milliseconds(1000);
+constexpr auto kBeatInterval = kLease / 5;
+// Less than a client waits for a node that owes it an answer.
+constexpr auto kTakeWait = std::chrono::milliseconds(1000);
+constexpr auto kCleanInterval = std::chrono::seconds(10);
+// A job can exceed its memory by what it allocates in this time.
+constexpr auto kWeighInterval = std::chrono::milliseconds(100);
+constexpr auto kTick = std::chrono::milliseconds(5);
+
+std::atomic<bool> is_stopping = false;
+
+void say(const std::string& text) { std::cerr << "quorate stream worker: " << text << "\n"; }
+
+std::string too_large(uint64_t limit) {
+  return "it was killed, because it needed more than " + std::to_string(limit >> 20) +
+         " MiB of memory, with its checkpoints and its functions in Python. Keep less state, or "
+         "raise the limit: quorate stream worker --memory SIZE";
+}
+
+Status send_all(int socket, std::string_view bytes) {
+  while (!bytes.empty()) {
+    const ssize_t sent = ::send(socket, bytes.data(), bytes.size(), MSG_NOSIGNAL);
+    if (sent < 0 && errno != EINTR) {
+      return Status(Code::kUnavailable, std::strerror(errno));
+    }
+    bytes.remove_prefix(static_cast<size_t>(std::max<ssize_t>(sent, 0)));
+  }
+  return Status::success();
+}
+
+}  // namespace
+
+Result<std::unique_ptr<Worker>> Worker::make(WorkerOptions options) {
+  if (options.memory_bytes == 0) {
+    options.memory_bytes = machine_memory() / 5 * 4 / options.slots;
+  }
+  if (!options.python.empty()) {
+    ::prctl(PR_SET_DUMPABLE, 0);  // so that functions cannot read the token from this memory
+  }
+  auto client = connect(options);
+  RETURN_IF_ERROR(client);
+  auto waiting = connect(options);
+  RETURN_IF_ERROR(waiting);
+  return std::unique_ptr<Worker>(new Worker(options, std::move(*client), std::move(*waiting)));
+}
+
+Worker::~Worker() { kill_all(); }
+
+Status Worker::run() {
+  std::signal(SIGTERM, [](int) { is_stopping = true; });
+  std::signal(SIGINT, [](int) { is_stopping = true; });
+  say(options_.name + " takes jobs of the pool " + options_.pool);
+  while (!is_stopping) {
+    weigh();
+    reap();
+    beat();
+    prepare();
+    take();
+    clean();
+    std::this_thread::sleep_for(kTick);
+  }
+  kill_all();
+  return ask(*client_, verbs::Leave{options_.name, options_.pool}).wait();
+}
+
+void Worker::take() {
+  if (taking_.has_value() && taking_->ready()) {
+    const auto taken = taking_->wait();
+    taking_.reset();
+    if (!taken.ok()) {
+      say("cannot take jobs: " + taken.status().message());
+      take_again_ = Clock::now() + kTakeWait;
+      return;
+    }
+    for (const verbs::Assignment& job : taken->jobs) {
+      const Assignment assignment = assignment_of(job, options_);
+      if (const Status status = start(assignment); !status.ok()) {
+        say(assignment.job + " could not be started: " + status.message());
+        (void)end_assignment(*client_, assignment, verbs::Outcome::kBroken, status.message());
+      }
+    }
+  }
+  if (!taking_.has_value() && Clock::now() >= take_again_) {
+    // Each call renews the lease. So a worker without a free slot continues to call, but does not
+    // wait for the answer.
+    const bool is_full = jobs_.size() >= options_.slots;
+    const verbs::Take verb = {options_.name, options_.pool, options_.slots,
+                              Duration::millis(kLease.count())};
+    taking_ = ask(*waiting_, verb, Duration::millis(is_full ? 0 : kTakeWait.count()));
+    take_again_ = Clock::now() + (is_full ? kBeatInterval : Clock::duration());
+  }
+}
+
+Result<Worker::Process> Worker::spawn() {
+  int sockets[2];  // the first one stays here
+  if (::socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sockets) != 0) {
+    return Status(Code::kResourceExhausted, std::strerror(errno));
+  }
+  posix_spawn_file_actions_t actions;
+  ::posix_spawn_file_actions_init(&actions);
+  ::posix_spawn_file_actions_adddup2(&actions, sockets[1], STDIN_FILENO);
+  std::string program = "/proc/self/exe";
+  std::string command = "run-assigned-job";
+  char* const words[] = {command.data(), nullptr};  // main() goes by this name
+  Process process{.socket = sockets[0]};
+  const int error = ::posix_spawn(&process.id, program.c_str(), &actions, nullptr, words, environ);
+  ::posix_spawn_file_actions_destroy(&actions);
+  ::close(sockets[1]);
+  if (error != 0) {
+    ::close(process.socket);
+    return Status(Code::kResourceExhausted, std::strerror(error));
+  }
+  return process;
+}
+
+void Worker::prepare() {
+  if (next_.id == 0 && jobs_.size() < options_.slots && Clock::now() >= prepare_again_) {
+    const auto process = spawn();
+    next_ = process.ok() ? *process : Process();
+    prepare_again_ = Clock::now() + kTakeWait;
+  }
+}
+
+Status Worker::start(Assignment assignment) {
+  const Result<Process> process = next_.id != 0 ? std::exchange(next_, {}) : spawn();
+  RETURN_IF_ERROR(process);
+  say("runs " + assignment.job + " with token " + std::to_string(assignment.token));
+  // The nodes that this worker was given may be gone, so the job gets the others too.
+  assignment.worker.nodes.clear();
+  for (const std::string& node : client_->nodes()) {
+    assignment.worker.nodes += (assignment.worker.nodes.empty() ? "" : ",") + node;
+  }
+  const std::string bytes = to_bytes(assignment);
+  const uint64_t size = bytes.size();
+  const uint64_t token = assignment.token;
+  started_[assignment.job].insert(std::to_string(assignment.submitted_at_ms));
+  jobs_.emplace(token, Running{std::move(assignment), *process, Clock::now()});
+  // If this fails, the process has died, which reap() notices.
+  if (send_all(process->socket, {reinterpret_cast<const char*>(&size), sizeof(size)}).ok()) {
+    (void)send_all(process->socket, bytes);
+  }
+  return Status::success();
+}
+
+void Worker::reap() {
+  if (next_.id != 0 && ::waitpid(next_.id, nullptr, WNOHANG) != 0) {
+    ::close(next_.socket);
+    next_ = {};
+  }
+  for (auto job = jobs_.begin(); job != jobs_.end();) {
+    int state = 0;
+    if (::waitpid(job->second.process.id, &state, WNOHANG) == 0) {
+      ++job;
+      continue;
+    }
+    if (!job->second.is_unwanted && (!WIFEXITED(state) || WEXITSTATUS(state) != 0)) {
+      const std::string why = job->second.is_too_large ? too_large(options_.memory_bytes)
+                              : WIFSIGNALED(state)
+                                  ? "its process died of signal " + std::to_string(WTERMSIG(state))
+                                  : "its process ended with an error";
+      say(job->second.assignment.job + ": " + why);
+      (void)end_assignment(*client_, job->second.assignment, verbs::Outcome::kBroken, why);
+    }
+    ::close(job->second.process.socket);
+    job = jobs_.erase(job);
+  }
+}
+
+void Worker::weigh() {
+  if (Clock::now() < weigh_again_) {
+    return;
+  }
+  weigh_again_ = Clock::now() + kWeighInterval;
+  for (auto& [token, job] : jobs_) {
+    if (memory_of(job.process.id) > options_.memory_bytes) {
+      job.is_too_large = true;
+      ::kill(job.process.id, SIGKILL);
+    }
+  }
+}
+
+void Worker::beat() {
+  if (beating_.has_value() && beating_->ready()) {
+    const auto said = beating_->wait();
+    beating_.reset();
+    if (said.ok()) {
+      hear(*said);
+    } else if (said.status().code() == Code::kNotFound) {
+      hear({});  // the cluster has lost this worker
+    }
+  }
+  const auto now = Clock::now();
+  if (!beating_.has_value() && now >= beat_at_ + kBeatInterval) {
+    beat_at_ = now;
+    beating_ = ask(*client_, verbs::Beat{options_.name, options_.pool});
+  }
+}
+
+// The response may be older than what this worker took or returned meanwhile. So a job that is not
+// here counts as lost on the way only after a while.
+void Worker::hear(const verbs::Beaten& said) {
+  std::set<uint64_t> wanted;
+  for (const verbs::Beaten::Job& job : said.jobs) {
+    const uint64_t token = job.token.value();
+    wanted.insert(token);
+    const auto since = missing_.try_emplace(token, Clock::now()).first->second;
+    if (!jobs_.contains(token) && Clock::now() - since > 3 * kTakeWait) {
+      const Assignment lost{.worker = options_, .job = std::string(job.name), .token = token};
+      (void)end_assignment(*client_, lost, verbs::Outcome::kReturned, "");
+    }
+  }
+  std::erase_if(missing_, [&](const auto& one) {
+    return !wanted.contains(one.first) || jobs_.contains(one.first);
+  });
+  for (auto& [token, job] : jobs_) {
+    if (!wanted.contains(token) && job.since < beat_at_ && !job.is_unwanted) {
+      job.is_unwanted = true;
+      say(job.assignment.job + " was cancelled, or another worker has it");
+      // A job in Flink does not end with the process that follows it.
+      ::kill(job.process.id, job.assignment.runner.empty() ? SIGKILL : SIGTERM);
+    }
+  }
+}
+
+void Worker::clean() {
+  const auto now = Clock::now();
+  const bool is_busy =
+      cleaning_.valid() && cleaning_.wait_for(Clock::duration()) != std::future_status::ready;
+  if (!options_.checkpoints.empty() && !is_busy && now >= clean_again_) {
+    clean_again_ = now + kCleanInterval;
+    cleaning_ = std::async(std::launch::async, [this, started = std::exchange(started_, {})] {
+      leftovers_.clean(started);
+    });
+  }
+}
+
+void Worker::kill_all() {
+  const auto end = [](const Process& process) {
+    ::kill(process.id, SIGKILL);
+    ::waitpid(process.id, nullptr, 0);
+    ::close(process.socket);
+  };
+  for (const auto& [token, job] : jobs_) {
+    end(job.process);
+  }
+  jobs_.clear();
+  if (next_.id != 0) {
+    end(std::exchange(next_, {}));
+  }
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,177 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/audit.h"
+
+#include <algorithm>
+#include <iostream>
+#include <map>
+#include <set>
+
+#include "base/text.h"
+#include "programs/runner/plan/words.h"
+#include "programs/worker/fleet_choice.h"
+#include "programs/worker/live_output.h"
+
+namespace quorate::cli {
+namespace {
+
+namespace verbs = tasks::verbs;
+using runner::in_words;
+using runner::PastResult;
+
+constexpr size_t kListedMost = 20;
+
+// A word that is no attempt has the task 0, which no run has.
+verbs::Attempt parse_attempt(std::string_view text) {
+  const Result<verbs::Attempt> attempt = verbs::Attempt::parse(text);
+  return attempt.ok() ? *attempt : verbs::Attempt();
+}
+
+// Each result of the report must come from the attempt that counts for the cluster.
+void check_results(const std::map<uint64_t, const verbs::Proof*>& proofs,
+                   const std::vector<PastResult>& results, std::vector<std::string>& faults) {
+  std::set<std::string> names;
+  for (const PastResult& result : results) {
+    if (!names.insert(result.test).second) {
+      faults.push_back(result.test + " is in the report twice");
+    }
+    if (result.attempt.empty()) {
+      continue;  // it did not run
+    }
+    const verbs::Attempt attempt = parse_attempt(result.attempt);
+    const auto proof = proofs.find(attempt.task.value());
+    if (proof == proofs.end() || proof->second->token != attempt.token) {
+      faults.push_back(result.test + ": the report has the attempt " + result.attempt +
+                       ", which does not count");
+    }
+  }
+}
+
+void print_proof(const std::string& name, const verbs::ProofPage& audit,
+                 const std::vector<PastResult>& results) {
+  uint64_t attempts = 0;
+  uint64_t late = 0;
+  for (const verbs::Proof& proof : audit.tasks) {
+    attempts += proof.tries;
+    late += proof.superseded;
+  }
+  const uint64_t repeated = attempts - std::min<uint64_t>(attempts, audit.tasks.size());
+  std::cout << name << ": no test was lost, and none was counted twice\n  "
+            << in_words(audit.submitted, "task")
+            << " submitted; each has one result that counts\n  " << in_words(attempts, "attempt")
+            << "; " << in_words(repeated)
+            << " were repetitions after a failure or the loss of a worker\n";
+  if (late > 0) {
+    std::cout << "  " << in_words(late, "result") << " came too late and did not count\n";
+  }
+  if (!results.empty()) {
+    std::cout << "  " << in_words(results.size(), "test")
+              << " in the report, each with the result that counts\n";
+  }
+}
+
+}  // namespace
+
+std::vector<std::string> check_audit(const verbs::ProofPage& audit,
+                                     const std::vector<PastResult>& results) {
+  std::vector<std::string> faults;
+  if (audit.state != verbs::RunState::kEnded) {
+    faults.push_back("the run has not ended: it is " + client::word_for(audit.state));
+  }
+  std::map<uint64_t, const verbs::Proof*> proofs;
+  for (const verbs::Proof& proof : audit.tasks) {
+    const std::string task = "task " + std::to_string(proof.task.value());
+    if (!proofs.emplace(proof.task.value(), &proof).second) {
+      faults.push_back(task + " has two results that count");
+    }
+    if (proof.verdict == verbs::Verdict::kNone || proof.counted.none()) {
+      faults.push_back(task + " has no result");
+    }
+    if (!proof.token.none() && proof.token >= proof.counted) {
+      faults.push_back(task + " has a result from before its attempt");
+    }
+  }
+  for (uint64_t task = 1; task <= audit.submitted; ++task) {
+    if (!proofs.contains(task)) {
+      faults.push_back("task " + std::to_string(task) + " is missing");
+    }
+  }
+  if (audit.ended != audit.submitted || proofs.size() != audit.submitted) {
+    faults.push_back(in_words(audit.submitted, "task") + " submitted, " + in_words(audit.ended) +
+                     " ended, " + in_words(proofs.size()) + " with a proof");
+  }
+  check_results(proofs, results, faults);
+  return faults;
+}
+
+Result<TestExit> show_output(const runner::Store& store, const TestOptions& options) {
+  if (options.words.empty() || options.words.size() > 2) {
+    return Status(Code::kInvalidArgument, "output needs the name of a test");
+  }
+  const Result<runner::PastRun> past =
+      store.run(options.words.size() == 2 ? options.words[1] : std::string());
+  RETURN_IF_ERROR(past);
+  const auto found = std::find_if(
+      past->results.begin(), past->results.end(),
+      [&options](const PastResult& result) { return result.test == options.words[0]; });
+  if (found == past->results.end() || found->attempt.empty()) {
+    return Status(Code::kNotFound,
+                  "no worker has run " + options.words[0] + " in the run " + past->id);
+  }
+  if (!past->words.empty() && past->words.front() == "pytest") {
+    std::cout << found->output;  // pytest captures the output, so the worker has no more of it
+    return TestExit::kPassed;
+  }
+  const Result<client::Options> cluster = cluster_of_run(options, *past);
+  RETURN_IF_ERROR(cluster);
+  const runner::TaskPosition task = parse_attempt(found->attempt).task.value();
+  const Result<std::string> address = tasks::Calls(*cluster).address_of_output(
+      {.name = past->cluster_run, .pool = past->pool}, task);
+  RETURN_IF_ERROR(address);
+  tasks::LiveOutput output(past->key, false, [](runner::Stream, std::string_view bytes) {
+    std::cout.write(bytes.data(), static_cast<std::streamsize>(bytes.size()));
+  });
+  if (address->empty() ||
+      output.read(*address, found->attempt) != tasks::LiveOutput::Read::kWhole) {
+    return Status(Code::kUnavailable,
+                  "the worker is gone, or has removed the output; 'quorate test results --failed' "
+                  "has its beginning and its end");
+  }
+  return TestExit::kPassed;
+}
+
+Result<TestExit> show_audit(const runner::Store& store, const TestOptions& options) {
+  const std::string given = options.words.empty() ? "" : options.words.front();
+  uint32_t number = 0;
+  const bool is_name = !given.empty() && !read_whole(given, number);
+  tasks::NewRun run = {.name = given, .pool = options.pool};
+  runner::PastRun past;
+  if (!is_name) {
+    Result<runner::PastRun> found = store.run(given);
+    RETURN_IF_ERROR(found);
+    past = std::move(*found);
+    if (past.cluster_run.empty()) {
+      return Status(Code::kInvalidArgument,
+                    "run " + past.id + " was on this machine; only runs on a cluster have proofs");
+    }
+    run = {.name = past.cluster_run, .pool = past.pool};
+  }
+  const Result<client::Options> cluster = cluster_of_run(options, past);
+  RETURN_IF_ERROR(cluster);
+  const Result<verbs::ProofPage> audit = tasks::Calls(*cluster).audit(run);
+  RETURN_IF_ERROR(audit);
+  const std::vector<std::string> faults = check_audit(*audit, past.results);
+  if (faults.empty()) {
+    print_proof(run.name, *audit, past.results);
+    return TestExit::kPassed;
+  }
+  std::cout << run.name << ": the run is not in order\n";
+  for (size_t at = 0; at < std::min(faults.size(), kListedMost); ++at) {
+    std::cout << "  " << faults[at] << "\n";
+  }
+  if (faults.size() > kListedMost) {
+    std::cout << "  and " << in_words(faults.size() - kListedMost) << " more\n";
+  }
+  return TestExit::kFailed;
+}
+
+}  // namespace quorate::cli

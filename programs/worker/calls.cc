@@ -1,0 +1,375 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/calls.h"
+
+#include <algorithm>
+
+#include "base/text.h"
+#include "programs/worker/packed.h"
+#include "programs/worker/texts.h"
+#include "service/task/verbs.h"
+
+namespace quorate::tasks {
+
+using runner::TaskNews;
+using verbs::Sequence;
+using verbs::Verdict;
+
+namespace {
+
+// A node that does not respond for so long is left for the next one.
+constexpr Duration kTryMost = Duration::seconds(3);
+// A response may take so much longer than the cluster waits.
+constexpr Duration kWayMost = Duration::seconds(5);
+constexpr uint64_t kPageItems = 10'000;
+constexpr size_t kReasonBytesMost = 200;
+
+// The outcomes of a test are the verdicts from passed to lost, in the same order.
+static_assert(static_cast<size_t>(Verdict::kLost) == runner::kOutcomes);
+Verdict verdict_of(runner::Outcome outcome) {
+  return static_cast<Verdict>(static_cast<uint8_t>(outcome) + 1);
+}
+std::optional<runner::Outcome> outcome_of(Verdict verdict) {
+  return verdict == Verdict::kNone || verdict > Verdict::kLost
+             ? std::nullopt
+             : std::optional(static_cast<runner::Outcome>(static_cast<uint8_t>(verdict) - 1));
+}
+
+// The API counts milliseconds, and zero means "unknown".
+Duration at_least_a_milli(Duration duration) {
+  return duration == Duration() ? duration : std::max(duration, Duration::millis(1));
+}
+
+std::optional<Duration> unless_zero(Duration duration) {
+  return duration == Duration() ? std::nullopt : std::optional(duration);
+}
+
+// The cluster knows no attempt 0-0-0, which a damaged line of the journal becomes.
+verbs::Attempt attempt_named(const std::string& word) {
+  const Result<verbs::Attempt> attempt = verbs::Attempt::parse(word);
+  return attempt.ok() ? *attempt : verbs::Attempt();
+}
+
+std::vector<verbs::Attempt> attempts_named(const std::vector<std::string>& words) {
+  std::vector<verbs::Attempt> attempts;
+  std::ranges::transform(words, std::back_inserter(attempts), attempt_named);
+  return attempts;
+}
+
+std::string word_of(const verbs::Attempt& attempt) {
+  return attempt == verbs::Attempt() ? "" : text_of(attempt);
+}
+
+std::vector<verbs::Slots> declared_slots(const Slots& slots) {
+  std::vector<verbs::Slots> all;
+  for (const auto& [name, count] : slots) {
+    all.push_back({name, count});
+  }
+  return all;
+}
+
+verbs::Submit::Task declared_task(const NewTask& task) {
+  verbs::Submit::Task given = {.name = task.name,
+                               .payload = task.payload,
+                               .family = task.family,
+                               .cpu = task.cpu,
+                               .memory = task.memory,
+                               .slots = declared_slots(task.slots),
+                               .locks = {task.locks.begin(), task.locks.end()},
+                               .labels = {task.labels.begin(), task.labels.end()},
+                               .alone = task.is_alone,
+                               .expected = at_least_a_milli(task.expected),
+                               .time_limit = at_least_a_milli(task.time_limit),
+                               .retries = task.retries};
+  for (const runner::TaskPosition other : task.after) {
+    given.after.emplace_back(other);
+  }
+  return given;
+}
+
+Result<Taken> leases_of(const Result<client::Received<verbs::Taken>>& said) {
+  RETURN_IF_ERROR(said);
+  Taken taken = {.leases = {}, .shared = {}, .last = said->last.value()};
+  for (const verbs::Lease& lease : said->tasks) {
+    taken.leases.push_back({text_of(lease.attempt), std::string(lease.name),
+                            std::string(lease.payload), lease.tries, lease.time_limit});
+  }
+  for (const verbs::Taken::Run& run : said->runs) {
+    taken.shared[std::to_string(run.run.value())] = run.shared;
+  }
+  return taken;
+}
+
+// Nothing if the attempt has no result of its own: it was cancelled, or has not ended.
+std::optional<runner::Report> report_from(const verbs::TaskResult& result) {
+  const std::optional<runner::Outcome> outcome = outcome_of(result.verdict);
+  if (!outcome && result.verdict != Verdict::kNotRun) {
+    return std::nullopt;
+  }
+  runner::Report report;
+  report.outcome = outcome.value_or(runner::Outcome::kFailed);
+  report.duration = result.duration;
+  report.code = static_cast<uint32_t>(result.code);
+  read_message(result.message, report);
+  if (result.verdict == Verdict::kNotRun && report.message.empty()) {
+    report.message = "a task that it needs has failed";
+  } else if (result.verdict == Verdict::kLost && report.message.empty()) {
+    report.message = "each worker that ran it was lost";
+  }
+  report.output = unpack(result.output);
+  return report;
+}
+
+client::Options patient(client::Options options, Duration try_timeout) {
+  options.try_timeout = try_timeout;
+  return options;
+}
+
+}  // namespace
+
+verbs::TaskResult declared(const TaskResult& result) {
+  return {.attempt = attempt_named(result.attempt),
+          .verdict = verdict_of(result.outcome),
+          .duration = at_least_a_milli(result.duration),
+          .code = std::min<uint32_t>(result.code, UINT8_MAX),
+          .message = result.message,
+          .output = result.output,
+          .output_size = result.output_size};
+}
+
+TaskResult owned(const verbs::TaskResult& result) {
+  return {.attempt = word_of(result.attempt),
+          .outcome = outcome_of(result.verdict).value_or(runner::Outcome::kLost),
+          .duration = result.duration,
+          .code = static_cast<uint32_t>(result.code),
+          .message = std::string(result.message),
+          .output = std::string(result.output),
+          .output_size = result.output_size};
+}
+
+TaskNews news_of(const verbs::TaskView& task) {
+  TaskNews news;
+  news.task = task.task.value();
+  news.name = task.name;
+  news.state = task.state == verbs::TaskState::kRunning ? TaskNews::State::kRunning
+               : task.state == verbs::TaskState::kEnded ? TaskNews::State::kEnded
+                                                        : TaskNews::State::kWaiting;
+  news.worker = task.worker;
+  news.attempt = word_of(task.result.attempt);
+  news.is_flaky = task.flaky;
+  news.output_size = task.result.output_size;
+  if (news.state == TaskNews::State::kEnded) {
+    news.report = report_from(task.result);
+  }
+  for (const verbs::AttemptView& other : task.others) {
+    const std::optional<runner::Report> report = report_from(other.result);
+    // An attempt that was lost with its worker says nothing about the test.
+    if (report && is_failure(report->outcome) && report->outcome != runner::Outcome::kLost &&
+        !other.superseded) {
+      news.failures.push_back({*report, 0, Instant() - (task.started_at - other.started_at),
+                               std::string(other.worker), word_of(other.result.attempt)});
+    }
+  }
+  return news;
+}
+
+Calls::Calls(const client::Options& options, std::function<bool()> is_over)
+    : options_(options), client_(patient(options, kTryMost)), is_over_(std::move(is_over)) {}
+
+// All verbs except Take and Register may be repeated without a key: the service recognises a
+// repeated one.
+template <class V>
+client::Answered<V> Calls::ask(const V& verb, client::Call how) {
+  how.is_over = is_over_;
+  return client::ask(client_, verb, std::move(how));
+}
+
+// A query that waits needs a connection of its own, and more patience than others.
+template <class V>
+client::Answered<V> Calls::wait(const V& verb, Duration wait) {
+  if (!waiting_ || waited_ < wait) {
+    client::Options options = patient(options_, wait + kWayMost);
+    options.timeout = wait + kWayMost * 2;
+    waiting_ = std::make_unique<client::HttpClient>(std::move(options));
+    waited_ = wait;
+  }
+  const client::Call how = {.idempotent = true, .reads = true, .waits = true, .is_over = is_over_};
+  client::Answered<V> said = client::ask(*waiting_, verb, how, client::waiting_for(wait));
+  if (!said.ok()) {  // this node may have stopped without closing its connections
+    waiting_.reset();
+    std::rotate(options_.nodes.begin(), options_.nodes.begin() + 1, options_.nodes.end());
+  }
+  return said;
+}
+
+Result<uint64_t> Calls::register_worker(const WorkerOffer& offer) {
+  const auto said = ask(verbs::Register{.worker = offer.name,
+                                        .pool = offer.pool,
+                                        .cpu = offer.cpu,
+                                        .memory = offer.memory,
+                                        .slots = declared_slots(offer.slots),
+                                        .labels = {offer.labels.begin(), offer.labels.end()},
+                                        .lease = offer.lease,
+                                        .address = offer.address},
+                        client::with_key());
+  RETURN_IF_ERROR(said);
+  return said->instance.value();
+}
+
+Result<Taken> Calls::take(const WorkerOffer& offer, uint64_t instance, uint64_t number,
+                          const std::vector<std::string>& held, Want want) {
+  constexpr uint64_t kTasksMost = 256;  // what one response can carry, whatever the payloads are
+  return leases_of(ask(verbs::Take{.worker = offer.name,
+                                   .pool = offer.pool,
+                                   .instance = Sequence(instance),
+                                   .number = number,
+                                   .limit = want == Want::kNone ? 0 : kTasksMost,
+                                   .held = attempts_named(held),
+                                   .push = want == Want::kAll},
+                       {.idempotent = false}));
+}
+
+Result<Taken> Calls::next(const WorkerOffer& offer, uint64_t instance, uint64_t after,
+                          Duration wait) {
+  return leases_of(
+      this->wait(verbs::Next{offer.name, offer.pool, Sequence(instance), Sequence(after)}, wait));
+}
+
+Result<verbs::Beaten> Calls::beat(const WorkerOffer& offer, uint64_t instance,
+                                  const std::vector<std::string>& held) {
+  const auto said =
+      ask(verbs::Beat{offer.name, offer.pool, Sequence(instance), attempts_named(held)});
+  RETURN_IF_ERROR(said);
+  return verbs::Beaten(*said);
+}
+
+Status Calls::report(const std::string& pool, const std::vector<TaskResult>& results) {
+  verbs::Report report = {.pool = pool};
+  std::ranges::transform(results, std::back_inserter(report.results), declared);
+  return ask(report);
+}
+
+Status Calls::give_back(const std::string& pool, const std::vector<std::string>& attempts,
+                        const std::string& why_unfit) {
+  std::string_view reason = std::string_view(why_unfit).substr(0, kReasonBytesMost);
+  for (int cuts = 0; cuts < 3 && !is_utf8(reason); ++cuts) {
+    reason.remove_suffix(1);  // the part of a character
+  }
+  return ask(verbs::Return{.pool = pool,
+                           .attempts = attempts_named(attempts),
+                           .unfit = !why_unfit.empty(),
+                           .reason = is_utf8(reason) ? reason : "its error is not UTF-8"});
+}
+
+Status Calls::leave(const WorkerOffer& offer) { return ask(verbs::Leave{offer.name, offer.pool}); }
+
+Status Calls::submit(const NewRun& run, uint64_t first, const std::vector<NewTask>& tasks,
+                     bool is_last) {
+  verbs::Submit submit = {.run = run.name,
+                          .pool = run.pool,
+                          .first = first,
+                          .last = is_last,
+                          .plan = {.failures_max = run.failures_max,
+                                   .time_limit = unless_zero(run.time_limit),
+                                   .retries = run.retries,
+                                   .keep = unless_zero(run.keep),
+                                   .suite = run.suite,
+                                   .shared = run.shared}};
+  std::ranges::transform(tasks, std::back_inserter(submit.tasks), declared_task);
+  return ask(submit);
+}
+
+Status Calls::limit(const NewRun& run, Duration time_limit) {
+  return ask(verbs::Configure{run.name, run.pool, {.time_limit = time_limit}});
+}
+
+Status Calls::cancel(const NewRun& run, const std::string& reason) {
+  return ask(verbs::Cancel{.run = run.name, .pool = run.pool, .reason = reason});
+}
+
+Result<RunEvents> Calls::events(const NewRun& run, uint64_t after, Duration wait) {
+  return follow(run, false, after, wait);
+}
+
+Result<RunEvents> Calls::ends(const NewRun& run, uint64_t after, Duration wait) {
+  return follow(run, true, after, wait);
+}
+
+Result<RunEvents> Calls::follow(const NewRun& run, bool only_ends, uint64_t after, Duration wait) {
+  const auto page = this->wait(verbs::Events{run.name, run.pool, Sequence(after), only_ends}, wait);
+  RETURN_IF_ERROR(page);
+  RunEvents events = {.tasks = {}, .addresses = {}, .last = after, .has_ended = page->ended};
+  for (const verbs::TaskView& task : page->tasks) {
+    events.tasks.push_back(news_of(task));
+    events.addresses.emplace_back(task.address);
+    events.last = std::max(events.last, task.sequence.value());
+  }
+  return events;
+}
+
+Result<client::Received<verbs::TaskView>> Calls::look_up(const NewRun& run,
+                                                         runner::TaskPosition task) {
+  const auto page = ask(verbs::Results{
+      .run = run.name, .pool = run.pool, .details = true, .after = task - 1, .limit = 1});
+  RETURN_IF_ERROR(page);
+  if (page->tasks.empty()) {
+    return Status(Code::kNotFound, "the run has no task " + std::to_string(task));
+  }
+  return client::Received<verbs::TaskView>{page->tasks.front(), page->body};
+}
+
+Result<TaskNews> Calls::details(const NewRun& run, runner::TaskPosition task) {
+  const auto found = look_up(run, task);
+  RETURN_IF_ERROR(found);
+  return news_of(*found);
+}
+
+Result<std::string> Calls::address_of_output(const NewRun& run, runner::TaskPosition task) {
+  const auto found = look_up(run, task);
+  RETURN_IF_ERROR(found);
+  return std::string(found->address);
+}
+
+Result<std::vector<runner::WorkerState>> Calls::workers(const std::string& pool) {
+  const auto page = ask(verbs::Workers{.pool = pool, .limit = kPageItems});
+  RETURN_IF_ERROR(page);
+  std::vector<runner::WorkerState> workers;
+  for (const verbs::WorkerView& each : page->workers) {
+    runner::WorkerState& worker = workers.emplace_back();
+    worker.name = each.name;
+    worker.slots = static_cast<uint32_t>(each.cpu);
+    worker.busy = static_cast<uint32_t>(each.cpu_used);
+    worker.address = each.address;
+  }
+  return workers;
+}
+
+Result<client::Received<verbs::RunView>> Calls::info(const NewRun& run) {
+  return ask(verbs::Info{run.name, run.pool});
+}
+
+Result<verbs::ProofPage> Calls::audit(const NewRun& run) {
+  verbs::ProofPage all;
+  do {
+    const uint64_t after = all.tasks.empty() ? 0 : all.tasks.back().task.value();
+    const auto page = ask(verbs::Audit{run.name, run.pool, after, kPageItems});
+    RETURN_IF_ERROR(page);
+    all.tasks.insert(all.tasks.end(), page->tasks.begin(), page->tasks.end());
+    all = {page->state, page->submitted, page->ended, std::move(all.tasks),
+           page->more && !page->tasks.empty()};
+  } while (all.more);
+  return all;
+}
+
+Status Calls::history(const std::string& pool, const std::string& suite, bool flaky,
+                      const SeeTest& see) {
+  std::string after;
+  do {  // a page may be empty, and yet not the last one
+    const auto page = ask(verbs::History{suite, pool, flaky, after, kPageItems});
+    RETURN_IF_ERROR(page);
+    std::ranges::for_each(page->tests, see);
+    after = page->next;
+  } while (!after.empty());
+  return Status::success();
+}
+
+}  // namespace quorate::tasks

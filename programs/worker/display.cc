@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/display.h"
+
+namespace quorate::cli {
+namespace {
+
+constexpr Duration kFrame = Duration::millis(100);
+constexpr Duration kReportEvery = Duration::seconds(30);  // without a terminal
+
+}  // namespace
+
+Display::Display(const runner::Progress& run, Terminal& terminal, Instant now)
+    : terminal_(terminal),
+      look_(terminal.look()),
+      screen_(run, look_, now),
+      next_(now + (look_.is_terminal ? kFrame : kReportEvery)) {}
+
+void Display::open() {
+  is_open_ = true;
+  terminal_.draw(screen_.opening() + (look_.is_terminal ? "\n" : ""), "");
+}
+
+void Display::show(Instant now, const std::vector<runner::RecordId>& tests, std::string text) {
+  for (const runner::RecordId test : tests) {
+    text += screen_.news(test);
+  }
+  if (!look_.is_terminal) {
+    if (now >= next_) {
+      text += screen_.progress(now);
+      next_ = now + kReportEvery;
+    }
+    terminal_.draw(text, "");
+    return;
+  }
+  if (now >= next_ || !text.empty()) {
+    const runner::Look look = terminal_.look();
+    screen_.resize(look.width, look.height);
+    terminal_.draw(text, is_open_ ? screen_.area(now) : "");
+    next_ = now + kFrame;
+  }
+}
+
+void Display::close(Instant now) {
+  terminal_.draw((look_.is_terminal ? "" : "quorate: ") + screen_.summary(now), "");
+}
+
+}  // namespace quorate::cli

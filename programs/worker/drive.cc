@@ -1,0 +1,246 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/drive.h"
+
+#include <unistd.h>
+
+#include <algorithm>
+#include <csignal>
+#include <utility>
+
+#include "programs/runner/machine.h"
+#include "programs/runner/plan/conclusion.h"
+#include "programs/runner/plan/words.h"
+#include "programs/worker/display.h"
+#include "programs/worker/pytest_controller.h"
+
+namespace quorate::cli {
+namespace {
+
+using runner::Event;
+using runner::Machine;
+
+// Tests that are asked to end have this long.
+constexpr Duration kGrace = Duration::seconds(3);
+constexpr int kPytestUsage = 4;
+
+class Drive {
+ public:
+  Drive(runner::Run& run, Terminal& terminal, const DriveOptions& options)
+      : run_(run),
+        options_(options),
+        began_(Machine::now()),
+        display_(run, terminal, began_),
+        machine_(machine_options(), [this](const Event& event) { take(event); }),
+        deadline_(options.deadline == Duration() ? Instant::never() : began_ + options.deadline) {}
+
+  Driven go() {
+    if (options_.pytest) {
+      if (const std::optional<TestExit> exit = open_pytest()) {
+        return {*exit, began_, Machine::now() - began_};
+      }
+    } else {
+      display_.open();
+    }
+    do {
+      for (start_all(); !run_.is_over(); start_all()) {
+        step();
+      }
+      machine_.quit();
+      while (!machine_.is_idle()) {
+        step();
+      }
+    } while (repeat_unconfirmed());
+    run_.record_rest();
+    close_pytest();
+    const Instant end = Machine::now();
+    if (exit_ != TestExit::kUsage && exit_ != TestExit::kInfrastructure) {
+      display_.close(end);
+    }
+    const bool has_ended = exit_ == TestExit::kPassed;
+    return {has_ended ? exit_of(run_) : exit_, began_, end - began_, has_ended};
+  }
+
+ private:
+  // Returns the exit code if no test is to run.
+  std::optional<TestExit> open_pytest() {
+    controller_.emplace(PytestController::Options{*options_.pytest, machine_options().pytest, false,
+                                                  options_.divides, deadline_},
+                        signals_, display_);
+    if (const std::optional<TestExit> exit = controller_->open()) {
+      return exit;
+    }
+    runner::Command command = *options_.pytest;
+    command.environment.push_back(controller_->variable());
+    run_.expect_files(true);
+    for (uint32_t slot = 0; slot < run_.slots(); ++slot) {
+      machine_.open_pytest(slot, command);
+    }
+    return std::nullopt;
+  }
+
+  // Returns whether tests must run again, because their process was lost before its session ended.
+  bool repeat_unconfirmed() {
+    if (!controller_ || exit_ != TestExit::kPassed || exit_of(run_) != TestExit::kPassed) {
+      return false;
+    }
+    const std::vector<std::string> tests = controller_->find_unconfirmed(run_.ledger());
+    if (tests.empty()) {
+      return false;
+    }
+    if (++repetitions_ > runner::kRepetitionsMost) {
+      run_.add_result(std::string(runner::kPytestSession), runner::loss_of_session(tests.size()));
+      return false;
+    }
+    display_.print(runner::repetition_in_words(tests.size()));
+    run_.repeat_tests(tests);
+    return true;
+  }
+
+  void close_pytest() {
+    if (!controller_ || exit_ != TestExit::kPassed) {
+      return;
+    }
+    exit_ = controller_->close(run_.ledger()).value_or(exit_);
+    if (controller_->failure()) {
+      run_.add_result(std::string(runner::kPytestSession), *controller_->failure());
+      show(Machine::now());
+    }
+  }
+
+  [[nodiscard]] runner::MachineOptions machine_options() const {
+    runner::MachineOptions machine;
+    machine.environment = runner::inherited_environment();
+    machine.folder = options_.folder;
+    machine.signals = &signals_;
+    machine.pytest.workers = run_.slots();
+    machine.pytest.whole = options_.whole;
+    // With retries, a failure may not be final.
+    machine.pytest.failures_max = run_.has_retries() ? 0 : run_.failures_max();
+    machine.pytest.folder = options_.folder;
+    machine.pytest.run = std::to_string(getpid()) + "-" + std::to_string(began_.nanos());
+    return machine;
+  }
+
+  void start_all() {
+    while (auto process = run_.take()) {
+      if (controller_) {
+        process->command.environment.push_back(controller_->variable());
+      }
+      machine_.start(*process);
+    }
+    machine_.settle();
+  }
+
+  void step() {
+    show(Machine::now());
+    machine_.turn(std::min({display_.next(), deadline_, kill_at_}));
+    for (const uint32_t process : run_.take_released()) {
+      machine_.release(process);
+    }
+    if (run_.is_stopped() && !std::exchange(has_stopped_, true)) {
+      machine_.stop();
+    }
+    take_signals();
+    keep_time(Machine::now());
+    show(Machine::now());
+  }
+
+  void take(const Event& event) {
+    if (event.process != 0) {
+      run_.handle(event);
+    } else if (event.type == Event::Type::kFiles && !has_files_) {
+      has_files_ = true;
+      options_.on_files(event.names);
+      run_.expect_files(false);
+      display_.open();
+    } else if (event.type == Event::Type::kResult) {
+      run_.add_result(event.name, event.report);
+    } else if (event.type == Event::Type::kLog) {
+      controller_->add_log(event.name);
+    } else if (event.type == Event::Type::kEnded) {
+      take_end_of_pytest(event);
+    }
+  }
+
+  // A pytest process has ended without a file.
+  void take_end_of_pytest(const Event& event) {
+    if (!has_files_ && exit_ == TestExit::kPassed) {
+      display_.print(event.report.message + event.report.output + "\nquorate: pytest ended with " +
+                     describe(event.ending) + " while it collected the tests\n");
+      exit_ = event.ending.exit_code == kPytestUsage ? TestExit::kUsage : TestExit::kInfrastructure;
+      run_.interrupt();
+      machine_.signal(SIGTERM);
+      kill_at_ = Machine::now() + kGrace;
+    }
+    std::optional<runner::Report> failure = runner::failure_of_session(event);
+    if (failure && kill_at_ == Instant::never()) {
+      run_.add_result(std::string(runner::kPytestSession), std::move(*failure));
+    }
+  }
+
+  void show(Instant now) { display_.show(now, run_.take_news()); }
+
+  void take_signals() {
+    for (const int number : signals_.take()) {
+      if (kill_at_ != Instant::never()) {
+        machine_.signal(SIGKILL);
+        continue;
+      }
+      const std::string tests = runner::in_words(run_.running().size(), "test");
+      display_.print("Stopping " + tests +
+                     (number == SIGINT ? ". Press Ctrl-C again to kill them.\n" : ".\n"));
+      stop(number, TestExit::kInterrupted);
+    }
+  }
+
+  void keep_time(Instant now) {
+    if (now >= deadline_) {
+      display_.print("The time limit of the run is over.\n");
+      deadline_ = Instant::never();
+      stop(SIGINT, TestExit::kDeadline);
+    }
+    if (now >= kill_at_) {
+      machine_.signal(SIGKILL);
+      kill_at_ = now + kGrace;
+    }
+  }
+
+  void stop(int signal, TestExit why) {
+    exit_ = why;
+    run_.interrupt();
+    machine_.signal(signal);
+    kill_at_ = Machine::now() + kGrace;
+  }
+
+  runner::Run& run_;
+  const DriveOptions& options_;
+  const Instant began_;
+  Display display_;
+  runner::Signals signals_;
+  Machine machine_;
+  std::optional<PytestController> controller_;
+  Instant deadline_;
+  Instant kill_at_ = Instant::never();  // of processes that were asked to end
+  TestExit exit_ = TestExit::kPassed;
+  int repetitions_ = 0;
+  bool has_files_ = false;
+  bool has_stopped_ = false;
+};
+
+}  // namespace
+
+TestExit exit_of(const runner::Progress& run) {
+  switch (runner::conclude(run)) {
+    case runner::Conclusion::kPassed: return TestExit::kPassed;
+    case runner::Conclusion::kFailed: return TestExit::kFailed;
+    case runner::Conclusion::kEmpty: return TestExit::kUsage;
+    case runner::Conclusion::kIncomplete: break;
+  }
+  return TestExit::kInfrastructure;
+}
+
+Driven drive(runner::Run& run, Terminal& terminal, const DriveOptions& options) {
+  return Drive(run, terminal, options).go();
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,210 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/file_sender.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <chrono>
+#include <sstream>
+#include <utility>
+
+#include "programs/runner/child.h"
+
+namespace quorate::tasks {
+namespace {
+
+constexpr std::string_view kContents = "contents ";
+constexpr std::string_view kEnded = "ended ";
+// Fixtures may take long to end. A worker that does not even accept a connection is gone.
+constexpr Duration kForSessions = Duration::seconds(5);
+constexpr int kWaitsForSessions = 8;
+constexpr Duration kForFiles = Duration::seconds(30);
+constexpr size_t kMessageBytes = 4 * 1024 * 1024;
+constexpr int kTriesMost = 20;
+constexpr Duration kPause = Duration::millis(300);
+constexpr Duration kBetweenLooks = Duration::seconds(5);
+// A worker may copy a large project before it responds.
+constexpr Duration kPatience = Duration::seconds(120);
+
+}  // namespace
+
+FileSender::~FileSender() {
+  {
+    const std::lock_guard lock(mutex_);
+    ends_ = true;
+    ended_.notify_all();
+  }
+  hangup_.hang_up();
+  for (std::thread& thread : threads_) {
+    thread.join();
+  }
+}
+
+void FileSender::serve(const std::string& address, const std::string& attempt) {
+  const std::lock_guard lock(mutex_);
+  run_ = run_of(attempt);
+  if (!address.empty() && known_.insert(address).second) {
+    threads_.emplace_back([this, address, run = run_of(attempt)] { serve_one(address, run); });
+  }
+}
+
+SessionEnds FileSender::end_sessions() {
+  std::set<std::string> addresses;
+  {
+    const std::lock_guard lock(mutex_);
+    addresses = known_;
+  }
+  std::vector<KeyedStream> workers;  // all of them end their processes at the same time
+  for (const std::string& address : addresses) {
+    Result<KeyedStream> worker = KeyedStream::connect(address, run_, key_, kForSessions, &hangup_);
+    if (worker.ok() && worker->send("end")) {
+      workers.push_back(std::move(*worker));
+    }
+  }
+  SessionEnds ends;
+  for (const KeyedStream& worker : workers) {
+    Result<std::string> answer = worker.receive();
+    for (int waits = 1; answer.status().code() == Code::kTimeout && waits < kWaitsForSessions;
+         ++waits) {
+      answer = worker.receive();
+    }
+    if (!answer.ok() || !answer->starts_with(kEnded)) {
+      continue;
+    }
+    const size_t end = std::min(answer->find('\n'), answer->size());
+    std::istringstream logs(answer->substr(kEnded.size(), end - kEnded.size()));
+    for (std::string log; logs >> log;) {
+      ends.logs.push_back(log);
+    }
+    if (end + 1 < answer->size()) {
+      ends.errors.push_back(answer->substr(end + 1));
+    }
+  }
+  return ends;
+}
+
+void FileSender::collect(Collector& collector) {
+  std::unique_lock lock(mutex_);
+  const std::set<std::string> addresses = supplied_;
+  const std::string run = run_;
+  for (const std::string& address : addresses) {
+    lock.unlock();
+    const Result<KeyedStream> worker =
+        KeyedStream::connect(address, run, key_, kForFiles, &hangup_);
+    const Status status = worker.ok() ? collector.fetch(*worker) : worker.status();
+    lock.lock();
+    if (!status.ok()) {
+      problems_.push_back("Files of the worker at " + address +
+                          " are missing: " + status.message());
+    }
+  }
+}
+
+std::vector<std::string> FileSender::take_problems() {
+  const std::lock_guard lock(mutex_);
+  return std::exchange(problems_, {});
+}
+
+Status FileSender::refusal() {
+  const std::lock_guard lock(mutex_);
+  return refusal_;
+}
+
+bool FileSender::ends_within(Duration time) {
+  std::unique_lock lock(mutex_);
+  return ended_.wait_for(lock, std::chrono::nanoseconds(time.nanos()), [this] { return ends_; });
+}
+
+void FileSender::serve_one(const std::string& address, const std::string& run) {
+  Status status = send(address, run);
+  // The worker may not have looked at the task yet: then it does not know the key.
+  for (int tries = 1; !status.ok() && tries < kTriesMost && !ends_within(kPause); ++tries) {
+    status = send(address, run);
+  }
+  if (!status.ok()) {
+    const std::lock_guard guard(mutex_);
+    problems_.push_back("Cannot send the files to a worker: " + status.message());
+  }
+  // A worker that was started again has no files, and maybe its old address.
+  while (!ends_within(kBetweenLooks)) {
+    (void)send(address, run).ok();
+  }
+}
+
+FileSender::Files FileSender::files() {
+  const std::lock_guard lock(listing_);
+  if (!files_) {
+    files_ = std::make_shared<const Result<Bundle>>(list_());
+  }
+  return files_;
+}
+
+void FileSender::forget(const Files& files) {
+  const std::lock_guard lock(listing_);
+  if (files_ == files) {
+    files_.reset();
+  }
+}
+
+Status FileSender::send(const std::string& address, const std::string& run) {
+  const Result<KeyedStream> worker = KeyedStream::connect(address, run, key_, kPatience, &hangup_);
+  RETURN_IF_ERROR(worker);
+  const Result<std::string> wish = worker->ask("wanted");
+  if (!wish.ok() || *wish != "yes") {
+    return wish.status();
+  }
+  const Files files = this->files();
+  if (files->status().code() == Code::kInvalidArgument) {
+    const std::lock_guard lock(mutex_);
+    refusal_ = files->status();
+    return {};
+  }
+  if (!files->ok()) {
+    forget(files);  // the next try lists them again
+    return files->status();
+  }
+  const Result<std::string> answer = worker->ask("list " + to_json(**files));
+  RETURN_IF_ERROR(answer);
+  std::istringstream words(*answer);
+  std::set<std::string> missing;
+  for (std::string word; words >> word;) {
+    missing.insert(word);
+  }
+  Status sent = send_contents(*worker, files, std::move(missing));
+  if (!sent.ok()) {
+    forget(files);  // a file may have changed, so the next try looks at all files again
+  } else {
+    const std::lock_guard lock(mutex_);
+    supplied_.insert(address);
+  }
+  return sent;
+}
+
+Status FileSender::send_contents(const KeyedStream& worker, const Files& files,
+                                 std::set<std::string> missing) {
+  std::string message(kContents);
+  for (const BundleFile& file : (*files)->files) {
+    if (missing.erase(file.digest) == 0) {
+      continue;
+    }
+    const runner::Descriptor content(open(file.path.c_str(), O_RDONLY | O_CLOEXEC));
+    std::string bytes(std::min<uint64_t>(file.size, kMessageBytes), '\0');
+    for (uint64_t offset = 0; offset == 0 || offset < file.size;) {
+      const uint64_t most = std::min<uint64_t>(bytes.size(), file.size - offset);
+      const ssize_t count = pread(content.get(), bytes.data(), most, static_cast<off_t>(offset));
+      if (count < 0 || (count == 0 && file.size > 0)) {
+        return Status(Code::kUnavailable, file.path + " has changed");
+      }
+      put_piece({file.digest, offset, {bytes.data(), static_cast<size_t>(count)}}, message);
+      offset += static_cast<uint64_t>(std::max<ssize_t>(count, 1));
+      if (message.size() >= kMessageBytes) {
+        const Result<std::string> answer = worker.ask(std::exchange(message, kContents));
+        RETURN_IF_ERROR(answer);
+      }
+    }
+  }
+  return message.size() > kContents.size() ? worker.ask(message).status() : Status::success();
+}
+
+}  // namespace quorate::tasks

@@ -1,0 +1,571 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/fleet_drive.h"
+
+#include <sys/eventfd.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <csignal>
+#include <filesystem>
+#include <iostream>
+#include <map>
+#include <memory>
+#include <set>
+#include <utility>
+
+#include "programs/runner/adapter/adapter.h"
+#include "programs/runner/plan/conclusion.h"
+#include "programs/runner/plan/words.h"
+#include "programs/worker/display.h"
+#include "programs/worker/environment.h"
+#include "programs/worker/file_sender.h"
+#include "programs/worker/fleet_choice.h"
+#include "programs/worker/fleet_plan.h"
+#include "programs/worker/payload.h"
+#include "programs/worker/project_files.h"
+#include "programs/worker/pytest_controller.h"
+#include "programs/worker/pytest_lister.h"
+#include "programs/worker/run_follower.h"
+#include "programs/worker/sources.h"
+
+namespace quorate::cli {
+namespace {
+
+namespace fs = std::filesystem;
+using runner::Event;
+using runner::Machine;
+
+constexpr size_t kTasksPerCall = 1'000;
+constexpr size_t kBytesPerCall = 4 * 1024 * 1024;
+constexpr Duration kKeep = Duration::seconds(24 * 3'600);
+// The cluster may elect a leader meanwhile.
+constexpr Duration kPatience = Duration::seconds(60);
+constexpr Duration kNoticeAfter = Duration::seconds(1);
+// Cancelled tests may report for so long.
+constexpr Duration kForCancel = Duration::seconds(5);
+// A cluster that does not respond for so long is not told that the run is cancelled.
+constexpr Duration kCancelPatience = Duration::seconds(1);
+// Tests that pytest has found are submitted together after this.
+constexpr Duration kGather = Duration::millis(50);
+
+client::Options patient(client::Options options) {
+  options.timeout = std::max(options.timeout, kPatience);
+  return options;
+}
+
+// Tells the person once what this process waits for.
+client::Options with_notice(client::Options options) {
+  options.on_retry = [has_said = false](const Status& last, Duration since) mutable {
+    if (since > kNoticeAfter && !std::exchange(has_said, true)) {
+      std::cerr << "quorate: waiting for up to " << kPatience.millis() / 1'000
+                << " s: " << last.message() << "\n";
+    }
+  };
+  return options;
+}
+
+class FleetDrive {
+ public:
+  FleetDrive(runner::Tracker& tracker, Terminal& terminal, const FleetOptions& options)
+      : tracker_(tracker),
+        options_(options),
+        client_(patient(options.client)),
+        key_(client::new_idempotency_key()),
+        began_(Machine::now()),
+        display_(tracker, terminal, began_),
+        wake_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)),
+        machine_(machine_options(),
+                 [this](const Event& event) {
+                   if (lister_) {
+                     lister_->take(event);
+                   }
+                 }),
+        calls_(with_notice(client_), runner::Signals::has_any) {}
+
+  FleetRun go() {
+    if (options_.pytest) {
+      controller_.emplace(PytestController::Options{*options_.pytest, machine_options().pytest,
+                                                    true, options_.test.divides, deadline_},
+                          signals_, display_);
+      if (const std::optional<TestExit> exit = controller_->open()) {
+        return {{*exit, began_, Machine::now() - began_}, "", key_};
+      }
+    }
+    describe_run();
+    if (wait_for_workers()) {
+      prepare();
+      if (options_.pytest) {
+        run_pytest();
+      }
+      while (!is_over()) {
+        step();
+      }
+    }
+    record_rest();
+    close_pytest();
+    end_workers();
+    end_lister();
+    const Instant end = Machine::now();
+    if (exit_ != TestExit::kUsage && exit_ != TestExit::kInfrastructure) {
+      display_.close(end);
+    }
+    const bool has_ended = exit_ == TestExit::kPassed;
+    return {{has_ended ? exit_of(tracker_) : exit_, began_, end - began_, has_ended},
+            next_position_ == 1 ? "" : run_.name,
+            key_};
+  }
+
+ private:
+  [[nodiscard]] runner::MachineOptions machine_options() const {
+    runner::MachineOptions machine;
+    machine.environment = runner::inherited_environment();
+    machine.folder = options_.folder;
+    machine.signals = &signals_;
+    machine.wake = wake_.get();
+    machine.pytest.folder = options_.folder;
+    machine.pytest.run = key_;
+    machine.pytest.whole = !options_.test.lazy;
+    return machine;
+  }
+
+  void describe_run() {
+    std::error_code error;
+    tasks::Shared shared;
+    shared.folder = fs::current_path(error).string();
+    shared.environment = tasks::environment_to_send("all");
+    shared.marker = marker_.path();
+    shared.key = key_;
+    shared.drops_output_of_successes = true;
+    shared.setup = options_.project.setup;
+    if (options_.pytest) {
+      shared.pytest_whole = !options_.test.lazy;
+      shared.pytest_time_limit = options_.test.time_limit;
+      shared.environment.push_back(controller_->variable());
+      shared.pytest = options_.pytest->words;
+    }
+    const std::string project = fs::path(shared.folder).filename().string();
+    run_.name = project + "-" + options_.test.tool + "-" + key_.substr(0, 8);
+    run_.pool = options_.test.pool;
+    run_.suite = cluster_suite(suite_of(options_.test));
+    run_.shared = to_json(shared);
+    run_.retries = options_.test.retries;
+    run_.failures_max = options_.test.failures_max;
+    run_.time_limit = kAbsenceMost;
+    run_.keep = kKeep;
+    follower_ = std::make_unique<RunFollower>(client_, run_, key_, wake_.get(), files_);
+  }
+
+  [[nodiscard]] Result<tasks::Bundle> list_files() const {
+    const TestOptions& test = options_.test;
+    const Project& project = options_.project;
+    std::vector<std::string> more = test.tool == "gtest" ? test.words : std::vector<std::string>();
+    for (const std::string& lock : project.setup.locks) {  // git may ignore them
+      more.push_back(project.setup.folder + "/" + lock);
+    }
+    const bool is_higher = controller_ && !controller_->root().empty() &&
+                           project.root.starts_with(controller_->root() + "/");
+    tasks::ProjectParts parts;
+    parts.build_tree = build_tree_of(test);
+    parts.needed = std::move(more);
+    parts.root = is_higher ? controller_->root() : project.root;
+    parts.left_out = project.setup.keeps;
+    parts.setup_folder = project.setup.folder;
+    parts.ignored = project.ignored;
+    if (options_.pytest) {
+      parts.test_paths = {"/conftest.py/", "_test.py/", "/tests/", "/_version.py/", ".egg-info/"};
+    }
+    if (const runner::Adapter* const adapter = runner::find_adapter(test.tool)) {
+      parts.test_files = options_.found->files;
+      parts.test_paths = adapter->test_paths;
+    }
+    return tasks::list_project(parts);
+  }
+
+  // ---- begin ------------------------------------------------------------------------------------
+
+  // The plan depends on the size of the workers. False if the run cannot begin.
+  bool wait_for_workers() {
+    for (bool has_said = false; exit_ == TestExit::kPassed;) {
+      Result<std::vector<runner::WorkerState>> workers = calls_.workers(run_.pool);
+      if (!workers.ok()) {
+        fail(workers.status());
+        return false;
+      }
+      for (const runner::WorkerState& worker : *workers) {
+        cpu_most_ = std::max(cpu_most_, worker.slots);
+      }
+      const bool has_workers = !workers->empty();
+      (void)tracker_.take_workers(std::move(*workers), Machine::now());
+      if (has_workers) {
+        return true;
+      }
+      if (!std::exchange(has_said, true)) {
+        display_.print("Waiting for a worker: the pool " + run_.pool + " of " +
+                       client_.nodes.front() + " has none.\nTo start one: quorate worker --node " +
+                       client_.nodes.front() + " --pool " + run_.pool +
+                       "\nTo run the tests here: --local\n");
+      }
+      machine_.turn(std::min(Machine::now() + Duration::seconds(1), deadline_));
+      take_signals();
+      keep_deadline(Machine::now());
+    }
+    return false;
+  }
+
+  void prepare() {
+    learn_times();
+    if (options_.pytest) {
+      if (options_.test.only) {
+        submit(chosen_tests());
+        has_submitted_all_ = true;
+      } else {
+        runner::Command command = *options_.pytest;
+        command.environment.push_back(controller_->variable());
+        lister_ = std::make_unique<PytestLister>(machine_, command, options_.test, options_.store);
+        return;
+      }
+    } else {
+      FleetPlan plan = plan_tasks(*options_.found, options_.test, cpu_most_);
+      for (auto& [name, report] : plan.refused) {
+        tracker_.add_result(name, std::move(report));
+      }
+      submit(std::move(plan.tasks));
+    }
+    display_.open();
+  }
+
+  // Learns the times that the team has measured, for tests that are new on this machine.
+  void learn_times() {
+    const auto learn = [this](const auto& test) { times_[std::string(test.name)] = test.expected; };
+    (void)calls_.history(run_.pool, run_.suite, false, learn).ok();
+  }
+
+  // The names of the tests are known, so pytest need not look for them.
+  [[nodiscard]] std::vector<FleetTask> chosen_tests() const {
+    std::vector<FleetTask> all;
+    for (const std::string& name : *options_.test.only) {
+      const std::string file = name.substr(0, name.find("::"));
+      if (name == file) {
+        all.push_back(plan_pytest_file(file, options_.test, false));
+      } else {
+        all.push_back(plan_pytest(file, {name}, {}, options_.test).front());
+      }
+    }
+    return all;
+  }
+
+  // ---- submission -------------------------------------------------------------------------------
+
+  // A run of pytest stays open, because tests may have to be repeated.
+  void submit(std::vector<FleetTask> tasks, bool are_repeated = false) {
+    const bool is_last = !options_.pytest;
+    std::vector<tasks::NewTask> batch;
+    size_t bytes = 0;
+    for (FleetTask& each : tasks) {
+      if (each.task.expected == Duration()) {
+        const auto known = times_.find(each.task.name);
+        each.task.expected = known == times_.end() ? Duration() : known->second;
+      }
+      const runner::TaskPosition position =
+          are_repeated ? tracker_.add_repetition()
+                       : tracker_.add_task(each.tests, each.task.expected, each.task.name);
+      if (options_.pytest && !are_repeated) {
+        files_of_pytest_.push_back(each);
+      }
+      if (each.has_many_results) {
+        follower_->expect_many_results(position);
+      }
+      bytes += each.task.payload.size() + each.task.name.size();
+      batch.push_back(std::move(each.task));
+      if (batch.size() == kTasksPerCall || bytes > kBytesPerCall) {
+        send(std::exchange(batch, {}), false);
+        bytes = 0;
+      }
+    }
+    if (!batch.empty() || is_last) {
+      send(std::move(batch), is_last);
+    }
+  }
+
+  void send(std::vector<tasks::NewTask> batch, bool is_last) {
+    if (exit_ != TestExit::kPassed) {
+      return;  // a batch before this one has failed, or the run is cancelled
+    }
+    if (batch.empty() && next_position_ == 1) {
+      has_ended_ = is_last;  // there is nothing to run
+      return;
+    }
+    may_exist_ = true;
+    const Status status = calls_.submit(run_, next_position_, batch, is_last);
+    if (!status.ok()) {
+      fail(status);
+      return;
+    }
+    next_position_ += batch.size();
+    follower_->begin();
+  }
+
+  void submit_found(Instant now) {
+    if (!lister_ || has_submitted_all_) {
+      return;
+    }
+    if (lister_->failure()) {
+      fail_lister(*lister_->failure());
+      return;
+    }
+    if (lister_->has_files() && !std::exchange(has_files_, true)) {
+      tracker_.set_files(lister_->files(), 0);
+      display_.open();
+    }
+    tracker_.set_files(lister_->files(), lister_->files_done());
+    for (auto& [name, report] : lister_->take_results()) {
+      tracker_.add_result(name, std::move(report));
+    }
+    if (lister_->is_over() || now - submitted_at_ > kGather) {
+      submitted_at_ = now;
+      has_submitted_all_ = lister_->is_over();
+      submit(lister_->take_tasks());
+    }
+  }
+
+  // ---- the loop ---------------------------------------------------------------------------------
+
+  [[nodiscard]] bool is_over() const {
+    return has_ended_ || exit_ == TestExit::kUsage || exit_ == TestExit::kInfrastructure ||
+           Machine::now() >= give_up_at_;
+  }
+
+  void run_pytest() {
+    for (int repetitions = 0;; ++repetitions) {
+      while (!is_over() && (!has_submitted_all_ || tracker_.has_open_tasks())) {
+        step();
+      }
+      if (exit_ != TestExit::kPassed) {
+        return;
+      }
+      end_sessions();
+      const std::vector<std::string> tests = exit_of(tracker_) == TestExit::kPassed
+                                                 ? controller_->find_unconfirmed(tracker_.ledger())
+                                                 : std::vector<std::string>();
+      if (!tests.empty() && repetitions == runner::kRepetitionsMost) {
+        tracker_.add_result(std::string(runner::kPytestSession),
+                            runner::loss_of_session(tests.size()));
+      }
+      if (tests.empty() || repetitions == runner::kRepetitionsMost) {
+        send({}, true);
+        return;
+      }
+      std::vector<FleetTask> again = tasks_with(files_of_pytest_, tests);
+      display_.print(runner::repetition_in_words(tests.size()));
+      submit(std::move(again), true);
+    }
+  }
+
+  void step() {
+    const Instant next =
+        lister_ && !has_submitted_all_ ? Machine::now() + kGather : display_.next();
+    machine_.turn(std::min({next, display_.next(), deadline_, give_up_at_}));
+    const Instant now = Machine::now();
+    submit_found(now);
+    std::string text;
+    uint64_t count = 0;
+    (void)!read(wake_.get(), &count, sizeof(count));
+    FleetNews news = follower_->take();
+    tracker_.take(news.tasks, now);
+    has_ended_ = has_ended_ || news.has_ended;
+    for (const std::string& problem : files_.take_problems()) {
+      text += problem + "\n";
+    }
+    text += news.unfit;
+    if (const Status refusal = files_.refusal(); !refusal.ok() && exit_ == TestExit::kPassed) {
+      cancel("the files cannot be sent", TestExit::kInfrastructure);
+      text += "The workers might miss tests: " + refusal.message() +
+              ". To run the tests here: --local\n";
+    }
+    if (news.has_no_worker && !has_ended_ && exit_ == TestExit::kPassed) {
+      cancel("no worker can run the tests", TestExit::kInfrastructure);
+      text += "No worker of the pool can run these tests. To run them here: --local\n";
+    }
+    if (news.workers) {
+      for (const auto& [worker, tests] : tracker_.take_workers(std::move(*news.workers), now)) {
+        text += display_.screen().lost(worker, tests);
+      }
+    }
+    if (!news.failure.ok()) {
+      fail(news.failure);
+    }
+    display_.show(now, tracker_.take_news(), std::move(text));
+    take_signals();
+    keep_deadline(now);
+  }
+
+  void keep_deadline(Instant now) {
+    if (now >= deadline_) {
+      display_.print("The time limit of the run is over.\n");
+      deadline_ = Instant::never();
+      cancel("deadline", TestExit::kDeadline);
+    }
+  }
+
+  void take_signals() {
+    for (const int number : signals_.take()) {
+      if (exit_ == TestExit::kInterrupted) {
+        give_up_at_ = Machine::now();
+        continue;
+      }
+      const size_t running = tracker_.running().size();
+      display_.print("Stopping " + runner::in_words(running, "test") +
+                     (number == SIGINT ? ". Press Ctrl-C again to leave at once.\n" : ".\n"));
+      cancel("interrupted", TestExit::kInterrupted);
+    }
+  }
+
+  void cancel(const std::string& reason, TestExit why) {
+    exit_ = why;
+    const bool is_cancelled = may_exist_ && cancel_in_cluster(reason);
+    // Nobody says how the tests end if the cluster is gone, or if none was accepted.
+    give_up_at_ = Machine::now() + (is_cancelled && next_position_ > 1 ? kForCancel : Duration());
+  }
+
+  bool cancel_in_cluster(const std::string& reason) {
+    client::Options options = client_;
+    options.timeout = kCancelPatience;
+    const Status status = tasks::Calls(options, runner::Signals::has_any).cancel(run_, reason);
+    if (!status.ok() && status.code() != Code::kNotFound && !runner::Signals::has_any()) {
+      display_.print("The cluster does not respond. It will cancel the run itself within " +
+                     std::to_string(kAbsenceMost.millis() / 60'000) + " minutes.\n");
+    }
+    return status.ok();
+  }
+
+  // A call that failed because the person wants to leave is no failure.
+  void fail(const Status& status) {
+    if (runner::Signals::has_any()) {
+      take_signals();
+      return;
+    }
+    display_.print("quorate: " + status.message() + "\n");
+    exit_ = TestExit::kInfrastructure;
+    if (may_exist_) {
+      (void)cancel_in_cluster("its client has failed");
+    }
+  }
+
+  void fail_lister(const Event& event) {
+    constexpr int kWrongUsage = 4;
+    display_.print(event.report.message + event.report.output + "\nquorate: pytest ended with " +
+                   describe(event.ending) + " while it collected the tests\n");
+    exit_ = event.ending.exit_code == kWrongUsage ? TestExit::kUsage : TestExit::kInfrastructure;
+    if (next_position_ > 1) {
+      (void)cancel_in_cluster("the tests could not be listed");
+    }
+  }
+
+  // `quorate test rerun` runs what is in the report without a result.
+  void record_rest() {
+    std::vector<std::string> unlisted;
+    if (lister_ && !has_submitted_all_) {
+      for (const FleetTask& found : lister_->take_tasks()) {
+        tracker_.add_task(found.tests, found.task.expected, found.task.name);
+      }
+      unlisted = lister_->rest();
+    }
+    tracker_.record_rest(unlisted);
+  }
+
+  // The fixtures of a session and the checks of plugins may fail after the last test.
+  void end_sessions() {
+    size_t number = 0;
+    const tasks::SessionEnds ends = files_.end_sessions();
+    for (const std::string& error : ends.errors) {
+      runner::Report report;
+      report.outcome = runner::Outcome::kFailed;
+      report.message = error.substr(0, error.find('\n'));
+      report.output = error.substr(report.message.size());
+      tracker_.add_result("fixtures of session " + std::to_string(++number), std::move(report));
+    }
+    for (const std::string& log : ends.logs) {
+      controller_->add_log(log);
+    }
+  }
+
+  // Fetches what only the workers have: files, and the reason if one has just left the run.
+  void end_workers() {
+    if (exit_ != TestExit::kPassed || next_position_ == 1) {
+      return;
+    }
+    follower_->look_at_workers(calls_);
+    std::string text = follower_->take().unfit;
+    if (!options_.test.collect.empty()) {
+      std::error_code error;
+      tasks::Collector collector(fs::current_path(error), options_.test.collect);
+      files_.collect(collector);
+      for (const std::string& problem : files_.take_problems()) {
+        text += problem + "\n";
+      }
+      text += "Collected " + runner::in_words(collector.count(), "file") + " from the workers.\n";
+    }
+    display_.show(Machine::now(), {}, std::move(text));
+  }
+
+  void close_pytest() {
+    if (!options_.pytest || exit_ != TestExit::kPassed) {
+      return;
+    }
+    exit_ = controller_->close(tracker_.ledger()).value_or(exit_);
+    if (controller_->failure()) {
+      tracker_.add_result(std::string(runner::kPytestSession), *controller_->failure());
+    }
+    display_.show(Machine::now(), tracker_.take_news(), "");
+  }
+
+  void end_lister() {
+    machine_.quit();
+    const bool is_finished = exit_ == TestExit::kPassed;
+    for (const Instant until = Machine::now() + (is_finished ? kForCancel : Duration());
+         !machine_.is_idle();) {
+      if (Machine::now() >= until) {
+        machine_.signal(SIGKILL);
+      }
+      machine_.turn(Machine::now() + kGather);
+    }
+  }
+
+  runner::Tracker& tracker_;
+  const FleetOptions& options_;
+  const client::Options client_;
+  const std::string key_;
+  const tasks::Marker marker_;
+  const Instant began_;
+  Display display_;
+  runner::Signals signals_;  // before the first thread, which inherits what is blocked
+  const runner::Descriptor wake_;
+  std::optional<PytestController> controller_;
+  std::unique_ptr<PytestLister> lister_;
+  Machine machine_;
+  tasks::Calls calls_;
+  tasks::NewRun run_;
+  std::map<std::string, Duration> times_;
+  std::vector<FleetTask> files_of_pytest_;  // as they were submitted
+  tasks::FileSender files_{key_, [this] { return list_files(); }};
+  std::unique_ptr<RunFollower> follower_;
+  uint64_t next_position_ = 1;
+  bool may_exist_ = false;  // the cluster may know the run
+  uint32_t cpu_most_ = 1;
+  Instant submitted_at_;
+  Instant deadline_ =
+      options_.test.deadline == Duration() ? Instant::never() : began_ + options_.test.deadline;
+  Instant give_up_at_ = Instant::never();
+  TestExit exit_ = TestExit::kPassed;
+  bool has_files_ = false;
+  bool has_submitted_all_ = false;
+  bool has_ended_ = false;
+};
+
+}  // namespace
+
+FleetRun drive_fleet(runner::Tracker& tracker, Terminal& terminal, const FleetOptions& options) {
+  return FleetDrive(tracker, terminal, options).go();
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,288 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/fleet_plan.h"
+
+#include <algorithm>
+#include <map>
+#include <set>
+
+#include "programs/runner/plan/select.h"
+#include "programs/worker/payload.h"
+
+namespace quorate::cli {
+namespace {
+
+using runner::Found;
+using runner::Test;
+using runner::TestId;
+
+// Bytes of a name that the cluster accepts, as a family or a lock.
+constexpr size_t kNameBytesMost = 255;
+
+std::string short_name(const std::string& name) {
+  return name.size() <= kNameBytesMost ? name : name.substr(name.size() - kNameBytesMost);
+}
+
+// The tests that share fixtures, directly or through others: each list is one task.
+std::vector<std::vector<TestId>> group_by_fixtures(const std::vector<Test>& tests) {
+  const std::vector<TestId> firsts = runner::firsts_of_groups(tests, &Test::cleans_up);
+  std::map<TestId, std::vector<TestId>> groups;
+  for (TestId id = 0; id < tests.size(); ++id) {
+    groups[firsts[id]].push_back(id);
+  }
+  std::vector<std::vector<TestId>> all;
+  for (auto& [first, group] : groups) {
+    all.push_back(std::move(group));
+  }
+  return all;
+}
+
+class Planner {
+ public:
+  Planner(const Found& found, const TestOptions& options, uint32_t cpu_most)
+      : found_(found),
+        options_(options),
+        cpu_most_(std::max(cpu_most, 1U)),
+        groups_(group_by_fixtures(found.tests)),
+        group_of_(found.tests.size()) {
+    for (size_t group = 0; group < groups_.size(); ++group) {
+      for (const TestId id : groups_[group]) {
+        group_of_[id] = group;
+      }
+    }
+  }
+
+  FleetPlan plan() {
+    FleetPlan plan;
+    std::vector<runner::TaskPosition> positions(groups_.size());  // zero: not a task
+    for (const size_t group : in_order()) {
+      const Test& first = found_.tests[groups_[group].front()];
+      const bool is_single = groups_[group].size() == 1;
+      if (is_single && !first.refusal.empty()) {
+        runner::Report report;
+        report.outcome = first.is_disabled ? runner::Outcome::kSkipped : runner::Outcome::kFailed;
+        report.message = first.refusal;
+        plan.refused.emplace_back(first.name, std::move(report));
+        continue;
+      }
+      FleetTask task = is_single ? single(first) : together(groups_[group]);
+      std::set<runner::TaskPosition> after;
+      for (const size_t other : others_before(group)) {
+        after.insert(positions[other]);
+      }
+      after.erase(0);
+      task.task.after.assign(after.begin(), after.end());
+      plan.tasks.push_back(std::move(task));
+      positions[group] = static_cast<runner::TaskPosition>(plan.tasks.size());
+    }
+    return plan;
+  }
+
+ private:
+  [[nodiscard]] std::set<size_t> others_before(size_t group) const {
+    std::set<size_t> others;
+    for (const TestId id : groups_[group]) {
+      for (const TestId other : found_.tests[id].after) {
+        others.insert(group_of_[other]);
+      }
+    }
+    others.erase(group);
+    return others;
+  }
+
+  // Groups behind those that they wait for. DEPENDS only orders tests, so if groups wait for each
+  // other in a circle, one of them begins.
+  [[nodiscard]] std::vector<size_t> in_order() const {
+    std::vector<size_t> open(groups_.size());
+    std::vector<std::vector<size_t>> followers(groups_.size());
+    std::set<size_t> left;
+    std::vector<size_t> order;
+    for (size_t group = 0; group < groups_.size(); ++group) {
+      const std::set<size_t> others = others_before(group);
+      open[group] = others.size();
+      for (const size_t other : others) {
+        followers[other].push_back(group);
+      }
+      (others.empty() ? order.push_back(group) : void(left.insert(group)));
+    }
+    for (size_t at = 0; at < groups_.size(); ++at) {
+      if (at == order.size()) {
+        order.push_back(*left.begin());
+        left.erase(left.begin());
+      }
+      for (const size_t follower : followers[order[at]]) {
+        if (--open[follower] == 0 && left.erase(follower) > 0) {
+          order.push_back(follower);
+        }
+      }
+    }
+    return order;
+  }
+
+  void add_needs(const Test& test, tasks::NewTask& task) const {
+    task.cpu = std::max<uint64_t>(task.cpu, std::min(test.slots, cpu_most_));
+    task.is_alone = task.is_alone || test.is_serial;
+    for (const std::string& lock : test.locks) {
+      const std::string name = short_name(lock);
+      if (std::find(task.locks.begin(), task.locks.end(), name) == task.locks.end()) {
+        task.locks.push_back(name);
+      }
+    }
+    tasks::Slots slots;
+    for (const runner::ResourceGroup& group : resources_of(test)) {
+      for (const runner::Requirement& each : group) {
+        slots[each.type] += each.slots;
+      }
+    }
+    for (const auto& [name, count] : slots) {
+      task.slots[name] = std::max(task.slots[name], count);
+    }
+  }
+
+  // Without a resource file, tests run as if they had asked for nothing.
+  [[nodiscard]] std::vector<runner::ResourceGroup> resources_of(const Test& test) const {
+    return found_.resources.known() ? test.groups : std::vector<runner::ResourceGroup>();
+  }
+
+  [[nodiscard]] FleetTask suite(const Test& test) const {
+    tasks::Payload payload;
+    payload.command = test.command;
+    payload.retries = options_.retries;
+    FleetTask task;
+    task.task.name = test.name;
+    task.task.expected = test.expected;
+    task.task.retries = 0;  // the worker repeats it, and so can tell which tests are flaky
+    add_needs(test, task.task);
+    task.task.payload = to_json(payload);
+    task.has_many_results = true;
+    return task;
+  }
+
+  [[nodiscard]] FleetTask single(const Test& test) const {
+    if (!test.command.adapter.empty()) {
+      return suite(test);
+    }
+    tasks::Payload payload;
+    payload.command = test.command;
+    payload.command.time_limit = {};
+    payload.resources = resources_of(test);
+    FleetTask task;
+    task.task.name = test.name;
+    task.task.expected = test.expected;
+    task.task.time_limit = test.command.time_limit;
+    if (const auto program = found_.programs.find(test.family); program != found_.programs.end()) {
+      payload.program = program->second;
+      payload.case_name = test.case_name;
+      task.task.family = short_name(test.family);
+      task.task.time_limit =
+          test.command.words.empty() ? program->second.time_limit : test.command.time_limit;
+      payload.program.time_limit = {};
+    }
+    add_needs(test, task.task);
+    task.task.payload = to_json(payload);
+    task.tests = {test.name};
+    return task;
+  }
+
+  // Several tests may run at the same time on the machine, but they leave room for other tasks.
+  [[nodiscard]] FleetTask together(const std::vector<TestId>& ids) const {
+    FleetTask task;
+    tasks::Payload payload;
+    std::map<TestId, TestId> numbers;
+    for (const TestId id : ids) {
+      numbers.emplace(id, static_cast<TestId>(numbers.size()));
+    }
+    Duration expected;
+    task.task.cpu = std::min<uint64_t>((cpu_most_ + 1) / 2, ids.size());
+    for (const TestId id : ids) {
+      Test test = found_.tests[id];
+      add_needs(test, task.task);
+      expected = expected + test.expected;
+      const std::vector<runner::ResourceGroup> resources = resources_of(test);
+      payload.resources = std::max(payload.resources, resources, [](const auto& a, const auto& b) {
+        return a.size() < b.size();
+      });
+      for (auto* list : {&test.after, &test.needs, &test.cleans_up}) {
+        std::erase_if(*list, [&](TestId other) { return !numbers.contains(other); });
+        for (TestId& other : *list) {
+          other = numbers[other];
+        }
+      }
+      task.tests.push_back(test.name);
+      payload.group.push_back(std::move(test));
+    }
+    payload.slots = static_cast<uint32_t>(task.task.cpu);
+    payload.retries = options_.retries;
+    task.task.retries = 0;  // the worker repeats single tests, while the fixtures are there
+    task.task.name = task.tests.front() + " and " + std::to_string(ids.size() - 1) + " more";
+    task.task.expected = expected / static_cast<int64_t>(task.task.cpu);
+    task.task.payload = to_json(payload);
+    task.has_many_results = true;
+    return task;
+  }
+
+  const Found& found_;
+  const TestOptions& options_;
+  const uint32_t cpu_most_;
+  const std::vector<std::vector<TestId>> groups_;
+  std::vector<size_t> group_of_;
+};
+
+}  // namespace
+
+FleetPlan plan_tasks(const Found& found, const TestOptions& options, uint32_t cpu_most) {
+  return Planner(found, options, cpu_most).plan();
+}
+
+std::vector<FleetTask> plan_pytest(const std::string& file, const std::vector<std::string>& tests,
+                                   const std::vector<std::string>& groups,
+                                   const TestOptions& options) {
+  std::vector<FleetTask> all;
+  for (size_t at = 0; at < tests.size(); ++at) {
+    FleetTask& task = all.emplace_back(plan_pytest_file(file, options, false));
+    tasks::Payload payload;
+    payload.file = file;
+    payload.test = tests[at];
+    payload.is_listed = !options.only;
+    task.task.name = tests[at];
+    task.task.payload = to_json(payload);
+    if (at < groups.size() && !groups[at].empty()) {
+      task.task.locks = {short_name(groups[at])};
+    }
+    task.task.time_limit = options.time_limit;
+    task.task.retries = std::nullopt;
+    task.tests = {tests[at]};
+    task.has_many_results = false;
+  }
+  return all;
+}
+
+FleetTask plan_pytest_file(const std::string& file, const TestOptions& options, bool is_listed) {
+  tasks::Payload payload;
+  payload.file = file;
+  payload.is_listed = is_listed;
+  payload.retries = options.retries;
+  FleetTask task;
+  task.task.retries = 0;  // the worker repeats single tests
+  task.task.name = file;
+  task.task.payload = to_json(payload);
+  task.task.family = short_name(file);
+  task.has_many_results = true;
+  return task;
+}
+
+std::vector<FleetTask> tasks_with(const std::vector<FleetTask>& tasks,
+                                  const std::vector<std::string>& tests) {
+  std::set<std::string> wanted(tests.begin(), tests.end());
+  for (const std::string& test : tests) {
+    wanted.insert(test.substr(0, test.find("::")));  // the task of a file may not list its tests
+  }
+  std::vector<FleetTask> found;
+  std::copy_if(tasks.begin(), tasks.end(), std::back_inserter(found), [&](const FleetTask& task) {
+    return wanted.contains(task.task.name) ||
+           std::any_of(task.tests.begin(), task.tests.end(),
+                       [&wanted](const std::string& test) { return wanted.contains(test); });
+  });
+  return found;
+}
+
+}  // namespace quorate::cli

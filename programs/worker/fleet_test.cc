@@ -1,0 +1,113 @@
+// SPDX-License-Identifier: Apache-2.0
+// How tests become tasks of a cluster, and how the audit judges a run.
+#include <gtest/gtest.h>
+
+#include "programs/worker/audit.h"
+#include "programs/worker/fleet_plan.h"
+#include "programs/worker/payload.h"
+
+namespace quorate::cli {
+namespace {
+
+runner::Test test_of(const std::string& name) {
+  runner::Test test;
+  test.name = name;
+  test.command.words = {name};
+  return test;
+}
+
+std::string described(const FleetPlan& plan) {
+  std::string text;
+  for (const FleetTask& task : plan.tasks) {
+    text += task.task.name;
+    for (const runner::TaskPosition after : task.task.after) {
+      text += " after " + std::to_string(after);
+    }
+    text += "; ";
+  }
+  return text;
+}
+
+TEST(fleet_plan, tests_come_after_those_that_they_depend_on) {
+  runner::Found found;
+  found.tests = {test_of("a"), test_of("b"), test_of("c"), test_of("off")};
+  found.tests[0].after = {2, 3};
+  found.tests[3].refusal = "disabled";
+  found.tests[3].is_disabled = true;
+  const FleetPlan plan = plan_tasks(found, {}, 4);
+  EXPECT_EQ(described(plan), "b; c; a after 2; ");
+  ASSERT_EQ(plan.refused.size(), 1U);
+  EXPECT_EQ(plan.refused[0].second.outcome, runner::Outcome::kSkipped);
+}
+
+TEST(fleet_plan, tests_that_share_a_fixture_are_one_task) {
+  runner::Found found;
+  found.tests = {test_of("setup"), test_of("alone"), test_of("uses"), test_of("cleanup")};
+  found.tests[2].needs = {0};
+  found.tests[2].locks = {"db"};
+  found.tests[3].cleans_up = {0};
+  found.tests[3].after = {1, 2};
+  TestOptions options;
+  options.retries = 2;
+  const FleetPlan plan = plan_tasks(found, options, 4);
+  EXPECT_EQ(described(plan), "alone; setup and 2 more after 1; ");
+  const FleetTask& group = plan.tasks[1];
+  EXPECT_TRUE(group.has_many_results);
+  EXPECT_EQ(group.task.locks, std::vector<std::string>{"db"});
+  EXPECT_EQ(group.task.retries, std::optional<uint64_t>(0)) << "the worker repeats single tests";
+  const Result<tasks::Payload> payload = tasks::read_payload(group.task.payload);
+  ASSERT_TRUE(payload.ok());
+  EXPECT_EQ(payload->retries, 2U);
+  EXPECT_EQ(payload->group[2].after, std::vector<runner::TestId>{1});
+}
+
+TEST(fleet_plan, no_test_needs_more_than_the_largest_worker_has) {
+  runner::Found found;
+  found.tests = {test_of("a")};
+  found.tests[0].slots = 64;
+  EXPECT_EQ(plan_tasks(found, {}, 8).tasks[0].task.cpu, 8U);
+}
+
+using tasks::verbs::ProofPage;
+using tasks::verbs::Sequence;
+using tasks::verbs::TaskNumber;
+using tasks::verbs::Verdict;
+
+ProofPage good_audit() {
+  return {tasks::verbs::RunState::kEnded,
+          2,
+          2,
+          {{TaskNumber(1), Verdict::kPassed, Sequence(10), Sequence(12), 1, 0},
+           {TaskNumber(2), Verdict::kFailed, Sequence(11), Sequence(15), 2, 1}}};
+}
+
+TEST(audit, a_run_in_order_has_no_fault) {
+  std::vector<runner::PastResult> results(2);
+  results[0].test = "a";
+  results[0].attempt = "3-1-10";
+  results[1].test = "b";
+  results[1].attempt = "3-2-11";
+  EXPECT_EQ(check_audit(good_audit(), results), std::vector<std::string>());
+  results[1].attempt = "3-2-9";
+  EXPECT_EQ(check_audit(good_audit(), results).size(), 1U) << "an attempt that does not count";
+  results[1] = results[0];
+  EXPECT_EQ(check_audit(good_audit(), results).size(), 1U) << "a test that counts twice";
+}
+
+TEST(audit, finds_lost_and_doubled_tasks) {
+  ProofPage lost = good_audit();
+  lost.tasks.pop_back();
+  EXPECT_FALSE(check_audit(lost, {}).empty());
+  ProofPage doubled = good_audit();
+  doubled.tasks[1].task = TaskNumber(1);
+  EXPECT_FALSE(check_audit(doubled, {}).empty());
+  ProofPage open = good_audit();
+  open.tasks[1].verdict = Verdict::kNone;
+  EXPECT_FALSE(check_audit(open, {}).empty());
+  ProofPage counters = good_audit();
+  counters.ended = 3;
+  EXPECT_FALSE(check_audit(counters, {}).empty());
+}
+
+}  // namespace
+}  // namespace quorate::cli

@@ -1,0 +1,354 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/inputs.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+#include <utility>
+
+#include "programs/runner/glob.h"
+#include "programs/runner/machine.h"
+#include "programs/worker/oldest.h"
+#include "programs/worker/project_files.h"
+
+namespace quorate::worker {
+namespace {
+
+namespace fs = std::filesystem;
+using runner::Machine;
+
+constexpr Duration kUnusedMost = Duration::seconds(600);
+constexpr int kChangesMost = 20;
+constexpr int kContentMode = 0600;
+constexpr size_t kReadPieceBytes = 1024 * 1024;
+// Digests that are remembered as right. Beyond it the files are read again.
+constexpr size_t kVerifiedMost = 100'000;
+
+// Returns false and sets errno if the bytes were not written.
+bool write_at(const std::string& path, uint64_t offset, std::string_view bytes) {
+  const runner::Descriptor file(::open(path.c_str(), O_CREAT | O_WRONLY | O_CLOEXEC, kContentMode));
+  const ssize_t count =
+      !file.is_open() ? -1
+                      : pwrite(file.get(), bytes.data(), bytes.size(), static_cast<off_t>(offset));
+  errno = count < 0 ? errno : ENOSPC;  // a part was written: there is no room for the rest
+  return count == static_cast<ssize_t>(bytes.size());
+}
+
+Status wrong(const std::string& what) { return Status(Code::kInvalidArgument, what); }
+Status nobody_waits() { return wrong("no task of this run waits for files"); }
+
+}  // namespace
+
+Inputs::Inputs(std::string folder, uint64_t bytes_max)
+    : contents_(folder + "/contents"), trees_(folder + "/runs"), bytes_max_(bytes_max) {
+  std::error_code error;
+  fs::remove_all(trees_, error);  // of an earlier process, whose tasks have ended with it
+  fs::create_directories(contents_, error);
+  fs::create_directories(trees_, error);
+  remove_oldest(contents_, bytes_max_);
+}
+
+std::string Inputs::path_of(std::string_view digest) const {
+  return contents_ + "/" + std::string(digest);
+}
+
+Inputs::Found Inputs::find(const std::string& run, const std::string& key) {
+  const std::lock_guard lock(mutex_);
+  const Instant now = Machine::now();
+  const auto [place, is_new] = runs_.try_emplace(run);
+  Run& found = place->second;
+  if (!is_new && found.key != key) {  // a new cluster has taken the place of the old one
+    std::error_code error;
+    fs::remove_all(tree_of(run), error);
+    found = Run();
+  }
+  if (found.key != key) {
+    found.key = key;
+    found.heard_at = now;
+  }
+  found.used_at = now;
+  Found result = {found.state,          found.error,  {},
+                  now - found.heard_at, found.places, found.is_set_up};
+  if (found.state == State::kReady) {
+    result.words = words_to_enter(found.namespaces);
+  }
+  return result;
+}
+
+void Inputs::confirm_setup(const std::string& run) {
+  const std::lock_guard lock(mutex_);
+  if (const auto found = runs_.find(run); found != runs_.end()) {
+    found->second.is_set_up = true;
+  }
+}
+
+void Inputs::forget_unused(const std::set<std::string>& busy) {
+  const std::lock_guard lock(mutex_);
+  const Instant now = Machine::now();
+  for (auto at = runs_.begin(); at != runs_.end();) {
+    at->second.used_at = busy.contains(at->first) ? now : at->second.used_at;
+    if (now - at->second.used_at < kUnusedMost) {
+      ++at;
+      continue;
+    }
+    std::error_code error;
+    fs::remove_all(tree_of(at->first), error);
+    at = runs_.erase(at);
+  }
+}
+
+std::string Inputs::key_of(const std::string& run) const {
+  const std::lock_guard lock(mutex_);
+  const auto found = runs_.find(run);
+  return found == runs_.end() ? "" : found->second.key;
+}
+
+// Files are not synced, so those of an earlier process may be empty or incomplete after a power
+// failure. Each process reads a file once before it uses it.
+bool Inputs::has_contents(const std::string& digest) {
+  if (verified_.contains(digest)) {
+    std::error_code error;
+    return fs::exists(path_of(digest), error);
+  }
+  if (tasks::digest_of_file(path_of(digest)) != digest) {
+    return false;
+  }
+  if (verified_.size() >= kVerifiedMost) {
+    verified_.clear();
+  }
+  verified_.insert(digest);
+  return true;
+}
+
+bool Inputs::is_wanted(const std::string& run) {
+  const std::lock_guard lock(mutex_);
+  const auto found = runs_.find(run);
+  if (found == runs_.end()) {
+    return false;
+  }
+  found->second.used_at = Machine::now();
+  return found->second.state == State::kMissing;
+}
+
+Result<tasks::Bundle> Inputs::find_made(const std::string& run, const std::string& folder,
+                                        const std::vector<std::string>& globs) const {
+  std::unique_lock lock(mutex_);
+  const auto found = runs_.find(run);
+  if (found == runs_.end() || !found->second.sent) {
+    return wrong("the worker does not have the files of the run any more");
+  }
+  const std::string own = own_path(found->second.places, folder);
+  const std::shared_ptr<const tasks::Bundle> sent = found->second.sent;
+  lock.unlock();
+  std::map<std::string, std::string> known;
+  for (const tasks::BundleFile& file : sent->files) {
+    known.emplace(file.path, file.digest);
+  }
+  tasks::Bundle made = {{folder}, {}};
+  for (const std::string& glob : globs) {
+    for (const std::string& name : runner::expand_glob(own, glob)) {
+      tasks::BundleFile file = tasks::describe(own + "/" + name);
+      file.path = folder + "/" + name;
+      if (!file.digest.empty() && std::exchange(known[file.path], file.digest) != file.digest) {
+        made.files.push_back(std::move(file));
+      }
+    }
+  }
+  return made;
+}
+
+std::string Inputs::read(const std::string& run, const std::string& path, uint64_t offset) const {
+  std::unique_lock lock(mutex_);
+  const auto found = runs_.find(run);
+  const std::string own = found == runs_.end() ? "" : own_path(found->second.places, path);
+  lock.unlock();
+  if (!own.starts_with(tree_of(run) + "/")) {
+    return "";
+  }
+  const runner::Descriptor file(::open(own.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK));
+  std::string bytes(kReadPieceBytes, '\0');
+  const ssize_t count = pread(file.get(), bytes.data(), bytes.size(), static_cast<off_t>(offset));
+  bytes.resize(count > 0 ? static_cast<size_t>(count) : 0);
+  return bytes;
+}
+
+// Returns whether a task waits for files of this run.
+bool Inputs::hear(const std::string& name) {
+  const std::lock_guard lock(mutex_);
+  const auto found = runs_.find(name);
+  if (found == runs_.end() || found->second.state != State::kMissing) {
+    return false;
+  }
+  found->second.heard_at = Machine::now();
+  return true;
+}
+
+Result<std::vector<std::string>> Inputs::take_list(const std::string& name, std::string_view text) {
+  Result<tasks::Bundle> bundle = tasks::read_bundle(text);
+  RETURN_IF_ERROR(bundle);
+  const std::lock_guard lock(receiving_);
+  std::erase_if(uploads_, [this](const auto& each) { return key_of(each.first).empty(); });
+  if (!hear(name)) {
+    return nobody_waits();
+  }
+  Upload& upload = uploads_[name];
+  upload = {std::move(*bundle), {}};
+  for (const tasks::BundleFile& file : upload.bundle.files) {
+    if (!file.link.empty()) {
+      continue;
+    }
+    if (has_contents(file.digest)) {
+      std::error_code error;
+      fs::last_write_time(path_of(file.digest), fs::file_time_type::clock::now(),
+                          error);  // what is used stays
+    } else {
+      upload.missing[file.digest] = file.size;
+    }
+  }
+  std::vector<std::string> missing;
+  for (const auto& [digest, size] : upload.missing) {
+    missing.push_back(digest);
+  }
+  if (missing.empty()) {
+    finish(name, upload.bundle);
+  }
+  return missing;
+}
+
+Status Inputs::take_contents(const std::string& name, std::string_view pieces) {
+  const std::lock_guard lock(receiving_);
+  while (!pieces.empty()) {
+    tasks::Piece piece;
+    if (!hear(name) || !uploads_.contains(name)) {
+      return nobody_waits();
+    }
+    if (!tasks::take_piece(pieces, piece)) {
+      return wrong("a piece of a file must be \"DIGEST OFFSET SIZE\" and its bytes");
+    }
+    RETURN_IF_ERROR(take_piece(name, piece));
+  }
+  const auto upload = uploads_.find(name);
+  if (upload != uploads_.end() && upload->second.missing.empty()) {
+    finish(name, upload->second.bundle);
+  }
+  return Status::success();
+}
+
+Status Inputs::take_piece(const std::string& name, const tasks::Piece& piece) {
+  std::map<std::string, uint64_t>& all = uploads_[name].missing;
+  const auto missing = all.find(std::string(piece.digest));
+  if (missing == all.end()) {
+    return Status::success();  // it came twice
+  }
+  const std::string part = path_of(piece.digest) + "." + name;
+  std::error_code error;
+  if (!write_at(part, piece.offset, piece.bytes)) {
+    const std::string why = std::strerror(errno);
+    fs::remove(part, error);
+    uploads_.erase(name);
+    const Status full(Code::kUnavailable, "cannot keep the files of the run: " + why);
+    set_view(name, full);  // otherwise its tasks would wait here for ever
+    return full;
+  }
+  if (piece.offset + piece.bytes.size() < missing->second) {
+    return Status::success();
+  }
+  if (tasks::digest_of_file(part) != piece.digest) {
+    fs::remove(part, error);
+    return refuse_changed(name, piece.digest);
+  }
+  fs::rename(part, path_of(piece.digest), error);
+  all.erase(missing);
+  return Status::success();
+}
+
+// The client sends such a file again. But one that changes all the time would keep the tasks
+// waiting.
+Status Inputs::refuse_changed(const std::string& name, std::string_view digest) {
+  const std::vector<tasks::BundleFile>& files = uploads_[name].bundle.files;
+  const auto file = std::find_if(files.begin(), files.end(),
+                                 [&](const auto& each) { return each.digest == digest; });
+  const Status changed =
+      wrong((file == files.end() ? "a file" : file->path) + " has changed while it was sent");
+  bool is_hopeless = false;
+  {
+    const std::lock_guard lock(mutex_);
+    const auto run = runs_.find(name);
+    is_hopeless = run != runs_.end() && ++run->second.changes >= kChangesMost;
+  }
+  if (is_hopeless) {
+    set_view(name, changed);
+  }
+  return changed;
+}
+
+// All contents are here.
+void Inputs::finish(const std::string& name, const tasks::Bundle& bundle) {
+  const Status copied = copy_files(name, bundle);
+  std::vector<Place> places;
+  for (size_t at = 0; at < bundle.roots.size(); ++at) {
+    places.push_back({bundle.roots[at], tree_of(name) + "/" + std::to_string(at)});
+  }
+  Result<std::vector<runner::Descriptor>> view =
+      copied.ok() ? make_view(places, tree_of(name) + "/view")
+                  : Result<std::vector<runner::Descriptor>>(copied);
+  {
+    const std::lock_guard lock(mutex_);
+    if (const auto run = runs_.find(name); run != runs_.end()) {
+      run->second.places = std::move(places);
+      run->second.sent = std::make_shared<const tasks::Bundle>(bundle);
+    }
+  }
+  uploads_.erase(name);
+  std::set<std::string> used;  // by runs whose files are still arriving
+  for (const auto& [run, upload] : uploads_) {
+    for (const tasks::BundleFile& file : upload.bundle.files) {
+      used.insert(file.digest);
+    }
+  }
+  remove_oldest(contents_, bytes_max_, used);
+  set_view(name, std::move(view));
+}
+
+void Inputs::set_view(const std::string& name, Result<std::vector<runner::Descriptor>> view) {
+  const std::lock_guard lock(mutex_);
+  const auto run = runs_.find(name);
+  if (run != runs_.end()) {
+    run->second.state = view.ok() ? State::kReady : State::kFailed;
+    run->second.error = view.status().message();
+    run->second.namespaces = view.ok() ? std::move(*view) : std::vector<runner::Descriptor>();
+  }
+}
+
+Status Inputs::copy_files(const std::string& name, const tasks::Bundle& bundle) const {
+  std::error_code error;
+  for (size_t at = 0; at < bundle.roots.size() && !error; ++at) {
+    fs::create_directories(tree_of(name) + "/" + std::to_string(at), error);
+  }
+  // Links come when all folders and files exist, so that nothing is created through one.
+  std::vector<std::pair<std::string, std::string>> links;
+  for (auto file = bundle.files.begin(); file != bundle.files.end() && !error; ++file) {
+    const auto root = std::find_if(
+        bundle.roots.begin(), bundle.roots.end(),
+        [&file](const std::string& each) { return file->path.starts_with(each + "/"); });
+    const std::string target = tree_of(name) + "/" + std::to_string(root - bundle.roots.begin()) +
+                               file->path.substr(root->size());
+    fs::create_directories(fs::path(target).parent_path(), error);
+    if (!file->link.empty()) {
+      links.emplace_back(file->link, target);
+    } else if (!error && fs::copy_file(path_of(file->digest), target, error)) {
+      fs::permissions(target, fs::perms(file->is_executable ? 0755 : 0644), error);
+    }
+  }
+  for (auto link = links.begin(); link != links.end() && !error; ++link) {
+    fs::create_symlink(link->first, link->second, error);
+  }
+  return error ? Status(Code::kUnavailable, "cannot copy the files of the run: " + error.message())
+               : Status::success();
+}
+
+}  // namespace quorate::worker

@@ -1,0 +1,342 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/job.h"
+
+#include <algorithm>
+#include <map>
+#include <utility>
+
+#include "programs/runner/plan/conclusion.h"
+#include "programs/runner/plan/explain.h"
+#include "programs/worker/packed.h"
+#include "programs/worker/texts.h"
+
+namespace quorate::worker {
+
+using runner::Outcome;
+using runner::Record;
+using runner::Report;
+using runner::Test;
+using tasks::TaskResult;
+
+Job::Job(const tasks::Shared& shared, std::vector<tasks::Lease> leases,
+         const std::vector<std::string>& environment)
+    : shared_(shared), environment_(environment), batch_(runner::batch_of(leases.front().attempt)) {
+  for (tasks::Lease& lease : leases) {
+    Task& task = tasks_.emplace_back();
+    Result<tasks::Payload> payload = tasks::read_payload(lease.payload);
+    if (!payload.ok()) {
+      task.error = payload.status().message();
+    } else if (!payload->file.empty() && shared_.pytest.empty()) {
+      task.error = "the run of the task has no \"pytest\": the words that start a pytest worker";
+    } else {
+      task.payload = std::move(*payload);
+    }
+    task.lease = std::move(lease);
+  }
+  if (is_one_command()) {
+    command_.emplace();
+    command_->id = 1;
+    command_->command = command_of(tasks_.front());
+    command_->names = {tasks_.front().payload.case_name};
+    return;
+  }
+  run_ = std::make_unique<runner::Run>(run_options(), runner::Resources());
+  add_all();
+  const Status begun = run_->begin();
+  if (!begun.ok()) {  // tests of a group depend on each other in a circle
+    refuse(begun.message());
+  }
+}
+
+bool Job::is_one_command() const {
+  const tasks::Payload& payload = tasks_.front().payload;
+  return tasks_.size() == 1 && !payload.command.words.empty() && payload.file.empty() &&
+         !payload.has_many_results() && payload.retries == 0;
+}
+
+std::optional<runner::Process> Job::take() {
+  is_running_ = is_running_ || command_.has_value();
+  std::optional<runner::Process> process = run_ ? run_->take() : std::exchange(command_, {});
+  if (process) {
+    process->separates_errors = separates_errors();
+  }
+  return process;
+}
+
+// The verdict is that of Run::end_command(): only a report can make the command pass.
+void Job::handle_command(const runner::Event& event) {
+  if (event.type == runner::Event::Type::kResult && !report_) {
+    report_ = event.report;
+  }
+  if (event.type != runner::Event::Type::kEnded) {
+    return;
+  }
+  is_running_ = false;
+  if (!report_) {  // the machine could not start it
+    report_ = report_of_crash(event.report, event.ending, Duration());
+  }
+  if (is_failure(report_->outcome)) {
+    explain(*report_);
+  } else if (shared_.drops_output_of_successes) {
+    report_->output.clear();
+  }
+}
+
+void Job::handle(const runner::Event& event) {
+  if (!run_) {
+    handle_command(event);
+    return;
+  }
+  const bool is_error =
+      event.type == runner::Event::Type::kResult && is_failure(event.report.outcome);
+  const bool is_of_listed_file = std::any_of(tasks_.begin(), tasks_.end(), [&](const Task& task) {
+    return task.payload.is_listed && task.payload.file == event.name;
+  });
+  if (!defect_ && (event.blames_machine || (is_error && is_of_listed_file))) {
+    defect_ = event.report;
+    if (is_error) {
+      defect_->message = event.name + ": " + event.report.message;
+    } else if (!shared_.pytest.empty() && defect_->message.empty()) {
+      defect_->message = "pytest cannot start: it ended with " + describe(event.ending);
+    } else if (!event.ending.could_not_start) {
+      defect_->message = "the tool cannot start: it ended with " + describe(event.ending);
+    }
+    run_->interrupt();
+  }
+  run_->handle(event);
+}
+
+std::vector<uint32_t> Job::take_released() {
+  return run_ ? run_->take_released() : std::vector<uint32_t>();
+}
+
+void Job::interrupt() { run_ ? run_->interrupt() : command_.reset(); }
+
+std::vector<std::string> Job::give_up() {
+  std::vector<std::string> attempts;
+  for (Task& task : tasks_) {
+    if (!std::exchange(task.is_reported, true)) {
+      attempts.push_back(task.lease.attempt);
+    }
+  }
+  return attempts;
+}
+
+void Job::refuse(const std::string& why) {
+  for (Task& task : tasks_) {
+    task.error = task.error.empty() ? why : task.error;
+  }
+  run_ ? run_->stop() : command_.reset();
+}
+
+runner::RunOptions Job::run_options() const {
+  runner::RunOptions options;
+  options.keeps_output = !shared_.drops_output_of_successes;
+  const Task& first = tasks_.front();
+  options.slots = std::max(1U, first.payload.slots);
+  options.families = runner::Families::kWhole;
+  options.retries = first.payload.retries;
+  options.pytest.words = shared_.pytest;
+  options.pytest.time_limit = std::max(first.lease.time_limit, shared_.pytest_time_limit);
+  options.pytest = complete(std::move(options.pytest));
+  return options;
+}
+
+// Adds what the tasks of a run have in common.
+runner::Command Job::complete(runner::Command command) const {
+  std::vector<std::string> lines = shared_.environment;
+  lines.insert(lines.end(), environment_.begin(), environment_.end());
+  lines.insert(lines.end(), command.environment.begin(), command.environment.end());
+  command.environment = std::move(lines);
+  if (!command.folder.starts_with("/")) {
+    command.folder = shared_.folder + (command.folder.empty() ? "" : "/" + command.folder);
+  }
+  return command;
+}
+
+runner::Command Job::command_of(const Task& task) const {
+  runner::Command command = task.payload.command;
+  if (command.adapter.empty()) {  // the limit of a suite is that of each retry
+    command.time_limit = task.lease.time_limit;
+  }
+  return command.words.empty() ? command : complete(std::move(command));
+}
+
+void Job::add_all() {
+  std::map<std::string, runner::FilePart> files;
+  for (Task& task : tasks_) {
+    if (!task.error.empty()) {
+      continue;
+    }
+    if (!task.payload.file.empty()) {
+      runner::FilePart& file = files[task.payload.file];
+      file.file = task.payload.file;
+      file.tests = 1;
+      if (!task.payload.test.empty()) {
+        file.names.push_back(task.payload.test);
+      }
+    } else if (!task.payload.group.empty()) {
+      add_group(task);
+    } else {
+      add_test(task);
+    }
+  }
+  for (auto& [name, file] : files) {
+    run_->add_file(std::move(file));
+  }
+}
+
+void Job::add_test(Task& task) {
+  const tasks::Payload& payload = task.payload;
+  Test test;
+  test.name = task.lease.name;
+  test.command = command_of(task);
+  test.case_name = payload.case_name;
+  if (!payload.program.words.empty()) {
+    const auto known = std::find(programs_.begin(), programs_.end(), payload.program);
+    test.family = std::to_string(known - programs_.begin());
+    if (known == programs_.end()) {
+      programs_.push_back(payload.program);
+      runner::Command program = complete(payload.program);
+      program.time_limit = task.lease.time_limit;
+      run_->add_program(test.family, std::move(program));
+    }
+  }
+  task.record = static_cast<runner::RecordId>(run_->ledger().records().size());
+  run_->add_test(std::move(test));
+}
+
+void Job::add_group(const Task& task) {
+  for (Test test : task.payload.group) {
+    test.command = complete(std::move(test.command));
+    run_->add_test(std::move(test));
+  }
+}
+
+bool Job::forget(const std::string& attempt) {
+  bool is_news = false;  // the cluster also names attempts whose results have just arrived there
+  for (Task& task : tasks_) {
+    if (!task.is_reported && task.lease.attempt == attempt) {
+      task.is_reported = task.is_forgotten = is_news = true;
+    }
+  }
+  return is_news && std::all_of(tasks_.begin(), tasks_.end(),
+                                [](const Task& task) { return task.is_reported; });
+}
+
+std::vector<std::string> Job::forgotten() const {
+  std::vector<std::string> attempts;
+  for (const Task& task : tasks_) {
+    if (task.is_forgotten) {
+      attempts.push_back(task.lease.attempt);
+    }
+  }
+  return attempts;
+}
+
+bool Job::separates_errors() const { return tasks_.front().payload.separates_errors; }
+
+const std::vector<runner::ResourceGroup>& Job::resources() const {
+  return tasks_.front().payload.resources;
+}
+
+std::vector<TaskResult> Job::take_results(Instant now, uint64_t output_size) {
+  began_ = began_ == Instant() ? now : began_;
+  std::vector<TaskResult> results;
+  for (Task& task : tasks_) {
+    std::optional<TaskResult> result = task.is_reported ? std::nullopt : result_of(task, now);
+    if (result) {
+      task.is_reported = true;
+      result->output_size = output_size;
+      results.push_back(std::move(*result));
+    }
+  }
+  return results;
+}
+
+const Record* Job::record_of(const Task& task) const {
+  const std::vector<Record>& records = run_->ledger().records();
+  if (task.record) {
+    return &records[*task.record];
+  }
+  const auto found = std::find_if(records.begin(), records.end(), [&task](const Record& record) {
+    return record.name == task.payload.test;
+  });
+  return found == records.end() ? nullptr : &*found;
+}
+
+std::optional<TaskResult> Job::result_of(const Task& task, Instant now) const {
+  if (!task.error.empty()) {
+    return single_result(task, runner::failure(task.error));
+  }
+  if (!run_) {
+    if (!is_over()) {
+      return std::nullopt;
+    }
+    return single_result(task, report_ ? *report_ : runner::failure("the command was not started"));
+  }
+  if (task.payload.has_many_results()) {
+    return is_over() ? std::optional(whole_result(task, now)) : std::nullopt;
+  }
+  const Record* const record = record_of(task);
+  if (record != nullptr && record->is_done) {
+    return single_result(task, record->report());
+  }
+  if (!is_over()) {
+    return std::nullopt;
+  }
+  // The record of the file says why, if pytest could not start or could not import it.
+  Report report = runner::failure("pytest does not find this test here");
+  for (const Record& other : run_->ledger().records()) {
+    if (other.name == task.payload.file && other.has_failed()) {
+      report.message += ": " + other.report().message;
+      report.output = other.report().output;
+    }
+  }
+  return single_result(task, report);
+}
+
+TaskResult Job::single_result(const Task& task, const Report& report) const {
+  TaskResult result;
+  result.attempt = task.lease.attempt;
+  result.outcome = report.outcome;
+  result.duration = report.duration;
+  result.code = report.code;
+  result.message = tasks::message_of(report);
+  result.output = tasks::pack(report.output);
+  return result;
+}
+
+// The verdict of the task is that of its tests together. Each of them is in the output.
+TaskResult Job::whole_result(const Task& task, Instant now) const {
+  std::vector<Record> records = run_->ledger().records();
+  size_t failed = 0;
+  Report report;
+  for (Record& record : records) {
+    if (record.has_failed() && ++failed == 1) {
+      report = record.report();
+      report.message = record.name + ": " + report.message;
+    }
+    for (runner::Attempt& attempt : record.attempts) {
+      attempt.started = Instant() + std::max(Duration(), attempt.started - began_);
+    }
+  }
+  if (failed > 1) {
+    report.message = std::to_string(failed) + " of " + std::to_string(records.size()) +
+                     " tests failed; the first one is " + report.message;
+  }
+  // A suite may have no test. The client decides whether the whole run has any.
+  const runner::Conclusion conclusion = runner::conclude(*run_);
+  const bool has_passed = conclusion == runner::Conclusion::kPassed ||
+                          (conclusion == runner::Conclusion::kEmpty && run_->has_suites());
+  if (!has_passed && failed == 0) {
+    report.message = "tests of this task are missing on the worker";
+  }
+  report.outcome = has_passed ? Outcome::kPassed : Outcome::kFailed;
+  report.duration = now - began_;
+  TaskResult result = single_result(task, report);
+  result.output = tasks::pack_records(std::move(records), &result.whole_records);
+  return result;
+}
+
+}  // namespace quorate::worker

@@ -1,0 +1,409 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/link.h"
+
+#include <unistd.h>
+
+#include <algorithm>
+#include <chrono>
+#include <iterator>
+#include <optional>
+#include <utility>
+
+#include "programs/runner/machine.h"
+
+namespace quorate::worker {
+
+using tasks::Calls;
+using tasks::TaskResult;
+
+namespace {
+
+constexpr Duration kTakeWait = Duration::seconds(20);
+constexpr Duration kBeatWithTasks = Duration::millis(500);  // the cluster may want to stop one
+constexpr int kBeatsPerLease = 3;
+constexpr Duration kPause = Duration::millis(200);  // after a call that failed
+constexpr size_t kReportMost = 1'000;
+constexpr size_t kReportBytesMost = 4 * 1024 * 1024;
+constexpr int kReplacedMost = 3;
+constexpr Duration kReplacedTogether = Duration::seconds(30);
+
+std::chrono::nanoseconds in_nanos(Duration duration) {
+  return std::chrono::nanoseconds(duration.nanos());
+}
+
+// Another call may succeed later.
+bool may_pass(const Status& status) { return row_of(status.code()).retry != Retry::kNo; }
+
+std::vector<std::string> attempts_of(const std::vector<TaskResult>& results) {
+  std::vector<std::string> attempts;
+  for (const TaskResult& result : results) {
+    attempts.push_back(result.attempt);
+  }
+  return attempts;
+}
+
+}  // namespace
+
+Link::Link(const client::Options& options, tasks::WorkerOffer offer, Journal journal, int wake,
+           std::function<void(const std::string&)> log)
+    : options_(options),
+      offer_(std::move(offer)),
+      wake_(wake),
+      log_(std::move(log)),
+      journal_(std::move(journal)) {
+  for (TaskResult& result : journal_.unreported()) {
+    held_.insert(result.attempt);
+    results_.push_back(std::move(result));
+  }
+}
+
+Link::~Link() {
+  {
+    const std::lock_guard lock(mutex_);
+    ends_ = true;
+    changed_.notify_all();
+    has_results_.notify_all();
+  }
+  for (std::thread& thread : threads_) {
+    thread.join();
+  }
+}
+
+Status Link::start() {
+  Calls calls(options_);
+  Status status = register_again(calls, 0);
+  while (!status.ok() && may_pass(status)) {
+    log_("waiting for the cluster: " + status.message());
+    pause(kPause * 5);
+    status = register_again(calls, 0);
+  }
+  RETURN_IF_ERROR(status);
+  threads_.emplace_back([this] { take_all(); });
+  threads_.emplace_back([this] { beat_all(); });
+  threads_.emplace_back([this] { report_all(); });
+  return Status::success();
+}
+
+void Link::wake_up() const {
+  const uint64_t one = 1;
+  (void)!write(wake_, &one, sizeof(one));
+}
+
+News Link::take_news() {
+  const std::lock_guard lock(mutex_);
+  return std::exchange(news_, {});
+}
+
+std::vector<std::string> Link::held() const {
+  const std::lock_guard lock(mutex_);
+  return {held_.begin(), held_.end()};
+}
+
+void Link::begin(const std::vector<std::string>& attempts) {
+  const std::lock_guard lock(mutex_);
+  journal_.begin(attempts);
+}
+
+void Link::report(std::vector<TaskResult> results) {
+  const std::lock_guard lock(mutex_);
+  journal_.keep(results);
+  std::move(results.begin(), results.end(), std::back_inserter(results_));
+  has_results_.notify_all();
+}
+
+void Link::confirm_stop(const std::vector<std::string>& attempts) {
+  std::vector<TaskResult> results;
+  for (const std::string& attempt : attempts) {
+    results.push_back({.attempt = attempt, .outcome = runner::Outcome::kLost});
+  }
+  if (!results.empty()) {
+    report(std::move(results));
+  }
+}
+
+void Link::forget(const std::vector<std::string>& attempts) {
+  const std::lock_guard lock(mutex_);
+  journal_.finish(attempts);
+  for (const std::string& attempt : attempts) {
+    held_.erase(attempt);
+  }
+}
+
+void Link::refuse(const std::vector<std::string>& attempts, const std::string& why) {
+  const std::lock_guard lock(mutex_);
+  refusals_.push_back({attempts, why});
+  has_results_.notify_all();
+}
+
+bool Link::is_clear() const {
+  const std::lock_guard lock(mutex_);
+  return held_.empty();
+}
+
+Status Link::failure() const {
+  const std::lock_guard lock(mutex_);
+  return failure_;
+}
+
+void Link::drain() {
+  const std::lock_guard lock(mutex_);
+  drains_ = true;
+  changed_.notify_all();
+}
+
+void Link::leave() {
+  client::Options options = options_;
+  options.timeout = Duration::seconds(2);  // otherwise the cluster notices it by itself
+  (void)Calls(options).leave(offer_).ok();
+}
+
+void Link::pause(Duration duration) {
+  std::unique_lock lock(mutex_);
+  changed_.wait_for(lock, in_nanos(duration), [this] { return ends_; });
+}
+
+// Only one thread registers; the others notice that the instance has changed. Two at once would
+// replace each other, as two workers of one name do.
+Status Link::register_again(Calls& calls, uint64_t known) {
+  const std::lock_guard alone(registering_);
+  {
+    const std::lock_guard lock(mutex_);
+    if (instance_ != known) {
+      return Status::success();
+    }
+  }
+  const Result<uint64_t> instance = calls.register_worker(offer_);
+  RETURN_IF_ERROR(instance);
+  const std::lock_guard lock(mutex_);
+  instance_ = *instance;
+  return Status::success();
+}
+
+// A worker that is alive loses its lease only if another process registers with the same name. Once
+// is no reason to give up: it may have been an earlier process of this worker.
+bool Link::was_replaced() {
+  const std::lock_guard lock(mutex_);
+  const Instant now = runner::Machine::now();
+  if (now - heard_at_ > offer_.lease / 2) {
+    return false;
+  }
+  replaced_ = now - replaced_at_ > kReplacedTogether ? 1 : replaced_ + 1;
+  replaced_at_ = now;
+  if (replaced_ < kReplacedMost) {
+    return false;
+  }
+  failure_ =
+      Status(Code::kAlreadyExists, "another worker of the pool " + offer_.pool + " is called " +
+                                       offer_.name + "; choose another name with --name");
+  wake_up();
+  return true;
+}
+
+// Returns whether the caller may go on at once.
+bool Link::handle_trouble(Calls& calls, uint64_t instance, const Status& status) {
+  if (status.ok()) {
+    const std::lock_guard lock(mutex_);
+    if (std::exchange(is_away_, false)) {
+      log_("the cluster responds again");
+    }
+    return true;
+  }
+  const bool is_forgotten = status.code() == Code::kNotFound || status.code() == Code::kLeaseLost;
+  if (is_forgotten && !(status.code() == Code::kLeaseLost && was_replaced()) &&
+      register_again(calls, instance).ok()) {
+    return true;
+  }
+  const std::lock_guard lock(mutex_);
+  if (!may_pass(status) && !is_forgotten) {
+    failure_ = status;
+    wake_up();
+  } else if (!std::exchange(is_away_, true)) {
+    log_("the cluster does not respond; tasks go on: " + status.message());
+  }
+  return false;
+}
+
+void Link::take_all() {
+  Calls calls(options_, [this] {
+    const std::lock_guard lock(mutex_);
+    return ends_ || drains_;
+  });
+  uint64_t number = 0;
+  uint64_t instance = 0;
+  std::optional<uint64_t> last;  // nothing: take() must compare what both sides know
+  while (true) {
+    {
+      const std::lock_guard lock(mutex_);
+      if (ends_ || drains_) {
+        break;
+      }
+      last = instance_ == instance ? last : std::nullopt;
+      instance = instance_;
+    }
+    Result<tasks::Taken> taken =
+        last ? calls.next(offer_, instance, *last, kTakeWait)
+             : calls.take(offer_, instance, ++number, held(), Calls::Want::kAll);
+    if (!taken.ok()) {
+      last.reset();
+      // A response that got lost is no trouble: take() gives its tasks back.
+      if (taken.status().code() != Code::kUnknownOutcome &&
+          !handle_trouble(calls, instance, taken.status())) {
+        pause(kPause);
+      }
+      continue;
+    }
+    (void)handle_trouble(calls, instance, Status());
+    last = last && taken->leases.empty() ? std::nullopt : std::optional(taken->last);
+    accept(std::move(*taken));
+  }
+  take_no_more(++number);
+}
+
+void Link::accept(tasks::Taken taken) {
+  const std::lock_guard lock(mutex_);
+  std::erase_if(taken.leases, [this](const tasks::Lease& lease) {
+    return stopped_.contains(lease.attempt) || !held_.insert(lease.attempt).second;
+  });
+  stopped_.clear();  // later responses do not have them any more
+  if (!taken.leases.empty()) {
+    news_.taken.push_back(std::move(taken));
+    wake_up();
+    changed_.notify_all();
+  }
+}
+
+// The cluster takes back the tasks that it has leased to this worker meanwhile.
+void Link::take_no_more(uint64_t number) {
+  Calls calls(options_, [this] { return has_ended(); });
+  while (!has_ended()) {
+    uint64_t instance = 0;
+    {
+      const std::lock_guard lock(mutex_);
+      instance = instance_;
+    }
+    const Result<tasks::Taken> taken =
+        calls.take(offer_, instance, number++, held(), Calls::Want::kNone);
+    if (taken.ok() || !may_pass(taken.status())) {
+      return;
+    }
+    pause(kPause);
+  }
+}
+
+// An attempt that is to be stopped and was not in `held` may still be on its way to this worker.
+void Link::take_orders(const tasks::verbs::Beaten& beaten, const std::vector<std::string>& held) {
+  std::vector<std::string> unknown;
+  for (const tasks::verbs::Attempt& order : beaten.stop) {
+    const std::string attempt = text_of(order);
+    const bool is_known =
+        std::binary_search(held.begin(), held.end(), attempt) || held_.contains(attempt);
+    if (is_known) {
+      news_.stop.push_back(attempt);
+    } else if (stopped_.insert(attempt).second) {
+      unknown.push_back(attempt);
+    }
+  }
+  for (const std::string& attempt : unknown) {
+    results_.push_back({.attempt = attempt, .outcome = runner::Outcome::kLost});
+  }
+  if (!beaten.stop.empty()) {
+    has_results_.notify_all();
+    wake_up();
+  }
+}
+
+void Link::beat_all() {
+  Calls calls(options_);
+  const Duration usual = offer_.lease / kBeatsPerLease;
+  std::unique_lock lock(mutex_);
+  while (!ends_) {
+    const uint64_t instance = instance_;
+    const std::vector<std::string> held(held_.begin(), held_.end());
+    lock.unlock();
+    const Result<tasks::verbs::Beaten> beaten = calls.beat(offer_, instance, held);
+    (void)handle_trouble(calls, instance, beaten.ok() ? Status() : beaten.status());
+    lock.lock();
+    heard_at_ = beaten.ok() ? runner::Machine::now() : heard_at_;
+    if (beaten.ok()) {
+      take_orders(*beaten, held);
+    }
+    // A worker that gets its first task looks sooner whether it shall stop it, but not at once:
+    // most tasks are short.
+    if (held_.empty()) {
+      changed_.wait_for(lock, in_nanos(usual), [&] { return ends_ || !held_.empty(); });
+    }
+    if (!held_.empty()) {
+      changed_.wait_for(lock, in_nanos(std::min(usual, kBeatWithTasks)), [&] { return ends_; });
+    }
+  }
+}
+
+void Link::report_all() {
+  Calls calls(options_);
+  std::unique_lock lock(mutex_);
+  while (true) {
+    has_results_.wait(lock, [this] { return ends_ || !results_.empty() || !refusals_.empty(); });
+    if (ends_) {
+      return;  // the journal has the rest
+    }
+    if (!refusals_.empty()) {
+      const Refusal refusal = std::move(refusals_.front());
+      refusals_.pop_front();
+      lock.unlock();
+      give_back(calls, refusal);
+      lock.lock();
+      continue;
+    }
+    std::vector<TaskResult> batch;
+    size_t bytes = 0;
+    while (!results_.empty() && batch.size() < kReportMost && bytes < kReportBytesMost) {
+      bytes += results_.front().output.size() + results_.front().message.size();
+      batch.push_back(std::move(results_.front()));
+      results_.pop_front();
+    }
+    lock.unlock();
+    send(calls, batch);
+    lock.lock();
+    wake_up();
+  }
+}
+
+void Link::give_back(Calls& calls, const Refusal& refusal) {
+  log_("gives tasks back: " + refusal.why);
+  Status status = calls.give_back(offer_.pool, refusal.attempts, refusal.why);
+  while (!status.ok() && may_pass(status) && !has_ended()) {
+    pause(kPause);
+    status = calls.give_back(offer_.pool, refusal.attempts, refusal.why);
+  }
+  forget(refusal.attempts);
+}
+
+bool Link::has_ended() const {
+  const std::lock_guard lock(mutex_);
+  return ends_;
+}
+
+// Repeats the call until the cluster has acknowledged the results, or has refused them for ever.
+void Link::send(Calls& calls, const std::vector<TaskResult>& results) {
+  Status status = calls.report(offer_.pool, results);
+  while (!status.ok() && may_pass(status)) {
+    (void)handle_trouble(calls, 0, status);
+    pause(kPause);
+    if (has_ended()) {
+      return;
+    }
+    status = calls.report(offer_.pool, results);
+  }
+  if (!status.ok() && results.size() > 1) {  // one of them is to blame
+    for (const TaskResult& result : results) {
+      send(calls, {result});
+    }
+    return;
+  }
+  if (!status.ok()) {
+    log_("the cluster refuses the result of " + results.front().attempt + ": " + status.message());
+  }
+  forget(attempts_of(results));
+}
+
+}  // namespace quorate::worker

@@ -1,0 +1,262 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests the conversations of a worker with a node whose responses the test dictates.
+#include "programs/worker/link.h"
+
+#include <gtest/gtest.h>
+#include <poll.h>
+#include <sys/eventfd.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <filesystem>
+#include <map>
+
+#include "testing/listener.h"
+
+namespace quorate::worker {
+namespace {
+
+// Only a test that fails waits for so long.
+constexpr std::chrono::seconds kLongest(30);
+
+// Knows a verb by the last part of its path. A verb gets the responses that were planned for it,
+// and then an empty one; `next` waits for a planned one.
+class ToyNode {
+ public:
+  ToyNode() {
+    acceptor_ = std::thread([this] {
+      for (int one = 0; (one = accept(listener_.socket, nullptr, nullptr)) >= 0;) {
+        talks_.emplace_back([this, one] {
+          talk(one);
+          close(one);
+        });
+      }
+    });
+  }
+  ~ToyNode() {
+    {
+      const std::lock_guard lock(mutex_);
+      ends_ = true;
+    }
+    changed_.notify_all();
+    shutdown(listener_.socket, SHUT_RDWR);
+    acceptor_.join();
+    for (std::thread& talk : talks_) {
+      talk.join();
+    }
+  }
+
+  static constexpr std::string_view kLost = "lost";  // the connection ends without a response
+  void plan(const std::string& verb, std::string_view body) {
+    const std::lock_guard lock(mutex_);
+    planned_[verb].emplace_back(body);
+    changed_.notify_all();
+  }
+  void refuse(const std::string& verb, const std::string& code) {
+    plan(verb, R"({"error":{"code":")" + code + R"(","message":"no"}})");
+  }
+  // Waits for the request of the verb with this number, from 1 on, and returns its body.
+  std::string heard(const std::string& verb, size_t number = 1) {
+    std::unique_lock lock(mutex_);
+    const bool came =
+        changed_.wait_for(lock, kLongest, [&] { return heard_[verb].size() >= number; });
+    return came ? heard_[verb][number - 1] : "nothing";
+  }
+  [[nodiscard]] const std::string& address() const { return listener_.address; }
+
+ private:
+  void talk(int connection) {
+    std::string request;
+    size_t body = std::string::npos;
+    // Each request of these tests that has a body ends with its only unmatched brace.
+    const auto is_whole = [&request, &body] {
+      body = request.find("\r\n\r\n");
+      return body != std::string::npos &&
+             (request.starts_with("GET") ||
+              (request.ends_with('}') &&
+               std::ranges::count(request, '{') == std::ranges::count(request, '}')));
+    };
+    for (char piece[4'096]; !is_whole();) {
+      const ssize_t count = recv(connection, piece, sizeof piece, 0);
+      if (count <= 0) {
+        return;
+      }
+      request.append(piece, static_cast<size_t>(count));
+    }
+    const std::string line = request.substr(0, request.find(" HTTP/"));
+    const std::string said =
+        respond(line.starts_with("PUT") ? "register" : line.substr(line.rfind('/') + 1),
+                request.substr(body + 4));
+    const std::string response =
+        std::string(said.starts_with(R"({"error")") ? "HTTP/1.1 400 Bad" : "HTTP/1.1 200 OK") +
+        "\r\nConnection: close\r\nContent-Length: " + std::to_string(said.size()) + "\r\n\r\n" +
+        said;
+    if (said != kLost) {
+      (void)send(connection, response.data(), response.size(), MSG_NOSIGNAL);
+    }
+  }
+
+  std::string respond(const std::string& verb, const std::string& body) {
+    std::unique_lock lock(mutex_);
+    heard_[verb].push_back(body);
+    changed_.notify_all();
+    std::deque<std::string>& planned = planned_[verb];
+    changed_.wait(lock, [&] { return verb != "next" || ends_ || !planned.empty(); });
+    if (planned.empty()) {
+      return R"({"instance":)" + std::to_string(heard_["register"].size()) + "}";
+    }
+    const std::string said = planned.front();
+    planned.pop_front();
+    return said;
+  }
+
+  const testing::Listener listener_;
+  std::mutex mutex_;
+  std::condition_variable changed_;
+  std::map<std::string, std::deque<std::string>> planned_;
+  std::map<std::string, std::vector<std::string>> heard_;
+  bool ends_ = false;
+  std::vector<std::thread> talks_;  // only the acceptor adds to them
+  std::thread acceptor_;
+};
+
+class Links : public ::testing::Test {
+ protected:
+  ~Links() override {
+    link_.reset();
+    close(wake_);
+    std::filesystem::remove(path_);
+  }
+
+  Status start() {
+    Result<Journal> journal = Journal::open(path_);
+    link_.emplace(client::Options{.nodes = {node_.address()}},
+                  tasks::WorkerOffer{.name = "w", .lease = Duration::millis(300)},
+                  std::move(*journal), wake_, [](const std::string&) {});
+    return link_->start();
+  }
+  // Asks again whenever the link wakes the thread of the tasks.
+  bool comes(const std::function<bool()>& is_true) const {
+    pollfd wake = {.fd = wake_, .events = POLLIN, .revents = 0};
+    for (eventfd_t count = 0; !is_true(); (void)eventfd_read(wake_, &count)) {
+      if (poll(&wake, 1, std::chrono::milliseconds(kLongest).count()) != 1) {
+        return false;
+      }
+    }
+    return true;
+  }
+  // Lets the cluster lease these attempts, and returns those that the link passes on.
+  std::vector<std::string> lease(const std::vector<std::string>& attempts) {
+    std::string tasks;
+    for (const std::string& attempt : attempts) {
+      tasks += (tasks.empty() ? R"({"attempt":")" : R"(,{"attempt":")") + attempt + "\"}";
+    }
+    node_.plan("next", R"({"last":9,"tasks":[)" + tasks + "]}");
+    std::vector<std::string> passed;
+    EXPECT_TRUE(comes([&] {
+      for (const tasks::Taken& taken : link_->take_news().taken) {
+        for (const tasks::Lease& each : taken.leases) {
+          passed.push_back(each.attempt);
+        }
+      }
+      return !passed.empty();
+    }));
+    return passed;
+  }
+  bool becomes_clear() const {
+    return comes([this] { return link_->is_clear(); });
+  }
+
+  using Attempts = std::vector<std::string>;
+  const std::string path_ = ::testing::TempDir() + "/link-journal-" + std::to_string(getpid());
+  const int wake_ = eventfd(0, EFD_CLOEXEC);
+  ToyNode node_;
+  std::optional<Link> link_;
+};
+
+TEST_F(Links, a_worker_that_the_cluster_refuses_does_not_start) {
+  node_.refuse("register", "permission_denied");
+  EXPECT_EQ(start().code(), Code::kPermissionDenied);
+}
+
+TEST_F(Links, a_lease_that_arrives_twice_runs_once) {
+  ASSERT_EQ(start(), Status());
+  EXPECT_EQ(lease({"3-1-7"}), Attempts{"3-1-7"});
+  EXPECT_EQ(lease({"3-1-7", "3-2-8"}), Attempts{"3-2-8"});
+  EXPECT_EQ(node_.heard("next", 2), R"({"instance":1,"after":9,"wait":"20000ms"})");
+}
+
+TEST_F(Links, a_take_whose_response_is_lost_is_followed_by_one_with_the_next_number) {
+  node_.plan("take", ToyNode::kLost);
+  ASSERT_EQ(start(), Status());
+  EXPECT_EQ(node_.heard("take", 1), R"({"instance":1,"number":1,"limit":256,"push":true})");
+  EXPECT_EQ(node_.heard("take", 2), R"({"instance":1,"number":2,"limit":256,"push":true})");
+}
+
+TEST_F(Links, an_attempt_is_held_until_its_result_is_acknowledged) {
+  node_.plan("report", ToyNode::kLost);
+  ASSERT_EQ(start(), Status());
+  (void)lease({"3-1-7"});
+  EXPECT_FALSE(link_->is_clear());
+  link_->report({{.attempt = "3-1-7"}});
+  EXPECT_TRUE(becomes_clear());
+  EXPECT_EQ(node_.heard("report", 2), R"({"results":[{"attempt":"3-1-7","verdict":"passed"}]})");
+}
+
+TEST_F(Links, a_result_that_is_refused_does_not_take_others_along) {
+  node_.refuse("report", "invalid_argument");
+  node_.refuse("report", "invalid_argument");
+  ASSERT_EQ(start(), Status());
+  (void)lease({"3-1-7", "3-2-7"});
+  link_->report({{.attempt = "3-1-7"}, {.attempt = "3-2-7"}});
+  EXPECT_TRUE(becomes_clear());
+  EXPECT_EQ(node_.heard("report", 3), R"({"results":[{"attempt":"3-2-7","verdict":"passed"}]})");
+}
+
+TEST_F(Links, an_attempt_that_was_stopped_on_its_way_does_not_begin) {
+  ASSERT_EQ(start(), Status());
+  (void)node_.heard("next");
+  node_.plan("beat", R"({"stop":["3-1-7"]})");
+  EXPECT_EQ(node_.heard("report"), R"({"results":[{"attempt":"3-1-7","verdict":"lost"}]})");
+  EXPECT_EQ(lease({"3-1-7", "3-2-7"}), Attempts{"3-2-7"});
+}
+
+TEST_F(Links, an_attempt_that_does_not_count_any_more_is_stopped) {
+  ASSERT_EQ(start(), Status());
+  (void)lease({"3-1-7"});
+  node_.plan("beat", R"({"stop":["3-1-7"]})");
+  EXPECT_TRUE(comes([this] { return link_->take_news().stop == Attempts{"3-1-7"}; }));
+}
+
+TEST_F(Links, a_worker_that_the_cluster_has_forgotten_registers_again) {
+  node_.refuse("beat", "not_found");
+  ASSERT_EQ(start(), Status());
+  EXPECT_EQ(node_.heard("beat", 2), R"({"instance":2})");
+  EXPECT_EQ(link_->failure(), Status());
+}
+
+TEST_F(Links, a_worker_that_drains_names_what_it_holds_and_takes_no_more) {
+  ASSERT_EQ(start(), Status());
+  (void)lease({"3-1-7"});
+  link_->drain();
+  EXPECT_EQ(node_.heard("take", 2), R"({"instance":1,"number":2,"limit":0,"held":["3-1-7"]})");
+}
+
+TEST_F(Links, tasks_that_cannot_run_here_are_given_back_with_the_reason) {
+  ASSERT_EQ(start(), Status());
+  link_->refuse(lease({"3-1-7"}), "no /src");
+  EXPECT_EQ(node_.heard("return"), R"({"attempts":["3-1-7"],"unfit":true,"reason":"no /src"})");
+}
+
+TEST_F(Links, the_results_of_an_earlier_process_are_reported) {
+  Journal::open(path_)->keep(
+      {{.attempt = "3-1-7", .outcome = runner::Outcome::kFailed, .code = 2}});
+  ASSERT_EQ(start(), Status());
+  EXPECT_EQ(node_.heard("report"),
+            R"({"results":[{"attempt":"3-1-7","verdict":"failed","code":2}]})");
+  EXPECT_TRUE(becomes_clear());
+  EXPECT_TRUE(Journal::open(path_)->unreported().empty());
+}
+
+}  // namespace
+}  // namespace quorate::worker

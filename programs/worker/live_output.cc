@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/live_output.h"
+
+#include <algorithm>
+
+#include "base/text.h"
+#include "programs/worker/keyed_stream.h"
+
+namespace quorate::tasks {
+namespace {
+
+constexpr size_t kHeadBytes = 5;
+constexpr Duration kSilenceMost = Duration::seconds(3);
+constexpr std::string_view kCutBegin = "\n[... ";
+constexpr std::string_view kCutEnd = " bytes left out ...]\n";
+
+// The line in `kept` that replaces the middle of an output. The output may contain such lines, too:
+// the right one has the number of bytes that are missing. If the worker has cut the output twice,
+// no line has it, and the first one is right.
+std::string_view find_cut(std::string_view kept, uint64_t size) {
+  std::string_view first;
+  for (size_t at = kept.find(kCutBegin); at < kept.size(); at = kept.find(kCutBegin, at + 1)) {
+    const size_t number = at + kCutBegin.size();
+    const size_t end = kept.find(kCutEnd, number);
+    uint64_t missing = 0;
+    if (end < kept.size() && read_whole(kept.substr(number, end - number), missing)) {
+      const std::string_view line = kept.substr(at, end + kCutEnd.size() - at);
+      if (kept.size() - line.size() + missing == size) {
+        return line;
+      }
+      first = first.empty() ? line : first;
+    }
+  }
+  return first;
+}
+
+}  // namespace
+
+Rest rest_of_output(std::string_view kept, uint64_t size, uint64_t from) {
+  const std::string_view cut = kept.size() == size ? std::string_view() : find_cut(kept, size);
+  if (cut.empty()) {
+    return {std::string(kept.substr(std::min<uint64_t>(from, kept.size())))};
+  }
+  const std::string_view head = kept.substr(0, static_cast<size_t>(cut.data() - kept.data()));
+  std::string_view tail = kept.substr(head.size() + cut.size());
+  const uint64_t tail_begin = size - std::min<uint64_t>(size, tail.size());
+  Rest rest = {std::string(head.substr(std::min<uint64_t>(from, head.size())))};
+  from = std::max<uint64_t>(from, head.size());
+  if (from < tail_begin) {
+    rest.missing = tail_begin - from;
+    rest.text.append(kCutBegin).append(std::to_string(rest.missing)).append(kCutEnd);
+  } else {
+    tail.remove_prefix(std::min<uint64_t>(from - tail_begin, tail.size()));
+  }
+  rest.text += tail;
+  return rest;
+}
+
+void Frames::add(std::string_view bytes, const runner::OnOutput& on_output) {
+  while (!bytes.empty()) {
+    if (left_ > 0) {
+      const std::string_view part = bytes.substr(0, std::min<uint64_t>(left_, bytes.size()));
+      on_output(stream_, part);
+      left_ -= part.size();
+      bytes.remove_prefix(part.size());
+      continue;
+    }
+    const size_t missing = std::min(kHeadBytes - head_.size(), bytes.size());
+    head_.append(bytes.substr(0, missing));
+    bytes.remove_prefix(missing);
+    if (head_.size() == kHeadBytes) {
+      stream_ = head_[0] == '\2' ? runner::Stream::kErrors : runner::Stream::kOutput;
+      for (size_t at = kHeadBytes; at > 1; --at) {
+        left_ = (left_ << 8U) | static_cast<uint8_t>(head_[at - 1]);
+      }
+      head_.clear();
+    }
+  }
+}
+
+LiveOutput::Read LiveOutput::read(const std::string& address, const std::string& attempt) {
+  if (attempt != attempt_) {
+    attempt_ = attempt;
+    position_ = size_ = 0;
+    frames_ = {};
+  }
+  const Result<KeyedStream> worker =
+      KeyedStream::connect(address, run_of(attempt), key_, kSilenceMost);
+  if (!worker.ok()) {  // the worker forgets the key with the output
+    return worker.status().code() == Code::kNotFound ? Read::kNotThere : Read::kUnreachable;
+  }
+  if (!worker->send("output " + attempt + " " + std::to_string(position_))) {
+    return Read::kSilent;
+  }
+  const Result<std::string> answer = worker->receive();
+  if (!answer.ok() || *answer != "ok") {
+    return answer.ok() ? Read::kNotThere : Read::kSilent;
+  }
+  while (true) {
+    const Result<std::string> piece = worker->receive();
+    if (!piece.ok()) {
+      return Read::kSilent;
+    }
+    if (piece->empty()) {
+      return Read::kWhole;
+    }
+    position_ += piece->size();
+    if (has_frames_) {
+      frames_.add(*piece, on_output_);
+    } else {
+      on_output_(runner::Stream::kOutput, *piece);
+    }
+  }
+}
+
+}  // namespace quorate::tasks

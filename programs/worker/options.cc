@@ -1,0 +1,219 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/options.h"
+
+#include <algorithm>
+#include <iterator>
+#include <optional>
+
+#include "base/text.h"
+#include "programs/runner/glob.h"
+#include "programs/runner/processors.h"
+
+namespace quorate::cli {
+namespace {
+
+constexpr uint32_t kSlotsMax = 4'096;
+constexpr uint32_t kRetriesMax = 100;
+
+constexpr Flag kFlags[] = {
+    {"--slots", "N", "tests that run at the same time (also -j and -n; one per processor)"},
+    {"--retries", "N", "run a failed test again up to N times; it is flaky if it passes then"},
+    {"--fail-fast", "[=N]", "start no more tests after the first failure, or after N (also -x)"},
+    {"--last-failed", "", "only the tests that failed in the last run (also --lf)"},
+    {"--shard", "I/N", "only part I of N equal parts, for N machines that do not know each other"},
+    {"--timeout", "DURATION", "time limit of each test that has none of its own"},
+    {"--deadline", "DURATION", "time limit of the whole run; exit code 4 when it is reached"},
+    {"--junit", "FILE", "write a JUnit report, for Jenkins, GitLab and others"},
+    {"--json", "FILE", "write one JSON object per test"},
+    {"--html", "FILE", "write a page with a timeline"},
+    {"--collect", "GLOB", "fetch the matching files that tests make on workers; may be repeated"},
+    {"--alone", "", "ctest, gtest: run every test in a process of its own"},
+    {"--lazy", "", "pytest: import a test file only in the process that runs it"},
+    {"--divide", "", "pytest: the tests of one file may run in different processes"},
+    {"--python", "PROGRAM", "pytest: the interpreter (the one of the pytest in PATH)"},
+    {"--resource-spec-file", "FILE", "ctest: what RESOURCE_GROUPS can use"},
+    {"--node", "HOST:PORT,...", "run on the workers of this cluster (QUORATE_NODES)"},
+    {"--pool", "POOL", "of the cluster: whose workers (default)"},
+    {"--local", "", "on this machine, even if QUORATE_NODES names a cluster"},
+    {"--help", "", "this text"},
+};
+
+// Flags that users of other test runners know.
+constexpr std::pair<std::string_view, std::string_view> kAliases[] = {
+    {"-j", "--slots"},
+    {"-n", "--slots"},
+    {"--parallel", "--slots"},
+    {"-x", "--fail-fast"},
+    {"--exitfirst", "--fail-fast"},
+    {"--maxfail", "--fail-fast"},
+    {"--lf", "--last-failed"},
+    {"--junitxml", "--junit"},
+    {"--output-junit", "--junit"},
+    {"--rerun-failed", "--last-failed"},
+    {"-h", "--help"}};
+
+Status wrong(std::string_view flag, std::string_view expected) {
+  return Status(Code::kInvalidArgument, std::string(flag) + " must be " + std::string(expected));
+}
+
+Status read_count(std::string_view flag, const std::string& text, uint32_t most, uint32_t& count) {
+  uint32_t number = 0;
+  if (!read_whole(text, number) || number > most) {
+    return wrong(flag, "a number up to " + std::to_string(most));
+  }
+  count = number;
+  return Status::success();
+}
+
+// "90", "90s", "1500ms", "5m", "2h"
+Status read_time(std::string_view flag, std::string_view text, Duration& duration) {
+  constexpr std::pair<std::string_view, int64_t> kUnits[] = {
+      {"ms", 1}, {"s", 1'000}, {"m", 60'000}, {"h", 3'600'000}};
+  int64_t unit = 1'000;
+  for (const auto& [suffix, millis] : kUnits) {
+    if (text.ends_with(suffix)) {
+      text.remove_suffix(suffix.size());
+      unit = millis;
+      break;
+    }
+  }
+  uint32_t count = 0;
+  if (!read_whole(text, count) || count == 0) {
+    return wrong(flag, "a duration such as 1500ms, 30s or 10m");
+  }
+  duration = Duration::millis(count * unit);
+  return Status::success();
+}
+
+Status read_shard(const std::string& text, TestOptions& options) {
+  const size_t slash = text.find('/');
+  uint32_t index = 0;
+  uint32_t count = 0;
+  if (slash == std::string::npos || !read_whole(std::string_view(text).substr(0, slash), index) ||
+      !read_whole(std::string_view(text).substr(slash + 1), count) || index == 0 || index > count) {
+    return wrong("--shard", "I/N with I from 1 to N, for example 2/5");
+  }
+  options.shard = index - 1;
+  options.shards = count;
+  return Status::success();
+}
+
+Status apply(std::string_view flag, const std::string& value, TestOptions& options) {
+  const std::pair<std::string_view, std::string*> texts[] = {
+      {"--junit", &options.junit},
+      {"--json", &options.json},
+      {"--html", &options.html},
+      {"--python", &options.python},
+      {"--node", &options.nodes},
+      {"--pool", &options.pool},
+      {"--resource-spec-file", &options.resource_file}};
+  for (const auto& [name, text] : texts) {
+    if (name == flag) {
+      *text = value;
+      return Status::success();
+    }
+  }
+  const std::pair<std::string_view, bool*> switches[] = {{"--last-failed", &options.last_failed},
+                                                         {"--alone", &options.alone},
+                                                         {"--local", &options.local},
+                                                         {"--lazy", &options.lazy},
+                                                         {"--divide", &options.divides}};
+  for (const auto& [name, is_on] : switches) {
+    if (name == flag) {
+      *is_on = true;
+      return Status::success();
+    }
+  }
+  if (flag == "--collect") {
+    options.collect.push_back(value);
+    return runner::is_inner_glob(value) && value.find('\n') == std::string::npos
+               ? Status()
+               : wrong(flag, "a pattern for files below the current folder");
+  }
+  if (flag == "--slots") {
+    options.has_slots = value != "auto";
+    // The flag has the value "auto" in pytest-xdist.
+    return value == "auto" ? Status() : read_count(flag, value, kSlotsMax, options.slots);
+  }
+  if (flag == "--retries") {
+    return read_count(flag, value, kRetriesMax, options.retries);
+  }
+  if (flag == "--fail-fast") {
+    uint32_t count = 1;
+    RETURN_IF_ERROR(value.empty() ? Status() : read_count(flag, value, UINT32_MAX, count));
+    options.failures_max = count;
+    return Status::success();
+  }
+  if (flag == "--shard") {
+    return read_shard(value, options);
+  }
+  return read_time(flag, value, flag == "--timeout" ? options.time_limit : options.deadline);
+}
+
+bool is_last_failed(const std::string& word) {
+  return word == "--last-failed" || word == "--lf" || word == "--rerun-failed";
+}
+
+// "-j4". The long flags of go have one dash, too.
+bool is_short_with_value(const std::string& tool, const std::string& word) {
+  return (word.starts_with("-j") || word.starts_with("-n")) && word.size() > 2 &&
+         (tool != "go" || word.find_first_not_of("0123456789", 2) == std::string::npos);
+}
+
+const Flag* find_flag(std::string_view name) {
+  for (const auto& [alias, meant] : kAliases) {
+    name = alias == name ? meant : name;
+  }
+  const auto found = std::find_if(std::begin(kFlags), std::end(kFlags),
+                                  [name](const Flag& f) { return f.name == name; });
+  return found == std::end(kFlags) ? nullptr : found;
+}
+
+}  // namespace
+
+std::span<const Flag> test_flags() { return kFlags; }
+
+Result<TestOptions> parse_test_options(const std::string& tool,
+                                       const std::vector<std::string>& words) {
+  TestOptions options;
+  options.tool = tool;
+  options.slots = runner::processors();
+  options.given = {tool};
+  std::copy_if(words.begin(), words.end(), std::back_inserter(options.given),
+               [](const std::string& word) { return !is_last_failed(word); });
+  for (size_t at = 0; at < words.size(); ++at) {
+    const std::string& word = words[at];
+    if (word == "--") {
+      at += tool == "cargo" ? 0 : 1;  // cargo passes what follows to its test programs
+      options.words.insert(options.words.end(), words.begin() + static_cast<long>(at), words.end());
+      break;
+    }
+    const size_t equals = word.starts_with("--") ? word.find('=') : std::string::npos;
+    std::string name = word.substr(0, equals);
+    std::optional<std::string> value;
+    if (equals != std::string::npos) {
+      value = word.substr(equals + 1);
+    } else if (is_short_with_value(tool, word)) {
+      name = word.substr(0, 2);
+      value = word.substr(2);
+    }
+    const Flag* flag = find_flag(name);
+    if (flag == nullptr) {
+      options.words.push_back(word);
+      continue;
+    }
+    const bool needs_value = !flag->value.empty() && !flag->value.starts_with("[");
+    if (needs_value && !value) {
+      if (at + 1 == words.size()) {
+        return Status(Code::kInvalidArgument, word + " needs a value");
+      }
+      value = words[++at];
+    } else if (flag->value.empty() && value) {
+      return Status(Code::kInvalidArgument, name + " takes no value");
+    }
+    RETURN_IF_ERROR(apply(flag->name, value.value_or(""), options));
+  }
+  return options;
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,281 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/output_server.h"
+
+#include <fcntl.h>
+#include <netdb.h>
+#include <poll.h>
+#include <sys/socket.h>
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <chrono>
+#include <cstring>
+
+#include "base/text.h"
+#include "programs/runner/machine.h"
+#include "programs/runner/plan/tracker.h"
+#include "programs/runner/plan/words.h"
+
+namespace quorate::worker {
+namespace {
+
+constexpr int kReadersMost = 64;
+constexpr size_t kStrangersMost = 64;
+constexpr timeval kSocketPatience = {10, 0};  // of a reader that neither sends nor receives
+constexpr int kLookMillis = 200;
+constexpr Duration kForRest = Duration::seconds(30);
+constexpr std::string_view kOutput = "output ";
+constexpr std::string_view kList = "list ";
+constexpr std::string_view kMade = "made ";
+constexpr std::string_view kRead = "read ";
+constexpr std::string_view kText = "text ";
+constexpr std::string_view kContents = "contents ";
+
+using Addresses = std::unique_ptr<addrinfo, void (*)(addrinfo*)>;
+
+// "host:port", with brackets around an address of IPv6.
+Addresses resolve(const std::string& address, int type) {
+  const size_t colon = std::min(address.rfind(':'), address.size());
+  std::string host = address.substr(0, colon);
+  if (host.starts_with("[") && host.ends_with("]")) {
+    host = host.substr(1, host.size() - 2);
+  }
+  const std::string port = address.substr(std::min(colon + 1, address.size()));
+  addrinfo hints = {};
+  hints.ai_socktype = type;
+  hints.ai_flags = AI_PASSIVE | AI_NUMERICSERV;
+  addrinfo* found = nullptr;
+  if (getaddrinfo(host.c_str(), port.c_str(), &hints, &found) != 0) {
+    found = nullptr;
+  }
+  return {found, [](addrinfo* each) {
+            if (each != nullptr) {
+              freeaddrinfo(each);
+            }
+          }};
+}
+
+// The own side of a socket: host and port.
+std::pair<std::string, std::string> name_of(int socket) {
+  sockaddr_storage address = {};
+  socklen_t size = sizeof(address);
+  std::array<char, NI_MAXHOST> host = {};
+  std::array<char, NI_MAXSERV> port = {};
+  auto* const raw = reinterpret_cast<sockaddr*>(&address);
+  if (getsockname(socket, raw, &size) != 0 ||
+      getnameinfo(raw, size, host.data(), host.size(), port.data(), port.size(),
+                  NI_NUMERICHOST | NI_NUMERICSERV) != 0) {
+    return {};
+  }
+  const bool has_colons = std::strchr(host.data(), ':') != nullptr;
+  return {has_colons ? "[" + std::string(host.data()) + "]" : host.data(), port.data()};
+}
+
+// Names of runs are parts of a path: nothing but digits.
+bool is_number(std::string_view text) {
+  return !text.empty() &&
+         std::all_of(text.begin(), text.end(), [](char c) { return c >= '0' && c <= '9'; });
+}
+
+}  // namespace
+
+std::string own_host_towards(const std::string& node) {
+  const Addresses found = resolve(node, SOCK_DGRAM);
+  for (const addrinfo* each = found.get(); each != nullptr; each = each->ai_next) {
+    // Connecting a socket for datagrams sends nothing; it only looks for the way.
+    const runner::Descriptor probe(
+        socket(each->ai_family, each->ai_socktype | SOCK_CLOEXEC, each->ai_protocol));
+    if (probe.is_open() && connect(probe.get(), each->ai_addr, each->ai_addrlen) == 0) {
+      return name_of(probe.get()).first;
+    }
+  }
+  return "127.0.0.1";
+}
+
+Result<std::unique_ptr<OutputServer>> OutputServer::start(const std::string& address,
+                                                          Outputs& outputs, Inputs& inputs,
+                                                          Sessions& sessions) {
+  const Addresses found = resolve(address, SOCK_STREAM);
+  for (const addrinfo* each = found.get(); each != nullptr; each = each->ai_next) {
+    runner::Descriptor listener(
+        socket(each->ai_family, each->ai_socktype | SOCK_CLOEXEC, each->ai_protocol));
+    const int on = 1;
+    (void)setsockopt(listener.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on));
+    if (bind(listener.get(), each->ai_addr, each->ai_addrlen) == 0 &&
+        listen(listener.get(), kReadersMost) == 0) {
+      const std::string port = name_of(listener.get()).second;
+      const std::string host = address.substr(0, address.rfind(':'));
+      return std::unique_ptr<OutputServer>(
+          new OutputServer(std::move(listener), host + ":" + port, outputs, inputs, sessions));
+    }
+  }
+  return Status(Code::kUnavailable, "cannot listen at " + address +
+                                        (found ? ": " + std::string(std::strerror(errno)) : ""));
+}
+
+OutputServer::OutputServer(runner::Descriptor listener, std::string address, Outputs& outputs,
+                           Inputs& inputs, Sessions& sessions)
+    : listener_(std::move(listener)),
+      address_(std::move(address)),
+      outputs_(outputs),
+      inputs_(inputs),
+      sessions_(sessions),
+      keyed_([this](const std::string& run) { return key_of(run); }),
+      thread_([this] { accept_all(); }) {}
+
+OutputServer::~OutputServer() {
+  ends_ = true;
+  thread_.join();
+  const Instant until = runner::Machine::now() + kForRest;
+  while (threads_ > 0) {
+    gives_up_ = runner::Machine::now() >= until;
+    std::this_thread::sleep_for(std::chrono::milliseconds(10));
+  }
+}
+
+void OutputServer::accept_all() {
+  while (!ends_) {
+    pollfd wait = {listener_.get(), POLLIN, 0};
+    if (poll(&wait, 1, kLookMillis) <= 0) {
+      continue;
+    }
+    runner::Descriptor connection(accept4(listener_.get(), nullptr, nullptr, SOCK_CLOEXEC));
+    if (!connection.is_open()) {
+      continue;
+    }
+    const uint64_t number = add_stranger(connection.get());
+    ++threads_;
+    std::thread([this, number, held = std::move(connection)]() mutable {
+      serve(std::move(held), number);
+      --threads_;
+    }).detach();
+  }
+}
+
+// A client shows its key at once. So the connection that has waited longest makes room, and idle
+// ones keep nobody out.
+uint64_t OutputServer::add_stranger(int socket) {
+  const std::lock_guard lock(mutex_);
+  if (strangers_.size() >= kStrangersMost) {
+    (void)shutdown(strangers_.begin()->second.get(), SHUT_RDWR);
+    strangers_.erase(strangers_.begin());
+  }
+  strangers_.emplace(++connections_, runner::Descriptor(fcntl(socket, F_DUPFD_CLOEXEC, 0)));
+  return connections_;
+}
+
+std::string OutputServer::key_of(const std::string& run) const {
+  if (!is_number(run)) {
+    return "";
+  }
+  std::string key = inputs_.key_of(run);
+  key = key.empty() ? sessions_.key_of(run) : key;
+  return key.empty() ? outputs_.key_of(run) : key;
+}
+
+void OutputServer::serve(runner::Descriptor connection, uint64_t number) {
+  for (const int option : {SO_RCVTIMEO, SO_SNDTIMEO}) {
+    (void)setsockopt(connection.get(), SOL_SOCKET, option, &kSocketPatience,
+                     sizeof(kSocketPatience));
+  }
+  const Result<tasks::KeyedStream> client = keyed_.accept(std::move(connection));
+  {
+    const std::lock_guard lock(mutex_);
+    strangers_.erase(number);
+  }
+  if (!client.ok()) {
+    return;
+  }
+  if (++readers_ <= kReadersMost) {  // otherwise the client loses the connection, and comes back
+    serve(*client);
+  }
+  --readers_;
+}
+
+void OutputServer::serve(const tasks::KeyedStream& client) {
+  while (!ends_) {
+    const Result<std::string> request = client.receive();
+    if (!request.ok()) {
+      return;
+    }
+    if (request->starts_with(kOutput)) {
+      send_output(client, std::string_view(*request).substr(kOutput.size()));
+      return;
+    }
+    const Result<std::string> said = respond(client.run(), *request);
+    if (!client.send(said.ok() ? *said : "error " + said.status().message())) {
+      return;
+    }
+  }
+}
+
+Result<std::string> OutputServer::respond(const std::string& run, std::string_view request) {
+  if (request.starts_with(kList)) {
+    const Result<std::vector<std::string>> missing =
+        inputs_.take_list(run, request.substr(kList.size()));
+    RETURN_IF_ERROR(missing);
+    std::string answer = "ok";
+    for (const std::string& digest : *missing) {
+      answer += " " + digest;
+    }
+    return answer;
+  }
+  if (request.starts_with(kContents)) {
+    RETURN_IF_ERROR(inputs_.take_contents(run, request.substr(kContents.size())));
+    return std::string("ok");
+  }
+  if (request.starts_with(kMade) && request.size() > kMade.size()) {
+    const std::vector<std::string> lines = runner::lines_of(request.substr(kMade.size()));
+    const Result<tasks::Bundle> made =
+        inputs_.find_made(run, lines.front(), {lines.begin() + 1, lines.end()});
+    RETURN_IF_ERROR(made);
+    return to_json(*made);
+  }
+  const size_t path = request.find(' ', kRead.size());
+  if (uint64_t offset = 0; request.starts_with(kRead) && path != std::string_view::npos &&
+                           read_whole(request.substr(kRead.size(), path - kRead.size()), offset)) {
+    return std::string(tasks::kPieceMark) +
+           inputs_.read(run, std::string(request.substr(path + 1)), offset);
+  }
+  if (request.starts_with(kText)) {
+    return std::string(tasks::kPieceMark) +
+           sessions_.take(run, std::string(request.substr(kText.size())));
+  }
+  if (request == "end") {
+    return "ended " + sessions_.end(run);
+  }
+  return std::string(inputs_.is_wanted(run) ? "yes" : "no");  // "wanted"
+}
+
+// `request`: "3-17-4711 0". A client knows the key of one run, and gets no output of others.
+void OutputServer::send_output(const tasks::KeyedStream& client, std::string_view request) {
+  const size_t space = std::min(request.find(' '), request.size());
+  const std::string batch = runner::batch_of(std::string(request.substr(0, space)));
+  uint64_t from = 0;
+  const bool is_valid = batch.starts_with(client.run() + "-") &&
+                        is_number(std::string_view(batch).substr(client.run().size() + 1)) &&
+                        read_whole(request.substr(std::min(space + 1, request.size())), from);
+  const std::string key = is_valid ? key_of(client.run()) : "";
+  std::optional<Outputs::Piece> piece =
+      is_valid ? outputs_.read(batch, key, from) : std::optional<Outputs::Piece>();
+  if (!client.send(piece ? "ok" : "none") || !piece) {
+    return;
+  }
+  const uint64_t begin = from;
+  bool is_whole = false;
+  for (; piece && !is_whole && !gives_up_; piece = outputs_.read(batch, key, from)) {
+    from += piece->bytes.size();
+    is_whole = piece->is_last;
+    if (piece->bytes.empty() ? client.has_gone() : !client.send(piece->bytes)) {
+      return;
+    }
+  }
+  // Without the empty message, the reader knows that something is missing. A task that has written
+  // nothing has no file.
+  if (is_whole || (!piece && from == begin)) {
+    (void)client.send("");
+  }
+}
+
+}  // namespace quorate::worker

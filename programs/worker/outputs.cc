@@ -1,0 +1,158 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/outputs.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <chrono>
+#include <filesystem>
+
+#include "programs/worker/oldest.h"
+
+namespace quorate::worker {
+namespace {
+
+namespace fs = std::filesystem;
+
+constexpr size_t kPieceBytes = 256 * 1024;
+constexpr auto kWaitMost = std::chrono::milliseconds(200);
+// A single task may use this share of the room.
+constexpr uint64_t kShare = 4;
+// The folder is looked through when so many shares of its room are new.
+constexpr uint64_t kLooks = 16;
+constexpr int kOnlyForOwner = 0600;
+
+}  // namespace
+
+std::string frame_head(runner::Stream stream, size_t size) {
+  std::string head(1, stream == runner::Stream::kOutput ? '\1' : '\2');
+  for (unsigned shift = 0; shift < 32; shift += 8) {
+    head += static_cast<char>((size >> shift) & 0xFFU);
+  }
+  return head;
+}
+
+Outputs::Outputs(std::string folder, uint64_t bytes_max)
+    : folder_(std::move(folder)), bytes_max_(bytes_max) {
+  std::error_code error;
+  fs::create_directories(folder_, error);
+  make_room();
+}
+
+std::string Outputs::path_of(const std::string& batch, const std::string& key) const {
+  return folder_ + "/" + batch + "." + key;
+}
+
+void Outputs::open(const std::string& batch, const std::string& key, bool has_frames) {
+  const std::lock_guard lock(mutex_);
+  open_.emplace(batch, Open{.path = path_of(batch, key), .has_frames = has_frames});
+}
+
+void Outputs::write(const std::string& batch, runner::Stream stream, std::string_view bytes) {
+  const std::lock_guard lock(mutex_);
+  const auto found = open_.find(batch);
+  if (found == open_.end()) {
+    return;
+  }
+  Open& output = found->second;
+  output.written += bytes.size();
+  output.is_cut = output.is_cut || output.size + bytes.size() > bytes_max_ / kShare;
+  if (output.is_cut) {
+    return;
+  }
+  if (!output.file.is_open()) {  // most tests write nothing, and need no file
+    output.file = runner::Descriptor(
+        ::open(output.path.c_str(), O_CREAT | O_RDWR | O_APPEND | O_CLOEXEC, kOnlyForOwner));
+  }
+  std::string piece = output.has_frames ? frame_head(stream, bytes.size()) : "";
+  piece += bytes;
+  if (::write(output.file.get(), piece.data(), piece.size()) !=
+      static_cast<ssize_t>(piece.size())) {
+    output.is_cut = true;  // the disk is full
+    (void)!::ftruncate(output.file.get(), static_cast<off_t>(output.size));
+    return;
+  }
+  output.size += piece.size();
+  changed_.notify_all();
+}
+
+void Outputs::close(const std::string& batch) {
+  {
+    const std::lock_guard lock(mutex_);
+    const auto found = open_.find(batch);
+    if (found == open_.end()) {
+      return;
+    }
+    closed_bytes_ += found->second.size;
+    open_.erase(found);
+    changed_.notify_all();
+  }
+  if (closed_bytes_ > bytes_max_ / kLooks) {
+    make_room();
+  }
+}
+
+// The names of the files say it, also for tasks of an earlier process.
+std::string Outputs::key_of(const std::string& run) const {
+  const std::string begin = run + "-";
+  {
+    const std::lock_guard lock(mutex_);
+    const auto found = open_.lower_bound(begin);
+    if (found != open_.end() && found->first.starts_with(begin)) {
+      return found->second.path.substr(found->second.path.rfind('.') + 1);
+    }
+  }
+  std::error_code error;
+  for (const auto& entry : fs::directory_iterator(folder_, error)) {
+    const std::string name = entry.path().filename().string();
+    if (name.starts_with(begin)) {
+      return name.substr(name.rfind('.') + 1);
+    }
+  }
+  return "";
+}
+
+uint64_t Outputs::size(const std::string& batch) const {
+  const std::lock_guard lock(mutex_);
+  const auto found = open_.find(batch);
+  return found == open_.end() ? 0 : found->second.written;
+}
+
+std::optional<Outputs::Piece> Outputs::read(const std::string& batch, const std::string& key,
+                                            uint64_t from) {
+  const std::string path = path_of(batch, key);
+  Piece piece;
+  {
+    std::unique_lock lock(mutex_);
+    const auto is_waiting = [&] {
+      const auto found = open_.find(batch);
+      return found != open_.end() && found->second.path == path && found->second.size <= from;
+    };
+    changed_.wait_for(lock, kWaitMost, [&] { return !is_waiting(); });
+    const auto found = open_.find(batch);
+    if (found != open_.end() && found->second.path != path) {
+      return std::nullopt;
+    }
+    piece.is_last = found == open_.end();
+    if (is_waiting()) {
+      return piece;
+    }
+  }
+  const runner::Descriptor file(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
+  if (!file.is_open()) {
+    return std::nullopt;
+  }
+  piece.bytes.resize(kPieceBytes);
+  const ssize_t count =
+      pread(file.get(), piece.bytes.data(), piece.bytes.size(), static_cast<off_t>(from));
+  piece.bytes.resize(count > 0 ? static_cast<size_t>(count) : 0);
+  piece.is_last = piece.is_last && piece.bytes.size() < kPieceBytes;
+  return piece;
+}
+
+void Outputs::make_room() {
+  closed_bytes_ = 0;
+  remove_oldest(folder_, bytes_max_);
+}
+
+}  // namespace quorate::worker

@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/packed.h"
+
+#include <zlib.h>
+
+#include <algorithm>
+
+namespace quorate::tasks {
+namespace {
+
+constexpr size_t kPlainBytesMax = 512;
+constexpr size_t kUnpackedBytesMax = 16 * 1024 * 1024;
+constexpr size_t kStepBytes = 64 * 1024;
+constexpr int kGzipWindowBits = 15 + 16;
+constexpr int kMemoryLevel = 8;  // zlib's default
+constexpr std::string_view kGzipMark = "\x1f\x8b";
+
+Bytef* bytes_of(const char* text) {
+  // zlib does not write to its input, but its type is not const.
+  return reinterpret_cast<Bytef*>(const_cast<char*>(text));
+}
+
+std::optional<std::string> compress(std::string_view text) {
+  std::string packed(kPackedBytesMax, '\0');
+  z_stream stream = {};
+  if (deflateInit2(&stream, Z_BEST_SPEED, Z_DEFLATED, kGzipWindowBits, kMemoryLevel,
+                   Z_DEFAULT_STRATEGY) != Z_OK) {
+    return std::nullopt;
+  }
+  stream.next_in = bytes_of(text.data());
+  stream.avail_in = static_cast<uInt>(text.size());
+  stream.next_out = bytes_of(packed.data());
+  stream.avail_out = static_cast<uInt>(packed.size());
+  const bool fits = deflate(&stream, Z_FINISH) == Z_STREAM_END;
+  packed.resize(stream.total_out);
+  deflateEnd(&stream);
+  return fits ? std::optional(std::move(packed)) : std::nullopt;
+}
+
+std::string without_middle(std::string_view text, size_t size) {
+  const size_t head = size / 4;
+  const size_t tail = size - head;
+  return std::string(text.substr(0, head)) + "\n[... " + std::to_string(text.size() - size) +
+         " bytes left out ...]\n" + std::string(text.substr(text.size() - tail));
+}
+
+}  // namespace
+
+std::optional<std::string> pack_whole(std::string_view text) {
+  if (text.size() <= kPlainBytesMax && !text.starts_with(kGzipMark)) {
+    return std::string(text);
+  }
+  return text.size() <= kUnpackedBytesMax ? compress(text) : std::nullopt;
+}
+
+std::string pack(std::string_view text) {
+  std::optional<std::string> packed = pack_whole(text);
+  // Half of the limit always fits, whatever the bytes are.
+  for (size_t size = std::min(text.size(), kUnpackedBytesMax); !packed;) {
+    size = std::max(size / 2, kPackedBytesMax / 2);
+    packed = compress(without_middle(text, size));
+  }
+  return *packed;
+}
+
+std::string unpack(std::string_view packed) {
+  if (!packed.starts_with(kGzipMark)) {
+    return std::string(packed);
+  }
+  z_stream stream = {};
+  if (inflateInit2(&stream, kGzipWindowBits) != Z_OK) {
+    return "";
+  }
+  stream.next_in = bytes_of(packed.data());
+  stream.avail_in = static_cast<uInt>(packed.size());
+  std::string text;
+  int said = Z_OK;
+  while (said == Z_OK && text.size() < kUnpackedBytesMax) {
+    const size_t before = text.size();
+    text.resize(before + kStepBytes);
+    stream.next_out = bytes_of(text.data() + before);
+    stream.avail_out = kStepBytes;
+    said = inflate(&stream, Z_NO_FLUSH);
+    text.resize(text.size() - stream.avail_out);
+  }
+  inflateEnd(&stream);
+  return text;
+}
+
+}  // namespace quorate::tasks

@@ -1,0 +1,437 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/payload.h"
+
+#include <algorithm>
+#include <boost/json/array.hpp>
+#include <boost/json/parse.hpp>
+#include <boost/json/serialize.hpp>
+#include <span>
+
+#include "base/text.h"
+#include "cli/client/json_bytes.h"
+#include "programs/runner/fields.h"
+
+namespace quorate::tasks {
+
+namespace json = boost::json;
+using runner::array_of;
+using runner::Command;
+using runner::number_of;
+using runner::Rules;
+using runner::Test;
+using runner::text_of;
+using runner::texts_of;
+using runner::truth_of;
+
+namespace {
+
+// ---- writing: a field is left out while it has its default value --------------------------------
+
+void put(json::object& object, std::string_view name, const std::string& text) {
+  if (!text.empty()) {
+    object[name] = text;
+  }
+}
+
+void put(json::object& object, std::string_view name, const std::vector<std::string>& texts) {
+  if (!texts.empty()) {
+    object[name] = json::array(texts.begin(), texts.end());
+  }
+}
+
+void put(json::object& object, std::string_view name, const std::vector<uint32_t>& numbers) {
+  if (!numbers.empty()) {
+    object[name] = json::array(numbers.begin(), numbers.end());
+  }
+}
+
+void put(json::object& object, std::string_view name, bool truth) {
+  if (truth) {
+    object[name] = true;
+  }
+}
+
+void put(json::object& object, std::string_view name, uint32_t number, uint32_t usual) {
+  if (number != usual) {
+    object[name] = number;
+  }
+}
+
+void put(json::object& object, std::string_view name, Duration duration) {
+  if (duration != Duration()) {
+    object[name] = duration.millis();
+  }
+}
+
+void put(json::object& object, std::string_view name, json::object part) {
+  if (!part.empty()) {
+    object[name] = std::move(part);
+  }
+}
+
+json::object environment_object(const std::vector<std::string>& lines) {
+  json::object object;
+  for (const std::string& line : lines) {
+    const size_t equals = line.find('=');
+    object[line.substr(0, equals)] = equals == std::string::npos ? "" : line.substr(equals + 1);
+  }
+  return object;
+}
+
+json::object rules_object(const Rules& rules) {
+  json::object object;
+  put(object, "will_fail", rules.will_fail);
+  if (rules.skip_code >= 0) {
+    object["skip_code"] = rules.skip_code;
+  }
+  put(object, "pass", rules.pass);
+  put(object, "fail", rules.fail);
+  put(object, "skip", rules.skip);
+  put(object, "limit_starts", rules.limit_starts);
+  put(object, "limit_after_start_ms", rules.limit_after_start);
+  return object;
+}
+
+void put_command(json::object& object, const Command& command) {
+  put(object, "command", command.words);
+  put(object, "folder", command.folder);
+  put(object, "environment", environment_object(command.environment));
+  put(object, "modify", command.modifications);
+  put(object, "required_files", command.required_files);
+  if (!command.input.empty()) {
+    client::put_bytes(object, "input", command.input);
+  }
+  put(object, "time_limit_ms", command.time_limit);
+  put(object, "rules", rules_object(command.rules));
+  put(object, "adapter", command.adapter);
+  put(object, "reports", command.reports);
+}
+
+json::object test_object(const Test& test) {
+  json::object object = {{"name", test.name}};
+  put_command(object, test.command);
+  put(object, "slots", test.slots, 1);
+  put(object, "serial", test.is_serial);
+  put(object, "locks", test.locks);
+  put(object, "after", test.after);
+  put(object, "needs", test.needs);
+  put(object, "cleans_up", test.cleans_up);
+  put(object, "expected_ms", test.expected);
+  put(object, "refusal", test.refusal);
+  put(object, "disabled", test.is_disabled);
+  return object;
+}
+
+json::array resources_array(const std::vector<runner::ResourceGroup>& groups) {
+  json::array all;
+  for (const runner::ResourceGroup& group : groups) {
+    json::array list;
+    for (const runner::Requirement& each : group) {
+      list.push_back(json::object{{"type", each.type}, {"slots", each.slots}});
+    }
+    all.push_back(std::move(list));
+  }
+  return all;
+}
+
+// ---- reading: other programs may have written it ------------------------------------------------
+
+// A later release that changes the meaning of a field writes its "format", which is 1 otherwise.
+constexpr uint32_t kPayloadFormat = 1;
+
+uint32_t count_of(const json::object& object, std::string_view name, uint32_t usual) {
+  const json::value* const value = object.if_contains(name);
+  return value != nullptr && value->is_int64() && value->get_int64() >= 0 &&
+                 value->get_int64() <= UINT32_MAX
+             ? static_cast<uint32_t>(value->get_int64())
+             : usual;
+}
+
+bool is_string(const json::value& value) { return value.is_string(); }
+// The system ends an argument, a path and a variable at a zero byte.
+bool is_text(const json::value& value) {
+  return value.is_string() && value.get_string().find('\0') == json::string::npos;
+}
+bool is_truth(const json::value& value) { return value.is_bool(); }
+bool is_part(const json::value& value) { return value.is_object(); }
+bool is_list(const json::value& value) { return value.is_array(); }
+bool is_count(const json::value& value) { return value.is_int64() && value.get_int64() >= 0; }
+bool are_texts(const json::value& value) {
+  return value.is_array() && std::ranges::all_of(value.get_array(), is_text);
+}
+bool is_command(const json::value& value) { return is_text(value) || are_texts(value); }
+bool is_bytes(const json::value& value) {
+  return value.is_string() && base64_decode(std::string_view(value.get_string())).has_value();
+}
+bool is_environment(const json::value& value) {
+  return value.is_object() && std::ranges::all_of(value.get_object(), [](const auto& variable) {
+           return is_text(variable.value()) &&
+                  variable.key().find_first_of(json::string_view("=\0", 2)) == json::string::npos;
+         });
+}
+
+// The fields of one type. The names are separated by spaces.
+struct Shape {
+  std::string_view names;
+  bool (*fits)(const json::value&);
+  std::string_view expected;
+};
+constexpr Shape kEnvironment = {"environment", is_environment,
+                                "an object of strings without NUL, and without = in a name"};
+constexpr Shape kPayloadShapes[] = {
+    {"command", is_command, "a string or a list of strings, without NUL"},
+    {"folder adapter reports file", is_text, "a string without NUL"},
+    {"input case test", is_string, "a string"},
+    {"input_base64", is_bytes, "base64"},
+    kEnvironment,
+    {"modify required_files", are_texts, "a list of strings"},
+    {"format time_limit_ms slots retries", is_count, "a whole number"},
+    {"listed separate_errors", is_truth, "true or false"},
+    {"rules program", is_part, "an object"},
+    {"group resources", is_list, "a list"}};
+constexpr Shape kSharedShapes[] = {
+    {"folder marker key", is_text, "a string without NUL"},
+    kEnvironment,
+    {"pytest", are_texts, "a list of strings"},
+    {"format pytest_time_limit_millis", is_count, "a whole number"},
+    {"pytest_whole drop_output_of_successes", is_truth, "true or false"},
+    {"setup", is_part, "an object"}};
+
+// A field that is skipped would let the command run in another folder, or without an argument.
+Result<json::object> parse_object(std::string_view text, const std::string& what,
+                                  std::span<const Shape> shapes) {
+  const auto wrong = [&what](const std::string& why) {
+    return Status(Code::kInvalidArgument, what + " " + why);
+  };
+  boost::system::error_code error;
+  json::value value = json::parse({text.data(), text.size()}, error);
+  if (error || !value.is_object()) {
+    return wrong("is not a JSON object");
+  }
+  if (const uint32_t format = count_of(value.get_object(), "format", 1); format > kPayloadFormat) {
+    return wrong("has format " + std::to_string(format) + ", and this worker reads format " +
+                 std::to_string(kPayloadFormat) + ": upgrade the worker");
+  }
+  for (const json::key_value_pair& field : value.get_object()) {
+    const std::string name(field.key());
+    const auto shape = std::ranges::find_if(shapes, [&name](const Shape& each) {
+      return name.find(' ') == name.npos &&
+             (" " + std::string(each.names) + " ").find(" " + name + " ") != name.npos;
+    });
+    if (shape == shapes.end()) {
+      return wrong("has the unknown field \"" + name + "\"");
+    }
+    if (!shape->fits(field.value())) {
+      return wrong("is wrong: \"" + name + "\" must be " + std::string(shape->expected));
+    }
+  }
+  return std::move(value.get_object());
+}
+
+Duration duration_of(const json::object& object, std::string_view name) {
+  constexpr double kMillisPerSecond = 1e3;
+  return runner::from_seconds(number_of(object, name) / kMillisPerSecond);
+}
+
+std::vector<std::string> environment_lines(const json::object& object) {
+  std::vector<std::string> lines;
+  const json::value* const value = object.if_contains("environment");
+  for (const auto& [name, text] :
+       value != nullptr && value->is_object() ? value->get_object() : json::object()) {
+    if (text.is_string()) {
+      lines.push_back(std::string(name) + "=" + std::string(text.get_string()));
+    }
+  }
+  return lines;
+}
+
+Rules read_rules(const json::object& command) {
+  Rules rules;
+  const json::value* const value = command.if_contains("rules");
+  if (value == nullptr || !value->is_object()) {
+    return rules;
+  }
+  const json::object& object = value->get_object();
+  rules.will_fail = truth_of(object, "will_fail");
+  rules.skip_code = object.contains("skip_code")
+                        ? static_cast<int>(count_of(object, "skip_code", 0))
+                        : rules.skip_code;
+  rules.pass = texts_of(array_of(object, "pass"));
+  rules.fail = texts_of(array_of(object, "fail"));
+  rules.skip = texts_of(array_of(object, "skip"));
+  rules.limit_starts = texts_of(array_of(object, "limit_starts"));
+  rules.limit_after_start = duration_of(object, "limit_after_start_ms");
+  return rules;
+}
+
+Command read_command(const json::object& object) {
+  Command command;
+  const std::string script = text_of(object, "command");
+  command.words = script.empty() ? texts_of(array_of(object, "command"))
+                                 : std::vector<std::string>{"sh", "-c", script};
+  command.folder = text_of(object, "folder");
+  command.environment = environment_lines(object);
+  command.modifications = texts_of(array_of(object, "modify"));
+  command.required_files = texts_of(array_of(object, "required_files"));
+  command.input = client::get_bytes(object, "input");
+  command.time_limit = duration_of(object, "time_limit_ms");
+  command.rules = read_rules(object);
+  command.adapter = text_of(object, "adapter");
+  command.reports = text_of(object, "reports");
+  return command;
+}
+
+// References to other tests of the group; those that lead nowhere are left out.
+std::vector<uint32_t> read_items(const json::object& object, std::string_view name, size_t count) {
+  std::vector<uint32_t> items;
+  for (const json::value& each : array_of(object, name)) {
+    if (each.is_int64() && each.get_int64() >= 0 &&
+        each.get_int64() < static_cast<int64_t>(count)) {
+      items.push_back(static_cast<uint32_t>(each.get_int64()));
+    }
+  }
+  return items;
+}
+
+Test read_test(const json::object& object, size_t count) {
+  Test test;
+  test.name = text_of(object, "name");
+  test.command = read_command(object);
+  test.slots = count_of(object, "slots", 1);
+  test.is_serial = truth_of(object, "serial");
+  test.locks = texts_of(array_of(object, "locks"));
+  test.after = read_items(object, "after", count);
+  test.needs = read_items(object, "needs", count);
+  test.cleans_up = read_items(object, "cleans_up", count);
+  test.expected = duration_of(object, "expected_ms");
+  test.refusal = text_of(object, "refusal");
+  test.is_disabled = truth_of(object, "disabled");
+  return test;
+}
+
+std::vector<runner::ResourceGroup> read_resources(const json::object& object) {
+  std::vector<runner::ResourceGroup> groups;
+  for (const json::value& list : array_of(object, "resources")) {
+    runner::ResourceGroup& group = groups.emplace_back();
+    for (const json::value& each : list.is_array() ? list.get_array() : json::array()) {
+      if (each.is_object()) {
+        group.push_back(
+            {text_of(each.get_object(), "type"), count_of(each.get_object(), "slots", 1)});
+      }
+    }
+  }
+  return groups;
+}
+
+}  // namespace
+
+std::string to_json(const Payload& payload) {
+  json::object object;
+  put_command(object, payload.command);
+  json::object program;
+  put_command(program, payload.program);
+  put(object, "program", std::move(program));
+  put(object, "case", payload.case_name);
+  put(object, "file", payload.file);
+  put(object, "test", payload.test);
+  put(object, "listed", payload.is_listed);
+  if (!payload.group.empty()) {
+    json::array group;
+    for (const Test& test : payload.group) {
+      group.push_back(test_object(test));
+    }
+    object["group"] = std::move(group);
+  }
+  put(object, "slots", payload.slots, 1);
+  put(object, "retries", payload.retries, 0);
+  if (!payload.resources.empty()) {
+    object["resources"] = resources_array(payload.resources);
+  }
+  put(object, "separate_errors", payload.separates_errors);
+  return json::serialize(object);
+}
+
+Result<Payload> read_payload(std::string_view text) {
+  const Result<json::object> object = parse_object(text, "the payload of the task", kPayloadShapes);
+  RETURN_IF_ERROR(object);
+  if (object->contains("input") && object->contains("input_base64")) {
+    return Status(Code::kInvalidArgument, "the payload of the task has its \"input\" twice");
+  }
+  Payload payload;
+  payload.command = read_command(*object);
+  if (const json::value* const program = object->if_contains("program");
+      program != nullptr && program->is_object()) {
+    payload.program = read_command(program->get_object());
+  }
+  payload.case_name = text_of(*object, "case");
+  payload.file = text_of(*object, "file");
+  payload.test = text_of(*object, "test");
+  payload.is_listed = truth_of(*object, "listed");
+  const json::array& group = array_of(*object, "group");
+  for (const json::value& each : group) {
+    payload.group.push_back(
+        read_test(each.is_object() ? each.get_object() : json::object(), group.size()));
+    const Test& test = payload.group.back();
+    if (test.command.words.empty() && test.refusal.empty()) {
+      return Status(Code::kInvalidArgument,
+                    "the test \"" + test.name + "\" of the task has no \"command\"");
+    }
+  }
+  payload.slots = count_of(*object, "slots", 1);
+  payload.retries = count_of(*object, "retries", 0);
+  payload.resources = read_resources(*object);
+  payload.separates_errors = truth_of(*object, "separate_errors");
+  if (payload.command.words.empty() && payload.program.words.empty() && payload.file.empty() &&
+      payload.group.empty()) {
+    return Status(
+        Code::kInvalidArgument,
+        "the payload of the task has no \"command\": a shell command, or a list of words");
+  }
+  return payload;
+}
+
+std::string to_json(const Shared& shared) {
+  json::object object;
+  put(object, "folder", shared.folder);
+  put(object, "environment", environment_object(shared.environment));
+  put(object, "pytest", shared.pytest);
+  put(object, "pytest_whole", shared.pytest_whole);
+  if (shared.pytest_time_limit != Duration()) {
+    object["pytest_time_limit_millis"] = shared.pytest_time_limit.millis();
+  }
+  put(object, "marker", shared.marker);
+  put(object, "key", shared.key);
+  put(object, "drop_output_of_successes", shared.drops_output_of_successes);
+  json::object setup;
+  put(setup, "command", shared.setup.command);
+  put(setup, "folder", shared.setup.folder);
+  put(setup, "lock", shared.setup.locks);
+  put(setup, "keep", shared.setup.keeps);
+  put(object, "setup", std::move(setup));
+  return json::serialize(object);
+}
+
+Result<Shared> read_shared(std::string_view text) {
+  Shared shared;
+  if (text.empty()) {
+    return shared;
+  }
+  const Result<json::object> object =
+      parse_object(text, "the shared part of the run", kSharedShapes);
+  RETURN_IF_ERROR(object);
+  shared.folder = text_of(*object, "folder");
+  shared.environment = environment_lines(*object);
+  shared.pytest = texts_of(array_of(*object, "pytest"));
+  shared.pytest_whole = truth_of(*object, "pytest_whole");
+  shared.pytest_time_limit = Duration::millis(
+      static_cast<int64_t>(runner::number_of(*object, "pytest_time_limit_millis")));
+  shared.marker = text_of(*object, "marker");
+  shared.key = text_of(*object, "key");
+  shared.drops_output_of_successes = truth_of(*object, "drop_output_of_successes");
+  const json::object& setup = runner::object_of(*object, "setup");
+  shared.setup = {text_of(setup, "command"), text_of(setup, "folder"),
+                  texts_of(array_of(setup, "lock")), texts_of(array_of(setup, "keep"))};
+  return shared;
+}
+
+}  // namespace quorate::tasks

@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/pytest_controller.h"
+
+#include <csignal>
+#include <fstream>
+#include <utility>
+
+#include "programs/runner/plan/conclusion.h"
+#include "programs/runner/plan/result.h"
+
+namespace quorate::cli {
+namespace {
+
+// Translates the exit code of a pytest that has run no test.
+TestExit exit_without_tests(const runner::Ending& ending) {
+  constexpr TestExit kExits[] = {TestExit::kPassed,         TestExit::kFailed, TestExit::kFailed,
+                                 TestExit::kInfrastructure, TestExit::kUsage,  TestExit::kUsage};
+  const auto code = static_cast<size_t>(ending.exit_code);
+  return ending.signal == 0 && code < std::size(kExits) ? kExits[code] : TestExit::kInfrastructure;
+}
+
+}  // namespace
+
+PytestController::PytestController(Options options, runner::Signals& signals, Display& display)
+    : options_(std::move(options)),
+      signals_(signals),
+      display_(display),
+      machine_(machine_options(), [this](const runner::Event& event) { take(event); }) {}
+
+runner::MachineOptions PytestController::machine_options() {
+  runner::MachineOptions machine;
+  machine.environment = runner::inherited_environment();
+  machine.environment["QUORATE_PYTEST_CONTROLLER"] =
+      std::string(options_.is_remote ? "cluster" : "local") + (options_.divides ? " divide" : "");
+  machine.folder = options_.pytest.folder;
+  machine.signals = &signals_;
+  machine.pytest = options_.pytest;
+  machine.on_output = [this](uint32_t, runner::Stream, std::string_view bytes) {
+    output_ += bytes;
+  };
+  return machine;
+}
+
+void PytestController::take(const runner::Event& event) {
+  if (event.type == runner::Event::Type::kFiles && event.names.size() == 2) {
+    variable_ = "QUORATE_PYTEST_START=" + event.names[0];
+    root_ = event.names[1];
+  } else if (event.type == runner::Event::Type::kFound) {
+    unconfirmed_ = event.names;
+  } else if (event.type == runner::Event::Type::kEnded ||
+             event.type == runner::Event::Type::kReturned) {
+    ended_ = event;
+  }
+}
+
+std::optional<TestExit> PytestController::open() {
+  machine_.open_pytest(0, options_.command);
+  wait([this] { return !variable_.empty(); });
+  if (stopped_ || !ended_) {
+    return stopped_;
+  }
+  output_ += ended_->report.message;
+  print_output();
+  return exit_without_tests(ended_->ending);
+}
+
+void PytestController::write_results(const runner::Ledger& ledger) {
+  const std::string results = runner::json_lines({}, ledger.records());
+  const std::pair<const char*, std::string_view> files[] = {{"/logs", logs_},
+                                                            {"/results", results}};
+  for (const auto& [name, text] : files) {
+    std::ofstream file(options_.pytest.folder + name, std::ios::binary);
+    if (!stopped_ && !(file << text << std::flush)) {
+      display_.print("quorate: cannot write to " + options_.pytest.folder + "\n");
+      stopped_ = TestExit::kInfrastructure;
+    }
+  }
+}
+
+std::vector<std::string> PytestController::find_unconfirmed(const runner::Ledger& ledger) {
+  write_results(ledger);
+  if (stopped_ || ended_) {
+    return {};
+  }
+  runner::Process question;
+  question.id = 1;
+  question.kind = runner::Kind::kPytest;
+  question.only_lists = true;
+  machine_.start(question);
+  wait([this] { return unconfirmed_.has_value(); });
+  return std::exchange(unconfirmed_, {}).value_or(std::vector<std::string>());
+}
+
+std::optional<TestExit> PytestController::close(const runner::Ledger& ledger) {
+  write_results(ledger);
+  machine_.quit();
+  wait([] { return false; });
+  if (stopped_) {
+    return stopped_;
+  }
+  print_output();
+  if (ledger.failures() == 0 && !ledger.records().empty()) {
+    failure_ = runner::failure_of_session(*ended_);
+  }
+  if (failure_) {
+    failure_->message = "no test has failed, but pytest ended with " + describe(ended_->ending);
+    failure_->output.clear();  // it was just printed
+  }
+  return std::nullopt;
+}
+
+void PytestController::wait(const std::function<bool()>& is_done) {
+  while (!ended_ && !stopped_ && !is_done()) {
+    machine_.turn(options_.deadline);
+    const bool is_interrupted = !signals_.take().empty();
+    if (is_interrupted || runner::Machine::now() >= options_.deadline) {
+      machine_.signal(SIGKILL);
+      display_.print(is_interrupted ? "Stopping pytest.\n"
+                                    : "The time limit of the run is over.\n");
+      stopped_ = is_interrupted ? TestExit::kInterrupted : TestExit::kDeadline;
+    }
+  }
+}
+
+void PytestController::print_output() {
+  const size_t begin = output_.find_first_not_of('\n');
+  if (begin != std::string::npos) {
+    display_.print(output_.substr(begin, output_.find_last_not_of('\n') + 1 - begin) + "\n");
+  }
+}
+
+}  // namespace quorate::cli

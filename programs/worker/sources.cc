@@ -1,0 +1,317 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/sources.h"
+
+#include <algorithm>
+#include <cstdlib>
+#include <filesystem>
+#include <fstream>
+#include <map>
+#include <set>
+
+#include "programs/runner/adapter/adapter.h"
+#include "programs/runner/ctest.h"
+#include "programs/runner/plan/select.h"
+#include "programs/runner/plugin.h"
+#include "programs/runner/programs.h"
+
+namespace quorate::cli {
+namespace {
+
+namespace fs = std::filesystem;
+using runner::FilePart;
+using runner::Found;
+using runner::History;
+
+// A file that takes more than one of so many shares per slot is divided.
+constexpr int64_t kSharesPerSlot = 4;
+
+// The flags of ctest that select tests, and whether a value follows.
+constexpr std::pair<std::string_view, bool> kSelection[] = {{"-R", true},
+                                                            {"-E", true},
+                                                            {"-L", true},
+                                                            {"-LE", true},
+                                                            {"-C", true},
+                                                            {"-I", true},
+                                                            {"-U", false},
+                                                            {"-FA", true},
+                                                            {"-FS", true},
+                                                            {"-FC", true},
+                                                            {"--output-on-failure", false}};
+
+std::string build_tree(const std::string& given) {
+  return !given.empty() ? given : fs::exists("CTestTestfile.cmake") ? "." : "build";
+}
+
+Result<runner::CtestOptions> ctest_options(const TestOptions& options) {
+  runner::CtestOptions ctest;
+  for (size_t at = 0; at < options.words.size(); ++at) {
+    const std::string& word = options.words[at];
+    const auto known = std::find_if(std::begin(kSelection), std::end(kSelection),
+                                    [&word](const auto& each) { return each.first == word; });
+    if (known != std::end(kSelection)) {
+      ctest.arguments.push_back(word);
+      if (known->second && at + 1 < options.words.size()) {
+        ctest.arguments.push_back(options.words[++at]);
+      }
+    } else if (word.starts_with("-") || !ctest.folder.empty()) {
+      return Status(Code::kInvalidArgument, "ctest does not take the argument " + word);
+    } else {
+      ctest.folder = word;
+    }
+  }
+  ctest.folder = build_tree(ctest.folder);
+  if (!fs::exists(fs::path(ctest.folder) / "CTestTestfile.cmake")) {
+    return Status(Code::kInvalidArgument,
+                  ctest.folder + " is not the build tree of a CMake project with tests");
+  }
+  ctest.resource_file = options.resource_file;
+  ctest.time_limit = options.time_limit;
+  ctest.alone = options.alone;
+  return ctest;
+}
+
+Result<Found> find_programs(const TestOptions& options, const std::string& folder) {
+  runner::ProgramOptions programs;
+  for (const std::string& word : options.words) {
+    (word.starts_with("-") ? programs.arguments : programs.programs).push_back(word);
+  }
+  if (programs.programs.empty()) {
+    return Status(Code::kInvalidArgument, "gtest needs the path of a GoogleTest program");
+  }
+  programs.folder = folder;
+  programs.time_limit = options.time_limit;
+  programs.alone = options.alone;
+  return runner::find_gtest(programs);
+}
+
+Result<Found> find_list(const TestOptions& options) {
+  if (options.words.size() != 1) {
+    return Status(Code::kInvalidArgument, "list needs one file with a command per line");
+  }
+  const Result<std::string> text = runner::read_text(options.words[0]);
+  if (!text.ok()) {
+    return Status(Code::kInvalidArgument, text.status().message());
+  }
+  const Result<Found> found = runner::read_list(*text, options.time_limit);
+  if (!found.ok()) {
+    return found.status().saying(options.words[0] + ", " + found.status().message());
+  }
+  return found;
+}
+
+Result<Found> find_suites(const runner::Adapter& adapter, const TestOptions& options,
+                          uint32_t parts) {
+  if (options.time_limit != Duration()) {
+    return Status(Code::kInvalidArgument, "--timeout does not work with " + options.tool +
+                                              ": use its own time limit, or --deadline");
+  }
+  constexpr std::string_view kPoolsOfVitest[] = {"forks", "threads", "vmForks", "vmThreads"};
+  if (options.tool == "vitest" && runner::is_among(options.pool, kPoolsOfVitest)) {
+    return Status(Code::kInvalidArgument,
+                  "--pool names workers of a cluster; the flag of vitest must come after --");
+  }
+  std::set<std::string> groups;
+  if (has_chosen_groups(options)) {
+    for (const std::string& name : *options.only) {
+      groups.insert(name.substr(0, name.find("::")));
+    }
+  }
+  std::error_code error;
+  return adapter.plan({options.words,
+                       fs::current_path(error),
+                       options.has_slots ? options.slots : 0,
+                       options.retries == 0 ? options.failures_max : 0,
+                       parts,
+                       {groups.begin(), groups.end()}});
+}
+
+// ---- pytest -------------------------------------------------------------------------------------
+
+std::string file_of(std::string_view test) { return std::string(test.substr(0, test.find("::"))); }
+
+using Tests = std::vector<std::pair<std::string, const History*>>;
+
+// Divides the recorded tests of a long file into parts of at most `most`. The last part takes what
+// is left, so that a new test is in one of them.
+std::vector<FilePart> divide(const std::string& file, const Tests& tests, Duration most) {
+  std::vector<FilePart> parts = {{file, {}, false, {}, 0, {}}};
+  std::set<std::string> groups;
+  for (const auto& [name, history] : tests) {
+    if (parts.back().expected > Duration() && parts.back().expected + history->mean > most) {
+      parts.push_back({file, {}, false, {}, 0, {}});
+    }
+    FilePart& part = parts.back();
+    part.names.push_back(name);
+    part.expected = part.expected + history->mean;
+    ++part.tests;
+    groups.insert(history->group);
+  }
+  groups.erase("");
+  if (!groups.empty()) {  // the tests of a group stay together
+    FilePart whole = {file, {}, false, {}, tests.size(), {groups.begin(), groups.end()}};
+    for (const FilePart& part : parts) {
+      whole.expected = whole.expected + part.expected;
+    }
+    return {whole};
+  }
+  FilePart& last = parts.back();
+  last.names.clear();
+  for (size_t at = 0; at + 1 < parts.size(); ++at) {
+    last.names.insert(last.names.end(), parts[at].names.begin(), parts[at].names.end());
+  }
+  last.without_names = !last.names.empty();
+  return parts;
+}
+
+// Only the tests that were asked for by name; a name without "::" is a whole file.
+std::vector<FilePart> chosen_parts(const std::vector<std::string>& files,
+                                   const std::vector<std::string>& only) {
+  std::map<std::string, FilePart> parts;
+  for (const std::string& name : only) {
+    const std::string file = file_of(name);
+    if (std::find(files.begin(), files.end(), file) == files.end()) {
+      continue;
+    }
+    FilePart& part = parts[file];
+    part.file = file;
+    if (name != file) {
+      part.names.push_back(name);
+    }
+  }
+  std::vector<FilePart> all;
+  for (auto& [file, part] : parts) {
+    if (std::find(only.begin(), only.end(), file) != only.end()) {
+      part.names.clear();
+    }
+    part.tests = part.names.size();
+    all.push_back(std::move(part));
+  }
+  return all;
+}
+
+}  // namespace
+
+Result<Found> find_tests(const TestOptions& options, const std::string& folder, uint32_t parts) {
+  if (const runner::Adapter* const adapter = runner::find_adapter(options.tool)) {
+    return find_suites(*adapter, options, parts);
+  }
+  if (options.tool == "gtest") {
+    return find_programs(options, folder);
+  }
+  if (options.tool == "list") {
+    return find_list(options);
+  }
+  const Result<runner::CtestOptions> ctest = ctest_options(options);
+  RETURN_IF_ERROR(ctest);
+  return runner::find_ctest(*ctest);
+}
+
+bool has_chosen_groups(const TestOptions& options) {
+  const auto is_command = [&options](const std::string& name) {  // which may have any test
+    return (name + " ").starts_with(options.tool + " ");
+  };
+  return options.only && std::none_of(options.only->begin(), options.only->end(), is_command);
+}
+
+std::string build_tree_of(const TestOptions& options) {
+  if (options.tool != "ctest") {
+    return "";
+  }
+  const Result<runner::CtestOptions> ctest = ctest_options(options);
+  std::error_code error;
+  return fs::weakly_canonical(ctest.ok() ? ctest->folder : "", error).string();
+}
+
+std::string suite_of(const TestOptions& options) {
+  return options.tool == "ctest" ? "ctest " + build_tree_of(options) : options.tool;
+}
+
+void prepare(Found& found, const TestOptions& options, const runner::Store& store) {
+  const std::string suite = suite_of(options);
+  std::vector<bool> wanted(found.tests.size(), true);
+  if (options.only) {
+    const std::set<std::string> names(options.only->begin(), options.only->end());
+    for (size_t at = 0; at < found.tests.size(); ++at) {
+      const std::string& name = found.tests[at].name;
+      const auto inner = names.lower_bound(name + "::");
+      // An adapter has made its choice already. The tests of a suite begin with its name.
+      wanted[at] = runner::find_adapter(options.tool) != nullptr || names.contains(name) ||
+                   (!found.tests[at].command.adapter.empty() && inner != names.end() &&
+                    inner->starts_with(name + "::"));
+    }
+  } else if (options.shards > 1) {
+    wanted = runner::shard_of(found.tests, options.shard, options.shards);
+  }
+  found.tests = runner::select(std::move(found.tests), std::move(wanted));
+  for (runner::Test& test : found.tests) {
+    const History* const history = store.find(suite, test.name);
+    test.expected = history == nullptr ? test.expected : history->mean;
+    const auto& known = store.tests_of(suite);
+    for (auto inner = known.lower_bound(test.name + "::");
+         !test.command.adapter.empty() && inner != known.end() &&
+         inner->first.starts_with(test.name + "::");
+         ++inner) {
+      test.expected = test.expected + inner->second.mean;
+    }
+  }
+}
+
+Result<runner::Command> pytest_command(const TestOptions& options, const std::string& folder) {
+  const std::string name(runner::kPytestPluginName);
+  for (const auto& [module, text] :
+       {std::pair(runner::kPytestPluginName, runner::kPytestPlugin),
+        std::pair(runner::kPytestControllerName, runner::kPytestController)}) {
+    std::ofstream plugin(fs::path(folder) / (std::string(module) + ".py"));
+    if (!(plugin << text << std::flush)) {
+      return Status(Code::kUnavailable, "cannot write to " + folder);
+    }
+  }
+  runner::Command command;
+  // The environment of a project need not be activated, as with `uv run pytest`.
+  std::error_code error;
+  const fs::path own = fs::current_path(error) / ".venv/bin/pytest";
+  const bool is_of_uv = fs::exists("uv.lock", error) && fs::exists(own, error) &&
+                        std::getenv("VIRTUAL_ENV") == nullptr;
+  command.words = {is_of_uv ? own.string() : "pytest"};
+  if (!options.python.empty()) {
+    command.words = {options.python, "-m", "pytest"};
+  }
+  command.words.insert(command.words.end(), {"-p", name});
+  command.words.insert(command.words.end(), options.words.begin(), options.words.end());
+  command.time_limit = options.time_limit;
+  return command;
+}
+
+std::vector<std::string> files_of_shard(std::vector<std::string> files,
+                                        const TestOptions& options) {
+  if (options.shards > 1) {
+    std::sort(files.begin(), files.end());
+  }
+  std::vector<std::string> chosen;
+  for (size_t at = options.shard; at < files.size(); at += options.shards) {
+    chosen.push_back(files[at]);
+  }
+  return chosen;
+}
+
+std::vector<FilePart> plan_files(const std::vector<std::string>& files, const TestOptions& options,
+                                 const runner::Store& store) {
+  if (options.only) {
+    return chosen_parts(files, *options.only);
+  }
+  std::map<std::string, Tests> known;
+  Duration total;
+  for (const auto& [name, history] : store.tests_of(suite_of(options))) {
+    known[file_of(name)].emplace_back(name, &history);
+    total = total + history.mean;
+  }
+  const Duration most = options.divides ? total / (kSharesPerSlot * options.slots) : total;
+  std::vector<FilePart> parts;
+  for (const std::string& file : files_of_shard(files, options)) {
+    const std::vector<FilePart> more = divide(file, known[file], most);
+    parts.insert(parts.end(), more.begin(), more.end());
+  }
+  return parts;
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,383 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests that a worker reads the tasks that a client writes, and the reverse.
+#include <gtest/gtest.h>
+#include <sys/socket.h>
+
+#include <atomic>
+#include <chrono>
+#include <filesystem>
+#include <fstream>
+#include <thread>
+
+#include "base/prng.h"
+#include "programs/runner/signals.h"
+#include "programs/worker/calls.h"
+#include "programs/worker/file_sender.h"
+#include "programs/worker/live_output.h"
+#include "programs/worker/packed.h"
+#include "programs/worker/payload.h"
+#include "programs/worker/project_files.h"
+#include "programs/worker/texts.h"
+#include "testing/listener.h"
+#include "testing/seed.h"
+
+namespace quorate::tasks {
+namespace {
+
+using runner::Outcome;
+
+runner::Command full_command() {
+  runner::Command command;
+  command.words = {"./a b", "ü"};
+  command.folder = "/src";
+  command.environment = {"A=1", "B=x=y"};
+  command.modifications = {"PATH=path_list_append:/x"};
+  command.required_files = {"data"};
+  command.input = "a\xff";
+  command.time_limit = Duration::millis(1'500);
+  command.rules = {true, 77, {"ok.*"}, {"bad"}, {"skip"}, {"go"}, Duration::seconds(3)};
+  return command;
+}
+
+TEST(payload, survives_the_way_to_the_worker) {
+  Payload payload;
+  payload.command = payload.program = full_command();
+  payload.case_name = "Suite.name";
+  payload.resources = {{{"gpu", 2}, {"net", 1}}, {}};
+  payload.separates_errors = true;
+  payload.slots = 3;
+  payload.retries = 2;
+  runner::Test test;
+  test.name = "a";
+  test.command = full_command();
+  test.slots = 2;
+  test.is_serial = true;
+  test.locks = {"l"};
+  test.needs = {1};
+  payload.group = {test, test};
+  payload.group[1].needs = {};
+  payload.group[1].cleans_up = {0};
+  const Result<Payload> read = read_payload(to_json(payload));
+  ASSERT_TRUE(read.ok()) << read.status().message();
+  EXPECT_EQ(read->command, payload.command);
+  EXPECT_EQ(read->program, payload.program);
+  EXPECT_EQ(read->group[0].command, test.command);
+  EXPECT_EQ(read->group[0].needs, test.needs);
+  EXPECT_EQ(read->group[1].cleans_up, payload.group[1].cleans_up);
+  EXPECT_EQ(to_json(*read), to_json(payload));
+}
+
+TEST(payload, a_person_can_write_one) {
+  const Result<Payload> shell = read_payload(R"({"command": "make check | tail"})");
+  ASSERT_TRUE(shell.ok());
+  EXPECT_EQ(shell->command.words, (std::vector<std::string>{"sh", "-c", "make check | tail"}));
+  EXPECT_FALSE(shell->has_many_results());
+  for (const char* text : {"", "make", "[]", "{}", R"({"command": 7})", R"({"program": {}})"}) {
+    EXPECT_FALSE(read_payload(text).ok()) << text;
+  }
+  for (const std::string field :
+       {R"("foldr": "/tmp")", R"("folder": 7)", R"("environment": {"N": 5})", R"("format": 2)",
+        R"("command": ["rm", 5])", R"("input_base64": "?")", R"("time_limit_ms": "5s")",
+        R"("command": "a\u0000b")", R"("folder": "/\u0000b")", R"("environment": {"A=B": "c"})",
+        R"("input": "a", "input_base64": "Yg==")"}) {
+    EXPECT_FALSE(read_payload(R"({"command": "true", )" + field + "}").ok()) << field;
+    EXPECT_FALSE(read_shared("{" + field + "}").ok()) << field;
+  }
+  // References to tests that do not exist would crash the plan.
+  const Result<Payload> group =
+      read_payload(R"({"group": [{"name": "a", "command": ["a"], "needs": [0, 1, -1, "x"]}]})");
+  ASSERT_TRUE(group.ok());
+  EXPECT_EQ(group->group[0].needs, (std::vector<uint32_t>{0}));
+}
+
+TEST(packed, everything_fits_and_short_texts_stay_readable) {
+  EXPECT_EQ(pack("short"), "short");
+  const std::string lines(1'000'000, 'x');
+  EXPECT_LT(pack(lines).size(), 10'000U);
+  EXPECT_EQ(unpack(pack(lines)), lines);
+  std::string noise;
+  Prng prng(testing::seed(7));
+  while (noise.size() < 200'000) {
+    noise += static_cast<char>(prng.between(0, 255));
+  }
+  const std::string packed = pack(noise);
+  EXPECT_LE(packed.size(), kPackedBytesMax);
+  EXPECT_NE(unpack(packed).find(" bytes left out ...]"), std::string::npos);
+  EXPECT_TRUE(unpack(packed).starts_with(noise.substr(0, 1'000)));
+  EXPECT_TRUE(unpack(packed).ends_with(noise.substr(noise.size() - 1'000)));
+  const std::string looks_packed = "\x1f\x8b is how gzip begins";
+  EXPECT_EQ(unpack(pack(looks_packed)), looks_packed);
+  EXPECT_LT(unpack(packed.substr(0, 100)).size(), 200U) << "a cut text gives what there is";
+}
+
+TEST(records, outcomes_survive_outputs_that_do_not_fit) {
+  std::vector<runner::Record> records(3'000);
+  Prng prng(testing::seed(7));
+  for (size_t at = 0; at < records.size(); ++at) {
+    records[at].name = "test " + std::to_string(at);
+    records[at].is_done = true;
+    records[at].attempts.resize(1);
+    records[at].attempts[0].report.outcome = at % 2 == 0 ? Outcome::kPassed : Outcome::kFailed;
+    for (int number = 0; number < 5; ++number) {
+      records[at].attempts[0].report.output += std::to_string(prng.between(0, INT64_MAX));
+    }
+  }
+  const std::string packed = pack_records(records);
+  EXPECT_LE(packed.size(), kPackedBytesMax);
+  const std::vector<runner::Record> read = unpack_records(packed);
+  ASSERT_EQ(read.size(), records.size());
+  EXPECT_EQ(read[2'999].name, "test 2999");
+  EXPECT_TRUE(read[2'999].has_failed());
+  EXPECT_LT(read[2'999].report().output.size(), records[2'999].report().output.size());
+}
+
+TEST(records, a_failure_keeps_its_text_among_more_tests_than_fit) {
+  std::vector<runner::Record> records(10'000, {"", std::vector<runner::Attempt>(1), true});
+  Prng prng(testing::seed(8));
+  for (runner::Record& record : records) {
+    record.name = std::to_string(prng.between(0, INT64_MAX));
+  }
+  records.back().attempts[0].report = {Outcome::kFailed, {}, "why", "", "", "", "", 0};
+  std::string whole;
+  const std::string packed = pack_records(records, &whole);
+  EXPECT_TRUE(is_partial(packed));
+  EXPECT_EQ(unpack_records(whole).size(), records.size());
+  const std::vector<runner::Record> read = unpack_records(packed);
+  EXPECT_EQ(read.front().report().message, "why");
+  EXPECT_FALSE(read.back().has_failed());
+  EXPECT_TRUE(read.back().name.ends_with(" and " + std::to_string(records.size() - read.size()) +
+                                         " more tests"));
+}
+
+TEST(records, a_test_may_write_any_bytes) {
+  std::vector<runner::Record> records(2);
+  for (runner::Record& record : records) {
+    record.name = "test \xff";
+    record.is_done = true;
+    record.attempts.emplace_back().report.output = "caf\xe9";
+  }
+  const std::vector<runner::Record> found = unpack_records(pack_records(records));
+  ASSERT_EQ(found.size(), 2u);
+  EXPECT_EQ(found[1].name, records[1].name);
+  EXPECT_EQ(found[1].attempts.at(0).report.output, "caf\xe9");
+}
+
+TEST(texts, a_message_keeps_the_place_and_the_lines_below) {
+  runner::Report report;
+  report.place = "a_test.cc:12";
+  report.message = "expected 1, found 2";
+  report.detail = "  line 1\n  line 2";
+  EXPECT_EQ(message_of(report), "a_test.cc:12: expected 1, found 2\n  line 1\n  line 2");
+  runner::Report read;
+  read_message(message_of(report), read);
+  EXPECT_EQ(read.place, report.place);
+  EXPECT_EQ(read.message, report.message);
+  EXPECT_EQ(read.detail, report.detail);
+  runner::Report plain;
+  read_message("exit code 3: no such file:7", plain);
+  EXPECT_EQ(plain.place, "");
+  EXPECT_EQ(plain.message, "exit code 3: no such file:7");
+  report.detail = std::string(5'000, 'x').replace(4'000, 2, "ü");
+  EXPECT_LE(message_of(report).size(), kMessageBytesMax);
+}
+
+template <class T>
+client::Received<T> read_json(const std::string& text) {
+  return *client::received<T>(client::parse_body(text, "the test"));
+}
+
+runner::TaskNews task_in(const std::string& text) {
+  return news_of(read_json<verbs::TaskView>(text));
+}
+
+TEST(reading, a_task_that_failed_on_one_worker_and_passed_on_another) {
+  const runner::TaskNews news = task_in(R"({"task": 17, "name": "a", "state": "ended",
+      "flaky": true, "tries": 3, "sequence": 99, "worker": "b", "attempt": "3-17-90",
+      "verdict": "passed", "duration_ms": 12, "code": 0, "others": [
+        {"attempt": "3-17-50", "verdict": "failed", "message": "x.cc:1: why", "worker": "a"},
+        {"attempt": "3-17-60", "verdict": "lost", "worker": "c"},
+        {"attempt": "3-17-70", "verdict": "failed", "worker": "d", "superseded": true}]})");
+  EXPECT_EQ(news.state, runner::TaskNews::State::kEnded);
+  EXPECT_EQ(news.report->duration, Duration::millis(12));
+  ASSERT_EQ(news.failures.size(), 1U) << "neither a lost worker nor a late result is a failure";
+  EXPECT_EQ(news.failures[0].worker, "a");
+  EXPECT_EQ(news.failures[0].report.place, "x.cc:1");
+  EXPECT_FALSE(task_in(R"({"state": "ended", "verdict": "cancelled"})").report);
+  EXPECT_TRUE(is_failure(task_in(R"({"state": "ended", "verdict": "not_run"})").report->outcome));
+}
+
+TEST(reading, a_result_survives_the_journal) {
+  TaskResult result;
+  result.attempt = "3-17-4711";
+  result.outcome = Outcome::kTimedOut;
+  result.duration = Duration::micros(10);
+  result.code = 137;
+  result.message = "why";
+  result.output = std::string("\x1f\x8b\0", 3);
+  result.output_size = 1U << 31U;
+  const TaskResult read =
+      owned(read_json<verbs::TaskResult>(client::json_of(client::Fields(declared(result)))));
+  EXPECT_EQ(read.attempt, result.attempt);
+  EXPECT_EQ(read.outcome, result.outcome);
+  EXPECT_EQ(read.duration, Duration::millis(1)) << "zero would mean that nothing is known";
+  EXPECT_EQ(read.code, result.code);
+  EXPECT_EQ(read.output, result.output);
+  EXPECT_EQ(read.output_size, result.output_size);
+}
+
+TEST(frames, separate_the_streams_however_the_bytes_arrive) {
+  const std::string bytes = std::string("\1\3\0\0\0out\2\2\0\0\0er\1\1\0\0\0!", 21);
+  for (const size_t piece : {size_t{1}, size_t{4}, bytes.size()}) {
+    std::string out;
+    std::string errors;
+    Frames frames;
+    for (size_t at = 0; at < bytes.size(); at += piece) {
+      frames.add(std::string_view(bytes).substr(at, piece),
+                 [&](runner::Stream stream, std::string_view part) {
+                   (stream == runner::Stream::kOutput ? out : errors) += part;
+                 });
+    }
+    EXPECT_EQ(out, "out!");
+    EXPECT_EQ(errors, "er");
+  }
+}
+
+TEST(rest_of_output, continues_where_the_client_has_stopped) {
+  std::string lines = "\n[... 7 bytes left out ...]\n";  // the command may write such a line
+  for (int line = 0; line < 30'000; ++line) {
+    lines += std::to_string(line) + "\n";
+  }
+  std::string noise;
+  Prng prng(testing::seed(7));
+  while (noise.size() < 200'000) {
+    noise += static_cast<char>(prng.between(0, 255));
+  }
+  for (const std::string& whole : {std::string(), lines.substr(0, 9'000), lines, noise}) {
+    runner::Output output;
+    output.add(whole);
+    const std::string kept = unpack(pack(output.text()));
+    for (uint64_t from = 0; from <= whole.size(); from += 500) {
+      const Rest rest = rest_of_output(kept, whole.size(), from);
+      const std::string gap = "\n[... " + std::to_string(rest.missing) + " bytes left out ...]\n";
+      const size_t at = rest.missing == 0 ? rest.text.size() : rest.text.rfind(gap);
+      ASSERT_LE(at, rest.text.size()) << from;
+      EXPECT_EQ(rest.text.substr(0, at), whole.substr(from, at)) << from;
+      const size_t end = rest.missing == 0 ? at : at + gap.size();
+      EXPECT_EQ(rest.text.substr(end), whole.substr(from + at + rest.missing)) << from;
+      EXPECT_LT(rest.missing, whole.size() > 64'000 ? whole.size() - 32'000 : 1) << from;
+    }
+  }
+}
+
+// Editors and builds replace files while the project is listed.
+TEST(project_files, a_file_that_has_gone_takes_no_room) {
+  const BundleFile gone = describe("/no/such/file");
+  EXPECT_EQ(gone.size, 0u);
+  EXPECT_TRUE(gone.link.empty() && gone.digest.empty()) << "list_project() leaves it out";
+}
+
+TEST(project_files, a_folder_that_vanishes_takes_no_others_with_it) {
+  namespace fs = std::filesystem;
+  const fs::path before = fs::current_path();
+  const fs::path project = fs::path(::testing::TempDir()) / ("project-" + std::to_string(getpid()));
+  for (int number = 0; number < 100; ++number) {
+    fs::create_directories(project / std::to_string(number));
+    std::ofstream(project / std::to_string(number) / "test") << "1";
+  }
+  fs::current_path(project);
+  std::atomic<bool> ends = false;
+  std::thread other([&] {
+    while (!ends) {
+      fs::create_directory(project / "short-lived");
+      fs::remove(project / "short-lived");
+    }
+  });
+  for (int round = 0; round < 50; ++round) {
+    const Result<Bundle> files = list_project({});
+    EXPECT_TRUE(files.ok() && files->files.size() == 100) << round;
+  }
+  ends = true;
+  other.join();
+  fs::current_path(before);
+  fs::remove_all(project);
+}
+
+TEST(file_sender, a_suspended_worker_delays_neither_the_others_nor_the_end) {
+  const KeyedServer server([](const std::string&) { return "key"; });
+  const testing::Listener suspended;
+  const testing::Listener awake;
+  FileSender sender("key", [] { return Result<Bundle>(Bundle()); });
+  sender.serve(suspended.address, "3-1-50");
+  const runner::Descriptor first(accept4(suspended.socket, nullptr, nullptr, SOCK_CLOEXEC));
+  sender.serve(awake.address, "3-2-50");
+  const Result<KeyedStream> client =
+      server.accept(runner::Descriptor(accept4(awake.socket, nullptr, nullptr, SOCK_CLOEXEC)));
+  ASSERT_TRUE(client.ok()) << client.status().message();
+  EXPECT_EQ(client->run(), "3");
+  EXPECT_EQ(*client->receive(), "wanted");
+  EXPECT_TRUE(client->send("no"));
+}
+
+TEST(file_sender, a_suspended_worker_delays_the_end_of_a_run_by_seconds) {
+  const runner::Signals signals;  // they block SIGPIPE, as in `quorate test`
+  const testing::Listener suspended;
+  FileSender sender("key", [] { return Result<Bundle>(Bundle()); });
+  sender.serve(suspended.address, "3-1-50");
+  const auto began = std::chrono::steady_clock::now();
+  EXPECT_TRUE(sender.end_sessions().errors.empty());
+  EXPECT_LT(std::chrono::steady_clock::now() - began, std::chrono::seconds(20));
+}
+
+// A server that runs beside the tests may write its log into the project.
+TEST(file_sender, sends_a_file_that_grows_as_it_was_listed) {
+  const KeyedServer server([](const std::string&) { return "key"; });
+  const testing::Listener worker;
+  const std::string file = ::testing::TempDir() + "quorate_log_" + std::to_string(getpid());
+  std::ofstream(file) << "12";
+  const std::string digest = digest_of_file(file, 1);
+  std::ofstream(file + ".1") << "1";
+  EXPECT_EQ(digest, digest_of_file(file + ".1"));
+  FileSender sender("key", [&] {
+    return Result<Bundle>(Bundle{{::testing::TempDir()}, {{file, digest, 1, false, ""}}});
+  });
+  sender.serve(worker.address, "3-1-50");
+  const Result<KeyedStream> client =
+      server.accept(runner::Descriptor(accept4(worker.socket, nullptr, nullptr, SOCK_CLOEXEC)));
+  ASSERT_TRUE(client.ok()) << client.status().message();
+  EXPECT_EQ(*client->receive(), "wanted");
+  EXPECT_TRUE(client->send("yes"));
+  EXPECT_TRUE(client->receive()->starts_with("list "));
+  EXPECT_TRUE(client->send("ok " + digest));
+  EXPECT_EQ(*client->receive(), "contents " + digest + " 0 1\n1");
+  EXPECT_TRUE(client->send("ok"));
+  std::filesystem::remove(file);
+  std::filesystem::remove(file + ".1");
+}
+
+TEST(file_sender, looks_at_the_files_again_after_a_worker_has_refused_one) {
+  const KeyedServer server([](const std::string&) { return "key"; });
+  const testing::Listener worker;
+  const std::string file = ::testing::TempDir() + "quorate_file_sender";
+  std::ofstream(file) << "1";
+  int lists = 0;
+  FileSender sender("key", [&] {
+    const std::string digest = "digest" + std::to_string(++lists);
+    return Result<Bundle>(Bundle{{::testing::TempDir()}, {{file, digest, 1, false, ""}}});
+  });
+  sender.serve(worker.address, "3-1-50");
+  for (const std::string digest : {"digest1", "digest2"}) {
+    const Result<KeyedStream> client =
+        server.accept(runner::Descriptor(accept4(worker.socket, nullptr, nullptr, SOCK_CLOEXEC)));
+    ASSERT_TRUE(client.ok()) << client.status().message();
+    EXPECT_EQ(*client->receive(), "wanted");
+    EXPECT_TRUE(client->send("yes"));
+    ASSERT_NE(client->receive()->find(digest), std::string::npos) << digest;
+    EXPECT_TRUE(client->send("ok " + digest));
+    EXPECT_TRUE(client->receive()->starts_with("contents "));
+    EXPECT_TRUE(client->send("error a file has changed while it was sent"));
+  }
+  std::filesystem::remove(file);
+}
+
+}  // namespace
+}  // namespace quorate::tasks

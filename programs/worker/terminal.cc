@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/terminal.h"
+
+#include <sys/ioctl.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstdlib>
+
+namespace quorate::cli {
+namespace {
+
+// Terminals that know these codes show the frame when it is complete; others ignore them.
+constexpr std::string_view kFrameBegin = "\x1b[?2026h";
+constexpr std::string_view kFrameEnd = "\x1b[?2026l";
+
+}  // namespace
+
+bool write_all(int descriptor, std::string_view bytes) {
+  while (!bytes.empty()) {
+    const ssize_t count = write(descriptor, bytes.data(), bytes.size());
+    if (count < 0 && errno != EINTR && errno != EAGAIN) {
+      return false;
+    }
+    bytes.remove_prefix(static_cast<size_t>(std::max<ssize_t>(count, 0)));
+  }
+  return true;
+}
+
+Terminal::Terminal(int descriptor) : descriptor_(descriptor) {}
+
+Terminal::~Terminal() { draw("", ""); }
+
+runner::Look Terminal::look() const {
+  const char* const kind = std::getenv("TERM");
+  const char* const colours = std::getenv("NO_COLOR");
+  runner::Look look;
+  look.is_terminal =
+      isatty(descriptor_) == 1 && kind != nullptr && std::string_view(kind) != "dumb";
+  look.has_colours = look.is_terminal && (colours == nullptr || *colours == '\0');
+  winsize size = {};
+  if (look.is_terminal && ioctl(descriptor_, TIOCGWINSZ, &size) == 0 && size.ws_col > 0) {
+    look.width = size.ws_col;
+    look.height = size.ws_row;
+  }
+  return look;
+}
+
+void Terminal::draw(std::string_view text, const std::string& area) {
+  if (text.empty() && area == last_) {
+    return;
+  }
+  std::string frame;
+  if (lines_ > 0) {
+    frame += "\r" + (lines_ > 1 ? "\x1b[" + std::to_string(lines_ - 1) + "A" : "") + "\x1b[J";
+  }
+  frame.append(text).append(area);
+  if (lines_ > 0 || !area.empty()) {
+    frame.insert(0, kFrameBegin).append(kFrameEnd);
+  }
+  write_all(descriptor_, frame);
+  last_ = area;
+  lines_ = area.empty() ? 0 : 1 + static_cast<size_t>(std::count(area.begin(), area.end(), '\n'));
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,529 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/test_command.h"
+
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <ctime>
+#include <filesystem>
+#include <fstream>
+#include <iostream>
+#include <map>
+
+#include "base/text.h"
+#include "programs/runner/adapter/adapter.h"
+#include "programs/runner/plan/conclusion.h"
+#include "programs/runner/plan/result.h"
+#include "programs/runner/plan/screen.h"
+#include "programs/runner/plan/words.h"
+#include "programs/runner/processors.h"
+#include "programs/worker/audit.h"
+#include "programs/worker/drive.h"
+#include "programs/worker/fleet_choice.h"
+#include "programs/worker/fleet_drive.h"
+#include "programs/worker/options.h"
+#include "programs/worker/past.h"
+#include "programs/worker/sources.h"
+
+namespace quorate::cli {
+namespace {
+
+namespace fs = std::filesystem;
+using runner::Found;
+using runner::Store;
+using Words = std::vector<std::string>;
+
+constexpr std::string_view kHelp =
+    R"(Runs the tests of a project in parallel, the longest first.
+
+Usage: quorate test [TOOL [ARGUMENTS]] [FLAGS]
+
+Without a tool, the files of the current folder decide.
+
+  pytest [ARGUMENTS OF PYTEST]   the tests that pytest would run
+  go [ARGUMENTS OF GO TEST]      the tests of these packages, or of ./...
+  cargo [ARGUMENTS OF CARGO TEST]
+                                 the tests and doc tests of a Rust project
+  jest, vitest [THEIR ARGUMENTS] the tests of a JavaScript project
+  ctest [BUILD_TREE] [-R RE] [-L RE]
+                                 the tests of a CMake project
+  gtest PROGRAM... [--gtest_filter=F]
+                                 the tests of GoogleTest programs
+  list FILE                      one command per line; it may report many tests
+                                 as JUnit XML or TAP
+
+  --last-failed [RUN]            what failed in the last run, of whichever tool
+  rerun [RUN]                    what did not run, because the run was stopped
+  results [RUN] [--failed|--flaky|--slowest|--json]
+  flaky                          tests that fail now and then
+  output TEST [RUN]              all that a test has written, from its worker
+  audit [RUN]                    proves that a run on a cluster lost no test
+
+With --node, or QUORATE_NODES in the environment, the tests run on the workers
+of that cluster ('quorate help worker').
+
+Examples:
+  quorate test pytest -k parser
+  quorate test ctest build -j8 --retries 2 --junit report.xml
+
+Flags:
+)";
+
+constexpr std::string_view kCodes = R"(
+Exit codes: 0 passed; 1 tests failed; 2 wrong usage, or no test; 3 the tests
+could not be listed or started; 4 the deadline was reached; 130 interrupted.
+)";
+
+int fail(TestExit exit, const std::string& text) {
+  std::cerr << "quorate: " << text << "\n";
+  if (exit == TestExit::kUsage) {
+    std::cerr << "See: quorate help test\n";
+  }
+  return static_cast<int>(exit);
+}
+
+// Reports an error that happened before any test ran.
+int fail(const Status& status) {
+  return fail(status.code() == Code::kInvalidArgument || status.code() == Code::kNotFound
+                  ? TestExit::kUsage
+                  : TestExit::kInfrastructure,
+              status.message());
+}
+
+int fail_without_tests(const TestOptions& options) {
+  return fail(TestExit::kUsage, options.shards > 1 && !options.only
+                                    ? "shard " + std::to_string(options.shard + 1) + "/" +
+                                          std::to_string(options.shards) +
+                                          " has no test; use fewer shards"
+                                    : options.tool + " finds no test");
+}
+
+// A temporary folder for files of the run.
+class Scratch {
+ public:
+  Scratch() {
+    std::error_code error;  // $TMPDIR may name a folder that does not exist
+    std::string path = (fs::temp_directory_path(error) / "quorate-test-XXXXXX").string();
+    path_ = error || mkdtemp(path.data()) == nullptr ? "" : path;
+  }
+  ~Scratch() {
+    std::error_code error;
+    if (!path_.empty()) {
+      fs::remove_all(path_, error);
+    }
+  }
+  Scratch(const Scratch&) = delete;
+  Scratch& operator=(const Scratch&) = delete;
+  [[nodiscard]] const std::string& path() const { return path_; }
+
+ private:
+  std::string path_;
+};
+
+std::string now_as_text() {
+  const std::time_t now = std::time(nullptr);
+  std::tm parts = {};
+  std::array<char, 32> text = {};
+  localtime_r(&now, &parts);
+  return {text.data(), std::strftime(text.data(), text.size(), "%Y-%m-%d %H:%M:%S", &parts)};
+}
+
+// ---- one run ------------------------------------------------------------------------------------
+
+// Writes a report that a flag requested; "-" is the standard output.
+bool write_report(const std::string& path, const std::string& text) {
+  if (path == "-") {
+    std::cout << text << std::flush;
+    return static_cast<bool>(std::cout);
+  }
+  std::ofstream file(path, std::ios::binary | std::ios::trunc);
+  file << text;
+  file.close();
+  if (!file) {
+    std::cerr << "quorate: cannot write " << path << "\n";
+  }
+  return static_cast<bool>(file);
+}
+
+runner::Record record_of(const runner::PastResult& result) {
+  runner::Report report;
+  report.outcome = runner::Outcome::kFailed;
+  for (size_t number = 0; number < runner::kOutcomes; ++number) {
+    const auto outcome = static_cast<runner::Outcome>(number);
+    report.outcome = runner::name_of(outcome) == result.outcome ? outcome : report.outcome;
+  }
+  report.duration = result.duration;
+  report.place = result.place;
+  report.message = result.message;
+  report.detail = result.detail;
+  report.output = result.output;
+  runner::Record record = {result.test, {{std::move(report), 0, {}}}, true};
+  if (result.is_flaky) {
+    record.attempts.insert(record.attempts.begin(), record.attempts.front());
+    record.attempts.front().report.outcome = runner::Outcome::kFailed;
+  }
+  return record;
+}
+
+// Adds the results of the continued run that no newer one replaces, and prints its failures.
+// Returns whether there is none.
+bool recall(const TestOptions& options, std::vector<runner::Record>& records) {
+  std::map<std::string, size_t> newer;
+  for (size_t at = 0; at < records.size(); ++at) {
+    newer[records[at].name] = at;
+  }
+  bool has_passed = true;
+  for (const runner::PastResult& result : options.earlier) {
+    const auto same = newer.find(result.test);
+    if (!result.has_run() || (same != newer.end() && records[same->second].is_done)) {
+      continue;
+    }
+    (same == newer.end() ? records.emplace_back() : records[same->second]) = record_of(result);
+    if (result.has_failed()) {
+      std::cerr << "quorate: failed before the run was stopped: " << result.test << "\n";
+      has_passed = false;
+    }
+  }
+  return has_passed;
+}
+
+runner::RunFacts facts_of(const TestOptions& options, const Store& store) {
+  runner::RunFacts facts;
+  facts.id = store.next_run();
+  facts.command = "quorate test";
+  for (const std::string& word : options.given) {
+    facts.command += " " + word;
+  }
+  facts.machine = runner::host_name();
+  facts.date = now_as_text();
+  return facts;
+}
+
+// Writes the reports that flags have requested, and returns the exit code.
+int publish(const TestOptions& options, const runner::RunFacts& facts,
+            const std::vector<runner::Record>& records, TestExit exit) {
+  const auto write = [&](const std::string& path, const auto& format) {
+    return path.empty() || write_report(path, format(facts, records));
+  };
+  const bool written = write(options.json, runner::json_lines) &
+                       write(options.junit, runner::junit_xml) &
+                       write(options.html, runner::html_page);
+  return static_cast<int>(exit == TestExit::kPassed && !written ? TestExit::kInfrastructure : exit);
+}
+
+int finish(const runner::Progress& run, const Driven& driven, const TestOptions& options,
+           Store& store, const FleetRun& fleet = {}) {
+  runner::RunFacts facts = facts_of(options, store);
+  facts.machine = fleet.name.empty() ? facts.machine : "the pool " + options.pool;
+  facts.slots = run.slots();
+  facts.began = driven.began;
+  facts.duration = driven.duration;
+  std::vector<runner::Record> records = run.ledger().records();
+  // Errors of the cache folder are not fatal: without it, everything works but is slower.
+  const Status learned = store.learn(suite_of(options), records);
+  const bool has_passed_before = recall(options, records);
+  const bool looks_passed = std::ranges::all_of(
+      records, [](const runner::Record& each) { return each.is_done && !each.has_failed(); });
+  if (options.tool == "pytest" && driven.exit != TestExit::kPassed && looks_passed) {
+    records.push_back({std::string(runner::kPytestSession), {}, false});  // stopped in its checks
+  }
+  const Status kept = store.add_run({facts.id,
+                                     options.given,
+                                     facts.date,
+                                     runner::counts_in_words(run.ledger()),
+                                     {},
+                                     fleet.name,
+                                     options.pool,
+                                     fleet.key,
+                                     fleet.name.empty() ? "" : nodes_of(options)},
+                                    runner::json_lines(facts, records));
+  for (const Status& each : {learned, kept}) {
+    if (!each.ok()) {
+      std::cerr << "quorate: " << each.message() << "\n";
+    }
+  }
+  const bool is_spoiled = driven.exit == TestExit::kPassed && !has_passed_before;
+  return publish(options, facts, records, is_spoiled ? TestExit::kFailed : driven.exit);
+}
+
+// Runs the tests on the workers of a cluster.
+int run_on_fleet(const TestOptions& options, Store& store, FleetOptions fleet) {
+  Result<Project> project = find_project(options.tool);
+  if (!project.ok()) {
+    return fail(project.status());
+  }
+  fleet.project = std::move(*project);
+  runner::Tracker tracker;
+  Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
+  const FleetRun run = drive_fleet(tracker, terminal, fleet);
+  const bool has_tests = !tracker.ledger().records().empty();
+  const bool was_stopped = run.driven.exit == TestExit::kInterrupted && has_tests;
+  const bool has_begun = run.driven.exit != TestExit::kUsage && (!run.name.empty() || was_stopped);
+  if (run.driven.has_ended && run.driven.exit == TestExit::kUsage) {
+    return fail_without_tests(options);
+  }
+  return has_begun ? finish(tracker, run.driven, options, store, run)
+                   : static_cast<int>(run.driven.exit);
+}
+
+int run_pytest(const TestOptions& options, Store& store, const std::string& folder,
+               const std::optional<client::Options>& cluster) {
+  const Result<runner::Command> command = pytest_command(options, folder);
+  if (!command.ok()) {
+    return fail(command.status());
+  }
+  if (cluster) {
+    return run_on_fleet(options, store, {*cluster, options, store, folder, nullptr, *command});
+  }
+  runner::Run run({options.slots, options.retries, options.failures_max, *command}, {});
+  DriveOptions drive_options = {options.deadline, folder,          *command,
+                                !options.lazy,    options.divides, {}};
+  drive_options.on_files = [&](const std::vector<std::string>& files) {
+    for (runner::FilePart& part : plan_files(files, options, store)) {
+      run.add_file(std::move(part));
+    }
+  };
+  Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
+  const Driven driven = drive(run, terminal, drive_options);
+  const bool has_begun = driven.has_ended || (driven.exit != TestExit::kUsage &&
+                                              driven.exit != TestExit::kInfrastructure);
+  const bool has_results = !run.ledger().records().empty();
+  if (driven.has_ended && !has_results) {
+    return fail_without_tests(options);
+  }
+  return has_begun && has_results ? finish(run, driven, options, store)
+                                  : static_cast<int>(driven.exit);
+}
+
+// Returns into how many suites a tool should divide its tests. All shards must get the same number.
+uint32_t count_parts(const TestOptions& options, const std::optional<client::Options>& cluster) {
+  constexpr uint32_t kPartsPerWorker = 2;
+  if (options.shards > 1 || !cluster || runner::find_adapter(options.tool) == nullptr) {
+    return options.only ? 1 : options.shards;
+  }
+  const Result<std::vector<runner::WorkerState>> workers =
+      tasks::Calls(*cluster).workers(options.pool);
+  return kPartsPerWorker *
+         std::max<uint32_t>(1, workers.ok() ? static_cast<uint32_t>(workers->size()) : 0);
+}
+
+int run_found(const TestOptions& options, Store& store, const std::string& folder,
+              const std::optional<client::Options>& cluster) {
+  Result<Found> found = find_tests(options, folder, count_parts(options, cluster));
+  if (!found.ok()) {
+    return fail(found.status());
+  }
+  for (const std::string& warning : found->warnings) {
+    std::cerr << "quorate: " << warning << "\n";
+  }
+  if (found->tests.empty()) {
+    return fail(TestExit::kUsage, options.tool + " finds no test");
+  }
+  prepare(*found, options, store);
+  if (cluster) {
+    return run_on_fleet(options, store, {*cluster, options, store, folder, &*found, {}});
+  }
+  runner::Run run({options.slots, options.retries, options.failures_max, {}},
+                  std::move(found->resources));
+  for (auto& [family, program] : found->programs) {
+    run.add_program(family, std::move(program));
+  }
+  for (runner::Test& test : found->tests) {
+    run.add_test(std::move(test));
+  }
+  const Status begun = run.begin();
+  if (!begun.ok()) {
+    return fail(begun);
+  }
+  Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
+  const Driven driven = drive(run, terminal, {options.deadline, folder, {}, false, false, {}});
+  if (driven.has_ended && driven.exit == TestExit::kUsage) {
+    return fail_without_tests(options);
+  }
+  return finish(run, driven, options, store);
+}
+
+int run_tool(const TestOptions& options, Store& store) {
+  const Scratch scratch;
+  if (scratch.path().empty()) {
+    return fail(TestExit::kInfrastructure, "cannot make a temporary folder");
+  }
+  const Result<std::optional<client::Options>> cluster = cluster_of(options);
+  if (!cluster.ok()) {
+    return fail(cluster.status());
+  }
+  return options.tool == "pytest" ? run_pytest(options, store, scratch.path(), *cluster)
+                                  : run_found(options, store, scratch.path(), *cluster);
+}
+
+// ---- again --------------------------------------------------------------------------------------
+
+// Selects the tests of an earlier run for which `is_wanted` is true.
+Status choose(const Store& store, const std::string& id,
+              bool (*is_wanted)(const runner::PastResult&), TestOptions& options) {
+  const Result<runner::PastRun> past = store.run(id);
+  RETURN_IF_ERROR(past);
+  options.only.emplace();
+  for (const runner::PastResult& result : past->results) {
+    if (is_wanted(result)) {
+      options.only->push_back(result.test);
+    }
+  }
+  // A failure that belongs to no test or file can only be repeated by running all tests.
+  const auto is_of_session = [](const std::string& name) {
+    const bool is_in_file = name.find("::") != std::string::npos || name.ends_with(".py");
+    return !is_in_file || name.starts_with("fixtures ") || name.ends_with(" (repeated)");
+  };
+  if (options.tool == "pytest" &&
+      std::any_of(options.only->begin(), options.only->end(), is_of_session)) {
+    options.only.reset();
+    options.last_failed = false;
+  }
+  return Status::success();
+}
+
+Status choose_failed(const Store& store, const std::string& id, TestOptions& options) {
+  return choose(
+      store, id, [](const runner::PastResult& result) { return result.has_failed(); }, options);
+}
+
+int run_chosen(TestOptions options, Store& store) {
+  if (options.last_failed && !options.only) {
+    const Status chosen = choose_failed(store, "", options);
+    if (!chosen.ok()) {
+      return fail(chosen);
+    }
+  }
+  if (options.only && options.only->empty()) {
+    (options.json == "-" ? std::cerr : std::cout)
+        << (options.last_failed ? "No test failed in that run.\n"
+                                : "Every test of that run has a result.\n");
+    std::vector<runner::Record> records;
+    const TestExit exit = recall(options, records) ? TestExit::kPassed : TestExit::kFailed;
+    return options.last_failed ? static_cast<int>(exit)
+                               : publish(options, facts_of(options, store), records, exit);
+  }
+  const int code = run_tool(options, store);
+  const runner::Adapter* const adapter = runner::find_adapter(options.tool);
+  if (code != 0 || adapter == nullptr || !adapter->hides_failures || !has_chosen_groups(options)) {
+    return code;
+  }
+  std::cerr << "quorate: these tests pass now. All tests follow, since " << options.tool
+            << " may also have failed outside of them.\n";
+  options.only.reset();
+  options.last_failed = false;
+  return run_tool(options, store);
+}
+
+// `words` are the number of a run (optional) and flags for another run of the same command.
+int run_again(Store& store, const Words& words, bool only_failed) {
+  uint32_t number = 0;
+  const bool has_number = !words.empty() && read_whole(words[0], number);
+  const std::string id = has_number ? words[0] : "";
+  const Result<runner::PastRun> run = store.run(id);
+  if (!run.ok()) {
+    return fail(run.status());
+  }
+  Words all = run->words;
+  all.insert(all.end(), words.begin() + (has_number ? 1 : 0), words.end());
+  Result<TestOptions> options = parse_test_options(all[0], {all.begin() + 1, all.end()});
+  if (!options.ok()) {
+    return fail(options.status());
+  }
+  options->last_failed = only_failed;
+  if (!only_failed && options->tool == "pytest" &&
+      std::ranges::none_of(run->results, &runner::PastResult::has_failed) &&
+      !std::ranges::all_of(run->results, &runner::PastResult::has_run)) {
+    std::cerr << "quorate: all tests run again, since pytest was stopped before it had checked "
+                 "the session.\n";
+    return run_chosen(*options, store);
+  }
+  options->earlier = only_failed ? options->earlier : run->results;
+  const Status chosen =
+      only_failed
+          ? choose_failed(store, id, *options)
+          : choose(
+                store, id, [](const runner::PastResult& result) { return !result.has_run(); },
+                *options);
+  return chosen.ok() ? run_chosen(*options, store) : fail(chosen);
+}
+
+// ---- which tool ---------------------------------------------------------------------------------
+
+int run_named(Store& store, const std::string& tool, const Words& words) {
+  std::vector<std::string_view> names = {"ctest", "gtest", "pytest", "list"};
+  for (const runner::Adapter* const adapter : runner::adapters()) {
+    if (adapter->plan != nullptr) {
+      names.push_back(adapter->name);
+    }
+  }
+  if (!runner::is_among(tool, names)) {
+    names.insert(names.end(), {"results", "rerun", "flaky", "audit", "output"});
+    const std::string_view meant = closest(tool, names);
+    return fail(TestExit::kUsage,
+                "no such command: test " + tool +
+                    (meant.empty() ? "" : "; did you mean " + std::string(meant) + "?"));
+  }
+  const Result<TestOptions> options = parse_test_options(tool, words);
+  return options.ok() ? run_chosen(*options, store) : fail(options.status());
+}
+
+int run_recognised(Store& store, Words flags) {
+  const Result<Words> found = recognise_project();
+  if (!found.ok()) {
+    return fail(found.status());
+  }
+  if (found->empty()) {
+    std::cerr << kHelp << describe_flags(test_flags()) << kCodes
+              << "\nquorate: no file of this folder shows which tool runs its tests.\n"
+                 "Name the tool, for example: quorate test pytest\n";
+    return static_cast<int>(TestExit::kUsage);
+  }
+  const Result<TestOptions> own = parse_test_options(found->front(), flags);
+  if (own.ok() && !own->words.empty()) {
+    return fail(TestExit::kUsage, "name the tool that takes " + own->words.front());
+  }
+  std::cerr << "quorate: this is 'quorate test";
+  for (const std::string& word : *found) {
+    std::cerr << " " << word;
+  }
+  std::cerr << "'\n";
+  flags.insert(flags.end(), found->begin() + 1, found->end());
+  return run_named(store, found->front(), flags);
+}
+
+}  // namespace
+
+int test_main(const Words& words) {
+  if ((!words.empty() && (words[0] == "help" || words[0] == "-h")) ||
+      std::find(words.begin(), words.end(), "--help") != words.end()) {
+    std::cout << kHelp << describe_flags(test_flags()) << kCodes;
+    return static_cast<int>(TestExit::kPassed);
+  }
+  Store store(Store::user_cache(), fs::current_path().string());
+  if (words.empty() ||
+      (words[0].starts_with("-") && words[0] != "--last-failed" && words[0] != "--lf")) {
+    return run_recognised(store, words);
+  }
+  const Words rest(words.begin() + 1, words.end());
+  const std::string& tool = words[0];
+  if (tool == "--last-failed" || tool == "--lf" || tool == "rerun") {
+    return run_again(store, rest, tool != "rerun");
+  }
+  if (tool == "flaky" || tool == "audit" || tool == "output") {
+    const Result<TestOptions> options = parse_test_options(tool, rest);
+    const Result<TestExit> shown = !options.ok()     ? Result<TestExit>(options.status())
+                                   : tool == "flaky" ? show_flaky(store, *options)
+                                   : tool == "audit" ? show_audit(store, *options)
+                                                     : show_output(store, *options);
+    return shown.ok() ? static_cast<int>(*shown) : fail(shown.status());
+  }
+  if (tool == "results") {
+    const Result<TestExit> shown = show_results(store, rest);
+    return shown.ok() ? static_cast<int>(*shown) : fail(shown.status());
+  }
+  return run_named(store, tool, rest);
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,584 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/worker.h"
+
+#include <sys/eventfd.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <filesystem>
+#include <fstream>
+#include <map>
+#include <memory>
+#include <set>
+#include <utility>
+
+#include "programs/runner/machine.h"
+#include "programs/runner/plan/conclusion.h"
+#include "programs/runner/plugin.h"
+#include "programs/worker/guard.h"
+#include "programs/worker/job.h"
+#include "programs/worker/link.h"
+#include "programs/worker/output_server.h"
+#include "programs/worker/sessions.h"
+#include "programs/worker/setup.h"
+
+namespace quorate::worker {
+namespace {
+
+namespace fs = std::filesystem;
+using runner::Event;
+using runner::Fixtures;
+using runner::Machine;
+using runner::Process;
+
+// Processes that the cluster wants to stop get SIGINT, and after this SIGKILL.
+constexpr Duration kGrace = Duration::seconds(3);
+// A pytest process without a file ends after this. Until then it keeps the fixtures of its session.
+constexpr Duration kPytestIdleMost = Duration::seconds(10);
+constexpr Duration kPytestEndMost = Duration::seconds(25);
+constexpr Duration kLookMost = Duration::seconds(1);
+// A client that is silent for so long sends no files any more.
+constexpr Duration kSilenceMost = Duration::seconds(60);
+constexpr Duration kLookForFiles = Duration::millis(50);
+constexpr std::string_view kRunOfPytest = "quorate-";  // and its number
+constexpr std::string_view kMark = "QUORATE_WORKER_MARK=";
+
+// Tasks whose client has yet to send the files, or that wait for the set-up.
+struct WaitingJob {
+  tasks::Shared shared;
+  std::vector<tasks::Lease> leases;
+};
+
+struct ActiveJob {
+  std::unique_ptr<Job> job;
+  Inputs::Found files;  // without words if the worker sees those of the client
+  std::vector<runner::GroupAllocation> resources;
+  Instant kill_at = Instant::never();
+};
+
+// The set-up of a run, while tasks wait for it.
+struct ActiveSetup {
+  uint32_t process = 0;
+  uint32_t slot = 0;
+  std::optional<runner::Report> report = {};  // when it has ended
+};
+
+// The slot of a process, and its number in its job.
+struct ProcessOfJob {
+  std::string batch;
+  uint32_t number = 0;
+  uint32_t slot = 0;
+  bool is_running = true;  // afterwards its slot may belong to another process
+};
+
+// A pytest process stays alive between jobs of the same run.
+struct PytestSlot {
+  std::string run;
+  bool is_busy = false;
+  bool is_ending = false;
+  Instant idle_since;
+};
+
+// The files of tasks.
+struct Files {
+  Outputs& outputs;
+  Inputs& inputs;
+  Sessions& sessions;
+};
+
+class Worker {
+ public:
+  Worker(const WorkerOptions& options, const runner::Signals& signals, const Files& files,
+         Journal journal, const std::string& mark)
+      : options_(options),
+        outputs_(files.outputs),
+        inputs_(files.inputs),
+        sessions_(files.sessions),
+        signals_(signals),
+        resources_(options.resources),
+        wake_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)),
+        machine_(machine_options(mark), [this](const Event& event) { take_event(event); }),
+        link_(options.client, options.offer, std::move(journal), wake_.get(), options.log) {}
+
+  Status run() {
+    RETURN_IF_ERROR(link_.start());
+    while (!drains_ || !link_.is_clear() || !pytests_.empty()) {
+      machine_.turn(next_look());
+      take_news();
+      start_waiting();
+      for (auto& [batch, active] : jobs_) {
+        advance(active);
+      }
+      machine_.settle(Fixtures::kNotOfSession);
+      end_jobs();
+      end_idle_pytest();
+      take_signals();
+      RETURN_IF_ERROR(link_.failure());
+    }
+    link_.leave();
+    return Status::success();
+  }
+
+  ~Worker() { sessions_.close(); }
+  Worker(const Worker&) = delete;
+  Worker& operator=(const Worker&) = delete;
+
+ private:
+  [[nodiscard]] runner::MachineOptions machine_options(const std::string& mark) {
+    runner::MachineOptions machine;
+    machine.environment = runner::inherited_environment();
+    for (const char* const secret : {"QUORATE_TOKEN", "QUORATE_USER", "QUORATE_PASSWORD"}) {
+      machine.environment.erase(secret);  // a task is not the worker
+    }
+    // Only the client's values may change what pytest does.
+    for (const char* const name : {"ADDOPTS", "PLUGINS", "DISABLE_PLUGIN_AUTOLOAD"}) {
+      machine.environment.erase(std::string("PYTEST_") + name);
+    }
+    machine.environment[mark.substr(0, mark.find('='))] = mark.substr(mark.find('=') + 1);
+    machine.folder = options_.folder;
+    machine.signals = &signals_;
+    machine.pytest.folder = options_.folder;
+    machine.pytest.workers = static_cast<uint32_t>(options_.offer.cpu);
+    machine.ends_daemons = true;  // they would gather on a machine that runs tests for months
+    machine.wake = wake_.get();
+    machine.on_output = [this](uint32_t process, runner::Stream stream, std::string_view bytes) {
+      const auto found = processes_.find(process);
+      if (found != processes_.end()) {
+        outputs_.write(found->second.batch, stream, bytes);
+      }
+    };
+    return machine;
+  }
+
+  [[nodiscard]] Instant next_look() const {
+    Instant next = Machine::now() + (waiting_.empty() ? kLookMost : kLookForFiles);
+    for (const auto& [batch, active] : jobs_) {
+      next = std::min(next, active.kill_at);
+    }
+    return next;
+  }
+
+  // ---- jobs -------------------------------------------------------------------------------------
+
+  void take_news() {
+    uint64_t count = 0;
+    (void)!read(wake_.get(), &count, sizeof(count));
+    News news = link_.take_news();
+    for (tasks::Taken& taken : news.taken) {
+      std::map<std::string, std::vector<tasks::Lease>> batches;
+      for (tasks::Lease& lease : taken.leases) {
+        batches[runner::batch_of(lease.attempt)].push_back(std::move(lease));
+      }
+      for (auto& [batch, leases] : batches) {
+        start_job(taken.shared[batch.substr(0, batch.find('-'))], std::move(leases));
+      }
+    }
+    for (const std::string& attempt : news.stop) {
+      stop(attempt);
+    }
+  }
+
+  void start_job(const std::string& shared_text, std::vector<tasks::Lease> leases) {
+    const Result<tasks::Shared> shared = tasks::read_shared(shared_text);
+    std::error_code error;
+    if (!shared.ok()) {
+      refuse(leases, shared.status().message());
+    } else if (shared->marker.empty() || fs::exists(shared->marker, error)) {
+      start_job(*shared, std::move(leases), {});
+    } else {
+      waiting_.push_back({*shared, std::move(leases)});
+    }
+  }
+
+  void refuse(const std::vector<tasks::Lease>& leases, const std::string& why) {
+    link_.refuse(attempts_of(leases), why);
+  }
+
+  [[nodiscard]] static std::vector<std::string> attempts_of(
+      const std::vector<tasks::Lease>& leases) {
+    std::vector<std::string> attempts;
+    for (const tasks::Lease& lease : leases) {
+      attempts.push_back(lease.attempt);
+    }
+    return attempts;
+  }
+
+  void start_waiting() {
+    std::vector<WaitingJob> still;
+    for (WaitingJob& each : std::exchange(waiting_, {})) {
+      const std::string run = tasks::run_of(each.leases.front().attempt);
+      Inputs::Found files = inputs_.find(run, each.shared.key);
+      const bool is_ready = files.state == Inputs::State::kReady;
+      if (is_ready && (files.is_set_up || each.shared.setup.command.empty())) {
+        start_job(each.shared, std::move(each.leases), std::move(files));
+      } else if (is_ready) {
+        if (const std::optional<runner::Report> failure = set_up(run, each.shared, files)) {
+          leave_run(each.shared, attempts_of(each.leases), *failure);
+        } else {
+          still.push_back(std::move(each));
+        }
+      } else if (files.state == Inputs::State::kFailed) {
+        refuse(each.leases, files.error);
+      } else if (files.silence > kSilenceMost) {
+        refuse(each.leases, "the client does not send the files of " + each.shared.folder);
+      } else {
+        still.push_back(std::move(each));
+      }
+    }
+    waiting_ = std::move(still);
+    end_setups();
+  }
+
+  // Starts the set-up unless it runs. Returns its report if it has failed.
+  std::optional<runner::Report> set_up(const std::string& run, const tasks::Shared& shared,
+                                       const Inputs::Found& files) {
+    const auto [setup, is_new] =
+        setups_.try_emplace(run, ActiveSetup{last_process_ + 1, free_slot()});
+    if (is_new) {
+      Process process;
+      process.id = ++last_process_;
+      process.slot = setup->second.slot;
+      process.names = {"set-up"};
+      process.command = setup_command(shared, files, options_.folder + "/setups");
+      machine_.start(process);
+    }
+    std::optional<runner::Report> report = setup->second.report;
+    if (report && is_failure(report->outcome)) {
+      report->message = "the set-up '" + shared.setup.command + "' has failed: " + report->message;
+      return report;
+    }
+    if (report) {
+      inputs_.confirm_setup(run);
+    }
+    return std::nullopt;
+  }
+
+  void end_setups() {
+    std::erase_if(setups_, [this](const auto& each) {
+      const auto& [run, setup] = each;
+      const bool is_wanted = std::any_of(waiting_.begin(), waiting_.end(), [&](const auto& job) {
+        return tasks::run_of(job.leases.front().attempt) == each.first;
+      });
+      if (!is_wanted && !setup.report) {
+        machine_.signal(setup.slot, SIGKILL);
+      }
+      return !is_wanted;
+    });
+  }
+
+  // The cluster gives these attempts and the rest of their run to other workers.
+  void leave_run(const tasks::Shared& shared, const std::vector<std::string>& attempts,
+                 const runner::Report& defect) {
+    if (!attempts.empty()) {
+      const std::string run = tasks::run_of(attempts.front());
+      sessions_.begin(run, shared.key, wake_.get());
+      sessions_.keep(run, std::string(tasks::kDefectText), defect.output);
+      link_.refuse(attempts, defect.message);
+    }
+  }
+
+  void start_job(const tasks::Shared& shared, std::vector<tasks::Lease> leases,
+                 Inputs::Found files) {
+    link_.begin(attempts_of(leases));
+    ActiveJob active;
+    active.files = std::move(files);
+    active.job =
+        std::make_unique<Job>(shared, std::move(leases),
+                              std::vector<std::string>{"QUORATE_WORKER=" + options_.offer.name});
+    outputs_.open(active.job->batch(), shared.key, active.job->separates_errors());
+    const std::string batch = active.job->batch();
+    jobs_.insert_or_assign(batch, std::move(active));
+  }
+
+  void advance(ActiveJob& active) {
+    Job& job = *active.job;
+    if (job.defect()) {
+      leave_run(job.shared(), job.give_up(), *job.defect());
+    }
+    if (!job.resources().empty() && active.resources.empty() && !job.is_over()) {
+      if (!resources_.can_hold(job.resources())) {
+        job.refuse("this worker has not enough resources for RESOURCE_GROUPS");
+      }
+      auto taken = resources_.take(job.resources());
+      if (!taken && !job.is_over()) {
+        return;  // another job will release them
+      }
+      active.resources = taken.value_or(std::vector<runner::GroupAllocation>());
+    }
+    while (std::optional<Process> process = job.take()) {
+      if (!active.resources.empty()) {
+        const std::vector<std::string> lines = runner::resource_environment(active.resources);
+        process->command.environment.insert(process->command.environment.end(), lines.begin(),
+                                            lines.end());
+      }
+      if (!active.files.words.empty()) {
+        enter_view(active.files.words, process->command);
+        process->own_folder = own_path(active.files.places, process->folder);
+      }
+      start(job, std::move(*process));
+    }
+    for (const uint32_t number : job.take_released()) {
+      release(job.batch(), number);
+    }
+    std::vector<tasks::TaskResult> results =
+        job.take_results(Machine::now(), outputs_.size(job.batch()));
+    for (tasks::TaskResult& result : results) {
+      if (!result.whole_records.empty()) {
+        sessions_.begin(job.run_number(), job.shared().key, wake_.get());
+        sessions_.keep(job.run_number(), result.attempt, std::exchange(result.whole_records, {}));
+      }
+    }
+    if (!results.empty()) {
+      link_.report(std::move(results));
+    }
+  }
+
+  // The folder and the files of the command exist only in its view.
+  static void enter_view(const std::vector<std::string>& enter, runner::Command& command) {
+    std::vector<std::string> words = enter;
+    words.push_back(std::exchange(command.folder, ""));
+    words.insert(words.end(), command.words.begin(), command.words.end());
+    command.words = std::move(words);
+    command.required_files.clear();
+  }
+
+  void start(const Job& job, Process process) {
+    const uint32_t number = std::exchange(process.id, ++last_process_);
+    const bool is_pytest = process.kind == runner::Kind::kPytest;
+    process.slot = is_pytest ? pytest_slot(job.run_number()) : free_slot();
+    process.command.environment.push_back("QUORATE_SLOT=" + std::to_string(process.slot));
+    if (is_pytest && !machine_.has_process(process.slot)) {
+      sessions_.begin(job.run_number(), job.shared().key, wake_.get());
+      runner::PytestOptions pytest;
+      pytest.workers = static_cast<uint32_t>(options_.offer.cpu);
+      pytest.run = std::string(kRunOfPytest) + job.run_number();
+      pytest.folder = options_.folder;
+      pytest.whole = job.shared().pytest_whole;
+      machine_.open_pytest(process.slot, process.command, pytest);
+    }
+    processes_[process.id] = {job.batch(), number, process.slot, true};
+    machine_.start(process);
+  }
+
+  // A number that no process on this machine has, so that tests can choose ports by it.
+  [[nodiscard]] uint32_t free_slot() const {
+    uint32_t slot = 0;
+    while (machine_.has_process(slot) || pytests_.contains(slot)) {
+      ++slot;
+    }
+    return slot;
+  }
+
+  [[nodiscard]] uint32_t pytest_slot(const std::string& run) {
+    for (auto& [slot, pytest] : pytests_) {
+      if (!pytest.is_busy && !pytest.is_ending && pytest.run == run && machine_.has_process(slot)) {
+        pytest.is_busy = true;
+        return slot;
+      }
+    }
+    const uint32_t slot = free_slot();
+    pytests_[slot] = {run, true, false, {}};
+    return slot;
+  }
+
+  void take_event(Event event) {
+    for (auto& [run, setup] : setups_) {  // the first report is that of the command, if it started
+      const bool is_end = event.type == Event::Type::kResult || event.type == Event::Type::kEnded;
+      if (setup.process == event.process && is_end && !setup.report) {
+        setup.report = event.report;
+      }
+    }
+    const auto found = processes_.find(event.process);
+    const auto job = found == processes_.end() ? jobs_.end() : jobs_.find(found->second.batch);
+    if (job == jobs_.end()) {  // of a pytest process without a file
+      if (event.report.group.starts_with(kRunOfPytest)) {
+        take_event_of_session(event.report.group.substr(kRunOfPytest.size()), event);
+      }
+      return;
+    }
+    const uint32_t slot = found->second.slot;
+    event.process = found->second.number;
+    const bool is_over = event.type == Event::Type::kEnded ||
+                         event.type == Event::Type::kComplete ||
+                         event.type == Event::Type::kReturned;
+    found->second.is_running = !is_over;
+    if (is_over && pytests_.contains(slot)) {
+      pytests_[slot].is_busy = false;
+      pytests_[slot].idle_since = event.at;
+    }
+    job->second.job->handle(event);
+  }
+
+  void take_event_of_session(const std::string& run, const Event& event) {
+    if (event.type == Event::Type::kLog) {
+      sessions_.add_log(run, event.name);
+      return;
+    }
+    const std::optional<runner::Report> failure =
+        event.type == Event::Type::kResult ? event.report : runner::failure_of_session(event);
+    if (failure) {
+      sessions_.add_error(
+          run, failure->message + " (on " + options_.offer.name + ")\n" + failure->output);
+    }
+  }
+
+  void release(const std::string& batch, uint32_t number) {
+    for (const auto& [id, process] : processes_) {
+      if (process.batch == batch && process.number == number) {
+        machine_.release(id);
+      }
+    }
+  }
+
+  void end_jobs() {
+    for (auto at = jobs_.begin(); at != jobs_.end();) {
+      if (!at->second.job->is_over()) {
+        ++at;
+        continue;
+      }
+      outputs_.close(at->first);
+      resources_.release(at->second.resources);
+      std::erase_if(processes_, [&](const auto& each) {
+        if (each.second.batch == at->first) {
+          machine_.release(each.first);
+          return true;
+        }
+        return false;
+      });
+      link_.confirm_stop(at->second.job->forgotten());
+      at = jobs_.erase(at);
+    }
+    std::set<std::string> busy;
+    for (const auto& [batch, active] : jobs_) {
+      busy.insert(active.job->run_number());
+    }
+    inputs_.forget_unused(busy);
+  }
+
+  // The fixtures of a session may take a while to end, but not for ever.
+  void end_idle_pytest() {
+    const Instant now = Machine::now();
+    const bool is_last = drains_ && link_.is_clear();
+    std::set<std::string> living;
+    for (auto at = pytests_.begin(); at != pytests_.end();) {
+      PytestSlot& pytest = at->second;
+      const bool is_gone = !machine_.has_process(at->first);
+      if (!is_gone && !pytest.is_busy && !pytest.is_ending &&
+          (now - pytest.idle_since > kPytestIdleMost || is_last ||
+           sessions_.must_end(pytest.run))) {
+        machine_.quit(at->first);
+        pytest.is_ending = true;
+        pytest.idle_since = now;
+      } else if (!is_gone && pytest.is_ending && now - pytest.idle_since > kPytestEndMost) {
+        machine_.signal(at->first, SIGKILL);
+      }
+      if (!is_gone) {
+        living.insert(pytest.run);
+      }
+      at = is_gone ? pytests_.erase(at) : std::next(at);
+    }
+    sessions_.finish_others(living);
+  }
+
+  // ---- ends -------------------------------------------------------------------------------------
+
+  // The cluster does not want a result of this attempt any more.
+  void stop(const std::string& attempt) {
+    for (WaitingJob& each : waiting_) {
+      if (std::erase_if(each.leases,
+                        [&attempt](const auto& lease) { return lease.attempt == attempt; }) > 0) {
+        link_.confirm_stop({attempt});
+      }
+    }
+    std::erase_if(waiting_, [](const WaitingJob& each) { return each.leases.empty(); });
+    const auto found = jobs_.find(runner::batch_of(attempt));
+    if (found == jobs_.end() || !found->second.job->forget(attempt) ||
+        found->second.kill_at != Instant::never()) {
+      return;
+    }
+    found->second.job->interrupt();
+    found->second.kill_at = Machine::now() + kGrace;
+    signal(found->first, SIGINT);
+  }
+
+  void signal(const std::string& batch, int number) {
+    for (const auto& [id, process] : processes_) {
+      if (process.batch == batch && process.is_running) {
+        machine_.signal(process.slot, number);
+      }
+    }
+  }
+
+  void take_signals() {
+    const Instant now = Machine::now();
+    for (auto& [batch, active] : jobs_) {
+      if (now >= active.kill_at) {
+        signal(batch, SIGKILL);
+        active.kill_at = now + kGrace;
+      }
+    }
+    for (const int number : signals_.take()) {
+      if (std::exchange(drains_, true)) {
+        machine_.signal(SIGKILL);
+        link_.leave();
+        options_.log("killed the running tasks; they run elsewhere");
+        _exit(128 + number);
+      }
+      options_.log(jobs_.empty() ? "stopping"
+                                 : "finishing " + std::to_string(jobs_.size()) +
+                                       " running tasks; another signal kills them");
+      link_.drain();
+    }
+  }
+
+  const WorkerOptions& options_;
+  Outputs& outputs_;
+  Inputs& inputs_;
+  Sessions& sessions_;
+  const runner::Signals& signals_;
+  runner::Resources resources_;
+  const runner::Descriptor wake_;
+  std::vector<WaitingJob> waiting_;
+  std::map<std::string, ActiveJob> jobs_;      // by batch
+  std::map<std::string, ActiveSetup> setups_;  // by run
+  std::map<uint32_t, ProcessOfJob> processes_;
+  std::map<uint32_t, PytestSlot> pytests_;  // by slot
+  uint32_t last_process_ = 0;
+  bool drains_ = false;
+  Machine machine_;
+  Link link_;
+};
+
+Status write_plugin(const std::string& folder) {
+  const std::string path = folder + "/" + std::string(runner::kPytestPluginName) + ".py";
+  std::ofstream plugin(path);
+  plugin << runner::kPytestPlugin;
+  plugin.close();
+  return plugin ? Status() : Status(Code::kUnavailable, "cannot write " + path);
+}
+
+}  // namespace
+
+Status run_worker(WorkerOptions options) {
+  const std::string mark = std::string(kMark) + client::new_idempotency_key();
+  const Result<Guard> guard = Guard::start(mark);
+  RETURN_IF_ERROR(guard);
+  const runner::Signals signals;  // before the first thread, which inherits what is blocked
+  RETURN_IF_ERROR(write_plugin(options.folder));
+  Result<Journal> journal = Journal::open(options.folder + "/journal");
+  RETURN_IF_ERROR(journal);
+  Outputs outputs(options.folder + "/output", options.output_bytes_max);
+  const std::string listen = options.listen.empty()
+                                 ? own_host_towards(options.client.nodes.front()) + ":0"
+                                 : options.listen;
+  Inputs inputs(options.folder + "/files", options.output_bytes_max);
+  Sessions sessions;
+  const Result<std::unique_ptr<OutputServer>> server =
+      OutputServer::start(listen, outputs, inputs, sessions);
+  RETURN_IF_ERROR(server);
+  options.offer.address = (*server)->address();
+  Worker worker(options, signals, {outputs, inputs, sessions}, std::move(*journal), mark);
+  return worker.run();
+}
+
+}  // namespace quorate::worker

@@ -1,0 +1,199 @@
+// SPDX-License-Identifier: Apache-2.0
+// quorate worker: the flags, the name and the folder of a worker.
+#include <sys/file.h>
+#include <sys/utsname.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <cstdlib>
+#include <cstring>
+#include <filesystem>
+#include <mutex>
+
+#include "cli/client/environment.h"
+#include "programs/runner/child.h"
+#include "programs/runner/ctest.h"
+#include "programs/runner/processors.h"
+#include "programs/worker/amounts.h"
+#include "programs/worker/exec_commands.h"
+#include "programs/worker/worker.h"
+
+namespace quorate::cli {
+namespace {
+
+namespace fs = std::filesystem;
+
+constexpr Flag kWorkerFlags[] = {
+    {"--pool", "POOL", "whose tasks it runs (default)"},
+    {"--name", "NAME", "of the worker (the name of this machine)"},
+    {"--cpu", "N", "processors for tasks (those of this machine)"},
+    {"--memory", "SIZE", "memory for tasks, such as 16g (that of this machine)"},
+    {"--slots", "NAME=N,...", "other things that tasks may need, such as gpu=2"},
+    {"--labels", "NAME,...", "what tasks may ask for; its name, system and processor are labels"},
+    {"--resource-spec-file", "FILE", "what CTest's RESOURCE_GROUPS can use; adds to --slots"},
+    {"--dir", "DIRECTORY", "for results and output (~/.local/state/quorate/workers)"},
+    {"--keep-output", "SIZE", "room for the whole output of tasks (1g)"},
+    {"--listen", "HOST:PORT", "where clients read the output (any free port)"},
+    {"--lease", "DURATION", "its tasks run elsewhere if it is silent for so long (10s)"}};
+
+constexpr std::string_view kWorkerHelp =
+    R"(It runs what 'quorate exec' and 'quorate test' send, and tasks of programs, each in a process
+group of its own. After SIGTERM or Ctrl-C, it takes no more tasks and exits when its tasks have
+ended. A second signal kills them, and they run elsewhere.
+
+Examples:
+  quorate worker
+  quorate worker --node build-1:8001 --pool gpu --slots gpu=2 --labels cuda12)";
+
+fs::path state_folder() {
+  const char* const state = std::getenv("XDG_STATE_HOME");
+  const char* const home = std::getenv("HOME");
+  return (state != nullptr && *state == '/'
+              ? fs::path(state)
+              : fs::path(home == nullptr ? "/tmp" : home) / ".local/state") /
+         "quorate/workers";
+}
+
+// Two workers cannot share a folder. If it is locked, the worker uses the next one.
+Result<runner::Descriptor> lock_folder(const fs::path& folder) {
+  std::error_code error;
+  fs::create_directories(folder, error);
+  fs::permissions(folder, fs::perms::owner_all, error);
+  const fs::path path = folder / "lock";
+  runner::Descriptor file(::open(path.c_str(), O_CREAT | O_RDWR | O_CLOEXEC, 0600));
+  if (!file.is_open()) {
+    return Status(Code::kUnavailable,
+                  "cannot write " + path.string() + ": " + std::strerror(errno));
+  }
+  if (flock(file.get(), LOCK_EX | LOCK_NB) != 0) {
+    return Status(Code::kAlreadyExists, "a worker uses " + folder.string() + " already");
+  }
+  return file;
+}
+
+// Without --name, the second worker of a machine called build-3 is build-3-2.
+Result<runner::Descriptor> choose_name(const Arguments& arguments, worker::WorkerOptions& options) {
+  const fs::path all = arguments.value("--dir").value_or(state_folder().string());
+  const std::optional<std::string> given = arguments.value("--name");
+  const std::string first = given.value_or(runner::host_name());
+  for (int number = 1;; ++number) {
+    options.offer.name = first + (number == 1 ? "" : "-" + std::to_string(number));
+    options.folder = fs::absolute(all / options.offer.name).string();
+    Result<runner::Descriptor> lock = lock_folder(options.folder);
+    if (lock.ok() || given || lock.status().code() != Code::kAlreadyExists) {
+      return lock;
+    }
+  }
+}
+
+Status read_size_flags(const Arguments& arguments, worker::WorkerOptions& options) {
+  const std::pair<std::string_view, uint64_t*> sizes[] = {
+      {"--memory", &options.offer.memory}, {"--keep-output", &options.output_bytes_max}};
+  for (const auto& [flag, size] : sizes) {
+    if (const auto text = arguments.value(flag)) {
+      const Result<uint64_t> bytes = read_bytes(*text, flag);
+      RETURN_IF_ERROR(bytes);
+      *size = *bytes;
+    }
+  }
+  if (const auto text = arguments.value("--lease")) {
+    const Result<Duration> lease = parse_span(*text, "--lease", kTaskSpan);
+    RETURN_IF_ERROR(lease);
+    options.offer.lease = *lease;
+  }
+  return Status::success();
+}
+
+// A gpu=2 is two resources with one slot each, called 0 and 1.
+Status read_slots(const Arguments& arguments, worker::WorkerOptions& options) {
+  const Result<Amounts> amounts = read_amounts(arguments.value("--slots").value_or(""), "--slots");
+  RETURN_IF_ERROR(amounts);
+  for (const auto& [name, count] : amounts->slots) {
+    for (uint64_t id = 0; id < count; ++id) {
+      options.resources.add(name, std::to_string(id), 1);
+    }
+  }
+  if (const auto path = arguments.value("--resource-spec-file")) {
+    const Result<std::string> text = runner::read_text(*path);
+    RETURN_IF_ERROR(text);
+    const Status read = runner::read_resources(*text, options.resources);
+    if (!read.ok()) {
+      return read.saying(*path + ": " + read.message());
+    }
+  }
+  for (const auto& [type, total] : options.resources.totals()) {
+    options.offer.slots[type] = total;
+  }
+  return Status::success();
+}
+
+Result<worker::WorkerOptions> worker_options(const Session& session) {
+  const Arguments& arguments = session.arguments();
+  worker::WorkerOptions options;
+  options.client = session.client_options();
+  options.client.on_retry = {};  // the worker says it once, not for each call
+  options.offer.pool = arguments.value("--pool").value_or("default");
+  options.offer.cpu = runner::processors();
+  if (const auto text = arguments.value("--cpu")) {
+    const Result<Amounts> cpu = read_amounts("cpu=" + *text, "--cpu");
+    RETURN_IF_ERROR(cpu);
+    options.offer.cpu = cpu->cpu;
+  }
+  options.offer.memory =
+      static_cast<uint64_t>(sysconf(_SC_PHYS_PAGES)) * static_cast<uint64_t>(sysconf(_SC_PAGESIZE));
+  RETURN_IF_ERROR(read_size_flags(arguments, options));
+  RETURN_IF_ERROR(read_slots(arguments, options));
+  options.listen = arguments.value("--listen").value_or("");
+  return options;
+}
+
+void add_labels(const Arguments& arguments, tasks::WorkerOffer& offer) {
+  utsname system = {};
+  offer.labels = read_names(arguments.value("--labels").value_or(""));
+  offer.labels.push_back(offer.name);
+  if (uname(&system) == 0) {
+    offer.labels.emplace_back("linux");
+    offer.labels.emplace_back(system.machine);
+  }
+}
+
+Exit run_worker_command(Session& session) {
+  Result<worker::WorkerOptions> options = worker_options(session);
+  if (!options.ok()) {
+    return session.usage_error(options.status().message());
+  }
+  const Result<runner::Descriptor> lock = choose_name(session.arguments(), *options);
+  if (!lock.ok()) {
+    return session.fail(lock.status());
+  }
+  add_labels(session.arguments(), options->offer);
+  std::mutex mutex;
+  options->log = [&](const std::string& line) {
+    const std::lock_guard guard(mutex);
+    session.io().error("quorate worker " + options->offer.name + ": " + line + "\n");
+  };
+  options->log("pool " + options->offer.pool + ", " + std::to_string(options->offer.cpu) +
+               (options->offer.cpu == 1 ? " processor" : " processors") + ", cluster at " +
+               options->client.nodes.front());
+  const Status status = worker::run_worker(*options);
+  return status.ok() ? Exit::kDone : session.fail(status);
+}
+
+}  // namespace
+
+std::span<const Flag> worker_flags() { return kWorkerFlags; }
+
+Exit worker_main(const std::vector<std::string>& words, Io& io) {
+  client::hide_environment();
+  static constexpr Command kCommand = {"worker",
+                                       "",
+                                       "Run tasks of a cluster on this machine.",
+                                       kWorkerHelp,
+                                       kWorkerFlags,
+                                       0,
+                                       0,
+                                       run_worker_command};
+  return run_single(kCommand, words, io);
+}
+
+}  // namespace quorate::cli

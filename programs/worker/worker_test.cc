@@ -1,0 +1,471 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests of the processes that a worker makes of a lease, and of the files that it keeps.
+#include <gtest/gtest.h>
+#include <sys/resource.h>
+#include <unistd.h>
+
+#include <csignal>
+#include <filesystem>
+#include <fstream>
+#include <tuple>
+
+#include "programs/worker/bundle.h"
+#include "programs/worker/inputs.h"
+#include "programs/worker/job.h"
+#include "programs/worker/journal.h"
+#include "programs/worker/outputs.h"
+#include "programs/worker/packed.h"
+
+namespace quorate::worker {
+namespace {
+
+using runner::Event;
+using runner::Kind;
+using runner::Outcome;
+using runner::Process;
+using tasks::Lease;
+using tasks::TaskResult;
+
+Lease lease(int task, const std::string& payload) {
+  return {"3-" + std::to_string(task) + "-50", "test " + std::to_string(task), payload, 0, {}};
+}
+
+Lease gtest_case(int task) {
+  const std::string name = "s.t" + std::to_string(task);
+  return lease(task, R"({"program": {"command": ["prog"]}, "case": ")" + name + "\"}");
+}
+
+// Ends a process after it has reported these tests.
+void finish(Job& job, const Process& process, const std::vector<std::string>& passed,
+            const std::string& crashed = "") {
+  const Instant now = Instant() + Duration::seconds(5);
+  job.handle({Event::Type::kBegun, process.id, now});
+  for (const std::string& name : passed) {
+    job.handle({Event::Type::kStarted, process.id, now, name});
+    job.handle({Event::Type::kResult, process.id, now, name});
+  }
+  Event end = {Event::Type::kEnded, process.id, now};
+  if (!crashed.empty()) {
+    job.handle({Event::Type::kStarted, process.id, now, crashed});
+    end.ending.signal = 11;
+  }
+  job.handle(end);
+}
+
+std::string outcomes(const std::vector<TaskResult>& results) {
+  std::string text;
+  for (const TaskResult& result : results) {
+    text += result.attempt + " " + std::string(name_of(result.outcome)) + "; ";
+  }
+  return text;
+}
+
+TEST(job, a_crash_in_a_batch_marks_one_test_and_the_rest_runs_again) {
+  Job job({}, {gtest_case(1), gtest_case(2), gtest_case(3)}, {});
+  const std::optional<Process> first = job.take();
+  ASSERT_TRUE(first && first->kind == Kind::kGtest);
+  EXPECT_EQ(first->names, (std::vector<std::string>{"s.t1", "s.t2", "s.t3"}));
+  EXPECT_FALSE(job.take());
+  finish(job, *first, {"s.t1"}, "s.t2");
+  EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-1-50 passed; 3-2-50 crashed; ");
+  EXPECT_FALSE(job.is_over());
+  const std::optional<Process> rest = job.take();
+  ASSERT_TRUE(rest);
+  EXPECT_EQ(rest->names, std::vector<std::string>{"s.t3"});
+  finish(job, *rest, {"s.t3"});
+  EXPECT_TRUE(job.is_over());
+  EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-3-50 passed; ");
+  EXPECT_TRUE(job.take_results({}, 0).empty()) << "each result is reported once";
+}
+
+TEST(job, a_payload_that_makes_no_sense_fails_its_task_alone) {
+  Job job({}, {lease(1, "make"), lease(2, R"({"command": ["true"]})")}, {});
+  const std::optional<Process> process = job.take();
+  ASSERT_TRUE(process && process->kind == Kind::kCommand);
+  finish(job, *process, {""});
+  const std::vector<TaskResult> results = job.take_results({}, 7);
+  EXPECT_EQ(outcomes(results), "3-1-50 failed; 3-2-50 passed; ");
+  EXPECT_EQ(results[0].message, "the payload of the task is not a JSON object");
+  EXPECT_EQ(results[1].output_size, 7U);
+}
+
+// One way in which the process of a command ends.
+struct End {
+  std::optional<Outcome> result;    // nothing: the process reports none
+  Outcome said = Outcome::kPassed;  // with its end
+  runner::Ending ending = {};
+};
+
+TaskResult result_of_first(Job job, const End& end) {
+  const Instant now = Instant() + Duration::seconds(5);
+  const uint32_t id = job.take().value().id;
+  if (end.result) {
+    Event result = {Event::Type::kResult, id, now};
+    result.report.outcome = *end.result;
+    result.report.duration = Duration::seconds(2);
+    result.report.output = "a.cc:3: error: no\n";
+    result.report.code = 3;
+    job.handle(result);
+  }
+  EXPECT_TRUE(job.take_results(now, 0).empty()) << "the process has not ended";
+  EXPECT_FALSE(job.take() || job.is_over());
+  Event ended = {Event::Type::kEnded, id, now};
+  ended.report.outcome = end.said;
+  ended.ending = end.ending;
+  job.handle(ended);
+  return job.take_results(now, 0).at(0);
+}
+
+TEST(job, one_command_has_the_result_that_the_planner_would_give_it) {
+  std::vector<End> ends = {{}, {{}, Outcome::kFailed}, {{}, Outcome::kSkipped}};
+  ends.push_back({.result = {}, .ending = {.signal = 9}});
+  ends.push_back({.result = {}, .ending = {.timed_out = true}});
+  for (size_t outcome = 0; outcome < runner::kOutcomes; ++outcome) {
+    ends.push_back({static_cast<Outcome>(outcome)});
+  }
+  const std::string command = R"({"command": ["a"]})";
+  tasks::Shared shared;
+  for (const bool drops : {false, true}) {
+    shared.drops_output_of_successes = drops;
+    for (const End& end : ends) {
+      const TaskResult one = result_of_first(Job(shared, {lease(1, command)}, {}), end);
+      const TaskResult planned =
+          result_of_first(Job(shared, {lease(1, command), lease(2, command)}, {}), end);
+      EXPECT_EQ(std::tie(one.outcome, one.duration, one.code, one.message, one.output),
+                std::tie(planned.outcome, planned.duration, planned.code, planned.message,
+                         planned.output));
+      EXPECT_EQ(is_failure(one.outcome), !end.result || is_failure(*end.result));
+    }
+  }
+}
+
+TEST(job, one_command_that_is_refused_or_stopped_does_not_start) {
+  Job refused({}, {lease(1, R"({"command": ["a"]})")}, {});
+  refused.refuse("no room");
+  Job stopped({}, {lease(1, R"({"command": ["a"]})")}, {});
+  stopped.interrupt();
+  for (Job* const job : {&refused, &stopped}) {
+    EXPECT_FALSE(job->take());
+    EXPECT_TRUE(job->is_over());
+    EXPECT_EQ(outcomes(job->take_results({}, 0)), "3-1-50 failed; ");
+  }
+}
+
+TEST(job, a_task_without_a_program_to_run_fails) {
+  for (const char* payload : {R"({"file": "test_a.py"})", R"({"group": [{"name": "a"}]})"}) {
+    Job job({}, {lease(1, payload)}, {});
+    EXPECT_FALSE(job.take()) << payload;
+    EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-1-50 failed; ") << payload;
+  }
+}
+
+TEST(job, a_process_gets_what_the_run_shares_and_what_its_task_adds) {
+  tasks::Shared shared;
+  shared.folder = "/src";
+  shared.environment = {"A=run", "B=run"};
+  Job job(shared, {lease(1, R"({"command": ["a"], "folder": "sub", "environment": {"A": "own"}})")},
+          {"W=1"});
+  const std::optional<Process> process = job.take();
+  ASSERT_TRUE(process);
+  EXPECT_EQ(process->command.folder, "/src/sub");
+  const runner::Environment environment = environment_of(process->command, {{"B", "worker"}});
+  EXPECT_EQ(environment.at("A"), "own");
+  EXPECT_EQ(environment.at("B"), "run");
+  EXPECT_EQ(environment.at("W"), "1");
+}
+
+TEST(job, a_group_has_one_verdict_and_the_results_of_all_its_tests) {
+  Job job({}, {lease(1, R"({"slots": 2, "group": [
+      {"name": "setup", "command": ["up"]},
+      {"name": "a", "command": ["a"], "needs": [0]},
+      {"name": "b", "command": ["b"], "needs": [0]}]})")},
+          {});
+  std::optional<Process> setup = job.take();
+  ASSERT_TRUE(setup);
+  EXPECT_FALSE(job.take()) << "the others need the setup";
+  EXPECT_TRUE(setup->keeps_descendants);
+  finish(job, *setup, {""});
+  const std::optional<Process> a = job.take();
+  const std::optional<Process> b = job.take();
+  ASSERT_TRUE(a && b);
+  finish(job, *a, {""});
+  finish(job, *b, {}, "");
+  const std::vector<TaskResult> results = job.take_results(Instant() + Duration::seconds(6), 0);
+  EXPECT_EQ(outcomes(results), "3-1-50 failed; ");
+  const std::vector<runner::Record> records = tasks::unpack_records(results.at(0).output);
+  ASSERT_EQ(records.size(), 3U);
+  EXPECT_FALSE(records[1].has_failed());
+  EXPECT_TRUE(records[2].has_failed());
+}
+
+TEST(job, tests_of_pytest_are_reported_one_by_one) {
+  tasks::Shared shared;
+  shared.pytest = {"pytest"};
+  Job job(shared,
+          {lease(1, R"({"file": "t.py", "test": "t.py::a"})"),
+           lease(2, R"({"file": "t.py", "test": "t.py::gone"})")},
+          {});
+  const std::optional<Process> process = job.take();
+  ASSERT_TRUE(process && process->kind == Kind::kPytest);
+  EXPECT_EQ(process->names, (std::vector<std::string>{"t.py::a", "t.py::gone"}));
+  job.handle({Event::Type::kBegun, process->id, {}});
+  job.handle({Event::Type::kFound, process->id, {}, {}, {"t.py::a"}});
+  job.handle({Event::Type::kResult, process->id, {}, "t.py::a"});
+  EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-1-50 passed; ");
+  job.handle({Event::Type::kComplete, process->id, {}});
+  EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-2-50 failed; ");
+}
+
+TEST(job, a_result_that_nobody_wants_is_not_reported) {
+  Job job({}, {gtest_case(1), gtest_case(2)}, {});
+  const std::optional<Process> process = job.take();
+  EXPECT_FALSE(job.forget("3-1-50")) << "the other test still counts";
+  EXPECT_TRUE(job.forget("3-2-50"));
+  job.interrupt();
+  finish(job, *process, {}, "s.t1");
+  EXPECT_TRUE(job.is_over());
+  EXPECT_TRUE(job.take_results({}, 0).empty());
+  EXPECT_EQ(job.forgotten().size(), 2U);
+}
+
+// ---- files --------------------------------------------------------------------------------------
+
+class Folder {
+ public:
+  Folder()
+      : path_(std::filesystem::temp_directory_path() / ("worker-" + std::to_string(getpid()))) {
+    std::filesystem::create_directories(path_);
+  }
+  ~Folder() { std::filesystem::remove_all(path_); }
+  [[nodiscard]] std::string operator/(const std::string& name) const { return path_ / name; }
+
+ private:
+  std::filesystem::path path_;
+};
+
+TEST(journal, a_killed_worker_reports_what_it_had_finished_and_what_it_lost) {
+  const Folder folder;
+  const std::string path = folder / "journal";
+  {
+    Result<Journal> journal = Journal::open(path);
+    ASSERT_TRUE(journal.ok());
+    EXPECT_TRUE(journal->unreported().empty());
+    journal->begin({"3-1-50", "3-2-50", "3-3-50"});
+    journal->keep({{.attempt = "3-1-50"}, {.attempt = "3-2-50", .outcome = Outcome::kFailed}});
+    journal->finish({"3-1-50"});
+  }
+  std::ofstream(path, std::ios::app) << "done 3-2-5";  // it died while it wrote this line
+  for (int restarts = 0; restarts < 2; ++restarts) {
+    const Result<Journal> journal = Journal::open(path);
+    ASSERT_TRUE(journal.ok());
+    EXPECT_EQ(outcomes(journal->unreported()), "3-2-50 failed; 3-3-50 lost; ");
+  }
+}
+
+TEST(outputs, a_reader_needs_the_key_and_sees_the_end) {
+  const Folder folder;
+  Outputs outputs(folder / "output", 1'000'000);
+  outputs.open("3-50", "secret", false);
+  EXPECT_FALSE(outputs.read("3-50", "wrong", 0));
+  EXPECT_FALSE(outputs.read("3-60", "secret", 0));
+  outputs.write("3-50", runner::Stream::kOutput, "hello ");
+  outputs.write("3-50", runner::Stream::kErrors, "world");
+  const auto first = outputs.read("3-50", "secret", 0);
+  ASSERT_TRUE(first);
+  EXPECT_EQ(first->bytes, "hello world");
+  EXPECT_FALSE(first->is_last);
+  EXPECT_EQ(outputs.size("3-50"), 11U);
+  outputs.close("3-50");
+  const auto last = outputs.read("3-50", "secret", 6);
+  ASSERT_TRUE(last);
+  EXPECT_EQ(last->bytes, "world");
+  EXPECT_TRUE(last->is_last);
+}
+
+TEST(outputs, an_output_that_is_too_long_ends_and_has_no_gap) {
+  const Folder folder;
+  Outputs outputs(folder / "output", 1'000);
+  outputs.open("3-50", "k", false);
+  for (const size_t size : {200U, 100U, 10U}) {  // the second one is more than its share
+    outputs.write("3-50", runner::Stream::kOutput, std::string(size, 'x'));
+  }
+  EXPECT_EQ(outputs.read("3-50", "k", 0)->bytes.size(), 200U);
+  EXPECT_EQ(outputs.size("3-50"), 310U);
+}
+
+TEST(outputs, an_output_ends_where_the_disk_was_full) {
+  const Folder folder;
+  Outputs outputs(folder / "output", 1'000'000);
+  outputs.open("3-50", "k", false);
+  outputs.write("3-50", runner::Stream::kOutput, std::string(1'000, 'a'));
+  rlimit before = {};
+  std::signal(SIGXFSZ, SIG_IGN);
+  ASSERT_EQ(getrlimit(RLIMIT_FSIZE, &before), 0);
+  const rlimit full = {1'500, before.rlim_max};  // acts as a full disk does
+  ASSERT_EQ(setrlimit(RLIMIT_FSIZE, &full), 0);
+  outputs.write("3-50", runner::Stream::kOutput, std::string(1'000, 'b'));
+  ASSERT_EQ(setrlimit(RLIMIT_FSIZE, &before), 0);
+  outputs.write("3-50", runner::Stream::kOutput, "c");
+  EXPECT_EQ(outputs.read("3-50", "k", 0)->bytes, std::string(1'000, 'a'));
+}
+
+TEST(outputs, the_oldest_go_when_the_room_is_used_up) {
+  const Folder folder;
+  Outputs outputs(folder / "output", 1'000);
+  for (int batch = 0; batch < 20; ++batch) {
+    const std::string name = "3-" + std::to_string(batch);
+    outputs.open(name, "k", false);
+    outputs.write(name, runner::Stream::kOutput, std::string(200, 'x'));
+    outputs.write(name, runner::Stream::kOutput, std::string(200, 'x'));  // more than its share
+    outputs.close(name);
+  }
+  uint64_t total = 0;
+  for (const auto& entry : std::filesystem::directory_iterator(folder / "output")) {
+    total += entry.file_size();
+  }
+  EXPECT_LE(total, 1'000U);
+  EXPECT_GE(total, 800U);
+  EXPECT_EQ(frame_head(runner::Stream::kErrors, 0x0102), std::string("\2\2\1\0\0", 5));
+}
+
+TEST(inputs, a_run_whose_files_cannot_be_written_does_not_wait_for_them) {
+  const std::string folder = ::testing::TempDir() + "inputs-full-" + std::to_string(getpid());
+  Inputs inputs(folder, 1'000'000);
+  EXPECT_FALSE(inputs.is_wanted("7"));
+  (void)inputs.find("7", "key");
+  EXPECT_TRUE(inputs.is_wanted("7"));
+  const std::string digest(64, 'a');
+  const tasks::Bundle bundle = {{"/project"}, {{"/project/a", digest, 1, false, ""}}};
+  EXPECT_EQ(inputs.take_list("7", tasks::to_json(bundle))->size(), 1U);
+  std::filesystem::remove_all(folder);  // like a full disk, this makes all writes fail
+  std::string piece;
+  tasks::put_piece({digest, 0, "x"}, piece);
+  EXPECT_FALSE(inputs.take_contents("7", piece).ok());
+  const Inputs::Found found = inputs.find("7", "key");
+  EXPECT_EQ(found.state, Inputs::State::kFailed);
+  EXPECT_EQ(found.error, "cannot keep the files of the run: No such file or directory");
+  EXPECT_FALSE(inputs.is_wanted("7"));
+}
+
+TEST(inputs, a_file_that_always_changes_is_named_and_ends_the_wait) {
+  const std::string folder = ::testing::TempDir() + "inputs-changes-" + std::to_string(getpid());
+  Inputs inputs(folder, 1'000'000);
+  (void)inputs.find("7", "key");
+  const std::string digest(64, 'a');
+  const tasks::Bundle bundle = {{"/project"}, {{"/project/a.db", digest, 1, false, ""}}};
+  std::string piece;
+  tasks::put_piece({digest, 0, "x"}, piece);
+  int tries = 0;
+  for (; tries < 100 && inputs.is_wanted("7"); ++tries) {
+    EXPECT_EQ(inputs.take_list("7", tasks::to_json(bundle))->size(), 1U);
+    EXPECT_FALSE(inputs.take_contents("7", piece).ok());
+  }
+  EXPECT_GT(tries, 10) << "most files can be sent soon";
+  EXPECT_EQ(inputs.find("7", "key").error, "/project/a.db has changed while it was sent");
+  std::filesystem::remove_all(folder);
+}
+
+// The files of a run, as a client sends them.
+class Client {
+ public:
+  Client(Inputs& inputs, std::string run, const std::vector<std::string>& texts)
+      : inputs_(inputs), run_(std::move(run)), bundle_{{"/project"}, {}} {
+    const std::string path = ::testing::TempDir() + "client-" + std::to_string(getpid());
+    for (const std::string& text : texts) {
+      std::ofstream(path) << text;
+      const std::string digest = tasks::digest_of_file(path);
+      bundle_.files.push_back({"/project/" + text, digest, text.size(), false, ""});
+      tasks::put_piece({digest, 0, text}, pieces_.emplace_back());
+    }
+    std::filesystem::remove(path);
+  }
+  // Returns how many contents are missing.
+  [[nodiscard]] size_t list() const {
+    return inputs_.take_list(run_, tasks::to_json(bundle_)).value().size();
+  }
+  [[nodiscard]] Status send(size_t file) const {
+    return inputs_.take_contents(run_, pieces_[file]);
+  }
+
+ private:
+  Inputs& inputs_;
+  const std::string run_;
+  tasks::Bundle bundle_;
+  std::vector<std::string> pieces_;
+};
+
+TEST(inputs, a_run_of_another_cluster_does_not_get_the_files_of_this_one) {
+  const std::string folder = ::testing::TempDir() + "inputs-clusters-" + std::to_string(getpid());
+  Inputs inputs(folder, 1'000'000);
+  (void)inputs.find("1", "key");
+  const Client old(inputs, "1", {"old"});
+  EXPECT_EQ(old.list(), 1U);
+  EXPECT_TRUE(old.send(0).ok());
+  EXPECT_NE(inputs.find("1", "key").state, Inputs::State::kMissing);
+  EXPECT_EQ(inputs.find("1", "another").state, Inputs::State::kMissing);
+  EXPECT_EQ(Client(inputs, "1", {"new"}).list(), 1U);
+  std::filesystem::remove_all(folder);
+}
+
+TEST(inputs, files_that_another_run_waits_for_are_not_removed) {
+  const std::string folder = ::testing::TempDir() + "inputs-limit-" + std::to_string(getpid());
+  Inputs inputs(folder, 10);
+  for (const char* const run : {"1", "2", "3"}) {
+    (void)inputs.find(run, "key");
+  }
+  const Client first(inputs, "1", {"ten bytes."});
+  EXPECT_EQ(first.list(), 1U);
+  EXPECT_TRUE(first.send(0).ok());
+  const Client slow(inputs, "2", {"ten bytes.", "not here"});
+  EXPECT_EQ(slow.list(), 1U);
+  const Client quick(inputs, "3", {"more bytes"});
+  EXPECT_EQ(quick.list(), 1U);
+  EXPECT_TRUE(quick.send(0).ok());  // more than may be kept
+  EXPECT_TRUE(slow.send(1).ok());
+  EXPECT_TRUE(std::filesystem::exists(folder + "/runs/2/0/ten bytes."));
+  std::filesystem::remove_all(folder);
+}
+
+TEST(inputs, nothing_is_created_through_a_link) {
+  const Folder folder;
+  std::filesystem::create_directories(folder / "outside");
+  Inputs inputs(folder / "files", 1'000);
+  (void)inputs.find("1", "key");
+  const tasks::Bundle bundle = {
+      {"/p"}, {{"/p/l", "", 0, false, folder / "outside"}, {"/p/l/m", "", 0, false, "x"}}};
+  ASSERT_TRUE(inputs.take_list("1", tasks::to_json(bundle)).ok());
+  EXPECT_EQ(inputs.find("1", "key").state, Inputs::State::kFailed);
+  EXPECT_TRUE(std::filesystem::is_empty(folder / "outside"));
+}
+
+TEST(inputs, a_file_that_a_power_failure_has_damaged_is_sent_again) {
+  const std::string folder = std::filesystem::temp_directory_path() / std::to_string(::getpid());
+  const std::string contents = folder + "/contents/";
+  std::filesystem::create_directories(contents);
+  const auto keep = [&contents](const std::string& text) {
+    std::ofstream(contents + "new") << text;
+    std::string digest = tasks::digest_of_file(contents + "new");
+    std::filesystem::rename(contents + "new", contents + digest);
+    return digest;
+  };
+  const std::string sound = keep("sound");
+  const std::string empty = keep("empty now");
+  const std::string zeros = keep("zeros now");
+  std::filesystem::resize_file(contents + empty, 0);
+  std::ofstream(contents + zeros) << std::string(9, '\0');
+  Inputs inputs(folder, 1'000'000);
+  (void)inputs.find("run", "key");
+  const tasks::Bundle bundle{{"/p"},
+                             {{"/p/a", sound, 5, false, ""},
+                              {"/p/b", empty, 9, false, ""},
+                              {"/p/c", zeros, 9, false, ""},
+                              {"/p/d", "", 0, false, "a"}}};
+  const auto missing = inputs.take_list("run", tasks::to_json(bundle));
+  std::filesystem::remove_all(folder);
+  ASSERT_TRUE(missing.ok()) << missing.status().message();
+  EXPECT_EQ(std::set<std::string>(missing->begin(), missing->end()),
+            (std::set<std::string>{empty, zeros}));
+}
+
+}  // namespace
+}  // namespace quorate::worker

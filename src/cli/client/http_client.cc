@@ -1,0 +1,396 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "cli/client/http_client.h"
+
+#include <algorithm>
+#include <boost/json/parse.hpp>
+#include <chrono>
+#include <map>
+#include <optional>
+#include <random>
+#include <thread>
+
+#include "base/prng.h"
+#include "cli/client/connection.h"
+#include "cli/client/lease_clock.h"
+#include "cli/client/other_nodes.h"
+
+namespace quorate::client {
+namespace {
+
+namespace json = boost::json;
+
+constexpr Duration kPauseFirst = Duration::millis(20);
+constexpr Duration kPauseMost = Duration::millis(500);
+// A caller that has had enough does not wait for the rest of a pause.
+constexpr Duration kPausePiece = Duration::millis(50);
+// While a call waits, its node is asked this often whether it lives.
+constexpr Duration kBetweenProbes = Duration::seconds(2);
+// With the pause between its questions: a node that does not answer so often is left.
+constexpr Duration kProbePatience = Duration::seconds(1);
+constexpr int kSilencesMost = 3;
+constexpr std::string_view kPatienceHeader = "Quorate-Timeout";
+constexpr std::string_view kIdentityHeader = "Quorate-Cluster";
+
+Instant now() {
+  return Instant::from_nanos(std::chrono::steady_clock::now().time_since_epoch().count());
+}
+
+uint64_t random_bits() {
+  static std::random_device device;
+  return (uint64_t{device()} << 32) | device();
+}
+
+bool same_name(std::string_view a, std::string_view b) {
+  const auto lower = [](char c) {
+    return c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c;
+  };
+  return std::equal(a.begin(), a.end(), b.begin(), b.end(),
+                    [&](char x, char y) { return lower(x) == lower(y); });
+}
+
+// Converts the error in the body. An answer without one (from a proxy, say) is judged by its
+// status.
+Status status_of(const Answer& answer) {
+  boost::system::error_code error;
+  const json::value body = json::parse(answer.body, error);
+  const json::value* found = error ? nullptr : body.find_pointer("/error", error);
+  if (found != nullptr && found->is_object()) {
+    const json::object& fields = found->get_object();
+    const json::value* name = fields.if_contains("code");
+    const json::value* message = fields.if_contains("message");
+    const json::value* reason = fields.if_contains("reason");
+    for (const CodeRow& row : code_table()) {
+      if (name != nullptr && name->is_string() && row.code != Code::kOk &&
+          std::string_view(name->get_string()) == row.name) {
+        return Status(row.code,
+                      message != nullptr && message->is_string()
+                          ? std::string(message->get_string())
+                          : std::string(row.meaning),
+                      reason != nullptr && reason->is_string() ? reason_named(reason->get_string())
+                                                               : Reason::kNone);
+      }
+    }
+  }
+  std::string text = "HTTP " + std::to_string(answer.status) + " from " + answer.node;
+  const bool is_page = answer.body.starts_with('<');
+  text += answer.body.empty() || is_page ? "" : ": " + answer.body;
+  return Status(answer.status >= 500 ? Code::kUnavailable : Code::kInvalidArgument, text);
+}
+
+bool changes_nothing(const Call& call) {
+  return call.reads || call.method == "GET" || call.method == "HEAD";
+}
+
+bool has_patience_of_its_own(const Call& call) {
+  return call.waits || call.target.find("timeout=") != std::string::npos ||
+         std::any_of(call.headers.begin(), call.headers.end(),
+                     [](const auto& header) { return same_name(header.first, kPatienceHeader); });
+}
+
+void set_header(std::string_view name, std::string value, Call& call) {
+  const auto at = std::find_if(call.headers.begin(), call.headers.end(),
+                               [name](const auto& header) { return header.first == name; });
+  if (at == call.headers.end()) {
+    call.headers.emplace_back(name, std::move(value));
+  } else {
+    at->second = std::move(value);
+  }
+}
+
+// A node that cannot complete the call in time returns the reason, but only while the client still
+// waits. So the node gets a slightly shorter timeout than this attempt.
+void set_patience(Duration of_try, Call& call) {
+  const Duration patience = of_try - std::min(of_try / 5, Duration::millis(500));
+  set_header(kPatienceHeader, std::to_string(std::max<int64_t>(patience.millis(), 1)) + "ms", call);
+}
+
+// `age`: of the key, when the call was `first` sent.
+void set_age(Duration age, LeaseClock::time_point first, Call& call) {
+  const Duration since = Duration::nanos((LeaseClock::now() - first).count());
+  set_header("Idempotency-Age", std::to_string((age + since).millis()), call);
+}
+
+bool is_over(const Call& call) { return call.is_over && call.is_over(); }
+
+// A code that means "nothing was done" only refers to its own attempt, not to earlier ones. A
+// refusal (retry "no") was decided by the cluster with the same key, so it refers to all.
+Status unknown_if(bool maybe_done, const Status& last) {
+  const bool decided = row_of(last.code()).retry == Retry::kNo;
+  return maybe_done && !decided ? Status(Code::kUnknownOutcome, last.message()) : last;
+}
+
+Status failure_of(const Attempt& attempt, const std::string& node) {
+  if (attempt.refusal != Code::kOk) {
+    return Status(attempt.refusal, node + ": " + attempt.problem);
+  }
+  return Status(Code::kUnavailable, node + ": " + attempt.problem,
+                attempt.reached == Reached::kNothing ? Reason::kCannotConnect : Reason::kNone);
+}
+
+}  // namespace
+
+std::optional<std::string_view> Answer::header(std::string_view name) const {
+  for (const auto& [header_name, value] : headers) {
+    if (same_name(header_name, name)) {
+      return value;
+    }
+  }
+  return std::nullopt;
+}
+
+struct HttpClient::State {
+  explicit State(Options given) : options(std::move(given)), prng(random_bits()) {}
+
+  Attempt attempt(const Call& call, Duration timeout) {
+    if (!connection || node != connected_to) {
+      connection = make_connection(options, node);
+      connected_to = node;
+    }
+    probed_at = now();
+    const auto hope = [this, &call] { return !is_over(call) && gives_hope(); };
+    connection->set_hope(hope);
+    const bool reused = connection->usable();
+    Attempt attempt = connection->attempt(call, timeout);
+    // The server had closed a kept connection. The request is repeated at once if it is safe to
+    // repeat. A write without a key must not risk it.
+    const bool lost = attempt.reached != Reached::kAnswered;
+    if (lost) {
+      connection.reset();
+    }
+    if (lost && reused && call.idempotent && !attempt.hopeless) {
+      connection = make_connection(options, node);
+      connection->set_hope(hope);
+      const Reached before = attempt.reached;
+      attempt = connection->attempt(call, timeout);
+      // The first attempt may have succeeded, even if the second one reaches no node.
+      attempt.reached = std::max(attempt.reached, before);
+    }
+    probe.reset();
+    if (connection && !connection->usable()) {
+      connection.reset();
+    }
+    learn_identity(attempt);
+    if (attempt.reached == Reached::kAnswered && attempt.answer.status < 400) {
+      learn_nodes();
+    }
+    return attempt;
+  }
+
+  Identity& identity() {
+    return options.others == nullptr ? own_identity : options.others->identity;
+  }
+  void name_cluster(Call& call) { set_header(kIdentityHeader, identity().wanted(), call); }
+  void learn_identity(const Attempt& attempt) {
+    identity().learn(options, node, attempt.answer.header(kIdentityHeader).value_or(""));
+  }
+
+  // A suspended node, or a machine that failed suddenly, leaves its connections open. So the node
+  // is probed.
+  bool gives_hope() {
+    if (now() - probed_at < kBetweenProbes) {
+      return true;
+    }
+    if (probe == nullptr) {
+      probe = make_connection(options, node);
+      silences = 0;
+    }
+    if (probe->attempt({.target = "/healthz"}, kProbePatience).reached == Reached::kAnswered) {
+      silences = 0;
+      learn_nodes();  // the call may wait for long
+    } else if (++silences == kSilencesMost) {
+      return false;
+    }
+    probed_at = now();
+    return true;
+  }
+
+  // An address that a node advertises may lead to another program from here. Only a certificate
+  // proves that it does not, before a password or token is sent there.
+  [[nodiscard]] bool may_go_anywhere() const {
+    return options.tls || (options.token.empty() && options.user.empty());
+  }
+
+  void learn_nodes() {
+    if (options.others != nullptr) {
+      options.others->learn(options, node);
+    }
+  }
+
+  void go_elsewhere(const Answer* answer) {
+    if (node == options.nodes[position]) {
+      silent_nodes = answer == nullptr ? silent_nodes + 1 : 0;
+    }
+    const auto hint = answer != nullptr ? answer->header("Quorate-Leader") : std::nullopt;
+    if (hint && !hint->empty() && *hint != node && may_go_anywhere()) {
+      node = std::string(*hint);
+      return;
+    }
+    position = (position + 1) % options.nodes.size();
+    node = options.nodes[position];
+    if (options.others != nullptr && silent_nodes >= options.nodes.size() && may_go_anywhere()) {
+      const std::string other = options.others->next(options);
+      node = other.empty() ? node : other;
+    }
+  }
+
+  // A pause between half and all of what it has doubled to, so that clients do not march in step.
+  // Returns whether there is time for another try. If all tries of a write were refused, one with
+  // too little time would turn that into an unknown outcome.
+  [[nodiscard]] bool pause(const Call& call, Instant deadline, bool was_refused) {
+    if (was_refused && !changes_nothing(call)) {
+      deadline = deadline - std::min(options.timeout / 5, kPauseMost);
+    }
+    const Duration most = std::max(std::min(next_pause, deadline - now()), Duration());
+    next_pause = std::min(next_pause * 2, kPauseMost);
+    const int64_t half = most.nanos() / 2;
+    const Instant end = now() + Duration::nanos(half + prng.between(0, half));
+    for (Duration left = end - now(); left > Duration() && !is_over(call); left = end - now()) {
+      std::this_thread::sleep_for(std::chrono::nanoseconds(std::min(left, kPausePiece).nanos()));
+    }
+    return now() < deadline;
+  }
+
+  const Options options;
+  Prng prng;
+  Identity own_identity;
+  size_t position = 0;      // in options.nodes
+  size_t silent_nodes = 0;  // of options.nodes, one after the other
+  std::string node;
+  std::string connected_to;
+  std::unique_ptr<Connection> connection;
+  std::unique_ptr<Connection> probe;  // of the node of the call that waits
+  bool is_wait_cut = false;           // by a node, in the last call
+  int silences = 0;                   // one after the other, of its answers
+  Instant probed_at;
+  Duration next_pause = kPauseFirst;
+};
+
+HttpClient::HttpClient(Options options) : state_(std::make_unique<State>(std::move(options))) {
+  if (!state_->options.nodes.empty()) {
+    state_->node = state_->options.nodes[0];
+  }
+}
+
+HttpClient::~HttpClient() = default;
+
+bool HttpClient::is_wait_cut() const { return state_->is_wait_cut; }
+
+Result<Answer> HttpClient::call(const Call& call) {
+  if (state_->options.nodes.empty()) {
+    return Status(Code::kInvalidArgument, "no node is given");
+  }
+  const Instant deadline = now() + state_->options.timeout;
+  state_->next_pause = kPauseFirst;
+  Status last;
+  const Instant begun = now();
+  Call sent = call;         // saying more than it, of this try
+  bool maybe_done = false;  // some try of this write may have had an effect
+  bool was_told = false;    // `last` is a node's own word
+  bool was_heard = false;   // by some node, in an earlier try
+  state_->is_wait_cut = false;
+  const LeaseClock::time_point first = LeaseClock::now();
+  if (call.age > Duration()) {
+    set_age(call.age, first, sent);
+  }
+  for (int tries = 1;; ++tries) {
+    const std::string asked = state_->node;
+    const Duration patience = std::min(state_->options.try_timeout, deadline - now());
+    if (!has_patience_of_its_own(call)) {
+      set_patience(patience, sent);
+    }
+    state_->name_cluster(sent);
+    Attempt attempt = state_->attempt(sent, patience);
+    bool repeat = call.idempotent || attempt.reached < Reached::kSent;
+    if (attempt.reached == Reached::kAnswered) {
+      attempt.answer.tries = tries;
+      if (attempt.answer.status < 400) {
+        return std::move(attempt.answer);
+      }
+      last = status_of(attempt.answer);
+      was_told = last.code() != Code::kNotLeader;
+      state_->is_wait_cut = was_heard && is_wait_given_up(last);
+      if (last.reason() == Reason::kForgotten || state_->is_wait_cut) {
+        return last;
+      }
+      const Retry retry = row_of(last.code()).retry;
+      if (call.waits && (last.code() == Code::kTimeout || last.code() == Code::kDeadlock)) {
+        return last;
+      }
+      maybe_done |= retry == Retry::kWithKey;
+      repeat = retry == Retry::kSafe || (retry == Retry::kWithKey && call.idempotent);
+    } else {
+      maybe_done |= attempt.reached == Reached::kSent && !changes_nothing(call);
+      if (attempt.refusal != Code::kOk) {
+        return unknown_if(maybe_done, failure_of(attempt, asked));
+      }
+      // The error of a node that answered is more useful than that of one that is down.
+      if (!was_told) {
+        last = failure_of(attempt, asked);
+      }
+    }
+    if (!repeat) {
+      return unknown_if(maybe_done, last);
+    }
+    if (state_->options.on_retry) {
+      state_->options.on_retry(last, now() - begun);
+    }
+    was_heard |= attempt.reached >= Reached::kSent;
+    state_->go_elsewhere(attempt.reached == Reached::kAnswered ? &attempt.answer : nullptr);
+    if (!state_->pause(call, deadline, was_told && !maybe_done) || is_over(call)) {
+      return unknown_if(maybe_done, last);
+    }
+    set_age(call.age, first, sent);
+  }
+}
+
+Status HttpClient::stream(const Call& call, Duration silence, const OnPiece& piece) {
+  Status last(Code::kInvalidArgument, "no node is given");
+  for (size_t tries = 0; tries < state_->options.nodes.size(); ++tries) {
+    bool is_enough = false;
+    bool has_begun = false;
+    const OnPiece pass = [&](std::string part) {
+      has_begun = true;
+      is_enough = !piece(std::move(part));
+      if (!is_enough) {
+        state_->learn_nodes();
+      }
+      return !is_enough;
+    };
+    const std::string asked = state_->node;
+    const std::unique_ptr<Connection> connection = make_connection(state_->options, asked);
+    Call sent = call;
+    state_->name_cluster(sent);
+    const Attempt attempt = connection->attempt(sent, silence, &pass);
+    state_->learn_identity(attempt);
+    if (is_enough) {
+      return Status::success();
+    }
+    if (attempt.reached == Reached::kAnswered) {
+      last = attempt.answer.status < 400 ? Status::success() : status_of(attempt.answer);
+    } else {
+      last = failure_of(attempt, asked);
+    }
+    if (last.ok() || row_of(last.code()).retry == Retry::kNo) {
+      return last;
+    }
+    state_->go_elsewhere(nullptr);
+    if (has_begun) {
+      return last;
+    }
+  }
+  return last;
+}
+
+std::string new_idempotency_key() {
+  static constexpr char kHex[] = "0123456789abcdef";
+  std::string key;
+  for (int word = 0; word < 2; ++word) {
+    const uint64_t bits = random_bits();
+    for (int shift = 60; shift >= 0; shift -= 4) {
+      key += kHex[(bits >> shift) & 15];
+    }
+  }
+  return key;
+}
+
+}  // namespace quorate::client

@@ -1,0 +1,100 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "cli/client/other_nodes.h"
+
+#include <algorithm>
+#include <boost/json/parse.hpp>
+#include <boost/json/value_to.hpp>
+#include <utility>
+
+#include "cli/client/connection.h"
+
+namespace quorate::client {
+namespace {
+
+constexpr std::chrono::minutes kBetweenLessons(1);
+// The caller waits meanwhile.
+constexpr Duration kStatusPatience = Duration::seconds(1);
+
+struct ClusterNodes {
+  std::string cluster;  // its identity; empty if the node did not say it
+  std::vector<std::string> addresses;
+};
+
+ClusterNodes ask_for_nodes(const Options& options, const std::string& node) {
+  const Attempt attempt =
+      make_connection(options, node)
+          ->attempt({.target = "/cluster/status"}, std::min(kStatusPatience, options.try_timeout));
+  boost::system::error_code error;
+  const boost::json::value body = boost::json::parse(attempt.answer.body, error);
+  const boost::json::value* const cluster = error ? nullptr : body.find_pointer("/cluster", error);
+  const boost::json::value* const nodes = error ? nullptr : body.find_pointer("/nodes", error);
+  ClusterNodes found;
+  if (cluster == nullptr || !cluster->is_string() || nodes == nullptr || !nodes->is_array()) {
+    return found;
+  }
+  found.cluster = cluster->get_string();
+  for (const boost::json::value& each : nodes->get_array()) {
+    const boost::json::value* const http = each.find_pointer("/http", error);
+    if (http != nullptr && http->is_string() && !http->get_string().empty()) {
+      found.addresses.emplace_back(http->get_string());
+    }
+  }
+  return found;
+}
+
+}  // namespace
+
+std::string Identity::wanted() {
+  const std::lock_guard lock(mutex_);
+  return cluster_.empty() ? "any" : cluster_;
+}
+
+void Identity::learn(const Options& options, const std::string& node, std::string_view cluster) {
+  if (cluster.empty() ||
+      std::find(options.nodes.begin(), options.nodes.end(), node) == options.nodes.end()) {
+    return;
+  }
+  const std::lock_guard lock(mutex_);
+  said_[node] = cluster;
+  const auto agree = static_cast<size_t>(std::count_if(
+      said_.begin(), said_.end(), [cluster](const auto& said) { return said.second == cluster; }));
+  if (cluster_.empty() || 2 * agree > options.nodes.size()) {
+    cluster_ = cluster;
+  }
+}
+
+void OtherNodes::learn(const Options& options, const std::string& node) {
+  {
+    const std::lock_guard lock(mutex_);
+    if (Clock::now() < learn_at_) {
+      return;
+    }
+    learn_at_ = Clock::now() + kBetweenLessons;
+  }
+  ClusterNodes found = ask_for_nodes(options, node);
+  std::erase_if(found.addresses, [&options](const std::string& address) {
+    return std::find(options.nodes.begin(), options.nodes.end(), address) != options.nodes.end();
+  });
+  if (!found.cluster.empty()) {
+    const std::lock_guard lock(mutex_);
+    cluster_ = std::move(found.cluster);
+    addresses_ = std::move(found.addresses);
+  }
+}
+
+std::string OtherNodes::next(const Options& options) {
+  std::string address;
+  std::string cluster;
+  {
+    const std::lock_guard lock(mutex_);
+    if (addresses_.empty()) {
+      return {};
+    }
+    address = addresses_[position_++ % addresses_.size()];
+    cluster = cluster_;
+  }
+  // An address like 127.0.0.1:8001 may lead to another cluster from here.
+  return ask_for_nodes(options, address).cluster == cluster ? address : std::string();
+}
+
+}  // namespace quorate::client

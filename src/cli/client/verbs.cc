@@ -1,0 +1,386 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "cli/client/verbs.h"
+
+#include <boost/json/parse.hpp>
+#include <boost/json/serialize.hpp>
+
+#include "base/assert.h"
+#include "base/text.h"
+#include "cli/client/json_bytes.h"
+
+namespace quorate::client {
+
+namespace json = boost::json;
+using service::Field;
+
+namespace {
+
+constexpr std::string_view kCoded = "_base64";
+
+// Given: a field of a request, or an item of a list.
+struct Given {
+  enum class Kind : uint8_t { kText, kNumber, kMillis, kFlag, kList, kStruct, kPairs };
+  Kind kind = Kind::kStruct;
+  std::string_view name = {};
+  const service::Rule* rule = &service::kAnyValue;
+  std::string text = {};
+  uint64_t number = 0;  // also of a duration and of a flag
+  std::vector<Given> parts = {};
+  bool is_required = false;
+  bool is_optional = false;
+};
+using Kind = Given::Kind;
+
+// Collects the fields of a struct. In an example, each list has one item with default values.
+class GivenSink final : public service::FieldSink {
+ public:
+  static Given collect(const service::Printable& fields, bool is_example) {
+    GivenSink sink(is_example);
+    fields.print(sink);
+    return std::move(sink.root_);
+  }
+
+  void text(const Field& field, std::string_view value) override {
+    add(field, Kind::kText).text = value;
+  }
+  void number(const Field& field, uint64_t value) override {
+    add(field, Kind::kNumber).number = value;
+  }
+  void duration(const Field& field, Duration value) override {
+    add(field, Kind::kMillis).number = static_cast<uint64_t>(value.millis());
+  }
+  void stamp(const Field&, Stamp) override { ASSERT(false, "a request has no stamps"); }
+  void flag(const Field& field, bool value) override { add(field, Kind::kFlag).number = value; }
+  void begin_list(const Field& field, size_t) override {
+    open_.push_back(&add(field, Kind::kList));
+  }
+  void end_list() override { open_.pop_back(); }
+  // Only an item of a list is an object: FieldInput reads other structs among the outer fields.
+  void begin_object(const Field& field) override {
+    open_.push_back(field.name.empty() ? &add(field, Kind::kStruct) : open_.back());
+  }
+  void end_object() override { open_.pop_back(); }
+  void begin_pairs(const Field& field, size_t) override {
+    open_.push_back(&add(field, Kind::kPairs));
+  }
+  void end_pairs() override { open_.pop_back(); }
+  [[nodiscard]] bool omits() const override { return false; }
+  [[nodiscard]] bool is_example() const override { return is_example_; }
+
+ private:
+  explicit GivenSink(bool is_example) : is_example_(is_example) {}
+  Given& add(const Field& field, Kind kind) {
+    return open_.back()->parts.emplace_back(Given{kind, field.name, &field.rule});
+  }
+
+  const bool is_example_;
+  Given root_;
+  std::vector<Given*> open_ = {&root_};
+};
+
+// Removes the fields of a struct that a node would fill in by itself, and marks the others.
+void drop_defaults(Given& given, const Given& defaults) {
+  std::vector<Given> kept;
+  for (Given& field : given.parts) {
+    const auto usual = std::ranges::find(defaults.parts, field.name, &Given::name);
+    field.is_optional = usual == defaults.parts.end();
+    // A duration with a preset does not mean its default value if it is left out.
+    if (!field.is_optional && field.rule->preset == 0) {
+      field.is_required =
+          usual->number + usual->text.size() < field.rule->min && !field.rule->or_zero;
+      if (!field.is_required && field.parts.empty() && field.text == usual->text &&
+          field.number == usual->number) {
+        continue;
+      }
+    }
+    for (Given& item : field.parts) {
+      if (item.kind == Kind::kStruct && !field.is_optional) {
+        drop_defaults(item, usual->parts.front());
+      }
+    }
+    kept.push_back(std::move(field));
+  }
+  given.parts = std::move(kept);
+}
+
+Given given_of(const Fields& fields, const Texts& more = {}) {
+  static constexpr service::Rule kInQuery = {.resource = service::Resource::kScope};
+  const Given defaults = GivenSink::collect(fields.defaults, true);
+  Given given = GivenSink::collect(fields.given, false);
+  drop_defaults(given, defaults);
+  for (const auto& [name, text] : more) {
+    std::erase_if(given.parts, [&name = name](const Given& field) { return field.name == name; });
+    // A fence is no field of the verb, and stands in the query string as a scope does.
+    const auto known = std::ranges::find(defaults.parts, name, &Given::name);
+    const service::Rule* const other = name.starts_with("fence") ? &kInQuery : &service::kAnyValue;
+    given.parts.push_back(
+        {Kind::kText, name, known == defaults.parts.end() ? other : known->rule, text});
+  }
+  return given;
+}
+
+// Returns the value as a query string has it.
+std::string query_text(const Given& field) {
+  switch (field.kind) {
+    case Kind::kNumber: return std::to_string(field.number);
+    case Kind::kMillis: return std::to_string(field.number) + "ms";
+    case Kind::kFlag: return field.number != 0 ? "true" : "false";
+    default: return field.text;
+  }
+}
+
+json::value tree_of(const Given& given) {
+  if (given.kind == Kind::kList) {
+    json::array items;
+    for (const Given& item : given.parts) {
+      items.push_back(tree_of(item));
+    }
+    return items;
+  }
+  if (given.kind == Kind::kStruct || given.kind == Kind::kPairs) {
+    json::object object;
+    for (const Given& field : given.parts) {
+      if (field.kind == Kind::kText) {
+        put_bytes(object, std::string(field.name), field.text);
+      } else {
+        object[field.name] = tree_of(field);
+      }
+    }
+    return object;
+  }
+  return given.kind == Kind::kNumber ? json::value(given.number)
+         : given.kind == Kind::kFlag ? json::value(given.number != 0)
+                                     : json::value(query_text(given));
+}
+
+// The place of "{name}" or "{name...}" in the pattern of a route.
+size_t place_in(std::string_view pattern, std::string_view name) {
+  const std::string braced = "{" + std::string(name);
+  return std::min(pattern.find(braced + "}"), pattern.find(braced + "...}"));
+}
+
+void add_words(const Given& given, std::vector<std::string>& words);
+
+// One value: that of a field, or an item of its list.
+void add_value(const Given& value, std::vector<std::string>& words) {
+  if (value.kind == Kind::kStruct) {
+    const size_t count = words.size();
+    words.emplace_back();
+    add_words(value, words);
+    words[count] = std::to_string(words.size() - count - 1);
+  } else {
+    words.push_back(value.kind == Kind::kText ? value.text : std::to_string(value.number));
+  }
+}
+
+void add_option(const Given& field, std::vector<std::string>& words) {
+  const std::string word = upper_case(field.rule->word.empty() ? field.name : field.rule->word);
+  if (field.kind == Kind::kList || field.kind == Kind::kPairs) {
+    for (const Given& item : field.parts) {
+      words.push_back(word);
+      if (field.kind == Kind::kPairs) {
+        words.emplace_back(item.name);
+      }
+      add_value(item, words);
+    }
+    return;
+  }
+  words.push_back(word);
+  if (field.kind != Kind::kFlag) {
+    add_value(field, words);
+  } else if (field.is_optional) {
+    const std::string_view choice = field.rule->choice.empty() ? "no|yes" : field.rule->choice;
+    const size_t middle = choice.find('|');
+    words.emplace_back(field.number != 0 ? choice.substr(middle + 1) : choice.substr(0, middle));
+  } else {
+    ASSERT(field.number != 0, "a Redis command has no word that sets this flag to false");
+  }
+}
+
+void add_words(const Given& given, std::vector<std::string>& words) {
+  for (const Given& field : given.parts) {
+    if (field.is_required) {
+      for (const Given& value :
+           field.kind == Kind::kList ? std::span(field.parts) : std::span<const Given>(&field, 1)) {
+        add_value(value, words);
+      }
+    }
+  }
+  for (const Given& field : given.parts) {
+    if (!field.is_required) {
+      add_option(field, words);
+    }
+  }
+}
+
+}  // namespace
+
+Texts waiting_for(Duration wait) { return {{"wait", std::to_string(wait.millis()) + "ms"}}; }
+
+Call call_of(const service::Verb& verb, const Fields& fields, Call how, const Texts& more) {
+  Given given = given_of(fields, more);
+  const size_t space = verb.http.find(' ');
+  how.method = verb.http.substr(0, space);
+  how.target = verb.http.substr(space + 1);
+  const bool has_body = how.method == "POST" || how.method == "PUT";
+  std::string query;
+  Given body;
+  for (Given& field : given.parts) {
+    if (const size_t at = place_in(how.target, field.name); at != std::string::npos) {
+      how.target.replace(at, how.target.find('}', at) + 1 - at, percent_encode(query_text(field)));
+    } else if (!has_body || field.rule->resource == service::Resource::kScope) {
+      query += query.empty() ? '?' : '&';
+      query.append(field.name).append("=").append(percent_encode(query_text(field)));
+    } else {
+      body.parts.push_back(std::move(field));
+    }
+  }
+  how.target += query;
+  how.body = has_body ? json::serialize(tree_of(body)) : "";
+  return how;
+}
+
+Call with_key(std::string key) {
+  return {.headers = {{"Idempotency-Key", std::move(key)}}, .idempotent = true};
+}
+
+std::string json_of(const Fields& fields) { return json::serialize(tree_of(given_of(fields))); }
+
+std::vector<std::string> words_of(std::string_view service, const service::Verb& verb,
+                                  const Fields& fields) {
+  Given given = given_of(fields);
+  std::ranges::stable_partition(given.parts, [&verb](const Given& field) {
+    return place_in(verb.http, field.name) != std::string::npos;
+  });
+  std::vector<std::string> words = {upper_case(service) + "." +
+                                    upper_case(verb.word.empty() ? verb.name : verb.word)};
+  add_words(given, words);
+  return words;
+}
+
+// ---- responses ----------------------------------------------------------------------------------
+
+Result<std::shared_ptr<Body>> body_of(Result<Answer> answer) {
+  RETURN_IF_ERROR(answer);
+  return parse_body(std::move(answer->body), answer->node);
+}
+
+Result<std::shared_ptr<Body>> parse_body(std::string text, const std::string& origin) {
+  const auto body = std::make_shared<Body>();
+  body->text = std::move(text);
+  boost::system::error_code error;
+  body->tree = json::parse(body->text, error);
+  if (!body->tree.is_object()) {
+    return Status(Code::kInternal, origin + " sent a response that is not JSON");
+  }
+  return body;
+}
+
+const json::value* AnswerInput::find(std::string_view name) const {
+  if (name.empty()) {
+    return &part_;
+  }
+  if (part_.is_object()) {
+    return part_.get_object().if_contains(name);
+  }
+  // A map of the Redis protocol is a list of names and values in turn.
+  const std::span<const json::value> map = items("");
+  for (size_t at = 0; at + 1 < map.size(); at += 2) {
+    if (map[at].is_string() && map[at].get_string() == name) {
+      return &map[at + 1];
+    }
+  }
+  return nullptr;
+}
+
+// In a Redis reply, the fields of an inner struct stand among the others.
+const json::value* AnswerInput::object(std::string_view name) const {
+  return part_.is_array() ? &part_ : find(name);
+}
+
+std::span<const json::value> AnswerInput::items(std::string_view name) const {
+  const json::value* const list = find(name);
+  if (list == nullptr || !list->is_array()) {
+    return {};
+  }
+  return {list->get_array().data(), list->get_array().size()};
+}
+
+AnswerInput::Pairs AnswerInput::pairs(std::string_view name) const {
+  Pairs pairs;
+  if (const json::value* const map = find(name); map != nullptr && map->is_object()) {
+    for (const json::key_value_pair& pair : map->get_object()) {
+      std::string_view key = pair.key();
+      key.remove_suffix(key.ends_with(kCoded) ? kCoded.size() : 0);
+      pairs.emplace_back(key, AnswerInput(*map, body_).text(key).value_or(""));
+    }
+  }
+  const std::span<const json::value> map = items(name);
+  for (size_t at = 0; at + 1 < map.size(); at += 2) {
+    pairs.emplace_back(AnswerInput(map[at], body_).text("").value_or(""),
+                       AnswerInput(map[at + 1], body_).text("").value_or(""));
+  }
+  return pairs;
+}
+
+std::optional<std::string_view> AnswerInput::text(std::string_view name) const {
+  if (const json::value* const plain = find(name); plain != nullptr && plain->is_string()) {
+    return std::string_view(plain->get_string());
+  }
+  const json::value* const coded = find(std::string(name).append(kCoded));
+  if (coded == nullptr || !coded->is_string()) {
+    return std::nullopt;
+  }
+  return body_.decoded.emplace_back(
+      base64_decode(std::string_view(coded->get_string())).value_or(""));
+}
+
+std::optional<uint64_t> AnswerInput::number(std::string_view name) const {
+  const json::value* const value = find(name);
+  switch (value == nullptr ? json::kind::null : value->kind()) {
+    case json::kind::bool_: return value->get_bool() ? 1 : 0;
+    case json::kind::int64: return static_cast<uint64_t>(value->get_int64());
+    case json::kind::uint64: return value->get_uint64();
+    default: return std::nullopt;
+  }
+}
+
+// Reads the form of a response, "lease_ms": 12, and that of json_of(), "lease": "12ms".
+std::optional<Duration> AnswerInput::duration(std::string_view name) const {
+  std::optional<uint64_t> millis = number(std::string(name) + "_ms");
+  const std::string_view word = millis ? "" : text(name).value_or("");
+  if (word.ends_with("ms") && !read_whole(word.substr(0, word.size() - 2), millis.emplace())) {
+    return std::nullopt;
+  }
+  constexpr uint64_t kMillisMost = INT64_MAX / 1'000'000;
+  return millis && *millis <= kMillisMost
+             ? std::optional(Duration::millis(static_cast<int64_t>(*millis)))
+             : std::nullopt;
+}
+
+std::optional<Stamp> AnswerInput::stamp(std::string_view name, const service::Rule& rule) const {
+  const std::string key = std::string(name) + "_ms";
+  const std::optional<uint64_t> millis = number(key);
+  if (!millis) {
+    return find(key) == nullptr ? std::nullopt : std::optional(Stamp::never());
+  }
+  const Stamp stamp = Stamp::from_millis(static_cast<int64_t>(*millis));
+  // The age of a stamp in the future is zero, which says nothing about the clock.
+  const std::optional<Duration> age = rule.age.empty() ? std::nullopt : duration(rule.age);
+  if (age && *age > Duration()) {
+    body_.now = stamp + *age;
+  }
+  if (const auto left = rule.left.empty() ? std::nullopt : duration(rule.left)) {
+    body_.now = std::max(body_.now, stamp - *left);
+  }
+  return stamp;
+}
+
+std::optional<size_t> AnswerInput::choice(std::string_view name,
+                                          std::span<const std::string_view> words) const {
+  const std::optional<std::string_view> word = text(name);
+  const auto found = word ? std::ranges::find(words, *word) : words.end();
+  return found == words.end() ? std::nullopt : std::optional<size_t>(found - words.begin());
+}
+
+}  // namespace quorate::client

@@ -1,0 +1,151 @@
+// SPDX-License-Identifier: Apache-2.0
+// The part of a Connection that checks the sender of a request, and not its contents.
+#include "http/connection.h"
+#include "http/credentials.h"
+#include "http/live_exchange.h"
+#include "http/shared.h"
+
+namespace quorate::edge::http {
+
+// A page of any site can make a browser send requests with the credentials that the browser
+// remembers, or to a node without access control on loopback. The browser says which site the page
+// belongs to, and a change from another site is refused. Programs do not send these headers. Reads
+// are harmless, because such a page cannot see the answer.
+bool Connection::is_of_another_site(const Request& request) {
+  if (const auto site = request.header("Sec-Fetch-Site")) {
+    return *site != "same-origin" && *site != "none";
+  }
+  const auto origin = request.header("Origin");
+  const size_t scheme = origin.has_value() ? origin->find("://") : std::string_view::npos;
+  return origin.has_value() &&
+         (scheme == std::string_view::npos ||
+          !boost::beast::iequals(boost::beast::string_view(origin->substr(scheme + 3)),
+                                 boost::beast::string_view(request.header("Host").value_or(""))));
+}
+
+namespace {
+
+Result<Credentials> shown_in(std::string_view authorization) {
+  Result<Credentials> credentials = read_credentials(authorization);
+  if (credentials.ok() && credentials->none()) {
+    return Status(Reason::kNoCredentials);
+  }
+  return credentials;
+}
+
+Response refusal(const Status& status) {
+  Response response = error_response(status);
+  if (status.code() == Code::kUnauthenticated) {
+    response.headers.emplace_back("WWW-Authenticate", "Bearer, Basic realm=\"quorate\"");
+  }
+  return response;
+}
+
+std::string deed_of(std::string_view method, std::string_view target) {
+  return std::string(method).append(" ").append(target.substr(0, target.find('?')));
+}
+
+// True for requests that change the cluster itself, or the settings of an object. The audit log
+// records them.
+bool changes_cluster(const LiveExchange& exchange) {
+  const Router::Route* const route = exchange.route();
+  return route != nullptr && (route->text.access == Access::kAdmin || route->text.administers) &&
+         !route->text.reads && exchange.request().method != Method::kGet;
+}
+
+}  // namespace
+
+// This runs before the body is read. When the body has arrived, the sender is checked again with
+// the request, because the rights at that time count.
+void Connection::admit_sender() {
+  enter(State::kAdmitting, shared_->options.body_timeout);
+  const auto shown = parser_->get()[boost::beast::http::field::authorization];
+  const Result<Credentials> credentials = shown_in({shown.data(), shown.size()});
+  if (!credentials.ok()) {
+    turn_away(credentials.status());
+    return;
+  }
+  shared_->options.gate->admit(*credentials, peer(),
+                               [self = self()](const Result<CallerRef>& caller) {
+                                 if (!self->is(State::kAdmitting)) {
+                                   return;
+                                 }
+                                 if (!caller.ok()) {
+                                   self->turn_away(caller.status());
+                                 } else if (self->begin_body()) {
+                                   self->advance();
+                                 }
+                               });
+}
+
+void Connection::turn_away(const Status& status) {
+  Response response = refusal(status);
+  const auto& head = parser_->get();
+  shared_->options.gate->note("", peer(), deed_of(head.method_string(), head.target()),
+                              std::to_string(response.status));
+  fail(std::move(response));
+}
+
+void Connection::enter_gate(const std::shared_ptr<LiveExchange>& exchange) {
+  if (shared_->options.gate == nullptr) {
+    enter_open(exchange);
+    return;
+  }
+  const Result<Credentials> credentials =
+      shown_in(exchange->request().header("Authorization").value_or(""));
+  if (!credentials.ok()) {
+    exchange->send(refusal(credentials.status()));
+    return;
+  }
+  shared_->options.gate->admit(
+      *credentials, exchange->request().peer,
+      [exchange, gate = shared_->options.gate,
+       server = std::weak_ptr<Server::Shared>(shared_)](Result<CallerRef> caller) {
+        if (!caller.ok()) {
+          exchange->send(refusal(caller.status()));
+          return;
+        }
+        exchange->set_caller(*caller);
+        Router::Route& route = *exchange->route();
+        if (route.text.access == Access::kAdmin && !(*caller)->administers()) {
+          exchange->send(refusal(Status(Code::kPermissionDenied,
+                                        (*caller)->name() + " does not administer this cluster")));
+          return;
+        }
+        if (changes_cluster(*exchange)) {
+          if (const Status status = gate->may_change(); !status.ok()) {
+            exchange->send(refusal(status));
+            return;
+          }
+        }
+        handle(server, exchange);
+      });
+}
+
+void Connection::enter_open(const std::shared_ptr<LiveExchange>& exchange) {
+  const std::optional<Hosts>& hosts = shared_->options.hosts;
+  const std::string_view host = exchange->request().header("Host").value_or("");
+  if (hosts.has_value() && !hosts->takes(host)) {
+    exchange->send(error_response(
+        Status(Code::kPermissionDenied,
+               "this node is open to all and does not know itself as '" + std::string(host) +
+                   "', a name that a page in a browser may have given it; ask by its address, or "
+                   "set http.hosts")));
+    return;
+  }
+  handle(shared_, exchange);
+}
+
+void Connection::note(const LiveExchange& exchange, int status) {
+  const bool turned_away = status == 401 || status == 403;
+  if (shared_->options.gate == nullptr || !(turned_away || changes_cluster(exchange))) {
+    return;
+  }
+  const Request& request = exchange.request();
+  const CallerRef& caller = request.caller;
+  shared_->options.gate->note(caller == nullptr ? "" : caller->name(), request.peer,
+                              deed_of(name_of(request.method), request.target),
+                              std::to_string(status));
+}
+
+}  // namespace quorate::edge::http

@@ -1,0 +1,130 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests of the limits for request bodies before the sender is known, and while others send as well.
+#include "http/server_fixture_test.h"
+
+namespace quorate::edge::http {
+namespace {
+
+// Knows one administrator, by a token and by the password "late", which is looked at for a while.
+class TestGate final : public Gate {
+ public:
+  explicit TestGate(boost::asio::io_context& loop) : loop_(loop) {}
+
+  void admit(const Credentials& credentials, std::string_view, Admitted done) override {
+    const auto known = std::make_shared<const Caller>(
+        "ann", std::vector<Caller::Grant>{{Caller::kEveryService, true, 0, "", rights::kAll}});
+    if (credentials.secret == "late") {
+      boost::asio::post(loop_, [known, done = std::move(done)]() mutable { done(known); });
+    } else if (credentials.secret == "right") {
+      done(known);
+    } else {
+      done(Status(Code::kUnauthenticated, "wrong credentials"));
+    }
+  }
+  void note(std::string_view, std::string_view, std::string_view deed,
+            std::string_view outcome) override {
+    notes.append(deed).append(" ").append(outcome).append("\n");
+  }
+  [[nodiscard]] Status may_change() const override { return changes; }
+
+  std::string notes;
+  Status changes;
+
+ private:
+  boost::asio::io_context& loop_;
+};
+
+class HttpAdmission : public HttpServer {
+ protected:
+  ~HttpAdmission() override { stop(); }
+  TestGate gate_{loop_};
+};
+
+std::string head(size_t bytes, const std::string& more = "") {
+  return "POST /echo?a=b HTTP/1.1\r\nHost: a\r\nConnection: close\r\n" + more +
+         "Content-Length: " + std::to_string(bytes) + "\r\n\r\n";
+}
+
+TEST_F(HttpAdmission, a_large_body_of_a_stranger_is_refused_before_it_comes) {
+  options_.gate = &gate_;
+  const uint16_t port = start();
+  for (const std::string who : {"", "Authorization: Bearer wrong\r\n"}) {
+    Client client(port);
+    client.send(head(90'000, who + "Expect: 100-continue\r\n"));
+    const std::string answer = client.read_until("}}");
+    EXPECT_TRUE(answer.starts_with("HTTP/1.1 401 ")) << answer;
+    EXPECT_NE(answer.find("WWW-Authenticate: Bearer"), std::string::npos) << answer;
+  }
+  Client chunked(port);
+  chunked.send("POST /echo HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n");
+  EXPECT_TRUE(chunked.read_until("}}").starts_with("HTTP/1.1 401 "));
+  stop();
+  EXPECT_EQ(gate_.notes, "POST /echo 401\nPOST /echo 401\nPOST /echo 401\n");
+}
+
+TEST_F(HttpAdmission, who_is_known_sends_large_bodies) {
+  options_.gate = &gate_;
+  const uint16_t port = start();
+  // "Basic" of ann:late.
+  for (const std::string who : {"Bearer right", "Basic YW5uOmxhdGU="}) {
+    Client patient(port);
+    patient.send(head(90'000, "Authorization: " + who + "\r\nExpect: 100-continue\r\n"));
+    EXPECT_TRUE(patient.read_until("\r\n\r\n").starts_with("HTTP/1.1 100 ")) << who;
+    patient.send(std::string(90'000, 'b'));
+    EXPECT_EQ(count(patient.read_all(), "b"), 90'000u) << who;
+    Client hasty(port);
+    hasty.send(head(90'000, "Authorization: " + who + "\r\n") + std::string(90'000, 'b'));
+    EXPECT_EQ(count(hasty.read_all(), "b"), 90'000u) << who;
+  }
+}
+
+TEST_F(HttpAdmission, an_administrator_reads_and_does_not_change_what_cannot_be_logged) {
+  for (const Method method : {Method::kGet, Method::kPost}) {
+    router_.add({.method = method, .pattern = "/nodes", .access = Access::kAdmin},
+                [](const Request&, Responder responder) { responder.send({}); });
+  }
+  router_.add(
+      reading({.method = Method::kPost, .pattern = "/nodes:dump", .access = Access::kAdmin}),
+      [](const Request&, Responder responder) { responder.send({}); });
+  gate_.changes = Status(Code::kUnavailable, "no audit log");
+  options_.gate = &gate_;
+  const uint16_t port = start();
+  const auto status_of = [port](const std::string& line) {
+    Client client(port);
+    client.send(line + " HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer right\r\n\r\n");
+    return client.read_until("\r\n").substr(9, 3);
+  };
+  EXPECT_EQ(status_of("GET /nodes"), "200");
+  EXPECT_EQ(status_of("POST /nodes:dump"), "200");
+  EXPECT_EQ(status_of("POST /nodes"), "503");
+  stop();
+  EXPECT_EQ(gate_.notes, "POST /nodes 503\n") << "a read is no change";
+}
+
+TEST_F(HttpAdmission, unfinished_requests_have_a_budget_together) {
+  options_.input_bytes_max = 150'000;
+  const uint16_t port = start();
+  const std::string half(80'000, 'b');
+  Client first(port);
+  first.send("POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 90000\r\n\r\n" + half);
+  Client second(port);
+  std::string answer;
+  // Waits until the server has read enough of the first request.
+  const Instant end = clock_.now() + Duration::seconds(kPatience.count());
+  while (!answer.starts_with("HTTP/1.1 503 ") && clock_.now() < end) {
+    Client asking(port);
+    asking.send(head(90'000) + half + std::string(10'000, 'b'));
+    answer = asking.read_all();
+  }
+  EXPECT_NE(answer.find("unfinished requests"), std::string::npos) << answer;
+  second.send(head(5) + "small");
+  EXPECT_NE(second.read_all().find("small"), std::string::npos);
+  first.send(std::string(10'000, 'b'));
+  EXPECT_EQ(count(first.read_until(half + std::string(10'000, 'b')), "b"), 90'000u);
+  Client third(port);
+  third.send(head(90'000) + half + std::string(10'000, 'b'));
+  EXPECT_EQ(count(third.read_all(), "b"), 90'000u) << "there is room again";
+}
+
+}  // namespace
+}  // namespace quorate::edge::http

@@ -1,0 +1,536 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "http/arguments.h"
+
+#include <algorithm>
+#include <array>
+#include <boost/json/monotonic_resource.hpp>
+#include <boost/json/parse.hpp>
+#include <charconv>
+#include <cmath>
+#include <set>
+#include <vector>
+
+#include "base/limits.h"
+#include "base/text.h"
+#include "state/sessions.h"
+#include "verb/check.h"
+
+namespace quorate::edge::http {
+namespace {
+
+namespace json = boost::json;
+
+Status wrong_field(std::string_view name, std::string_view expected) {
+  return Status(Code::kInvalidArgument,
+                "'" + std::string(name) + "' must be " + std::string(expected));
+}
+
+struct UnitRow {
+  std::string_view suffix;
+  int64_t millis;
+};
+// "ms" comes before "s" and "m", because the first match is used.
+constexpr std::array<UnitRow, 6> kUnits = {
+    {{"ms", 1}, {"s", 1'000}, {"m", 60'000}, {"h", 3'600'000}, {"d", 86'400'000}, {"", 1'000}}};
+
+constexpr Duration kTimeoutDefault = Duration::seconds(10);
+constexpr Duration kTimeoutMost = Duration::seconds(300);
+constexpr size_t kIdempotencyKeyBytesMax = 256;
+constexpr uint64_t kIdempotencyAgeMillisMax = 24 * 3'600 * 1'000;
+
+struct ConsistencyRow {
+  std::string_view name;
+  service::Consistency value;
+};
+constexpr std::array<ConsistencyRow, 4> kConsistencies = {{
+    {"linearizable", service::Consistency::kLinearizable},
+    {"follower", service::Consistency::kFollower},
+    {"bounded", service::Consistency::kBounded},
+    {"eventual", service::Consistency::kEventual},
+}};
+
+// A hundred years: longer than any sensible value, and safe to add to any stamp.
+constexpr uint64_t kDurationMillisMax = 100ull * 366 * 86'400'000;
+
+std::string list_names(std::initializer_list<std::string_view> names) {
+  std::string text;
+  for (const std::string_view name : names) {
+    text.append(text.empty() ? "" : ", ").append(name);
+  }
+  return text.empty() ? "none" : text;
+}
+
+// Enough for the largest batch, with a dozen fields in each item. Parsing them takes some tens of
+// milliseconds.
+constexpr size_t kJsonValuesMax = 250'000;
+
+// If an object has two fields with one name, the parser keeps one of them silently. These functions
+// find such a name.
+
+// Returns the closing quote of a string in valid JSON. Before: `at` is its opening quote.
+size_t end_of_string(std::string_view text, size_t at) {
+  // A quote is escaped if an odd number of backslashes stands before it.
+  do {
+    at = text.find('"', at + 1);
+  } while ((at - text.find_last_not_of('\\', at - 1)) % 2 == 0);
+  return at;
+}
+
+// The tree of a JSON value needs ten times its bytes, and a few compressed bytes can contain
+// millions of values. This is checked before parsing, so the text may be anything.
+bool has_too_many_values(std::string_view text) {
+  size_t count = 0;
+  bool in_string = false;
+  for (size_t at = 0; at < text.size(); ++at) {
+    const char byte = text[at];
+    if (byte == '"') {
+      in_string = !in_string;
+    } else if (in_string) {
+      at += byte == '\\' ? 1 : 0;
+    } else if (byte == ',' || byte == ':' || byte == '[' || byte == '{') {
+      if (++count > kJsonValuesMax) {
+        return true;
+      }
+    }
+  }
+  return false;
+}
+
+size_t colons_of(std::string_view text) {
+  size_t colons = 0;
+  for (size_t at = 0; at < text.size(); ++at) {
+    at = text[at] == '"' ? end_of_string(text, at) : at;
+    colons += text[at] == ':' ? 1 : 0;
+  }
+  return colons;
+}
+
+size_t fields_of(const json::value& value) {
+  size_t fields = 0;
+  if (const json::object* const object = value.if_object()) {
+    fields = object->size();
+    for (const auto& field : *object) {
+      fields += fields_of(field.value());
+    }
+  } else if (const json::array* const array = value.if_array()) {
+    for (const json::value& each : *array) {
+      fields += fields_of(each);
+    }
+  }
+  return fields;
+}
+
+// Returns the first repeated name, as it is written there.
+std::string repeated_in(std::string_view text) {
+  std::vector<std::set<std::string_view>> names;
+  std::string_view last;
+  for (size_t at = 0; at < text.size(); ++at) {
+    if (text[at] == '"') {
+      const size_t end = end_of_string(text, at);
+      last = text.substr(at, end + 1 - at);
+      at = end;
+    } else if (text[at] == '{') {
+      names.emplace_back();
+    } else if (text[at] == '}') {
+      names.pop_back();
+    } else if (text[at] == ':' && !names.back().insert(last).second) {
+      return std::string(last);
+    }
+  }
+  return "in two ways of writing it";
+}
+
+}  // namespace
+
+Status wrong(std::string text) { return Status(Code::kInvalidArgument, std::move(text)); }
+
+Result<uint64_t> parse_number(std::string_view text, std::string_view name) {
+  uint64_t value = 0;
+  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), value);
+  if (text.empty() || error != std::errc() || end != text.data() + text.size()) {
+    return wrong_field(name, "a whole number, not negative");
+  }
+  return value;
+}
+
+Result<Duration> parse_duration(std::string_view text, std::string_view name) {
+  const auto row = std::find_if(kUnits.begin(), kUnits.end(), [text](const UnitRow& unit) {
+    return text.ends_with(unit.suffix);
+  });
+  const Result<uint64_t> count =
+      parse_number(text.substr(0, text.size() - row->suffix.size()), name);
+  if (!count.ok() || *count > kDurationMillisMax / static_cast<uint64_t>(row->millis)) {
+    return wrong_field(name, "a duration such as 1500ms, 30s, 10m, 2h, 7d or a number of seconds");
+  }
+  return Duration::millis(static_cast<int64_t>(*count) * row->millis);
+}
+
+Result<bool> parse_flag(std::string_view text, std::string_view name) {
+  if (text.empty() || text == "true" || text == "1") {
+    return true;
+  }
+  if (text == "false" || text == "0") {
+    return false;
+  }
+  return wrong_field(name, "true or false");
+}
+
+std::optional<std::string_view> argument(const Request& request, std::string_view name,
+                                         std::string_view header) {
+  if (const auto value = request.query_value(name)) {
+    return value;
+  }
+  return header.empty() ? std::nullopt : request.header(header);
+}
+
+// A header that guards a write must not be ignored by a route that cannot obey it.
+static Status check_headers(const Request& request, std::span<const Parameter> known) {
+  struct Twin {
+    std::string_view header;
+    std::string_view parameter;  // a route that has it reads the header, too
+    bool is_guard;
+  };
+  constexpr Twin kTwins[] = {{"Quorate-Fence", "fence", true},
+                             {"If-Match", "if_present", true},
+                             {"If-None-Match", "if_present", true},
+                             {"Quorate-Keyspace", "keyspace", true},
+                             {"Quorate-Ttl", "ttl", false}};
+  const auto knows = [known](std::string_view name) {
+    return std::ranges::find(known, name, &Parameter::name) != known.end();
+  };
+  for (const Twin& twin : kTwins) {
+    const auto value = request.header(twin.header);
+    if (!value.has_value()) {
+      continue;
+    }
+    const std::string header(twin.header);
+    const bool may_write = request.method != Method::kGet && !knows("consistency");
+    if (twin.is_guard && may_write && !knows(twin.parameter)) {
+      return wrong("this route does not support the header " + header);
+    }
+    if (header.starts_with("Quorate-") &&
+        request.query_value(twin.parameter).value_or(*value) != *value) {
+      return wrong("'" + std::string(twin.parameter) + "' differs from the header " + header);
+    }
+  }
+  return Status::success();
+}
+
+Status check_query(const Request& request, std::span<const Parameter> known) {
+  RETURN_IF_ERROR(check_headers(request, known));
+  for (const auto& [name, value] : request.query) {
+    if (std::any_of(known.begin(), known.end(), [&name = name](const Parameter& parameter) {
+          return parameter.in == In::kQuery && parameter.name == name;
+        })) {
+      continue;
+    }
+    std::string names;
+    for (const Parameter& parameter : known) {
+      if (parameter.in == In::kQuery) {
+        names.append(names.empty() ? "" : ", ").append(parameter.name);
+      }
+    }
+    return wrong("unknown query parameter '" + name +
+                 "'; known here: " + (names.empty() ? "none" : names));
+  }
+  return Status::success();
+}
+
+Result<json::object> parse_object(std::string_view body) {
+  if (body.empty()) {
+    return json::object();
+  }
+  if (body.size() > kJsonValuesMax && has_too_many_values(body)) {
+    return Status(Code::kTooLarge,
+                  "the body has more than " + std::to_string(kJsonValuesMax) + " names and values");
+  }
+  json::parse_options options;
+  options.max_depth = limits::kJsonDepthMax;
+  json::error_code error;
+  // The values are freed together, so they need no allocations of their own.
+  const json::storage_ptr memory = json::make_shared_resource<json::monotonic_resource>();
+  json::value value = json::parse({body.data(), body.size()}, error, memory, options);
+  if (error) {
+    return Status(Code::kInvalidArgument, "the body is not JSON: " + error.message());
+  }
+  if (!value.is_object()) {
+    return Status(Code::kInvalidArgument, "the body must be a JSON object");
+  }
+  if (colons_of(body) != fields_of(value)) {
+    return Status(Code::kInvalidArgument, "the body has a field twice: " + repeated_in(body));
+  }
+  return std::move(value.get_object());
+}
+
+Status check_fields(const json::object& object, std::initializer_list<std::string_view> known) {
+  for (const auto& field : object) {
+    const std::string_view name(field.key().data(), field.key().size());
+    if (std::find(known.begin(), known.end(), name) == known.end()) {
+      return Status(Code::kInvalidArgument,
+                    "unknown field '" + std::string(name) + "'; known here: " + list_names(known));
+    }
+  }
+  return Status::success();
+}
+
+namespace {
+
+const json::value* find(const json::object& object, std::string_view name) {
+  const json::value* value = object.if_contains({name.data(), name.size()});
+  return value == nullptr || value->is_null() ? nullptr : value;
+}
+
+}  // namespace
+
+Result<std::optional<std::string>> text_field(const json::object& object, std::string_view name) {
+  const json::value* value = find(object, name);
+  if (value == nullptr) {
+    return std::optional<std::string>();
+  }
+  if (!value->is_string()) {
+    return wrong_field(name, "a string");
+  }
+  return std::optional<std::string>(std::string(value->get_string()));
+}
+
+Result<std::optional<uint64_t>> number_field(const json::object& object, std::string_view name) {
+  const json::value* value = find(object, name);
+  if (value == nullptr) {
+    return std::optional<uint64_t>();
+  }
+  if (value->is_uint64()) {
+    return std::optional<uint64_t>(value->get_uint64());
+  }
+  if (value->is_int64() && value->get_int64() >= 0) {
+    return std::optional<uint64_t>(static_cast<uint64_t>(value->get_int64()));
+  }
+  return wrong_field(name, "a whole number, not negative");
+}
+
+Result<std::optional<bool>> flag_field(const json::object& object, std::string_view name) {
+  const json::value* value = find(object, name);
+  if (value == nullptr) {
+    return std::optional<bool>();
+  }
+  if (!value->is_bool()) {
+    return wrong_field(name, "true or false");
+  }
+  return std::optional<bool>(value->get_bool());
+}
+
+Result<std::optional<Duration>> duration_field(const json::object& object, std::string_view name) {
+  const json::value* value = find(object, name);
+  if (value == nullptr) {
+    return std::optional<Duration>();
+  }
+  if (value->is_double()) {
+    const double millis = value->get_double() * 1'000;
+    if (millis < 0 || millis > static_cast<double>(kDurationMillisMax)) {
+      return wrong_field(name, "a duration");
+    }
+    return std::optional<Duration>(Duration::millis(std::llround(millis)));
+  }
+  std::string text;
+  if (value->is_string()) {
+    text = std::string(value->get_string());
+  } else {
+    const Result<std::optional<uint64_t>> seconds = number_field(object, name);
+    RETURN_IF_ERROR(seconds);
+    text = std::to_string(seconds->value());
+  }
+  const Result<Duration> duration = parse_duration(text, name);
+  RETURN_IF_ERROR(duration);
+  return std::optional<Duration>(*duration);
+}
+
+namespace {
+
+Result<Duration> read_timeout(const Request& request) {
+  const auto text = argument(request, "timeout", "Quorate-Timeout");
+  if (!text) {
+    return kTimeoutDefault;
+  }
+  const Result<Duration> timeout = parse_duration(*text, "timeout");
+  RETURN_IF_ERROR(timeout);
+  if (*timeout == Duration() || *timeout > kTimeoutMost) {
+    return wrong_field("timeout", "more than nothing and at most 300s");
+  }
+  return timeout;
+}
+
+// The path is decoded, since clients may encode the same one differently.
+service::CommandKey key_of(const Request& request, std::string_view name) {
+  const std::string_view path = request.target.substr(0, request.target.find('?'));
+  return service::scoped_key(
+      {request.caller == nullptr ? std::string_view() : request.caller->name(),
+       name_of(request.method), percent_decode(path).value_or(std::string(path))},
+      name);
+}
+
+}  // namespace
+
+Result<CallOptions> read_call_options(const Request& request) {
+  const Result<Duration> timeout = read_timeout(request);
+  RETURN_IF_ERROR(timeout);
+  CallOptions options = {.timeout = *timeout, .caller = request.caller.get()};
+  if (const auto key = request.header("Idempotency-Key")) {
+    if (key->empty() || key->size() > kIdempotencyKeyBytesMax) {
+      return wrong_field("Idempotency-Key", "from 1 to 256 characters");
+    }
+    options.key = key_of(request, *key);
+    if (const auto age = request.header("Idempotency-Age")) {
+      const Result<uint64_t> millis = parse_number(*age, "Idempotency-Age");
+      RETURN_IF_ERROR(millis);
+      const auto since = static_cast<int64_t>(std::min(*millis, kIdempotencyAgeMillisMax));
+      // The command may wait here until its timeout, and so be that much older when it is applied.
+      options.key = service::repeated(options.key, Duration::millis(since) + *timeout);
+    }
+  }
+  return options;
+}
+
+// Parses LOCK=TOKEN. The token follows the last =, because a name may contain more of them.
+Result<service::Fence> read_fence(const Request& request) {
+  service::Fence fence;
+  const auto text = argument(request, "fence", "Quorate-Fence");
+  const auto domain = request.query_value("fence_domain");
+  if (!text) {
+    return domain ? Result<service::Fence>(
+                        Status(Code::kInvalidArgument, "'fence_domain' goes with 'fence'"))
+                  : fence;
+  }
+  const size_t split = text->rfind('=');
+  if (split == std::string_view::npos) {
+    return wrong_field("fence", "LOCK=TOKEN");
+  }
+  const Result<uint64_t> token = parse_number(text->substr(split + 1), "fence");
+  const Result<uint64_t> number = domain ? parse_number(*domain, "fence_domain") : uint64_t{0};
+  RETURN_IF_ERROR(token);
+  RETURN_IF_ERROR(number);
+  if (*number > UINT32_MAX) {
+    return wrong_field("fence_domain", "a smaller number");
+  }
+  fence = {service::DomainId(static_cast<uint32_t>(*number)), text->substr(0, split),
+           Token(*token)};
+  RETURN_IF_ERROR(service::check(fence));
+  return fence;
+}
+
+Result<service::ReadMode> read_mode(const Request& request) {
+  service::ReadMode mode;
+  const auto name = argument(request, "consistency", "Quorate-Consistency");
+  const auto bound = argument(request, "bound", "Quorate-Bound");
+  if (name) {
+    const auto* const found =
+        std::find_if(kConsistencies.begin(), kConsistencies.end(),
+                     [&name](const ConsistencyRow& row) { return row.name == *name; });
+    if (found == kConsistencies.end()) {
+      return wrong_field("consistency", "linearizable, follower, bounded or eventual");
+    }
+    mode.consistency = found->value;
+  }
+  if ((mode.consistency == service::Consistency::kBounded) != bound.has_value()) {
+    return Status(Code::kInvalidArgument, "'bound' and consistency=bounded need each other");
+  }
+  if (bound) {
+    const Result<Duration> duration = parse_duration(*bound, "bound");
+    RETURN_IF_ERROR(duration);
+    mode.bound = *duration;
+  }
+  return mode;
+}
+
+Result<bool> wants_events(const Request& request) {
+  const auto format = request.query_value("format");
+  if (format && *format != "events" && *format != "lines") {
+    return Status(Code::kInvalidArgument, "'format' must be lines or events");
+  }
+  const std::string_view accept = request.header("Accept").value_or("");
+  return format ? *format == "events" : accept.find("text/event-stream") != accept.npos;
+}
+
+Response head_of_events(bool events) {
+  Response head;
+  head.content_type = events ? "text/event-stream" : "application/x-ndjson";
+  head.headers.emplace_back("Cache-Control", "no-store");
+  head.headers.emplace_back("X-Accel-Buffering", "no");  // for a proxy in front
+  return head;
+}
+
+Result<bool> read_flag(const Request& request, std::string_view name) {
+  const auto text = request.query_value(name);
+  return text ? parse_flag(*text, name) : Result<bool>(false);
+}
+
+Result<json::object> read_body(const Request& request,
+                               std::initializer_list<std::string_view> fields) {
+  Result<json::object> body = parse_object(request.body);
+  RETURN_IF_ERROR(body);
+  RETURN_IF_ERROR(check_fields(*body, fields));
+  return body;
+}
+
+Result<std::optional<std::string_view>> bytes_field(const json::object& object,
+                                                    std::string_view name, Arena& arena) {
+  const std::string coded_name = std::string(name) + "_base64";
+  Result<std::optional<std::string>> text = text_field(object, name);
+  RETURN_IF_ERROR(text);
+  const Result<std::optional<std::string>> coded = text_field(object, coded_name);
+  RETURN_IF_ERROR(coded);
+  if (text->has_value() && coded->has_value()) {
+    return Status(Code::kInvalidArgument,
+                  "give '" + std::string(name) + "' or '" + coded_name + "', not both");
+  }
+  if (text->has_value()) {
+    arena.push_back(std::move(**text));
+    return std::optional<std::string_view>(arena.back());
+  }
+  if (!coded->has_value()) {
+    return std::optional<std::string_view>();
+  }
+  std::optional<std::string> bytes = base64_decode(**coded);
+  if (!bytes) {
+    return wrong_field(coded_name, "base64");
+  }
+  arena.push_back(std::move(*bytes));
+  return std::optional<std::string_view>(arena.back());
+}
+
+void write_bytes(std::string_view name, std::string_view bytes, JsonWriter& json) {
+  if (is_plain_text(bytes)) {
+    json.field(name, bytes);
+  } else {
+    json.field(std::string(name) + "_base64", std::string_view(base64_encode(bytes)));
+  }
+}
+
+void add_origin(const service::Origin& origin, Response& response) {
+  response.headers.reserve(response.headers.size() + 5);
+  response.headers.emplace_back("Quorate-Group", std::to_string(origin.group.value()));
+  response.headers.emplace_back("Quorate-Index", std::to_string(origin.index.value()));
+  response.headers.emplace_back("Quorate-Node", std::to_string(origin.node.value()));
+  // A replica that has not recently asked for the position of its group does not know how old its
+  // answer is.
+  if (origin.staleness < Duration::nanos(INT64_MAX)) {
+    response.headers.emplace_back("Quorate-Staleness-Ms",
+                                  std::to_string(origin.staleness.millis()));
+  }
+  if (origin.staleness > Duration()) {
+    response.headers.emplace_back("Quorate-Possibly-Old", "true");
+  }
+}
+
+void fail_from(const Responder& responder, const Status& status, const service::Origin& origin) {
+  std::string details;
+  if (status.code() == Code::kDeadlock) {  // its message says who waits for whom
+    JsonWriter json(details);
+    json.begin_object().field("cycle", status.message()).end_object();
+  }
+  Response response = error_response(status, details);
+  if (!origin.node.none()) {
+    add_origin(origin, response);
+  }
+  responder.send(std::move(response));
+}
+
+}  // namespace quorate::edge::http

@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: Apache-2.0
+// Arguments: reads numbers, durations, bytes and JSON fields from requests, with errors that name
+// the field, and writes the common parts of answers. All bindings use these functions, so that
+// their errors and answers look the same.
+#pragma once
+
+#include <boost/json/object.hpp>
+#include <cstdint>
+#include <deque>
+#include <initializer_list>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "base/status.h"
+#include "base/time.h"
+#include "http/json.h"
+#include "http/message.h"
+#include "http/router.h"
+#include "state/proposer.h"
+#include "verb/fence.h"
+
+namespace quorate::edge::http {
+
+// Holds the bytes that JSON fields decode to, for as long as the commands that view them.
+using Arena = std::deque<std::string>;
+
+// Reading: takes values out of results, so that a function can read all parts of a request and then
+// ask once whether one of them was wrong. The first error counts.
+//
+//   Reading read;
+//   const uint64_t limit = read(number_field(body, "limit")).value_or(100);
+//   const bool backwards = read(flag_field(body, "reverse")).value_or(false);
+//   RETURN_IF_ERROR(read.status());
+class Reading {
+ public:
+  // An empty value if there is an error.
+  template <class T>
+  [[nodiscard]] T operator()(Result<T> result) {
+    if (result.ok()) {
+      return std::move(*result);
+    }
+    status_ = status_.ok() ? result.status() : status_;
+    return T();
+  }
+  [[nodiscard]] const Status& status() const { return status_; }
+
+ private:
+  Status status_;
+};
+
+// The options that every call of a service has.
+struct CallOptions {
+  service::CommandKey key = {};  // Idempotency-Key
+  Duration timeout = {};
+  const Caller* caller = nullptr;
+};
+
+// Makes the error for an invalid request.
+[[nodiscard]] Status wrong(std::string text);
+[[nodiscard]] Result<CallOptions> read_call_options(const Request& request);
+// Reads fence (or the header Quorate-Fence) and fence_domain; returns none if they are missing.
+[[nodiscard]] Result<service::Fence> read_fence(const Request& request);
+// Reads consistency and bound.
+[[nodiscard]] Result<service::ReadMode> read_mode(const Request& request);
+[[nodiscard]] Result<bool> read_flag(const Request& request, std::string_view name);
+// True if a watch should send server-sent events, false for lines of JSON.
+[[nodiscard]] Result<bool> wants_events(const Request& request);
+// The head of such a stream.
+[[nodiscard]] Response head_of_events(bool events);
+
+[[nodiscard]] Result<uint64_t> parse_number(std::string_view text, std::string_view name);
+// Parses "1500ms", "30s", "10m", "2h", "7d"; a number without a unit is in seconds.
+[[nodiscard]] Result<Duration> parse_duration(std::string_view text, std::string_view name);
+// Parses a flag: "true", "1" or an empty value ("?force") is true; "false" and "0" are false.
+[[nodiscard]] Result<bool> parse_flag(std::string_view text, std::string_view name);
+
+// Returns the query parameter `name`, otherwise the header, or nothing if both are missing.
+[[nodiscard]] std::optional<std::string_view> argument(const Request& request,
+                                                       std::string_view name,
+                                                       std::string_view header = {});
+
+// Refuses query parameters that are not among the known ones, so that a typing error is not ignored
+// silently.
+[[nodiscard]] Status check_query(const Request& request, std::span<const Parameter> known);
+
+// Parses the body as a JSON object; an empty body is an empty object.
+[[nodiscard]] Result<boost::json::object> parse_object(std::string_view body);
+// Parses a body that may only have these fields.
+[[nodiscard]] Result<boost::json::object> read_body(const Request& request,
+                                                    std::initializer_list<std::string_view> fields);
+[[nodiscard]] Status check_fields(const boost::json::object& object,
+                                  std::initializer_list<std::string_view> known);
+// These return nothing if the field is missing.
+[[nodiscard]] Result<std::optional<std::string>> text_field(const boost::json::object& object,
+                                                            std::string_view name);
+[[nodiscard]] Result<std::optional<uint64_t>> number_field(const boost::json::object& object,
+                                                           std::string_view name);
+[[nodiscard]] Result<std::optional<bool>> flag_field(const boost::json::object& object,
+                                                     std::string_view name);
+// Reads a number of seconds, which may have a fraction, or text in the format of parse_duration.
+[[nodiscard]] Result<std::optional<Duration>> duration_field(const boost::json::object& object,
+                                                             std::string_view name);
+
+// Reads "name" as text, or "name_base64"; returns nothing if both are missing.
+[[nodiscard]] Result<std::optional<std::string_view>> bytes_field(const boost::json::object& object,
+                                                                  std::string_view name,
+                                                                  Arena& arena);
+
+// Writes "name_base64" if the bytes are not text.
+void write_bytes(std::string_view name, std::string_view bytes, JsonWriter& json);
+void add_origin(const service::Origin& origin, Response& response);
+// Responds with a JSON object, whose fields `write` writes.
+template <class Write>
+void send_object(const Responder& responder, Write write) {
+  Response response;
+  JsonWriter json(response.body);
+  json.begin_object();
+  write(json);
+  json.end_object();
+  response.body += '\n';
+  responder.send(std::move(response));
+}
+// Adds the origin if a node refused the request, but not if no node answered.
+void fail_from(const Responder& responder, const Status& status, const service::Origin& origin);
+
+}  // namespace quorate::edge::http

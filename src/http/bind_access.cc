@@ -1,0 +1,376 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "http/bind_access.h"
+
+#include <algorithm>
+#include <boost/json/array.hpp>
+#include <string>
+
+#include "base/caller.h"
+#include "http/json.h"
+#include "http/routes.h"
+
+namespace quorate::edge::http {
+namespace {
+
+namespace json = boost::json;
+namespace meta = service::meta;
+using AccessKind = AccessAdmin::Kind;
+
+struct RightName {
+  std::string_view name;
+  uint8_t bit;
+};
+constexpr RightName kRights[] = {
+    {"read", rights::kRead}, {"write", rights::kWrite}, {"admin", rights::kAdmin}};
+
+// ---- reading -----------------------------------------------------------------------------------
+
+// kNode stands for all services in a grant.
+Result<service::ServiceId> read_service(const std::string& name) {
+  if (name.empty()) {
+    return service::ServiceId::kNode;
+  }
+  std::string known;
+  for (const std::string_view& each : service::kClientServices) {
+    if (each == name) {
+      // kClientServices is a view of the table of names, in which the position is the ServiceId.
+      return static_cast<service::ServiceId>(&each - service::kNamesOf<service::ServiceId>.data());
+    }
+    known.append(known.empty() ? "" : ", ").append(each);
+  }
+  return wrong("'service' must be one of " + known + ", or be left out");
+}
+
+Result<uint8_t> read_rights(const json::object& object) {
+  const json::value* list = object.if_contains("rights");
+  if (list == nullptr || !list->is_array() || list->get_array().empty()) {
+    return wrong("'rights' must be a list of read, write, admin");
+  }
+  uint8_t bits = 0;
+  for (const json::value& value : list->get_array()) {
+    uint8_t bit = 0;
+    for (const RightName& right : kRights) {
+      const bool this_one = value.is_string() && std::string_view(value.get_string()) == right.name;
+      bit = this_one ? right.bit : bit;
+    }
+    if (bit == 0) {
+      return wrong("'rights' must be a list of read, write, admin");
+    }
+    bits |= bit;
+  }
+  return bits;
+}
+
+Result<meta::Grant> read_grant(const json::value& value) {
+  if (!value.is_object()) {
+    return wrong("a grant must be an object");
+  }
+  const json::object& object = value.get_object();
+  RETURN_IF_ERROR(check_fields(object, {"service", "scope", "prefix", "rights"}));
+  Reading read;
+  const std::string service = read(text_field(object, "service")).value_or("");
+  meta::Grant grant;
+  grant.scope = read(text_field(object, "scope")).value_or("");
+  grant.prefix = read(text_field(object, "prefix")).value_or("");
+  grant.rights = read(read_rights(object));
+  grant.service = read(read_service(service));
+  RETURN_IF_ERROR(read.status());
+  if (service.empty() && !grant.scope.empty() && grant.scope != "*") {
+    return wrong("a grant with a 'scope' must also name its 'service'");
+  }
+  return grant;
+}
+
+Result<AccessAdmin::Grants> read_grants(const json::object& object) {
+  AccessAdmin::Grants grants;
+  const json::value* list = object.if_contains("grants");
+  if (list == nullptr) {
+    return grants;
+  }
+  if (!list->is_array()) {
+    return wrong("'grants' must be a list");
+  }
+  for (const json::value& value : list->get_array()) {
+    const Result<meta::Grant> grant = read_grant(value);
+    RETURN_IF_ERROR(grant);
+    grants.push_back(*grant);
+  }
+  return grants;
+}
+
+// ---- writing -----------------------------------------------------------------------------------
+
+void write_grant(const meta::Grant& grant, JsonWriter& json) {
+  json.begin_object();
+  if (grant.service != service::ServiceId::kNode) {
+    json.field("service",
+               service::kNamesOf<service::ServiceId>[static_cast<size_t>(grant.service)]);
+  }
+  if (!grant.scope.empty()) {
+    json.field("scope", grant.scope);
+  }
+  json.field("prefix", grant.prefix).key("rights").begin_array();
+  for (const RightName& right : kRights) {
+    if ((grant.rights & right.bit) != 0) {
+      json.text(right.name);
+    }
+  }
+  json.end_array().end_object();
+}
+
+void write_principal(const meta::Principal& principal, bool with_hash, JsonWriter& json) {
+  json.begin_object().field("name", principal.name);
+  if (with_hash) {
+    json.field("hash", principal.hash);
+  }
+  json.key("grants").begin_array();
+  for (const meta::Grant& grant : principal.grants) {
+    write_grant(grant, json);
+  }
+  json.end_array();
+  if (principal.expires_at != Stamp::never()) {
+    json.field("expires_at_ms", principal.expires_at.millis());
+  }
+  json.end_object();
+}
+
+UniqueFunction<void(Status)> answer_done(const Responder& responder) {
+  return [responder](const Status& status) {
+    status.ok() ? responder.send({.body = "{}\n"}) : responder.fail(status);
+  };
+}
+
+// ---- the verbs ---------------------------------------------------------------------------------
+
+template <AccessKind kind>
+Status list(AccessAdmin& access, const Request& request, const Responder& responder) {
+  Reading read;
+  const bool hashes = read(read_flag(request, "hashes"));
+  const service::ReadMode mode = read(read_mode(request));
+  RETURN_IF_ERROR(read.status());
+  access.list(kind, std::string(request.query_value("after").value_or("")), mode,
+              [responder, hashes](const Result<AccessPage>& page) {
+                if (!page.ok()) {
+                  responder.fail(page.status());
+                  return;
+                }
+                send_object(responder, [&](JsonWriter& json) {
+                  json.key(kind == AccessKind::kUser ? "users" : "tokens").begin_array();
+                  for (const meta::Principal& principal : page->principals) {
+                    write_principal(principal, hashes, json);
+                  }
+                  json.end_array().field("more", page->more);
+                });
+              });
+  return Status::success();
+}
+
+template <AccessKind kind>
+Status remove(AccessAdmin& access, const Request& request, const Responder& responder) {
+  access.remove(kind, request.parameter("name"), answer_done(responder));
+  return Status::success();
+}
+
+Status put_user(AccessAdmin& access, const Request& request, const Responder& responder) {
+  Reading read;
+  const json::object body = read(read_body(request, {"password", "grants"}));
+  const std::string password = read(text_field(body, "password")).value_or("");
+  const AccessAdmin::Grants grants = read(read_grants(body));
+  RETURN_IF_ERROR(read.status());
+  access.put_user(request.parameter("name"), password, grants, answer_done(responder));
+  return Status::success();
+}
+
+Status create_token(AccessAdmin& access, const Request& request, const Responder& responder) {
+  Reading read;
+  const json::object body = read(read_body(request, {"name", "grants", "ttl"}));
+  const std::string name = read(text_field(body, "name")).value_or("");
+  const std::optional<Duration> ttl = read(duration_field(body, "ttl"));
+  const AccessAdmin::Grants grants = read(read_grants(body));
+  RETURN_IF_ERROR(read.status());
+  if (ttl == Duration()) {
+    return wrong("'ttl' must be at least 1ms; without it, the token does not expire");
+  }
+  access.create_token(
+      name, grants, ttl.value_or(Duration()), [responder](const Result<std::string>& token) {
+        if (!token.ok()) {
+          responder.fail(token.status());
+          return;
+        }
+        send_object(responder, [&](JsonWriter& json) { json.field("token", *token); });
+      });
+  return Status::success();
+}
+
+Status restore(AccessAdmin& access, const Request& request, const Responder& responder) {
+  Reading read;
+  const json::object body =
+      read(read_body(request, {"kind", "name", "hash", "grants", "expires_at_ms"}));
+  const std::string kind = read(text_field(body, "kind")).value_or("");
+  meta::Principal principal;
+  principal.kind = kind == "token" ? AccessKind::kToken : AccessKind::kUser;
+  principal.name = read(text_field(body, "name")).value_or("");
+  principal.hash = read(text_field(body, "hash")).value_or("");
+  principal.grants = read(read_grants(body));
+  if (const auto end = read(number_field(body, "expires_at_ms"))) {
+    // A Stamp counts microseconds, which must not overflow.
+    constexpr uint64_t kMillisMax = INT64_MAX / 1'000;
+    principal.expires_at = Stamp::from_millis(static_cast<int64_t>(std::min(*end, kMillisMax)));
+  }
+  RETURN_IF_ERROR(read.status());
+  if (kind != "user" && kind != "token") {
+    return wrong("'kind' must be user or token");
+  }
+  access.restore(principal, answer_done(responder));
+  return Status::success();
+}
+
+Status audit_head(AccessAdmin& access, const Request&, const Responder& responder) {
+  const AuditHead head = access.audit();
+  send_object(responder, [&](JsonWriter& json) {
+    json.field("on", head.on).field("lines", head.lines).field("chain", head.chain);
+  });
+  return Status::success();
+}
+
+// A right over a prefix is one over each name that begins with it.
+void write_rights(const Request& request, service::ServiceId id, JsonWriter& json) {
+  const std::string prefix(request.query_value("prefix").value_or(""));
+  const Caller::Place place = {.service = static_cast<uint8_t>(id)};
+  json.key("may").begin_array();
+  for (const RightName& right : kRights) {
+    if (request.caller == nullptr || request.caller->may(right.bit, place, prefix)) {
+      json.text(right.name);
+    }
+  }
+  json.end_array();
+}
+
+// A request has no caller if access is not controlled.
+Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder) {
+  const std::string asked(request.query_value("service").value_or(""));
+  const Result<service::ServiceId> id = read_service(asked);
+  RETURN_IF_ERROR(id);
+  send_object(responder, [&](JsonWriter& json) {
+    json.field("controlled", request.caller != nullptr);
+    if (request.caller != nullptr) {
+      json.field("name", request.caller->name());
+      json.field("administers", request.caller->administers());
+    }
+    json.key("services").begin_array();
+    for (const std::string_view name : service::kClientServices) {
+      json.text(name);
+    }
+    json.end_array();
+    if (!asked.empty()) {
+      write_rights(request, *id, json);
+    }
+  });
+  return Status::success();
+}
+
+// ---- the table ---------------------------------------------------------------------------------
+
+constexpr Parameter kAccessName[] = {{"name", In::kPath, "string", "Of the user or token."}};
+constexpr Parameter kListed[] = {
+    {"after", In::kQuery, "string", "The last name of the page before."},
+    {"hashes", In::kQuery, "boolean", "Also the hashes of the secrets, for a backup."}};
+constexpr Parameter kRightsOver[] = {
+    {"service", In::kQuery, "string", "Also tells what the caller may do in it, as \"may\"."},
+    {"prefix", In::kQuery, "string", "The names that this is about; nothing: every name."}};
+constexpr std::string_view kUserExample =
+    R"({"password":"...","grants":[{"service":"kv","prefix":"app/","rights":["read","write"]}]})";
+constexpr std::string_view kUsersExample =
+    R"({"users":[{"name":"ada","grants":[{"service":"kv","prefix":"app/",)"
+    R"("rights":["read","write"]}]}],"more":false})";
+constexpr std::string_view kTokensExample =
+    R"({"tokens":[{"name":"ci","grants":[{"prefix":"","rights":["read"]}],)"
+    R"("expires_at_ms":1700000000000}],"more":false})";
+constexpr std::string_view kDone = "{}";
+
+constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
+    {{.method = Method::kGet,
+      .pattern = "/access/self",
+      .group = "Access",
+      .summary = "Who the caller is, and the services that a grant may name.",
+      .parameters = kRightsOver,
+      .answer_example = R"({"controlled":true,"name":"ada","administers":false,)"
+                        R"("services":["kv","lock","queue"]})"},
+     who_am_i},
+    {{.method = Method::kGet,
+      .pattern = "/access/users",
+      .group = "Access",
+      .summary = "Users and what they may do, in pages.",
+      .parameters = kListed,
+      .answer_example = kUsersExample,
+      .access = Access::kAdmin},
+     list<AccessKind::kUser>},
+    {{.method = Method::kPut,
+      .pattern = "/access/users/{name}",
+      .group = "Access",
+      .summary = "Make or change a user. Without a password the old one stays.",
+      .parameters = kAccessName,
+      .body = Body::kJson,
+      .body_example = kUserExample,
+      .answer_example = kDone,
+      .access = Access::kAdmin},
+     put_user},
+    {{.method = Method::kDelete,
+      .pattern = "/access/users/{name}",
+      .group = "Access",
+      .summary = "Remove a user; requests are refused from now on.",
+      .parameters = kAccessName,
+      .answer_example = kDone,
+      .access = Access::kAdmin},
+     remove<AccessKind::kUser>},
+    {{.method = Method::kGet,
+      .pattern = "/access/tokens",
+      .group = "Access",
+      .summary = "Tokens and what they may do, in pages; not the tokens themselves.",
+      .parameters = kListed,
+      .answer_example = kTokensExample,
+      .access = Access::kAdmin},
+     list<AccessKind::kToken>},
+    {{.method = Method::kPost,
+      .pattern = "/access/tokens",
+      .group = "Access",
+      .summary = "Make a token; it is told only in this answer. Send it as Authorization: Bearer.",
+      .body = Body::kJson,
+      .body_example = R"({"name":"ci","ttl":"30d","grants":[{"rights":["read"]}]})",
+      .answer_example = R"({"token":"qt_ci_..."})",
+      .access = Access::kAdmin},
+     create_token},
+    {{.method = Method::kDelete,
+      .pattern = "/access/tokens/{name}",
+      .group = "Access",
+      .summary = "Revoke a token.",
+      .parameters = kAccessName,
+      .answer_example = kDone,
+      .access = Access::kAdmin},
+     remove<AccessKind::kToken>},
+    {{.method = Method::kPost,
+      .pattern = "/access/restore",
+      .group = "Access",
+      .summary = "Create a user or token of a backup, by its hash; already_exists if there is one.",
+      .body = Body::kJson,
+      .body_example = R"({"kind":"token","name":"ci","hash":"sha256$...",)"
+                      R"("grants":[{"rights":["read"]}],"expires_at_ms":1700000000000})",
+      .answer_example = kDone,
+      .access = Access::kAdmin},
+     restore},
+    {{.method = Method::kGet,
+      .pattern = "/access/audit",
+      .group = "Access",
+      .summary = "Where this node's audit log stands: keep the chain elsewhere to notice a cut.",
+      .answer_example = R"({"on":true,"lines":12,"chain":"9f86d0..."})",
+      .access = Access::kAdmin},
+     audit_head},
+};
+
+}  // namespace
+
+void bind_access(AccessAdmin& access, Router& router) {
+  add_routes(kAccessRoutes, &access, router);
+}
+
+}  // namespace quorate::edge::http

@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+// Users, tokens and what they may do, over HTTP: /access/...
+//
+// A grant is {"service", "scope", "prefix", "rights"}: rights over names that begin with the
+// prefix, in one keyspace or the like ("scope"), of one service or, without it, of all. Secrets go
+// in, and a new token goes out once. Their hashes go out only for backups, and come in again when
+// one is restored.
+#pragma once
+
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/function.h"
+#include "base/status.h"
+#include "base/time.h"
+#include "http/router.h"
+#include "meta/types.h"
+#include "state/proposer.h"
+
+namespace quorate::edge::http {
+
+struct AccessPage {
+  std::vector<service::meta::Principal> principals;
+  bool more = false;
+};
+
+struct AuditHead {
+  bool on = false;
+  uint64_t lines = 0;
+  std::string chain = {};
+};
+
+// server implements it.
+class AccessAdmin {
+ public:
+  using Kind = service::meta::PrincipalKind;
+  using Grants = std::vector<service::meta::Grant>;
+  virtual ~AccessAdmin() = default;
+
+  virtual void list(Kind kind, const std::string& after, service::ReadMode mode,
+                    UniqueFunction<void(Result<AccessPage>)> done) = 0;
+  // Without a password the user keeps the one there is.
+  virtual void put_user(const std::string& name, const std::string& password, const Grants& grants,
+                        UniqueFunction<void(Status)> done) = 0;
+  // Returns the token itself, which cannot be retrieved again.
+  virtual void create_token(const std::string& name, const Grants& grants, Duration ttl,
+                            UniqueFunction<void(Result<std::string>)> done) = 0;
+  // Creates a user or token of a backup, whose hash is known and not its secret. Returns
+  // kAlreadyExists if a different one has the name.
+  virtual void restore(const service::meta::Principal& principal,
+                       UniqueFunction<void(Status)> done) = 0;
+  virtual void remove(Kind kind, const std::string& name, UniqueFunction<void(Status)> done) = 0;
+  [[nodiscard]] virtual AuditHead audit() = 0;
+};
+
+// `access` must outlive the router.
+void bind_access(AccessAdmin& access, Router& router);
+
+}  // namespace quorate::edge::http

@@ -1,0 +1,475 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "http/bind_cluster.h"
+
+#include <algorithm>
+#include <charconv>
+#include <string>
+#include <utility>
+
+#include "base/limits.h"
+#include "http/json.h"
+#include "http/routes.h"
+
+namespace quorate::edge::http {
+namespace {
+
+// ---- the pages ---------------------------------------------------------------------------------
+
+void write_node(const NodeStatus& node, JsonWriter& json) {
+  json.begin_object().field("id", node.id.value()).field("state", node.state);
+  json.field("alive", node.alive).field("raft", node.raft_address);
+  json.field("http", node.http_address).field("resp", node.resp_address);
+  json.field("zone", node.zone).field("host", node.host).field("weight", node.weight);
+  if (node.round_trip.has_value()) {
+    json.field("round_trip_us", node.round_trip->micros());
+  }
+  json.field("evicted", node.evicted);
+  json.field("replicas", node.replicas).field("leaders", node.leaders);
+  json.field("ready", node.ready).field("ready_why", node.ready_why);
+  json.field("may_stop", node.must_run.empty()).field("may_stop_why", node.must_run).end_object();
+}
+
+void write_ids(std::string_view name, const std::vector<NodeId>& nodes, JsonWriter& json) {
+  json.key(name).begin_array();
+  for (const NodeId node : nodes) {
+    json.number(node.value());
+  }
+  json.end_array();
+}
+
+void write_texts(std::string_view name, const std::vector<std::string>& texts, JsonWriter& json) {
+  json.key(name).begin_array();
+  for (const std::string& text : texts) {
+    json.text(text);
+  }
+  json.end_array();
+}
+
+void write_peer(const PeerStatus& peer, JsonWriter& json) {
+  json.begin_object().field("node", peer.node.value()).field("active", peer.active);
+  json.field("learner", peer.learner);
+  json.field("snapshotting", peer.snapshotting).field("match", peer.match.value());
+  json.field("lag_entries", peer.lag_entries).end_object();
+}
+
+void write_group(const GroupStatus& group, JsonWriter& json) {
+  json.begin_object().field("id", group.id.value());
+  json.field("slot_begin", group.slot_begin).field("slot_end", group.slot_end);
+  json.field("leader", group.leader.value()).field("term", group.term.value());
+  write_ids("voters", group.voters, json);
+  write_ids("learners", group.learners, json);
+  // Only a replica on this node has a role, and these details.
+  if (!group.role.empty()) {
+    json.field("role", group.role).field("commit", group.commit.value());
+    json.field("applied", group.applied.value()).field("first", group.first.value());
+    json.field("last", group.last.value()).field("pending", group.pending);
+    json.field("memory_bytes", group.memory_bytes).field("damaged", group.damaged);
+    json.field("digest", std::to_string(group.digest));  // 64 bits are more than a JSON number
+  }
+  if (!group.peers.empty()) {
+    json.key("peers").begin_array();
+    for (const PeerStatus& peer : group.peers) {
+      write_peer(peer, json);
+    }
+    json.end_array();
+  }
+  json.end_object();
+}
+
+void write_status(const ClusterStatus& status, JsonWriter& json) {
+  json.field("node", status.node.value()).field("version", status.version);
+  json.field("cluster", status.identity).field("cluster_id", std::to_string(status.cluster_id));
+  json.field("generation", status.generation);
+  json.field("leader", status.meta_leader.value()).field("replication", status.replication);
+  json.field("partitions", status.partitions);
+  json.field("uptime_seconds", status.uptime.millis() / 1000).field("ready", status.ready);
+  json.field("ready_why", status.ready_why).field("start_damages", status.start_damages);
+  write_texts("leader_zones", status.leader_zones, json);
+  write_texts("warnings", status.warnings, json);
+  json.key("nodes").begin_array();
+  for (const NodeStatus& node : status.nodes) {
+    write_node(node, json);
+  }
+  json.end_array().key("groups").begin_array();
+  for (const GroupStatus& group : status.groups) {
+    write_group(group, json);
+  }
+  json.end_array();
+}
+
+Status get_status(Admin& admin, const Request&, const Responder& responder) {
+  send_object(responder, [&](JsonWriter& json) { write_status(admin.status(), json); });
+  return Status::success();
+}
+
+// Returns success if the loop runs. A supervisor should only kill the process if this fails.
+Status get_health(Admin&, const Request&, const Responder& responder) {
+  responder.send({.content_type = "text/plain", .body = "ok\n"});
+  return Status::success();
+}
+
+Status get_ready(Admin& admin, const Request&, const Responder& responder) {
+  std::string why;
+  const bool ready = admin.all_ready(why);
+  responder.send({.status = ready ? 200 : 503,
+                  .content_type = "text/plain",
+                  .body = ready ? "ready\n" : "not ready: " + why + "\n"});
+  return Status::success();
+}
+
+Status get_metrics(Admin& admin, const Request&, const Responder& responder) {
+  admin.write_all_metrics([responder](std::string text) {
+    responder.send(
+        {.content_type = "text/plain; version=0.0.4; charset=utf-8", .body = std::move(text)});
+  });
+  return Status::success();
+}
+
+void put_histogram(const Histogram& histogram, Unit unit, JsonWriter& json) {
+  json.begin_object().field("count", histogram.count());
+  json.key("sum").raw(Metrics::shown(histogram.sum(), unit));
+  json.key("p50").raw(Metrics::shown(histogram.quantile(500'000), unit));
+  json.key("p99").raw(Metrics::shown(histogram.quantile(990'000), unit));
+  json.key("p999").raw(Metrics::shown(histogram.quantile(999'000), unit));
+  json.key("max").raw(Metrics::shown(histogram.max(), unit)).end_object();
+}
+
+// The same metrics for clients without a parser of the Prometheus text, with the same names.
+void write_metrics(Admin& admin, JsonWriter& json) {
+  json.field("node", admin.status().node.value());
+  json.key("metrics").begin_object();
+  admin.metrics().each([&json](const Metrics::Series& series) {
+    const bool is_empty = series.histogram != nullptr && series.histogram->count() == 0;
+    if (is_empty || (series.counter != nullptr && series.counter->value() == 0)) {
+      return;
+    }
+    std::string name(series.name);
+    if (!series.labels.empty()) {
+      name.append("{").append(series.labels).append("}");
+    }
+    json.key(name);
+    if (series.counter != nullptr) {
+      json.number(series.counter->value());
+    } else if (series.gauge != nullptr) {
+      json.signed_number(series.gauge->value());
+    } else {
+      put_histogram(*series.histogram, series.unit, json);
+    }
+  });
+  json.end_object();
+}
+
+Status get_metrics_json(Admin& admin, const Request&, const Responder& responder) {
+  send_object(responder, [&](JsonWriter& json) { write_metrics(admin, json); });
+  return Status::success();
+}
+
+// ---- the verbs ---------------------------------------------------------------------------------
+
+Admin::Done answer_with(const Responder& responder) {
+  return [responder](Result<Changed> changed) {
+    if (!changed.ok()) {
+      responder.fail(changed.status());
+      return;
+    }
+    send_object(responder, [&](JsonWriter& json) {
+      json.field("node", changed->node.value());
+      json.field("replicas_to_move", changed->replicas_to_move);
+      json.field("leaders_to_move", changed->leaders_to_move);
+      json.field("generation", changed->generation);
+    });
+  };
+}
+
+Result<NodeId> node_field(const boost::json::object& object, std::string_view name) {
+  const Result<std::optional<uint64_t>> number = number_field(object, name);
+  RETURN_IF_ERROR(number);
+  if (!number->has_value() || **number == 0 || **number > UINT32_MAX) {
+    return Status(Code::kInvalidArgument, "'" + std::string(name) + "' must be a node's number");
+  }
+  return NodeId(static_cast<uint32_t>(**number));
+}
+
+Result<NodeId> node_in_path(const Request& request) {
+  const Result<uint64_t> number = parse_number(request.parameter("id"), "id");
+  RETURN_IF_ERROR(number);
+  if (*number == 0 || *number > UINT32_MAX) {
+    return Status(Code::kInvalidArgument, "'id' must be a node's number");
+  }
+  return NodeId(static_cast<uint32_t>(*number));
+}
+
+// Checks host:port. DNS decides whether the host is valid, but it must contain no blanks or control
+// characters.
+bool is_address(std::string_view text) {
+  const size_t colon = text.rfind(':');
+  if (colon == std::string_view::npos || colon == 0) {
+    return false;
+  }
+  const std::string_view digits = text.substr(colon + 1);
+  uint32_t port = 0;
+  const auto [end, error] = std::from_chars(digits.data(), digits.data() + digits.size(), port);
+  return error == std::errc() && end == digits.data() + digits.size() && port >= 1 &&
+         port <= UINT16_MAX && std::none_of(text.begin(), text.end(), [](char c) {
+           return static_cast<unsigned char>(c) <= ' ' || c == 0x7f;
+         });
+}
+
+Status check_addresses(const NodeRequest& node) {
+  for (const auto& [name, address] :
+       {std::pair("raft", &node.raft_address), std::pair("http", &node.http_address),
+        std::pair("resp", &node.resp_address)}) {
+    if (!address->empty() && !is_address(*address)) {
+      return Status(Code::kInvalidArgument,
+                    "'" + std::string(name) + "' must be an address, host:port");
+    }
+  }
+  return Status::success();
+}
+
+Status read_node(const Request& request, NodeRequest& node) {
+  Reading read;
+  const boost::json::object body =
+      read(read_body(request, {"id", "raft", "http", "resp", "weight"}));
+  const auto raft = read(text_field(body, "raft"));
+  node.http_address = read(text_field(body, "http")).value_or("");
+  node.resp_address = read(text_field(body, "resp")).value_or("");
+  const uint64_t weight = read(number_field(body, "weight")).value_or(100);
+  const uint64_t id = read(number_field(body, "id")).value_or(0);
+  RETURN_IF_ERROR(read.status());
+  if (!raft) {
+    return Status(Code::kInvalidArgument, "'raft' must be the node-to-node address, host:port");
+  }
+  if (id > UINT32_MAX) {
+    return Status(Code::kInvalidArgument, "'id' must be a node's number");
+  }
+  node.id = NodeId(static_cast<uint32_t>(id));
+  node.raft_address = *raft;
+  // A plain cast could turn a huge weight into a valid one. The meta group checks the range.
+  node.weight = static_cast<uint32_t>(std::min<uint64_t>(weight, UINT32_MAX));
+  return check_addresses(node);
+}
+
+Status add_node(Admin& admin, const Request& request, const Responder& responder) {
+  NodeRequest node;
+  RETURN_IF_ERROR(read_node(request, node));
+  admin.add_node(node, answer_with(responder));
+  return Status::success();
+}
+
+Status remove_node(Admin& admin, const Request& request, const Responder& responder) {
+  Reading read;
+  const NodeId node = read(node_in_path(request));
+  const bool force = read(read_flag(request, "force"));
+  RETURN_IF_ERROR(read.status());
+  admin.remove_node(node, force, answer_with(responder));
+  return Status::success();
+}
+
+Status replace_node(Admin& admin, const Request& request, const Responder& responder) {
+  Reading read;
+  const NodeId source = read(node_in_path(request));
+  const boost::json::object body = read(read_body(request, {"with"}));
+  const NodeId target = read(node_field(body, "with"));
+  RETURN_IF_ERROR(read.status());
+  admin.replace_node(source, target, answer_with(responder));
+  return Status::success();
+}
+
+Status transfer(Admin& admin, const Request& request, const Responder& responder) {
+  Reading read;
+  const boost::json::object body = read(read_body(request, {"group", "to"}));
+  // The default is out of range, so a missing field gets the same error.
+  const uint64_t number = read(number_field(body, "group")).value_or(limits::kGroupsMax);
+  RETURN_IF_ERROR(read.status());
+  if (number >= limits::kGroupsMax) {
+    return Status(Code::kInvalidArgument, "'group' must be a group's number");
+  }
+  const GroupId group(static_cast<uint32_t>(number));
+  const NodeId target = read(node_field(body, "to"));
+  RETURN_IF_ERROR(read.status());
+  // Only the leader can transfer its leadership, so the response names it.
+  const std::string leader = admin.leader_http(group);
+  Admin::Done answer = answer_with(responder);
+  admin.transfer_leadership(
+      group, target,
+      [responder, leader, answer = std::move(answer)](Result<Changed> changed) mutable {
+        if (changed.ok() || changed.status().code() != Code::kNotLeader) {
+          answer(std::move(changed));
+          return;
+        }
+        Response response = error_response(changed.status());
+        response.headers.emplace_back("Quorate-Leader", leader);
+        responder.send(std::move(response));
+      });
+  return Status::success();
+}
+
+Status note_backup(Admin& admin, const Request&, const Responder& responder) {
+  admin.note_backup();
+  send_object(responder, [](JsonWriter&) {});
+  return Status::success();
+}
+
+Status rebalance(Admin& admin, const Request&, const Responder& responder) {
+  admin.rebalance(answer_with(responder));
+  return Status::success();
+}
+
+Status set_replication(Admin& admin, const Request& request, const Responder& responder) {
+  Reading read;
+  const boost::json::object body = read(read_body(request, {"replicas"}));
+  const uint64_t replicas = read(number_field(body, "replicas")).value_or(0);
+  RETURN_IF_ERROR(read.status());
+  if (replicas == 0 || replicas > limits::kReplicasMax) {
+    return Status(Code::kInvalidArgument,
+                  "'replicas' must be from 1 to " + std::to_string(limits::kReplicasMax));
+  }
+  admin.set_replication(static_cast<uint32_t>(replicas), answer_with(responder));
+  return Status::success();
+}
+
+Status set_leader_zones(Admin& admin, const Request& request, const Responder& responder) {
+  const Result<boost::json::object> body = read_body(request, {"zones"});
+  RETURN_IF_ERROR(body);
+  const boost::json::value* const list = body->if_contains("zones");
+  if (list == nullptr || !list->is_array() || list->get_array().size() > limits::kNodesMax ||
+      !std::ranges::all_of(list->get_array(), &boost::json::value::is_string)) {
+    return Status(Code::kInvalidArgument, "'zones' must be a list of names");
+  }
+  std::vector<std::string> zones;
+  for (const boost::json::value& zone : list->get_array()) {
+    zones.emplace_back(zone.get_string());
+  }
+  admin.set_leader_zones(std::move(zones), answer_with(responder));
+  return Status::success();
+}
+
+// ---- the table ---------------------------------------------------------------------------------
+
+constexpr Parameter kIdParameters[] = {{"id", In::kPath, "integer", "The node's number."}};
+constexpr Parameter kRemoveParameters[] = {
+    {"id", In::kPath, "integer", "The node's number."},
+    {"force", In::kQuery, "boolean",
+     "Remove at once, whatever is on it: for a machine that will not come back."}};
+constexpr std::string_view kChangedExample =
+    R"({"node":4,"replicas_to_move":9,"leaders_to_move":3,"generation":17})";
+
+constexpr RouteRow<Admin> kClusterRoutes[] = {
+    {{.method = Method::kGet,
+      .pattern = "/cluster/status",
+      .group = "Cluster",
+      .summary = "Nodes, groups, leaders, terms, lag and uptime, as this node sees them.",
+      .answer_example = R"({"node":1,"version":"0.1.0","leader":1,"ready":true,"nodes":[],)"
+                        R"("groups":[]})"},
+     get_status},
+    {{.method = Method::kGet,
+      .pattern = "/healthz",
+      .group = "Cluster",
+      .summary = "200 while the process serves; for supervisors.",
+      .answer_example = "ok",
+      .access = Access::kAnyone},
+     get_health,
+     true},
+    {{.method = Method::kGet,
+      .pattern = "/readyz",
+      .group = "Cluster",
+      .summary = "200 when this node serves linearizable requests and has caught up, else 503 and "
+                 "the reason; "
+                 "for load balancers and rolling restarts.",
+      .answer_example = "ready",
+      .access = Access::kAnyone},
+     get_ready,
+     true},
+    {{.method = Method::kGet,
+      .pattern = "/metrics",
+      .group = "Cluster",
+      .summary = "Metrics in the Prometheus text format.",
+      .answer_example = "quorate_http_connections 3"},
+     get_metrics,
+     true},
+    {{.method = Method::kGet,
+      .pattern = "/cluster/metrics",
+      .group = "Cluster",
+      .summary = "What this node counts, as JSON: each series by its name in the Prometheus text, "
+                 "histograms with quantiles; counters and histograms that are still zero are left "
+                 "out.",
+      .answer_example = R"({"node":1,"metrics":{"quorate_http_connections":3}})"},
+     get_metrics_json,
+     true},
+    {{.method = Method::kPost,
+      .pattern = "/cluster/nodes",
+      .group = "Cluster",
+      .summary = "Announce a node. It gets its share of replicas once it is up and has caught up.",
+      .body = Body::kJson,
+      .body_example = R"({"raft":"10.0.0.4:9004","http":"10.0.0.4:8004"})",
+      .answer_example = kChangedExample,
+      .access = Access::kAdmin,
+      .body_more = R"({"id":4,"resp":"10.0.0.4:7004","weight":100})"},
+     add_node},
+    {{.method = Method::kDelete,
+      .pattern = "/cluster/nodes/{id}",
+      .group = "Cluster",
+      .summary = "Move a node's replicas away, then remove it.",
+      .parameters = kRemoveParameters,
+      .answer_example = kChangedExample,
+      .access = Access::kAdmin},
+     remove_node},
+    {{.method = Method::kPost,
+      .pattern = "/cluster/nodes/{id}/replace",
+      .group = "Cluster",
+      .summary = "Give a node's whole share to another one, and remove it.",
+      .parameters = kIdParameters,
+      .body = Body::kJson,
+      .body_example = R"({"with":4})",
+      .answer_example = kChangedExample,
+      .access = Access::kAdmin},
+     replace_node},
+    {{.method = Method::kPost,
+      .pattern = "/cluster/transfer",
+      .group = "Cluster",
+      .summary = "Hand the leadership of a group to another of its voters.",
+      .body = Body::kJson,
+      .body_example = R"({"group":3,"to":2})",
+      .answer_example = kChangedExample,
+      .access = Access::kAdmin},
+     transfer},
+    {{.method = Method::kPost,
+      .pattern = "/cluster/rebalance",
+      .group = "Cluster",
+      .summary = "Rebalance replicas and leaders.",
+      .answer_example = kChangedExample,
+      .access = Access::kAdmin},
+     rebalance},
+    {{.method = Method::kPost,
+      .pattern = "/cluster/backups",
+      .group = "Cluster",
+      .summary = "Record that a backup was completed now, for the metric of its age.",
+      .answer_example = "{}",
+      .access = Access::kAdmin},
+     note_backup},
+    {{.method = Method::kPost,
+      .pattern = "/cluster/replication",
+      .group = "Cluster",
+      .summary = "How many replicas of each group the cluster keeps, as far as there are nodes.",
+      .body = Body::kJson,
+      .body_example = R"({"replicas":5})",
+      .answer_example = kChangedExample,
+      .access = Access::kAdmin},
+     set_replication},
+    {{.method = Method::kPost,
+      .pattern = "/cluster/leaders",
+      .group = "Cluster",
+      .summary = "The zones that leaders prefer, the best one first. An empty list: all are equal.",
+      .body = Body::kJson,
+      .body_example = R"({"zones":[]})",
+      .answer_example = kChangedExample,
+      .access = Access::kAdmin},
+     set_leader_zones},
+};
+
+}  // namespace
+
+void bind_cluster(Admin& admin, Router& router) { add_routes(kClusterRoutes, &admin, router); }
+
+}  // namespace quorate::edge::http

@@ -1,0 +1,164 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "http/bind_page.h"
+
+#include <algorithm>
+#include <fstream>
+#include <iterator>
+#include <map>
+#include <memory>
+#include <optional>
+#include <string_view>
+#include <utility>
+
+#include "base/hash.h"
+#include "http/assets.h"
+#include "http/encoding.h"
+
+namespace quorate::edge::http {
+namespace {
+
+constexpr std::string_view kPage = "index.html";
+constexpr std::string_view kPolicy =
+    "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self'; "
+    "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+constexpr std::pair<std::string_view, std::string_view> kTypes[] = {
+    {".html", "text/html; charset=utf-8"},
+    {".js", "text/javascript; charset=utf-8"},
+    {".css", "text/css; charset=utf-8"},
+    {".svg", "image/svg+xml"},
+    {".woff2", "font/woff2"},
+    {".txt", "text/plain; charset=utf-8"}};
+
+std::string_view content_type_of(std::string_view name) {
+  for (const auto& [ending, type] : kTypes) {
+    if (name.ends_with(ending)) {
+      return type;
+    }
+  }
+  return "";
+}
+
+// A file in each coding that makes it smaller: compressed once, and not for each request.
+struct File {
+  std::string_view type;
+  std::string tag;
+  std::map<Coding, std::string> bodies;
+};
+
+File file_of(std::string_view name, std::string bytes) {
+  File file;
+  file.type = content_type_of(name);
+  file.tag = "\"" + std::to_string(hash64(bytes)) + "\"";
+  for (const Coding coding : {Coding::kGzip, Coding::kZstd}) {
+    std::string packed;
+    if (pack(coding, bytes, packed)) {
+      file.bodies[coding] = std::move(packed);
+    }
+  }
+  file.bodies[Coding::kIdentity] = std::move(bytes);
+  return file;
+}
+
+class Files {
+ public:
+  explicit Files(std::string directory) : directory_(std::move(directory)) {
+    for (const Asset& asset : assets()) {
+      if (!content_type_of(asset.name).empty()) {
+        files_.emplace(asset.name, file_of(asset.name, std::string(asset.bytes)));
+      }
+    }
+  }
+
+  [[nodiscard]] const File* find(const std::string& name) {
+    if (!directory_.empty()) {
+      read(name);
+    }
+    const auto found = files_.find(name);
+    return found == files_.end() ? nullptr : &found->second;
+  }
+
+ private:
+  void read(const std::string& name) {
+    files_.erase(name);
+    std::ifstream input(directory_ + "/" + name, std::ios::binary);
+    if (input && name.find('/') == name.npos && !content_type_of(name).empty()) {
+      files_.emplace(name, file_of(name, {std::istreambuf_iterator<char>(input), {}}));
+    }
+  }
+
+  const std::string directory_;
+  std::map<std::string, File, std::less<>> files_;
+};
+
+void send(const File* file, std::string_view caching, const Request& request,
+          const Responder& responder) {
+  if (file == nullptr) {
+    responder.fail(Status(Code::kNotFound, "the page has no such file"));
+    return;
+  }
+  Response response;
+  response.content_type = file->type;
+  response.headers.emplace_back("Cache-Control", caching);
+  response.headers.emplace_back("ETag", file->tag);
+  response.headers.emplace_back("Vary", "Accept-Encoding");
+  response.headers.emplace_back("X-Content-Type-Options", "nosniff");
+  response.headers.emplace_back("Referrer-Policy", "no-referrer");
+  response.headers.emplace_back("Content-Security-Policy", kPolicy);
+  if (request.header("If-None-Match").value_or("").find(file->tag) != std::string_view::npos) {
+    response.status = 304;
+    responder.send(std::move(response));
+    return;
+  }
+  auto body = file->bodies.find(choose_coding(request.header("Accept-Encoding").value_or("")));
+  if (body == file->bodies.end()) {
+    body = file->bodies.find(Coding::kIdentity);
+  }
+  if (body->first != Coding::kIdentity) {
+    response.headers.emplace_back("Content-Encoding", name_of(body->first));
+  }
+  response.is_encoded = true;
+  response.body = body->second;
+  responder.send(std::move(response));
+}
+
+constexpr std::string_view kGroup = "Console";
+constexpr Parameter kView[] = {{"view", In::kPath, "string", "Read by the page's script."}};
+constexpr Parameter kName[] = {{"name", In::kPath, "string", "Of the file."}};
+constexpr RouteText kPages[] = {{.method = Method::kGet,
+                                 .pattern = "/",
+                                 .group = kGroup,
+                                 .summary = "The web page that shows the cluster.",
+                                 .answer_example = "<!doctype html>",
+                                 .access = Access::kAnyone},
+                                {.method = Method::kGet,
+                                 .pattern = "/ui/{view...}",
+                                 .group = kGroup,
+                                 .summary = "A view of it.",
+                                 .parameters = kView,
+                                 .answer_example = "<!doctype html>",
+                                 .access = Access::kAnyone}};
+constexpr RouteText kAsset = {.method = Method::kGet,
+                              .pattern = "/ui/assets/{name}",
+                              .group = kGroup,
+                              .summary = "Its scripts, styles and fonts.",
+                              .parameters = kName,
+                              .answer_example = "import",
+                              .access = Access::kAnyone};
+
+}  // namespace
+
+void bind_page(Router& router, const std::string& directory) {
+  const auto files = std::make_shared<Files>(directory);
+  for (const RouteText& text : kPages) {
+    router.add(text, [files](const Request& request, const Responder& responder) {
+      send(files->find(std::string(kPage)), "no-cache", request, responder);
+    });
+  }
+  router.add(kAsset, [files](const Request& request, const Responder& responder) {
+    send(files->find(request.parameter("name")), "public, max-age=31536000, immutable", request,
+         responder);
+  });
+}
+
+}  // namespace quorate::edge::http

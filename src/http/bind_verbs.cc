@@ -1,0 +1,206 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "http/bind_verbs.h"
+
+#include <memory>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/assert.h"
+#include "http/arguments.h"
+#include "http/json_sink.h"
+#include "http/json_source.h"
+#include "verb/schema.h"
+
+namespace quorate::edge::http {
+
+using service::FieldInfo;
+using service::FieldType;
+using service::VerbInfo;
+
+namespace {
+
+constexpr service::Rule kWaitRule = {.text = "How long to wait if there is nothing, such as 20s."};
+constexpr service::Field kWait = {.name = "wait", .rule = kWaitRule};
+
+constexpr Parameter kFenceParameter = {
+    "fence", In::kQuery, "string",
+    "LOCK=TOKEN: refuse the write if a newer holder of the lock has written here. Also as the "
+    "header Quorate-Fence."};
+constexpr Parameter kDomainParameter = {"fence_domain", In::kQuery, "integer",
+                                        "The domain of the fence's lock (0)."};
+constexpr Parameter kConsistencyParameter = {
+    "consistency", In::kQuery, "string", "linearizable (default), follower, bounded, eventual."};
+constexpr Parameter kBoundParameter = {
+    "bound", In::kQuery, "string",
+    "With consistency=bounded: how stale the response may be, such as 100ms."};
+
+// The route views these texts, so they live as long as its handler.
+struct Route {
+  const service::AnyApi& api;
+  const env::Clock& clock;
+  const VerbInfo& verb;
+  service::HttpRoute http;
+  std::string summary = {};
+  std::vector<Parameter> parameters = {};
+  std::string body = {};
+  std::string answer = {};
+};
+
+std::string_view schema_type_of(const FieldInfo& field) {
+  return field.type == FieldType::kNumber ? "integer"
+         : field.type == FieldType::kFlag ? "boolean"
+                                          : "string";
+}
+
+Method method_named(std::string_view name) {
+  for (const Method each : {Method::kGet, Method::kPut, Method::kDelete}) {
+    if (name == name_of(each)) {
+      return each;
+    }
+  }
+  ASSERT(name == name_of(Method::kPost));
+  return Method::kPost;
+}
+
+void add_parameters(Route& route, const std::vector<FieldInfo>& fields) {
+  std::string shown;
+  for (const FieldInfo& field : fields) {
+    if (route.http.names(field.name)) {
+      route.parameters.push_back({field.name, In::kPath, "string", field.rule->text});
+    } else if (route.http.asks(field)) {
+      route.parameters.push_back({field.name, In::kQuery, schema_type_of(field), field.rule->text});
+    } else {
+      shown += (shown.empty() ? "\"" : ",\"") + std::string(field.name) +
+               "\":" + service::example_of(field);
+    }
+  }
+  if (route.verb.may_wait && !route.http.has_body()) {
+    route.parameters.push_back({kWait.name, In::kQuery, "string", kWaitRule.text});
+  } else if (route.verb.may_wait) {
+    shown += shown.empty() ? R"("wait":"20s")" : R"(,"wait":"20s")";
+  }
+  route.body = route.http.has_body() && !shown.empty() ? "{" + shown + "}" : "";
+  if (route.verb.can_be_fenced) {
+    route.parameters.insert(route.parameters.end(), {kFenceParameter, kDomainParameter});
+  }
+  if (route.verb.is_query) {
+    route.parameters.insert(route.parameters.end(), {kConsistencyParameter, kBoundParameter});
+  } else {
+    route.parameters.push_back(kKeyParameter);
+  }
+  route.parameters.push_back(kTimeoutParameter);
+}
+
+void run(const Route& route, const Request& request, const Responder& responder) {
+  Result<service::CallOptions> options = read_options(request, route.verb);
+  if (!options.ok()) {
+    responder.fail(options.status());
+    return;
+  }
+  JsonSource source(request,
+                    route.http.has_body() ? JsonSource::In::kBody : JsonSource::In::kQuery);
+  if (route.verb.may_wait) {
+    const Duration wait = source.duration(kWait).value_or(Duration());
+    options->until = wait == Duration() ? Instant() : route.clock.now() + wait;
+  }
+  const uint64_t call =
+      route.api.call(route.verb, source, *options,
+                     [responder, &clock = route.clock](const Result<service::Printable>& answer,
+                                                       const service::Origin& origin) {
+                       send_answer(answer, origin, clock.wall(), responder);
+                     });
+  // A verb that waits by itself, such as the acquire of a lock, names its call as well.
+  const bool is_asked_once = route.verb.may_wait && options->until == Instant();
+  if (call != 0 && !is_asked_once) {
+    give_up_if_gone(route.api, call, responder);
+  }
+}
+
+void bind(std::shared_ptr<Route> route, Router& router) {
+  const std::vector<FieldInfo> fields = service::fields_of(route->verb);
+  add_parameters(*route, fields);
+  route->answer = example_of_answer(route->verb);
+  const service::Verb& verb = route->verb.verb;
+  route->summary.append(verb.text).append(verb.details.empty() ? "" : " ").append(verb.details);
+  const RouteText text = {.method = method_named(route->http.method),
+                          .pattern = route->http.pattern,
+                          .group = route->api.name().text,
+                          .summary = route->summary,
+                          .parameters = route->parameters,
+                          .body = route->body.empty() ? Body::kNone : Body::kJson,
+                          .body_example = route->body,
+                          .answer_example = route->answer,
+                          .waits = route->verb.may_wait || verb.waits,
+                          .administers = route->verb.administers()};
+  router.add(text, [route, text](const Request& request, const Responder& responder) {
+    const Status status = check_query(request, text.parameters);
+    status.ok() ? run(*route, request, responder) : responder.fail(status);
+  });
+}
+
+}  // namespace
+
+void bind_verbs(const service::AnyApi& api, const env::Clock& clock, Router& router) {
+  for (const VerbInfo& verb : api.verbs()) {
+    bind(std::make_shared<Route>(Route{.api = api,
+                                       .clock = clock,
+                                       .verb = verb,
+                                       .http = service::http_route_of(api.name(), verb)}),
+         router);
+  }
+}
+
+std::string example_of_answer(const VerbInfo& verb) {
+  std::string example;
+  JsonWriter json(example);
+  JsonSink sink(json, Stamp(), JsonSink::Kind::kExample);
+  json.begin_object();
+  verb.show(sink);
+  json.end_object();
+  return example;
+}
+
+Result<service::CallOptions> read_options(const Request& request, const VerbInfo& verb) {
+  const Result<CallOptions> call = read_call_options(request);
+  RETURN_IF_ERROR(call);
+  service::CallOptions options = {
+      .timeout = call->timeout, .caller = call->caller, .key = call->key};
+  if (verb.can_be_fenced) {
+    const Result<service::Fence> fence = read_fence(request);
+    RETURN_IF_ERROR(fence);
+    options.fence = *fence;
+  }
+  if (verb.is_query) {
+    const Result<service::ReadMode> mode = read_mode(request);
+    RETURN_IF_ERROR(mode);
+    options.mode = *mode;
+  }
+  return options;
+}
+
+void send_answer(const Result<service::Printable>& answer, const service::Origin& origin, Stamp now,
+                 const Responder& responder) {
+  if (!answer.ok()) {
+    fail_from(responder, answer.status(), origin);
+    return;
+  }
+  Response response;
+  JsonWriter json(response.body);
+  JsonSink sink(json, now);
+  json.begin_object();
+  answer->print(sink);
+  json.end_object();
+  response.body += '\n';
+  add_origin(origin, response);
+  responder.send(std::move(response));
+}
+
+void give_up_if_gone(const service::AnyApi& api, uint64_t call, const Responder& responder) {
+  responder.on_gone([&api, call, responder] {
+    api.give_up(call);
+    responder.fail(Status(Code::kUnavailable, "this node stops; the wait is given up"));
+  });
+}
+
+}  // namespace quorate::edge::http

@@ -1,0 +1,401 @@
+// SPDX-License-Identifier: Apache-2.0
+// Requests: parsing, dispatching, timeouts. The responses are in output.cc.
+#include "http/connection.h"
+
+#include <algorithm>
+#include <set>
+
+#include "base/assert.h"
+#include "http/encoding.h"
+#include "http/live_exchange.h"
+#include "http/shared.h"
+
+namespace quorate::edge::http {
+namespace {
+
+namespace beast = boost::beast::http;
+
+// An idle connection costs this much of input buffer; a body is read in larger steps.
+constexpr size_t kInputBytesIdle = 4 * 1024;
+constexpr size_t kInputBytesBody = 64 * 1024;
+constexpr size_t kInputBytesSmallBody = 8 * 1024;
+// Larger bodies are only accepted from clients that the gate has admitted.
+constexpr size_t kBodyBytesOfStrangers = 16 * 1024;
+// The time to complete a request that has begun when the node stops.
+constexpr Duration kRestOfHead = Duration::seconds(1);
+// A stream may last longer than the rights with which it began, so they are checked again.
+constexpr Duration kAdmitInterval = Duration::seconds(1);
+
+constexpr char kFull[] =
+    "this node holds as much of unfinished requests as it takes; try another one, or later";
+
+std::string allow_of(const std::vector<Method>& methods) {
+  std::string text;
+  for (const Method method : methods) {
+    text.append(name_of(method)).append(", ");
+  }
+  return text + "OPTIONS";
+}
+
+// True for paths such as "/v1/kv/" and "/v1/locks//acquire".
+bool has_gap(const Target& target) {
+  return std::any_of(target.segments.begin(), target.segments.end(),
+                     [](std::string_view segment) { return segment.empty(); });
+}
+
+// If a parameter occurs twice, it is unclear which value was meant. The error helps to find the
+// mistake in the client.
+Status check_once_each(const Request& request) {
+  std::set<std::string_view> names;
+  for (const auto& [name, value] : request.query) {
+    if (!names.insert(name).second) {
+      return Status(Code::kInvalidArgument, "the query gives '" + name + "' more than once");
+    }
+  }
+  return Status::success();
+}
+
+// An address may lead to another cluster than before. A node that does not know its own yet would
+// keep the request until it does.
+Status check_cluster(const Request& request, const ServerOptions& options) {
+  const std::string_view wanted = request.header(kClusterHeader).value_or("any");
+  const std::string own = wanted == "any" ? std::string() : options.identity();
+  if (wanted == "any" || wanted == own) {
+    return Status::success();
+  }
+  return Status(Code::kUnavailable,
+                own.empty() ? "this node does not know yet which cluster it belongs to"
+                            : "this node belongs to another cluster than the client has used");
+}
+
+}  // namespace
+
+Connection::Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<Stream> stream,
+                       Origin origin)
+    : edge::Connection(shared, std::move(stream), origin), shared_(std::move(shared)) {}
+
+void Connection::enter(State state, Duration allowed) {
+  state_ = state;
+  set_deadline(shared_->now() + allowed);
+}
+
+void Connection::on_open() { enter(State::kIdle, shared_->options.idle_timeout); }
+
+void Connection::refuse(Refusal why) {
+  switch (why) {
+    case Refusal::kTlsExpected:
+      return fail(400, Code::kInvalidArgument,
+                  "this port speaks TLS: ask for https:// (quorate: --tls-authority FILE)");
+    case Refusal::kTooManyConnections:
+      return fail(503, Code::kResourceExhausted,
+                  "this node has too many connections; try another one, or later");
+    case Refusal::kTooMuchInput: return fail(503, Code::kResourceExhausted, kFull);
+  }
+}
+
+bool Connection::may_take() const {
+  return state_ == State::kIdle || state_ == State::kHead || state_ == State::kBody;
+}
+
+// While a handler is busy, its client is only read if the handler wants to know that it leaves.
+bool Connection::wants_input() const {
+  return may_take() || state_ == State::kStreaming || (state_ == State::kHandling && gone_);
+}
+
+bool Connection::take_next() {
+  if (!parse()) {
+    return false;
+  }
+  dispatch();
+  return true;
+}
+
+// Returns true if the parser holds a complete request.
+bool Connection::parse() {
+  while (!input().empty()) {
+    if (state_ == State::kIdle) {
+      begin_head();
+    }
+    boost::system::error_code error;
+    const size_t used =
+        parser_->put(boost::asio::const_buffer(input().data(), input().size()), error);
+    consume(used);
+    taken_bytes_ += used;
+    if (!check(error) || (parser_->is_header_done() && !head_seen_ && !after_head())) {
+      return false;
+    }
+    if (parser_->is_done()) {
+      return true;
+    }
+    if (used == 0 && input().size() >= room_max()) {
+      fail(431, Code::kTooLarge,
+           "the extension of a chunk, or what follows the last one, is over " +
+               std::to_string(room_max()) + " bytes");
+      return false;
+    }
+    if (used == 0) {
+      return false;
+    }
+  }
+  return false;
+}
+
+void Connection::begin_head() {
+  enter(State::kHead, shared_->options.header_timeout);
+  head_seen_ = false;
+  taken_bytes_ = 0;
+  parser_.emplace();
+  parser_->eager(true);
+  parser_->header_limit(static_cast<uint32_t>(shared_->options.header_bytes_max));
+  parser_->body_limit(shared_->options.body_bytes_max);
+}
+
+// Returns false if the request cannot be parsed. The client has its error response then.
+bool Connection::check(const boost::system::error_code& error) {
+  if (!error || error == beast::error::need_more) {
+    return true;
+  }
+  if (error == beast::error::header_limit) {
+    fail(431, Code::kTooLarge,
+         "the request line and headers are over " +
+             std::to_string(shared_->options.header_bytes_max) + " bytes");
+  } else if (error == beast::error::body_limit) {
+    fail(413, Code::kTooLarge,
+         "the body is over " + std::to_string(shared_->options.body_bytes_max) + " bytes");
+  } else {
+    fail(400, Code::kInvalidArgument, "this is not HTTP/1.1: " + error.message());
+  }
+  return false;
+}
+
+size_t Connection::room_max() const {
+  return std::max(shared_->options.header_bytes_max + kInputBytesIdle, kInputBytesBody);
+}
+
+// Returns false if the head alone leads to a refusal, or if the sender must be checked first.
+bool Connection::after_head() {
+  head_seen_ = true;
+  const auto& head = parser_->get();
+  const auto codings = head[beast::field::transfer_encoding];
+  if (!codings.empty() && !boost::beast::iequals(codings, "chunked")) {
+    // The end of such a body is unknown. If it were treated as empty, its bytes would be read as
+    // the next request.
+    fail(501, Code::kInvalidArgument, "Transfer-Encoding must be chunked");
+    return false;
+  }
+  if (parser_->is_done()) {
+    return true;
+  }
+  if (shared_->options.gate != nullptr && is_large()) {
+    admit_sender();
+    return is(State::kBody);
+  }
+  return begin_body();
+}
+
+// Returns false if there is no room for it.
+bool Connection::begin_body() {
+  if (parser_->content_length().value_or(0) > shared_->input()->room() + ByteBudget::kFreeBytes) {
+    fail(503, Code::kResourceExhausted, kFull);
+    return false;
+  }
+  enter(State::kBody, shared_->options.body_timeout);
+  if (boost::beast::iequals(parser_->get()[beast::field::expect], "100-continue")) {
+    output().add("HTTP/1.1 100 Continue\r\n\r\n");
+  }
+  return true;
+}
+
+// A body of unknown length also counts as large.
+bool Connection::is_large() const {
+  const auto length = parser_->content_length();
+  return !length.has_value() || *length > kBodyBytesOfStrangers;
+}
+
+void Connection::dispatch() {
+  state_ = State::kHandling;
+  set_deadline(Instant::never());  // a handler's own time-outs bound it
+  auto exchange = std::make_shared<LiveExchange>(self(), parser_->release(), peer(),
+                                                 take_input_share(), shared_->now());
+  parser_.reset();
+  taken_bytes_ = 0;
+  const auto& headers = exchange->request().headers;
+  const auto hosts = std::count_if(headers.begin(), headers.end(), [](const auto& header) {
+    return boost::beast::iequals({header.first.data(), header.first.size()}, "host");
+  });
+  if (hosts > 1 || (hosts == 0 && !exchange->old_version())) {
+    exchange->send(error_response(
+        Status(Code::kInvalidArgument, hosts == 0 ? "HTTP/1.1 needs a Host header"
+                                                  : "a request must have one Host header")));
+    return;
+  }
+  if (exchange->is_long_work()) {
+    shared_->queue_work([self = self(), exchange] { self->route(exchange); });
+  } else {
+    route(exchange);
+  }
+}
+
+void Connection::route(const std::shared_ptr<LiveExchange>& exchange) {
+  const Request& request = exchange->request();
+  const auto path = [&] { return std::string(request.target.substr(0, request.target.find('?'))); };
+  std::optional<Target> target = parse_target(request.target);
+  if (!target && !(request.method == Method::kOptions && request.target == "*")) {
+    exchange->send(error_response(Status(Code::kInvalidArgument, "the target cannot be read")));
+    return;
+  }
+  Router::Match match = target ? shared_->router.find(request.method, *target) : Router::Match();
+  const bool reads = request.method == Method::kGet || request.method == Method::kHead ||
+                     request.method == Method::kOptions;
+  const bool changes = !reads || (match.route != nullptr && match.route->text.changes);
+  if (changes && is_of_another_site(request)) {
+    exchange->send(error_response(Status(Code::kPermissionDenied,
+                                         "a page of another site asks for this; a program does not "
+                                         "send Origin or Sec-Fetch-Site")));
+    return;
+  }
+  const bool known = !match.allowed.empty() || request.target == "*";
+  if (match.route == nullptr && target && has_gap(*target)) {
+    exchange->send(error_response(
+        Status(Code::kInvalidArgument, "a name in the path " + path() + " is empty (see /docs)")));
+  } else if (match.route == nullptr && !known) {
+    exchange->send(
+        error_response(Status(Code::kNotFound, "no such path: " + path() + " (see /docs)")));
+  } else if (match.route == nullptr) {
+    Response response;
+    if (request.method == Method::kOptions) {
+      response.status = 204;
+    } else {
+      response = error_response(Status(
+          Code::kInvalidArgument, path() + " does not take this method; see the Allow header"));
+      response.status = 405;
+    }
+    response.headers.emplace_back("Allow", allow_of(match.allowed));
+    exchange->send(std::move(response));
+  } else if (match.bad_encoding) {
+    exchange->send(error_response(Status(
+        Code::kInvalidArgument, "a percent sign in a path must be followed by two hex digits")));
+  } else if (const Status own = check_cluster(exchange->request(), shared_->options); !own.ok()) {
+    exchange->send(error_response(own));
+  } else {
+    Router::Route* found = match.route;
+    exchange->set_match(found, std::move(*target), std::move(match));
+    if (found->text.access == Access::kAnyone) {
+      handle(shared_, exchange);
+    } else {
+      enter_gate(exchange);
+    }
+  }
+}
+
+// A body is only unpacked if its sender may make the request.
+void Connection::handle(const std::weak_ptr<Server::Shared>& server,
+                        const std::shared_ptr<LiveExchange>& exchange) {
+  if (const Status once = check_once_each(exchange->request()); !once.ok()) {
+    exchange->send(error_response(once));
+  } else {
+    handle_unpacked(server, exchange);
+  }
+}
+
+void Connection::handle_unpacked(const std::weak_ptr<Server::Shared>& server,
+                                 const std::shared_ptr<LiveExchange>& exchange) {
+  const std::shared_ptr<Server::Shared> shared = server.lock();
+  if (shared == nullptr) {
+    return;
+  }
+  const std::optional<Status> status = exchange->decode_body(shared->options.body_bytes_max);
+  if (!status.has_value()) {
+    shared->queue_work([server, exchange] { handle_unpacked(server, exchange); });
+    return;
+  }
+  if (status->ok()) {
+    exchange->route()->handler(exchange->request(), Responder(exchange));
+    return;
+  }
+  Response response = error_response(*status);
+  if (status->code() == Code::kInvalidArgument) {
+    response.status = 415;
+    response.headers.emplace_back("Accept-Encoding", kCodingsTaken);
+  }
+  exchange->send(std::move(response));
+}
+
+Connection::Room Connection::plan_room() {
+  const size_t wanted = !is(State::kBody) ? kInputBytesIdle
+                        : is_large()      ? kInputBytesBody
+                                          : kInputBytesSmallBody;
+  return {.wanted = wanted, .kept_max = wanted, .most = room_max()};
+}
+
+// The client will send no more data. Its earlier requests are still answered.
+void Connection::on_input_end() {
+  if (state_ == State::kHandling && !gone_) {
+    return;  // advance() ends the connection after the response
+  }
+  if (may_take() && (!input().empty() || output_bytes() > 0)) {
+    advance();
+  } else {
+    close();
+  }
+}
+
+void Connection::check_time(Instant now) {
+  if (state_ == State::kStreaming && now >= admit_at_) {
+    admit_at_ = now + kAdmitInterval;
+    if (const std::shared_ptr<LiveExchange> exchange = streamed_.lock()) {
+      exchange->admit_again(*shared_->options.gate);
+    }
+  }
+  if (is(State::kStreaming) && now >= ping_at_) {
+    ping_at_ = now + shared_->options.stream_ping;
+    if (output_bytes() == 0) {  // else the client has something to read, and may be slow
+      write_stream(": still here\n\n");
+    }
+    return;
+  }
+  if (now < deadline() || output_bytes() > 0) {
+    return;
+  }
+  if (state_ == State::kHead || state_ == State::kBody) {
+    fail(408, Code::kTimeout, "the request did not arrive in time");
+  } else if (state_ == State::kIdle || state_ == State::kAdmitting) {
+    close();
+  }
+}
+
+// A disconnect is only noticed by reading, so this starts a read.
+void Connection::watch_client(UniqueFunction<void()> gone) {
+  gone_ = std::move(gone);
+  read();
+}
+
+void Connection::tell_gone() {
+  if (gone_) {
+    UniqueFunction<void()> gone = std::move(gone_);
+    gone_ = nullptr;
+    gone();
+  }
+}
+
+void Connection::on_drain() {
+  if (state_ == State::kStreaming) {
+    tell_gone();
+    if (is(State::kStreaming)) {
+      finish_stream();
+    }
+  } else if (state_ == State::kHandling && gone_) {
+    tell_gone();
+    if (is(State::kHandling)) {
+      fail(503, Code::kUnavailable, "this node is stopping; ask another one");
+    }
+  } else if (state_ == State::kHead) {
+    // The request may be on its way, or never come.
+    set_deadline(std::min(deadline(), shared_->now() + kRestOfHead));
+  } else if (state_ == State::kIdle && input().empty()) {
+    end_requests();
+    flush();
+  }
+}
+
+}  // namespace quorate::edge::http

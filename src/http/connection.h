@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+// Connection: one client of the HTTP server. Internal to the folder.
+//
+//   idle -> head -> body -> handling -> idle ...      streaming -> idle
+//              \-> admitting -> body (a large one, where there is a gate)
+//
+// Any error ends the connection after its response.
+#pragma once
+
+#include <boost/beast/http/parser.hpp>
+#include <boost/beast/http/string_body.hpp>
+#include <memory>
+#include <optional>
+#include <string>
+
+#include "listener/connection.h"
+#include "http/exchange.h"
+#include "http/server.h"
+
+namespace quorate::edge::http {
+
+class LiveExchange;
+
+class Connection final : public edge::Connection {
+ public:
+  using Message = boost::beast::http::request<boost::beast::http::string_body>;
+
+  Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<Stream> stream, Origin origin);
+
+  // ---- for LiveExchange and LiveStream ------------------------------------------------------
+  void answer(const LiveExchange& exchange, Response response);
+  void watch_client(UniqueFunction<void()> gone);
+  bool begin_stream(LiveExchange& exchange, Response response, UniqueFunction<void()> gone);
+  bool write_stream(std::string_view bytes);
+  void finish_stream();
+  [[nodiscard]] bool streaming() const { return is(State::kStreaming); }
+
+ private:
+  using Parser = boost::beast::http::request_parser<boost::beast::http::string_body>;
+  enum class State : uint8_t { kIdle, kHead, kAdmitting, kBody, kHandling, kStreaming };
+  enum class Length : uint8_t { kKnown, kChunked, kUntilClose };
+
+  [[nodiscard]] std::shared_ptr<Connection> self() {
+    return std::static_pointer_cast<Connection>(shared_from_this());
+  }
+  [[nodiscard]] bool is(State state) const { return is_open() && state_ == state; }
+  void enter(State state, Duration allowed);
+
+  void on_open() override;
+  void refuse(Refusal why) override;
+  [[nodiscard]] bool may_take() const override;
+  [[nodiscard]] bool take_next() override;
+  [[nodiscard]] bool wants_input() const override;
+  [[nodiscard]] bool is_within_request() const override { return state_ != State::kIdle; }
+  void on_input_end() override;
+  void check_time(Instant now) override;
+  void on_drain() override;
+  void on_closed() override { tell_gone(); }
+  [[nodiscard]] Room plan_room() override;
+  [[nodiscard]] size_t parser_bytes() const override { return taken_bytes_; }
+
+  [[nodiscard]] bool parse();
+  void begin_head();
+  [[nodiscard]] bool check(const boost::system::error_code& error);
+  [[nodiscard]] bool after_head();
+  [[nodiscard]] bool begin_body();
+  [[nodiscard]] bool is_large() const;
+  void dispatch();
+  void route(const std::shared_ptr<LiveExchange>& exchange);
+  // These are static because an exchange may outlive its connection, and even the server.
+  static void handle(const std::weak_ptr<Server::Shared>& server,
+                     const std::shared_ptr<LiveExchange>& exchange);
+  static void handle_unpacked(const std::weak_ptr<Server::Shared>& server,
+                              const std::shared_ptr<LiveExchange>& exchange);
+
+  // admission.cc
+  [[nodiscard]] static bool is_of_another_site(const Request& request);
+  void enter_gate(const std::shared_ptr<LiveExchange>& exchange);
+  void enter_open(const std::shared_ptr<LiveExchange>& exchange);
+  void admit_sender();
+  void turn_away(const Status& status);
+  void note(const LiveExchange& exchange, int status);
+
+  void tell_gone();
+  [[nodiscard]] size_t room_max() const;
+  void append_head(const Response& response, bool keep_alive, Length length);
+  void append_chunk(std::string_view bytes);
+  void end_answer(bool keep_alive);
+  void fail(int status, Code code, std::string text);
+  void fail(Response response);
+
+  std::shared_ptr<Server::Shared> shared_;
+  State state_ = State::kIdle;
+  std::optional<Parser> parser_;
+  size_t taken_bytes_ = 0;  // by the parser, of this request
+  bool head_seen_ = false;
+
+  UniqueFunction<void()> gone_;  // while streaming, or handling what may take long
+  Instant ping_at_ = Instant::never();
+  bool stream_chunked_ = false;
+  bool stream_keep_alive_ = false;
+  bool stream_events_ = false;
+  std::weak_ptr<LiveExchange> streamed_;
+  Instant admit_at_ = Instant::never();  // again, whoever the stream is for
+};
+
+}  // namespace quorate::edge::http

@@ -1,0 +1,280 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "http/encoding.h"
+
+#include <zlib.h>
+#include <zstd.h>
+
+#include <algorithm>
+#include <climits>
+#include <memory>
+
+#include "base/assert.h"
+
+namespace quorate::edge::http {
+namespace {
+
+constexpr int kGzipWindowBits = 15 + 16;  // the greatest window, with the frame of gzip
+constexpr int kMemoryLevel = 8;           // that of zlib itself
+constexpr size_t kPieceBytes = 64 * 1024;
+constexpr size_t kPiecesAtOnce = 16;
+// The number of members or frames in one body. Each costs some work even if it is empty, and takes
+// only a few bytes.
+constexpr size_t kPartsMax = 1'000;
+
+std::string_view trimmed(std::string_view text) {
+  const size_t begin = text.find_first_not_of(" \t");
+  if (begin == std::string_view::npos) {
+    return {};
+  }
+  return text.substr(begin, text.find_last_not_of(" \t") - begin + 1);
+}
+
+bool same_word(std::string_view text, std::string_view lower) {
+  return std::equal(text.begin(), text.end(), lower.begin(), lower.end(), [](char a, char b) {
+    return (a >= 'A' && a <= 'Z' ? static_cast<char>(a - 'A' + 'a') : a) == b;
+  });
+}
+
+// Parses "q=0.5", in thousandths; 1,000 if it is missing or invalid.
+int weight_of(std::string_view parameters) {
+  constexpr int kWhole = 1'000;
+  std::string_view text = trimmed(parameters);
+  if (!text.starts_with("q=") && !text.starts_with("Q=")) {
+    return kWhole;
+  }
+  text.remove_prefix(2);
+  int weight = text.starts_with("0") ? 0 : kWhole;
+  int unit = 100;
+  for (size_t at = 2; weight < kWhole && at < text.size() && unit > 0; ++at, unit /= 10) {
+    weight += text[at] >= '0' && text[at] <= '9' ? (text[at] - '0') * unit : 0;
+  }
+  return weight;
+}
+
+Bytef* bytes_of(const char* text) {
+  // For historical reasons, zlib's input is not const; zlib does not write to it.
+  return reinterpret_cast<Bytef*>(const_cast<char*>(text));
+}
+
+Status too_large(size_t bytes_max) {
+  return Status(Code::kTooLarge,
+                "the body is over " + std::to_string(bytes_max) + " bytes when it is unpacked");
+}
+
+Status too_many_parts() {
+  return Status(Code::kTooLarge,
+                "the body is packed in more than " + std::to_string(kPartsMax) + " parts");
+}
+
+// Both compress into the room that `packed` has. False if it is too little.
+bool gzip(std::string_view body, std::string& packed) {
+  ASSERT(body.size() <= UINT_MAX);
+  z_stream stream = {};
+  const int error = deflateInit2(&stream, Z_BEST_SPEED, Z_DEFLATED, kGzipWindowBits, kMemoryLevel,
+                                 Z_DEFAULT_STRATEGY);
+  ASSERT(error == Z_OK, "out of memory");
+  stream.next_in = bytes_of(body.data());
+  stream.avail_in = static_cast<uInt>(body.size());
+  stream.next_out = bytes_of(packed.data());
+  stream.avail_out = static_cast<uInt>(packed.size());
+  const bool fits = deflate(&stream, Z_FINISH) == Z_STREAM_END;
+  packed.resize(packed.size() - stream.avail_out);
+  deflateEnd(&stream);
+  return fits;
+}
+
+// ---- zstd --------------------------------------------------------------------------------------
+
+constexpr int kZstdLevel = 1;
+constexpr int kZstdWindowBitsMax = 23;  // what RFC 9659 has a decoder support, and no more
+
+struct FreeContext {
+  void operator()(ZSTD_CCtx* context) const { ZSTD_freeCCtx(context); }
+};
+
+bool zstd(std::string_view body, std::string& packed) {
+  const std::unique_ptr<ZSTD_CCtx, FreeContext> context(ZSTD_createCCtx());
+  ASSERT(context != nullptr, "out of memory");
+  // There is an error if it does not fit, which is all that it may be.
+  const size_t size = ZSTD_compressCCtx(context.get(), packed.data(), packed.size(), body.data(),
+                                        body.size(), kZstdLevel);
+  if (ZSTD_isError(size) != 0) {
+    return false;
+  }
+  packed.resize(size);
+  return true;
+}
+
+}  // namespace
+
+std::optional<Coding> coding_of(std::string_view content_encoding) {
+  if (content_encoding.empty() || same_word(content_encoding, "identity")) {
+    return Coding::kIdentity;
+  }
+  if (same_word(content_encoding, "gzip") || same_word(content_encoding, "x-gzip")) {
+    return Coding::kGzip;
+  }
+  return same_word(content_encoding, "zstd") ? std::optional(Coding::kZstd) : std::nullopt;
+}
+
+std::string_view name_of(Coding coding) {
+  switch (coding) {
+    case Coding::kIdentity: break;
+    case Coding::kGzip: return "gzip";
+    case Coding::kZstd: return "zstd";
+  }
+  return "identity";
+}
+
+Coding choose_coding(std::string_view accept_encoding) {
+  constexpr int kUnsaid = -1;
+  int gzip_weight = kUnsaid;
+  int zstd_weight = kUnsaid;
+  int any_weight = 0;
+  for (bool more = true; more;) {
+    const size_t comma = accept_encoding.find(',');
+    const std::string_view one = accept_encoding.substr(0, comma);
+    const size_t mark = one.find(';');
+    const std::string_view name = trimmed(one.substr(0, mark));
+    const int weight =
+        mark == std::string_view::npos ? weight_of({}) : weight_of(one.substr(mark + 1));
+    const std::optional<Coding> coding = name.empty() ? std::nullopt : coding_of(name);
+    if (coding == Coding::kGzip) {
+      gzip_weight = weight;
+    } else if (coding == Coding::kZstd) {
+      zstd_weight = weight;
+    } else if (name == "*") {
+      any_weight = weight;
+    }
+    more = comma != std::string_view::npos;
+    accept_encoding.remove_prefix(more ? comma + 1 : 0);
+  }
+  gzip_weight = gzip_weight == kUnsaid ? any_weight : gzip_weight;
+  if (zstd_weight > 0 && zstd_weight >= gzip_weight) {
+    return Coding::kZstd;
+  }
+  return gzip_weight > 0 ? Coding::kGzip : Coding::kIdentity;
+}
+
+bool pack(Coding coding, std::string_view body, std::string& packed, size_t bytes_max) {
+  if (coding == Coding::kIdentity) {
+    return false;
+  }
+  packed.resize(std::min(body.size() - body.size() / 8, bytes_max));
+  return coding == Coding::kGzip ? gzip(body, packed) : zstd(body, packed);
+}
+
+class Unpacker::Decoder {
+ public:
+  enum class Said { kMore, kPartEnds, kEnd, kBad };
+  virtual ~Decoder() = default;
+  // Writes at most `size` bytes, and sets `written`.
+  virtual Said next(char* out, size_t size, size_t& written) = 0;
+};
+
+class Unpacker::Inflater final : public Decoder {
+ public:
+  explicit Inflater(std::string_view packed) {
+    const int error = inflateInit2(&stream_, kGzipWindowBits);
+    ASSERT(error == Z_OK, "out of memory");
+    stream_.next_in = bytes_of(packed.data());
+    stream_.avail_in = static_cast<uInt>(packed.size());
+  }
+  ~Inflater() override { inflateEnd(&stream_); }
+
+  Said next(char* out, size_t size, size_t& written) override {
+    stream_.next_out = bytes_of(out);
+    stream_.avail_out = static_cast<uInt>(size);
+    const int said = inflate(&stream_, Z_NO_FLUSH);
+    written = size - stream_.avail_out;
+    if (said == Z_STREAM_END) {
+      return stream_.avail_in == 0            ? Said::kEnd
+             : inflateReset(&stream_) == Z_OK ? Said::kPartEnds
+                                              : Said::kBad;
+    }
+    return said == Z_OK && (stream_.avail_in > 0 || stream_.avail_out == 0) ? Said::kMore
+                                                                            : Said::kBad;
+  }
+
+ private:
+  z_stream stream_ = {};
+};
+
+class Unpacker::Unzstd final : public Decoder {
+ public:
+  explicit Unzstd(std::string_view packed)
+      : context_(ZSTD_createDCtx()), in_{packed.data(), packed.size(), 0} {
+    ASSERT(context_ != nullptr, "out of memory");
+    (void)ZSTD_DCtx_setParameter(context_, ZSTD_d_windowLogMax, kZstdWindowBitsMax);
+  }
+  ~Unzstd() override { ZSTD_freeDCtx(context_); }
+
+  Said next(char* out, size_t size, size_t& written) override {
+    ZSTD_outBuffer room{out, size, 0};
+    const size_t left = ZSTD_decompressStream(context_, &room, &in_);
+    written = room.pos;
+    if (left == 0) {
+      return in_.pos == in_.size ? Said::kEnd : Said::kPartEnds;
+    }
+    // The frame is cut off if all input is used, there was room for more output, and the frame has
+    // not ended.
+    const bool is_cut = in_.pos == in_.size && room.pos < room.size;
+    return ZSTD_isError(left) != 0 || is_cut ? Said::kBad : Said::kMore;
+  }
+
+ private:
+  ZSTD_DCtx* const context_;
+  ZSTD_inBuffer in_;
+};
+
+Unpacker::Unpacker(Coding coding, std::string_view packed, size_t bytes_max)
+    : bytes_max_(bytes_max) {
+  ASSERT(packed.size() <= UINT_MAX && bytes_max < UINT_MAX);
+  if (coding == Coding::kGzip) {
+    decoder_ = std::make_unique<Inflater>(packed);
+  } else if (coding == Coding::kZstd) {
+    decoder_ = std::make_unique<Unzstd>(packed);
+  } else {
+    body_ = packed;
+  }
+}
+
+Unpacker::~Unpacker() = default;
+
+bool Unpacker::step() {
+  for (size_t piece = 0; decoder_ != nullptr && piece < kPiecesAtOnce; ++piece) {
+    const size_t before = body_.size();
+    // One extra byte shows whether the body exceeds the limit.
+    body_.resize(std::min(before + kPieceBytes, bytes_max_ + 1));
+    size_t written = 0;
+    const Decoder::Said said =
+        decoder_->next(body_.data() + before, body_.size() - before, written);
+    body_.resize(before + written);
+    parts_ += said == Decoder::Said::kPartEnds ? 1 : 0;
+    if (body_.size() > bytes_max_) {
+      failure_ = too_large(bytes_max_);
+    } else if (parts_ > kPartsMax) {
+      failure_ = too_many_parts();
+    } else if (said == Decoder::Said::kBad) {
+      failure_ = Status(Code::kInvalidArgument, "the body is not complete in its Content-Encoding");
+    }
+    if (!failure_.ok() || said == Decoder::Said::kEnd) {
+      decoder_ = nullptr;
+    }
+  }
+  return decoder_ == nullptr;
+}
+
+Result<std::string> Unpacker::take() {
+  ASSERT(decoder_ == nullptr);
+  return failure_.ok() ? Result<std::string>(std::move(body_)) : Result<std::string>(failure_);
+}
+
+Result<std::string> unpack(Coding coding, std::string_view packed, size_t bytes_max) {
+  Unpacker unpacker(coding, packed, bytes_max);
+  while (!unpacker.step()) {
+  }
+  return unpacker.take();
+}
+
+}  // namespace quorate::edge::http

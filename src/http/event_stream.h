@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+// EventStream: the HTTP client of a watch (verb/watch_loop.h). Each event is one JSON object: a
+// line (application/x-ndjson), or a server-sent event. A watch that fails after its start ends with
+// an "error" event.
+#pragma once
+
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "http/arguments.h"
+#include "http/message.h"
+#include "verb/watch_loop.h"
+
+namespace quorate::edge::http {
+
+inline constexpr Duration kWatchHeartbeatInterval = Duration::seconds(5);
+
+// `Client` is service::WatchClient, or the class that a service derives from it.
+template <class Client>
+class EventStream : public Client {
+ public:
+  EventStream(Responder responder, bool events)
+      : responder_(std::move(responder)), events_(events) {}
+
+  void open() { stream_ = responder_.stream(head_of_events(events_), nullptr); }
+  void send(std::string_view type, const std::string& json) {
+    write(events_ ? sse_event(type, event_id(), json) : json + "\n");
+  }
+
+  [[nodiscard]] bool has_left() const override { return stream_ == nullptr || !stream_->open(); }
+  [[nodiscard]] bool has_room() const override {
+    return stream_->open() && stream_->queued_bytes() < Client::kRoomBytes;
+  }
+  [[nodiscard]] bool notify_on_room(UniqueFunction<void()> wake) override {
+    return stream_->notify_on_progress(std::move(wake));
+  }
+  // The connection updates the caller of a stream's request.
+  [[nodiscard]] Result<const Caller*> caller(Instant) override {
+    return responder_.request().caller.get();
+  }
+  void on_end(const Status& status) override { end_with(status, ""); }
+
+ protected:
+  [[nodiscard]] virtual std::string event_id() const { return {}; }
+  virtual void write(std::string text) { (void)stream_->write(text); }
+  void end_with(const Status& status, std::string_view details) {
+    if (stream_ == nullptr) {
+      return responder_.fail(status, details);
+    }
+    std::string body = error_response(status, details).body;
+    body.pop_back();  // its line feed
+    send("error", body);
+    if (!this->has_backlog()) {
+      stream_->finish();
+    }
+  }
+
+  const Responder responder_;
+  const bool events_;                   // false: lines
+  std::shared_ptr<BodyStream> stream_;  // null before open()
+};
+
+}  // namespace quorate::edge::http

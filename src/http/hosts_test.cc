@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "http/hosts.h"
+
+#include <gtest/gtest.h>
+
+namespace quorate::edge::http {
+namespace {
+
+struct Row {
+  const char* host;
+  bool is_taken;
+};
+
+TEST(hosts, only_names_that_no_stranger_can_own_are_taken) {
+  const Row rows[] = {
+      {"127.0.0.1:8001", true},
+      {"10.0.0.1", true},
+      {"[::1]:8001", true},
+      {"[fe80::1]", true},
+      {"localhost:8001", true},
+      {"LOCALHOST", true},
+      {"a.localhost:1", true},
+      {"node1:8001", true},
+      {"db1.example:8001", true},
+      {"DB1.Example.", true},
+      {"", true},
+      {"evil.example:8001", false},
+      {"db1.example.evil", false},
+      {"127.0.0.1.evil.example", false},
+      {"localhost.evil.com", false},
+      {"adb1.example", false},
+      {"[::1].evil.example", false},
+      {"evil.example.:8001", false},
+  };
+  const Hosts hosts({"db1.Example", "other"});
+  for (const Row& row : rows) {
+    EXPECT_EQ(hosts.takes(row.host), row.is_taken) << row.host;
+  }
+}
+
+TEST(hosts, a_star_takes_every_name) { EXPECT_TRUE(Hosts({"*"}).takes("evil.example:8001")); }
+
+}  // namespace
+}  // namespace quorate::edge::http

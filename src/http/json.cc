@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "http/json.h"
+
+#include "base/text.h"
+
+namespace quorate::edge::http {
+
+void append_json_text(std::string_view text, std::string& out) {
+  static constexpr char kHex[] = "0123456789abcdef";
+  out += '"';
+  for (size_t at = 0; at < text.size(); ++at) {
+    // Mostly all of it; a value may have megabytes.
+    const size_t run = unescaped_run(text.substr(at));
+    append_part(text.substr(at, run), out);
+    at += run;
+    if (at == text.size()) {
+      break;
+    }
+    const char c = text[at];
+    switch (c) {
+      case '"': out += "\\\""; break;
+      case '\\': out += "\\\\"; break;
+      case '\n': out += "\\n"; break;
+      case '\r': out += "\\r"; break;
+      case '\t': out += "\\t"; break;
+      default:
+        out += "\\u00";
+        out += kHex[static_cast<unsigned char>(c) >> 4];
+        out += kHex[static_cast<unsigned char>(c) & 15];
+    }
+  }
+  out += '"';
+}
+
+void JsonWriter::before_value() {
+  if (comma_) {
+    out_ += ',';
+  }
+  comma_ = true;
+}
+
+JsonWriter& JsonWriter::open(char bracket) {
+  before_value();
+  out_ += bracket;
+  comma_ = false;
+  return *this;
+}
+
+JsonWriter& JsonWriter::close(char bracket) {
+  out_ += bracket;
+  comma_ = true;
+  return *this;
+}
+
+JsonWriter& JsonWriter::key(std::string_view name) {
+  before_value();
+  append_json_text(name, out_);
+  out_ += ':';
+  comma_ = false;
+  return *this;
+}
+
+JsonWriter& JsonWriter::text(std::string_view value) {
+  before_value();
+  append_json_text(value, out_);
+  return *this;
+}
+
+JsonWriter& JsonWriter::number(uint64_t value) { return raw(std::to_string(value)); }
+JsonWriter& JsonWriter::signed_number(int64_t value) { return raw(std::to_string(value)); }
+JsonWriter& JsonWriter::boolean(bool value) { return raw(value ? "true" : "false"); }
+JsonWriter& JsonWriter::null() { return raw("null"); }
+
+JsonWriter& JsonWriter::raw(std::string_view json) {
+  before_value();
+  out_ += json;
+  return *this;
+}
+
+}  // namespace quorate::edge::http

@@ -1,0 +1,222 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "http/json_source.h"
+
+#include <algorithm>
+#include <boost/json/array.hpp>
+#include <utility>
+
+#include "base/text.h"
+
+namespace quorate::edge::http {
+
+namespace json = boost::json;
+using service::Field;
+
+namespace {
+
+constexpr std::string_view kCodedSuffix = "_base64";
+
+std::string_view view_of(json::string_view text) { return {text.data(), text.size()}; }
+
+}  // namespace
+
+JsonSource::JsonSource(const Request& request, In in)
+    : request_(&request), in_(in), arena_(own_arena_) {
+  if (in == In::kBody) {
+    Result<json::object> body = parse_object(request.body);
+    if (body.ok()) {
+      body_ = std::move(*body);
+    } else {
+      note(body.status());
+    }
+  }
+  object_ = &body_;
+}
+
+JsonSource::JsonSource(const json::value& item, std::string_view list, Arena& arena)
+    : object_(item.if_object()), item_(&item), list_(list), arena_(arena) {}
+
+std::optional<std::string_view> JsonSource::outside_body(const Field& field) {
+  if (request_ == nullptr) {
+    return std::nullopt;
+  }
+  for (const auto& [name, value] : request_->parameters) {
+    if (name == field.name) {
+      return std::string_view(value);
+    }
+  }
+  const bool is_in_query = in_ == In::kQuery || field.rule.resource == service::Resource::kScope;
+  return is_in_query ? request_->query_value(field.name) : std::nullopt;
+}
+
+const json::value* JsonSource::find(const Field& field) {
+  if (field.name.empty()) {
+    return item_;
+  }
+  if (object_ == nullptr) {
+    note(wrong("each of '" + std::string(list_) + "' must be an object"));
+    return nullptr;
+  }
+  if (request_ != nullptr && field.rule.resource == service::Resource::kScope) {
+    return nullptr;  // it stands in the query string only
+  }
+  asked_.push_back(field.name);
+  const json::value* const value = object_->if_contains({field.name.data(), field.name.size()});
+  return value == nullptr || value->is_null() ? nullptr : value;
+}
+
+template <class T, class Read>
+std::optional<T> JsonSource::read(Read read) {
+  Result<std::optional<T>> value = read();
+  if (!value.ok()) {
+    note(value.status());
+    return std::nullopt;
+  }
+  return *value;
+}
+
+std::optional<std::string_view> JsonSource::text(const Field& field) {
+  if (const auto given = outside_body(field)) {
+    return given;
+  }
+  const json::value* const value = find(field);
+  if (field.name.empty()) {
+    if (!value->is_string()) {
+      note(wrong("each of '" + std::string(list_) + "' must be a string"));
+      return std::nullopt;
+    }
+    const std::string_view text = view_of(value->get_string());
+    if (!list_.ends_with(kCodedSuffix)) {
+      return text;
+    }
+    std::optional<std::string> bytes = base64_decode(text);
+    if (!bytes) {
+      note(wrong("each of '" + std::string(list_) + "' must be base64"));
+      return std::nullopt;
+    }
+    return arena_.emplace_back(std::move(*bytes));
+  }
+  return object_ == nullptr
+             ? std::nullopt
+             : read<std::string_view>([&] { return bytes_field(*object_, field.name, arena_); });
+}
+
+std::optional<uint64_t> JsonSource::number(const Field& field) {
+  if (const auto given = outside_body(field)) {
+    return read<uint64_t>([&]() -> Result<std::optional<uint64_t>> {
+      const Result<uint64_t> number = parse_number(*given, field.name);
+      RETURN_IF_ERROR(number);
+      return std::optional<uint64_t>(*number);
+    });
+  }
+  const json::value* const value = find(field);
+  if (value != nullptr && field.name.empty()) {
+    const bool is_number = value->is_uint64() || (value->is_int64() && value->get_int64() >= 0);
+    if (!is_number) {
+      note(wrong("each of '" + std::string(list_) + "' must be a whole number"));
+    }
+    return is_number ? std::optional(value->to_number<uint64_t>()) : std::nullopt;
+  }
+  return value == nullptr ? std::nullopt
+                          : read<uint64_t>([&] { return number_field(*object_, field.name); });
+}
+
+std::optional<Duration> JsonSource::duration(const Field& field) {
+  if (const auto given = outside_body(field)) {
+    return read<Duration>([&]() -> Result<std::optional<Duration>> {
+      const Result<Duration> duration = parse_duration(*given, field.name);
+      RETURN_IF_ERROR(duration);
+      return std::optional<Duration>(*duration);
+    });
+  }
+  return find(field) == nullptr
+             ? std::nullopt
+             : read<Duration>([&] { return duration_field(*object_, field.name); });
+}
+
+std::optional<bool> JsonSource::flag(const Field& field) {
+  if (const auto given = outside_body(field)) {
+    return read<bool>([&]() -> Result<std::optional<bool>> {
+      const Result<bool> flag = parse_flag(*given, field.name);
+      RETURN_IF_ERROR(flag);
+      return std::optional<bool>(*flag);
+    });
+  }
+  return find(field) == nullptr ? std::nullopt
+                                : read<bool>([&] { return flag_field(*object_, field.name); });
+}
+
+void JsonSource::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
+  const json::value* value = find(field);
+  std::string name(field.name);
+  const std::string coded_name = name + std::string(kCodedSuffix);
+  if (object_ != nullptr && object_->contains(coded_name)) {
+    if (value != nullptr) {
+      note(Status(Code::kInvalidArgument, "give '" + name + "' or '" + coded_name + "', not both"));
+      return;
+    }
+    value = object_->if_contains(coded_name);
+    name = coded_name;
+  }
+  if (value == nullptr) {
+    return;
+  }
+  if (!value->is_array()) {
+    note(wrong("'" + name + "' must be a list"));
+    return;
+  }
+  for (const json::value& one : value->get_array()) {
+    JsonSource item(one, name, arena_);
+    each(item);
+    note(item.finish());
+  }
+}
+
+void JsonSource::pairs(const Field& field, Pairs each) {
+  const json::value* const value = find(field);
+  if (value == nullptr) {
+    return;
+  }
+  if (!value->is_object()) {
+    note(wrong("'" + std::string(field.name) + "' must be an object"));
+    return;
+  }
+  for (const auto& pair : value->get_object()) {
+    if (!pair.value().is_string()) {
+      note(wrong("each of '" + std::string(field.name) + "' must be a string"));
+      return;
+    }
+    std::string_view name = view_of(pair.key());
+    std::string_view text = view_of(pair.value().get_string());
+    if (name.ends_with(kCodedSuffix)) {
+      std::optional<std::string> bytes = base64_decode(text);
+      if (!bytes.has_value()) {
+        note(wrong("'" + std::string(name) + "' must be base64"));
+        return;
+      }
+      name.remove_suffix(kCodedSuffix.size());
+      text = arena_.emplace_back(std::move(*bytes));
+    }
+    each(name, text);
+  }
+}
+
+Status JsonSource::finish() {
+  if (object_ != nullptr) {
+    for (const auto& field : *object_) {
+      std::string_view name = view_of(field.key());
+      name.remove_suffix(name.ends_with(kCodedSuffix) ? kCodedSuffix.size() : 0);
+      if (std::find(asked_.begin(), asked_.end(), name) == asked_.end()) {
+        std::string known;
+        for (const std::string_view each : asked_) {
+          known.append(known.empty() ? "" : ", ").append(each);
+        }
+        return wrong("unknown field '" + std::string(view_of(field.key())) +
+                     "'; known here: " + (known.empty() ? "none" : known));
+      }
+    }
+  }
+  return noted();
+}
+
+}  // namespace quorate::edge::http

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+// LiveExchange: a request that came over a Connection. It owns the parsed message, into which the
+// Request's views point. Internal to the folder.
+#pragma once
+
+#include <memory>
+
+#include "http/connection.h"
+#include "http/encoding.h"
+
+namespace quorate::edge::http {
+
+class LiveExchange final : public Exchange, public std::enable_shared_from_this<LiveExchange> {
+ public:
+  LiveExchange(const std::shared_ptr<Connection>& connection, Connection::Message message,
+               std::string_view peer, ByteShare share, Instant begun);
+  ~LiveExchange() override;
+
+  [[nodiscard]] const Request& request() const override { return request_; }
+  void send(Response response) override;
+  void on_gone(UniqueFunction<void()> gone) override;
+  [[nodiscard]] std::shared_ptr<BodyStream> stream(Response response,
+                                                   UniqueFunction<void()> gone) override;
+
+  void set_match(Router::Route* route, Target target, Router::Match match);
+  // Removes the Content-Encoding of the body, one piece per call; returns nothing until that is
+  // done. kTooLarge if the body has more than `bytes_max` bytes, kResourceExhausted if the server
+  // has no room for it, kInvalidArgument if the coding is unknown or the body does not match it.
+  [[nodiscard]] std::optional<Status> decode_body(size_t bytes_max);
+  void set_caller(CallerRef caller) { request_.caller = std::move(caller); }
+  // Updates the caller of a long stream. Its writer finds the present rights in the request, and
+  // checks them again. A deleted user has none. Before: the gate gave it a caller.
+  void admit_again(Gate& gate);
+  // True if handling the body may keep the loop busy for milliseconds.
+  [[nodiscard]] bool is_long_work() const;
+  [[nodiscard]] Router::Route* route() const { return route_; }
+  [[nodiscard]] Instant begun() const { return begun_; }
+  [[nodiscard]] bool keep_alive() const { return message_.keep_alive(); }
+  [[nodiscard]] bool old_version() const { return message_.version() < 11; }
+
+ private:
+  std::weak_ptr<Connection> connection_;
+  Connection::Message message_;
+  Request request_;
+  std::string peer_;
+  ByteShare share_;  // of the message
+  Instant begun_;
+  std::unique_ptr<Unpacker> unpacker_;  // of message_.body()
+  Router::Route* route_ = nullptr;
+  bool answered_ = false;
+};
+
+}  // namespace quorate::edge::http

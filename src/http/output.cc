@@ -1,0 +1,204 @@
+// SPDX-License-Identifier: Apache-2.0
+// The responses of a Connection: heads, bodies, chunks.
+#include <algorithm>
+#include <boost/beast/http/status.hpp>
+
+#include "base/assert.h"
+#include "http/connection.h"
+#include "http/encoding.h"
+#include "http/live_exchange.h"
+#include "http/shared.h"
+
+namespace quorate::edge::http {
+namespace {
+
+bool has_no_body(int status) { return status < 200 || status == 204 || status == 304; }
+
+// Text from a client must not add headers to the response, so control characters are replaced.
+void append_header(std::string_view name, std::string_view value, std::string& out) {
+  const size_t begin = out.size();
+  out.resize(begin + name.size() + value.size() + 4);
+  char* at = std::copy(name.begin(), name.end(), out.data() + begin);
+  *at++ = ':';
+  *at++ = ' ';
+  at = std::transform(value.begin(), value.end(), at, [](char c) {
+    return static_cast<unsigned char>(c) < 0x20 || c == 0x7f ? ' ' : c;
+  });
+  *at++ = '\r';
+  *at = '\n';
+}
+
+// A HEAD response must have the same length as that to a GET, so its body is compressed as well.
+void encode_body(const Request& request, Response& response) {
+  const size_t size = response.body.size();
+  if (response.is_encoded || size < limits::kHttpCompressBytesMin ||
+      size > limits::kHttpCompressBytesMax) {
+    return;
+  }
+  response.headers.emplace_back("Vary", "Accept-Encoding");
+  std::string packed;
+  const Coding coding = choose_coding(request.header("Accept-Encoding").value_or(""));
+  if (pack(coding, response.body, packed, limits::kHttpCompressedBytesMax)) {
+    response.headers.emplace_back("Content-Encoding", name_of(coding));
+    response.body = std::move(packed);
+  }
+}
+
+void name_cluster(const Request& request, const ServerOptions& options, Response& response) {
+  if (request.header(kClusterHeader).has_value()) {
+    response.headers.emplace_back(kClusterHeader, options.identity());
+  }
+}
+
+}  // namespace
+
+void Connection::append_head(const Response& response, bool keep_alive, Length length) {
+  std::string& head = output().end();
+  const auto reason = boost::beast::http::obsolete_reason(
+      boost::beast::http::int_to_status(static_cast<unsigned>(response.status)));
+  head.append("HTTP/1.1 ").append(std::to_string(response.status)).append(" ");
+  head.append(reason.data(), reason.size()).append("\r\n");
+  append_header("Date", shared_->date, head);
+  if (!has_no_body(response.status)) {
+    append_header("Content-Type", response.content_type, head);
+    if (length == Length::kChunked) {
+      append_header("Transfer-Encoding", "chunked", head);
+    } else if (length == Length::kKnown) {
+      append_header("Content-Length", std::to_string(response.body.size()), head);
+    }
+  }
+  append_header("Connection", keep_alive ? "keep-alive" : "close", head);
+  for (const auto& [name, value] : response.headers) {
+    append_header(name, value, head);
+  }
+  head += "\r\n";
+}
+
+void Connection::answer(const LiveExchange& exchange, Response response) {
+  if (!is(State::kHandling)) {
+    return;  // the client has gone
+  }
+  gone_ = nullptr;
+  const bool keep_alive = exchange.keep_alive() && !shared_->is_draining();
+  encode_body(exchange.request(), response);
+  if (!has_room_for(response.body.size())) {
+    const Method method = exchange.request().method;
+    if (method != Method::kGet && method != Method::kHead) {
+      close();  // it may have changed something: no other answer would be true
+      return;
+    }
+    response = error_response(
+        Status(Code::kResourceExhausted,
+               "too many responses of this node wait for clients that do not read them"));
+  }
+  name_cluster(exchange.request(), shared_->options, response);
+  append_head(response, keep_alive, Length::kKnown);
+  if (exchange.request().method != Method::kHead && !has_no_body(response.status)) {
+    output().add(std::move(response.body));
+  }
+  count_output();  // before others ask whether there is room
+  shared_->count(exchange.route(), response.status, shared_->now() - exchange.begun());
+  note(exchange, response.status);
+  end_answer(keep_alive);
+}
+
+void Connection::end_answer(bool keep_alive) {
+  if (keep_alive) {
+    enter(State::kIdle, shared_->options.idle_timeout);
+  } else {
+    end_requests();
+  }
+  if (is_advancing()) {
+    return;  // it sends the response
+  }
+  if (keep_alive) {
+    wake();
+  } else {
+    flush();
+  }
+}
+
+bool Connection::begin_stream(LiveExchange& exchange, Response response,
+                              UniqueFunction<void()> gone) {
+  if (!is(State::kHandling)) {
+    return false;
+  }
+  shared_->count(exchange.route(), response.status, shared_->now() - exchange.begun());
+  note(exchange, response.status);
+  stream_chunked_ = !exchange.old_version();
+  stream_keep_alive_ = stream_chunked_ && exchange.keep_alive() && !shared_->is_draining();
+  stream_events_ = response.content_type == "text/event-stream";
+  streamed_ = exchange.weak_from_this();
+  admit_at_ = exchange.request().caller == nullptr ? Instant::never() : shared_->now();
+  const std::string first = std::move(response.body);
+  response.body.clear();
+  name_cluster(exchange.request(), shared_->options, response);
+  append_head(response, stream_keep_alive_,
+              stream_chunked_ ? Length::kChunked : Length::kUntilClose);
+  state_ = State::kStreaming;
+  set_deadline(Instant::never());
+  ping_at_ = stream_events_ ? shared_->now() + shared_->options.stream_ping : Instant::never();
+  gone_ = std::move(gone);
+  append_chunk(first);
+  flush();
+  read();
+  return is(State::kStreaming);
+}
+
+void Connection::append_chunk(std::string_view bytes) {
+  if (bytes.empty()) {
+    return;  // an empty chunk would end the body
+  }
+  if (!stream_chunked_) {
+    output().add(std::string(bytes));
+    return;
+  }
+  static constexpr char kHex[] = "0123456789abcdef";
+  std::string size;
+  for (size_t n = bytes.size(); n > 0; n >>= 4) {
+    size.insert(size.begin(), kHex[n & 15]);
+  }
+  output().add(std::move(size.append("\r\n").append(bytes).append("\r\n")));
+}
+
+bool Connection::write_stream(std::string_view bytes) {
+  if (!is(State::kStreaming)) {
+    return false;
+  }
+  if (output_bytes() > limits::kHttpStreamBytesMax) {
+    close();
+    return false;
+  }
+  append_chunk(bytes);
+  flush();
+  return is(State::kStreaming);
+}
+
+void Connection::finish_stream() {
+  ASSERT(is(State::kStreaming));
+  if (stream_chunked_) {
+    output().add("0\r\n\r\n");
+  }
+  gone_ = nullptr;
+  end_answer(stream_keep_alive_ && !shared_->is_draining());
+}
+
+// Answers invalid input. The connection must end, because the start of the next request is unknown.
+void Connection::fail(int status, Code code, std::string text) {
+  Response response = error_response(Status(code, std::move(text)));
+  response.status = status;
+  fail(std::move(response));
+}
+
+void Connection::fail(Response response) {
+  append_head(response, false, Length::kKnown);
+  output().add(std::move(response.body));
+  shared_->count(nullptr, response.status, Duration());
+  parser_.reset();  // what has come of a large body is not kept until the answer has left
+  taken_bytes_ = 0;
+  end_requests();
+  drop_input();
+  flush();
+}
+
+}  // namespace quorate::edge::http

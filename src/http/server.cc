@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "http/server.h"
+
+#include <algorithm>
+#include <boost/asio/post.hpp>
+#include <ctime>
+#include <utility>
+
+#include "http/connection.h"
+#include "http/shared.h"
+
+namespace quorate::edge::http {
+namespace {
+
+std::string http_date(Stamp wall) {
+  const auto seconds = static_cast<time_t>(wall.millis() / 1000);
+  tm parts{};
+  gmtime_r(&seconds, &parts);
+  char text[40];
+  const size_t size = strftime(text, sizeof text, "%a, %d %b %Y %H:%M:%S GMT", &parts);
+  return std::string(text, size);
+}
+
+std::string name_of(const Router::Route* route) {
+  return route == nullptr ? "none"
+                          : std::string(http::name_of(route->text.method)) + " " +
+                                std::string(route->text.pattern);
+}
+
+Connections::Limits limits_of(const ServerOptions& options) {
+  return {.connections_max = options.connections_max,
+          .input_bytes_max = options.input_bytes_max,
+          .output_bytes_max = options.output_bytes_max,
+          .answer_bytes_max = limits::kHttpOutputBytesMax,
+          .unread_bytes_max = limits::kHttpOutputBytesMax,
+          .handshake_timeout = options.header_timeout,
+          .write_timeout = options.write_timeout,
+          .shortest_timeout =
+              std::min({options.idle_timeout, options.header_timeout, options.body_timeout,
+                        options.write_timeout, options.stream_ping})};
+}
+
+}  // namespace
+
+Server::Shared::Shared(boost::asio::io_context& loop, const env::Clock& clock, Router& table,
+                       const ServerOptions& limit, Metrics* registry)
+    : Connections(loop, clock, limits_of(limit)),
+      router(table),
+      options(limit),
+      metrics(registry),
+      date(http_date(clock.wall())) {
+  if (metrics != nullptr) {
+    open_gauge_ = &metrics->gauge("quorate_http_connections", "Open HTTP connections.");
+    refused_total_ = &metrics->counter("quorate_http_connections_refused_total",
+                                       "HTTP connections refused because there were too many.");
+  }
+}
+
+std::shared_ptr<edge::Connection> Server::Shared::make(std::unique_ptr<Stream> stream,
+                                                       edge::Connection::Origin origin) {
+  return std::make_shared<Connection>(std::static_pointer_cast<Shared>(shared_from_this()),
+                                      std::move(stream), origin);
+}
+
+void Server::Shared::on_sweep() { date = http_date(clock_.wall()); }
+
+void Server::Shared::queue_work(UniqueFunction<void()> next) {
+  work.push_back(std::move(next));
+  if (work.size() == 1) {
+    run_work();
+  }
+}
+
+void Server::Shared::run_work() {
+  boost::asio::post(loop_, [self = weak_from_this()] {
+    const auto shared = std::static_pointer_cast<Shared>(self.lock());
+    if (!shared || shared->work.empty()) {
+      return;
+    }
+    shared->work.front()();
+    shared->work.pop_front();
+    if (!shared->work.empty()) {
+      shared->run_work();
+    }
+  });
+}
+
+void Server::Shared::count(const Router::Route* route, int status, Duration took) {
+  if (metrics == nullptr) {
+    return;
+  }
+  RouteMetrics& row = by_route[route];
+  const auto hundreds = static_cast<size_t>(std::clamp(status / 100, 1, 5));
+  if (row.by_class[hundreds] == nullptr) {
+    row.by_class[hundreds] =
+        &metrics->counter("quorate_http_requests_total", "HTTP requests answered.",
+                          {{"route", name_of(route)}, {"status", std::to_string(hundreds) + "xx"}});
+  }
+  if (row.seconds == nullptr) {
+    row.seconds = &metrics->histogram("quorate_http_request_seconds",
+                                      "From the end of a request's bytes to its answer.",
+                                      Unit::kNanos, {{"route", name_of(route)}});
+  }
+  row.by_class[hundreds]->add();
+  row.seconds->record(took);
+}
+
+Server::Server(boost::asio::io_context& loop, const env::Clock& clock, Router& router,
+               const ServerOptions& options, Metrics* metrics)
+    : shared_(std::make_shared<Shared>(loop, clock, router, options, metrics)) {
+  shared_->start_sweeping();
+}
+
+Server::~Server() {
+  shared_->stop();
+  shared_->work.clear();
+}
+
+void Server::set_end_of_turn(UniqueFunction<void(UniqueFunction<void()>)> at_end_of_turn) {
+  shared_->set_end_of_turn(std::move(at_end_of_turn));
+}
+
+Result<uint16_t> Server::listen(const ListenOptions& options) { return shared_->listen(options); }
+void Server::drain(UniqueFunction<void()> done) { shared_->drain(std::move(done)); }
+size_t Server::connections() const { return shared_->size(); }
+
+}  // namespace quorate::edge::http

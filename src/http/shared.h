@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: Apache-2.0
+// Shared: what all connections of one Server have in common. Internal to the folder.
+#pragma once
+
+#include <deque>
+#include <memory>
+#include <string>
+#include <unordered_map>
+
+#include "listener/connections.h"
+#include "http/server.h"
+
+namespace quorate::edge::http {
+
+struct RouteMetrics {
+  Counter* by_class[6] = {};  // of status 1xx..5xx; index is the hundreds
+  Histogram* seconds = nullptr;
+};
+
+struct Server::Shared final : Connections {
+  Shared(boost::asio::io_context& loop, const env::Clock& clock, Router& table,
+         const ServerOptions& limit, Metrics* registry);
+
+  [[nodiscard]] std::shared_ptr<edge::Connection> make(std::unique_ptr<Stream> stream,
+                                                       edge::Connection::Origin origin) override;
+  void on_sweep() override;
+  // Runs work that may take long: one such task at a time, and other connections are served in
+  // between.
+  void queue_work(UniqueFunction<void()> work);
+  void run_work();
+  // `route` is null for requests that found none.
+  void count(const Router::Route* route, int status, Duration took);
+
+  Router& router;
+  const ServerOptions options;
+  Metrics* const metrics;
+  std::deque<UniqueFunction<void()>> work;
+  std::unordered_map<const Router::Route*, RouteMetrics> by_route;
+  std::string date;  // of the Date header, made anew by the sweep
+};
+
+}  // namespace quorate::edge::http

@@ -1,0 +1,594 @@
+// SPDX-License-Identifier: Apache-2.0
+// Operations that span groups: they are split by group, and joined when the last group has
+// answered.
+#include "kv/api.h"
+
+#include <algorithm>
+#include <map>
+#include <memory>
+#include <set>
+#include <vector>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "verb/gathered.h"
+
+namespace quorate::service::kv {
+namespace {
+
+constexpr char kTooManyBytes[] = "the response would be too large; ask for fewer keys";
+constexpr char kSeveralGroups[] = "the keys live in several groups: give them one {tag}";
+
+void add(const Stored& part, Stored& sum) {
+  sum.count += part.count;
+  sum.revision = part.revision;
+}
+
+void add(const Removed& part, Removed& sum) {
+  sum.count += part.count;
+  sum.revision = part.revision;
+  sum.more = sum.more || part.more;
+}
+
+void add(const Touched& part, Touched& sum) {
+  sum.count += part.count;
+  sum.expires = part.expires;
+}
+
+void add(const Settled& part, Settled& sum) { sum.steps += part.steps; }
+
+void add(const Usage& part, Usage& sum) {
+  sum.keys += part.keys;
+  sum.bytes += part.bytes;
+  sum.expiring += part.expiring;
+  sum.keys_max += part.keys_max;
+  sum.bytes_max += part.bytes_max;
+  sum.saved_bytes += part.saved_bytes;
+}
+
+struct GatherPart {
+  size_t at;
+  GroupId group;
+};
+
+// The share of one group in a request that was checked as a whole.
+template <class Verb>
+Checked<Verb> part_of(const Verb& part) {
+  return Checked<Verb>::of(part).value();  // a part is within the limits of the whole
+}
+
+template <class Verb>
+void gather(Proposer& proposer, Checked<Verb> query, const ReadOptions& options, const Gather& all,
+            GatherPart part) {
+  std::string body;
+  begin_routed(options.routing, body);
+  encode(Query(*query), body);
+  service::gather(proposer,
+                  {.group = part.group,
+                   .service = ServiceId::kKv,
+                   .mode = options.mode,
+                   .body = body,
+                   .timeout = options.timeout},
+                  all, part.at);
+}
+
+// Decodes the answer of one part; a refusal becomes the failure of the whole.
+template <class T>
+bool decode_part(const std::string& bytes, T& part, Status& failure) {
+  Result<T> answer = result_of<T>({}, bytes);
+  answer.ok() ? void(part = std::move(*answer)) : void(failure = answer.status());
+  return answer.ok();
+}
+
+template <class T>
+Result<T> whole_or(const Status& failure, T whole) {
+  return failure.ok() ? Result<T>(std::move(whole)) : Result<T>(failure);
+}
+
+// The callback that gather_pages() takes.
+template <class T>
+auto page_to(OnAnswer<T> done) {
+  return
+      [done = std::move(done)](const Status& failure, const T& page, const Origin& origin) mutable {
+        done(whole_or(failure, page), origin);
+      };
+}
+
+std::string_view value_of(const Item& item) { return item.value; }
+std::string_view value_of(const Hit& hit) { return hit.item.value; }
+
+struct PageBounds {
+  bool backwards = false;
+  uint64_t items_max = 0;
+  uint64_t bytes_max = 0;
+};
+
+template <class Asked>
+PageBounds page_bounds_of(const Asked& asked) {
+  return {asked.backwards, bounded(asked.limit, limits::kScanItemsMax),
+          bounded(asked.bytes_max, limits::kScanBytesMax)};
+}
+
+// The list of a page type, and the field by which it is sorted.
+template <class Whole, class Each>
+struct PageShape {
+  std::vector<Each> Whole::*list;
+  std::string_view Each::*place;
+};
+
+// The merged page ends at the first group whose page ends, because later entries of that group are
+// unknown; the rest is for the next page.
+template <class Whole, class Each>
+Whole merge_pages(const PageBounds& bounds, std::vector<Whole> pages,
+                  PageShape<Whole, Each> shape) {
+  const auto comes_before = [&](std::string_view left, std::string_view right) {
+    return bounds.backwards ? right < left : left < right;
+  };
+  Whole merged;
+  std::vector<Each>& all = merged.*shape.list;
+  std::string_view bound;
+  for (Whole& page : pages) {
+    if (!page.resume.empty() && (bound.empty() || comes_before(page.resume, bound))) {
+      bound = page.resume;
+    }
+    all.insert(all.end(), (page.*shape.list).begin(), (page.*shape.list).end());
+  }
+  std::sort(all.begin(), all.end(), [&](const Each& left, const Each& right) {
+    return comes_before(left.*shape.place, right.*shape.place);
+  });
+  const auto beyond = std::find_if(all.begin(), all.end(), [&](const Each& each) {
+    return !bound.empty() && comes_before(bound, each.*shape.place);
+  });
+  all.erase(beyond, all.end());
+  merged.resume = bound;
+  uint64_t bytes = 0;
+  for (size_t at = 0; at < all.size(); ++at) {
+    if (at == bounds.items_max || bytes >= bounds.bytes_max) {
+      all.resize(at);
+      merged.resume = all.back().*shape.place;
+      break;
+    }
+    bytes += (all[at].*shape.place).size() + value_of(all[at]).size();
+  }
+  return merged;
+}
+
+// One page of each group, for gather_pages().
+template <class Whole, class Each>
+struct PagesOf {
+  using Page = Whole;
+  void decode(const std::string& bytes, Whole& page, Status& failure) const {
+    (void)decode_part(bytes, page, failure);
+  }
+  [[nodiscard]] Whole merge(std::vector<Whole> pages) const {
+    return merge_pages(bounds, std::move(pages), shape);
+  }
+  void encode(const Whole& page, std::string& out) const { kv::encode(Answer(page), out); }
+
+  PageBounds bounds;
+  PageShape<Whole, Each> shape;
+};
+
+// The stage of an index is that of the least advanced group.
+void join_index(const IndexList::Index& part, IndexList& list) {
+  const auto found =
+      std::find_if(list.indexes.begin(), list.indexes.end(),
+                   [&](const IndexList::Index& index) { return index.name == part.name; });
+  if (found == list.indexes.end()) {
+    list.indexes.push_back(part);
+    return;
+  }
+  found->entries += part.entries;
+  const auto distance = [](IndexStage stage) {
+    return stage == IndexStage::kReady ? 0 : stage == IndexStage::kBuilding ? 1 : 2;
+  };
+  if (distance(part.stage) > distance(found->stage)) {
+    found->stage = part.stage;
+    found->cursor = part.cursor;
+  }
+}
+
+// The tag in a prefix decides the slot of every key that begins with it.
+bool has_whole_tag(std::string_view prefix) {
+  const size_t open = prefix.find('{');
+  const size_t close = open == std::string_view::npos ? open : prefix.find('}', open + 1);
+  return close != std::string_view::npos && close > open + 1;
+}
+
+}  // namespace
+
+// A command that was split. If only some parts succeeded, that is an outcome of its own, since
+// neither "nothing happened" nor "it was done" is true.
+template <class Verb>
+struct Api::Join {
+  using T = typename Verb::Answer;
+
+  void on_part(const Result<T>& part, const Origin& part_origin) {
+    const Status& status = part.status();
+    ASSERT(left > 0);
+    if (status.ok()) {
+      ++succeeded;
+      add(*part, sum);
+      merge_origin(part_origin, origin);
+    } else if (failure.ok() || row_of(failure.code()).retry == Retry::kNo ||
+               status.code() == Code::kUnknownOutcome) {
+      failure = status;
+    }
+    if (--left > 0) {
+      return;
+    }
+    if (!failure.ok() && succeeded > 0 && !std::is_same_v<Verb, Stats>) {
+      // A permanent refusal would also meet a retry, but the other parts may still succeed.
+      const bool is_final = row_of(failure.code()).retry == Retry::kNo;
+      failure = is_final ? failure.saying(failure.message() + "; the other parts were done")
+                         : recoded(failure, Code::kUnknownOutcome,
+                                   "only a part of the batch was done: " +
+                                       std::string(row_of(failure.code()).name) + ": ");
+    }
+    done(whole_or(failure, sum), origin);
+  }
+
+  DoneOf<Verb> done;
+  size_t left = 0;
+  size_t succeeded = 0;
+  Status failure;
+  T sum;
+  Origin origin;
+};
+
+template <class Verb>
+void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOptions& options,
+                      DoneOf<Verb> done) {
+  ASSERT(!parts.empty());
+  if (parts.size() > 1 && !options.session.none()) {
+    done(Status(Code::kInvalidArgument,
+                "a batch over several groups needs an idempotency key, not a session"),
+         {});
+    return;
+  }
+  if (parts.size() > 1 && !options.fence.none()) {
+    done(Status(Code::kInvalidArgument, kSeveralGroups), {});
+    return;
+  }
+  auto join = std::make_shared<Join<Verb>>();
+  join->done = std::move(done);
+  join->left = parts.size();
+  for (const auto& [group, part] : parts) {
+    propose(group, part_of(part), options,
+            [join](const auto& answer, const Origin& origin) { join->on_part(answer, origin); });
+  }
+}
+
+bool Api::shrinks(GroupId group, Checked<Put> command) {
+  const LocalRead here = proposer_.read_here(group, ServiceId::kKv, {Consistency::kEventual, {}});
+  const State* const state = typed<State>(here.machine);
+  if (state == nullptr) {
+    return false;
+  }
+  const Item before = state->get_more({command->keyspace, command->key, false}, here.now);
+  return before.found() && command->value.size() <= before.value_bytes;
+}
+
+// The caller has just found that this replica may be read.
+bool Api::is_current_here(GroupId group, const Routing& routing) {
+  const Hosted* const owner =
+      proposer_.read_here(group, routing.owner, {Consistency::kEventual, {}}).machine;
+  return owner != nullptr && owner->epoch_of(routing.subject) == routing.epoch;
+}
+
+void Api::put_many(const PutMany& command, const WriteOptions& options, DoneOf<PutMany> done) {
+  const auto checked = admit(command, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  std::map<GroupId, PutMany> parts;
+  for (const PutMany::Item& item : command.items) {
+    PutMany& part = parts[group_of(command.keyspace, item.key)];
+    part.keyspace = command.keyspace;
+    part.if_all_absent = command.if_all_absent;
+    part.items.push_back(item);
+  }
+  if (command.if_all_absent && parts.size() > 1) {
+    done(Status(Code::kInvalidArgument, kSeveralGroups), {});
+    return;
+  }
+  split_write<PutMany>({parts.begin(), parts.end()}, options, std::move(done));
+}
+
+template <class Verb>
+void Api::split_keys(const Verb& command, const WriteOptions& options, DoneOf<Verb> done) {
+  if (!admit(command, options.caller, done)) {
+    return;
+  }
+  Verb without_keys = command;
+  without_keys.keys.clear();
+  std::map<GroupId, Verb> parts;
+  for (const std::string_view key : command.keys) {
+    const GroupId group = group_of(command.keyspace, key);
+    parts.try_emplace(group, without_keys).first->second.keys.push_back(key);
+  }
+  split_write<Verb>({parts.begin(), parts.end()}, options, std::move(done));
+}
+
+void Api::delete_many(const DeleteMany& command, const WriteOptions& options,
+                      DoneOf<DeleteMany> done) {
+  split_keys(command, options, std::move(done));
+}
+
+void Api::touch_many(const TouchMany& command, const WriteOptions& options,
+                     DoneOf<TouchMany> done) {
+  split_keys(command, options, std::move(done));
+}
+
+template <class Verb>
+void Api::tell_all(const Verb& command, const Range& range, const WriteOptions& options,
+                   DoneOf<Verb> done) {
+  const auto checked = admit(command, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  std::vector<std::pair<GroupId, Verb>> parts;
+  for (const GroupId group : groups_of(command.keyspace, range)) {
+    parts.emplace_back(group, command);
+  }
+  split_write<Verb>(std::move(parts), options, std::move(done));
+}
+
+void Api::delete_range(const DeleteRange& command, const WriteOptions& options,
+                       DoneOf<DeleteRange> done) {
+  tell_all(command, command.range, options, std::move(done));
+}
+
+void Api::txn(const Txn& command, const WriteOptions& options, DoneOf<Txn> done) {
+  const auto checked = admit(command, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  GroupId group;
+  bool is_one_group = true;
+  const auto take = [&](std::string_view key) {
+    const GroupId its_group = group_of(command.keyspace, key);
+    is_one_group = is_one_group && (group.none() || group == its_group);
+    group = its_group;
+  };
+  for (const Compare& compare : command.compares) {
+    take(compare.key);
+  }
+  for (const auto* ops : {&command.then, &command.otherwise}) {
+    for (const Txn::Op& op : *ops) {
+      std::visit([&](const auto& fields) { take(fields.key); }, op);
+    }
+  }
+  if (!is_one_group) {
+    done(Status(Code::kInvalidArgument, kSeveralGroups), {});
+    return;
+  }
+  propose(group, *checked, options, std::move(done));
+}
+
+void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetMany> done) {
+  const auto checked = admit(query, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  std::map<GroupId, GetMany> parts;
+  std::vector<std::pair<GroupId, size_t>> places;  // of each key: its group, its number there
+  places.reserve(query.keys.size());
+  for (const std::string_view key : query.keys) {
+    const GroupId group = group_of(query.keyspace, key);
+    GetMany& part = parts[group];
+    part.keyspace = query.keyspace;
+    part.with_values = query.with_values;
+    places.emplace_back(group, part.keys.size());
+    part.keys.push_back(key);
+  }
+  auto all = std::make_shared<Gathered>(parts.size());
+  std::vector<GroupId> groups;
+  for (const auto& [group, part] : parts) {
+    groups.push_back(group);
+  }
+  all->finish = [groups, places = std::move(places), done = std::move(done)](Gathered& it) mutable {
+    std::map<GroupId, Items> by_group;
+    for (size_t at = 0; at < groups.size() && it.failure.ok(); ++at) {
+      (void)decode_part(it.answers[at], by_group[groups[at]], it.failure);
+    }
+    Items items;
+    size_t bytes = 0;  // each group kept to the limit; so must all of them together
+    for (const auto& [group, number] : places) {
+      if (it.failure.ok() && number >= by_group[group].items.size()) {
+        it.failure = Status(Code::kCorrupted, "an answer with too few items");
+      }
+      if (it.failure.ok()) {
+        items.items.push_back(by_group[group].items[number]);
+        bytes += items.items.back().value.size();
+      }
+      if (it.failure.ok() && bytes > limits::kRequestBytesMax) {
+        it.failure = Status(Code::kTooLarge, kTooManyBytes);
+      }
+    }
+    done(whole_or(it.failure, std::move(items)), it.origin);
+  };
+  all->merge = [](Gathered& it) {
+    it.failure = Status(Code::kTooLarge, kTooManyBytes);
+    std::vector<std::string>(it.answers.size()).swap(it.answers);
+    it.bytes = 0;
+  };
+  size_t at = 0;
+  for (const auto& [group, part] : parts) {
+    gather(proposer_, part_of(part), options, all, {at++, group});
+  }
+}
+
+void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done) {
+  const auto checked = admit(query, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  const std::vector<GroupId> groups = groups_of(query.keyspace, query.range);
+  if (groups.size() == 1) {
+    ask(groups.front(), *checked, options, std::move(done));
+    return;
+  }
+  auto all = std::make_shared<Gathered>(groups.size());
+  gather_pages(PagesOf<Page, Item>{page_bounds_of(query), {&Page::items, &Item::key}},
+               page_to(std::move(done)), *all);
+  for (size_t at = 0; at < groups.size(); ++at) {
+    gather(proposer_, *checked, options, all, {at, groups[at]});
+  }
+}
+
+// ---- indexes -----------------------------------------------------------------------------------
+
+void Api::create_index(const CreateIndex& command, const WriteOptions& options,
+                       DoneOf<CreateIndex> done) {
+  if (command.unique && groups_of(command.keyspace, {}).size() > 1) {
+    done(Status(Code::kInvalidArgument,
+                "an index is unique within one group only: take a keyspace of one partition"),
+         {});
+    return;
+  }
+  tell_all(command, {}, options, std::move(done));
+}
+
+void Api::drop_index(const DropIndex& command, const WriteOptions& options,
+                     DoneOf<DropIndex> done) {
+  tell_all(command, {}, options, std::move(done));
+}
+
+void Api::indexes(const Indexes& query, const ReadOptions& options, DoneOf<Indexes> done) {
+  const auto checked = admit(query, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  const std::vector<GroupId> groups = groups_of(query.keyspace, {});
+  auto all = std::make_shared<Gathered>(groups.size());
+  all->finish = [done = std::move(done)](Gathered& it) mutable {
+    IndexList list;
+    for (size_t at = 0; at < it.answers.size() && it.failure.ok(); ++at) {
+      IndexList part;
+      if (decode_part(it.answers[at], part, it.failure)) {
+        for (const IndexList::Index& index : part.indexes) {
+          join_index(index, list);
+        }
+      }
+    }
+    done(whole_or(it.failure, std::move(list)), it.origin);
+  };
+  for (size_t at = 0; at < groups.size(); ++at) {
+    gather(proposer_, *checked, options, all, {at, groups[at]});
+  }
+}
+
+void Api::find(const Find& query, const ReadOptions& options, DoneOf<Find> done) {
+  const auto checked = admit(query, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  const std::vector<GroupId> groups = groups_of(query.keyspace, {});
+  if (groups.size() == 1) {
+    ask(groups.front(), *checked, options, std::move(done));
+    return;
+  }
+  auto all = std::make_shared<Gathered>(groups.size());
+  gather_pages(PagesOf<Hits, Hit>{page_bounds_of(query), {&Hits::hits, &Hit::place}},
+               page_to(std::move(done)), *all);
+  for (size_t at = 0; at < groups.size(); ++at) {
+    gather(proposer_, *checked, options, all, {at, groups[at]});
+  }
+}
+
+void Api::stats(const Stats& query, const ReadOptions& options, DoneOf<Stats> done) {
+  const auto checked = admit(query, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  const std::vector<GroupId> groups = groups_of(query.keyspace, {});
+  auto join = std::make_shared<Join<Stats>>();
+  join->done = std::move(done);
+  join->left = groups.size();
+  for (const GroupId group : groups) {
+    ask(group, *checked, options,
+        [join](const Result<Usage>& usage, const Origin& origin) { join->on_part(usage, origin); });
+  }
+}
+
+void Api::stats_of(GroupId group, const Stats& query, const ReadOptions& options,
+                   DoneOf<Stats> done) {
+  ask_one(group, query, options, std::move(done));
+}
+
+void Api::changes(GroupId group, const Changes& query, const ReadOptions& options,
+                  DoneOf<Changes> done) {
+  ask_one(group, query, options, std::move(done));
+}
+
+void Api::dump(GroupId group, const Dump& query, const ReadOptions& options, DoneOf<Dump> done) {
+  ask_one(group, query, {options.mode, options.timeout}, std::move(done));
+}
+
+void Api::trail(GroupId group, const Trail& query, const ReadOptions& options, DoneOf<Trail> done) {
+  ask_one(group, query, {options.mode, options.timeout}, std::move(done));
+}
+
+template <class Verb>
+void Api::ask_one(GroupId group, const Verb& query, const ReadOptions& options, DoneOf<Verb> done) {
+  if (const auto checked = admit(query, options.caller, done)) {
+    ask(group, *checked, options, std::move(done));
+  }
+}
+
+void Api::define(KeyspaceId keyspace, const std::vector<GroupId>& partitions) {
+  if (!partitions.empty()) {
+    partitions_[keyspace] = partitions;
+    if (keyspace.none()) {
+      home_ = partitions.size() == 1 ? partitions.front() : GroupId();
+    }
+  }
+}
+
+void Api::settle(GroupId group, const Command& command, const WriteOptions& options,
+                 DoneOf<SetKeyspace> done) {
+  if (const Status status = check(command); !status.ok()) {
+    return done(status, {});
+  }
+  std::string body;
+  const uint8_t level = encode(command, body);
+  send<Settled>(group, {body, level}, options, std::move(done));
+}
+
+GroupId Api::group_in(KeyspaceId keyspace, std::string_view key) const {
+  return group_of_slot(keyspace, slot_of(key));
+}
+
+GroupId Api::only_group_of(KeyspaceId keyspace) const {
+  if (keyspace.none() && !home_.none()) {
+    return home_;
+  }
+  const auto found = partitions_.find(home_of(keyspace));
+  const size_t count = found == partitions_.end() ? proposer_.groups() : found->second.size();
+  return count == 1 ? group_of_slot(keyspace, 0) : GroupId();
+}
+
+// The slots are divided into as many ranges as there are partitions.
+GroupId Api::group_of_slot(KeyspaceId keyspace, uint16_t slot) const {
+  const auto found = partitions_.find(home_of(keyspace));
+  return found == partitions_.end() ? proposer_.group_of_slot(slot)
+                                    : found->second[slot * found->second.size() / kSlots];
+}
+
+std::vector<GroupId> Api::groups_of(KeyspaceId keyspace, const Range& range) const {
+  if (has_whole_tag(range.begin) && range.end == prefix_end(range.begin)) {
+    return {group_of(keyspace, range.begin)};
+  }
+  if (const auto found = partitions_.find(home_of(keyspace)); found != partitions_.end()) {
+    const std::set<GroupId> distinct(found->second.begin(), found->second.end());
+    return {distinct.begin(), distinct.end()};
+  }
+  std::vector<GroupId> groups;
+  for (uint32_t number = 1; number <= proposer_.groups(); ++number) {
+    groups.emplace_back(number);
+  }
+  return groups;
+}
+
+}  // namespace quorate::service::kv

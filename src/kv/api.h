@@ -1,0 +1,341 @@
+// SPDX-License-Identifier: Apache-2.0
+// Api: the typed interface to the keys of a cluster, for edges and embedded nodes.
+//
+// It finds the group of a key, encodes, proposes or reads, decodes, and returns every failure, of a
+// machine or of the environment, in the result. Commands on one key take any callable
+//
+//   done(const Result<T>& answer, const Origin&)       T: the answer of the verb
+//
+// and store it unchanged, so that a call with small captures allocates no memory of its own. A read
+// is served from the machine in place if this node may do so. Operations that span groups are
+// split, joined and merged in api.cc. Views in an answer are only valid during the call of `done`,
+// which may run before the function returns. Everything runs on one loop, like Proposer; the Api
+// must outlive its calls.
+#pragma once
+
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/caller.h"
+#include "base/function.h"
+#include "base/hash.h"
+#include "kv/answers.h"
+#include "kv/commands.h"
+#include "kv/operations.h"
+#include "kv/state.h"
+#include "state/batch.h"
+#include "state/proposer.h"
+#include "state/routing.h"
+#include "verb/call.h"
+
+namespace quorate::service::kv {
+
+struct WriteOptions {
+  SessionId session = {};  // kOwnSession: the node makes retries safe, within one group
+  CommandKey key = {};     // the other way to make a retry safe; also over several groups
+  Duration timeout = Duration::seconds(10);
+  Fence fence = {};                // viewed until the verb returns; for what Fenced::Op can be
+  const Caller* caller = nullptr;  // asked before the verb returns; null: may do everything
+  Routing routing = {};  // of the cache, which may keep the values of a keyspace elsewhere
+};
+
+// The domain of the fences with which the cache saves its values. Only a routed write may have it.
+inline constexpr DomainId kCacheFences{UINT32_MAX};
+
+struct ReadOptions {
+  ReadMode mode = {};
+  Duration timeout = Duration::seconds(10);
+  const Caller* caller = nullptr;  // as of WriteOptions
+  Routing routing = {};            // likewise
+};
+
+// Decodes the answer of a group; also handles bytes that are another verb's answer.
+template <class T>
+[[nodiscard]] Result<T> result_of(const Status& status, std::string_view bytes) {
+  if (!status.ok()) {
+    return status;
+  }
+  Answer answer = decode_answer(bytes);
+  if (T* const fields = std::get_if<T>(&answer)) {
+    return std::move(*fields);
+  }
+  const Status* const refusal = std::get_if<Status>(&answer);
+  return refusal != nullptr ? *refusal : Status(Code::kCorrupted, "another verb's answer");
+}
+
+class Api {
+ public:
+  explicit Api(Proposer& proposer) : proposer_(proposer) {}
+  Api(const Api&) = delete;
+  Api& operator=(const Api&) = delete;
+
+  // --- One key -------------------------------------------------------------------------------
+
+  // Runs a Put, Delete, Touch, Increment, Append, SetRange or RateLimit.
+  template <class Single, class F>
+  void write(const Single& command, const WriteOptions& options, F&& done) {
+    if (const auto checked = admit(command, options.caller, done)) {
+      propose(route(*checked), *checked, options, std::forward<F>(done));
+    }
+  }
+  // The same for callers that already know the group of the key.
+  template <class F>
+  void write_to(GroupId group, const Put& command, const WriteOptions& options, F&& done) {
+    if (const auto checked = admit(command, options.caller, done)) {
+      propose(group, *checked, options, std::forward<F>(done));
+    }
+  }
+
+  // Returns not_found if the key does not exist.
+  template <class F>
+  void get(const Get& query, const ReadOptions& options, F&& done) {
+    const auto checked = admit(query, options.caller, done);
+    if (!checked) {
+      return;
+    }
+    const GroupId group = route(*checked);
+    const LocalRead here = proposer_.read_here(group, ServiceId::kKv, options.mode);
+    const State* const state = typed<State>(here.machine);
+    if (state == nullptr || (!options.routing.none() && !is_current_here(group, options.routing))) {
+      return ask(group, *checked, options, std::forward<F>(done));
+    }
+    Found found{state->get(query.keyspace, query.key, here.now)};
+    if (!query.with_value) {
+      found.item.value = {};
+    }
+    if (query.with_value && found.item.is_collection()) {
+      return done(Result<Found>(Status(Reason::kWrongType)), here.origin);
+    }
+    done(found.item.found() ? Result<Found>(found) : Result<Found>(Status(Reason::kNoSuchKey)),
+         here.origin);
+  }
+
+  // --- Commands of Redis ---------------------------------------------------------------------
+
+  // Checks the rights for the keys of one command, and refuses internal ones. Before: the arguments
+  // have its arity.
+  [[nodiscard]] static Status permit(const Caller* caller, KeyspaceId keyspace,
+                                     const redis::Command& command, redis::Arguments arguments);
+  // The rights and the partition for a Run in the group of this slot; it has views of the caller.
+  // Only a tried Run needs the grants.
+  [[nodiscard]] redis::Access access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
+                                        bool with_grants) const;
+  // These check no rights, except those for a fence.
+  template <class F>
+  void run(GroupId group, const Run& command, const WriteOptions& options, F&& done) {
+    if (const auto checked = admit(command, nullptr, done)) {
+      propose(group, *checked, options, std::forward<F>(done));
+    }
+  }
+  void look(GroupId group, const Run& query, const ReadOptions& options, DoneOf<Run> done);
+  void listen(GroupId group, const Listen& query, DoneOf<Listen> done);
+
+  // --- Several keys --------------------------------------------------------------------------
+
+  // Sends one command per group. A batch that spans groups is not atomic: if a part of it failed,
+  // the status is unknown_outcome, and a retry with the same key completes it. Sessions belong to
+  // one group, so such a batch takes a key; if_all_absent and a fence are refused for it.
+  void put_many(const PutMany& command, const WriteOptions& options, DoneOf<PutMany> done);
+  void delete_many(const DeleteMany& command, const WriteOptions& options, DoneOf<DeleteMany> done);
+  void touch_many(const TouchMany& command, const WriteOptions& options, DoneOf<TouchMany> done);
+  // Runs in every group that may hold keys of the range.
+  void delete_range(const DeleteRange& command, const WriteOptions& options,
+                    DoneOf<DeleteRange> done);
+  // All keys must live in one group. Keys with the same {tag} do.
+  void txn(const Txn& command, const WriteOptions& options, DoneOf<Txn> done);
+
+  // The items are in the order of the request, over all groups.
+  void get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetMany> done);
+  // Returns one page in the order of keys, over all groups. Each group's part shows another moment,
+  // and the revision of the page is zero if there are several.
+  void scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done);
+  // Returns sums over all groups; the revisions are zero.
+  void stats(const Stats& query, const ReadOptions& options, DoneOf<Stats> done);
+  // These work on one group, because each group has revisions of its own.
+  void stats_of(GroupId group, const Stats& query, const ReadOptions& options, DoneOf<Stats> done);
+  void changes(GroupId group, const Changes& query, const ReadOptions& options,
+               DoneOf<Changes> done);
+
+  // ---- Indexes --------------------------------------------------------------------------------
+
+  // These run in every group of the keyspace. If only some groups succeed, they may be repeated. A
+  // unique index needs a keyspace of one group.
+  void create_index(const CreateIndex& command, const WriteOptions& options,
+                    DoneOf<CreateIndex> done);
+  void drop_index(const DropIndex& command, const WriteOptions& options, DoneOf<DropIndex> done);
+  void indexes(const Indexes& query, const ReadOptions& options, DoneOf<Indexes> done);
+  // Works like a scan, in the order of values and then of keys.
+  void find(const Find& query, const ReadOptions& options, DoneOf<Find> done);
+
+  // For administrators of the cluster.
+  void dump(GroupId group, const Dump& query, const ReadOptions& options, DoneOf<Dump> done);
+  void trail(GroupId group, const Trail& query, const ReadOptions& options, DoneOf<Trail> done);
+
+  // ---- Keyspaces ------------------------------------------------------------------------------
+
+  // Sets the group of each partition of a keyspace. With an empty list, the keys are in all groups,
+  // by slot. Must come before any other call that names the keyspace.
+  void define(KeyspaceId keyspace, const std::vector<GroupId>& partitions);
+  // Sends a SetKeyspace, SetCompression, DropKeyspace, Release or Forget to one group.
+  void settle(GroupId group, const Command& command, const WriteOptions& options,
+              DoneOf<SetKeyspace> done);
+
+  [[nodiscard]] GroupId group_of(KeyspaceId keyspace, std::string_view key) const {
+    return keyspace.none() ? group_of(key) : group_in(keyspace, key);
+  }
+  [[nodiscard]] GroupId group_of(std::string_view key) const {
+    return home_.none() ? group_in({}, key) : home_;
+  }
+  // The group of a keyspace with one partition; otherwise none.
+  [[nodiscard]] GroupId only_group_of(KeyspaceId keyspace) const;
+  [[nodiscard]] GroupId group_of_slot(KeyspaceId keyspace, uint16_t slot) const;
+  // The groups that may have keys of the range; a single one for a prefix with a complete {tag}.
+  [[nodiscard]] std::vector<GroupId> groups_of(KeyspaceId keyspace, const Range& range) const;
+  [[nodiscard]] Proposer& proposer() { return proposer_; }
+
+ private:
+  // Checks the rights and the limits. A request that fails gets its response here, and no result.
+  // All functions that route or send a request take only this result.
+  template <class V, class F>
+  [[nodiscard]] static std::optional<Checked<V>> admit(const V& verb, const Caller* caller,
+                                                       F& done) {
+    const Status allowed = kv::permit(caller, verb);
+    const Result<Checked<V>> checked = Checked<V>::of(verb);
+    if (!allowed.ok() || !checked.ok()) {
+      done(Result<typename V::Answer>(allowed.ok() ? checked.status() : allowed), Origin{});
+      return std::nullopt;
+    }
+    return *checked;
+  }
+  template <class Single>
+  [[nodiscard]] GroupId route(Checked<Single> verb) const {
+    return group_of(verb->keyspace, verb->key);
+  }
+  [[nodiscard]] GroupId route(Checked<RateLimit> verb) const {
+    return group_of(verb->keyspace, verb->name);
+  }
+
+  // A Request is sent as a Run.
+  template <class V, class F>
+  requires kIsRequest<V>
+  void propose(GroupId group, Checked<V> checked, const WriteOptions& options, F&& done) {
+    propose_request(
+        group, *checked, options,
+        [done = std::forward<F>(done)](const RequestAnswer& answer, const Origin& origin) mutable {
+          using T = typename V::Answer;
+          const T* const fields = std::get_if<T>(&answer);
+          done(fields != nullptr ? Result<T>(*fields) : Result<T>(std::get<Status>(answer)),
+               origin);
+        });
+  }
+  void propose_request(GroupId group, const Request& request, const WriteOptions& options,
+                       UniqueFunction<void(const RequestAnswer&, const Origin&)> done);
+  template <class V, class F>
+  void propose(GroupId group, Checked<V> checked, const WriteOptions& options, F&& done) {
+    const V& command = *checked;
+    if (proposer_.is_short_of_memory(ServiceId::kKv) && may_grow(command) &&
+        !shrinks(group, checked)) {
+      return done(Result<typename V::Answer>(Status(Reason::kShortOfMemory)), Origin{});
+    }
+    std::string body = std::exchange(scratch_, {});  // a callback may come back in meanwhile
+    body.clear();
+    begin_routed(options.routing, body);
+    if (!options.fence.none()) {
+      if (Status status = begin<V>(options, body); !status.ok()) {
+        return done(Result<typename V::Answer>(std::move(status)), Origin{});
+      }
+    }
+    uint8_t level = 0;
+    if constexpr (std::is_same_v<V, Put> || std::is_same_v<V, Run>) {
+      level = encode(command, body);
+    } else {
+      level = encode(Command(command), body);
+    }
+    send<typename V::Answer>(group, {body, level}, options, std::forward<F>(done));
+    scratch_ = std::move(body);
+  }
+  // True if the command replaces a value by one that is no longer, as far as this node knows.
+  [[nodiscard]] bool shrinks(GroupId group, Checked<Put> command);
+  [[nodiscard]] static bool shrinks(GroupId, const auto&) { return false; }
+  [[nodiscard]] bool is_current_here(GroupId group, const Routing& routing);
+  struct Encoded {
+    std::string_view bytes;
+    uint8_t level;  // the format level that every member must know
+  };
+  template <class T, class F>
+  void send(GroupId group, const Encoded& command, const WriteOptions& options, F&& done) {
+    proposer_.propose({.group = group,
+                       .service = ServiceId::kKv,
+                       .session = options.session,
+                       .body = command.bytes,
+                       .timeout = options.timeout,
+                       .key = options.key,
+                       .level = command.level},
+                      [done = std::forward<F>(done)](const Status& status, std::string_view answer,
+                                                     const Origin& origin) mutable {
+                        done(result_of<T>(status, answer), origin);
+                      });
+  }
+  // Writes the bytes that come before a command with a fence.
+  template <class Verb>
+  [[nodiscard]] static Status begin(const WriteOptions& options, std::string& out) {
+    if constexpr (!kMayBeFenced<Verb>) {
+      return Status(Code::kInvalidArgument, "this command takes no fence");
+    }
+    RETURN_IF_ERROR(check(options.fence));
+    RETURN_IF_ERROR(permit_fence(options.caller, options.fence));
+    if (options.fence.domain == kCacheFences && options.routing.none()) {
+      return Status(Code::kInvalidArgument, "there is no such domain of locks");
+    }
+    begin_fenced(options.fence, out);
+    return Status::success();
+  }
+  template <class Verb, class F>
+  void ask(GroupId group, Checked<Verb> query, const ReadOptions& options, F&& done) {
+    using T = typename Verb::Answer;
+    std::string body;
+    begin_routed(options.routing, body);
+    if constexpr (std::is_same_v<Verb, Get>) {
+      encode(*query, body);
+    } else {
+      encode(Query(*query), body);
+    }
+    proposer_.query({.group = group,
+                     .service = ServiceId::kKv,
+                     .mode = options.mode,
+                     .body = body,
+                     .timeout = options.timeout},
+                    [done = std::forward<F>(done)](const Status& status, std::string_view answer,
+                                                   const Origin& origin) mutable {
+                      done(result_of<T>(status, answer), origin);
+                    });
+  }
+
+  template <class Verb>
+  void ask_one(GroupId group, const Verb& query, const ReadOptions& options, DoneOf<Verb> done);
+  // Sends the command to every group that may hold keys of the range.
+  template <class Verb>
+  void tell_all(const Verb& command, const Range& range, const WriteOptions& options,
+                DoneOf<Verb> done);
+  // Sends each group the command with its share of the keys.
+  template <class Verb>
+  void split_keys(const Verb& command, const WriteOptions& options, DoneOf<Verb> done);
+  template <class Verb>
+  struct Join;
+  template <class Verb>
+  void split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOptions& options,
+                   DoneOf<Verb> done);
+
+  [[nodiscard]] GroupId group_in(KeyspaceId keyspace, std::string_view key) const;
+
+  Proposer& proposer_;
+  std::map<KeyspaceId, std::vector<GroupId>> partitions_;
+  GroupId home_;         // the only group of the default keyspace; none: it has several
+  std::string scratch_;  // a body in the making, kept for its capacity
+};
+
+}  // namespace quorate::service::kv

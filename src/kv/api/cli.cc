@@ -1,0 +1,363 @@
+// SPDX-License-Identifier: Apache-2.0
+// quorate kv: the table of its commands. A command that sends a declared verb has its summary, its
+// flags and its request from the declaration (kv/form.h).
+#include "kv/api/cli.h"
+
+#include <algorithm>
+#include <boost/json/serialize.hpp>
+#include <deque>
+
+#include "base/limits.h"
+#include "base/text.h"
+#include "cli/commands.h"
+#include "cli/verb_commands.h"
+#include "kv/form.h"
+
+namespace quorate::cli {
+
+namespace json = boost::json;
+namespace kv = service::kv;
+using service::FieldInfo;
+using service::FieldType;
+using service::VerbInfo;
+
+namespace {
+
+constexpr Flag kKeyspace = {"--keyspace", "NAME", "the keyspace (the default one)"};
+constexpr Flag kConsistency = {"--consistency", "LEVEL",
+                               "linearizable (default), follower, bounded or eventual"};
+constexpr Flag kBound = {"--bound", "DURATION", "for bounded: how stale it may be, such as 100ms"};
+constexpr Flag kPrefix = {"--prefix", "PREFIX", "keys that begin with this"};
+constexpr Flag kFence = {"--fence", "LOCK=TOKEN",
+                         "only if no later holder of the lock has written here"};
+constexpr Flag kFenceDomain = {"--fence-domain", "N", "the domain of that lock (0)"};
+constexpr Flag kFile = {"--file", "FILE", "read the value from a file (or -f)"};
+
+constexpr Flag kGetFlags[] = {kConsistency,
+                              kBound,
+                              {"--meta", "", "also show version, revisions, expiry and node"},
+                              kKeyspace};
+constexpr Flag kReadFlags[] = {kConsistency, kBound, kKeyspace};
+constexpr Flag kPersistFlags[] = {kFence, kFenceDomain, kKeyspace};
+constexpr Flag kTxnFlags[] = {kFile, kFence, kFenceDomain, kKeyspace};
+constexpr Flag kPutManyFlags[] = {
+    {"--ttl", "DURATION", "of the items that have none of their own"},
+    {"--file", "FILE", "JSON lines: {\"key\",\"value\",\"ttl\"} (or -f)"}};
+constexpr Flag kWatchFlags[] = {
+    kPrefix,
+    {"--after", "CURSOR", "continue after the cursor of an earlier watch (now)"},
+    {"--count", "N", "end after this many changes"},
+    kKeyspace};
+constexpr Flag kExportFlags[] = {
+    {"--format", "json|resp", "JSON lines for strings, or commands of Redis for all types (json)"},
+    kPrefix,
+    kConsistency,
+    kBound,
+    kKeyspace};
+constexpr Flag kImportFlags[] = {
+    {"--force", "", "from Redis: write over keys and functions that exist"},
+    {"--redis-authority", "FILE", "PEM file of the authority that signed Redis's certificate"},
+    kKeyspace};
+
+// A field is a flag if it is optional and has a text, except for these.
+constexpr std::string_view kNoFlags[] = {"by", "return_previous"};
+// The names of values in the help, for flags whose type says too little.
+constexpr std::pair<std::string_view, std::string_view> kValueNames[] = {
+    {"if_modified", "REVISION"},
+    {"prefix", "PREFIX"},
+    {"start", "KEY"},
+    {"end", "KEY"},
+    {"when", "WHEN"}};
+
+constexpr size_t kMany = limits::kBatchItemsMax;
+
+// Adds to a command what its verb says: the summary unless it has one, the details, and the flags
+// after its own. The command refers to memory that is never freed.
+Command with_verb(const VerbInfo& verb, Command command) {
+  static std::deque<std::string> texts;
+  static std::deque<std::vector<Flag>> flag_lists;
+  std::vector<Flag>& flags = flag_lists.emplace_back(command.flags.begin(), command.flags.end());
+  bool has_value = false;
+  for (const FieldInfo& field : service::fields_of(verb)) {
+    has_value = has_value || field.name == "value";
+    if (field.is_required || field.rule->text.empty() ||
+        std::ranges::count(kNoFlags, field.name) != 0) {
+      continue;
+    }
+    Flag& flag = flags.emplace_back(flag_for(field, texts));
+    flag.value = field.type == FieldType::kText ? "VALUE" : flag.value;
+    for (const auto& [name, value] : kValueNames) {
+      flag.value = name == field.name ? value : flag.value;
+    }
+  }
+  flags.insert(flags.end(), has_value ? 1 : 0, kFile);
+  if (verb.can_be_fenced) {
+    flags.insert(flags.end(), {kFence, kFenceDomain});
+  } else if (verb.is_query) {
+    flags.insert(flags.end(), {kConsistency, kBound});
+  }
+  flags.push_back(kKeyspace);
+  command.flags = flags;
+  command.summary = command.summary.empty() ? verb.verb.text : command.summary;
+  const std::string_view details = verb.verb.details;
+  command.help =
+      texts.emplace_back(details).append(details.empty() ? "" : " ").append(command.help);
+  return command;
+}
+
+template <class V>
+Exit run_plain(Session& session) {
+  return run_declared(session, kv::kInfoOf<V>);
+}
+
+struct VerbRow {
+  std::string_view name;
+  std::string_view usage;  // "KEY [N]": one or two words; "KEY...": one or more
+  std::string_view help;
+  std::string_view summary = {};     // instead of that of the verb
+  std::span<const Flag> flags = {};  // besides those of the verb
+};
+
+template <class V>
+Command command_of(const VerbRow& row, Exit (*run)(Session&) = run_plain<V>) {
+  const auto words = static_cast<size_t>(std::ranges::count(row.usage, ' ') + !row.usage.empty());
+  const auto optional = static_cast<size_t>(std::ranges::count(row.usage, '['));
+  const bool is_open = row.usage.find("...") != std::string_view::npos;
+  return with_verb(kv::kInfoOf<V>, {row.name, row.usage, row.summary, row.help, row.flags,
+                                    words - optional, is_open ? kMany : words, run});
+}
+
+const Command kKvCommands[] = {
+    command_of<kv::Put>({"put", "KEY [VALUE|-]",
+                         "Without a VALUE, it reads standard input. Examples:\n"
+                         "  quorate kv put greeting hello\n"
+                         "  quorate kv put session:42 '{\"user\":7}' --ttl 30m\n"
+                         "  quorate kv put lock me --if-absent --ttl 10s\n"
+                         "  quorate kv put report new --fence reports=$QUORATE_LOCK_TOKEN\n"
+                         "  tar c dir | quorate kv put backup -"},
+                        kv_put),
+    {"get", "KEY", "Print a value, byte for byte.",
+     "A list, set, sorted set, hash or stream is printed with one element on each line.\n"
+     "Examples:\n  quorate kv get greeting\n  quorate kv get greeting --meta\n"
+     "  quorate kv get greeting --consistency bounded --bound 200ms",
+     kGetFlags, 1, 1, kv_get},
+    command_of<kv::Delete>({"del", "KEY...",
+                            "With --if-present, that is an error. Examples:\n"
+                            "  quorate kv del a b c\n  quorate kv del lock --if-value me",
+                            "Delete keys."},
+                           kv_del),
+    command_of<kv::Put>(
+        {"cas", "KEY [VALUE|-]",
+         "If the condition is not true, nothing changes and the exit code is 1. Examples:\n"
+         "  quorate kv cas seat taken --if-value free\n"
+         "  quorate kv cas config '{...}' --if-version 7\n"
+         "  quorate kv cas leader me --if-absent --ttl 10s",
+         "Compare and set: a put with exactly one condition."},
+        kv_cas),
+    {"exists", "KEY...", "Check that keys exist; exit code 1 if one does not.",
+     "Example:\n  quorate kv exists ready && start", kReadFlags, 1, kMany, kv_exists},
+    {"ttl", "KEY", "Show when a key expires.", "Example:\n  quorate kv ttl session:42", kReadFlags,
+     1, 1, kv_ttl},
+    command_of<kv::Touch>({"touch", "KEY",
+                           "Examples:\n  quorate kv touch session:42 --ttl 30m\n"
+                           "  quorate kv touch session:42 --ttl 30m --when if_later"},
+                          kv_touch),
+    {"persist", "KEY", "Remove the expiry of a key.", "Example:\n  quorate kv persist session:42",
+     kPersistFlags, 1, 1, kv_persist},
+    command_of<kv::Increment>({"incr", "KEY [N]",
+                               "Prints the new value. Examples:\n  quorate kv incr visits\n"
+                               "  quorate kv incr visits 10 --ttl 1d"},
+                              kv_incr),
+    command_of<kv::Increment>(
+        {"decr", "KEY [N]", "Prints the new value. Example:\n  quorate kv decr stock 3",
+         "Subtract from a number atomically."},
+        kv_decr),
+    command_of<kv::Append>(
+        {"append", "KEY [VALUE|-]", "Example:\n  date | quorate kv append log -"}),
+    command_of<kv::SetRange>(
+        {"set-range", "KEY OFFSET [VALUE|-]", "Example:\n  quorate kv set-range page 128 hello"}),
+    command_of<kv::PutMany>(
+        {.name = "put-many",
+         .usage = "[KEY=VALUE...|-]",
+         .help = "Examples:\n  quorate kv put-many a=1 b=2 c=3\n  quorate kv put-many --file "
+                 "items.jsonl\n"
+                 "A line of the file: {\"key\":\"a\",\"value\":\"1\",\"ttl\":\"1h\"}",
+         .flags = kPutManyFlags},
+        kv_put_many),
+    {"get-many", "KEY...", "Print many keys: key, tab, value. Missing keys are left out.",
+     "Example:\n  quorate kv get-many a b c", kReadFlags, 1, kMany, kv_get_many},
+    command_of<kv::TouchMany>(
+        {"touch-many", "KEY...", "Example:\n  quorate kv touch-many s:1 s:2 --ttl 30m"}),
+    command_of<kv::Scan>({"scan", "[PREFIX]",
+                          "This command prints all pages: key, tab, value. "
+                          "Examples:\n  quorate kv scan user: --limit 20\n"
+                          "  quorate kv scan --prefix user: --keys-only --reverse\n"
+                          "  quorate kv scan --start 2024-01 --end 2024-07"},
+                         kv_scan),
+    command_of<kv::Find>({"find", "INDEX [VALUE]",
+                          "Numbers, true, false and null have the types of JSON; everything else "
+                          "is text. Examples:\n"
+                          "  quorate kv find mails ada@example.org\n"
+                          "  quorate kv find ages --from 18 --below 65 --reverse --limit 20"},
+                         kv_find),
+    command_of<kv::CreateIndex>({"create-index", "INDEX FIELD",
+                                 "Examples:\n"
+                                 "  quorate kv create-index ages user.age\n"
+                                 "  quorate kv create-index mails mail --unique --keyspace users"}),
+    command_of<kv::DropIndex>({"drop-index", "INDEX", "Example:\n  quorate kv drop-index ages"}),
+    command_of<kv::Indexes>({"indexes", "", "Example:\n  quorate kv indexes --keyspace users"},
+                            kv_indexes),
+    command_of<kv::DeleteRange>(
+        {"delete-range", "[PREFIX]",
+         "This command repeats it until none is left. "
+         "Examples:\n  quorate kv delete-range --prefix tmp/\n"
+         "  quorate kv delete-range --start 2023 --end 2024\n  quorate kv delete-range --all"},
+        kv_delete_range),
+    {"txn", "[JSON|-]", "Compare keys, then run one list of operations or the other, atomically.",
+     "Exit code 0 if 'then' was done, 1 if 'else' was. In a keyspace with several partitions,\n"
+     "all keys need the same {tag}. Example of a FILE:\n"
+     "  {\"compare\":[{\"key\":\"{u7}:seat\",\"exists\":false}],\n"
+     "   \"then\":[{\"op\":\"put\",\"key\":\"{u7}:seat\",\"value\":\"12A\"},\n"
+     "           {\"op\":\"increment\",\"key\":\"{u7}:count\"}],\n"
+     "   \"else\":[{\"op\":\"get\",\"key\":\"{u7}:seat\"}]}\n"
+     "A compare has one of exists, value, version, created, modified, and \"is\": =, !=, <, >.\n"
+     "Operations: get, put, delete, touch, increment, append, set_range.\n"
+     "  quorate kv txn -f book.json",
+     kTxnFlags, 0, 1, kv_txn},
+    {"watch", "[PREFIX]", "Print changes as they happen: put, delete, expire.",
+     "If a node fails, it continues at another one; you see each change once. With --json, each\n"
+     "line also has the previous value and a cursor. Exit code 1 if the cursor is too old.\n"
+     "Examples:\n  quorate kv watch user:\n"
+     "  quorate kv watch --prefix '{u7}' --json --after 3:120",
+     kWatchFlags, 0, 1, kv_watch},
+    command_of<kv::RateLimit>(
+        {"rate-limit", "NAME",
+         "The exit code is 1 if there are not enough tokens. Example: 10 logins at once, then 5 a "
+         "minute:\n"
+         "  quorate kv rate-limit login:7 --burst 10 --tokens 5 --period 1m && login"},
+        kv_rate_limit),
+    {"export", "[FILE|-]", "Write keys and values as JSON lines, or as commands of Redis.",
+     "A line: {\"key\":\"a\",\"value\":\"1\",\"version\":1,\"expires_at_ms\":...}; bytes that are\n"
+     "not text go into \"key_base64\" and \"value_base64\". Keys that change during the export\n"
+     "may have their old or their new value. For a consistent copy, use quorate backup.\n"
+     "Only --format resp can hold lists, sets, hashes and streams. Without --keyspace, it has\n"
+     "all 16 databases. Examples:\n"
+     "  quorate kv export --prefix user: users.jsonl\n"
+     "  quorate kv export --format resp | redis-cli --pipe",
+     kExportFlags, 0, 1, kv_export},
+    {"import", "[FILE|-|redis://HOST]", "Store JSON lines of export, or copy a running Redis.",
+     "A line can also be {\"key\":\"a\",\"gone\":true}, which deletes the key, or have a\n"
+     "\"ttl\":\"1h\". If a line is refused, the lines before it may be stored.\n"
+     "From redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], or rediss:// for TLS, it copies all\n"
+     "databases, types, TTLs and functions, and then compares both sides. Stop the writers\n"
+     "first. The exit code is 1 if a key cannot be copied or differs. Examples:\n"
+     "  quorate kv import redis://10.0.0.9\n"
+     "  quorate kv import users.jsonl\n"
+     "  quorate kv export --node a:8001 | quorate kv import --node b:8001",
+     kImportFlags, 0, 1, kv_import},
+    command_of<kv::Stats>({"stats", "", "Example:\n  quorate kv stats --json"}),
+};
+
+// A number, true, false, null or "text" as in JSON; what is none of them is text itself.
+json::value scalar_of(const std::string& word) {
+  json::value value = parse_json(word);
+  const bool is_word = value.is_null() && word != "null";
+  return is_word || value.is_object() || value.is_array() ? json::value(word) : value;
+}
+
+// `shown` names the field in an error.
+Status put_field(const VerbInfo& verb, const FieldInfo& field, const std::string& shown,
+                 const std::string& text, json::object& fields) {
+  const std::string name(field.name);
+  const bool is_json = kv::has_json_body(verb.verb);
+  if (field.type == FieldType::kFlag) {
+    fields[name] = true;
+  } else if (field.type == FieldType::kNumber && (is_json || field.is_required)) {
+    const Result<uint64_t> number = parse_whole(text, shown);
+    RETURN_IF_ERROR(number);
+    fields[name] = *number;
+  } else if (kv::takes_bytes(name) && name != "key") {
+    put_bytes(fields, name, text);
+  } else {
+    fields[name] = kv::takes_scalar(name) ? scalar_of(text) : json::value(text);
+  }
+  return Status::success();
+}
+
+}  // namespace
+
+Result<json::object> fields_given(const Session& session, const VerbInfo& verb) {
+  const Arguments& arguments = session.arguments();
+  json::object fields;
+  size_t word = 0;
+  for (const FieldInfo& field : service::fields_of(verb)) {
+    const std::string flag = flag_of(field);
+    const bool is_word =
+        field.is_required || (field.name == "equals" && word < arguments.words.size());
+    if (field.name == "persist" && arguments.has("--ttl") == arguments.has(flag)) {
+      return Status(Code::kInvalidArgument, "give either --ttl or --persist");
+    }
+    if (field.name == "keys") {
+      fields["keys"] = key_list(arguments.words);
+    } else if (is_word && field.name != "value") {
+      RETURN_IF_ERROR(
+          put_field(verb, field, upper_case(field.name), arguments.words[word++], fields));
+    } else if (const auto text = arguments.value(flag)) {
+      RETURN_IF_ERROR(put_field(verb, field, flag, *text, fields));
+    }
+  }
+  return fields;
+}
+
+Result<client::Answer> send_verb(Session& session, const VerbInfo& verb, const json::object& fields,
+                                 std::string value) {
+  constexpr std::string_view kKeyInPath = "{key...}";
+  auto [method, path] = service::http_route_of({}, verb);
+  if (const size_t at = path.find(kKeyInPath); at != std::string::npos) {
+    path.replace(at, kKeyInPath.size(), percent_encode(get_bytes(fields, "key")));
+  }
+  Target target = target_of(session, path);
+  client::Call call{.method = std::string(method), .body = std::move(value)};
+  if (kv::has_json_body(verb.verb)) {
+    call.body = json::serialize(fields);
+    call.reads = verb.is_query;
+  } else {
+    for (const auto& [name, field] : fields) {
+      if (name != "key") {
+        target.add(std::string(name),
+                   field.is_string() ? std::string(field.get_string()) : json::serialize(field));
+      }
+    }
+    if (!call.body.empty()) {
+      call.headers.emplace_back("Content-Type", "application/octet-stream");
+    }
+  }
+  call.target = pass_read_flags(session, target).text();
+  return verb.is_query ? session.call(std::move(call)) : session.write(std::move(call));
+}
+
+Exit run_declared(Session& session, const VerbInfo& verb) {
+  const Result<json::object> fields = fields_given(session, verb);
+  if (!fields.ok()) {
+    return session.usage_error(fields.status().message());
+  }
+  // The value is the word after the other required fields.
+  const std::vector<FieldInfo> all = service::fields_of(verb);
+  const auto at = std::ranges::find(all, "value", &FieldInfo::name);
+  const auto word = std::count_if(all.begin(), at, std::mem_fn(&FieldInfo::is_required));
+  Result<std::string> value =
+      at == all.end() ? std::string() : read_value(session, static_cast<size_t>(word));
+  if (!value.ok()) {
+    return session.fail_input(value.status());
+  }
+  return show(session, send_verb(session, verb, *fields, std::move(*value)),
+              [&](const json::object& answer) { return said_of(verb.verb, answer); });
+}
+
+std::span<const Command> kv_commands() { return kKvCommands; }
+
+Exit kv_main(const std::vector<std::string>& words, Io& io) {
+  return run_command("kv", "Keys and values, replicated and durable.", kKvCommands, words, io);
+}
+
+}  // namespace quorate::cli

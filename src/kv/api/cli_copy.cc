@@ -1,0 +1,399 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/api/cli_copy.h"
+
+#include <algorithm>
+#include <bit>
+#include <cstdlib>
+
+#include "base/hash.h"
+#include "base/limits.h"
+#include "base/prng.h"
+#include "kv/api/cli_upload.h"
+
+namespace quorate::cli {
+namespace {
+
+using edge::EntryId;
+using edge::Paging;
+using redis::Type;
+
+constexpr uint64_t kElementsAtOnce = 500;
+constexpr size_t kCommandsAtOnce = 1'000;
+// A command or a request is ended when it has this size.
+constexpr size_t kEnoughBytes = 1024 * 1024;
+
+size_t size_of(const Strings& words) {
+  size_t bytes = 0;
+  for (const std::string& word : words) {
+    bytes += word.size();
+  }
+  return bytes;
+}
+
+// ---- reading -----------------------------------------------------------------------------------
+
+// Reads one collection. After an error reply it has named the key as a failure, and reads no more.
+class CollectionReader {
+ public:
+  CollectionReader(Peer& source, Paging paging, KeySink& sink)
+      : source_(source), paging_(std::move(paging)), key_(paging_.key), sink_(sink) {}
+
+  // `reply` is that to the first page's command.
+  Status read(ReplyTree reply) {
+    RETURN_IF_ERROR(emit({"DEL", key_}));
+    const bool is_stream = paging_.type == Type::kStream;
+    RETURN_IF_ERROR(is_stream ? read_groups() : Status::success());
+    while (!sink_.failures.contains(key_)) {
+      if (reply.is_too_large() && paging_.limit > 1) {
+        paging_.limit /= 2;
+      } else if (is_good(reply)) {
+        RETURN_IF_ERROR(is_stream ? add_entries(paging_.take(reply)) : add(paging_.take(reply)));
+        if (paging_.cursor.empty()) {
+          return is_stream ? finish_stream() : Status::success();
+        }
+      }
+      Result<std::vector<ReplyTree>> next = source_.run({paging_.command()});
+      RETURN_IF_ERROR(next);
+      reply = std::move(next->front());
+    }
+    return Status::success();
+  }
+
+ private:
+  Status emit(Strings command) { return sink_.take(key_, std::move(command)); }
+
+  bool is_good(const ReplyTree& reply) {
+    if (reply.is_error()) {
+      sink_.failures.emplace(key_, reply.text);
+    }
+    return !reply.is_error();
+  }
+
+  Status add(std::vector<Strings> elements) {
+    const Type type = paging_.type;
+    const Strings bare = {type == Type::kList   ? "RPUSH"
+                          : type == Type::kSet  ? "SADD"
+                          : type == Type::kHash ? "HSET"
+                                                : "ZADD",
+                          key_};
+    Strings command = bare;
+    size_t bytes = 0;
+    for (Strings& element : elements) {
+      if (type == Type::kSortedSet) {
+        std::swap(element[0], element[1]);
+      }
+      bytes += size_of(element);
+      std::move(element.begin(), element.end(), std::back_inserter(command));
+      if (bytes >= kEnoughBytes || &element == &elements.back()) {
+        RETURN_IF_ERROR(emit(std::exchange(command, bare)));
+        bytes = 0;
+      }
+    }
+    return Status::success();
+  }
+
+  Status read_groups() {
+    Result<std::vector<ReplyTree>> info =
+        source_.run({{"XINFO", "STREAM", key_, "FULL", "COUNT", "1"}});
+    RETURN_IF_ERROR(info);
+    stream_ = std::move(info->front());
+    for (const ReplyTree& group : (is_good(stream_) ? stream_.field("groups") : stream_).items) {
+      const std::string& name = group.field("name").text;
+      Strings create = {"XGROUP", "CREATE", key_, name, group.field("last-delivered-id").text};
+      if (const ReplyTree& count = group.field("entries-read"); !count.is_null()) {
+        create.insert(create.end(), {"ENTRIESREAD", count.text});
+      }
+      groups_.push_back(std::move(create));
+      for (const ReplyTree& consumer : group.field("consumers").items) {
+        groups_.push_back({"XGROUP", "CREATECONSUMER", key_, name, consumer.field("name").text});
+      }
+      RETURN_IF_ERROR(read_pending(name));
+    }
+    return Status::success();
+  }
+
+  Status read_pending(const std::string& group) {
+    for (std::string from = "-"; !from.empty();) {
+      const Result<std::vector<ReplyTree>> replies = source_.run(
+          {{"TIME"}, {"XPENDING", key_, group, from, "+", std::to_string(kElementsAtOnce)}});
+      RETURN_IF_ERROR(replies);
+      const ReplyTree& time = replies->front();
+      const ReplyTree& page = replies->back();
+      if (!is_good(time) || !is_good(page)) {
+        break;
+      }
+      const int64_t now =
+          std::atoll(time.at(0).text.c_str()) * 1'000 + std::atoll(time.at(1).text.c_str()) / 1'000;
+      for (const ReplyTree& each : page.items) {  // id, consumer, idle time, deliveries
+        const std::string& id = each.at(0).text;
+        pending_.emplace(edge::parse_entry_id(id).value_or(EntryId()), id);
+        groups_.push_back({"XCLAIM", key_, group, each.at(1).text, "0", id, "RETRYCOUNT",
+                           each.at(3).text, "FORCE", "JUSTID", "TIME",
+                           std::to_string(now - each.at(2).number)});
+      }
+      const bool is_last = page.items.size() < kElementsAtOnce;
+      from = is_last ? "" : edge::entry_id_behind(page.items.back().at(0).text);
+    }
+    return Status::success();
+  }
+
+  // An entry may be pending though it was deleted or trimmed. Only one that exists can be claimed,
+  // so an empty entry stands in for it until then. This adds those before `end`, or all.
+  Status add_stand_ins(std::optional<EntryId> end) {
+    while (!pending_.empty() && (!end.has_value() || pending_.begin()->first <= *end)) {
+      const auto next = pending_.extract(pending_.begin());
+      if (next.key() != end) {
+        RETURN_IF_ERROR(emit({"XADD", key_, next.mapped(), "", ""}));
+        if (length_ > 0) {  // those at the front are trimmed, which leaves no greatest deleted id
+          groups_.push_back({"XDEL", key_, next.mapped()});
+        }
+      }
+    }
+    return Status::success();
+  }
+
+  Status add_entries(std::vector<Strings> entries) {
+    for (Strings& entry : entries) {
+      RETURN_IF_ERROR(add_stand_ins(edge::parse_entry_id(entry.front())));
+      entry.insert(entry.begin(), {"XADD", key_});
+      RETURN_IF_ERROR(emit(std::move(entry)));
+      ++length_;
+    }
+    return Status::success();
+  }
+
+  Status finish_stream() {
+    RETURN_IF_ERROR(add_stand_ins(std::nullopt));
+    if (length_ == 0) {
+      RETURN_IF_ERROR(emit({"XGROUP", "CREATE", key_, "new", "0", "MKSTREAM"}));
+      RETURN_IF_ERROR(emit({"XGROUP", "DESTROY", key_, "new"}));
+    }
+    for (Strings& command : groups_) {
+      RETURN_IF_ERROR(emit(std::move(command)));
+    }
+    RETURN_IF_ERROR(emit({"XTRIM", key_, "MAXLEN", std::to_string(length_)}));
+    // Before version 7, Redis has no such counts.
+    const ReplyTree& added = stream_.field("entries-added");
+    const ReplyTree& deleted = stream_.field("max-deleted-entry-id");
+    // The last id may have been set below the greatest deleted one, but not by one command.
+    const std::string& last = stream_.field("last-generated-id").text;
+    const bool is_below =
+        !deleted.is_null() && edge::parse_entry_id(last) < edge::parse_entry_id(deleted.text);
+    RETURN_IF_ERROR(emit({"XSETID", key_, is_below ? deleted.text : last, "ENTRIESADDED",
+                          added.is_null() ? std::to_string(length_) : added.text, "MAXDELETEDID",
+                          deleted.is_null() ? "0-0" : deleted.text}));
+    return is_below ? emit({"XSETID", key_, last}) : Status::success();
+  }
+
+  Peer& source_;
+  Paging paging_;
+  const std::string& key_;
+  KeySink& sink_;
+  // These are for a stream.
+  ReplyTree stream_;
+  std::vector<Strings> groups_;             // the commands that follow its entries
+  std::map<EntryId, std::string> pending_;  // ids behind the entries so far
+  uint64_t length_ = 0;                     // without those that stand in
+};
+
+Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& sink) {
+  std::vector<Strings> commands;
+  for (const std::string& key : keys) {  // Redis has PEXPIRETIME since version 7
+    commands.insert(commands.end(), {{"TYPE", key}, {"PEXPIRETIME", key}, {"PTTL", key}});
+  }
+  const Result<std::vector<ReplyTree>> facts = source.run(std::exchange(commands, {}));
+  RETURN_IF_ERROR(facts);
+  std::vector<std::pair<Paging, int64_t>> found;  // with the time of expiry, or 0
+  for (size_t at = 0; at < keys.size(); ++at) {
+    const std::span<const ReplyTree> of = std::span(*facts).subspan(3 * at, 3);
+    const std::optional<Type> type = edge::type_named(of[0].text);
+    if (of[0].is_error() || of[2].is_error()) {
+      sink.failures.emplace(keys[at], of[of[0].is_error() ? 0 : 2].text);
+    } else if (!type.has_value() && of[0].text != "none") {
+      sink.failures.emplace(keys[at], "its type " + of[0].text + " is that of a module");
+    } else if (type.has_value() && of[2].number != -2) {
+      const int64_t guess =
+          of[2].number < 0 ? 0 : static_cast<int64_t>(now_millis()) + of[2].number;
+      found.emplace_back(Paging{.type = *type, .key = keys[at], .limit = kElementsAtOnce},
+                         of[1].is_error() ? guess : std::max<int64_t>(of[1].number, 0));
+      commands.push_back(found.back().first.command());
+    }
+  }
+  Result<std::vector<ReplyTree>> pages = source.run(commands);
+  RETURN_IF_ERROR(pages);
+  for (size_t at = 0; at < found.size(); ++at) {
+    const auto& [paging, end] = found[at];
+    ReplyTree& page = (*pages)[at];
+    if (paging.type != Type::kString) {
+      RETURN_IF_ERROR(CollectionReader(source, paging, sink).read(std::move(page)));
+      RETURN_IF_ERROR(end == 0
+                          ? Status::success()
+                          : sink.take(paging.key, {"PEXPIREAT", paging.key, std::to_string(end)}));
+    } else if (page.is_error()) {
+      sink.failures.emplace(paging.key, page.text);
+    } else if (!page.is_null()) {
+      Strings command = {"SET", paging.key, std::move(page.text), "PXAT", std::to_string(end)};
+      command.resize(end == 0 ? 3 : 5);
+      RETURN_IF_ERROR(sink.take(paging.key, std::move(command)));
+    }
+  }
+  return Status::success();
+}
+
+// ---- comparing ---------------------------------------------------------------------------------
+
+// Hashes keys, whatever the order of their members and the size of their pages.
+class Fingerprints final : public KeySink {
+ public:
+  struct Print {
+    std::vector<uint64_t> parts;
+    int64_t end = 0;
+  };
+
+  Status take(const std::string& key, Strings command) override {
+    Print& print = prints_[key];
+    const std::string name = command.front();
+    if (name == "PEXPIREAT" || (name == "SET" && command.size() > 3)) {
+      print.end = std::atoll(command.back().c_str());
+      command.resize(name == "SET" ? 3 : 0);
+    } else if (name == "XCLAIM") {
+      command.pop_back();  // the time, which is known only to a millisecond or so
+    }
+    const size_t width = name == "RPUSH" || name == "SADD"  ? 1
+                         : name == "HSET" || name == "ZADD" ? 2
+                                                            : command.size() - 2;
+    for (size_t at = 2; at < command.size(); at += width) {
+      uint64_t hash = hash64(name, name == "RPUSH" ? print.parts.size() : 0);
+      for (size_t word = at; word < at + width; ++word) {
+        // Versions of Redis print the same score with other digits.
+        hash = name == "ZADD" && word == at
+                   ? mix64(hash ^ std::bit_cast<uint64_t>(std::atof(command[at].c_str()) + 0.0))
+                   : hash64(command[word], hash);
+      }
+      print.parts.push_back(hash);
+    }
+    return Status::success();
+  }
+
+  // A scan may return a member twice.
+  Print of(const std::string& key) {
+    Print print = std::move(prints_[key]);
+    std::sort(print.parts.begin(), print.parts.end());
+    print.parts.erase(std::unique(print.parts.begin(), print.parts.end()), print.parts.end());
+    return print;
+  }
+
+ private:
+  std::map<std::string, Print> prints_;
+};
+
+std::string difference(const Fingerprints::Print& source, const Fingerprints::Print& target) {
+  constexpr int64_t kClocksDifferMillis = 1'000;
+  if (source.parts.empty() != target.parts.empty()) {
+    const int64_t end = std::max(source.end, target.end);
+    const bool has_ended =
+        end != 0 && end < static_cast<int64_t>(now_millis()) + kClocksDifferMillis;
+    return has_ended ? "" : source.parts.empty() ? "Redis has it no more" : "only Redis has it";
+  }
+  return source.parts != target.parts                              ? "its contents differ"
+         : std::abs(source.end - target.end) > kClocksDifferMillis ? "it expires at another time"
+                                                                   : "";
+}
+
+}  // namespace
+
+Status read_keys(Peer& source, std::span<const std::string> keys, KeySink& sink) {
+  for (size_t at = 0; at < keys.size(); at += kKeysAtOnce) {
+    RETURN_IF_ERROR(
+        read_some_keys(source, keys.subspan(at, std::min(kKeysAtOnce, keys.size() - at)), sink));
+  }
+  return Status::success();
+}
+
+Result<std::map<std::string, std::string>> compare_keys(Peer& source, Peer& target,
+                                                        std::span<const std::string> keys) {
+  Fingerprints there;
+  Fingerprints here;
+  RETURN_IF_ERROR(read_keys(source, keys, there));
+  RETURN_IF_ERROR(read_keys(target, keys, here));
+  there.failures.merge(here.failures);
+  for (const std::string& key : keys) {
+    if (const std::string text = difference(there.of(key), here.of(key)); !text.empty()) {
+      there.failures.emplace(key, text);
+    }
+  }
+  return std::move(there.failures);
+}
+
+Result<Strings> existing_keys(Peer& peer, std::span<const std::string> keys) {
+  Strings found;
+  for (size_t begin = 0; begin < keys.size(); begin += kCommandsAtOnce) {
+    std::vector<Strings> commands;
+    for (size_t at = begin; at < std::min(keys.size(), begin + kCommandsAtOnce); ++at) {
+      commands.push_back({"EXISTS", keys[at]});
+    }
+    const Result<std::vector<ReplyTree>> replies = peer.run(commands);
+    RETURN_IF_ERROR(replies);
+    for (size_t at = 0; at < commands.size(); ++at) {
+      if ((*replies)[at].text != "0") {
+        found.push_back(keys[begin + at]);
+      }
+    }
+  }
+  return found;
+}
+
+Result<std::map<std::string, std::string>> libraries_of(Peer& peer) {
+  const Result<ReplyTree> list = peer.ask({"FUNCTION", "LIST", "WITHCODE"});
+  std::map<std::string, std::string> libraries;
+  if (!list.ok() && list.status().message().starts_with("FUNCTION: ERR unknown command")) {
+    return libraries;  // before version 7
+  }
+  RETURN_IF_ERROR(list);
+  for (const ReplyTree& library : list->items) {
+    libraries[library.field("library_name").text] = library.field("library_code").text;
+  }
+  return libraries;
+}
+
+// ---- writing -----------------------------------------------------------------------------------
+
+Status KeyWriter::take(const std::string& key, Strings command) {
+  const size_t bytes = size_of(command);
+  if (command.front() == "DEL") {
+    collections_.push_back(key);
+  }
+  if (bytes > limits::kValueBytesMax + limits::kRedisMemberBytesMax + 2 * kEnoughBytes) {
+    failures.emplace(key, "a value or an element has more than 8 MiB");
+  }
+  if (failures.contains(key)) {
+    return Status::success();
+  }
+  commands_.push_back(std::move(command));
+  keys_.push_back(key);
+  bytes_ += bytes;
+  return bytes_ < kEnoughBytes && commands_.size() < kCommandsAtOnce ? Status::success() : send();
+}
+
+Status KeyWriter::send() {
+  const Result<std::vector<ReplyTree>> replies = target_.run(std::exchange(commands_, {}));
+  RETURN_IF_ERROR(replies);
+  for (size_t at = 0; at < keys_.size(); ++at) {
+    if ((*replies)[at].is_error()) {
+      failures.emplace(keys_[at], (*replies)[at].text);
+    }
+  }
+  keys_.clear();
+  bytes_ = 0;
+  return Status::success();
+}
+
+Status KeyWriter::finish() {
+  RETURN_IF_ERROR(send());
+  for (const std::string& key : std::exchange(collections_, {})) {
+    RETURN_IF_ERROR(failures.contains(key) ? target_.ask({"DEL", key}).status() : Status());
+  }
+  return Status::success();
+}
+
+}  // namespace quorate::cli

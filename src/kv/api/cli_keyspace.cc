@@ -1,0 +1,192 @@
+// SPDX-License-Identifier: Apache-2.0
+// quorate keyspace: named sets of keys with a quota and an order of their own.
+#include <boost/json/array.hpp>
+#include <boost/json/serialize.hpp>
+
+#include "base/text.h"
+#include "cli/commands.h"
+#include "cli/requests.h"
+#include "cli/table.h"
+#include "kv/api/cli_keyspace_list.h"
+
+namespace quorate::cli {
+namespace {
+
+namespace json = boost::json;
+
+std::string target_of_name(const std::string& name) {
+  return "/v1/keyspaces/" + percent_encode(name);
+}
+
+std::string quota_text(const json::object& keyspace, std::string_view name) {
+  const uint64_t quota = get_number(keyspace, name);
+  return quota == 0 ? "no quota" : "at most " + std::to_string(quota);
+}
+
+std::string describe(const json::object& keyspace) {
+  const uint64_t partitions = get_number(keyspace, "partitions");
+  std::string text =
+      get_bytes(keyspace, "name") + ": " + get_bytes(keyspace, "state") + ", " +
+      (partitions == 0 ? "as many partitions as cluster.partitions says"
+                       : std::to_string(partitions) + " partition" + (partitions == 1 ? "" : "s"));
+  text += "; keys: " + quota_text(keyspace, "keys_max");
+  text += "; bytes: " + quota_text(keyspace, "bytes_max");
+  const uint64_t above = get_number(keyspace, "compress_above");
+  text += above == 0 ? "; values: not compressed"
+                     : "; values: compressed from " + std::to_string(above) + " bytes on";
+  if (keyspace.contains("keys")) {
+    const uint64_t bytes = get_number(keyspace, "bytes");
+    const uint64_t saved = get_number(keyspace, "saved_bytes");
+    text += "; holds " + std::to_string(get_number(keyspace, "keys")) + " keys, " +
+            std::to_string(bytes) + " bytes";
+    text += saved == 0 ? "" : " kept in " + std::to_string(bytes - saved);
+  }
+  return text + "\n";
+}
+
+// "none" takes a quota, or the compression, away.
+Status put_wishes(const Arguments& arguments, json::object& body) {
+  for (const auto& [flag, name] :
+       {std::pair("--keys-max", "keys_max"), std::pair("--bytes-max", "bytes_max"),
+        std::pair("--compress-above", "compress_above")}) {
+    const auto text = arguments.value(flag);
+    if (!text.has_value()) {
+      continue;
+    }
+    if (*text == "none") {
+      body[name] = nullptr;
+      continue;
+    }
+    const Result<uint64_t> number = parse_whole(*text, flag);
+    RETURN_IF_ERROR(number);
+    body[name] = *number;
+  }
+  return Status::success();
+}
+
+Exit create(Session& session) {
+  const Arguments& arguments = session.arguments();
+  json::object body = {{"name", arguments.words[0]}};
+  if (const Status status = put_wishes(arguments, body); !status.ok()) {
+    return session.usage_error(status.message());
+  }
+  if (const auto text = arguments.value("--partitions")) {
+    const Result<uint64_t> partitions = parse_whole(*text, "--partitions");
+    if (!partitions.ok()) {
+      return session.usage_error(partitions.status().message());
+    }
+    body["partitions"] = *partitions;
+  }
+  return show(session, post(session, "/v1/keyspaces", body), describe);
+}
+
+Exit change(Session& session) {
+  json::object body;
+  const Status status = put_wishes(session.arguments(), body);
+  if (!status.ok() || body.empty()) {
+    return session.usage_error(status.ok() ? "give --keys-max, --bytes-max or --compress-above"
+                                           : status.message());
+  }
+  return show(session,
+              session.write({.method = "PUT",
+                             .target = target_of_name(session.arguments().words[0]),
+                             .body = json::serialize(body)}),
+              describe);
+}
+
+Exit status(Session& session) {
+  return show(session, session.call({.target = target_of_name(session.arguments().words[0])}),
+              describe);
+}
+
+Exit drop(Session& session) {
+  return show(
+      session,
+      session.write({.method = "DELETE", .target = target_of_name(session.arguments().words[0])}),
+      [](const json::object&) { return std::string("dropped\n"); });
+}
+
+Exit list(Session& session) {
+  std::vector<std::vector<std::string>> rows = {
+      {"NAME", "STATE", "PARTITIONS", "KEYS MAX", "BYTES MAX", "COMPRESSED FROM"}};
+  const Status status = each_keyspace(session, [&](const json::object& keyspace) {
+    if (session.json()) {
+      session.print(json::serialize(keyspace) + "\n");
+      return;
+    }
+    std::vector<std::string>& row = rows.emplace_back();
+    row = {get_bytes(keyspace, "name"), get_bytes(keyspace, "state")};
+    for (const char* const name : {"partitions", "keys_max", "bytes_max", "compress_above"}) {
+      const uint64_t number = get_number(keyspace, name);
+      row.push_back(number == 0 ? "-" : std::to_string(number));
+    }
+  });
+  if (!status.ok()) {
+    return session.fail(status);
+  }
+  session.print(session.json() ? "" : table(rows, 2));
+  return Exit::kDone;
+}
+
+constexpr Flag kKeysMax = {"--keys-max", "N", "quota of keys; none: no quota"};
+constexpr Flag kBytesMax = {"--bytes-max", "N",
+                            "quota of bytes of keys and values; none: no quota"};
+constexpr Flag kCompressAbove = {"--compress-above", "BYTES",
+                                 "compress values from this size on (1024); none: never"};
+constexpr Flag kCreateFlags[] = {{"--partitions", "N", "number of groups that share the keys (1)"},
+                                 kKeysMax,
+                                 kBytesMax,
+                                 kCompressAbove};
+constexpr Flag kChangeFlags[] = {kKeysMax, kBytesMax, kCompressAbove};
+
+const Command kKeyspaceCommands[] = {
+    {"create", "NAME", "Create a keyspace.",
+     "With one partition, a transaction can use any of its keys. With more partitions, several\n"
+     "nodes share the load. Examples:\n"
+     "  quorate keyspace create orders --keys-max 1000000\n"
+     "  quorate keyspace create sessions --partitions 12\n"
+     "  quorate kv put 17 '{...}' --keyspace orders",
+     kCreateFlags, 1, 1, create},
+    {"list",
+     "",
+     "List all keyspaces with their quotas.",
+     "Example:\n  quorate keyspace list --json",
+     {},
+     0,
+     0,
+     list},
+    {"status",
+     "NAME",
+     "Show a keyspace and its size.",
+     "Example:\n  quorate keyspace status orders",
+     {},
+     1,
+     1,
+     status},
+    {"change", "NAME", "Change a quota or the compression.",
+     "A smaller quota deletes nothing, but refuses writes until there is room. Examples:\n"
+     "  quorate keyspace change orders --bytes-max 1073741824\n"
+     "  quorate keyspace change orders --keys-max none\n"
+     "  quorate keyspace change orders --compress-above 4096",
+     kChangeFlags, 1, 1, change},
+    {"drop",
+     "NAME",
+     "Drop a keyspace with all its keys.",
+     "Writes are refused at once; the keys are removed in the background. Example:\n"
+     "  quorate keyspace drop orders",
+     {},
+     1,
+     1,
+     drop},
+};
+
+}  // namespace
+
+std::span<const Command> keyspace_commands() { return kKeyspaceCommands; }
+
+Exit keyspace_main(const std::vector<std::string>& words, Io& io) {
+  return run_command("keyspace", "Keyspaces: named sets of keys with their own quota.",
+                     kKeyspaceCommands, words, io);
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,190 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/api/cli_peer.h"
+
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+#include <sys/socket.h>
+
+#include <csignal>
+#include <cstring>
+#include <numeric>
+
+#include "base/text.h"
+#include "cli/requests.h"
+#include "cli/table.h"
+#include "redis/wire/reply.h"
+
+namespace quorate::cli {
+namespace {
+
+constexpr timeval kRedisSilence = {.tv_sec = 60, .tv_usec = 0};
+
+std::string socket_problem() {
+  const unsigned long error = ERR_get_error();
+  ERR_clear_error();
+  const char* const reason = ERR_SYSTEM_ERROR(error) ? std::strerror(ERR_GET_REASON(error))
+                                                     : ERR_reason_error_string(error);
+  return reason == nullptr ? "no reply" : reason;
+}
+
+}  // namespace
+
+Result<ReplyTree> Peer::ask(const Strings& command) {
+  Result<std::vector<ReplyTree>> replies = run({command});
+  RETURN_IF_ERROR(replies);
+  if (replies->front().is_error()) {
+    return Status(Code::kPreconditionFailed, command[0] + ": " + shown(replies->front().text));
+  }
+  return std::move(replies->front());
+}
+
+void append_resp(const Strings& command, std::string& out) {
+  redis::Reply words(out, 2);
+  words.array(command.size());
+  for (const std::string& word : command) {
+    words.bulk(word);
+  }
+}
+
+Result<std::vector<ReplyTree>> KeyspacePeer::run(const std::vector<Strings>& commands) {
+  Target target("/v1/kv:commands");
+  pass_read_flags(session_, target).add("keyspace", keyspace_);
+  std::vector<ReplyTree> replies(commands.size());
+  std::vector<size_t> left(commands.size());
+  std::iota(left.begin(), left.end(), 0);
+  while (!left.empty()) {
+    client::Call call{.method = "POST",
+                      .target = target.text(),
+                      .headers = {{"Content-Type", "application/octet-stream"}}};
+    for (const size_t at : left) {
+      append_resp(commands[at], call.body);
+    }
+    const Result<client::Answer> answer = session_.write(std::move(call));
+    RETURN_IF_ERROR(answer);
+    std::string_view bytes = answer->body;
+    for (const size_t at : std::exchange(left, {})) {
+      if (!edge::take_reply(bytes, replies[at])) {
+        return Status(Code::kInternal, "the answer has no reply for each command");
+      }
+      if (replies[at].is_error() && replies[at].text.starts_with("NOTRUN")) {
+        left.push_back(at);
+      }
+    }
+  }
+  return replies;
+}
+
+// The error does not repeat the text, which may have a password.
+Result<RedisUrl> RedisUrl::parse(std::string_view text) {
+  constexpr size_t kNone = std::string_view::npos;
+  const Status wrong(Code::kInvalidArgument, "give redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]");
+  RedisUrl url{.is_tls = text.starts_with("rediss://")};
+  text.remove_prefix(text.find("://") + 3);
+  if (const size_t at = text.rfind('@'); at != kNone) {
+    const size_t colon = text.substr(0, at).find(':');
+    const auto user = percent_decode(text.substr(0, colon == kNone ? 0 : colon));
+    const auto password = percent_decode(text.substr(0, at).substr(colon == kNone ? 0 : colon + 1));
+    if (!user || !password) {
+      return wrong;
+    }
+    url.user = *user;
+    url.password = *password;
+    text.remove_prefix(at + 1);
+  }
+  const size_t slash = std::min(text.find('/'), text.size());
+  if (slash + 1 < text.size() && !read_whole(text.substr(slash + 1), url.db.emplace())) {
+    return wrong;
+  }
+  text = text.substr(0, slash);
+  if (const size_t colon = text.rfind(':'); colon != kNone && !text.ends_with(']')) {
+    url.port = text.substr(colon + 1);
+    text = text.substr(0, colon);
+  }
+  url.host = text;
+  uint16_t port = 0;
+  return url.host.empty() || !read_whole(url.port, port) ? Result<RedisUrl>(wrong) : url;
+}
+
+void RedisPeer::Close::operator()(BIO* socket) const { BIO_free_all(socket); }
+
+Status RedisPeer::connect(const RedisUrl& url, const std::string& authority) {
+  (void)std::signal(SIGPIPE, SIG_IGN);
+  name_ = url.host + ":" + url.port;
+  socket_.reset(BIO_new_connect(name_.c_str()));
+  if (socket_ == nullptr || BIO_do_connect(socket_.get()) != 1) {
+    return Status(Code::kUnavailable, "cannot connect to " + name_ + ": " + socket_problem());
+  }
+  const auto descriptor = static_cast<int>(BIO_get_fd(socket_.get(), nullptr));
+  (void)BIO_set_tcp_ndelay(descriptor, 1);
+  for (const int option : {SO_RCVTIMEO, SO_SNDTIMEO}) {
+    (void)::setsockopt(descriptor, SOL_SOCKET, option, &kRedisSilence, sizeof(kRedisSilence));
+  }
+  RETURN_IF_ERROR(url.is_tls ? add_tls(url.host, authority) : Status::success());
+  return ask(!url.user.empty()       ? Strings{"AUTH", url.user, url.password}
+             : !url.password.empty() ? Strings{"AUTH", url.password}
+                                     : Strings{"PING"})
+      .status();
+}
+
+Status RedisPeer::add_tls(const std::string& host, const std::string& authority) {
+  const std::unique_ptr<SSL_CTX, void (*)(SSL_CTX*)> context(SSL_CTX_new(TLS_client_method()),
+                                                             SSL_CTX_free);
+  ASSERT(context != nullptr);
+  if ((authority.empty() ? SSL_CTX_set_default_verify_paths(context.get())
+                         : SSL_CTX_load_verify_file(context.get(), authority.c_str())) != 1) {
+    return Status(Code::kInvalidArgument, "cannot read certificates from " + authority);
+  }
+  SSL_CTX_set_verify(context.get(), SSL_VERIFY_PEER, nullptr);
+  socket_.reset(BIO_push(BIO_new_ssl(context.get(), 1), socket_.release()));
+  SSL* tls = nullptr;
+  BIO_get_ssl(socket_.get(), &tls);
+  std::string bare = host.starts_with('[') ? host.substr(1, host.size() - 2) : host;
+  if (tls == nullptr ||
+      SSL_ctrl(tls, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, bare.data()) != 1 ||
+      SSL_set1_host(tls, bare.c_str()) != 1 || BIO_do_handshake(socket_.get()) != 1) {
+    return Status(Code::kUnavailable, "no TLS with " + name_ + ": " + socket_problem());
+  }
+  return Status::success();
+}
+
+bool RedisPeer::next_part(redis::Part& part) {
+  for (;;) {
+    std::string_view rest = std::string_view(received_).substr(taken_);
+    if (!rest.empty() && std::string_view("+-:$*").find(rest.front()) == std::string_view::npos) {
+      return false;
+    }
+    if (redis::take_part(rest, part)) {
+      taken_ = received_.size() - rest.size();
+      return true;
+    }
+    received_.erase(0, std::exchange(taken_, 0));
+    char piece[64 * 1024];
+    size_t size = 0;
+    if (BIO_read_ex(socket_.get(), piece, sizeof(piece), &size) != 1) {
+      return false;
+    }
+    received_.append(piece, size);
+  }
+}
+
+// Redis keeps reading while its replies wait, so all commands may be sent first.
+Result<std::vector<ReplyTree>> RedisPeer::run(const std::vector<Strings>& commands) {
+  std::string bytes;
+  for (const Strings& command : commands) {
+    append_resp(command, bytes);
+  }
+  bool is_open = true;
+  for (size_t sent = 0, size = 0; is_open && sent < bytes.size(); sent += size) {
+    is_open = BIO_write_ex(socket_.get(), bytes.data() + sent, bytes.size() - sent, &size) == 1;
+  }
+  std::vector<ReplyTree> replies(commands.size());
+  for (ReplyTree& reply : replies) {
+    if (!is_open ||
+        !edge::read_reply([this](redis::Part& part) { return next_part(part); }, reply)) {
+      return Status(Code::kUnavailable, name_ + " does not answer as Redis: " + socket_problem());
+    }
+  }
+  return replies;
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,213 @@
+// SPDX-License-Identifier: Apache-2.0
+// quorate kv: export and import as JSON lines, with one page or batch in memory.
+#include <algorithm>
+#include <boost/json/array.hpp>
+#include <boost/json/serialize.hpp>
+
+#include "cli/files.h"
+#include "cli/requests.h"
+#include "cli/table.h"
+#include "kv/api/cli.h"
+#include "kv/api/cli_upload.h"
+#include "kv/keyspaces.h"
+
+namespace quorate::cli {
+
+namespace json = boost::json;
+using client::Answer;
+
+namespace {
+
+constexpr uint64_t kPageItems = 1'000;
+
+std::string exported_line(const json::object& item) {
+  json::object line;
+  for (const char* name : {"key", "key_base64", "value", "value_base64", "version"}) {
+    if (const json::value* value = item.if_contains(name)) {
+      line[name] = *value;
+    }
+  }
+  if (const uint64_t end = get_number(item, "expires_at_ms"); end != 0) {
+    line["expires_at_ms"] = end;
+  }
+  return json::serialize(line) + "\n";
+}
+
+// A line does not name its database, so the user has to choose one if others have such keys too.
+Status check_other_databases(Session& session) {
+  for (uint32_t db = 1; db < redis::kDatabases; ++db) {
+    const std::string name = service::kv::name_of_database(db);
+    RETURN_IF_ERROR(each_page_of(session, name, true, [&](const json::array& items) {
+      return items.empty() ? Status::success()
+                           : Status(Code::kPreconditionFailed,
+                                    "the database " + name +
+                                        " has keys too: choose one by --keyspace (default, db1, "
+                                        "...), or export all by --format resp");
+    }));
+  }
+  return Status::success();
+}
+
+Status export_json(Session& session, const ExportOutput& output, uint64_t& exported) {
+  RETURN_IF_ERROR(session.arguments().has("--keyspace") ? Status::success()
+                                                        : check_other_databases(session));
+  const std::string keyspace = session.arguments().value("--keyspace").value_or("");
+  return each_page_of(session, keyspace, false, [&](const json::array& items) {
+    std::string lines;
+    for (const json::value& each : items) {
+      const json::object& item = each.as_object();
+      if (item.contains("type")) {
+        return Status(Code::kPreconditionFailed,
+                      "the key " + shown(get_bytes(item, "key")) + " holds a " +
+                          get_bytes(item, "type") +
+                          ", and JSON lines hold only strings: use --format resp");
+      }
+      lines += exported_line(item);
+    }
+    exported += items.size();
+    return output(lines);
+  });
+}
+
+// A field that is not read would be lost in silence: an end, for one.
+Status check_line(const json::object& entry) {
+  constexpr std::string_view kTexts[] = {"key", "key_base64", "value", "value_base64", "ttl"};
+  for (const auto& [field, value] : entry) {
+    const std::string name(field);
+    const auto wrong = [&name](const char* expected) {
+      return Status(Code::kInvalidArgument, "'" + name + "' must be " + expected);
+    };
+    if (std::ranges::count(kTexts, name) != 0) {
+      RETURN_IF_ERROR(value.is_string() ? Status() : wrong("a string"));
+    } else if (name == "version" || name == "expires_at_ms") {
+      const bool is_positive = value.is_int64() && value.get_int64() > 0;
+      RETURN_IF_ERROR(is_positive || value.is_null() ? Status() : wrong("a whole number above 0"));
+    } else if (name == "gone") {
+      RETURN_IF_ERROR(value == true ? Status() : wrong("true, or must be left out"));
+    } else {
+      return Status(Code::kInvalidArgument, "unknown field '" + name + "'");
+    }
+  }
+  const bool has_value = entry.contains("value") || entry.contains("value_base64");
+  const json::value* const end = entry.if_contains("expires_at_ms");
+  if ((has_value && entry.contains("gone")) ||
+      (entry.contains("ttl") && end != nullptr && !end->is_null())) {
+    return Status(Code::kInvalidArgument,
+                  "give only one of 'value' and 'gone', and of 'ttl' and 'expires_at_ms'");
+  }
+  return has_value || entry.contains("gone")
+             ? Status::success()
+             : Status(Code::kInvalidArgument, "an entry without a value");
+}
+
+Status add_line(std::string_view line, Upload& upload) {
+  const json::value entry = parse_json(line);
+  if (!entry.is_object()) {
+    return Status(Code::kInvalidArgument, "no JSON object");
+  }
+  RETURN_IF_ERROR(check_line(entry.get_object()));
+  return upload.add(entry.get_object());
+}
+
+Status import_lines(Lines& lines, Upload& upload) {
+  std::string line;
+  for (uint64_t number = 1;; ++number) {
+    const Result<bool> more = lines.next(line);
+    RETURN_IF_ERROR(more);
+    if (!*more) {
+      return upload.finish();
+    }
+    if (line.find_first_not_of(" \t\r") == std::string::npos) {
+      continue;
+    }
+    const Status status = add_line(line, upload);
+    if (status.code() == Code::kInvalidArgument) {
+      return status.saying("line " + std::to_string(number) + ": " + status.message());
+    }
+    RETURN_IF_ERROR(status);
+  }
+}
+
+}  // namespace
+
+Status each_page_of(Session& session, const std::string& keyspace, bool keys_only,
+                    const std::function<Status(const json::array&)>& take) {
+  Target target("/v1/kv:scan");
+  pass_read_flags(session, keyspace.empty() ? target : target.add("keyspace", keyspace));
+  std::string after;
+  do {
+    json::object query = {{"limit", kPageItems}, {"keys_only", keys_only}};
+    put_bytes(query, "prefix", session.arguments().value("--prefix").value_or(""));
+    put_bytes(query, "resume", after);
+    const Result<Answer> answer = session.call(
+        {.method = "POST", .target = target.text(), .body = json::serialize(query), .reads = true});
+    RETURN_IF_ERROR(answer);
+    const json::object page = object_of(answer);
+    if (!page.contains("items")) {
+      return Status(Code::kInternal, "the answer is no page of keys");
+    }
+    RETURN_IF_ERROR(take(get_list(page, "items")));
+    after = get_bytes(page, "resume");
+  } while (!after.empty());
+  return Status::success();
+}
+
+Exit kv_export(Session& session) {
+  const Arguments& arguments = session.arguments();
+  const std::string format = arguments.value("--format").value_or("json");
+  if (format != "json" && format != "resp") {
+    return session.usage_error("--format must be json or resp");
+  }
+  const bool to_file = !arguments.words.empty() && arguments.words[0] != "-";
+  Result<NewFile> file = to_file ? NewFile::open(arguments.words[0]) : Result<NewFile>(NewFile());
+  if (!file.ok()) {
+    return session.fail(file.status());
+  }
+  uint64_t exported = 0;
+  const ExportOutput output = [&](std::string_view bytes) {
+    session.print(to_file ? "" : bytes);
+    return to_file ? write_file(file->get(), bytes, arguments.words[0]) : Status::success();
+  };
+  const auto write = format == "json" ? export_json : export_resp;
+  if (const Status status = write(session, output, exported); !status.ok()) {
+    return session.fail(status);
+  }
+  if (to_file) {
+    if (const Status status = file->finish(); !status.ok()) {
+      return session.fail(status);
+    }
+    session.print(session.json() ? "{\"exported\":" + std::to_string(exported) + "}\n"
+                                 : "ok, " + std::to_string(exported) + " exported\n");
+  }
+  return Exit::kDone;
+}
+
+Exit kv_import(Session& session) {
+  const Arguments& arguments = session.arguments();
+  const std::string source = arguments.words.empty() ? "-" : arguments.words[0];
+  if (source.starts_with("redis://") || source.starts_with("rediss://")) {
+    return kv_import_redis(session);
+  }
+  if (arguments.has("--force") || arguments.has("--redis-authority")) {
+    return session.usage_error("--force and --redis-authority are for an import from redis://");
+  }
+  Result<Lines> lines = Lines::open(source);
+  if (!lines.ok()) {
+    return session.fail(lines.status());
+  }
+  Upload upload(session, arguments.value("--keyspace").value_or(""));
+  upload.leave_ended();  // the key may live anew
+  const Status status = import_lines(*lines, upload);
+  if (!status.ok()) {
+    session.tell_done("stored", upload.stored());
+    return upload.stored() > 0 ? session.fail(status) : session.fail_input(status);
+  }
+  const std::string stored = std::to_string(upload.stored());
+  const std::string ended = std::to_string(upload.ended());
+  const std::string left = upload.ended() == 0 ? "" : ", " + ended + " had ended";
+  session.print(session.json() ? "{\"stored\":" + stored + ",\"ended\":" + ended + "}\n"
+                               : "ok, " + stored + " stored" + left + "\n");
+  return Exit::kDone;
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/api/describe.h"
+
+#include <map>
+#include <string>
+
+#include "meta/state.h"
+#include "redis/lua/lua.h"
+#include "kv/keyspaces.h"
+#include "kv/state.h"
+#include "verb/describe.h"
+
+namespace quorate::service {
+namespace {
+
+// Each keyspace adds three series to every node's metrics.
+constexpr uint32_t kKeyspacesShownMax = 1'000;
+
+// Keyspaces by their names in the catalogue, as far as this node's copy has it.
+std::map<std::string, kv::KeyspaceId> keyspaces_in(const LocalRead& catalogue) {
+  std::map<std::string, kv::KeyspaceId> ids = {{std::string(kv::kDefaultKeyspace), {}}};
+  const auto* const state = typed<meta::State>(catalogue.machine);
+  if (state == nullptr) {
+    return ids;
+  }
+  const meta::Answer answer =
+      state->query(meta::ListObjects{ServiceId::kKv, "", kKeyspacesShownMax}, catalogue.now);
+  const auto* const list = answer.ok() ? std::get_if<meta::ObjectList>(&*answer) : nullptr;
+  if (list != nullptr) {
+    for (const meta::Object& object : list->objects) {
+      ids.try_emplace(object.name, kv::KeyspaceId(static_cast<uint32_t>(object.id)));
+    }
+  }
+  return ids;
+}
+
+void report_keyspaces(const Led& led, Metrics& metrics) {
+  for (const auto& [name, id] : keyspaces_in(led.catalogue)) {
+    kv::Usage sum;
+    for (const LocalRead& here : led.machines) {
+      const kv::Usage usage = typed<kv::State>(here.machine)->usage(id);
+      sum.keys += usage.keys;
+      sum.bytes += usage.bytes;
+      sum.saved_bytes += usage.saved_bytes;
+    }
+    const Labels labels = {{"keyspace", name}};
+    metrics.gauge("quorate_kv_keys", "Keys, of groups led here.", labels)
+        .set(static_cast<int64_t>(sum.keys));
+    metrics.gauge("quorate_kv_bytes", "Of keys and values as given, of groups led here.", labels)
+        .set(static_cast<int64_t>(sum.bytes));
+    metrics.gauge("quorate_kv_saved_bytes", "By compression, of groups led here.", labels)
+        .set(static_cast<int64_t>(sum.saved_bytes));
+  }
+}
+
+}  // namespace
+
+ServiceInfo describe_kv() {
+  return {.id = ServiceId::kKv,
+          .name = {.one = "kv",
+                   .many = "kv",
+                   .text = "Keys and values",
+                   .about = "read and write keys",
+                   .view = "keys"},
+          .make =
+              [](SpillDisk*) {
+                return host<kv::State>(kv::State::Options{.make_interpreter = redis::make_lua});
+              },
+          .report_objects = report_keyspaces,
+          .live = [](const Hosted& machine, Stamp) -> LiveView {
+            const kv::Usage usage = typed<kv::State>(&machine)->usage();
+            return {{{"keys", usage.keys}, {"bytes", usage.bytes}}};
+          }};
+}
+
+}  // namespace quorate::service

@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/api/elements.h"
+
+#include <algorithm>
+
+namespace quorate::edge {
+namespace {
+
+constexpr size_t kReplyDepthMax = 16;
+const ReplyTree kNoReply;
+
+bool read_nested(const std::function<bool(redis::Part&)>& next, ReplyTree& reply, size_t depth) {
+  redis::Part part;
+  if (depth == kReplyDepthMax || !next(part)) {
+    return false;
+  }
+  reply = {.kind = part.kind, .text = std::string(part.text), .number = part.number};
+  for (int64_t left = part.kind == '*' ? part.number : 0; left > 0; --left) {
+    if (!read_nested(next, reply.items.emplace_back(), depth + 1)) {
+      return false;
+    }
+  }
+  return true;
+}
+
+uint64_t rank_of(std::string_view cursor) {
+  uint64_t rank = 0;
+  return read_whole(cursor, rank) ? rank : 0;
+}
+
+}  // namespace
+
+const ReplyTree& ReplyTree::at(size_t index) const {
+  return index < items.size() ? items[index] : kNoReply;
+}
+
+const ReplyTree& ReplyTree::field(std::string_view name) const {
+  for (size_t index = 0; index < items.size(); index += 2) {
+    if (items[index].text == name) {
+      return at(index + 1);
+    }
+  }
+  return kNoReply;
+}
+
+bool read_reply(const std::function<bool(redis::Part&)>& next, ReplyTree& reply) {
+  return read_nested(next, reply, 0);
+}
+
+bool take_reply(std::string_view& bytes, ReplyTree& reply) {
+  return read_reply([&bytes](redis::Part& part) { return take_part(bytes, part); }, reply);
+}
+
+std::optional<redis::Type> type_named(std::string_view name) {
+  const auto at = std::find(redis::kTypeNames.begin(), redis::kTypeNames.end(), name);
+  return at == redis::kTypeNames.end()
+             ? std::nullopt
+             : std::optional(static_cast<redis::Type>(at - redis::kTypeNames.begin()));
+}
+
+std::optional<EntryId> parse_entry_id(std::string_view text) {
+  const size_t dash = text.find('-');
+  EntryId id;
+  const bool is_id = dash != std::string_view::npos && read_whole(text.substr(0, dash), id.first) &&
+                     read_whole(text.substr(dash + 1), id.second);
+  return is_id ? std::optional(id) : std::nullopt;
+}
+
+std::string entry_id_behind(std::string_view text) {
+  std::optional<EntryId> id = parse_entry_id(text);
+  if (!id.has_value() || (++id->second == 0 && ++id->first == 0)) {
+    return {};
+  }
+  return std::to_string(id->first) + "-" + std::to_string(id->second);
+}
+
+bool Paging::has_valid_cursor() const {
+  uint64_t number = 0;
+  return cursor.empty() ||
+         (type == redis::Type::kStream ? parse_entry_id(cursor).has_value()
+                                       : read_whole(cursor, number) && number < INT64_MAX - limit);
+}
+
+Strings Paging::command() const {
+  const std::string first = cursor.empty() ? "0" : cursor;
+  const std::string last = std::to_string(rank_of(cursor) + limit - 1);
+  const std::string count = std::to_string(limit);
+  switch (type) {
+    case redis::Type::kList: return {"LRANGE", key, first, last};
+    case redis::Type::kSet: return {"SSCAN", key, first, "COUNT", count};
+    case redis::Type::kSortedSet: return {"ZRANGE", key, first, last, "WITHSCORES"};
+    case redis::Type::kHash: return {"HSCAN", key, first, "COUNT", count};
+    case redis::Type::kStream: return {"XRANGE", key, first, "+", "COUNT", count};
+    case redis::Type::kString: break;
+  }
+  return {"GET", key};
+}
+
+std::vector<Strings> Paging::take(const ReplyTree& reply) {
+  const bool is_scan = type == redis::Type::kSet || type == redis::Type::kHash;
+  const size_t width = type == redis::Type::kHash || type == redis::Type::kSortedSet ? 2 : 1;
+  const ReplyTree& list = is_scan ? reply.at(1) : reply;
+  std::vector<Strings> elements;
+  for (size_t index = 0; index < list.items.size(); index += width) {
+    const ReplyTree& item = list.at(index);
+    Strings& element = elements.emplace_back(1, item.kind == '*' ? item.at(0).text : item.text);
+    if (width == 2) {
+      element.push_back(list.at(index + 1).text);
+    }
+    for (const ReplyTree& word : item.at(1).items) {
+      element.push_back(word.text);
+    }
+  }
+  if (is_scan) {
+    cursor = reply.at(0).text == "0" ? "" : reply.at(0).text;
+  } else if (elements.size() < limit) {
+    cursor.clear();
+  } else {
+    cursor = type == redis::Type::kStream ? entry_id_behind(elements.back().front())
+                                          : std::to_string(rank_of(cursor) + elements.size());
+  }
+  return elements;
+}
+
+}  // namespace quorate::edge

@@ -1,0 +1,254 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/api/http_arguments.h"
+
+#include <algorithm>
+#include <boost/json/array.hpp>
+#include <boost/json/serialize.hpp>
+#include <span>
+
+#include "base/text.h"
+
+namespace quorate::edge::http {
+
+namespace json = boost::json;
+namespace kv = service::kv;
+using service::Field;
+
+namespace {
+
+constexpr std::string_view kCoded = "_base64";
+
+Status must_be(std::string_view name, std::string_view expected) {
+  return wrong("'" + std::string(name) + "' must be " + std::string(expected));
+}
+
+// Returns the value, or notes the failure at the source.
+template <class T>
+std::optional<T> value_for(service::FieldSource& source, const Result<T>& result) {
+  if (!result.ok()) {
+    source.note(result.status());
+    return std::nullopt;
+  }
+  return *result;
+}
+
+// Decodes the field "NAME_base64", which a client gives instead of NAME.
+Result<std::string_view> decode_field(std::string_view name, bool has_text, std::string_view coded,
+                                      kv::Texts& texts) {
+  const std::string coded_name = std::string(name).append(kCoded);
+  if (has_text) {
+    return wrong("give '" + std::string(name) + "' or '" + coded_name + "', not both");
+  }
+  std::optional<std::string> bytes = base64_decode(coded);
+  if (!bytes) {
+    return must_be(coded_name, "base64");
+  }
+  return std::string_view(texts.emplace_front(std::move(*bytes)));
+}
+
+// An entity tag begins with the revision of the last change: a version comes again when a key is
+// deleted and made anew. The expiry may stand behind it, and does not matter to a write.
+Result<kv::Condition> tag_condition(std::string_view text) {
+  if (text.size() >= 2 && text.front() == '"' && text.back() == '"') {
+    text = text.substr(1, text.size() - 2);
+  }
+  const Result<uint64_t> modified = parse_number(text.substr(0, text.find('-')), "If-Match");
+  RETURN_IF_ERROR(modified);
+  return kv::Condition{kv::Condition::Kind::kModified, *modified};
+}
+
+}  // namespace
+
+// ---- the query string ---------------------------------------------------------------------------
+
+std::optional<std::string_view> KvQuery::text(const Field& field) {
+  if (field.name == "key") {
+    return request_.parameter("key");
+  }
+  if (field.name == "value") {
+    return request_.body;
+  }
+  const auto text = request_.query_value(field.name);
+  const auto coded = request_.query_value(std::string(field.name).append(kCoded));
+  return coded ? value_for(*this, decode_field(field.name, text.has_value(), *coded, texts_))
+               : text;
+}
+
+std::optional<uint64_t> KvQuery::number(const Field& field) {
+  const auto text = request_.query_value(field.name);
+  if (!text && !field.is_required) {
+    return std::nullopt;
+  }
+  if (!kv::takes_sign(field.name)) {
+    return value_for(*this, parse_number(text.value_or(""), field.name));
+  }
+  int64_t number = 0;
+  if (!read_whole(text.value_or(""), number)) {
+    note(must_be(field.name, "a whole number"));
+  }
+  return static_cast<uint64_t>(number);
+}
+
+std::optional<Duration> KvQuery::duration(const Field& field) {
+  const auto text = argument(request_, field.name, field.name == "ttl" ? "Quorate-Ttl" : "");
+  return text ? value_for(*this, parse_duration(*text, field.name)) : std::nullopt;
+}
+
+std::optional<bool> KvQuery::flag(const Field& field) {
+  const auto text = request_.query_value(field.name);
+  return text ? value_for(*this, parse_flag(*text, field.name)) : std::nullopt;
+}
+
+// ---- the body -----------------------------------------------------------------------------------
+
+const json::value* KvBody::find(std::string_view name) {
+  ASSERT(known_count_ < known_.size());
+  known_[known_count_++] = name;
+  if (item_ != nullptr && !item_->is_object()) {
+    note(wrong("each of '" + std::string(list_) + "' must be an object"));
+  }
+  return object_.if_contains({name.data(), name.size()});
+}
+
+std::optional<std::string_view> KvBody::string_of(const json::value* value, std::string_view name) {
+  if (value != nullptr && value->is_string()) {
+    return std::string_view(value->get_string());
+  }
+  if (value != nullptr && !value->is_null()) {
+    note(must_be(name, "a string"));
+  }
+  return std::nullopt;
+}
+
+std::optional<std::string_view> KvBody::text(const Field& field) {
+  if (field.name.empty()) {  // a key of a list
+    if (item_->is_object()) {
+      return text({.name = "key", .is_required = true});
+    }
+    if (!item_->is_string()) {
+      note(wrong("each of 'keys' must be a string, or an object with 'key' or 'key_base64'"));
+    }
+    return string_of(item_, list_);
+  }
+  const json::value* const value = find(field.name);
+  if (value != nullptr && kv::takes_scalar(field.name)) {
+    return texts_.emplace_front(json::serialize(*value));
+  }
+  const auto text = string_of(value, field.name);
+  if (kv::takes_bytes(field.name)) {
+    const std::string coded_name = std::string(field.name).append(kCoded);
+    if (const auto coded = string_of(object_.if_contains(coded_name), coded_name)) {
+      return value_for(*this, decode_field(field.name, text.has_value(), *coded, texts_));
+    }
+  }
+  if (!text && field.is_required) {
+    note(must_be(field.name, "given"));
+  }
+  return text;
+}
+
+std::optional<uint64_t> KvBody::number(const Field& field) {
+  const json::value* const value = find(field.name);
+  if (value == nullptr) {
+    return std::nullopt;
+  }
+  if (!kv::takes_sign(field.name)) {
+    return value_for(*this, number_field(object_, field.name)).value_or(std::nullopt);
+  }
+  if (!value->is_int64()) {
+    note(must_be(field.name, "a whole number of 64 bits"));
+    return std::nullopt;
+  }
+  return static_cast<uint64_t>(value->get_int64());
+}
+
+std::optional<Duration> KvBody::duration(const Field& field) {
+  return find(field.name) == nullptr
+             ? std::nullopt
+             : value_for(*this, duration_field(object_, field.name)).value_or(std::nullopt);
+}
+
+std::optional<bool> KvBody::flag(const Field& field) {
+  return find(field.name) == nullptr
+             ? std::nullopt
+             : value_for(*this, flag_field(object_, field.name)).value_or(std::nullopt);
+}
+
+void KvBody::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
+  const json::value* const value = find(field.name);
+  if (value == nullptr ? field.is_required : !value->is_array()) {
+    return note(must_be(field.name, "a list"));
+  }
+  const json::object no_fields;
+  for (size_t at = 0; value != nullptr && at < value->get_array().size() && noted().ok(); ++at) {
+    const json::value& one = value->get_array()[at];
+    KvBody item(one.is_object() ? one.get_object() : no_fields, texts_);
+    item.item_ = &one;
+    item.list_ = field.name;
+    each(item);
+    note(item.finish());
+  }
+}
+
+Status KvBody::finish() {
+  const std::span<const std::string_view> known(known_.data(), known_count_);
+  for (const auto& field : object_) {
+    const std::string_view name(field.key().data(), field.key().size());
+    const std::string_view plain =
+        name.substr(0, name.size() - (name.ends_with(kCoded) ? kCoded.size() : 0));
+    if (std::find(known.begin(), known.end(), plain) != known.end() &&
+        (plain.size() == name.size() || kv::takes_bytes(plain))) {
+      continue;
+    }
+    std::string names;
+    for (const std::string_view each : known) {
+      names.append(names.empty() ? "" : ", ").append(each);
+      names += kv::takes_bytes(each) ? ", " + std::string(each).append(kCoded) : "";
+    }
+    return wrong("unknown field '" + std::string(name) + "'; known here: " + names);
+  }
+  return noted();
+}
+
+// ---- options and headers ------------------------------------------------------------------------
+
+Result<kv::WriteOptions> read_write_options(const Request& request) {
+  Reading read;
+  const CallOptions call = read(read_call_options(request));
+  const service::Fence fence = read(read_fence(request));
+  RETURN_IF_ERROR(read.status());
+  return kv::WriteOptions{
+      .key = call.key, .timeout = call.timeout, .fence = fence, .caller = call.caller};
+}
+
+Result<kv::ReadOptions> read_read_options(const Request& request) {
+  Reading read;
+  const CallOptions call = read(read_call_options(request));
+  const service::ReadMode mode = read(read_mode(request));
+  RETURN_IF_ERROR(read.status());
+  return kv::ReadOptions{.mode = mode, .timeout = call.timeout, .caller = call.caller};
+}
+
+Status read_tags(const Request& request, kv::Condition& condition) {
+  using Kind = kv::Condition::Kind;
+  const auto none_match = request.header("If-None-Match");
+  const auto match = request.header("If-Match");
+  if (!none_match && !match) {
+    return Status::success();
+  }
+  if (none_match && *none_match != "*") {
+    return wrong("in a write, If-None-Match must be *");
+  }
+  const Result<kv::Condition> tag = !match          ? kv::Condition{Kind::kAbsent}
+                                    : *match == "*" ? kv::Condition{Kind::kPresent}
+                                                    : tag_condition(*match);
+  RETURN_IF_ERROR(tag);
+  const bool is_repeated = condition == *tag && tag->kind != Kind::kModified;
+  if ((none_match && match) || (condition.kind != Kind::kNone && !is_repeated)) {
+    return wrong("give one condition only");
+  }
+  condition = *tag;
+  return Status::success();
+}
+
+}  // namespace quorate::edge::http

@@ -1,0 +1,279 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/api/http_keyspaces.h"
+
+#include <algorithm>
+#include <memory>
+#include <optional>
+
+#include "http/json.h"
+#include "http/routes.h"
+#include "kv/api/http_arguments.h"
+
+namespace quorate::edge::http {
+
+namespace kv = service::kv;
+
+namespace {
+
+struct Rows {
+  kv::Keyspaces& keyspaces;
+  kv::Api& api;
+};
+
+// ---- answers -----------------------------------------------------------------------------------
+
+std::string_view stage_name(kv::KeyspaceSettings::Stage stage) {
+  switch (stage) {
+    case kv::KeyspaceSettings::Stage::kSettling: return "settling";
+    case kv::KeyspaceSettings::Stage::kReady: return "ready";
+    case kv::KeyspaceSettings::Stage::kDropping: return "dropping";
+  }
+  return "ready";
+}
+
+void write_quota(std::string_view name, uint64_t quota, JsonWriter& json) {
+  quota == 0 ? json.key(name).null() : json.field(name, quota);
+}
+
+// Without braces.
+void write_keyspace(const kv::Keyspace& keyspace, JsonWriter& json) {
+  json.field("name", std::string_view(keyspace.name)).field("id", keyspace.id.value());
+  if (kv::db_of(keyspace.id) != 0) {
+    json.field("database", uint64_t{kv::db_of(keyspace.id)});
+  }
+  json.field("state", stage_name(keyspace.settings.stage));
+  json.field("revision", keyspace.settings.revision);
+  if (keyspace.partitions.empty()) {
+    json.key("partitions").null();  // the default one: as many as groups
+  } else {
+    json.field("partitions", keyspace.partitions.size());
+  }
+  write_quota("keys_max", keyspace.settings.keys_max, json);
+  write_quota("bytes_max", keyspace.settings.bytes_max, json);
+  write_quota("compress_above", keyspace.settings.compress_above, json);
+}
+
+kv::Keyspaces::Done<kv::Keyspace> answer_changed(const Responder& responder) {
+  return [responder](const Status& status, const kv::Keyspace& keyspace) {
+    if (!status.ok()) {
+      responder.fail(status);
+      return;
+    }
+    send_object(responder, [&](JsonWriter& json) { write_keyspace(keyspace, json); });
+  };
+}
+
+// ---- rows --------------------------------------------------------------------------------------
+
+// A quota of null takes it away, and so it is with compression.
+Status read_wish(const boost::json::object& body, std::string_view name,
+                 std::optional<uint64_t>& wish) {
+  const Result<std::optional<uint64_t>> number = number_field(body, name);
+  RETURN_IF_ERROR(number);
+  if (body.contains({name.data(), name.size()})) {
+    wish = number->value_or(0);
+  }
+  return Status::success();
+}
+
+Status read_wishes(const boost::json::object& body, kv::Keyspaces::Wishes& wishes) {
+  RETURN_IF_ERROR(read_wish(body, "keys_max", wishes.keys_max));
+  RETURN_IF_ERROR(read_wish(body, "bytes_max", wishes.bytes_max));
+  return read_wish(body, "compress_above", wishes.compress_above);
+}
+
+Status create(const Rows& rows, const Request& request, const Responder& responder) {
+  Reading read;
+  const kv::WriteOptions options = read(read_write_options(request));
+  const boost::json::object body =
+      read(read_body(request, {"name", "partitions", "keys_max", "bytes_max", "compress_above"}));
+  kv::Keyspaces::Creation creation;
+  creation.name = read(text_field(body, "name")).value_or("");
+  const uint64_t partitions = read(number_field(body, "partitions")).value_or(1);
+  RETURN_IF_ERROR(read.status());
+  if (partitions > UINT32_MAX) {
+    return Status(Code::kInvalidArgument, "'partitions' is too large");
+  }
+  RETURN_IF_ERROR(read_wishes(body, creation.wishes));
+  creation.partitions = static_cast<uint32_t>(partitions);
+  creation.key = options.key;
+  rows.keyspaces.create(creation, answer_changed(responder));
+  return Status::success();
+}
+
+Status change(const Rows& rows, const Request& request, const Responder& responder) {
+  const Result<boost::json::object> body =
+      read_body(request, {"keys_max", "bytes_max", "compress_above"});
+  RETURN_IF_ERROR(body);
+  kv::Keyspaces::Wishes wishes;
+  RETURN_IF_ERROR(read_wishes(*body, wishes));
+  rows.keyspaces.change(request.parameter("name"), wishes, answer_changed(responder));
+  return Status::success();
+}
+
+Status drop(const Rows& rows, const Request& request, const Responder& responder) {
+  rows.keyspaces.drop(request.parameter("name"),
+                      [responder](const Status& status, const kv::Keyspace&) {
+                        status.ok() ? responder.send({.body = "{}\n"}) : responder.fail(status);
+                      });
+  return Status::success();
+}
+
+Status describe(const Rows& rows, const Request& request, const Responder& responder) {
+  const Result<kv::ReadOptions> options = read_read_options(request);
+  RETURN_IF_ERROR(options);
+  rows.keyspaces.find(
+      request.parameter("name"), [&api = rows.api, options = *options, responder](
+                                     const Status& status, const kv::Keyspace& keyspace) {
+        if (!status.ok()) {
+          responder.fail(status);
+          return;
+        }
+        api.define(keyspace.id, keyspace.partitions);
+        api.stats({.keyspace = keyspace.id}, options,
+                  [keyspace, responder](const Result<kv::Usage>& usage, const service::Origin&) {
+                    if (!usage.ok()) {
+                      responder.fail(usage.status());
+                      return;
+                    }
+                    send_object(responder, [&](JsonWriter& json) {
+                      write_keyspace(keyspace, json);
+                      json.field("keys", usage->keys).field("bytes", usage->bytes);
+                      json.field("saved_bytes", usage->saved_bytes);
+                    });
+                  });
+      });
+  return Status::success();
+}
+
+// A page of keyspaces, which is sent when each database in its range has been counted.
+struct Listing {
+  Responder responder;
+  kv::Keyspaces::List page;
+  std::string last;  // of the catalogue's part
+  size_t counting = 1;
+
+  void end_count() {
+    if (--counting != 0) {
+      return;
+    }
+    std::sort(page.keyspaces.begin(), page.keyspaces.end(),
+              [](const auto& left, const auto& right) { return left.name < right.name; });
+    send_object(responder, [&](JsonWriter& json) {
+      json.key("keyspaces").begin_array();
+      for (const kv::Keyspace& keyspace : page.keyspaces) {
+        json.begin_object();
+        write_keyspace(keyspace, json);
+        json.end_object();
+      }
+      json.end_array();
+      if (page.more) {
+        json.field("after", std::string_view(last));
+      }
+    });
+  }
+};
+
+// Adds those that have keys. The counts need no leader, so that the list needs only the
+// catalogue's.
+void add_databases(kv::Api& api, const std::string& after,
+                   const std::shared_ptr<Listing>& listing) {
+  const kv::ReadOptions options{.mode = {service::Consistency::kEventual, {}},
+                                .timeout = Duration::seconds(1)};
+  for (redis::Db db = 1; db < redis::kDatabases; ++db) {
+    const kv::Keyspace keyspace{.name = kv::name_of_database(db),
+                                .id = kv::keyspace_of({}, db),
+                                .settings = {.stage = kv::KeyspaceSettings::Stage::kReady}};
+    if (keyspace.name <= after || (listing->page.more && keyspace.name > listing->last)) {
+      continue;
+    }
+    ++listing->counting;
+    api.stats({.keyspace = keyspace.id}, options,
+              [listing, keyspace](const Result<kv::Usage>& usage, const service::Origin&) {
+                if (usage.ok() && usage->keys > 0) {
+                  listing->page.keyspaces.push_back(keyspace);
+                }
+                listing->end_count();
+              });
+  }
+  listing->end_count();
+}
+
+Status list(const Rows& rows, const Request& request, const Responder& responder) {
+  const Result<uint64_t> limit =
+      parse_number(request.query_value("limit").value_or("100"), "limit");
+  RETURN_IF_ERROR(limit);
+  const Result<service::ReadMode> mode = read_mode(request);
+  RETURN_IF_ERROR(mode);
+  const std::string after(request.query_value("after").value_or(""));
+  rows.keyspaces.list(
+      after, static_cast<uint32_t>(std::min<uint64_t>(*limit, UINT32_MAX)),
+      [&api = rows.api, after, responder](const Status& status, const kv::Keyspaces::List& found) {
+        if (!status.ok()) {
+          responder.fail(status);
+          return;
+        }
+        const std::string last = found.keyspaces.empty() ? after : found.keyspaces.back().name;
+        add_databases(api, after, std::make_shared<Listing>(Listing{responder, found, last}));
+      },
+      *mode);
+  return Status::success();
+}
+
+// ---- the table ---------------------------------------------------------------------------------
+
+constexpr Parameter kKeyspaceName[] = {{"name", In::kPath, "string", "The keyspace."}};
+constexpr Parameter kCreate[] = {
+    {"Idempotency-Key", In::kHeader, "string",
+     "Names this creation: repeated with the same key it is done once and answered alike."}};
+constexpr Parameter kList[] = {
+    {"after", In::kQuery, "string", "Names behind this one."},
+    {"limit", In::kQuery, "integer", "At most so many (100)."},
+    {"consistency", In::kQuery, "string", "linearizable (default), follower, bounded, eventual."},
+    {"bound", In::kQuery, "string",
+     "With consistency=bounded: how stale it may be, such as 100ms."}};
+constexpr std::string_view kExample =
+    R"({"name":"orders","id":3,"state":"ready","revision":1,"partitions":1,"keys_max":1000000,)"
+    R"("bytes_max":null,"compress_above":1024})";
+
+constexpr RouteRow<const Rows> kKeyspaceRoutes[] = {
+    {{Method::kGet, "/v1/keyspaces", "Keys and values",
+      "All keyspaces in order of name, the default one among them, and db1 to db15, the databases "
+      "of Redis, if they have keys. To go on, pass after.",
+      kList, Body::kNone, "", R"({"keyspaces":[]})"},
+     list},
+    {{Method::kPost, "/v1/keyspaces", "Keys and values",
+      "Create one. With one partition all its keys are in one group: one order of revisions, one "
+      "watch, transactions over any keys; more partitions scale. A quota is shared out to the "
+      "groups that hold it. Values of compress_above bytes or more (1024; null: never) are kept "
+      "compressed where that saves an eighth.",
+      kCreate, Body::kJson, R"({"name":"orders","partitions":1,"keys_max":1000000})", kExample,
+      Access::kAdmin, R"({"bytes_max":1073741824,"compress_above":null})"},
+     create},
+    {{Method::kGet, "/v1/keyspaces/{name}", "Keys and values", "One keyspace, with what it holds.",
+      kKeyspaceName, Body::kNone, "",
+      R"({"name":"orders","id":3,"state":"ready","revision":1,"partitions":1,"keys_max":1000000,)"
+      R"("bytes_max":null,"compress_above":1024,"keys":12,"bytes":48000,"saved_bytes":21000})"},
+     describe},
+    {{Method::kPut, "/v1/keyspaces/{name}", "Keys and values",
+      "Change its quota, or from which size on values are kept compressed; what is not named "
+      "stays, "
+      "null takes it away. Nothing is deleted by a smaller quota, and values that are there stay "
+      "as they are.",
+      kKeyspaceName, Body::kJson, R"({"bytes_max":1073741824})", kExample, Access::kAdmin,
+      R"({"keys_max":null,"bytes_max":null,"compress_above":null})"},
+     change},
+    {{Method::kDelete, "/v1/keyspaces/{name}", "Keys and values",
+      "Drop it: refuses every write from now on and removes all its keys in the background. May "
+      "be repeated when its outcome is unknown.",
+      kKeyspaceName, Body::kNone, "", "{}", Access::kAdmin},
+     drop},
+};
+
+}  // namespace
+
+void bind_keyspaces(kv::Keyspaces& keyspaces, kv::Api& api, Router& router) {
+  add_routes(kKeyspaceRoutes, std::make_shared<const Rows>(Rows{keyspaces, api}), router);
+}
+
+}  // namespace quorate::edge::http

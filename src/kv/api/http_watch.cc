@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/api/http_watch.h"
+
+#include <algorithm>
+
+#include "base/text.h"
+#include "listener/byte_budget.h"
+#include "http/arguments.h"
+#include "http/event_stream.h"
+#include "http/json.h"
+#include "kv/api/http_arguments.h"
+
+namespace quorate::edge::http {
+
+namespace kv = service::kv;
+
+namespace {
+
+constexpr std::string_view kCompacted = R"({"compacted":true})";
+// The size of a large value. For a smaller one, looking up its JSON takes as long as making it.
+constexpr size_t kLargeBytes = 4 * 1024;
+// A large change is written in pieces of this size.
+constexpr size_t kPieceBytes = 64 * 1024;
+
+// Writes the object without its cursor and its end.
+void write_change(GroupId group, const kv::Change& change, std::string& out) {
+  constexpr size_t kBesides = 256;
+  out.reserve(change.key.size() + change.value.size() + change.previous.size() + kBesides);
+  JsonWriter json(out);
+  json.begin_object().field("type", name_of(change.kind));
+  write_bytes("key", change.key, json);
+  if (change.kind == kv::Change::Kind::kPut) {
+    if (change.type == redis::Type::kString) {
+      write_bytes("value", change.value, json);
+    } else {
+      json.field("key_type", redis::name_of(change.type)).field("count", change.count);
+    }
+    json.field("version", change.version);
+  }
+  if (change.had_previous) {
+    write_bytes("previous", change.previous, json);
+  }
+  json.field("revision", change.revision.value()).field("group", group.value());
+}
+
+}  // namespace
+
+LargeChanges::Text LargeChanges::json_of(GroupId group, const kv::Change& change) {
+  const auto found = std::find_if(newest_.begin(), newest_.end(), [&](const Entry& entry) {
+    return entry.group == group && entry.revision == change.revision;
+  });
+  if (found != newest_.end()) {
+    return found->json;
+  }
+  if (newest_.size() == kNewest) {
+    newest_.pop_front();
+  }
+  std::string text;
+  write_change(group, change, text);
+  *held_bytes_ += text.size();
+  const std::shared_ptr<const Json> json(new Json{std::move(text), held_bytes_});
+  newest_.push_back({group, change.revision, Text(json, &json->text)});
+  return newest_.back().json;
+}
+
+namespace {
+
+class WatchStream final : public EventStream<kv::Watches::Sink> {
+ public:
+  WatchStream(Responder responder, bool events, LargeChanges& large)
+      : EventStream(std::move(responder), events), large_(large) {}
+  ~WatchStream() override { large_.clear(); }
+
+  [[nodiscard]] bool has_room() const override {
+    return pieces_.empty() && large_.has_room() && EventStream::has_room();
+  }
+  [[nodiscard]] bool has_backlog() const override { return !pieces_.empty(); }
+
+  void on_start() override {
+    open();
+    send_cursor("ready");
+  }
+  void on_change(GroupId group, const kv::Change& change) override {
+    const std::string end = ",\"cursor\":\"" + cursor() + "\"}";
+    if (change.value.size() + change.previous.size() >= kLargeBytes) {
+      return send_large(name_of(change.kind), large_.json_of(group, change), end);
+    }
+    std::string body;
+    write_change(group, change, body);
+    send(name_of(change.kind), body + end);
+  }
+  void on_page(size_t changes) override { has_moved_ = changes == 0; }
+  // Server-sent events have pings of their own.
+  void on_heartbeat() override {
+    large_.clear();  // a stream that is still behind makes the JSON again
+    if (has_room() && (std::exchange(has_moved_, false) || !events_)) {
+      send_cursor("progress");
+    }
+  }
+  void on_end(const Status& status) override {
+    is_over_ = true;
+    end_with(status, status.code() == Code::kPreconditionFailed ? kCompacted : "");
+  }
+
+  size_t send_backlog(size_t bytes_max, Instant now) override {
+    size_t bytes = 0;
+    while (!pieces_.empty() && bytes < bytes_max && EventStream::has_room()) {
+      const std::string_view piece = std::string_view(*pieces_.front())
+                                         .substr(sent_, std::min(kPieceBytes, bytes_max - bytes));
+      sent_ += piece.size();
+      bytes += piece.size();
+      (void)stream_->write(piece);
+      if (sent_ == pieces_.front()->size()) {
+        pieces_.pop_front();
+        sent_ = 0;
+      }
+    }
+    sent_at_ = bytes > 0 || sent_at_ == Instant::never() ? now : sent_at_;
+    // A client that does not read is cut off if others need the memory. Its stream ends in the
+    // middle of a change, so it resumes at the cursor before that.
+    const bool is_stuck = !large_.has_room() && now - sent_at_ >= kStuckTime;
+    if (is_stuck || !stream_->open() || (pieces_.empty() && is_over_)) {
+      pieces_.clear();
+      stream_->finish();
+    }
+    return bytes;
+  }
+
+ private:
+  [[nodiscard]] std::string event_id() const override { return cursor(); }
+  void write(std::string text) override {
+    if (pieces_.empty()) {
+      (void)stream_->write(text);
+    } else {
+      pieces_.push_back(std::make_shared<const std::string>(std::move(text)));
+    }
+  }
+  void send_cursor(std::string_view type) {
+    std::string body;
+    JsonWriter json(body);
+    json.begin_object().field("type", type).field("cursor", cursor()).end_object();
+    send(type, body);
+  }
+  // JSON contains no line feeds, so an event consists of the lines around it and the JSON itself.
+  void send_large(std::string_view type, const LargeChanges::Text& json, const std::string& end) {
+    constexpr std::string_view kEventEnds = "\n\n";
+    sent_at_ = pieces_.empty() ? Instant::never() : sent_at_;
+    if (events_) {
+      std::string begin = sse_event(type, cursor(), "");
+      begin.resize(begin.size() - kEventEnds.size());
+      write(std::move(begin));
+    }
+    pieces_.push_back(json);
+    write(end + std::string(events_ ? kEventEnds : "\n"));
+  }
+
+  LargeChanges& large_;
+  bool has_moved_ = false;                 // beyond the last cursor that was sent
+  std::deque<LargeChanges::Text> pieces_;  // that were not handed to the stream yet, none is empty
+  size_t sent_ = 0;                        // of the first
+  Instant sent_at_;                        // when the client took some; never before the first try
+  bool is_over_ = false;                   // the stream ends behind them
+};
+
+Result<std::string> read_prefix(const Request& request) {
+  const auto text = request.query_value("prefix");
+  const auto coded = request.query_value("prefix_base64");
+  if (!coded) {
+    return std::string(text.value_or(""));
+  }
+  std::optional<std::string> bytes = base64_decode(*coded);
+  if (text || !bytes) {
+    return Status(Code::kInvalidArgument, text ? "give 'prefix' or 'prefix_base64', not both"
+                                               : "'prefix_base64' is not base64");
+  }
+  return std::move(*bytes);
+}
+
+}  // namespace
+
+KeyWatches::KeyWatches(kv::Api& api, const env::Clock& clock, env::Timer& timer)
+    : watches_(api, kWatchHeartbeatInterval),
+      timer_(watches_.loop(), clock, timer, WaitTimer::Pace::kYielding) {}
+
+Status KeyWatches::watch(kv::KeyspaceId keyspace, const Request& request,
+                         const Responder& responder) {
+  const Result<bool> events = wants_events(request);
+  const Result<std::string> prefix = read_prefix(request);
+  RETURN_IF_ERROR(events);
+  RETURN_IF_ERROR(prefix);
+  // A browser that reconnects sends the id of the last event that it saw.
+  Result<kv::Watches::Spec> spec = watches_.admit(request.caller.get(), keyspace, *prefix,
+                                                  argument(request, "after", "Last-Event-ID"));
+  if (spec.status().code() == Code::kPreconditionFailed) {
+    responder.fail(spec.status(), kCompacted);
+    return Status::success();
+  }
+  RETURN_IF_ERROR(spec);
+  if (request.method == Method::kHead) {
+    responder.send({.content_type = *events ? "text/event-stream" : "application/x-ndjson"});
+  } else {
+    watches_.start(std::move(*spec), std::make_shared<WatchStream>(responder, *events, large_));
+  }
+  return Status::success();
+}
+
+}  // namespace quorate::edge::http

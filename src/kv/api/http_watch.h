@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+// KeyWatches: the watches of keys of all HTTP clients of this node.
+//
+// A watch is a stream of events, one JSON object each: lines (application/x-ndjson), or server-sent
+// events with the cursor as their id for clients that accept text/event-stream. The first event is
+// "ready". A "progress" event now and then advances the cursor past changes that did not match, and
+// shows that the stream is alive. A cursor has a revision for each group: "1:204,2:77". If the
+// client loses its right to read the keys, it gets an "error", and the stream ends. Internal to the
+// folder.
+#pragma once
+
+#include <deque>
+#include <memory>
+#include <string>
+
+#include "http/message.h"
+#include "listener/wait_timer.h"
+#include "kv/watches.h"
+
+namespace quorate::edge::http {
+
+// Large changes. Their JSON is made once for all who watch them: only the cursor behind it is
+// everybody's own. It leaves in pieces, as fast as each client reads, and is never copied whole.
+class LargeChanges {
+ public:
+  using Text = std::shared_ptr<const std::string>;
+
+  // Open, without its end.
+  [[nodiscard]] Text json_of(GroupId group, const service::kv::Change& change);
+  // Beyond this no large change is looked up for anybody.
+  [[nodiscard]] bool has_room() const { return *held_bytes_ < kHeldBytesMax; }
+  void clear() { newest_.clear(); }
+
+ private:
+  struct Json {
+    ~Json() { *held_bytes -= text.size(); }
+    const std::string text;
+    const std::shared_ptr<size_t> held_bytes;
+  };
+  struct Entry {
+    GroupId group;
+    Revision revision;
+    Text json;
+  };
+  // All watches are at about the same change.
+  static constexpr size_t kNewest = 4;
+  static constexpr size_t kHeldBytesMax = 256 * 1024 * 1024;
+  const std::shared_ptr<size_t> held_bytes_ = std::make_shared<size_t>(0);
+  std::deque<Entry> newest_;
+};
+
+class KeyWatches {
+ public:
+  // All must outlive it.
+  KeyWatches(service::kv::Api& api, const env::Clock& clock, env::Timer& timer);
+
+  // Answers now or later, also what is wrong with the request.
+  [[nodiscard]] Status watch(service::kv::KeyspaceId keyspace, const Request& request,
+                             const Responder& responder);
+
+ private:
+  LargeChanges large_;  // outlives the streams
+  service::kv::Watches watches_;
+  WaitTimer timer_;
+};
+
+}  // namespace quorate::edge::http

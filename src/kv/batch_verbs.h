@@ -1,0 +1,300 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands and requests (commands.h) on several keys, the commands on whole keyspaces and their
+// indexes, and those that the leader proposes.
+#pragma once
+
+#include <array>
+#include <cstdint>
+#include <string_view>
+#include <variant>
+#include <vector>
+
+#include "kv/key_verbs.h"
+
+namespace quorate::service::kv {
+
+inline constexpr Rule kPutItems = {
+    .min = 1,
+    .max = limits::kBatchItemsMax,
+    .example = R"([{"key":"a","value":"1"},{"key":"b","value":"2","ttl":"30s"}])",
+    .resource = Resource::kName};
+inline constexpr Rule kTxnPart = {.max = limits::kBatchItemsMax};
+
+struct PutMany {
+  using Answer = Stored;
+  static constexpr Verb kVerb = {
+      .name = "put_many",
+      .text = "Store many keys in one request.",
+      .rights = rights::kWrite,
+      .http = "POST /v1/kv:put_many",
+      .said = "ok, {count} stored",
+      .details =
+          "It takes one round of consensus in each group that has some of them. An item may have a "
+          "ttl or an expires_at_ms. Bytes that are not text go into key_base64 and value_base64."};
+  static constexpr bool kMayGrow = true;
+  static constexpr Rule kIfAllAbsent = {.text =
+                                            "Only if none of the keys exists; all in one group."};
+  struct Item {
+    std::string_view key = {};
+    std::string_view value = {};
+    Lifetime lifetime = {};
+    static void fields(auto& self, auto& io) {
+      io("key", self.key, kKeyName);
+      io("value", self.value, kNewValue);
+      io("lifetime", self.lifetime, kTtlOrTime);
+    }
+    bool operator==(const Item&) const = default;
+  };
+  KeyspaceId keyspace = {};
+  bool if_all_absent = false;
+  std::vector<Item> items = {};
+  static constexpr void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("if_all_absent", self.if_all_absent, kIfAllAbsent);
+    io("items", self.items, kPutItems);
+  }
+  bool operator==(const PutMany&) const = default;
+};
+
+struct DeleteMany {
+  using Answer = Removed;
+  using Response = CountResponse;
+  static constexpr Verb kVerb = {.name = "delete_many",
+                                 .text = "Delete many keys.",
+                                 .rights = rights::kWrite,
+                                 .http = "POST /v1/kv:delete_many",
+                                 .said = "{count} deleted"};
+  KeyspaceId keyspace = {};
+  std::vector<std::string_view> keys = {};
+  static constexpr void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("keys", self.keys, kKeyNames);
+  }
+  bool operator==(const DeleteMany&) const = default;
+};
+
+struct TouchMany {
+  using Answer = Touched;
+  using Response = CountResponse;
+  static constexpr Verb kVerb = {.name = "touch_many",
+                                 .text = "Change when many keys expire.",
+                                 .rights = rights::kWrite,
+                                 .http = "POST /v1/kv:touch_many",
+                                 .said = "{count} touched",
+                                 .details = "Give either ttl or persist."};
+  KeyspaceId keyspace = {};
+  Lifetime lifetime = {};
+  std::vector<std::string_view> keys = {};
+  static constexpr void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("lifetime", self.lifetime, kTtlOrPersist);
+    io("keys", self.keys, kKeyNames);
+  }
+  bool operator==(const TouchMany&) const = default;
+};
+
+// Removes at most `limit` keys from the front of the range; the answer says if more are left.
+struct DeleteRange {
+  using Answer = Removed;
+  using Response = RangeResponse;
+  static constexpr Verb kVerb = {
+      .name = "delete_range",
+      .text = "Delete keys by prefix or range, in small steps.",
+      .rights = rights::kWrite,
+      .http = "POST /v1/kv:delete_range",
+      .said = "{count} deleted",
+      .details =
+          "One request deletes at most limit keys of each group, and says if more are left."};
+  static constexpr Rule kLimit = {.example = "1000"};
+  KeyspaceId keyspace = {};
+  Range range = {};
+  uint64_t limit = 0;     // 0: the greatest batch
+  bool is_flush = false;  // FLUSHDB and FLUSHALL send no keyspace notifications, as in Redis
+  void need(auto& needs) const { needs.range(rights::kWrite, keyspace, range.begin, range.end); }
+  static void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("", self.range);
+    io("limit", self.limit, kLimit);
+    io("is_flush", self.is_flush, kNotForClients);
+  }
+  bool operator==(const DeleteRange&) const = default;
+};
+
+struct Compare {
+  // The last one: Item::ends().
+  enum class What : uint8_t { kVersion = 0, kCreated = 1, kModified = 2, kValue = 3, kEnds = 4 };
+  enum class Relation : uint8_t { kEqual = 0, kNotEqual = 1, kLess = 2, kGreater = 3 };
+  std::string_view key = {};
+  What what = What::kVersion;  // of an absent key all numbers are 0, and a value equals nothing
+  Relation relation = Relation::kEqual;
+  uint64_t number = 0;
+  std::string_view value = {};
+  static void fields(auto& self, auto& io) {
+    io("key", self.key, kKeyName);
+    io("what", self.what);
+    io("relation", self.relation);
+    if (self.what == What::kValue) {
+      io("value", self.value);
+    } else {
+      io("number", self.number);
+    }
+  }
+  bool operator==(const Compare&) const = default;
+};
+
+// All compares hold: `then` is done, else `otherwise`; in order, with nothing in between. An
+// operation that is refused changes nothing; those before and after it stand. As in a MULTI, the
+// whole transaction is undone if an operation meets a quota, a unique index or a size limit.
+struct Txn {
+  using Answer = TxnDone;
+  static constexpr Verb kVerb = {"transact", "Do several operations at once."};
+  using Op = std::variant<Get, Put, Delete, Touch, Increment, Append, SetRange>;
+  KeyspaceId keyspace = {};  // of the compares
+  std::vector<Compare> compares = {};
+  std::vector<Op> then = {};
+  std::vector<Op> otherwise = {};
+  [[nodiscard]] Fault error() const;
+  void need(auto& needs) const {
+    for (const Compare& compare : compares) {
+      needs.name(rights::kRead, keyspace, compare.key);
+    }
+    for (const auto* ops : {&then, &otherwise}) {
+      for (const Op& op : *ops) {
+        std::visit([&needs](const auto& verb) { needs.verb(verb); }, op);
+      }
+    }
+  }
+  static void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("compares", self.compares, kTxnPart);
+    io("then", self.then, kTxnPart);
+    io("else", self.otherwise, kTxnPart);
+  }
+  bool operator==(const Txn&) const = default;
+};
+
+inline constexpr Rule kNotDefault = {.min = 1, .max = limits::kKeyspacesMax};
+inline constexpr Rule kSettingsRevision = {.min = 1};
+
+// SetKeyspace tells a group the settings of a keyspace. `share` is its part of the quota.
+struct SetKeyspace {
+  using Answer = Settled;
+  KeyspaceId keyspace = {};
+  uint64_t revision = 0;   // of the settings; an older one changes nothing
+  uint64_t keys_max = 0;   // 0: as many as fit
+  uint64_t bytes_max = 0;  // of keys and values; 0: as many as fit
+  static void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("revision", self.revision);
+    io("keys_max", self.keys_max);
+    io("bytes_max", self.bytes_max);
+  }
+  bool operator==(const SetKeyspace&) const = default;
+};
+
+// From which size on the values of a keyspace are kept packed, as far as that saves an eighth.
+struct SetCompression {
+  using Answer = Settled;
+  KeyspaceId keyspace = {};
+  uint64_t revision = 0;  // as of SetKeyspace, but counted by itself; from 1
+  uint64_t above = 0;     // bytes; 0: never
+  static void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("revision", self.revision, kSettingsRevision);
+    io("above", self.above);
+  }
+  bool operator==(const SetCompression&) const = default;
+};
+
+// Refuses every later write and removes all that is there, step by step. For good: a number is
+// never used again.
+struct DropKeyspace {
+  using Answer = Settled;
+  KeyspaceId keyspace = {};
+  static void fields(auto& self, auto& io) { io("keyspace", self.keyspace, kNotDefault); }
+  bool operator==(const DropKeyspace&) const = default;
+};
+
+// An index over the keys whose values are JSON texts with a scalar at `path`. Already_exists if
+// there is another one of that name.
+struct CreateIndex {
+  using Answer = Settled;
+  using Response = ChangedResponse;
+  static constexpr Verb kVerb = {
+      .name = "create_index",
+      .text = "Create an index on a field of JSON values.",
+      .rights = rights::kAdmin,
+      .http = "POST /v1/kv:create_index",
+      .said = "{changed?ok:ok, it was there}",
+      .details =
+          "It is built in the background, and every write keeps it up to date. The field is a "
+          "name, or several names with dots between them. A unique index needs a keyspace of one "
+          "partition."};
+  static constexpr bool kMayGrow = true;
+  static constexpr Rule kField = {.example = R"("user.age")"};
+  static constexpr Rule kUnique = {.text = "Refuse a second key with the same value."};
+  KeyspaceId keyspace = {};
+  std::string_view index = {};
+  std::string_view path = {};
+  bool unique = false;
+  [[nodiscard]] Fault error() const;
+  void need(auto& needs) const { needs.range(rights::kAdmin, keyspace, "", ""); }
+  static void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("index", self.index, kIndexName);
+    io("field", self.path, kField);
+    io("unique", self.unique, kUnique);
+  }
+  bool operator==(const CreateIndex&) const = default;
+};
+
+// At once for who asks it, step by step in memory.
+struct DropIndex {
+  using Answer = Settled;
+  using Response = ChangedResponse;
+  static constexpr Verb kVerb = {.name = "drop_index",
+                                 .text = "Drop an index.",
+                                 .rights = rights::kAdmin,
+                                 .http = "POST /v1/kv:drop_index",
+                                 .said = "{changed?ok:there was no such index}",
+                                 .details = "Its memory is freed step by step."};
+  KeyspaceId keyspace = {};
+  std::string_view index = {};
+  void need(auto& needs) const { needs.range(rights::kAdmin, keyspace, "", ""); }
+  static void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("index", self.index, kIndexName);
+  }
+  bool operator==(const DropIndex&) const = default;
+};
+
+// Does at most `limit` steps of the work that other commands left behind; proposed by the leader.
+struct Tend {
+  using Answer = Settled;
+  uint64_t limit = 0;
+  static void fields(auto& self, auto& io) { io("limit", self.limit); }
+  bool operator==(const Tend&) const = default;
+};
+
+// Removes what has ended by `through`; proposed by the leader.
+struct ExpireDue {
+  using Answer = Expired;
+  Stamp through = {};
+  uint64_t limit = 0;
+  static void fields(auto& self, auto& io) {
+    io("through", self.through);
+    io("limit", self.limit);
+  }
+  bool operator==(const ExpireDue&) const = default;
+};
+
+}  // namespace quorate::service::kv
+
+namespace quorate::service {
+template <>
+inline constexpr std::array<std::string_view, 5> kNamesOf<kv::Compare::What> = {
+    "version", "created", "modified", "value", "ends"};
+template <>
+inline constexpr std::array<std::string_view, 4> kNamesOf<kv::Compare::Relation> = {
+    "equal", "not_equal", "less", "greater"};
+}  // namespace quorate::service

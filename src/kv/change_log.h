@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: Apache-2.0
+// ChangeLog: numbers the changes of a group, and writes them to the history.
+//
+// The revision grows by one with each change of a key's value or expiry, of a row, of a keyspace's
+// settings and of its indexes, and with each message. It is the only state besides the table.
+//
+// Messages have a second history, so that no amount of other changes displaces them. The first one
+// only has an empty change in the place of each.
+//
+//   1. Outside a trial, history().end() is revision().
+#pragma once
+
+#include <cstdint>
+
+#include "kv/history.h"
+
+namespace quorate::service::kv {
+
+class ChangeLog {
+ public:
+  struct Mark {
+    Revision revision;
+    History::Mark history;
+    History::Mark messages;
+  };
+
+  explicit ChangeLog(size_t history_bytes_max = limits::kKvHistoryBytesMax)
+      : history_(history_bytes_max), messages_(history_bytes_max) {}
+
+  // The following changes belong to another entry of the log, or to another command.
+  void begin_entry() { history_.begin_entry(); }
+  void begin_command(Stamp at) {
+    at_ = at;
+    history_.begin_command();
+    messages_.begin_command();
+  }
+  // Gives the change the next revision and the time of its command.
+  void append(History::Entry&& entry) {
+    entry.change.revision = ++revision_;
+    entry.at = at_;
+    if (is_trying_) {
+      return;
+    }
+    const Change::Kind kind = entry.change.kind;
+    if (kind >= Change::Kind::kMessage || kind == Change::Kind::kDrop) {
+      messages_.append(entry);
+      entry.change.key = entry.change.value = {};
+    }
+    history_.append(entry);
+  }
+  // Appends a change that no watcher receives.
+  void note(KeyspaceId keyspace, const Change& change, Stamp expires = Stamp::never()) {
+    append({.keyspace = keyspace, .change = change, .expires = expires});
+  }
+  void add_news() { ++news_; }
+  // The changes of a trial get revisions, but stay out of the history. They must be undone.
+  void set_trying(bool is_trying) { is_trying_ = is_trying; }
+  void return_to(const Mark& mark) {
+    revision_ = mark.revision;
+    history_.return_to(mark.history);
+    messages_.return_to(mark.messages);
+  }
+  // Drops the history; the next change has the revision after this one.
+  void reset(Revision revision) {
+    revision_ = revision;
+    history_.reset(revision);
+    messages_.reset(revision);
+  }
+
+  [[nodiscard]] Mark mark() const { return {revision_, history_.mark(), messages_.mark()}; }
+  [[nodiscard]] Revision revision() const { return revision_; }
+  [[nodiscard]] const History& history() const { return history_; }
+  // Messages, and the changes that end subscriptions: kForgotten and kDrop.
+  [[nodiscard]] const History& messages() const { return messages_; }
+  // The time of the current command.
+  [[nodiscard]] Stamp at() const { return at_; }
+  // Grows with each message, and each change that a blocked client may wait for. It is not state.
+  [[nodiscard]] uint64_t news() const { return news_; }
+  [[nodiscard]] bool is_trying() const { return is_trying_; }
+
+ private:
+  Revision revision_;
+  Stamp at_;
+  uint64_t news_ = 0;
+  bool is_trying_ = false;
+  History history_;
+  History messages_;
+};
+
+}  // namespace quorate::service::kv

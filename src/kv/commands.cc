@@ -1,0 +1,236 @@
+// SPDX-License-Identifier: Apache-2.0
+// The bytes of verbs and answers, the limits that involve several fields, and ranges of keys and
+// values.
+#include "kv/commands.h"
+
+#include <algorithm>
+
+#include "base/codec.h"
+#include "base/limits.h"
+#include "kv/json_field.h"
+#include "kv/ordered.h"
+#include "verb/bytes.h"
+#include "verb/call.h"
+#include "verb/machine_verbs.h"
+
+namespace quorate::service::kv {
+namespace {
+
+constexpr Fault invalid(std::string_view text) { return {Code::kInvalidArgument, text}; }
+constexpr Fault too_large(std::string_view text) { return {Code::kTooLarge, text}; }
+
+// True if the bytes are commands of Redis, and `accepts` returns true for the words of each.
+template <class Accepts>
+bool all_commands(std::string_view commands, Accepts&& accepts) {
+  Reader reader(commands);
+  std::vector<std::string_view> words;
+  while (redis::read_command(reader, words)) {
+    if (!accepts(words)) {
+      return false;
+    }
+  }
+  return reader.done();
+}
+
+// A value in the order of an index; empty if it was not given.
+Result<std::string> ordered(const std::optional<std::string_view>& value, const char* name) {
+  std::string bytes;
+  if (value.has_value() && !append_ordered(parse_scalar(*value), bytes)) {
+    return Status(Code::kInvalidArgument,
+                  "'" + std::string(name) +
+                      "' must be text, a number, true, false or null, of at most " +
+                      std::to_string(limits::kKvIndexedBytesMax) + " bytes");
+  }
+  return bytes;
+}
+
+}  // namespace
+
+// ---- bytes --------------------------------------------------------------------------------------
+
+uint8_t encode(const Command& command, std::string& out) {
+  return write_verb<Command>(command, out);
+}
+uint8_t encode(const Put& put, std::string& out) { return write_verb<Command>(put, out); }
+uint8_t encode(const Run& run, std::string& out) { return write_verb<Command>(run, out); }
+void encode(const Query& query, std::string& out) { (void)write_verb<Query>(query, out); }
+void encode(const Get& get, std::string& out) { (void)write_verb<Query>(get, out); }
+
+void begin_fenced(const Fence& fence, std::string& out) {
+  Writer(out).u8(position_of<Fenced, Command>());
+  write_value(fence, out);
+}
+
+Result<Command> decode_command(std::string_view bytes) { return decode_verb<Command>(bytes); }
+Result<Query> decode_query(std::string_view bytes) { return decode_verb<Query>(bytes); }
+
+bool decode(std::string_view bytes, Put& put) {
+  Reader reader(bytes);
+  if (reader.u8() != position_of<Put, Command>()) {
+    return false;
+  }
+  FromBytes(reader).take(put);
+  return reader.done() && Fits::fits(put, kAnyValue);
+}
+
+bool decode_key(std::string_view bytes, KeyspaceId& keyspace, std::string_view& key) {
+  Reader reader(bytes);
+  if (reader.u8() != position_of<Put, Command>()) {
+    return false;
+  }
+  keyspace = reader.id<KeyspaceId>();
+  key = reader.bytes();
+  return reader.ok() && key.size() <= limits::kKeyBytesMax;
+}
+
+void encode(const Answer& answer, std::string& out) { write_answer(answer, out); }
+
+void encode(const Written& written, std::string& out) {
+  ShortWriter<64> numbers;
+  numbers.u8(static_cast<uint8_t>(Code::kOk));
+  numbers.u8(position_of<Written, Answer>());
+  numbers.id(written.revision);
+  numbers.varint(written.version);
+  numbers.varint(written.value_bytes);
+  numbers.move_to(out);
+  write_value(written.previous, out);
+}
+
+Answer decode_answer(std::string_view bytes) { return read_answer<Answer>(bytes); }
+
+// ---- limits -------------------------------------------------------------------------------------
+
+Fault Lifetime::fault_of_end() const {
+  if (kind_ == Kind::kFor) {
+    return micros_ > 0 && micros_ <= limits::kTtlMillisMax * 1'000
+               ? Fault()
+               : invalid("a TTL must be positive and at most a hundred years");
+  }
+  return micros_ >= 0 && micros_ <= kUntilMicrosMax
+             ? Fault()
+             : invalid("the expiry time must lie between the years 1970 and 9999");
+}
+
+Fault SetRange::error() const {
+  return offset <= limits::kValueBytesMax && value.size() <= limits::kValueBytesMax - offset
+             ? Fault()
+             : too_large("a value must have at most 8 MiB");
+}
+
+// Each command checks its own words when it runs.
+Fault Run::error() const {
+  return commands.size() + otherwise.size() + answer.size() <= limits::kRequestBytesMax
+             ? Fault()
+             : too_large("the commands are over the limit of a request");
+}
+
+bool Run::may_grow() const {
+  const auto is_harmless = [](redis::Arguments words) {
+    std::string error;
+    const redis::Command* const command = redis::find_command(words, error);
+    return command == nullptr || !redis::may_grow(*command);
+  };
+  return !(is_tried && must_not_grow) &&
+         (!all_commands(commands, is_harmless) || !all_commands(otherwise, is_harmless));
+}
+
+Fault Txn::error() const {
+  const size_t size = compares.size() + then.size() + otherwise.size();
+  if (size == 0) {
+    return invalid("the batch must not be empty");
+  }
+  if (size > limits::kBatchItemsMax) {
+    return too_large("a batch is over its limit");
+  }
+  for (const auto* ops : {&then, &otherwise}) {
+    const auto is_elsewhere = [this](const Op& op) {
+      return std::visit([](const auto& verb) { return verb.keyspace; }, op) != keyspace;
+    };
+    if (std::any_of(ops->begin(), ops->end(), is_elsewhere)) {
+      return invalid("all operations of a transaction must use its keyspace");
+    }
+  }
+  return {};
+}
+
+Fault RateLimit::error() const {
+  if (period <= Duration()) {
+    return invalid("the period must be positive and at most a hundred years");
+  }
+  return cost <= burst ? Fault() : invalid("'cost' must not be larger than 'burst'");
+}
+
+Fault CreateIndex::error() const {
+  return check_path(path).ok() ? Fault()
+                               : invalid("'path' must be names of fields with dots between them");
+}
+
+Stamp Lifetime::end(Stamp at, Stamp current) const {
+  switch (kind_) {
+    case Kind::kForever: return Stamp::never();
+    case Kind::kKeep: return current;
+    case Kind::kUntil: return Stamp::from_micros(micros_);
+    case Kind::kFor: break;
+  }
+  const int64_t most = Stamp::never().micros() - 1 - micros_;
+  return Stamp::from_micros(std::min(at.micros(), most) + micros_);
+}
+
+// ---- ranges -------------------------------------------------------------------------------------
+
+Result<FindBounds> bounds_of(const ValueRange& range) {
+  const Result<std::string> equals = ordered(range.equals, "equals");
+  const Result<std::string> from = ordered(range.from, "from");
+  const Result<std::string> above = ordered(range.above, "above");
+  const Result<std::string> to = ordered(range.to, "to");
+  const Result<std::string> below = ordered(range.below, "below");
+  for (const auto* bound : {&equals, &from, &above, &to, &below}) {
+    RETURN_IF_ERROR(*bound);
+  }
+  const std::string& begin = from->empty() ? *above : *from;
+  const std::string& end = to->empty() ? *below : *to;
+  const bool is_range = !begin.empty() || !end.empty();
+  if ((!equals->empty() && is_range) || (!from->empty() && !above->empty()) ||
+      (!to->empty() && !below->empty())) {
+    return Status(Code::kInvalidArgument,
+                  "give 'equals', or one of 'from' and 'above' and one of 'to' and 'below'");
+  }
+  if (!equals->empty()) {
+    return FindBounds{*equals, prefix_end(*equals)};
+  }
+  if (!begin.empty() && !end.empty() && begin_of_kind(begin) != begin_of_kind(end)) {
+    return Status(Code::kInvalidArgument, "both ends of the range must have the same type");
+  }
+  FindBounds bounds;
+  if (!begin.empty()) {
+    bounds.begin = from->empty() ? prefix_end(*above) : *from;
+    bounds.end = end_of_kind(begin);
+  }
+  if (!end.empty()) {
+    bounds.end = to->empty() ? *below : prefix_end(*to);
+    bounds.begin = begin.empty() ? begin_of_kind(end) : bounds.begin;
+  }
+  return bounds;
+}
+
+Range range_behind(const Range& range, std::string_view last, bool backwards, std::string& kept) {
+  kept = last;
+  if (backwards) {
+    return {range.begin, kept};
+  }
+  kept.push_back('\0');  // the least key that is greater
+  return {kept, range.end};
+}
+
+std::string prefix_end(std::string_view prefix) {
+  std::string end(prefix);
+  while (!end.empty() && static_cast<uint8_t>(end.back()) == 0xff) {
+    end.pop_back();
+  }
+  if (!end.empty()) {
+    end.back() = static_cast<char>(static_cast<uint8_t>(end.back()) + 1);
+  }
+  return end;
+}
+
+}  // namespace quorate::service::kv

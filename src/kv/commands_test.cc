@@ -1,0 +1,294 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests of the bytes of commands and answers: decoding returns the encoded values, arbitrary bytes
+// do no harm, and the bytes of version 0 never change.
+#include "kv/commands.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+#include <vector>
+
+#include "base/codec.h"
+#include "base/limits.h"
+#include "base/prng.h"
+#include "kv/answers.h"
+#include "kv/state.h"
+#include "testing/seed.h"
+#include "verb/declared_test.h"
+#include "verb/records_test.h"
+
+namespace quorate::service::kv {
+namespace {
+
+std::vector<Command> commands() {
+  const KeyspaceId space(300);
+  return {
+      Put{.key = "k", .value = "v"},
+      Put{space,
+          "k",
+          std::string_view("\0x", 2),
+          Lifetime::lasting(Duration::seconds(5)),
+          {Condition::Kind::kValue, 0, "old"},
+          true},
+      Put{space,
+          "k",
+          "",
+          Lifetime::until(Stamp::from_millis(77)),
+          {Condition::Kind::kVersion, 9, {}},
+          false},
+      Put{space, "k", "", Lifetime::keep(), {Condition::Kind::kAbsent, 0, {}}, false},
+      kv::Run{.is_tried = true,
+              .keyspace = space,
+              .seed = 9,
+              .commands = "\1\4ping",
+              .access = {"ann", true, {{"a", 3}}, 5, 9}},
+      kv::Run{.kind = kv::Run::Kind::kAtomic,
+              .db = 3,
+              .watched = {{1, "k", Revision(2), 3, Revision(4)}},
+              .compares = {{"k", Compare::What::kValue, Compare::Relation::kLess, 0, "v"},
+                           {"k", Compare::What::kModified, Compare::Relation::kGreater, 5, {}},
+                           {"k", Compare::What::kEnds, Compare::Relation::kLess, 1u << 30, {}}},
+              .otherwise = "\1\4ping"},
+      kv::Run{.kind = kv::Run::Kind::kBlocking, .holder = "h"},
+      kv::Run{
+          .kind = kv::Run::Kind::kEffects, .digest = 7, .at = Stamp::from_micros(8), .answer = "a"},
+      Release{{"a", "b"}, true},
+      Sweep{12},
+      Forget{1u << 30},
+      Evict{space, {"a"}},
+      PutMany{space, true, {{"a", "1"}, {"b", "2"}}},
+      PutMany{space, false, {{"a", "1", Lifetime::keep()}, {"b", "2"}}},
+      DeleteRange{space, {"a", "b"}, 12, true},
+      RateLimit{space, "n", 10, 3, Duration::seconds(60), 2},
+      ExpireDue{Stamp::from_micros(123), 45},
+      SetKeyspace{space, 3, 1'000, 1u << 30},
+      SetCompression{space, 4, 1'024},
+      CreateIndex{space, "mails", "user.mail", true},
+      DropIndex{space, "mails"},
+      DropKeyspace{space},
+      Tend{99},
+      Fenced{{DomainId(3), "report", Token(1u << 20)},
+             Put{space, "k", "v", {}, {Condition::Kind::kVersion, 9, {}}, true}},
+      Fenced{{DomainId(), "r", Token(1)}, kv::Run{.keyspace = space, .commands = "\2\3del\1k"}},
+  };
+}
+
+std::vector<Query> queries() {
+  const KeyspaceId space(1);
+  return {Get{.key = "k"},
+          Get{space, "k", false},
+          GetMany{space, {"a", "b"}, false},
+          Scan{space, {"a", "b"}, true, false, 7, 9, 11},
+          Changes{space, "p", Revision(8), 9, 10},
+          Stats{space},
+          Dump{"after", true, true, Revision(7), 99},
+          Find{space, "mails", "b", "e", "a", true, false, 7, 9},
+          Indexes{space},
+          kv::Run{.keyspace = space, .commands = "\1\4ping"},
+          Listen{7},
+          Trail{Revision(9), 5, 6}};
+}
+
+std::vector<Answer> answers() {
+  const Item item{"k", "v", 3, Revision(1), Revision(9), Stamp::from_micros(5), 1};
+  const Item forever{"k", "", 1, Revision(1), Revision(1), Stamp::never(), 99};
+  Item forever_key = forever;
+  forever_key.key = "key";
+  return {Status(Reason::kNoSuchKey),
+          Found{item},
+          Written{Revision(9), 3, 10, item},
+          Removed{2, Revision(10), true, forever},
+          Stored{10, Revision(500)},
+          Items{{item, Item{}, forever}},
+          Page{{item, forever}, "k", Revision(4)},
+          Ran{Ran::End::kBlocked, true, 3, Revision(9), "_\r\n", {3}, true, 100, "again"},
+          Rated{true, 3, Duration::micros(1), Duration::seconds(100)},
+          ChangeList{{{Change::Kind::kPut, Revision(1), "k", "v", 1, "", false},
+                      {Change::Kind::kExpire, Revision(2), "k", "", 0, "v", true}},
+                     Revision(2),
+                     Revision(3)},
+          Usage{1, 2, 3, Revision(4), Revision(5), 6, 7, 8},
+          Expired{17},
+          Settled{3},
+          Hits{{{std::string_view("\x20k"), item}, {std::string_view("\x21key"), forever_key}},
+               "\x21key",
+               Revision(4)},
+          IndexList{{{"mails", "user.mail", true, IndexStage::kFailed, 7, "k"}}},
+          Dumped{{{KeyspaceId(1), "k", item}, {KeyspaceId(2), "gone", {}}},
+                 "k",
+                 true,
+                 Revision(3),
+                 Revision(4),
+                 Stamp::from_micros(5)},
+          Trailed{{{KeyspaceId(1),
+                    {Change::Kind::kTouch, Revision(2), "k", "", 3, "", false},
+                    Stamp::from_micros(7),
+                    Stamp::from_micros(8)},
+                   {KeyspaceId(2),
+                    {Change::Kind::kUnindex, Revision(3), "ages", "", 0, "", false},
+                    Stamp::from_micros(9),
+                    Stamp::never()}},
+                  Revision(3),
+                  Revision(4),
+                  Stamp::from_micros(10)}};
+}
+
+TEST(kv_codec, commands_survive_and_a_cut_is_seen) {
+  expect_all_fields<Command>();
+  expect_verbs_to_come_back(commands());
+}
+
+TEST(kv_codec, queries_survive_and_a_cut_is_seen) {
+  expect_all_fields<Query>();
+  expect_verbs_to_come_back(queries());
+}
+
+TEST(kv_codec, answers_survive_and_a_cut_is_seen) { expect_answers_to_come_back(answers()); }
+
+template <class T>
+std::string bytes_of(const T& value) {
+  std::string bytes;
+  encode(value, bytes);
+  return bytes;
+}
+
+TEST(kv_codec, the_short_ways_give_the_same_bytes) {
+  const Put put{.key = "k", .value = "v", .lifetime = Lifetime::keep()};
+  const Get get{.key = "k"};
+  EXPECT_EQ(bytes_of(put), bytes_of(Command(put)));
+  EXPECT_EQ(bytes_of(get), bytes_of(Query(get)));
+}
+
+// Old logs and snapshots contain these bytes.
+TEST(kv_codec, the_bytes_of_version_0_stay) {
+  EXPECT_EQ(hex(bytes_of(Command(Put{.key = "k", .value = "v"}))), "0000016b0176000000");
+  EXPECT_EQ(hex(bytes_of(Command(kv::Run{.commands = "\2\3del\1k"}))),
+            "0300000000070203"
+            "64656c016b0000000000008080"
+            "01");
+  EXPECT_EQ(hex(bytes_of(Command(PutMany{.items = {{"a", "1"}}}))), "010000010161013100");
+  EXPECT_EQ(hex(bytes_of(Command(ExpireDue{Stamp::from_micros(1), 2}))), "05010000000000000002");
+  EXPECT_EQ(hex(bytes_of(Query(Get{.key = "k"}))), "0000016b01");
+  EXPECT_EQ(hex(bytes_of(Answer(Written{Revision(5), 1, 3, {}}))),
+            "0002050103"
+            "00");
+  EXPECT_EQ(hex(bytes_of(Answer(Status(Code::kNotFound, "x")))), "010178");
+}
+
+TEST(kv_codec, records_of_all_releases_are_read) {
+  const KeyspaceId space(2);
+  const std::string packed(200, 'a');
+  expect_image<State>(
+      {SetKeyspace{space, 3, 1'000, 1u << 20}, SetCompression{space, 4, 64},
+       CreateIndex{space, "mails", "mail", true}, Tend{99},
+       Put{space, "j", R"({"mail":"a@b"})", Lifetime::lasting(Duration::seconds(5))},
+       Put{space, "p", packed}, Put{.key = "k", .value = "v"},
+       RateLimit{space, "n", 10, 3, Duration::seconds(60), 2},
+       Fenced{{DomainId(3), "report", Token(7)}, Put{space, "k", "v"}}},
+      "0307000000000000000305006b0006000176031a106a01040001284f4c00000000007b226d61696c223a"
+      "22614062227d0305106b00070001760311107002050001c8011f610100af5061616161610315116e409c"
+      "710200000000e80300000000000080a4e803000a091200037265706f727407e8a3e3d08c000000070912"
+      "71756f74610403e8078080400440080913006d61696c73000101046d61696c000c001301000040614062"
+      "00016a0009a7558af93b1de9fd");
+}
+
+// Besides the state itself there are two hosted ones: the answers of one are used, those of the
+// other are not.
+TEST(kv_codec, any_bytes_do_no_harm_and_are_the_same_to_every_replica) {
+  Prng prng(testing::seed(1));
+  State state;
+  HostedMachine<State> heard;
+  HostedMachine<State> unheard;
+  uint64_t applied = 0;
+  for (int round = 0; round < 100'000; ++round) {
+    std::string bytes = noise(prng);
+    if (prng.chance(1, 2)) {
+      const std::vector<Command> all = commands();
+      bytes = bytes_of(all[prng.below(all.size())]);
+      bytes[prng.below(bytes.size())] = static_cast<char>(prng.below(256));
+    }
+    (void)decode_answer(bytes);
+    const Moment moment{Stamp::from_micros(round), Index(static_cast<uint64_t>(round) + 1)};
+    std::string answer;
+    std::string expected;
+    for (int step = 0; step < 3; ++step) {
+      heard.prefetch_self(step);
+    }
+    heard.prefetch_more(heard.prefetch(bytes));
+    heard.apply(bytes, moment, &answer);
+    unheard.apply(bytes, moment, nullptr);
+    const Result<Command> command = decode_command(bytes);
+    Put put;
+    const bool is_put = command.ok() && std::holds_alternative<Put>(*command);
+    ASSERT_EQ(decode(bytes, put), is_put);
+    if (command.ok()) {
+      ASSERT_TRUE(!is_put || put == std::get<Put>(*command));
+      encode(state.apply(*command, moment), expected);
+      ASSERT_EQ(answer, expected);
+      ++applied;
+    }
+    if (const Result<Query> query = decode_query(bytes); query.ok()) {
+      (void)state.query(*query, moment.at);
+    }
+  }
+  EXPECT_GT(applied, 1'000u);
+  state.check_invariants();
+  EXPECT_EQ(heard.digest(), state.digest());
+  EXPECT_EQ(unheard.digest(), state.digest());
+}
+
+TEST(kv_codec, a_count_cannot_ask_for_more_memory_than_it_sent) {
+  std::string bytes;
+  Writer writer(bytes);
+  writer.u8(1);  // put_many
+  writer.varint(0);
+  writer.u8(0);
+  writer.varint(limits::kBatchItemsMax + 1);
+  bytes.append(40'000, '\0');
+  EXPECT_FALSE(decode_command(bytes).ok());
+}
+
+struct LimitRow {
+  const char* what;
+  Command command;
+  Code code;
+};
+
+TEST(kv_codec, what_is_over_a_limit_is_refused) {
+  const std::string key(limits::kKeyBytesMax, 'k');
+  const std::string long_key(limits::kKeyBytesMax + 1, 'k');
+  const std::string value(limits::kValueBytesMax, 'v');
+  const std::string long_value(limits::kValueBytesMax + 1, 'v');
+  PutMany batch;
+  batch.items.assign(limits::kBatchItemsMax, {"k", "v"});
+  PutMany long_batch;
+  long_batch.items.assign(limits::kBatchItemsMax + 1, {"k", "v"});
+  const LimitRow rows[] = {
+      {"the greatest key and value", Put{.key = key, .value = value}, Code::kOk},
+      {"a key too long", Put{.key = long_key}, Code::kTooLarge},
+      {"a value too long", Put{.key = "k", .value = long_value}, Code::kTooLarge},
+      {"no key", Put{.value = "v"}, Code::kInvalidArgument},
+      {"the greatest batch", batch, Code::kOk},
+      {"a batch too long", long_batch, Code::kTooLarge},
+      {"an empty batch", PutMany{}, Code::kInvalidArgument},
+      {"a time to live of nothing", Put{.key = "k", .lifetime = Lifetime::lasting(Duration())},
+       Code::kInvalidArgument},
+      {"a keyspace too great", Put{.keyspace = KeyspaceId(limits::kKeyspacesMax + 1), .key = "k"},
+       Code::kInvalidArgument},
+  };
+  for (const LimitRow& row : rows) {
+    EXPECT_EQ(check(row.command).code(), row.code) << row.what;
+  }
+  EXPECT_EQ(check(SetRange{.key = "k", .offset = limits::kValueBytesMax, .value = "x"}).code(),
+            Code::kTooLarge);
+}
+
+TEST(kv_codec, the_end_of_a_prefix_is_just_behind_its_keys) {
+  EXPECT_EQ(prefix_end("a"), "b");
+  EXPECT_EQ(prefix_end("a\xff\xff"), "b");
+  EXPECT_EQ(prefix_end("\xff"), "");
+  EXPECT_EQ(prefix_end(""), "");
+}
+
+}  // namespace
+}  // namespace quorate::service::kv

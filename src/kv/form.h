@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: Apache-2.0
+// Form: reads a verb on keys in the form in which HTTP and the command line give it.
+//
+// It walks the declared fields, as FieldInput does for other services (verb/form.h). Some parts of
+// these verbs have another form for clients than in the bytes, and that form is written here, once
+// for all verbs:
+//
+//   Lifetime      ttl; or keep_ttl, persist or expires_at_ms
+//   Condition     one of if_absent, if_present, if_version, if_modified, if_value
+//   Range         prefix, or start and end; a scan adds resume, and delete_range all
+//   with_values   keys_only
+//   keyspace      a name, which is resolved before the verb is read
+#pragma once
+
+#include <cstdint>
+#include <forward_list>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "kv/commands.h"
+#include "verb/schema.h"
+
+namespace quorate::service::kv {
+
+// Holds the bytes that a verb views and its request does not have. It allocates nothing while it
+// is empty.
+using Texts = std::forward_list<std::string>;
+
+class Form {
+ public:
+  // Mistakes are noted at the source. It and the texts must outlive the verbs that are read.
+  Form(FieldSource& source, KeyspaceId keyspace, Texts& texts)
+      : source_(source), keyspace_(keyspace), texts_(texts) {}
+
+  template <class V>
+  [[nodiscard]] V read() {
+    V verb;
+    V::fields(verb, *this);
+    complete(verb);
+    return verb;
+  }
+
+  template <class T>
+  void operator()(std::string_view name, T& value, const Rule& rule = kAnyValue) {
+    take({.name = name, .rule = rule}, value);
+  }
+
+ private:
+  void take(const Field&, KeyspaceId& keyspace) const { keyspace = keyspace_; }
+  void take(Field field, std::string_view& text);
+  void take(Field field, uint64_t& number);
+  void take(const Field& field, int64_t& number);
+  void take(const Field& field, bool& flag);
+  void take(const Field& field, Duration& duration);
+  void take(const Field& field, Touch::When& when);
+  void take(const Field& field, Lifetime& lifetime);
+  void take(const Field& field, Condition& condition);
+  void take(const Field& field, Range& range);
+  void take(Field field, std::vector<std::string_view>& keys);
+  void take(Field field, std::vector<PutMany::Item>& items);
+
+  // These read the fields that clients give besides the declared ones.
+  static void complete(const auto&) {}
+  void complete(DeleteRange& command);
+  void complete(Scan& query);
+  void complete(Find& query);
+
+  void refuse_if(bool is_wrong, const char* text);
+
+  FieldSource& source_;
+  const KeyspaceId keyspace_;
+  Texts& texts_;
+  bool has_empty_end_ = false;  // in a Range, that looks like no end
+};
+
+// The types of fields that FieldType does not tell apart. A name has the same meaning in all verbs.
+// A text that may be any bytes, and may therefore be given as "NAME_base64":
+[[nodiscard]] bool takes_bytes(std::string_view field);
+// A text that is any scalar of JSON, with its quotes if it has some:
+[[nodiscard]] bool takes_scalar(std::string_view field);
+// A number that may be negative, as its two's complement:
+[[nodiscard]] bool takes_sign(std::string_view field);
+
+// A verb as documentation and the command line see it; fields_of() lists its fields.
+template <class V>
+inline constexpr VerbInfo kInfoOf = {
+    .verb = V::kVerb,
+    .is_query = kIsAlternative<V, Query>,
+    .can_be_fenced = !kIsAlternative<V, Query> && kMayBeFenced<V>,
+    .ask =
+        [](FieldSource& source) {
+          Texts texts;
+          (void)Form(source, {}, texts).read<V>();
+        },
+    .show = [](FieldSink& sink) { Printable(ResponseOf<V>()).print(sink); }};
+
+// True if the fields are a JSON body. A verb on one key has the key in its path, the value as its
+// body, and all other fields in the query string.
+[[nodiscard]] constexpr bool has_json_body(const Verb& verb) {
+  return verb.http.starts_with("POST /v1/kv:");
+}
+
+}  // namespace quorate::service::kv

@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+// Test support: the commands that a cluster of one node and two groups needs at its start and
+// later.
+#pragma once
+
+#include <string>
+
+#include "base/assert.h"
+#include "base/hash.h"
+#include "meta/state.h"
+#include "kv/commands.h"
+#include "state/machines_test.h"
+
+namespace quorate::service::kv {
+
+inline constexpr uint32_t kTestGroups = 2;
+
+[[nodiscard]] inline GroupId test_group_of_slot(uint16_t slot) {
+  return GroupId(slot < kSlots / 2 ? 1 : 2);
+}
+
+// The first command of all, which creates the catalogue.
+[[nodiscard]] inline std::string founding_command(uint32_t groups) {
+  meta::Bootstrap first;
+  first.settings.cluster_id = 1;
+  first.settings.replication = 1;
+  first.groups = groups;
+  first.nodes = {{.id = NodeId(1), .addresses = {"a:1", "a:2", ""}, .weight = 100}};
+  return meta::encode_command(first);
+}
+
+// Creates the catalogue, which contains the keyspaces.
+inline void found(Machines& machines, Stamp now) {
+  const std::string body = founding_command(kTestGroups);
+  service::Command command;
+  command.service = ServiceId::kMeta;
+  command.body = body;
+  const Machines::Said said = machines.apply(command, now);
+  ASSERT(said.status.ok(), "a cluster is founded");
+}
+
+// Proposes the background work of the leaders until none is left.
+inline void tend(Proposer& proposer) {
+  std::string body;
+  encode(Command(Tend{1'000}), body);
+  for (uint32_t id = 1; id <= kTestGroups; ++id) {
+    service::Command command;
+    command.group = GroupId(id);
+    command.service = ServiceId::kKv;
+    command.body = body;
+    proposer.propose(command, [](const Status&, std::string_view, const Origin&) {});
+  }
+}
+
+}  // namespace quorate::service::kv

@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/history.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+#include <vector>
+
+namespace quorate::service::kv {
+namespace {
+
+std::vector<History::Entry> entries_of(const History& history) {
+  std::vector<History::Entry> entries;
+  history.visit(history.begin(), [&entries](History::Entry& entry) {
+    entries.push_back(entry);
+    return true;
+  });
+  return entries;
+}
+
+void expect_equal(const History::Entry& found, const History::Entry& given) {
+  EXPECT_EQ(found.keyspace, given.keyspace);
+  EXPECT_EQ(found.change, given.change);
+  EXPECT_EQ(found.packed.value, given.packed.value);
+  EXPECT_EQ(found.packed.previous, given.packed.previous);
+  EXPECT_EQ(found.at, given.at);
+  EXPECT_EQ(found.expires, given.expires);
+}
+
+TEST(kv_history, gives_back_every_field_of_a_change) {
+  constexpr uint64_t kGreat = uint64_t{1} << 40;
+  std::vector<History::Entry> given;
+  given.push_back({.change = {.revision = Revision(1), .key = "a", .version = 1},
+                   .at = Stamp::from_micros(1'000)});
+  given.push_back({.keyspace = KeyspaceId(300),
+                   .change = {.revision = Revision(2),
+                              .key = "b",
+                              .value = "packed",
+                              .version = kGreat,
+                              .previous = "packed too",
+                              .had_previous = true},
+                   .packed = {.value = kGreat, .previous = 200},
+                   .at = Stamp::from_micros(900),
+                   .expires = Stamp::from_micros(5'000)});
+  given.push_back({.change = {.kind = Change::Kind::kDelete,
+                              .revision = Revision(3),
+                              .key = "a",
+                              .had_previous = true},
+                   .at = Stamp::from_millis(1'000'000'000'000)});
+  History history;
+  for (const History::Entry& entry : given) {
+    history.append(entry);
+  }
+  const std::vector<History::Entry> found = entries_of(history);
+  ASSERT_EQ(found.size(), given.size());
+  for (size_t at = 0; at < found.size(); ++at) {
+    expect_equal(found[at], given[at]);
+  }
+}
+
+// Blocks have a fixed size, which is no limit for a change.
+TEST(kv_history, keeps_a_change_that_is_longer_than_a_block) {
+  const std::string value(1'000'000, 'v');
+  const std::string previous(300'000, 'p');
+  History history;
+  history.append({.change = {.revision = Revision(1), .key = "small", .version = 1}});
+  history.append({.change = {.revision = Revision(2),
+                             .key = "great",
+                             .value = value,
+                             .version = 2,
+                             .previous = previous,
+                             .had_previous = true}});
+  history.append({.change = {.revision = Revision(3), .key = "small", .version = 2}});
+  const std::vector<History::Entry> found = entries_of(history);
+  ASSERT_EQ(found.size(), 3u);
+  EXPECT_EQ(found[0].change.key, "small");
+  EXPECT_TRUE(found[1].change.value == value && found[1].change.previous == previous);
+  EXPECT_EQ(found[2].change.version, 2u);
+  EXPECT_EQ(history.begin(), Revision());
+}
+
+// Appends changes like the machine does for one command: keys with one value each, which replaces
+// another one.
+void append(History& history, size_t count, std::string_view value, std::string_view previous) {
+  history.begin_entry();
+  history.begin_command();
+  for (; count > 0; --count) {
+    history.append({.change = {.revision = history.end().next(),
+                               .key = "k",
+                               .value = value,
+                               .version = 2,
+                               .previous = previous,
+                               .had_previous = true}});
+  }
+}
+
+void append_commands(History& history, size_t count) {
+  const std::string small(100, 's');
+  for (; count > 0; --count) {
+    append(history, 1, small, small);
+  }
+}
+
+TEST(kv_history, the_greatest_command_is_there_for_who_has_read_all_before) {
+  const std::string great(limits::kValueBytesMax, 'v');
+  // A single put, and a batch as long as a request.
+  for (const size_t count : {size_t{1}, size_t{2}}) {
+    History history;
+    append_commands(history, 10'000);
+    const Revision read = history.end();
+    append(history, count, great, great);
+    append_commands(history, 10'000);  // in the same turn
+    EXPECT_LE(history.begin(), read);
+    const std::vector<History::Entry> found = entries_of(history);
+    const History::Entry& first = found[found.size() - 10'000 - count];
+    EXPECT_TRUE(first.change.value == great);
+    EXPECT_FALSE(first.change.had_previous) << "it would cost as much again";
+  }
+}
+
+TEST(kv_history, great_changes_are_bounded_and_the_newest_stay) {
+  const std::string great(limits::kValueBytesMax, 'v');
+  History history;
+  for (int command = 0; command < 20; ++command) {
+    append(history, 1, great, great);
+    ASSERT_LE(history.memory_bytes(), History::kBytesMax + 1'024);
+  }
+  EXPECT_GE(entries_of(history).size(), 3u);
+  EXPECT_GT(history.begin(), Revision());
+}
+
+TEST(kv_history, a_command_that_removes_more_than_fits_says_of_the_rest_only_that_it_went) {
+  const std::string great(History::kPreviousBytesMax / 16, 'v');
+  History history;
+  append(history, 100, "", great);
+  const std::vector<History::Entry> found = entries_of(history);
+  ASSERT_EQ(found.size(), 100u);
+  for (size_t at = 0; at < found.size(); ++at) {
+    EXPECT_EQ(found[at].change.had_previous, at < 16) << at;
+  }
+}
+
+}  // namespace
+}  // namespace quorate::service::kv

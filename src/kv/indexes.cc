@@ -1,0 +1,402 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/indexes.h"
+
+#include <algorithm>
+#include <set>
+#include <utility>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "base/mutant.h"
+#include "kv/json_field.h"
+#include "kv/ordered.h"
+
+namespace quorate::service::kv {
+namespace {
+
+using Stage = IndexStage;
+
+// While an index is built, so many bytes of a value count as a step of their own.
+constexpr uint64_t kBytesPerStep = 1'024;
+
+bool is_kept(Stage stage) {
+  return (stage == Stage::kBuilding && !MUTANT(index_builds_without_writers)) ||
+         stage == Stage::kReady;
+}
+
+bool needs_work(Stage stage) {
+  return stage == Stage::kBuilding || stage == Stage::kClearing || stage == Stage::kDropping;
+}
+
+// The value at the index's path, in its ordered encoding; empty if there is none.
+std::string ordered_of(const IndexRecord& index, std::string_view value) {
+  std::string ordered;
+  (void)append_ordered(find_field(value, index.path), ordered);
+  return ordered;
+}
+
+Status not_unique(std::string_view name) {
+  return Status(Code::kAlreadyExists,
+                "another key has this value, and the index '" + std::string(name) + "' is unique",
+                Reason::kNotUnique);
+}
+
+// The smallest number that no index of the keyspace has. An index that is being dropped keeps its
+// number until its entries are gone.
+uint16_t free_number(std::span<const SecondaryIndexes::Index> indexes) {
+  for (uint16_t number = 0;; ++number) {
+    if (std::none_of(indexes.begin(), indexes.end(),
+                     [number](const auto& it) { return it.record.number == number; })) {
+      return number;
+    }
+  }
+}
+
+}  // namespace
+
+std::span<const SecondaryIndexes::Index> SecondaryIndexes::of(KeyspaceId keyspace) const {
+  const auto found = indexes_.find(keyspace);
+  return found == indexes_.end() ? std::span<const Index>() : found->second;
+}
+
+std::span<SecondaryIndexes::Index> SecondaryIndexes::changeable(KeyspaceId keyspace) {
+  const auto found = indexes_.find(keyspace);
+  return found == indexes_.end() ? std::span<Index>() : found->second;
+}
+
+const SecondaryIndexes::Index* SecondaryIndexes::find(KeyspaceId keyspace,
+                                                      std::string_view name) const {
+  const std::span<const Index> all = of(keyspace);
+  const auto found = std::ranges::find(all, name, &Index::name);
+  return found == all.end() ? nullptr : &*found;
+}
+
+Result<const SecondaryIndexes::Index*> SecondaryIndexes::find_ready(KeyspaceId keyspace,
+                                                                    std::string_view name) const {
+  const Index* const index = find(keyspace, name);
+  if (index == nullptr || index->record.stage == Stage::kDropping) {
+    return Status(Code::kNotFound, "there is no such index");
+  }
+  if (index->record.stage == Stage::kBuilding) {
+    return Status(Code::kPreconditionFailed, "the index is being built");
+  }
+  if (index->record.stage != Stage::kReady) {
+    return Status(Code::kPreconditionFailed, "the index has failed: its values are not unique");
+  }
+  return index;
+}
+
+std::vector<KeyspaceId> SecondaryIndexes::keyspaces() const {
+  std::vector<KeyspaceId> all;
+  for (const auto& [keyspace, indexes] : indexes_) {
+    all.push_back(keyspace);
+  }
+  return all;
+}
+
+// ---- with each change of a key -----------------------------------------------------------------
+
+uint64_t SecondaryIndexes::plan(KeyspaceId keyspace, std::string_view key, std::string_view before,
+                                std::string_view after) {
+  ASSERT(planned_.empty());
+  uint64_t parsed = 0;
+  for (Index& index : changeable(keyspace)) {
+    if (!is_kept(index.record.stage)) {
+      continue;
+    }
+    parsed += before.size() + after.size();
+    const std::string old_place = ordered_of(index.record, before);
+    const std::string new_place = ordered_of(index.record, after);
+    if (old_place == new_place) {
+      continue;
+    }
+    const std::string prefix = entry_prefix(keyspace, index.record.number);
+    if (!old_place.empty() && !MUTANT(index_keeps_old_entries)) {
+      planned_.push_back({&index, (prefix + old_place).append(key), false});
+    }
+    if (!new_place.empty()) {
+      planned_.push_back({&index, (prefix + new_place).append(key), true});
+    }
+  }
+  return parsed;
+}
+
+void SecondaryIndexes::write_planned() {
+  for (const Planned& change : planned_) {
+    if (change.adds) {
+      add_entry(*change.index, change.entry);
+    } else if (table_.erase(change.entry)) {
+      --change.index->entries;
+    }
+  }
+  planned_.clear();
+}
+
+void SecondaryIndexes::add_entry(Index& index, const std::string& entry) {
+  const Table::Place place = table_.locate(entry);
+  if (!place.found()) {
+    table_.put(place, {});
+    ++index.entries;
+  }
+}
+
+// True if a key other than this one has an entry with the prefix; an expired key does not count.
+bool SecondaryIndexes::is_taken(KeyspaceId keyspace, const std::string& prefix,
+                                std::string_view key, Stamp at) const {
+  for (Table::Cursor entry = table_.at_or_after(prefix);
+       entry.valid() && entry.key().starts_with(prefix); entry.next()) {
+    const std::string_view other = entry.key().substr(prefix.size());
+    if (other != key && other.size() <= limits::kKeyBytesMax &&
+        live_record(table_, {keyspace, RecordKind::kKey, other}, at).item.found()) {
+      return true;
+    }
+  }
+  return false;
+}
+
+Status SecondaryIndexes::check_unique(KeyspaceId keyspace, std::string_view key,
+                                      std::string_view value, Stamp at) const {
+  for (const Index& index : of(keyspace)) {
+    if (!index.record.unique || !is_kept(index.record.stage) || MUTANT(index_lets_twins_in)) {
+      continue;
+    }
+    const std::string ordered = ordered_of(index.record, value);
+    if (!ordered.empty() &&
+        is_taken(keyspace, entry_prefix(keyspace, index.record.number) + ordered, key, at)) {
+      return not_unique(index.name);
+    }
+  }
+  return Status::success();
+}
+
+// The values of a batch are compared with the existing ones and with each other.
+Status SecondaryIndexes::check_unique(const PutMany& command, Stamp at) const {
+  for (const Index& index : of(command.keyspace)) {
+    if (!index.record.unique || !is_kept(index.record.stage) || MUTANT(unique_ignores_batches)) {
+      continue;
+    }
+    std::map<std::string, std::string_view> owners;
+    for (const PutMany::Item& item : command.items) {
+      const std::string ordered = ordered_of(index.record, item.value);
+      if (ordered.empty()) {
+        continue;
+      }
+      const auto [owner, is_new] = owners.try_emplace(ordered, item.key);
+      if ((!is_new && owner->second != item.key) ||
+          is_taken(command.keyspace, entry_prefix(command.keyspace, index.record.number) + ordered,
+                   item.key, at)) {
+        return not_unique(index.name);
+      }
+    }
+  }
+  return Status::success();
+}
+
+// ---- create, drop ------------------------------------------------------------------------------
+
+Result<bool> SecondaryIndexes::create(const CreateIndex& command, bool has_keys) {
+  if (const Index* const index = find(command.keyspace, command.index)) {
+    if (index->record.path == command.path && index->record.unique == command.unique &&
+        index->record.stage != Stage::kDropping) {
+      return false;
+    }
+    return Status(Code::kAlreadyExists,
+                  "there is another index of that name, or it is still being dropped");
+  }
+  std::vector<Index>& all = indexes_[command.keyspace];
+  if (all.size() == limits::kKvIndexesMax) {
+    return Status(Code::kQuotaExceeded,
+                  "a keyspace has at most " + std::to_string(limits::kKvIndexesMax) + " indexes");
+  }
+  Index index;
+  index.name = command.index;
+  index.record.number = free_number(all);
+  index.record.unique = command.unique;
+  index.record.path = command.path;
+  index.record.stage = has_keys ? Stage::kBuilding : Stage::kReady;
+  put_definition(command.keyspace, index);
+  const auto behind = std::ranges::upper_bound(all, index.name, {}, &Index::name);
+  all.insert(behind, std::move(index));
+  return true;
+}
+
+bool SecondaryIndexes::drop(const DropIndex& command) {
+  for (Index& index : changeable(command.keyspace)) {
+    if (index.name == command.index && index.record.stage != Stage::kDropping) {
+      index.record.stage = Stage::kDropping;
+      put_definition(command.keyspace, index);
+      return true;
+    }
+  }
+  return false;
+}
+
+void SecondaryIndexes::drop_all(KeyspaceId keyspace) {
+  for (Index& index : changeable(keyspace)) {
+    index.record.stage = Stage::kDropping;  // no key takes care of its entries any more
+    put_definition(keyspace, index);
+  }
+}
+
+void SecondaryIndexes::forget(KeyspaceId keyspace, std::string_view table_key) {
+  const auto found = indexes_.find(keyspace);
+  if (found == indexes_.end()) {
+    return;
+  }
+  std::erase_if(found->second,
+                [&](const Index& it) { return definition_key(keyspace, it.name) == table_key; });
+  if (found->second.empty()) {
+    indexes_.erase(found);
+  }
+}
+
+void SecondaryIndexes::put_definition(KeyspaceId keyspace, const Index& index) {
+  table_.put(definition_key(keyspace, index.name), encode_index(index.record));
+}
+
+// ---- by steps ----------------------------------------------------------------------------------
+
+// An index whose building finds a value twice is cleared, and stays as a failed one.
+bool SecondaryIndexes::tend(KeyspaceId keyspace, Stamp at, uint64_t& left) {
+  for (size_t number = 0; number < of(keyspace).size();) {
+    Index& index = changeable(keyspace)[number];
+    if (index.record.stage == Stage::kBuilding && !build(keyspace, index, at, left)) {
+      return false;
+    }
+    const bool goes = index.record.stage == Stage::kDropping;
+    if ((goes || index.record.stage == Stage::kClearing) && !clear_entries(keyspace, index, left)) {
+      return false;
+    }
+    if (goes) {
+      const std::string key = definition_key(keyspace, index.name);
+      const bool was_there = table_.erase(key);
+      ASSERT(was_there);
+      forget(keyspace, key);
+    } else {
+      ++number;
+    }
+  }
+  return true;
+}
+
+// Adds entries for the keys after the cursor. Returns true once the index is ready, or has failed
+// because it is not unique.
+bool SecondaryIndexes::build(KeyspaceId keyspace, Index& index, Stamp at, uint64_t& left) {
+  const std::string prefix = entry_prefix(keyspace, index.record.number);
+  const TableKey begin(keyspace, RecordKind::kKey, {});
+  while (left > 0) {
+    const TableKey behind(keyspace, RecordKind::kKey, index.record.cursor);
+    Table::Cursor next = table_.at_or_after(behind.view());
+    if (next.valid() && next.key() == behind.view()) {
+      next.next();
+    }
+    if (!next.valid() || !next.key().starts_with(begin.prefix())) {
+      index.record.stage = Stage::kReady;
+      index.record.cursor.clear();
+      break;
+    }
+    index.record.cursor = next.key().substr(begin.prefix().size());
+    std::string unpacked;
+    const Item item = opened(key_record_of(next.record()), unpacked);
+    left -= std::min(left, 1 + item.value_bytes / kBytesPerStep);
+    const std::string ordered = ordered_of(index.record, item.value);
+    if (ordered.empty()) {
+      continue;
+    }
+    if (index.record.unique && item.expires > at &&
+        is_taken(keyspace, prefix + ordered, index.record.cursor, at)) {
+      index.record.stage = Stage::kClearing;
+      break;
+    }
+    add_entry(index, prefix + ordered + index.record.cursor);
+  }
+  put_definition(keyspace, index);
+  return index.record.stage != Stage::kBuilding;
+}
+
+// Removes the entries of a dropped index. Returns true once none is left.
+bool SecondaryIndexes::clear_entries(KeyspaceId keyspace, Index& index, uint64_t& left) {
+  const std::string prefix = entry_prefix(keyspace, index.record.number);
+  for (; index.entries > 0; --left) {
+    if (left == 0) {
+      return false;
+    }
+    const Table::Cursor first = table_.at_or_after(prefix);
+    ASSERT(first.valid() && first.key().starts_with(prefix));
+    const std::string entry(first.key());
+    const bool was_there = table_.erase(entry);
+    ASSERT(was_there);
+    --index.entries;
+  }
+  if (index.record.stage == Stage::kClearing) {
+    index.record.stage = Stage::kFailed;  // its cursor names the key that was one too many
+    put_definition(keyspace, index);
+  }
+  return true;
+}
+
+bool SecondaryIndexes::has_work(KeyspaceId keyspace) const {
+  return std::ranges::any_of(of(keyspace),
+                             [](const Index& index) { return needs_work(index.record.stage); });
+}
+
+// ---- restore, invariants -----------------------------------------------------------------------
+
+bool SecondaryIndexes::derive(const TableKeyParts& parts, std::string_view record, int64_t sign,
+                              bool is_dropped) {
+  if (parts.name.front() == kDefinition) {
+    Index index;
+    index.name = parts.name.substr(1);
+    if (!parse_index(record, index.record)) {
+      return false;
+    }
+    indexes_[parts.keyspace].push_back(std::move(index));
+    return true;
+  }
+  // Definitions come before entries, so the index of an entry is known.
+  EntryName entry;
+  if (!parse_entry(parts.name, entry) || !record.empty() || ordered_size(entry.place) == 0) {
+    return false;
+  }
+  for (Index& index : changeable(parts.keyspace)) {
+    if (index.record.number == entry.number) {
+      index.entries += static_cast<uint64_t>(sign);
+      return true;
+    }
+  }
+  return is_dropped;  // its records are erased in the order of the table
+}
+
+void SecondaryIndexes::check_invariants(KeyspaceId keyspace) const {
+  const TableKey begin(keyspace, RecordKind::kKey, {});
+  for (const Index& index : of(keyspace)) {
+    const std::string prefix = entry_prefix(keyspace, index.record.number);
+    std::set<std::string> expected;
+    std::set<std::string> due;  // those that the building has passed
+    for (Table::Cursor at = table_.at_or_after(begin.view());
+         at.valid() && at.key().starts_with(begin.prefix()); at.next()) {
+      std::string unpacked;
+      const std::string_view key = at.key().substr(begin.prefix().size());
+      const std::string ordered =
+          ordered_of(index.record, opened(key_record_of(at.record()), unpacked).value);
+      if (!ordered.empty() && is_kept(index.record.stage)) {
+        expected.insert(prefix + ordered + std::string(key));
+        if (index.record.stage == Stage::kReady || key <= index.record.cursor) {
+          due.insert(prefix + ordered + std::string(key));
+        }
+      }
+    }
+    uint64_t entries = 0;
+    for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
+         at.next()) {
+      ASSERT(!is_kept(index.record.stage) || expected.contains(std::string(at.key())));
+      due.erase(std::string(at.key()));
+      ++entries;
+    }
+    ASSERT(due.empty());
+    ASSERT(entries == index.entries);
+    ASSERT(index.record.stage != Stage::kFailed || entries == 0);
+  }
+}
+
+}  // namespace quorate::service::kv

@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+// SecondaryIndexes: the indexes of all keyspaces of a group. Their entries follow every change of a
+// key, and they are built and removed in steps.
+//
+// An entry is a record of its own without bytes: (number of the index, value in order, key). It is
+// written together with the change of the key, whatever stage the building has reached. So the
+// steps that build only add missing entries and need no lock against writers.
+//
+//   1. A ready index has an entry for each key that has a value for it, and no other entries.
+//   2. An index is known exactly as long as its definition is in the table. A replica that restores
+//      the table between two steps knows no more than that, and must decide alike.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "kv/record.h"
+#include "state/table.h"
+
+namespace quorate::service::kv {
+
+class SecondaryIndexes {
+ public:
+  struct Index {
+    std::string name;
+    IndexRecord record;
+    uint64_t entries = 0;  // derived
+  };
+
+  explicit SecondaryIndexes(Table& table) : table_(table) {}
+
+  // Returns false if the same index exists. In a keyspace without keys it is ready at once.
+  [[nodiscard]] Result<bool> create(const CreateIndex& command, bool has_keys);
+  // Returns false if there is no such index, or it is being dropped already.
+  [[nodiscard]] bool drop(const DropIndex& command);
+  // For a dropped keyspace, whose records the caller erases. It passes each key to forget().
+  void drop_all(KeyspaceId keyspace);
+  void forget(KeyspaceId keyspace, std::string_view table_key);
+  // Builds and clears for at most `left` steps. Returns true if the keyspace has no work left.
+  [[nodiscard]] bool tend(KeyspaceId keyspace, Stamp at, uint64_t& left);
+
+  // A key changes between these two calls, because its old value may be a view of the table. The
+  // value of an absent key or a collection is empty. plan() returns the bytes that it has parsed.
+  [[nodiscard]] uint64_t plan(KeyspaceId keyspace, std::string_view key, std::string_view before,
+                              std::string_view after);
+  void write_planned();
+
+  // See Keys::derive(). Only a dropped keyspace may have entries without a definition.
+  [[nodiscard]] bool derive(const TableKeyParts& parts, std::string_view record, int64_t sign,
+                            bool is_dropped);
+  void clear() { indexes_.clear(); }
+
+  [[nodiscard]] bool empty() const { return indexes_.empty(); }
+  // The indexes of a keyspace, in the order of their names.
+  [[nodiscard]] std::span<const Index> of(KeyspaceId keyspace) const;
+  // Refuses an index that cannot answer a query.
+  [[nodiscard]] Result<const Index*> find_ready(KeyspaceId keyspace, std::string_view name) const;
+  [[nodiscard]] bool has_work(KeyspaceId keyspace) const;
+  [[nodiscard]] std::vector<KeyspaceId> keyspaces() const;
+  // Refuses a value that another key has in a unique index.
+  [[nodiscard]] Status check_unique(KeyspaceId keyspace, std::string_view key,
+                                    std::string_view value, Stamp at) const;
+  [[nodiscard]] Status check_unique(const PutMany& command, Stamp at) const;
+  // Before: the keyspace was not dropped.
+  void check_invariants(KeyspaceId keyspace) const;
+
+ private:
+  struct Planned {
+    Index* index;
+    std::string entry;
+    bool adds;
+  };
+
+  [[nodiscard]] std::span<Index> changeable(KeyspaceId keyspace);
+  [[nodiscard]] const Index* find(KeyspaceId keyspace, std::string_view name) const;
+  void put_definition(KeyspaceId keyspace, const Index& index);
+  void add_entry(Index& index, const std::string& entry);
+  [[nodiscard]] bool is_taken(KeyspaceId keyspace, const std::string& prefix, std::string_view key,
+                              Stamp at) const;
+  [[nodiscard]] bool build(KeyspaceId keyspace, Index& index, Stamp at, uint64_t& left);
+  [[nodiscard]] bool clear_entries(KeyspaceId keyspace, Index& index, uint64_t& left);
+
+  Table& table_;
+  std::map<KeyspaceId, std::vector<Index>> indexes_;  // no list is empty
+  std::vector<Planned> planned_;                      // of the current write
+};
+
+}  // namespace quorate::service::kv

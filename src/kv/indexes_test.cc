@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/indexes.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+
+namespace quorate::service::kv {
+namespace {
+
+class KvIndexes : public ::testing::Test {
+ protected:
+  static constexpr KeyspaceId kShop{7};
+
+  void TearDown() override { indexes.check_invariants(kShop); }
+  // Writes a key in the way of Keys::write().
+  void set(std::string_view key, std::string_view value, Stamp expires = Stamp::never()) {
+    const TableKey table_key(kShop, RecordKind::kKey, key);
+    (void)indexes.plan(kShop, key, live_record(table, table_key, {}).item.value, value);
+    table.put(table.locate(table_key.view()),
+              {KeyHeader(Revision(1), Revision(1), 1, expires).view(), value});
+    indexes.write_planned();
+  }
+  bool tend(uint64_t steps) { return indexes.tend(kShop, {}, steps); }
+
+  const CreateIndex by_n{.keyspace = kShop, .index = "n", .path = "n", .unique = true};
+  Table table;
+  SecondaryIndexes indexes{table};
+};
+
+TEST_F(KvIndexes, a_unique_value_is_free_again_when_its_key_changes_or_expires) {
+  ASSERT_TRUE(*indexes.create(by_n, false));
+  set("a", R"({"n":1})");
+  EXPECT_TRUE(indexes.check_unique(kShop, "a", R"({"n":1})", {}).ok());
+  EXPECT_EQ(indexes.check_unique(kShop, "b", R"({"n":1})", {}).code(), Code::kAlreadyExists);
+  set("a", R"({"n":2})", Stamp::from_micros(9));
+  EXPECT_TRUE(indexes.check_unique(kShop, "b", R"({"n":1})", {}).ok());
+  EXPECT_FALSE(indexes.check_unique(kShop, "b", R"({"n":2})", Stamp::from_micros(8)).ok());
+  EXPECT_TRUE(indexes.check_unique(kShop, "b", R"({"n":2})", Stamp::from_micros(9)).ok());
+}
+
+TEST_F(KvIndexes, building_misses_no_write_behind_its_cursor) {
+  set("b", R"({"n":1})");
+  set("c", R"({"n":2})");
+  ASSERT_TRUE(*indexes.create(by_n, true));
+  EXPECT_FALSE(tend(1));
+  EXPECT_EQ(indexes.find_ready(kShop, "n").status().code(), Code::kPreconditionFailed);
+  set("a", R"({"n":3})");
+  EXPECT_TRUE(tend(10));
+  EXPECT_EQ((*indexes.find_ready(kShop, "n"))->entries, 3u);
+}
+
+TEST_F(KvIndexes, an_index_that_is_not_unique_fails_and_names_the_key) {
+  set("a", R"({"n":1})");
+  set("b", R"({"n":1})");
+  ASSERT_TRUE(*indexes.create(by_n, true));
+  EXPECT_TRUE(tend(10));
+  EXPECT_EQ(indexes.of(kShop)[0].record.stage, IndexStage::kFailed);
+  EXPECT_EQ(indexes.of(kShop)[0].record.cursor, "b");
+}
+
+TEST_F(KvIndexes, a_name_is_taken_until_the_last_entry_is_gone) {
+  ASSERT_TRUE(*indexes.create(by_n, false));
+  EXPECT_FALSE(*indexes.create(by_n, false));
+  set("a", R"({"n":1})");
+  EXPECT_TRUE(indexes.drop({kShop, "n"}));
+  EXPECT_FALSE(indexes.drop({kShop, "n"}));
+  EXPECT_EQ(indexes.create(by_n, true).status().code(), Code::kAlreadyExists);
+  EXPECT_TRUE(tend(1));
+  EXPECT_TRUE(indexes.empty());
+  EXPECT_EQ(table.size(), 1u);
+}
+
+}  // namespace
+}  // namespace quorate::service::kv

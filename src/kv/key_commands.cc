@@ -1,0 +1,206 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/key_commands.h"
+
+#include <algorithm>
+#include <array>
+#include <map>
+#include <set>
+
+#include "base/limits.h"
+#include "base/mutant.h"
+
+namespace quorate::service::kv {
+
+// ---- one key ------------------------------------------------------------------------------------
+
+Answer KeyCommands::run(const Put& command, const Moment& moment) {
+  Written written;
+  RETURN_IF_ERROR(put(command, moment, written));
+  return written;
+}
+
+Status KeyCommands::put(const Put& command, const Moment& moment, Written& written) {
+  Spot spot(command.keyspace, command.key);
+  RETURN_IF_ERROR(find_if(spot, command.condition, command.with_previous, moment.at));
+  RETURN_IF_ERROR(keys_.check_write(spot, command.value, moment.at));
+  if (command.with_previous && spot.item.found()) {
+    written.previous = spot.item;
+    written.previous.value = previous_.assign(spot.item.value);
+  }
+  // The revision is read before the write, because its notifications have revisions of their own.
+  written.revision = revision().next();
+  written.version = spot.item.version + 1;
+  written.value_bytes = command.value.size();
+  write(spot, command.value, command.lifetime, moment.at);
+  return Status::success();
+}
+
+// Finds a key for a write with a condition. A compressed value is only opened if it is needed.
+inline Status KeyCommands::find_if(Spot& spot, const Condition& condition, bool with_previous,
+                                   Stamp at) {
+  keys_.find(spot, at);
+  if (with_previous && spot.item.is_collection()) {
+    return Status(Reason::kWrongType);
+  }
+  if (with_previous || condition.kind == Condition::Kind::kValue) {
+    keys_.open(spot);
+  }
+  return condition.kind == Condition::Kind::kNone ? Status::success()
+                                                  : condition.check(spot.item.as_redis_key());
+}
+
+// Sends the notifications that a SET of Redis would send.
+inline void KeyCommands::write(Spot& spot, std::string_view value, const Lifetime& lifetime,
+                               Stamp at) {
+  keys_.write(spot, value, lifetime.end(at, spot.item.expires));
+  if (!keys_.has_listeners()) {
+    return;
+  }
+  if (!spot.item.found()) {
+    keys_.notify(redis::Event::kNew, "new", spot);
+  }
+  keys_.notify(redis::Event::kString, "set", spot);
+  if (lifetime.kind() >= Lifetime::Kind::kFor) {
+    keys_.notify(redis::Event::kGeneric, "expire", spot);
+  }
+}
+
+// ---- many keys ----------------------------------------------------------------------------------
+
+Answer KeyCommands::run(const PutMany& command, const Moment& moment) {
+  RETURN_IF_ERROR(check_work(command, moment.at));
+  RETURN_IF_ERROR(check_many(command, moment.at));
+  // Each key is in memory that no other one has touched, so several are prefetched at a time.
+  constexpr size_t kFar = 8;
+  constexpr size_t kNear = 4;
+  std::array<uint64_t, kFar> hashes{};
+  const size_t count = command.items.size() - (MUTANT(batch_drops_its_last_item) ? 1 : 0);
+  for (size_t at = 0, begun = 0; at < count; ++at) {
+    for (; begun < std::min(count, at + kFar); ++begun) {
+      const TableKey key(command.keyspace, RecordKind::kKey, command.items[begun].key);
+      hashes[begun % kFar] = keys_.table().prefetch(key.view());
+    }
+    if (at + kNear < begun) {
+      keys_.table().prefetch_entry(hashes[(at + kNear) % kFar]);
+    }
+    const PutMany::Item& item = command.items[at];
+    Spot spot(command.keyspace, item.key);
+    keys_.find(spot, moment.at);
+    write(spot, item.value, item.lifetime, moment.at);
+  }
+  return Stored{.count = command.items.size(), .revision = revision()};
+}
+
+// The batch is applied all or nothing, so every item is checked before the first is written. A key
+// that occurs twice in the batch counts once against the quota, with its last value.
+Status KeyCommands::check_many(const PutMany& command, Stamp at) {
+  uint64_t keys = 0;
+  int64_t bytes = 0;
+  const bool is_limited = keys_.spaces().has_quota(command.keyspace);
+  const bool surely_fits = keys_.table().bytes() + limits::kRequestBytesMax <= limits::kKvBytesMax;
+  // Without a condition or a limit nearby, all keys count as new, which saves their lookups.
+  const bool looks = command.if_all_absent || is_limited || !surely_fits;
+  std::set<std::string_view> seen;
+  for (size_t at_item = command.items.size(); at_item > 0; --at_item) {
+    const PutMany::Item& item = command.items[at_item - 1];
+    if (is_limited && !seen.insert(item.key).second) {
+      continue;
+    }
+    ++keys;
+    bytes += static_cast<int64_t>(item.key.size() + item.value.size());
+    if (!looks) {
+      continue;
+    }
+    Spot spot(command.keyspace, item.key);
+    keys_.find(spot, at);
+    if (!spot.item.found()) {
+      continue;
+    }
+    if (command.if_all_absent) {
+      return Status(Code::kAlreadyExists, "one of the keys exists");
+    }
+    --keys;
+    bytes -= static_cast<int64_t>(item.key.size() + spot.item.value_bytes);
+  }
+  RETURN_IF_ERROR(keys_.spaces().check_room(command.keyspace, keys, bytes));
+  return keys_.indexes().check_unique(command, at);
+}
+
+// A batch cannot pause or be undone, so an upper bound of its work is computed in advance. The size
+// of a request already bounds that work, unless indexes parse the values or the batch can replace
+// a large amount of data.
+Status KeyCommands::check_work(const PutMany& command, Stamp at) const {
+  const uint64_t parsing_work = kIndexingWork * keys_.indexes().of(command.keyspace).size();
+  const uint64_t replaced_bytes_max =
+      std::min<uint64_t>(keys_.table().bytes(), command.items.size() * limits::kValueBytesMax);
+  if (command.items.size() <= 1 ||
+      (parsing_work == 0 && replaced_bytes_max / kRemovedPerWork <= limits::kKvWorkBytesMax / 2)) {
+    return Status::success();
+  }
+  static_assert(kLargeWork == 1 + kPackingWork, "a value may be packed, or is too large for it");
+  uint64_t work = 0;
+  std::map<std::string_view, uint64_t> sizes;  // a key may occur more than once
+  for (const PutMany::Item& item : command.items) {
+    const auto [size, is_first] = sizes.try_emplace(item.key);
+    if (is_first) {
+      const KeyRecord old = keys_.read(command.keyspace, item.key, at);
+      size->second = old.item.is_collection() ? old.stored.size() : old.item.value_bytes;
+    }
+    const uint64_t bytes = item.value.size();
+    work += bytes * (bytes >= limits::kKvCompressAboveDefault ? kLargeWork : 1) +
+            size->second / kRemovedPerWork + parsing_work * (size->second + bytes);
+    size->second = bytes;
+  }
+  if (work > limits::kKvWorkBytesMax) {
+    return Status(Code::kTooLarge,
+                  "the command would write or copy too much at once; do it in several steps");
+  }
+  return keys_.work() + work > limits::kKvEntryWorkBytesMax ? Status(Reason::kOverloaded)
+                                                            : Status::success();
+}
+
+Answer KeyCommands::run(const DeleteRange& command, const Moment& moment) {
+  const uint64_t most = bounded(command.limit, limits::kBatchItemsMax);
+  const TableKey begin(command.keyspace, RecordKind::kKey, command.range.begin);
+  Removed removed;
+  for (uint64_t passed = 0;; ++passed) {
+    // Each removal invalidates the cursor. An expired key is removed, too, but does not count.
+    const Table::Cursor first = keys_.table().at_or_after(begin.view());
+    if (!first.valid() || !first.key().starts_with(begin.prefix())) {
+      break;
+    }
+    const std::string name(first.key().substr(begin.prefix().size()));
+    if (!command.range.end.empty() && name >= command.range.end) {
+      break;
+    }
+    if (passed == most || keys_.must_stop()) {
+      removed.more = true;
+      break;
+    }
+    Spot spot(command.keyspace, name);
+    keys_.find(spot, moment.at);
+    if (spot.item.found()) {
+      keys_.remove(spot, Change::Kind::kDelete);
+      if (!command.is_flush) {
+        keys_.notify(redis::Event::kGeneric, "del", spot);
+      }
+      ++removed.count;
+    }
+  }
+  removed.revision = revision();
+  return removed;
+}
+
+Answer KeyCommands::run(const ExpireDue& command, const Moment& moment) {
+  const Stamp through = std::min(command.through, moment.at);
+  const uint64_t most = std::min<uint64_t>(command.limit, limits::kExpireItemsMax);
+  Expired expired;
+  while (expired.count < most && keys_.next_expiry() != Stamp::never() && !keys_.must_stop() &&
+         (keys_.next_expiry() <= through || MUTANT(ttl_ignores_stamp_order))) {
+    keys_.expire_first();
+    ++expired.count;
+  }
+  return expired;
+}
+
+}  // namespace quorate::service::kv

@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: Apache-2.0
+// KeyCommands: the writes that bypass the Redis command table because they are hot paths (Put,
+// PutMany) or work in steps (DeleteRange, ExpireDue); and buckets, compares and fences. Like the
+// commands of Redis, they change keys through Keys, and send the same notifications.
+//
+//   1. A refusal changes nothing, except that it may remove an expired key and update a fence.
+#pragma once
+
+#include <string>
+
+#include "base/status.h"
+#include "kv/answers.h"
+#include "kv/commands.h"
+#include "kv/keys.h"
+
+namespace quorate::service::kv {
+
+class KeyCommands {
+ public:
+  explicit KeyCommands(Keys& keys) : keys_(keys) {}
+
+  // Ends the validity of the answers so far.
+  void begin() {
+    if (!previous_.empty()) {
+      std::string().swap(previous_);
+    }
+  }
+  // The same as run(), without the variant. Before: `written` is empty.
+  [[nodiscard]] Status put(const Put& command, const Moment& moment, Written& written);
+  Answer run(const Put& command, const Moment& moment);
+  Answer run(const PutMany& command, const Moment& moment);
+  Answer run(const DeleteRange& command, const Moment& moment);
+  Answer run(const ExpireDue& command, const Moment& moment);
+
+  [[nodiscard]] size_t memory_bytes() const { return previous_.size(); }
+
+ private:
+  [[nodiscard]] Status find_if(Spot& spot, const Condition& condition, bool with_previous,
+                               Stamp at);
+  [[nodiscard]] Status check_many(const PutMany& command, Stamp at);
+  [[nodiscard]] Status check_work(const PutMany& command, Stamp at) const;
+  void write(Spot& spot, std::string_view value, const Lifetime& lifetime, Stamp at);
+  [[nodiscard]] Revision revision() const { return keys_.log().revision(); }
+
+  Keys& keys_;
+  std::string previous_;  // the value that the current Put has replaced, if it returns that
+};
+
+[[nodiscard]] bool holds(const Keys& keys, const Compare& compare, KeyspaceId keyspace, Stamp at);
+// Records the token of a fence, or refuses it because a later one was there.
+[[nodiscard]] Status pass_fence(Keys& keys, KeyspaceId keyspace, const Fence& fence, Stamp at);
+[[nodiscard]] Answer take_tokens(Keys& keys, const RateLimit& command, Stamp at);
+
+}  // namespace quorate::service::kv

@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/key_commands.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+
+#include "kv/parts_test.h"
+
+namespace quorate::service::kv {
+namespace {
+
+class KvKeyCommands : public KvParts {
+ protected:
+  template <class V>
+  Answer run(const V& command) {
+    commands.begin();
+    return commands.run(command, next());
+  }
+
+  KeyCommands commands{keys};
+};
+
+TEST_F(KvKeyCommands, the_previous_value_of_a_put_outlives_its_record) {
+  set("a", "old");
+  const auto written = std::get<Written>(
+      run(Put{.keyspace = kShop, .key = "a", .value = "new", .with_previous = true}));
+  EXPECT_EQ(written.previous.value, "old");
+  EXPECT_EQ(written.version, 2u);
+  EXPECT_EQ(written.revision, Revision(2));
+}
+
+TEST_F(KvKeyCommands, the_revision_of_a_put_comes_after_the_expiry_that_it_causes) {
+  set("a", "old", second(100));
+  const auto written = std::get<Written>(run(Put{.keyspace = kShop, .key = "a", .value = "new"}));
+  EXPECT_EQ(written.revision, Revision(3));
+  EXPECT_EQ(written.version, 1u);
+}
+
+TEST_F(KvKeyCommands, a_batch_beyond_the_quota_writes_nothing) {
+  spaces.put(kShop, {.keys_max = 2});
+  EXPECT_EQ(
+      refusal_of(run(PutMany{.keyspace = kShop, .items = {{"a", "1"}, {"b", "2"}, {"c", "3"}}})),
+      Code::kQuotaExceeded);
+  EXPECT_EQ(log.revision(), Revision());
+  EXPECT_EQ(
+      refusal_of(run(PutMany{.keyspace = kShop, .items = {{"a", "1"}, {"b", "2"}, {"a", "3"}}})),
+      Code::kOk);
+  EXPECT_EQ(value_of("a"), "3");
+}
+
+TEST_F(KvKeyCommands, a_bucket_is_forgotten_when_it_is_full_again) {
+  const RateLimit take{.keyspace = kShop, .name = "b"};
+  EXPECT_TRUE(std::get<Rated>(take_tokens(keys, take, moment.at)).allowed);
+  EXPECT_FALSE(std::get<Rated>(take_tokens(keys, take, moment.at)).allowed);
+  moment.at = keys.next_expiry();
+  EXPECT_EQ(std::get<Expired>(run(ExpireDue{moment.at, 10})).count, 1u);
+  EXPECT_EQ(table.size(), 0u);
+}
+
+}  // namespace
+}  // namespace quorate::service::kv

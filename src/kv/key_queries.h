@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+// KeyQueries: the queries on keys, indexes and changes. It changes nothing, and owns the
+// decompressed values that its answers point to.
+//
+//   1. A scan reads no more records than a page may hold, including expired ones.
+#pragma once
+
+#include <deque>
+#include <string>
+#include <string_view>
+
+#include "kv/answers.h"
+#include "kv/commands.h"
+#include "kv/keys.h"
+
+namespace quorate::service::kv {
+
+class KeyQueries {
+ public:
+  explicit KeyQueries(const Keys& keys) : keys_(keys) {}
+
+  // Ends the validity of the values that were decompressed so far.
+  void begin() const { unpacked_.clear(); }
+  Answer answer(const Get& query, Stamp now) const;
+  Answer answer(const GetMany& query, Stamp now) const;
+  Answer answer(const Scan& query, Stamp now) const;
+  Answer answer(const Changes& query, Stamp now) const;
+  Answer answer(const Trail& query, Stamp now) const;
+  Answer answer(const Dump& query, Stamp now) const;
+  Answer answer(const Stats& query, Stamp now) const;
+  Answer answer(const Find& query, Stamp now) const;
+  Answer answer(const Indexes& query, Stamp now) const;
+  // See State.
+  [[nodiscard]] Item get(KeyspaceId keyspace, std::string_view key, Stamp now) const;
+  [[nodiscard]] Item get_more(const Get& query, Stamp now) const;
+  [[nodiscard]] bool is_removed(KeyspaceId keyspace) const;
+
+ private:
+  // Converts a record for an answer.
+  [[nodiscard]] Item shown(const KeyRecord& record, bool with_value) const;
+  [[nodiscard]] Item dumped_item(const KeyRecord& record) const;
+  [[nodiscard]] bool dump_changes(Stamp now, uint64_t bytes_max, Dumped& dumped) const;
+  [[nodiscard]] Status check_position(const History& source, Revision after) const;
+  [[nodiscard]] const History& history() const { return keys_.log().history(); }
+  [[nodiscard]] Revision revision() const { return keys_.log().revision(); }
+
+  const Keys& keys_;
+  mutable std::deque<std::string> unpacked_;
+};
+
+}  // namespace quorate::service::kv

@@ -1,0 +1,225 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands and requests (commands.h) on one key, and the buckets of rate limits.
+#pragma once
+
+#include <array>
+#include <cstdint>
+#include <string_view>
+#include <vector>
+
+#include "base/time.h"
+#include "kv/conditions.h"
+#include "kv/queries.h"
+
+namespace quorate::service::kv {
+
+inline constexpr Rule kNewValue = {.max = limits::kValueBytesMax, .example = R"("hello")"};
+inline constexpr Rule kValuePart = {.max = limits::kValueBytesMax, .example = R"(" world")"};
+inline constexpr Rule kWithPrevious = {.text = "Return the value that was there before."};
+
+struct Put {
+  using Answer = Written;
+  using Response = PutResponse;
+  static constexpr Verb kVerb = {
+      .name = "put",
+      .text = "Store a value, byte for byte.",
+      .rights = rights::kWrite,
+      .http = "PUT /v1/kv/{key...}",
+      .said = "ok, version {version}",
+      .details = "When it returns, the value is on the disks of a majority."};
+  static constexpr bool kMayGrow = true;
+  KeyspaceId keyspace = {};
+  std::string_view key = {};
+  std::string_view value = {};
+  Lifetime lifetime = {};
+  Condition condition = {};
+  bool with_previous = false;
+  [[nodiscard]] uint8_t rights() const {
+    return static_cast<uint8_t>(rights::kWrite | condition.rights() |
+                                (with_previous ? rights::kRead : 0));
+  }
+  static constexpr void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("key", self.key, kKeyName);
+    io("value", self.value, kNewValue);
+    io("lifetime", self.lifetime, kTtlOrKeep);
+    io("condition", self.condition, kMayBeAbsent);
+    io("return_previous", self.with_previous, kWithPrevious);
+  }
+  bool operator==(const Put&) const = default;
+};
+
+struct Delete {
+  using Answer = Removed;
+  using Response = DeleteResponse;
+  static constexpr Verb kVerb = {.name = "delete",
+                                 .text = "Delete a key.",
+                                 .rights = rights::kWrite,
+                                 .http = "DELETE /v1/kv/{key...}",
+                                 .said = "{count} deleted",
+                                 .details = "If there is no such key, count is 0."};
+  KeyspaceId keyspace = {};
+  std::string_view key = {};
+  Condition condition = {};
+  bool with_previous = false;
+  [[nodiscard]] uint8_t rights() const {
+    return static_cast<uint8_t>(rights::kWrite | condition.rights() |
+                                (with_previous ? rights::kRead : 0));
+  }
+  static constexpr void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("key", self.key, kKeyName);
+    io("condition", self.condition);
+    io("return_previous", self.with_previous, kWithPrevious);
+  }
+  bool operator==(const Delete&) const = default;
+};
+
+// Sets when a key ends; leaves its value, version and revisions as they are.
+struct Touch {
+  using Answer = Touched;
+  static constexpr Verb kVerb = {.name = "touch",
+                                 .text = "Change when a key expires.",
+                                 .rights = rights::kWrite,
+                                 .http = "POST /v1/kv/{key...}/touch"};
+  enum class When : uint8_t {
+    kAlways = 0,
+    kIfForever = 1,
+    kIfEnding = 2,
+    kIfLater = 3,
+    kIfSooner = 4,
+  };
+  static constexpr Rule kWhen = {
+      .text =
+          "When to change the expiry: always (default); if_forever, if the key has none; "
+          "if_ending, if it has one; if_later or if_sooner, if the new one is later or sooner."};
+  KeyspaceId keyspace = {};
+  std::string_view key = {};
+  Lifetime lifetime = {};  // for ever: persist
+  When when = When::kAlways;
+  static constexpr void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("key", self.key, kKeyName);
+    io("lifetime", self.lifetime, kTtlOrPersist);
+    io("when", self.when, kWhen);
+  }
+  bool operator==(const Touch&) const = default;
+};
+
+// Adds to a number that is kept as decimal text; an absent key counts as 0.
+struct Increment {
+  using Answer = Counted;
+  static constexpr Verb kVerb = {
+      .name = "increment",
+      .text = "Add to a number atomically.",
+      .rights = rights::kRead | rights::kWrite,
+      .http = "POST /v1/kv/{key...}/increment",
+      .said = "{value}",
+      .details = "The number is kept as text. A missing key counts as 0."};
+  static constexpr Rule kDelta = {.text = "The number to add; it may be negative (1)."};
+  KeyspaceId keyspace = {};
+  std::string_view key = {};
+  int64_t delta = 1;
+  Lifetime lifetime = Lifetime::keep();
+  static constexpr void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("key", self.key, kKeyName);
+    io("by", self.delta, kDelta);
+    io("lifetime", self.lifetime);
+  }
+  bool operator==(const Increment&) const = default;
+};
+
+struct Append {
+  using Answer = Written;
+  using Response = SizeResponse;
+  static constexpr Verb kVerb = {.name = "append",
+                                 .text = "Append to a value.",
+                                 .rights = rights::kWrite,
+                                 .http = "POST /v1/kv/{key...}/append",
+                                 .said = "ok, version {version}"};
+  KeyspaceId keyspace = {};
+  std::string_view key = {};
+  std::string_view value = {};
+  static constexpr void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("key", self.key, kKeyName);
+    io("value", self.value, kValuePart);
+  }
+  bool operator==(const Append&) const = default;
+};
+
+// Overwrites a part of the value; what lies between its end and the offset becomes zeros.
+struct SetRange {
+  using Answer = Written;
+  using Response = SizeResponse;
+  static constexpr Verb kVerb = {.name = "set_range",
+                                 .text = "Overwrite a part of a value.",
+                                 .rights = rights::kWrite,
+                                 .http = "POST /v1/kv/{key...}/set_range",
+                                 .said = "ok, version {version}",
+                                 .details = "A gap before the offset becomes zero bytes."};
+  static constexpr Rule kOffset = {.text = "The position of the first byte to overwrite."};
+  KeyspaceId keyspace = {};
+  std::string_view key = {};
+  uint64_t offset = 0;
+  std::string_view value = {};
+  [[nodiscard]] Fault error() const;
+  static constexpr void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("key", self.key, kKeyName);
+    io("offset", self.offset, kOffset);
+    io("value", self.value, kValuePart);
+  }
+  bool operator==(const SetRange&) const = default;
+};
+
+// Takes `cost` tokens from a bucket that holds at most `burst` and gains `tokens` per `period`, if
+// so many are there. An absent bucket is full.
+struct RateLimit {
+  using Answer = Rated;
+  static constexpr Verb kVerb = {.name = "rate_limit",
+                                 .text = "Take tokens from a bucket, in one atomic step.",
+                                 .rights = rights::kWrite,
+                                 .http = "POST /v1/kv:rate_limit",
+                                 .details = "All clients that use the same name share the bucket."};
+  // A bucket's micro-tokens, and their refill over the longest period, must fit 128 bits.
+  static constexpr uint64_t kTokensMax = 1'000'000'000'000;
+  static constexpr Rule kName = {.min = 1,
+                                 .max = limits::kKeyBytesMax,
+                                 .example = R"("login:7")",
+                                 .resource = Resource::kName};
+  static constexpr Rule kBurst = {
+      .min = 1, .max = kTokensMax, .text = "Tokens that the bucket holds (1).", .example = "10"};
+  static constexpr Rule kTokens = {
+      .min = 1,
+      .max = kTokensMax,
+      .text = "Tokens that are added to the bucket in each period (1).",
+      .example = "5"};
+  static constexpr Rule kPeriod = {.text = "1s, 1m, ... (1s).", .example = R"("1s")"};
+  static constexpr Rule kCost = {.text = "Tokens to take (1).", .example = "1"};
+  KeyspaceId keyspace = {};
+  std::string_view name = {};
+  uint64_t burst = 1;
+  uint64_t tokens = 1;
+  Duration period = Duration::seconds(1);
+  uint64_t cost = 1;
+  [[nodiscard]] Fault error() const;
+  static constexpr void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("name", self.name, kName);
+    io("burst", self.burst, kBurst);
+    io("tokens", self.tokens, kTokens);
+    io("period", self.period, kPeriod);
+    io("cost", self.cost, kCost);
+  }
+  bool operator==(const RateLimit&) const = default;
+};
+
+}  // namespace quorate::service::kv
+
+namespace quorate::service {
+template <>
+inline constexpr std::array<std::string_view, 5> kNamesOf<kv::Touch::When> = {
+    "always", "if_forever", "if_ending", "if_later", "if_sooner"};
+}  // namespace quorate::service

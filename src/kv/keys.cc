@@ -1,0 +1,388 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/keys.h"
+
+#include <map>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "base/mutant.h"
+#include "base/prng.h"
+#include "kv/packed.h"
+
+namespace quorate::service::kv {
+namespace {
+
+int64_t has_end(Stamp expires) { return expires == Stamp::never() ? 0 : 1; }
+
+// The share of a key in the size of its keyspace, or with a sign of -1 its negative.
+Amount amount_of(std::string_view name, const KeyRecord& record, int64_t sign) {
+  return {sign, sign * static_cast<int64_t>(name.size() + record.item.value_bytes),
+          sign * record.saved(), sign * has_end(record.item.expires)};
+}
+
+// The time at which a record of the table expires.
+Stamp expiry_of(std::string_view table_key, std::string_view record) {
+  const TableKeyParts parts = parts_of(table_key);
+  switch (parts.kind) {
+    case RecordKind::kKey: return key_record_of(record).item.expires;
+    case RecordKind::kBucket: return bucket_of(record).end;
+    case RecordKind::kSpace: return is_mark(parts) ? mark_of(record).end : Stamp::never();
+    case RecordKind::kIndex:
+    case RecordKind::kRow:
+    case RecordKind::kChore: break;
+  }
+  return Stamp::never();
+}
+
+}  // namespace
+
+// Reads of the group wait until an entry is applied completely, so its commands share a limit of
+// work.
+bool Keys::begin(const Moment& moment) {
+  if (moment.index != entry_) {
+    entry_ = moment.index;
+    work_ = 0;
+    steps_ = 0;
+    log_.begin_entry();
+  }
+  if (work_ >= limits::kKvEntryWorkBytesMax) {
+    return false;
+  }
+  log_.begin_command(moment.at);
+  return true;
+}
+
+// ---- reading ------------------------------------------------------------------------------------
+
+KeyRecord Keys::read(KeyspaceId keyspace, std::string_view key, Stamp now) const {
+  if (key.size() > limits::kKeyBytesMax) {
+    return {};  // no key has such a name, so a lookup is harmless for any input
+  }
+  const TableKey table_key(keyspace, RecordKind::kKey, key);
+  const KeyRecord record = live_record(table_, table_key, now);
+  if (record.item.found()) {
+    rows_.eviction().note_use(table_key.view(), now);
+  }
+  return record;
+}
+
+// An expired key is removed first, so that the following write finds nothing.
+void Keys::find(Spot& spot, Stamp at) {
+  if (spaces_.has_any_quota() && due_.next() <= at) {
+    make_room(spot.keyspace, at);
+  }
+  if (locate(spot) && has_expired(spot.item, at)) {
+    remove(spot, Change::Kind::kExpire);
+  }
+}
+
+// Returns true if the table has a record for the spot, perhaps an expired one.
+bool Keys::locate(Spot& spot) {
+  spot.place = table_.locate(spot.key.view());
+  if (!spot.place.found()) {
+    return false;
+  }
+  const bool is_record = parse_key_record(table_.record(spot.place), spot);
+  ASSERT(is_record);
+  return true;
+}
+
+void Keys::open(Spot& spot) {
+  if (spot.is_packed && spot.unpacked.empty()) {
+    work_ += spot.item.value_bytes;
+    spot.item = opened(spot, spot.unpacked);
+  }
+}
+
+// Removes expired keys before a write, because they must not count against the quota, even if the
+// leader's expiry command is late. One command removes a limited number of them.
+void Keys::make_room(KeyspaceId keyspace, Stamp at) {
+  if (!spaces_.has_quota(keyspace)) {
+    return;
+  }
+  for (size_t left = limits::kExpireItemsMax; left > 0 && due_.next() <= at; --left) {
+    expire_first();
+  }
+}
+
+Status Keys::check_write(const Spot& spot, std::string_view value, Stamp at) const {
+  const bool is_new = !spot.item.found();
+  const int64_t grown = static_cast<int64_t>(value.size() + (is_new ? spot.name.size() : 0)) -
+                        static_cast<int64_t>(spot.item.value_bytes);
+  Status status = spaces_.check_room(spot.keyspace, is_new ? 1 : 0, grown);
+  if (!indexes_.empty() && status.ok()) {
+    status = indexes_.check_unique(spot.keyspace, spot.name, value, at);
+  }
+  return status;
+}
+
+// ---- writing ------------------------------------------------------------------------------------
+
+// All that needs the old value comes before table_.put(), which may move or overwrite it.
+void Keys::write(Spot& spot, std::string_view value, Stamp expires, redis::Type type) {
+  const Item& before = spot.item;
+  const bool is_string = type == redis::Type::kString;
+  redis::Head head;
+  const bool is_valid = is_string || redis::parse_head(value, head);
+  ASSERT(is_valid);
+  const redis::Head old_head = head_of(spot);
+  // A blocked client waits for a new collection, or for the next entry of a stream.
+  if (!is_string && (type == redis::Type::kStream || type != before.type)) {
+    log_.add_news();
+  }
+  work_ += value.size() + spot.stored.size() / kRemovedPerWork;
+  const uint64_t version = before.version + 1;
+  const bool is_packed = is_string && packs(spot.keyspace, value);
+  const std::string_view stored = is_packed ? stored_ : value;
+  log_.append({.keyspace = spot.keyspace,
+               .change = {.kind = Change::Kind::kPut,
+                          .key = spot.name,
+                          .value = stored,
+                          .version = version,
+                          .previous = before.is_collection() ? std::string_view() : spot.stored,
+                          .had_previous = before.found() && !before.is_collection(),
+                          .type = type},
+               .packed = {is_packed ? value.size() : 0, spot.is_packed ? before.value_bytes : 0},
+               .expires = expires});
+  set_due(spot.key.view(), before.expires, expires);
+  const size_t name_bytes = before.found() ? 0 : spot.name.size();
+  const auto grown =
+      static_cast<int64_t>(name_bytes + value.size() + head.bytes - before.value_bytes);
+  const auto saved = static_cast<int64_t>(value.size() - stored.size()) - spot.saved();
+  const int64_t ending = has_end(expires) - has_end(before.expires);
+  spaces_.count(spot.keyspace, {before.found() ? 0 : 1, grown, saved, ending});
+  const Revision revision = log_.revision();
+  KeyHeader header(before.found() ? before.created : revision, revision, version, expires);
+  if (is_packed) {
+    header.set_packed(value.size());
+  }
+  header.set_type(type);
+  const bool is_indexed = plan_entries(spot, is_string ? value : std::string_view());
+  table_.put(spot.place, {header.view(), stored});
+  if (is_indexed) {
+    indexes_.write_planned();
+  }
+  if (old_head.id != head.id) {
+    rows_.drop(old_head);
+  }
+  rows_.eviction().note_use(spot.key.view(), log_.at());
+}
+
+// Returns true if the value should be compressed; then stored_ holds the result.
+bool Keys::packs(KeyspaceId keyspace, std::string_view value) {
+  const uint64_t above = spaces_.record(keyspace).compress_above;
+  if (above == 0 || value.size() < above || value.size() > limits::kKvCompressBytesMax) {
+    return false;
+  }
+  work_ += kPackingWork * value.size();
+  return pack(value, stored_);
+}
+
+// Returns false if the keyspace has no index.
+bool Keys::plan_entries(Spot& spot, std::string_view value) {
+  if (indexes_.empty() || indexes_.of(spot.keyspace).empty()) {
+    return false;
+  }
+  open(spot);
+  work_ += kIndexingWork * indexes_.plan(spot.keyspace, spot.name, spot.item.value, value);
+  return true;
+}
+
+void Keys::remove(Spot& spot, Change::Kind kind, bool keeps_rows) {
+  ASSERT(spot.place.found());
+  const redis::Head head = head_of(spot);
+  const bool was_string = !spot.item.is_collection();
+  if (spot.item.type == redis::Type::kStream) {
+    log_.add_news();  // a reader of a group that is gone must stop waiting
+  }
+  work_ += spot.stored.size() / kRemovedPerWork;
+  log_.append({.keyspace = spot.keyspace,
+               .change = {.kind = kind,
+                          .key = spot.name,
+                          .previous = was_string ? spot.stored : std::string_view(),
+                          .had_previous = was_string},
+               .packed = {0, spot.is_packed ? spot.item.value_bytes : 0}});
+  set_due(spot.key.view(), spot.item.expires, Stamp::never());
+  spaces_.count(spot.keyspace, amount_of(spot.name, spot, -1));
+  const bool is_indexed = plan_entries(spot, {});
+  table_.erase(spot.place);
+  if (is_indexed) {
+    indexes_.write_planned();
+  }
+  if (!keeps_rows || MUTANT(rows_are_swept_early)) {
+    rows_.drop(head);
+  }
+  if (kind == Change::Kind::kExpire) {
+    notify(redis::Event::kExpired, "expired", spot);
+  }
+  spot.item = {};
+  spot.stored = {};
+  spot.is_packed = false;
+  spot.unpacked.clear();
+  spot.place = table_.locate(spot.key.view());
+}
+
+void Keys::touch(Spot& spot, Stamp expires) {
+  const Item& item = spot.item;
+  if (item.expires == expires) {
+    return;
+  }
+  work_ += spot.stored.size();
+  stored_.assign(spot.stored);  // the record is replaced as a whole
+  set_due(spot.key.view(), item.expires, expires);
+  spaces_.count(spot.keyspace, {.expiring = has_end(expires) - has_end(item.expires)});
+  KeyHeader header(item.created, item.modified, item.version, expires);
+  if (spot.is_packed) {
+    header.set_packed(item.value_bytes);
+  }
+  header.set_type(item.type);
+  table_.put(spot.place, {header.view(), stored_});
+  log_.note(spot.keyspace,
+            {.kind = Change::Kind::kTouch, .key = spot.name, .version = item.version}, expires);
+}
+
+void Keys::put_expiring(const Table::Place& place, std::string_view record, Stamp before,
+                        Stamp after) {
+  set_due(place.key(), before, after);
+  table_.put(place, {record, {}});
+}
+
+void Keys::erase(std::string_view table_key, Change::Kind kind) {
+  if (const TableKeyParts parts = parts_of(table_key); parts.kind == RecordKind::kKey) {
+    Spot spot(parts.keyspace, parts.name);
+    const bool is_there = locate(spot);
+    ASSERT(is_there);
+    remove(spot, kind);
+    return;
+  }
+  const Table::Place place = table_.locate(table_key);
+  ASSERT(place.found());
+  set_due(table_key, expiry_of(table_key, table_.record(place)), Stamp::never());
+  table_.erase(place);
+}
+
+void Keys::expire_first() {
+  const std::string key(due_.first_item());
+  if (parts_of(key).kind == RecordKind::kKey) {
+    erase(key, Change::Kind::kExpire);
+    return;
+  }
+  due_.remove_first();
+  const bool was_there = table_.erase(key);
+  ASSERT(was_there);
+}
+
+void Keys::set_due(std::string_view table_key, Stamp before, Stamp after) {
+  if (before == after) {
+    return;
+  }
+  if (before != Stamp::never()) {
+    due_.remove(before, table_key);
+  }
+  if (after != Stamp::never()) {
+    due_.add(after, table_key);
+  }
+}
+
+// ---- derived data -------------------------------------------------------------------------------
+
+// The records of keyspaces and the definitions of indexes are never taken away.
+bool Keys::derive(std::string_view key, std::string_view record, int64_t sign) {
+  TableKeyParts parts;
+  if (!parse_key(key, parts)) {
+    return false;
+  }
+  const auto derive_end = [&](Stamp end) {
+    sign > 0 ? set_due(key, Stamp::never(), end) : set_due(key, end, Stamp::never());
+  };
+  if (parts.kind >= RecordKind::kRow) {
+    return rows_.derive(key, record, sign);
+  }
+  if (parts.kind == RecordKind::kBucket) {
+    Bucket bucket;
+    if (!parse_bucket(record, bucket)) {
+      return false;
+    }
+    derive_end(bucket.end);
+    return true;
+  }
+  if (is_mark(parts)) {
+    FenceMark mark;
+    if (!parse_mark(record, mark)) {
+      return false;
+    }
+    derive_end(MUTANT(fences_forgotten_in_snapshot) ? Stamp() : mark.end);
+    return true;
+  }
+  if (parts.kind == RecordKind::kSpace) {
+    return parts.name == kSpaceName && spaces_.restore(parts.keyspace, record);
+  }
+  if (parts.kind == RecordKind::kIndex) {
+    const SpaceRecord::Fate fate = spaces_.record(parts.keyspace).fate;
+    return indexes_.derive(parts, record, sign, fate == SpaceRecord::Fate::kIsRemoved);
+  }
+  KeyRecord found;
+  if (parts.name.size() > limits::kKeyBytesMax || !parse_key_record(record, found)) {
+    return false;
+  }
+  if (!(MUTANT(undo_forgets_expiry) && sign < 0)) {
+    derive_end(found.item.expires);
+  }
+  spaces_.count(parts.keyspace, amount_of(parts.name, found, sign));
+  return true;
+}
+
+void Keys::clear() {
+  due_.clear();
+  rows_.clear();
+  spaces_.clear();
+  indexes_.clear();
+  entry_ = {};
+  work_ = 0;
+  steps_ = 0;
+}
+
+// A machine that was never used adds nothing to the digest of its group.
+uint64_t Keys::digest() const {
+  const Revision revision = log_.revision();
+  return revision.none() ? table_.digest() : table_.digest() + mix64(revision.value());
+}
+
+void Keys::check_invariants() const {
+  table_.check_invariants();
+  due_.check_invariants();
+  std::map<KeyspaceId, Amount> counted;
+  size_t ending = 0;
+  for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
+    const TableKeyParts parts = parts_of(at.key());
+    const Stamp end = expiry_of(at.key(), at.record());
+    if (end != Stamp::never()) {
+      ASSERT(due_.contains(end, at.key()));
+      ++ending;
+    }
+    if (parts.kind == RecordKind::kKey) {
+      const KeyRecord record = key_record_of(at.record());
+      std::string unpacked;
+      const Item item = opened(record, unpacked);
+      ASSERT(item.created <= item.modified && item.modified <= log_.revision());
+      ASSERT(item.is_collection() || item.value.size() == item.value_bytes);
+      counted[parts.keyspace].add(amount_of(parts.name, record, 1));
+    } else if (parts.kind == RecordKind::kSpace && !is_mark(parts)) {
+      counted.try_emplace(parts.keyspace);
+    } else if (parts.kind == RecordKind::kIndex) {
+      ASSERT(!indexes_.of(parts.keyspace).empty() || !spaces_.lives(parts.keyspace));
+    }
+  }
+  ASSERT(ending == due_.size());
+  ASSERT(log_.history().end() == log_.revision());
+  spaces_.check_invariants(counted);
+  rows_.check_invariants();
+  for (const KeyspaceId keyspace : indexes_.keyspaces()) {
+    ASSERT(!indexes_.of(keyspace).empty());
+    if (spaces_.lives(keyspace)) {
+      indexes_.check_invariants(keyspace);
+    }
+  }
+}
+
+}  // namespace quorate::service::kv

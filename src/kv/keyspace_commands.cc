@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/keyspace_commands.h"
+
+#include <algorithm>
+#include <string>
+
+#include "base/limits.h"
+
+namespace quorate::service::kv {
+
+// The same settings may come repeatedly and late, because a client repeats them until every group
+// has answered.
+Answer KeyspaceCommands::run(const SetKeyspace& command, const Moment&) {
+  RETURN_IF_ERROR(spaces_.check_lives(command.keyspace));
+  SpaceRecord record = spaces_.record(command.keyspace);
+  if (command.revision <= record.revision) {
+    return Settled{};
+  }
+  record.revision = command.revision;
+  record.keys_max = command.keys_max;
+  record.bytes_max = command.bytes_max;
+  return settle(command.keyspace, record, command.revision);
+}
+
+// This applies to values that are written from now on; existing ones stay as they are.
+Answer KeyspaceCommands::run(const SetCompression& command, const Moment&) {
+  RETURN_IF_ERROR(spaces_.check_lives(command.keyspace));
+  SpaceRecord record = spaces_.record(command.keyspace);
+  if (command.revision <= record.compress_revision) {
+    return Settled{};
+  }
+  record.compress_revision = command.revision;
+  record.compress_above = command.above;
+  return settle(command.keyspace, record, command.revision);
+}
+
+Answer KeyspaceCommands::settle(KeyspaceId keyspace, const SpaceRecord& record, uint64_t revision) {
+  spaces_.put(keyspace, record);
+  log_.note(keyspace, {.kind = Change::Kind::kSettle, .version = revision});
+  return Settled{1};
+}
+
+// The record of a dropped keyspace stays for ever: a few bytes that refuse writes which were still
+// on their way.
+Answer KeyspaceCommands::run(const DropKeyspace& command, const Moment&) {
+  SpaceRecord record = spaces_.record(command.keyspace);
+  if (record.fate != SpaceRecord::Fate::kLives) {
+    return Settled{};
+  }
+  record.fate = SpaceRecord::Fate::kIsRemoved;
+  spaces_.put(command.keyspace, record);
+  indexes_.drop_all(command.keyspace);
+  tending_.insert(command.keyspace);
+  rows_.drop_shelves(command.keyspace);
+  log_.note(command.keyspace, {.kind = Change::Kind::kDrop});
+  return Settled{1};
+}
+
+Answer KeyspaceCommands::run(const CreateIndex& command, const Moment&) {
+  RETURN_IF_ERROR(spaces_.check_lives(command.keyspace));
+  const Result<bool> is_new = indexes_.create(command, spaces_.usage(command.keyspace).keys > 0);
+  RETURN_IF_ERROR(is_new);
+  if (!*is_new) {
+    return Settled{};
+  }
+  if (indexes_.has_work(command.keyspace)) {
+    tending_.insert(command.keyspace);
+  }
+  log_.note(command.keyspace, {.kind = Change::Kind::kIndex,
+                               .key = command.index,
+                               .value = command.path,
+                               .version = command.unique ? 1u : 0u});
+  return Settled{1};
+}
+
+Answer KeyspaceCommands::run(const DropIndex& command, const Moment&) {
+  if (!indexes_.drop(command)) {
+    return Settled{};
+  }
+  tending_.insert(command.keyspace);
+  log_.note(command.keyspace, {.kind = Change::Kind::kUnindex, .key = command.index});
+  return Settled{1};
+}
+
+// ---- by steps -----------------------------------------------------------------------------------
+
+Answer KeyspaceCommands::run(const Tend& command, const Moment& moment) {
+  const uint64_t most = std::min<uint64_t>(command.limit, limits::kExpireItemsMax);
+  uint64_t left = most;
+  while (left > 0 && !tending_.empty() && !keys_.must_stop()) {
+    const KeyspaceId keyspace = *tending_.begin();
+    const bool is_dropped = spaces_.record(keyspace).fate == SpaceRecord::Fate::kIsRemoved;
+    if (is_dropped ? tend_dropped(keyspace, left) : indexes_.tend(keyspace, moment.at, left)) {
+      tending_.erase(keyspace);
+    }
+  }
+  return Settled{most - left};
+}
+
+// Removes keys, buckets, fences and indexes of a keyspace; returns true if none is left.
+bool KeyspaceCommands::tend_dropped(KeyspaceId keyspace, uint64_t& left) {
+  const TableKey begins[] = {{keyspace, RecordKind::kKey, {}},
+                             {keyspace, RecordKind::kBucket, {}},
+                             {keyspace, RecordKind::kSpace, {&kMark, 1}},
+                             {keyspace, RecordKind::kIndex, {}}};
+  for (const TableKey& begin : begins) {
+    for (;; --left) {
+      const Table::Cursor first = keys_.table().at_or_after(begin.view());
+      if (!first.valid() || !first.key().starts_with(begin.view())) {
+        break;
+      }
+      if (left == 0 || keys_.must_stop()) {
+        return false;
+      }
+      const std::string key(first.key());
+      keys_.erase(key, Change::Kind::kDelete);
+      if (parts_of(key).kind == RecordKind::kIndex) {
+        indexes_.forget(keyspace, key);
+      }
+    }
+  }
+  if (left == 0) {
+    return false;  // the record below is a step of its own
+  }
+  --left;
+  SpaceRecord record = spaces_.record(keyspace);
+  record.fate = SpaceRecord::Fate::kRemoved;
+  spaces_.put(keyspace, record);
+  return true;
+}
+
+std::set<KeyspaceId> KeyspaceCommands::with_work() const {
+  const std::vector<KeyspaceId> dropped = spaces_.being_removed();
+  std::set<KeyspaceId> all(dropped.begin(), dropped.end());
+  for (const KeyspaceId keyspace : indexes_.keyspaces()) {
+    if (indexes_.has_work(keyspace)) {
+      all.insert(keyspace);
+    }
+  }
+  return all;
+}
+
+}  // namespace quorate::service::kv

@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: Apache-2.0
+// Keyspaces: finds keyspaces by their names, and creates, changes and drops them.
+//
+// The catalogue (meta group) has the names; the groups have quotas and keys. No commit covers both,
+// so a change needs several steps, each of which any client may repeat:
+//
+//   create, change    catalogue: settling -> every group: set_keyspace, set_compression ->
+//                     catalogue: ready
+//   drop              catalogue: dropping -> every group: drop_keyspace -> catalogue: gone
+//
+// A keyspace that is still settling is finished before it is used, so that no write comes before
+// its quota; one that is being dropped does not exist for clients. Everything runs on one loop,
+// like Api.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/caller.h"
+#include "base/function.h"
+#include "base/limits.h"
+#include "base/time.h"
+#include "meta/api.h"
+#include "kv/api.h"
+
+namespace quorate::service::kv {
+
+// It always exists: its keys live in the group of their slot, whatever the number of groups.
+inline constexpr std::string_view kDefaultKeyspace = Caller::kDefaultScopeName;
+
+// Redis's databases 1 to 15 are the keyspaces "db1" to "db15". They always exist, stand in no
+// catalogue, and have the settings of the default keyspace, which is database 0.
+[[nodiscard]] std::string name_of_database(uint32_t number);
+// Returns 0 for any other name.
+[[nodiscard]] redis::Db database_named(std::string_view name);
+
+struct KeyspaceSettings {
+  // A client that changes settings first stores them as settling, then sends them to the groups,
+  // then marks them as ready. Any other client that finds the keyspace settling or dropping may
+  // finish that.
+  enum class Stage : uint8_t { kSettling = 0, kReady = 1, kDropping = 2 };
+  Stage stage = Stage::kSettling;
+  uint64_t revision = 1;  // grows with each change
+  uint64_t keys_max = 0;  // of the whole keyspace; 0: no quota
+  uint64_t bytes_max = 0;
+  // Values of at least this size are compressed; 0: never.
+  uint64_t compress_above = limits::kKvCompressAboveDefault;
+  bool operator==(const KeyspaceSettings&) const = default;
+};
+
+struct Keyspace {
+  std::string name;
+  KeyspaceId id = {};
+  uint64_t object = 0;                   // its number in the catalogue; 0: it does not stand there
+  std::vector<GroupId> partitions = {};  // the group of each; empty: every group, by slot
+  KeyspaceSettings settings = {};
+  Stamp created_at = {};
+};
+
+[[nodiscard]] std::string encode(const KeyspaceSettings& settings);
+[[nodiscard]] Result<KeyspaceSettings> decode_settings(std::string_view bytes);
+
+class Keyspaces {
+ public:
+  template <class T>
+  using Done = UniqueFunction<void(const Status&, const T&)>;
+
+  // A setting without a value stays the same.
+  struct Wishes {
+    std::optional<uint64_t> keys_max = {};
+    std::optional<uint64_t> bytes_max = {};
+    std::optional<uint64_t> compress_above = {};
+  };
+  struct Creation {
+    std::string name;
+    uint32_t partitions = 1;
+    Wishes wishes = {};
+    CommandKey key = {};  // so that a repetition is not told that it exists
+  };
+  struct List {
+    std::vector<Keyspace> keyspaces = {};
+    bool more = false;
+  };
+
+  Keyspaces(Api& api, Proposer& proposer) : api_(api), proposer_(proposer), meta_(proposer) {}
+  Keyspaces(const Keyspaces&) = delete;
+  Keyspaces& operator=(const Keyspaces&) = delete;
+
+  // For every request: uses this node's copy of the catalogue if it has the keyspace, otherwise
+  // asks the meta group. The Api knows the keyspace's groups afterwards.
+  void resolve(const std::string& name, Done<KeyspaceId> done);
+  // Returns the present state in the catalogue.
+  void find(const std::string& name, Done<Keyspace> done);
+  // Returns the keyspaces in the order of their names, including the default one, but no
+  // other database.
+  void list(const std::string& after, uint32_t limit, Done<List> done, ReadMode mode = {});
+
+  void create(const Creation& creation, Done<Keyspace> done);
+  void change(const std::string& name, const Wishes& wishes, Done<Keyspace> done);
+  void drop(const std::string& name, Done<Keyspace> done);
+
+ private:
+  using Shared = std::shared_ptr<Done<Keyspace>>;
+
+  [[nodiscard]] std::optional<Keyspace> find_here(const std::string& name) const;
+  void enter(const Keyspace& found, const Shared& done);
+  void settle(const Keyspace& keyspace, const Shared& done);
+  void finish_settling(const Keyspace& keyspace, const Shared& done);
+  void begin_drop(const Keyspace& keyspace, const Shared& done);
+  void finish_drop(const Keyspace& keyspace, const Shared& done);
+  void write_down(const Keyspace& keyspace, const KeyspaceSettings& settings, Done<Keyspace> done);
+  void tell_groups(const Keyspace& keyspace, const Command& command,
+                   UniqueFunction<void(const Status&)> done);
+  void create_object(const Creation& creation, const Shared& done);
+
+  Api& api_;
+  Proposer& proposer_;
+  meta::Api meta_;
+};
+
+}  // namespace quorate::service::kv

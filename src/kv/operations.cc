@@ -1,0 +1,250 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/operations.h"
+
+#include <algorithm>
+#include <deque>
+#include <initializer_list>
+
+#include "redis/call.h"
+#include "redis/wire/part.h"
+
+namespace quorate::service::kv {
+namespace {
+
+// The words of one command, and the digits of its numbers.
+class CommandBuilder {
+ public:
+  CommandBuilder(std::initializer_list<std::string_view> words) : words_(words) {}
+
+  CommandBuilder& word(std::string_view word, bool is_wanted = true) {
+    if (is_wanted) {
+      words_.push_back(word);
+    }
+    return *this;
+  }
+  CommandBuilder& number(std::integral auto number) {
+    return word(digits_.emplace_back(std::to_string(number)));
+  }
+  CommandBuilder& lifetime(const Lifetime& lifetime) {
+    // Commands count in milliseconds. Rounding up keeps a key from expiring early.
+    const int64_t millis = std::max<int64_t>((lifetime.micros() + 999) / 1'000, 1);
+    switch (lifetime.kind()) {
+      case Lifetime::Kind::kForever: break;
+      case Lifetime::Kind::kKeep: return word("keepttl");
+      case Lifetime::Kind::kFor: return word("px").number(millis);
+      case Lifetime::Kind::kUntil: return word("pxat").number(millis);
+    }
+    return *this;
+  }
+  CommandBuilder& condition(const Condition& condition) {
+    switch (condition.kind) {
+      case Condition::Kind::kNone: break;
+      case Condition::Kind::kAbsent: return word("nx");
+      case Condition::Kind::kPresent: return word("xx");
+      case Condition::Kind::kVersion: return word("ifversion").number(condition.number);
+      case Condition::Kind::kModified: return word("ifrevision").number(condition.number);
+      case Condition::Kind::kValue: return word("ifvalue").word(condition.value);
+    }
+    return *this;
+  }
+  void append_to(std::string& commands) const { redis::append_command(words_, commands); }
+
+ private:
+  std::vector<std::string_view> words_;
+  std::deque<std::string> digits_;
+};
+
+void append_row(const Get& op, std::string& out) {
+  CommandBuilder{"_kv.get", op.key}.word("novalue", !op.with_value).append_to(out);
+}
+
+void append_row(const Put& op, std::string& out) {
+  CommandBuilder{"_kv.put", op.key, op.value}
+      .lifetime(op.lifetime)
+      .condition(op.condition)
+      .word("get", op.with_previous)
+      .append_to(out);
+}
+
+void append_row(const Delete& op, std::string& out) {
+  CommandBuilder{"_kv.del", op.key}
+      .condition(op.condition)
+      .word("get", op.with_previous)
+      .append_to(out);
+}
+
+void append_row(const Touch& op, std::string& out) {
+  constexpr std::string_view kWhen[] = {"always", "nx", "xx", "gt", "lt"};  // as Touch::When
+  CommandBuilder{"_kv.touch", op.key, kWhen[static_cast<size_t>(op.when)]}
+      .lifetime(op.lifetime)
+      .append_to(out);
+}
+
+void append_row(const Increment& op, std::string& out) {
+  CommandBuilder{"_kv.incr", op.key}.number(op.delta).lifetime(op.lifetime).append_to(out);
+}
+
+void append_row(const Append& op, std::string& out) {
+  CommandBuilder{"_kv.append", op.key, op.value}.append_to(out);
+}
+
+void append_row(const SetRange& op, std::string& out) {
+  CommandBuilder{"_kv.setrange", op.key}.number(op.offset).word(op.value).append_to(out);
+}
+
+// Reads the values of a map in RESP2, in their order. A missing value reads as zero or empty.
+class MapReader {
+ public:
+  explicit MapReader(std::string_view reply) : rest_(reply) { (void)next_part(); }
+
+  int64_t integer() { return next_value().number; }
+  uint64_t count() { return static_cast<uint64_t>(integer()); }
+  Revision revision() { return Revision(count()); }
+  Stamp stamp() { return Stamp::from_micros(integer()); }
+  // Reads the fields of this map as a key.
+  Item item() {
+    return {.value = next_value().text,
+            .version = count(),
+            .created = revision(),
+            .modified = revision(),
+            .expires = stamp(),
+            .value_bytes = count(),
+            .type = static_cast<redis::Type>(count()),
+            .count = count()};
+  }
+  // Reads a value that is a key or null.
+  Item nested_item() { return next_value().kind == '*' ? item() : Item(); }
+
+ private:
+  redis::Part next_part() {
+    redis::Part part;
+    return redis::take_part(rest_, part) ? part : redis::Part();
+  }
+  redis::Part next_value() {
+    (void)next_part();  // the name
+    return next_part();
+  }
+
+  std::string_view rest_;
+};
+
+}  // namespace
+
+// ---- from a request to a Run --------------------------------------------------------------------
+
+Operations::Operations(const Request& request) {
+  std::visit(
+      [this](const auto& verb) {
+        run_.keyspace = home_of(verb.keyspace);
+        run_.db = db_of(verb.keyspace);
+        add(verb);
+      },
+      request);
+  // A single command is atomic by itself, and its error needs no mention of a transaction.
+  if (decoder_.shape_ != Decoder::Shape::kOneKey) {
+    run_.kind = Run::Kind::kAtomic;
+  }
+  run_.commands = then_;
+  run_.otherwise = otherwise_;
+}
+
+void Operations::add(const Txn::Op& op) { decoder_.then_.push_back(append(op, then_)); }
+
+void Operations::add(const Txn& txn) {
+  decoder_.shape_ = Decoder::Shape::kTxn;
+  run_.compares = txn.compares;
+  for (const Txn::Op& op : txn.then) {
+    add(op);
+  }
+  for (const Txn::Op& op : txn.otherwise) {
+    decoder_.otherwise_.push_back(append(op, otherwise_));
+  }
+}
+
+// A batch has one command for each key, because the work of a Run is checked between its commands.
+void Operations::add(const DeleteMany& request) {
+  decoder_.shape_ = Decoder::Shape::kDeleteMany;
+  for (const std::string_view key : request.keys) {
+    redis::append_command(std::array<std::string_view, 2>{"del", key}, then_);
+  }
+}
+
+void Operations::add(const TouchMany& request) {
+  decoder_.shape_ = Decoder::Shape::kTouchMany;
+  for (const std::string_view key : request.keys) {
+    append_row(Touch{.key = key, .lifetime = request.lifetime}, then_);
+  }
+}
+
+Operations::Decoder::Kind Operations::append(const Txn::Op& op, std::string& commands) {
+  const auto append_one = [&commands]<class V>(const V& verb) {
+    append_row(verb, commands);
+    using T = typename V::Answer;
+    return std::is_same_v<T, Found>     ? Decoder::Kind::kFound
+           : std::is_same_v<T, Written> ? Decoder::Kind::kWritten
+           : std::is_same_v<T, Removed> ? Decoder::Kind::kRemoved
+           : std::is_same_v<T, Touched> ? Decoder::Kind::kTouched
+                                        : Decoder::Kind::kCounted;
+  };
+  return std::visit(append_one, op);
+}
+
+// ---- from replies to an answer ------------------------------------------------------------------
+
+RequestAnswer Operations::Decoder::decode(const Ran& ran) const {
+  std::vector<std::string_view> replies;
+  std::string_view rest = ran.replies;
+  for (const uint64_t size : ran.sizes) {
+    replies.push_back(rest.substr(0, size));
+    rest.remove_prefix(replies.back().size());
+  }
+  if (shape_ == Shape::kDeleteMany) {
+    return Removed{.count = static_cast<uint64_t>(std::ranges::count(replies, ":1\r\n")),
+                   .revision = ran.revision};
+  }
+  if (shape_ == Shape::kTouchMany) {
+    Touched sum;
+    for (const std::string_view reply : replies) {
+      const OpAnswer answer = decode_reply(Kind::kTouched, reply);
+      if (const auto* const touched = std::get_if<Touched>(&answer)) {  // else the key is missing
+        sum = {sum.count + touched->count, touched->expires};
+      }
+    }
+    return sum;
+  }
+  const std::vector<Kind>& kinds = ran.held ? then_ : otherwise_;
+  if (replies.size() != kinds.size()) {
+    return Status(Code::kCorrupted, "the number of replies differs from the number of commands");
+  }
+  TxnDone done{.held = ran.held, .revision = ran.revision};
+  for (size_t at = 0; at < kinds.size(); ++at) {
+    done.answers.push_back(decode_reply(kinds[at], replies[at]));
+  }
+  if (shape_ == Shape::kTxn) {
+    return done;
+  }
+  return std::visit([](const auto& answer) { return RequestAnswer(answer); }, done.answers.front());
+}
+
+// The initializers of a braced list are evaluated in their order.
+OpAnswer Operations::Decoder::decode_reply(Kind kind, std::string_view reply) {
+  if (reply.starts_with('-')) {
+    return redis::parse_error(reply.substr(1, reply.find('\r') - 1));
+  }
+  MapReader map(reply);
+  switch (kind) {
+    case Kind::kFound: return Found{map.item()};
+    case Kind::kWritten: {
+      const uint64_t version = map.count();
+      return Written{map.revision(), version, map.count(), map.nested_item()};
+    }
+    case Kind::kRemoved: return Removed{map.count(), map.revision(), false, map.nested_item()};
+    case Kind::kTouched: return Touched{map.count(), map.stamp()};
+    case Kind::kCounted: break;
+  }
+  const int64_t value = map.integer();
+  const uint64_t version = map.count();
+  return Counted{value, map.revision(), version};
+}
+
+}  // namespace quorate::service::kv

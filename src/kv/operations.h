@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+// Operations: translates the requests of HTTP and the embedded API into rows of the Redis command
+// table (redis/plain/kv.cc), and the replies of those rows into typed answers.
+//
+// A request is a declared verb, so its fields, limits and rights are checked like those of any
+// other. But it never enters the log: the Api sends a Run in its place.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <variant>
+#include <vector>
+
+#include "kv/answers.h"
+#include "kv/commands.h"
+
+namespace quorate::service::kv {
+
+// A Request as a Run.
+class Operations {
+ public:
+  // Turns the answer of the Run into that of the request. It has no views of the request.
+  class Decoder {
+   public:
+    // The result has views of `ran`.
+    [[nodiscard]] RequestAnswer decode(const Ran& ran) const;
+
+   private:
+    friend class Operations;
+    enum class Shape : uint8_t { kOneKey, kDeleteMany, kTouchMany, kTxn };
+    // The answer type of an operation.
+    enum class Kind : uint8_t { kFound, kWritten, kRemoved, kTouched, kCounted };
+
+    [[nodiscard]] static OpAnswer decode_reply(Kind kind, std::string_view reply);
+
+    Shape shape_ = Shape::kOneKey;
+    std::vector<Kind> then_;
+    std::vector<Kind> otherwise_;
+  };
+
+  // The request must have passed check(), and the bytes that it views must outlive this object.
+  explicit Operations(const Request& request);
+  Operations(const Operations&) = delete;
+  Operations& operator=(const Operations&) = delete;
+
+  // The Run has views of this object.
+  [[nodiscard]] const Run& run() const { return run_; }
+  [[nodiscard]] const Decoder& decoder() const { return decoder_; }
+
+ private:
+  void add(const Txn& txn);
+  void add(const DeleteMany& request);
+  void add(const TouchMany& request);
+  void add(const Txn::Op& op);
+  [[nodiscard]] static Decoder::Kind append(const Txn::Op& op, std::string& commands);
+
+  std::string then_;
+  std::string otherwise_;
+  Run run_;
+  Decoder decoder_;
+};
+
+}  // namespace quorate::service::kv

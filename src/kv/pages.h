@@ -1,0 +1,300 @@
+// SPDX-License-Identifier: Apache-2.0
+// A key as answers show it, and the answers that are lists: changes, indexes, and pages for
+// backups.
+#pragma once
+
+#include <array>
+#include <cstdint>
+#include <string_view>
+#include <vector>
+
+#include "base/ids.h"
+#include "base/time.h"
+#include "redis/store.h"
+#include "kv/ordered.h"
+#include "verb/rules.h"
+
+namespace quorate::service::kv {
+
+using KeyspaceId = Strong<struct KeyspaceTag, uint32_t>;
+
+inline constexpr Rule kNotForClients = {.internal = true};
+inline constexpr Rule kExpiry = {.left = "ttl"};
+
+// A key with its value and what is known about it.
+struct Item {
+  std::string_view key = {};    // empty where the question named it
+  std::string_view value = {};  // empty where it was not asked for
+  uint64_t version = 0;         // changes since it was created; 0: there is no such key
+  Revision created = {};
+  Revision modified = {};
+  Stamp expires = Stamp::never();
+  uint64_t value_bytes = 0;  // of a collection: with all its rows
+  // A collection has no value, except in a Dump, where that is its head.
+  redis::Type type = redis::Type::kString;
+  uint64_t count = 0;  // of its elements
+  [[nodiscard]] bool is_collection() const { return type != redis::Type::kString; }
+  [[nodiscard]] bool found() const { return version != 0; }
+  // In microseconds of the wall; 0: never, or there is no such key.
+  [[nodiscard]] uint64_t ends() const {
+    return !found() || expires == Stamp::never() ? 0 : static_cast<uint64_t>(expires.micros());
+  }
+  [[nodiscard]] redis::Key as_redis_key() const {
+    return {found(),          type,        value, expires, version, created.value(),
+            modified.value(), value_bytes, count};
+  }
+  static void fields(auto& self, auto& io) {
+    io("version", self.version);
+    if (self.version == 0) {
+      return;
+    }
+    bool has_end = self.expires != Stamp::never();
+    io("key", self.key);
+    io("value", self.value);
+    io("created", self.created);
+    io("modified", self.modified);
+    io("value_bytes", self.value_bytes);
+    io("type", self.type);
+    if (self.type != redis::Type::kString) {
+      io("count", self.count);
+    }
+    io("has_end", has_end);
+    if (has_end) {
+      io("expires", self.expires);
+    }
+  }
+  bool operator==(const Item&) const = default;
+};
+
+struct Change {
+  // Watchers hear of the first three; the others change no value.
+  enum class Kind : uint8_t {
+    kPut = 0,
+    kDelete = 1,
+    kExpire = 2,
+    kTouch = 3,   // the key ends at another time
+    kSettle = 4,  // of the keyspace, as the next three: it has settings of the revision `version`
+    kDrop = 5,
+    kIndex = 6,  // `key` is the name of an index, `value` its path, `version` 1 if it is unique
+    kUnindex = 7,
+    kRow = 8,  // `key` is the table key of a row (redis/store.h)
+    kUnrow = 9,
+    kMessage = 10,  // `key` is its channel
+    kShardMessage = 11,
+    kForgotten = 12,  // subscriptions of the listener `version` were removed
+  };
+  Kind kind = Kind::kPut;
+  Revision revision = {};
+  std::string_view key = {};
+  std::string_view value = {};
+  uint64_t version = 0;  // of a put or a touch
+  std::string_view previous = {};
+  bool had_previous = false;  // and it was a string
+  // The type that a put has written. A collection has no value, except in a Trail, where that is
+  // its head.
+  redis::Type type = redis::Type::kString;
+  uint64_t count = 0;  // of its elements
+  static void fields(auto& self, auto& io) {
+    io("kind", self.kind);
+    io("revision", self.revision);
+    io("key", self.key);
+    io("value", self.value);
+    io("version", self.version);
+    io("type", self.type);
+    io("count", self.count);
+    io("had_previous", self.had_previous);
+    if (self.had_previous) {
+      io("previous", self.previous);
+    }
+  }
+  bool operator==(const Change&) const = default;
+};
+
+struct ChangeList {
+  std::vector<Change> changes = {};
+  Revision through = {};    // everything up to here was looked at: go on after it
+  Revision revision = {};   // of the group
+  bool is_dropped = false;  // the keyspace is gone, and nothing will follow
+  static void fields(auto& self, auto& io) {
+    io("changes", self.changes);
+    io("through", self.through);
+    io("revision", self.revision);
+    io("is_dropped", self.is_dropped);
+  }
+  bool operator==(const ChangeList&) const = default;
+};
+
+struct Usage {  // stats
+  static constexpr Rule kKeys = {.view = "keys"};
+  static constexpr Rule kBytes = {.view = "bytes"};
+  uint64_t keys = 0;
+  uint64_t bytes = 0;     // of keys and values
+  uint64_t expiring = 0;  // keys with an end
+  Revision revision = {};
+  Revision history_begin = {};  // changes after this one can still be asked for
+  uint64_t keys_max = 0;        // of the quota; 0: none
+  uint64_t bytes_max = 0;
+  uint64_t saved_bytes = 0;  // by compression: `bytes` counts values as they were given
+  static void fields(auto& self, auto& io) {
+    io("keys", self.keys, kKeys);
+    io("bytes", self.bytes, kBytes);
+    io("expiring", self.expiring);
+    io("revision", self.revision, kNotForClients);
+    io("history_begin", self.history_begin, kNotForClients);
+    io("keys_max", self.keys_max, kNotForClients);
+    io("bytes_max", self.bytes_max, kNotForClients);
+    io("saved_bytes", self.saved_bytes);
+  }
+  bool operator==(const Usage&) const = default;
+};
+
+struct Expired {
+  uint64_t count = 0;
+  static void fields(auto& self, auto& io) { io("count", self.count); }
+  bool operator==(const Expired&) const = default;
+};
+
+struct Settled {       // set_keyspace, drop_keyspace, tend
+  uint64_t steps = 0;  // that were done
+  static void fields(auto& self, auto& io) { io("steps", self.steps); }
+  bool operator==(const Settled&) const = default;
+};
+
+enum class IndexStage : uint8_t {
+  kBuilding = 0,
+  kReady = 1,
+  kClearing = 2,  // it was found to be not unique, and its entries go
+  kFailed = 3,    // none is left
+  kDropping = 4,
+};
+
+struct IndexList {  // indexes
+  struct Index {
+    std::string_view name = {};
+    std::string_view path = {};
+    bool unique = false;
+    IndexStage stage = IndexStage::kBuilding;
+    uint64_t entries = 0;
+    std::string_view cursor = {};  // see IndexRecord
+    static void fields(auto& self, auto& io) {
+      io("name", self.name);
+      io("path", self.path);
+      io("unique", self.unique);
+      io("stage", self.stage);
+      io("entries", self.entries);
+      io("cursor", self.cursor);
+    }
+    bool operator==(const Index&) const = default;
+  };
+  std::vector<Index> indexes = {};  // in order of names
+  static void fields(auto& self, auto& io) { io("indexes", self.indexes); }
+  bool operator==(const IndexList&) const = default;
+};
+
+// An item found by a value, and its place in the index: the value in order, then the key.
+struct Hit {
+  std::string_view place = {};
+  Item item = {};  // without its key
+  [[nodiscard]] std::string_view key() const { return place.substr(ordered_size(place)); }
+  static void fields(auto& self, auto& io) {
+    io("place", self.place);
+    io("item", self.item);
+  }
+  bool operator==(const Hit&) const = default;
+};
+
+struct Hits {  // find
+  std::vector<Hit> hits = {};
+  std::string_view resume = {};  // as of Page, a place
+  Revision revision = {};
+  static void fields(auto& self, auto& io) {
+    io("hits", self.hits);
+    io("resume", self.resume);
+    io("revision", self.revision);
+  }
+  bool operator==(const Hits&) const = default;
+};
+
+struct Dumped {  // dump
+  struct Entry {
+    KeyspaceId keyspace = {};
+    std::string_view key = {};
+    Item item = {};       // not found(): it is there no more
+    bool is_row = false;  // then `key` is its table key (redis/store.h), and the item has its value
+    static void fields(auto& self, auto& io) {
+      io("keyspace", self.keyspace);
+      io("key", self.key);
+      io("item", self.item);
+      io("is_row", self.is_row);
+    }
+    bool operator==(const Entry&) const = default;
+  };
+  std::vector<Entry> entries = {};
+  std::string_view after = {};  // where to go on, and
+  bool is_done = false;         // whether all keys were given
+  Revision since = {};          // the changes up to here are in
+  Revision revision = {};       // complete if done and since == revision
+  Stamp at = {};                // when the question was answered
+  static void fields(auto& self, auto& io) {
+    io("entries", self.entries);
+    io("after", self.after);
+    io("is_done", self.is_done);
+    io("since", self.since);
+    io("revision", self.revision);
+    io("at", self.at);
+  }
+  bool operator==(const Dumped&) const = default;
+};
+
+struct Trailed {  // trail
+  struct Entry {
+    KeyspaceId keyspace = {};
+    Change change = {};  // without what was there before
+    Stamp at = {};       // when it was done
+    Stamp expires = Stamp::never();
+    bool has_more = false;  // the next change is of the same command
+    static void fields(auto& self, auto& io) {
+      io("keyspace", self.keyspace);
+      io("change", self.change);
+      io("at", self.at);
+      io("expires", self.expires);
+      io("has_more", self.has_more);
+    }
+    bool operator==(const Entry&) const = default;
+  };
+  std::vector<Entry> entries = {};
+  Revision through = {};   // go on after it
+  Revision revision = {};  // of the group
+  Stamp at = {};           // when the question was answered
+  static void fields(auto& self, auto& io) {
+    io("entries", self.entries);
+    io("through", self.through);
+    io("revision", self.revision);
+    io("at", self.at);
+  }
+  bool operator==(const Trailed&) const = default;
+};
+
+}  // namespace quorate::service::kv
+
+namespace quorate::service {
+template <>
+inline constexpr std::array<std::string_view, 13> kNamesOf<kv::Change::Kind> = {
+    "put",     "delete", "expire", "touch",   "settle",        "drop",     "index",
+    "unindex", "row",    "unrow",  "message", "shard_message", "forgotten"};
+template <>
+inline constexpr std::array<std::string_view, 6> kNamesOf<redis::Type> = redis::kTypeNames;
+// Clients see no difference between the stages of a failure.
+template <>
+inline constexpr std::array<std::string_view, 5> kNamesOf<kv::IndexStage> = {
+    "building", "ready", "failed", "failed", "dropping"};
+
+namespace kv {
+[[nodiscard]] inline std::string_view name_of(Change::Kind kind) {
+  return kNamesOf<Change::Kind>[static_cast<size_t>(kind)];
+}
+[[nodiscard]] inline std::string_view name_of(IndexStage stage) {
+  return kNamesOf<IndexStage>[static_cast<size_t>(stage)];
+}
+}  // namespace kv
+}  // namespace quorate::service

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+// KvParts: Keys with the parts below it, for the tests of the parts of the key-value machine.
+#pragma once
+
+#include <gtest/gtest.h>
+
+#include <string>
+#include <string_view>
+
+#include "kv/keys.h"
+#include "kv/undo.h"
+
+namespace quorate::service::kv {
+
+class KvParts : public ::testing::Test {
+ protected:
+  static constexpr KeyspaceId kShop{7};
+
+  void TearDown() override { keys.check_invariants(); }
+
+  static Stamp second(int64_t number) { return Stamp() + Duration::seconds(number); }
+  // Begins a command in an entry of its own.
+  const Moment& next() {
+    ++moment.index;
+    EXPECT_TRUE(keys.begin(moment));
+    return moment;
+  }
+  void set(std::string_view key, std::string_view value, Stamp expires = Stamp::never()) {
+    Spot spot(kShop, key);
+    keys.find(spot, next().at);
+    keys.write(spot, value, expires);
+  }
+  std::string value_of(std::string_view key) const {
+    const KeyRecord record = keys.read(kShop, key, moment.at);
+    std::string unpacked;
+    return record.item.found() ? std::string(opened(record, unpacked).value) : "(none)";
+  }
+  static Code refusal_of(const Answer& answer) {
+    const Status* const status = std::get_if<Status>(&answer);
+    return status == nullptr ? Code::kOk : status->code();
+  }
+
+  Moment moment{second(100), {}};
+  Table table;
+  ChangeLog log;
+  Rows rows{table, log};
+  Spaces spaces{table, rows.eviction()};
+  SecondaryIndexes indexes{table};
+  Keys keys{table, log, rows, spaces, indexes};
+  Undo undo{table, log, keys};
+};
+
+}  // namespace quorate::service::kv

@@ -1,0 +1,295 @@
+// SPDX-License-Identifier: Apache-2.0
+// The queries of the key-value machine, and the rules of the fields that they share with the
+// commands (verb/rules.h says how verbs are declared).
+#pragma once
+
+#include <algorithm>
+#include <array>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <variant>
+#include <vector>
+
+#include "base/caller.h"
+#include "base/ids.h"
+#include "base/limits.h"
+#include "base/status.h"
+#include "kv/responses.h"
+#include "verb/rules.h"
+
+namespace quorate::service::kv {
+
+inline constexpr Rule kInKeyspace = {.max = limits::kKeyspacesMax, .resource = Resource::kScope};
+inline constexpr Rule kKeyName = {
+    .min = 1,
+    .max = limits::kKeyBytesMax,
+    .text = "Any bytes, percent-encoded; slashes may stand as they are.",
+    .resource = Resource::kName};
+inline constexpr Rule kKeyNames = {.min = 1,
+                                   .max = limits::kBatchItemsMax,
+                                   .example = R"(["a","b"])",
+                                   .resource = Resource::kName,
+                                   .each = &kKeyName};
+inline constexpr Rule kKeyPrefix = {.max = limits::kKeyBytesMax};
+inline constexpr Rule kRangeBound = {.max = limits::kKeyBytesMax + 1};  // just behind a key
+inline constexpr Rule kIndexName = {.min = 1, .max = limits::kNameBytesMax, .example = R"("ages")"};
+inline constexpr Rule kTablePlace = {.max = limits::kRedisMemberBytesMax + 128};
+// Clients give the opposite of such a field, "keys_only" (form.h).
+inline constexpr Rule kUnlessKeysOnly = {.text = "No values."};
+inline constexpr Rule kReverse = {.text = "In descending order."};
+inline constexpr Rule kPageLimit = {
+    .text = "At most this many keys.", .example = "100", .preset = 100};
+
+// Keys k with begin <= k < end; an empty end means the end of the keyspace.
+struct Range {
+  std::string_view begin = {};
+  std::string_view end = {};
+  static void fields(auto& self, auto& io) {
+    io("begin", self.begin, kRangeBound);
+    io("end", self.end, kRangeBound);
+  }
+  bool operator==(const Range&) const = default;
+};
+
+// With the value, it refuses a collection (Reason::kWrongType).
+struct Get {
+  using Answer = Found;
+  static constexpr Verb kVerb = {"get", "Get a key.", rights::kRead};
+  KeyspaceId keyspace = {};
+  std::string_view key = {};
+  bool with_value = true;
+  static constexpr void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("key", self.key, kKeyName);
+    io("with_value", self.with_value, kUnlessKeysOnly);
+  }
+  bool operator==(const Get&) const = default;
+};
+
+struct GetMany {
+  using Answer = Items;
+  using Response = ItemsResponse;
+  static constexpr Verb kVerb = {
+      .name = "get_many",
+      .text = "Get many keys in one request.",
+      .rights = rights::kRead,
+      .http = "POST /v1/kv:get_many",
+      .details = "The items are in the order of the request. A missing key is null."};
+  static constexpr Rule kKeys = {.min = 1,
+                                 .max = limits::kBatchItemsMax,
+                                 .example = R"(["a",{"key_base64":"AP8="}])",
+                                 .resource = Resource::kName,
+                                 .each = &kKeyName};
+  KeyspaceId keyspace = {};
+  std::vector<std::string_view> keys = {};
+  bool with_values = true;
+  static constexpr void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("with_values", self.with_values, kUnlessKeysOnly);
+    io("keys", self.keys, kKeys);
+  }
+  bool operator==(const GetMany&) const = default;
+};
+
+struct Scan {
+  using Answer = Page;
+  using Response = PageResponse;
+  static constexpr Verb kVerb = {
+      .name = "scan",
+      .text = "List keys in order, by prefix or from start to before end.",
+      .rights = rights::kRead,
+      .http = "POST /v1/kv:scan",
+      .details = "A response is one page; its field resume leads to the next one."};
+  // More JSON would block the loop, and so all other clients. A page has at least one item.
+  static constexpr Rule kPageBytes = {.preset = 1 << 20, .internal = true};
+  KeyspaceId keyspace = {};
+  Range range = {};
+  bool backwards = false;
+  bool with_values = true;
+  uint64_t limit = 0;      // keys; 0: the greatest page
+  uint64_t bytes_max = 0;  // of the answer; 0: the greatest page
+  // If not 0, the answer has one random key of the range, each with the same probability, and
+  // cannot be resumed.
+  uint64_t chance = 0;
+  void need(auto& needs) const { needs.range(rights::kRead, keyspace, range.begin, range.end); }
+  static void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("", self.range);
+    io("reverse", self.backwards, kReverse);
+    io("with_values", self.with_values, kUnlessKeysOnly);
+    io("limit", self.limit, kPageLimit);
+    io("bytes_max", self.bytes_max, kPageBytes);
+    io("chance", self.chance, kNotForClients);
+  }
+  bool operator==(const Scan&) const = default;
+};
+
+// The end of the range of keys that begin with `prefix`; empty if there is none.
+[[nodiscard]] std::string prefix_end(std::string_view prefix);
+
+// The changes with a revision greater than `after`, in order.
+struct Changes {
+  using Answer = ChangeList;
+  static constexpr Verb kVerb = {"watch", "List the changes of keys.", rights::kRead};
+  KeyspaceId keyspace = {};
+  std::string_view prefix = {};
+  Revision after = {};
+  uint64_t limit = 0;
+  uint64_t bytes_max = 0;  // of keys and values; 0: the greatest page. One change always fits
+  void need(auto& needs) const { needs.range(rights::kRead, keyspace, prefix, prefix_end(prefix)); }
+  static void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("prefix", self.prefix, kKeyPrefix);
+    io("after", self.after);
+    io("limit", self.limit);
+    io("bytes_max", self.bytes_max);
+  }
+  bool operator==(const Changes&) const = default;
+};
+
+struct Stats {
+  using Answer = Usage;
+  static constexpr Verb kVerb = {
+      .name = "count",
+      .text = "Show how many keys and bytes there are.",
+      .rights = rights::kRead,
+      .http = "GET /v1/kv:stats",
+      .said = "{keys} keys, {bytes} bytes of keys and values, {expiring} that expire"};
+  KeyspaceId keyspace = {};
+  void need(auto& needs) const { needs.range(rights::kRead, keyspace, "", ""); }
+  static void fields(auto& self, auto& io) { io("keyspace", self.keyspace, kInKeyspace); }
+  bool operator==(const Stats&) const = default;
+};
+
+// One page of a backup of a whole group: first the changes after `since`, with their present
+// values, then, if all of those fitted, the keys after `after`, a table key. A caller that repeats
+// the query with the positions of the answer, until it is complete, has the state of the group at
+// the answer's revision.
+struct Dump {
+  using Answer = Dumped;
+  std::string_view after = {};
+  bool is_behind = false;  // the keys up to `after` are known already
+  bool is_done = false;    // all keys are; only changes are of interest
+  Revision since = {};     // with is_behind
+  uint64_t bytes_max = 0;  // as of Changes
+  static void fields(auto& self, auto& io) {
+    io("after", self.after, kTablePlace);
+    io("is_behind", self.is_behind);
+    io("is_done", self.is_done);
+    io("since", self.since);
+    io("bytes_max", self.bytes_max);
+  }
+  bool operator==(const Dump&) const = default;
+};
+
+// All changes after a revision, in every keyspace and in order, with the data that an archive
+// needs.
+struct Trail {
+  using Answer = Trailed;
+  Revision after = {};
+  uint64_t limit = 0;      // changes; 0: the greatest page
+  uint64_t bytes_max = 0;  // as of Changes
+  // For the Redis clients of a node instead: changes of keys without their values, ...
+  bool is_news = false;
+  // ... or, with both flags, the changes of ChangeLog::messages().
+  bool only_messages = false;
+  static void fields(auto& self, auto& io) {
+    io("after", self.after);
+    io("limit", self.limit);
+    io("bytes_max", self.bytes_max);
+    io("is_news", self.is_news);
+    io("only_messages", self.only_messages);
+  }
+  bool operator==(const Trail&) const = default;
+};
+
+// The keys of an index whose place p (value in order, key) is begin <= p < end, in that order.
+// Bounds are encoded by kv/ordered.h, and may be incremented by prefix_end().
+struct Find {
+  using Answer = Hits;
+  using Response = PageResponse;
+  static constexpr Verb kVerb = {
+      .name = "find",
+      .text = "Find keys by a field of their JSON values; needs an index.",
+      .rights = rights::kRead,
+      .http = "POST /v1/kv:find",
+      .details =
+          "The keys are sorted by value, then by key. Give one value, a range of values, or "
+          "nothing for the whole index. A range only covers values of its type: numbers, text, or "
+          "true and false."};
+  static constexpr Rule kPlace = {.max = limits::kKvIndexedBytesMax + limits::kKeyBytesMax + 1};
+  static constexpr Rule kBound = {.max = kPlace.max, .internal = true};  // clients give ValueRange
+  KeyspaceId keyspace = {};
+  std::string_view index = {};
+  std::string_view begin = {};
+  std::string_view end = {};    // empty: the end of the index
+  std::string_view after = {};  // where the page before ended; empty: the first page
+  bool backwards = false;
+  bool with_values = true;
+  uint64_t limit = 0;  // as of Scan
+  uint64_t bytes_max = 0;
+  void need(auto& needs) const { needs.range(rights::kRead, keyspace, "", ""); }
+  static void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("index", self.index, kIndexName);
+    io("begin", self.begin, kBound);
+    io("end", self.end, kBound);
+    io("resume", self.after, kPlace);
+    io("reverse", self.backwards, kReverse);
+    io("with_values", self.with_values, kUnlessKeysOnly);
+    io("limit", self.limit, kPageLimit);
+    io("bytes_max", self.bytes_max, kNotForClients);
+  }
+  bool operator==(const Find&) const = default;
+};
+
+// The values that a Find looks for, as JSON scalars: one, or a range between two bounds. A single
+// bound only covers values of its type: numbers are not compared with text.
+struct ValueRange {
+  static constexpr Rule kFrom = {.text = "Values from this one on.", .example = "18"};
+  static constexpr Rule kAbove = {.text = "Values larger than this one."};
+  static constexpr Rule kTo = {.text = "Values up to this one."};
+  static constexpr Rule kBelow = {.text = "Values less than this one.", .example = "65"};
+  std::optional<std::string_view> equals = {};
+  std::optional<std::string_view> from = {};
+  std::optional<std::string_view> above = {};
+  std::optional<std::string_view> to = {};
+  std::optional<std::string_view> below = {};
+  static void fields(auto& self, auto& io) {
+    io("equals", self.equals);
+    io("from", self.from, kFrom);
+    io("above", self.above, kAbove);
+    io("to", self.to, kTo);
+    io("below", self.below, kBelow);
+  }
+};
+struct FindBounds {
+  std::string begin = {};
+  std::string end = {};
+};
+[[nodiscard]] Result<FindBounds> bounds_of(const ValueRange& range);
+
+// The rest of the range after the last key of a page; `kept` holds the bytes of its views.
+[[nodiscard]] Range range_behind(const Range& range, std::string_view last, bool backwards,
+                                 std::string& kept);
+
+struct Indexes {
+  using Answer = IndexList;
+  using Response = IndexesResponse;
+  static constexpr Verb kVerb = {
+      .name = "indexes",
+      .text = "List the indexes of a keyspace, and whether they are ready.",
+      .rights = rights::kRead,
+      .http = "GET /v1/kv:indexes",
+      .details =
+          "A unique index has failed if two keys have the same value. The response names one of "
+          "them; drop such an index."};
+  KeyspaceId keyspace = {};
+  void need(auto& needs) const { needs.range(rights::kRead, keyspace, "", ""); }
+  static void fields(auto& self, auto& io) { io("keyspace", self.keyspace, kInKeyspace); }
+  bool operator==(const Indexes&) const = default;
+};
+
+}  // namespace quorate::service::kv

@@ -1,0 +1,187 @@
+// SPDX-License-Identifier: Apache-2.0
+// The budget of the commands of Redis, with small numbers.
+#include <gtest/gtest.h>
+
+#include <string>
+#include <vector>
+
+#include "redis/lua/lua.h"
+#include "kv/state.h"
+
+namespace quorate::service::kv {
+namespace {
+
+class KvBudget : public ::testing::Test {
+ protected:
+  static constexpr redis::Budget kSteps{.steps = 50'000};
+  static constexpr redis::Budget kMemory{.memory_bytes = 256 * 1024};
+  static constexpr auto kAtomic = kv::Run::Kind::kAtomic;
+
+  class CountingBreath final : public Breath {
+   public:
+    bool breathe() override { return ++count > 0; }
+    uint64_t count = 0;
+  };
+
+  // The replicas differ in all that must not matter: the seed of the table, pauses, and answers.
+  void start(redis::Budget budget) {
+    leader.emplace(State::Options{.make_interpreter = redis::make_lua, .budget = budget});
+    follower.emplace(State::Options{.hash_seed = 77, .budget = budget});
+  }
+
+  static std::string times(size_t count, const std::string& text) {
+    std::string all;
+    for (size_t done = 0; done < count; ++done) {
+      all += text;
+    }
+    return all;
+  }
+  static std::string numbered(size_t count, const std::string& before) {
+    std::string all;
+    for (size_t number = 0; number < count; ++number) {
+      all += before + std::to_string(number);
+    }
+    return all;
+  }
+
+  // Blanks separate the words, and semicolons the commands. Returns the replies, or the status.
+  std::string run(std::string_view text, kv::Run run = {}) {
+    std::string commands;
+    std::vector<std::string_view> words;
+    for (size_t begin = 0, end = 0; begin < text.size(); begin = end + 1) {
+      end = std::min(text.find_first_of(" ;", begin), text.size());
+      words.push_back(text.substr(begin, end - begin));
+      if (end == text.size() || text[end] == ';') {
+        redis::append_command(std::exchange(words, {}), commands);
+      }
+    }
+    run.commands = commands;
+    std::string body;
+    kv::encode(run, body);
+    index = shares_entry ? index : index.next();
+    const Moment moment{.at = Stamp::from_millis(1'000), .index = index, .breath = &breath};
+    if (run.is_tried) {
+      Tried tried;
+      leader->begin_trial();
+      leader->try_out(body, moment, tried);
+      leader->end_trial(nullptr);
+      body = tried.command;
+    }
+    std::string bytes;
+    EXPECT_TRUE(leader->apply(body, moment, &bytes));
+    EXPECT_TRUE(follower->apply(body, {.at = moment.at, .index = index}, nullptr));
+    EXPECT_EQ(leader->digest(), follower->digest());
+    const Answer answer = decode_answer(bytes);
+    if (const auto* const status = std::get_if<Status>(&answer)) {
+      return "-" + std::string(row_of(status->code()).resp) + " " + status->message();
+    }
+    return std::string(std::get<Ran>(answer).replies);
+  }
+
+  void expect_refusal(std::string_view resource, const std::string& text, const kv::Run& as = {}) {
+    SCOPED_TRACE(text.substr(0, 60));
+    const uint64_t digest = leader->digest();
+    const std::string reply = run(text, as);
+    EXPECT_TRUE(reply.starts_with("-TOOLARGE the request needs too much " + std::string(resource)))
+        << reply.substr(0, 200);
+    EXPECT_EQ(leader->digest(), digest);
+    leader->check_invariants();
+  }
+
+  std::optional<HostedMachine<State>> leader;
+  std::optional<HostedMachine<State>> follower;
+  CountingBreath breath;
+  Index index;
+  bool shares_entry = false;
+};
+
+TEST_F(KvBudget, a_command_with_too_many_steps_is_undone) {
+  start(kSteps);
+  run("zadd z" + numbered(500, " 1 m"));
+  run("sadd s" + numbered(500, " m"));
+  run("set text " + times(4'000, "0"));
+  run("pfadd sketch a");
+  EXPECT_EQ(run("zunionstore d 2 z z"), ":500\r\n");
+  expect_refusal("work", "zunionstore d 100" + times(100, " z"));
+  expect_refusal("work", "zinterstore d 100" + times(100, " z"));
+  expect_refusal("work", "sort s alpha" + times(100, " get #") + " store d");
+  expect_refusal("work", "lcs text text len");
+  expect_refusal("work", "bitop xor d" + times(1'000, " text"));
+  expect_refusal("work", "pfmerge merged" + times(1'000, " sketch"));
+  expect_refusal("work", "rpush l" + times(10'000, " x"));
+  expect_refusal("work", "keys *" + times(4'000, "?") + times(3, ";keys *" + times(4'000, "?")),
+                 {.kind = kAtomic});
+}
+
+TEST_F(KvBudget, the_commands_of_a_transaction_or_a_script_share_the_steps) {
+  start(kSteps);
+  run("set text " + times(300, "0"));
+  EXPECT_EQ(run("lcs text text len"), ":300\r\n");
+  expect_refusal("work", "set a 1" + times(10, ";lcs text text len"), {.kind = kAtomic});
+  const std::string script =
+      "redis.call('set','a',1)for\ti=1,10\tdo\tredis.pcall('lcs','text','text')end";
+  expect_refusal("work", "eval " + script + " 0", {.is_tried = true});
+}
+
+TEST_F(KvBudget, undo_records_count_although_the_state_does_not_grow) {
+  start(kMemory);
+  run("rpush l " + times(20'000, "x"));
+  EXPECT_EQ(run("copy l d replace;copy l d replace", {.kind = kAtomic}), ":1\r\n:1\r\n");
+  expect_refusal("memory", times(20, "copy l d replace;"), {.kind = kAtomic});
+  const std::string name = times(4'096, "n");
+  run("xadd x 0-1 f v;xgroup create x " + name + " 0");
+  expect_refusal("memory", "xclaim x " + name + " c 0" + times(100, " 0-1") + " force justid");
+}
+
+TEST_F(KvBudget, growth_counts_before_the_command_ends) {
+  start(kMemory);
+  const std::string name = times(4'096, "n");
+  run(times(100, "xadd x * f v;") + "xgroup create x " + name + " 0");
+  expect_refusal("memory", "xreadgroup group " + name + " " + name + " streams x >");
+}
+
+TEST_F(KvBudget, temporary_memory_counts_until_its_command_ends) {
+  start(kMemory);
+  run("set value " + times(10'000, "x"));
+  run("rpush few" + times(10, " value") + ";rpush many" + times(100, " value"));
+  run("zadd z 1 " + times(10'000, "m"));
+  EXPECT_EQ(run(times(5, "sort few by * alpha limit 0 0;"), {.kind = kAtomic}), times(5, "*0\r\n"));
+  expect_refusal("memory", "sort many by * alpha limit 0 0");
+  expect_refusal("memory", "zunion 100" + times(100, " z"));
+}
+
+TEST_F(KvBudget, a_bit_of_a_large_value_is_cheap) {
+  start(kSteps);
+  run("setbit bits 8000000 1");
+  EXPECT_EQ(run(times(1'000, "getbit bits 1;"), {.kind = kAtomic}), times(1'000, ":0\r\n"));
+}
+
+TEST_F(KvBudget, a_pipeline_ends_after_a_long_command_which_has_the_whole_budget) {
+  start(kSteps);
+  run("set text " + times(620, "0"));  // LCS takes 97% of the steps
+  EXPECT_EQ(run(times(30, "set a 1;") + times(100, "lcs text text len;")),
+            times(30, "+OK\r\n") + ":620\r\n");
+}
+
+TEST_F(KvBudget, an_entry_takes_no_run_after_a_long_one) {
+  start(kSteps);
+  run("set text " + times(300, "0"));
+  shares_entry = true;
+  EXPECT_EQ(run("lcs text text len"), ":300\r\n");
+  EXPECT_TRUE(run("incr n").ends_with(Status(Reason::kOverloaded).message()));
+  shares_entry = false;
+  EXPECT_EQ(run("incr n"), ":1\r\n");
+}
+
+TEST_F(KvBudget, a_sort_pauses_although_its_comparisons_are_charged_in_advance) {
+  start({});
+  run("rpush l" + numbered(4'096, " "));
+  breath.count = 0;
+  run("sort l by nosort limit 0 0");
+  const uint64_t unsorted = std::exchange(breath.count, 0);
+  run("sort l alpha desc limit 0 0");
+  EXPECT_GT(breath.count, unsorted + 50);
+}
+
+}  // namespace
+}  // namespace quorate::service::kv

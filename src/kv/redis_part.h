@@ -1,0 +1,159 @@
+// SPDX-License-Identifier: Apache-2.0
+// RedisPart: runs the commands of Redis, from the log, as reads and in trials; and the chores that
+// they leave to the leader: garbage, holds, listeners and eviction. RedisStore: one keyspace as
+// those commands see it.
+//
+// It has no state of the machine: that is in Keys and Rows. It owns the interpreter, and the
+// buffers that its answers point to.
+//
+//   1. An atomic Run, and each command of any other Run, stays within the budget or is undone.
+//   2. A pipeline ends early, and the later Runs of an entry are refused as overloaded, once they
+//      have used a small part of the budget's steps. So an entry costs little more than one budget.
+//   3. Effects have no budget of their own: they repeat a part of a Run that stayed within it.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "redis/interpreter.h"
+#include "kv/keys.h"
+#include "kv/undo.h"
+
+namespace quorate::service::kv {
+
+class RedisPart final : private Keys::Publisher {
+ public:
+  using MakeInterpreter = std::unique_ptr<redis::Interpreter> (*)();
+  struct Options {
+    MakeInterpreter make_interpreter = nullptr;
+    redis::Budget budget = {};
+  };
+  RedisPart(Keys& keys, ChangeLog& log, Rows& rows, Undo& undo, const Options& options)
+      : keys_(keys),
+        log_(log),
+        rows_(rows),
+        undo_(undo),
+        make_interpreter_(options.make_interpreter),
+        budget_(options.budget) {
+    keys.set_publisher(this);
+  }
+
+  // ---- commands: redis_run.cc -------------------------------------------------------------------
+  // See State for these and the trials.
+  [[nodiscard]] static Effort effort_of(std::string_view command);
+  [[nodiscard]] redis::Outcome read(const Run& run, redis::Arguments words, Stamp now,
+                                    redis::Reply& reply);
+  [[nodiscard]] Answer run(const Run& command, const Moment& moment);
+  [[nodiscard]] Answer look(const Run& query, Stamp now);
+  void begin_trial();
+  // `apply` applies any command to the machine.
+  void try_out(std::string_view bytes, const Moment& moment, Tried& tried,
+               const std::function<Answer(const Command&)>& apply);
+  void end_trial(Breath* breath);
+
+  // ---- chores: redis_chores.cc ------------------------------------------------------------------
+  [[nodiscard]] Answer run(const Release& command, const Moment& moment);
+  [[nodiscard]] Answer run(const Sweep& command, const Moment& moment);
+  [[nodiscard]] Answer run(const Forget& command, const Moment& moment);
+  [[nodiscard]] Answer run(const Evict& command, const Moment& moment);
+  [[nodiscard]] Stamp next_due() const;
+  // `sweep_items` is the size of a step that erases garbage.
+  [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard, uint64_t sweep_items) const;
+
+  [[nodiscard]] size_t memory_bytes() const {
+    return replies_.capacity() + effects_.capacity() + copied_.capacity();
+  }
+
+ private:
+  friend class RedisStore;
+
+  // Fails if an atomic Run has met a limit; the caller undoes it.
+  [[nodiscard]] Result<Ran> perform(const Run& run, redis::Session& session);
+  [[nodiscard]] bool is_entry_full() const;
+  [[nodiscard]] uint64_t decompressed_by_compares(const Run& run, Stamp now) const;
+  [[nodiscard]] bool conditions_hold(const Run& run, Stamp now) const;
+  [[nodiscard]] redis::Outcome step(redis::Session& session, redis::Reply& reply);
+  [[nodiscard]] Answer replay(const Run& effects, const Moment& moment);
+  void run_quietly(redis::Session& session, std::string_view commands);
+
+  void hold(const Run& run, redis::Db db, std::string_view command);
+  void give_back(const Rows::Hold& hold, const Moment& moment);
+  uint64_t publish(redis::Event event, std::string_view name, const Spot& spot) override;
+  [[nodiscard]] bool must_evict(KeyspaceId home) const;
+  [[nodiscard]] std::string choose_victims(KeyspaceId home, Stamp now) const;
+
+  Keys& keys_;
+  ChangeLog& log_;
+  Rows& rows_;
+  Undo& undo_;
+  const MakeInterpreter make_interpreter_;
+  const redis::Budget budget_;
+  std::unique_ptr<redis::Interpreter> interpreter_;
+
+  Breath* breath_ = nullptr;  // of the current command
+  bool is_holding_ = false;   // the current command
+  std::vector<std::string_view> words_;
+  std::string replies_;
+  std::string again_;
+  std::string effects_;  // of the current tried command ...
+  uint64_t digest_ = 0;  // ... and the state that it met
+  std::string copied_;   // a value that may have been a view of the table
+  std::string unpacked_;
+};
+
+class RedisStore final : public redis::Store {
+ public:
+  // A store without `run` holds nothing, and has no quota.
+  RedisStore(RedisPart& part, KeyspaceId home, Stamp now, const Run* run = nullptr)
+      : part_(part), keys_(part.keys_), home_(home), now_(now), run_(run) {}
+
+  [[nodiscard]] redis::Key find(redis::Address at, bool with_value) const override;
+  [[nodiscard]] const Table& table() const override { return keys_.table(); }
+  [[nodiscard]] std::string keys_prefix(redis::Db db) const override;
+  [[nodiscard]] uint32_t keyspace() const override { return home_.value(); }
+  [[nodiscard]] uint64_t revision() const override { return part_.log_.revision().value(); }
+  [[nodiscard]] bool has_listeners() const override { return keys_.has_listeners(); }
+
+  [[nodiscard]] Status put(redis::Address at, const redis::Key& key) override;
+  void remove(redis::Address at, bool keeps_rows) override;
+  void expire(redis::Address at, Stamp expires) override;
+  void put_row(const Table::Place& place, std::string_view value) override;
+  void erase_row(const Table::Place& place) override;
+  void emit(std::string_view channel, std::string_view message, bool is_sharded) override;
+  void hold(redis::Db db, std::string_view command) override;
+  void begin() override;
+  [[nodiscard]] Status commit() override;
+  void undo() override;
+  [[nodiscard]] Cost collect_cost() override;
+
+ private:
+  // A spot that keeps its name when the table changes.
+  struct OwnSpot : Spot {
+    OwnSpot(RedisStore& store, redis::Address at);
+  };
+
+  [[nodiscard]] bool has_quota() const {
+    return run_ != nullptr && (keys_.spaces().has_any_quota() || run_->must_not_grow);
+  }
+  [[nodiscard]] Status check_growth() const;
+  // Only the differences between two results of these have a meaning.
+  [[nodiscard]] uint64_t work() const;
+  [[nodiscard]] uint64_t table_memory_bytes() const;
+
+  RedisPart& part_;
+  Keys& keys_;
+  const KeyspaceId home_;
+  const Stamp now_;
+  const Run* const run_;
+  size_t depth_ = 0;    // of the changes that have begun
+  Amount used_before_;  // the outermost one; only if has_quota()
+  uint64_t table_bytes_before_ = 0;
+  uint64_t table_memory_bytes_before_ = 0;
+  uint64_t journal_bytes_before_ = 0;
+  uint64_t written_bytes_ = 0;   // of rows and messages, which Keys does not count
+  uint64_t collected_work_ = 0;  // work() at the last collect_cost()
+};
+
+}  // namespace quorate::service::kv

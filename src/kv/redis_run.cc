@@ -1,0 +1,521 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands of Redis in the machine: as reads, from the log, and in a trial.
+#include <algorithm>
+#include <map>
+#include <utility>
+
+#include "kv/key_commands.h"
+#include "kv/redis_part.h"
+#include "verb/call.h"
+#include "verb/to_bytes.h"
+
+namespace quorate::service::kv {
+namespace {
+
+// A pipeline ends behind the command whose reply passes this.
+constexpr size_t kPipelineReplyBytes = 1024 * 1024;
+// Effects and replies go into one command of the log.
+constexpr size_t kTriedBytesMax = limits::kRequestBytesMax - 256 * 1024;
+// A buffer that has grown beyond this is not kept for the next command.
+constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
+// A pipeline goes on in another Run after so much work, so that its node can refuse it.
+constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
+// A pipeline ends, and an entry takes no further Run, after the budget's steps divided by these.
+constexpr uint64_t kPipelineStepsDivisor = 64;
+constexpr uint64_t kEntryStepsDivisor = 16;
+// The cost of one change of the table, including its undo.
+constexpr uint64_t kStepsPerChange = 10;
+// The memory for a record besides its bytes. The real number differs between replicas.
+constexpr uint64_t kRecordOverheadBytes = 32;
+
+void reuse(std::string& buffer) {
+  buffer.clear();
+  if (buffer.capacity() > kKeptBufferBytes) {
+    buffer.shrink_to_fit();
+  }
+}
+
+// A trial skips the commands whose derived data it could not restore. The effects that come behind
+// one of them then meet another digest, and are tried again.
+bool can_be_undone(const Command& command) {
+  return !std::holds_alternative<SetKeyspace>(command) &&
+         !std::holds_alternative<SetCompression>(command) &&
+         !std::holds_alternative<DropKeyspace>(command) && !std::holds_alternative<Tend>(command) &&
+         !std::holds_alternative<CreateIndex>(command) &&
+         !std::holds_alternative<DropIndex>(command);
+}
+
+Answer answer_of(Result<Ran> ran) { return ran.ok() ? Answer(std::move(*ran)) : ran.status(); }
+
+// Stops a script whose effects do not fit into the log, besides what the node's Breath stops.
+class TrialBreath final : public Breath {
+ public:
+  TrialBreath(Breath* outer, const std::string& effects) : outer_(outer), effects_(effects) {}
+  bool breathe() override {
+    return (outer_ == nullptr || outer_->breathe()) && effects_.size() <= kTriedBytesMax;
+  }
+
+ private:
+  Breath* const outer_;
+  const std::string& effects_;
+};
+
+// True if a watched key that was absent may have been written since. The state has no trace of a
+// key that was removed again, but the history of changes has. If that does not reach back far
+// enough, the transaction fails, and its client tries again.
+bool may_have_come_and_gone(const Run& run, const History& history) {
+  std::map<std::pair<KeyspaceId, std::string_view>, Revision> absent;
+  Revision first = history.end();
+  for (const Run::Watched& watched : run.watched) {
+    if (watched.modified.none()) {
+      const KeyspaceId keyspace = keyspace_of(run.keyspace, run.keyspace.none() ? watched.db : 0);
+      absent.try_emplace({keyspace, watched.key}, watched.since);
+      first = std::min(first, watched.since);
+    }
+  }
+  if (first == history.end()) {
+    return false;
+  }
+  if (first < history.begin()) {
+    return true;
+  }
+  bool is_found = false;
+  history.visit(first, [&](const History::Entry& entry) {
+    const auto watched = absent.find({entry.keyspace, entry.change.key});
+    // An expiry proves nothing: the key may have been overdue when it was watched.
+    const Change::Kind kind = entry.change.kind;
+    is_found = (kind == Change::Kind::kPut || kind == Change::Kind::kDelete) &&
+               watched != absent.end() && entry.change.revision > watched->second;
+    return !is_found;
+  });
+  return is_found;
+}
+
+}  // namespace
+
+Effort RedisPart::effort_of(std::string_view command) {
+  const size_t position =
+      command.size() < 2 ? 0 : static_cast<uint8_t>(command.front()) & verb_tag::kPositionMask;
+  if (position == position_of<Run, Command>()) {
+    return command[1] != 0 ? Effort::kTried : Effort::kLong;
+  }
+  if (position == position_of<Fenced, Command>()) {
+    const Result<Command> decoded = decode_command(command);
+    const Run* const run =
+        decoded.ok() ? std::get_if<Run>(&std::get<Fenced>(*decoded).op) : nullptr;
+    return run == nullptr ? Effort::kShort : run->is_tried ? Effort::kTried : Effort::kLong;
+  }
+  return position == position_of<Release, Command>() ? Effort::kLong : Effort::kShort;
+}
+
+redis::Outcome RedisPart::read(const Run& run, redis::Arguments words, Stamp now,
+                               redis::Reply& reply) {
+  const RedisStore view(*this, run.keyspace, now);
+  redis::Session session{.view = view,
+                         .access = run.access,
+                         .now = now,
+                         .db = run.db,
+                         .seed = run.seed,
+                         .steps_max = limits::kRedisReadStepsMax};
+  return redis::execute(session, words, reply);
+}
+
+// ---- runs ---------------------------------------------------------------------------------------
+
+Answer RedisPart::look(const Run& query, Stamp now) {
+  if (query.kind == Run::Kind::kEffects) {
+    return Status(Code::kInvalidArgument, "effects are no query");
+  }
+  const RedisStore view(*this, query.keyspace, now);
+  redis::Session session{
+      .view = view, .access = query.access, .now = now, .steps_max = limits::kRedisReadStepsMax};
+  return answer_of(perform(query, session));
+}
+
+Answer RedisPart::run(const Run& command, const Moment& moment) {
+  if (is_entry_full()) {
+    return Status(Reason::kOverloaded);
+  }
+  breath_ = moment.breath;
+  if (command.kind == Run::Kind::kEffects) {
+    return replay(command, moment);
+  }
+  const bool is_tried = log_.is_trying() && command.is_tried;
+  digest_ = keys_.digest();
+  RETURN_IF_ERROR(keys_.spaces().check_lives(command.keyspace));
+  RedisStore store(*this, command.keyspace, moment.at, &command);
+  redis::Session session{.view = store,
+                         .store = &store,
+                         .access = command.access,
+                         .now = moment.at,
+                         .breath = moment.breath,
+                         .steps_max = budget_.steps,
+                         .memory_bytes_max = budget_.memory_bytes};
+  const bool is_atomic = command.kind == Run::Kind::kAtomic;
+  if (!is_tried && !is_atomic) {
+    Result<Ran> ran = perform(command, session);
+    keys_.add_steps(session.steps);
+    return answer_of(std::move(ran));
+  }
+  TrialBreath breath(moment.breath, effects_);
+  if (is_tried) {
+    if (interpreter_ == nullptr && make_interpreter_ != nullptr) {
+      interpreter_ = make_interpreter_();
+    }
+    session.breath = &breath;
+    session.interpreter = interpreter_.get();
+    session.effects = &effects_;
+  }
+  // A transaction is one change for the quota, and each command of a pipeline is one.
+  is_atomic ? store.begin() : undo_.begin();
+  Result<Ran> ran = perform(command, session);
+  keys_.add_steps(session.steps);
+  Status refusal = ran.status();
+  if (ran.ok() && ran->end == Ran::End::kDone) {
+    is_atomic ? void(refusal = store.commit()) : undo_.end();
+    if (refusal.ok()) {
+      return std::move(*ran);
+    }
+  }
+  undo_.undo(breath_);
+  effects_.clear();
+  if (!refusal.ok()) {
+    return refusal.saying(refusal.message() + "; the transaction was undone");
+  }
+  return is_tried && interpreter_ == nullptr
+             ? Status(Code::kInvalidArgument, "this node runs no scripts")
+             : Status(
+                   Code::kTooLarge,
+                   "the transaction was stopped, took too long or changed too much; it was undone");
+}
+
+bool RedisPart::is_entry_full() const { return keys_.steps() > budget_.steps / kEntryStepsDivisor; }
+
+uint64_t RedisPart::decompressed_by_compares(const Run& run, Stamp now) const {
+  uint64_t bytes = 0;
+  for (const Compare& compare : run.compares) {
+    const KeyRecord record =
+        keys_.read(keyspace_of(run.keyspace, run.keyspace.none() ? run.db : 0), compare.key, now);
+    if (compare.what == Compare::What::kValue && record.is_packed) {
+      bytes += record.item.value_bytes;
+    }
+  }
+  return bytes;
+}
+
+bool RedisPart::conditions_hold(const Run& run, Stamp now) const {
+  const auto is_unchanged = [&](const Run::Watched& watched) {
+    const Item item =
+        keys_
+            .read(keyspace_of(run.keyspace, run.keyspace.none() ? watched.db : 0), watched.key, now)
+            .item;
+    return item.modified == watched.modified && item.ends() == watched.ends;
+  };
+  const auto holds = [&](const Compare& compare) {
+    return kv::holds(keys_, compare, keyspace_of(run.keyspace, run.keyspace.none() ? run.db : 0),
+                     now);
+  };
+  return std::all_of(run.watched.begin(), run.watched.end(), is_unchanged) &&
+         std::all_of(run.compares.begin(), run.compares.end(), holds);
+}
+
+Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
+  reuse(replies_);
+  redis::Reply reply(replies_, run.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
+  session.db = std::min<redis::Db>(run.db, session.view.databases() - 1);
+  session.seed = run.seed;
+  session.may_block = run.kind == Run::Kind::kBlocking && session.effects == nullptr;
+  is_holding_ = false;
+  const uint64_t decompressed_bytes = decompressed_by_compares(run, session.now);
+  if (decompressed_bytes > limits::kKvWorkBytesMax) {
+    return Status(Code::kTooLarge, "the conditions compare more than 64 MiB of compressed values");
+  }
+  session.steps += decompressed_bytes / kWorkPerStep;
+  // Replicas have different histories, so a command that all of them apply must not read it.
+  const bool is_only_here = session.store == nullptr || session.effects != nullptr;
+  Ran ran{.held = conditions_hold(run, session.now) &&
+                  !(is_only_here && may_have_come_and_gone(run, keys_.log().history()))};
+  const bool is_atomic = run.kind == Run::Kind::kAtomic;
+  const uint64_t work_max =
+      keys_.work() + (is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes);
+  const uint64_t bytes_max = keys_.table().bytes() + kPipelineWorkBytes;
+  for (Reader reader(ran.held ? run.commands : run.otherwise);
+       redis::read_command(reader, words_);) {
+    if (keys_.work() > work_max) {
+      ran.end = is_atomic ? Ran::End::kTooLong : ran.end;
+      break;
+    }
+    if (!is_atomic && session.store != nullptr) {
+      if (session.steps > budget_.steps / kPipelineStepsDivisor ||
+          keys_.table().bytes() > bytes_max) {
+        break;
+      }
+      // Each command has the whole budget, so that its result does not depend on its neighbours.
+      session.steps_max = session.steps + budget_.steps;
+      session.changed_bytes = 0;
+    }
+    const size_t begin = replies_.size();
+    const redis::Outcome outcome = step(session, reply);
+    if (Status limit = std::exchange(session.limit, {}); is_atomic && !limit.ok()) {
+      return limit;
+    }
+    const bool is_stopped = outcome == redis::Outcome::kStopped;
+    if (outcome != redis::Outcome::kDone && (is_atomic || !is_stopped)) {
+      ran.end = outcome == redis::Outcome::kWrites ? Ran::End::kWrites : Ran::End::kTooLong;
+      if (is_atomic) {
+        return Ran{.end = ran.end, .db = run.db};
+      }
+      break;
+    }
+    ran.sizes.push_back(replies_.size() - begin);
+    if (!is_atomic &&
+        (is_stopped || reply.weight() + (session.effects == nullptr ? 0 : effects_.size()) >
+                           kPipelineReplyBytes)) {
+      break;
+    }
+  }
+  if (session.blocked.has_value() && !replies_.starts_with('-')) {
+    again_.clear();
+    if (const std::vector<std::string>& again = session.blocked->again; !again.empty()) {
+      redis::append_command(std::vector<std::string_view>(again.begin(), again.end()), again_);
+    }
+    ran.end = Ran::End::kBlocked;
+    ran.timeout_millis = static_cast<uint64_t>(session.blocked->timeout_millis);
+    ran.again = again_;
+  }
+  ran.db = session.db;
+  ran.revision = log_.revision();
+  ran.replies = replies_;
+  ran.is_holding = is_holding_;
+  return ran;
+}
+
+// Only when a tried command has ended is it known whether its effects and its reply fit.
+redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
+  if (session.effects == nullptr) {
+    return redis::execute(session, words_, reply);
+  }
+  const redis::Reply::Mark mark = reply.mark();
+  const size_t effects = effects_.size();
+  const redis::Db effects_db = session.effects_db;
+  undo_.begin();
+  const redis::Outcome outcome = redis::execute(session, words_, reply);
+  if (effects_.size() + replies_.size() <= kTriedBytesMax) {
+    undo_.end();
+    return outcome;
+  }
+  undo_.undo(breath_);
+  effects_.resize(effects);
+  session.effects_db = effects_db;
+  reply.return_to(mark);
+  reply.error("TOOLARGE the changes and the response have more than 15 MiB; nothing was changed");
+  return redis::Outcome::kStopped;
+}
+
+Answer RedisPart::replay(const Run& effects, const Moment& moment) {
+  const bool is_same = effects.digest == keys_.digest() && effects.at == moment.at;
+  if (!is_same) {
+    return Status(Code::kUnavailable, "another command came between the trial and the log");
+  }
+  RedisStore store(*this, effects.keyspace, moment.at);  // the trial has checked the quota
+  redis::Session session{.view = store,
+                         .store = &store,
+                         .access = effects.access,
+                         .now = moment.at,
+                         .breath = moment.breath};
+  run_quietly(session, effects.commands);
+  return kv::decode_answer(effects.answer);
+}
+
+void RedisPart::run_quietly(redis::Session& session, std::string_view commands) {
+  redis::Outcome outcome = redis::Outcome::kDone;
+  for (Reader reader(commands);
+       outcome == redis::Outcome::kDone && redis::read_command(reader, words_);) {
+    replies_.clear();
+    redis::Reply reply(replies_, 2);
+    outcome = redis::execute(session, words_, reply);
+    session.limit = {};
+  }
+  keys_.add_steps(session.steps);
+}
+
+// ---- trials -------------------------------------------------------------------------------------
+
+void RedisPart::begin_trial() {
+  ASSERT(undo_.is_idle());
+  undo_.begin();
+  log_.set_trying(true);
+}
+
+void RedisPart::try_out(std::string_view bytes, const Moment& moment, Tried& tried,
+                        const std::function<Answer(const Command&)>& apply) {
+  const Result<Command> command = decode_command(bytes);
+  if (effort_of(bytes) != Effort::kTried) {
+    if (command.ok() && can_be_undone(*command)) {
+      (void)apply(*command);
+    }
+    return;
+  }
+  const uint64_t before = digest_ = keys_.digest();
+  reuse(effects_);
+  const Answer answer = command.ok() ? apply(*command) : Answer(command.status());
+  tried = {.changes = keys_.digest() != before};
+  kv::encode(answer, tried.answer);
+  Run effects{.kind = Run::Kind::kEffects,
+              .commands = effects_,
+              .digest = digest_,
+              .at = moment.at,
+              .answer = tried.answer};
+  if (command.ok()) {
+    const auto* const fenced = std::get_if<Fenced>(&*command);
+    effects.keyspace =
+        (fenced == nullptr ? std::get<Run>(*command) : std::get<Run>(fenced->op)).keyspace;
+    if (fenced != nullptr && tried.changes) {
+      begin_fenced(fenced->fence, tried.command);
+    }
+  }
+  kv::encode(effects, tried.command);
+}
+
+void RedisPart::end_trial(Breath* breath) {
+  breath_ = breath;
+  undo_.undo(breath_);
+  log_.set_trying(false);
+  keys_.end_entry();  // so that the work of the trial does not count for the entry
+}
+
+// ---- the store ----------------------------------------------------------------------------------
+
+RedisStore::OwnSpot::OwnSpot(RedisStore& store, redis::Address at)
+    : Spot(keyspace_of(store.home_, at.db), at.key) {
+  name = key.view().substr(key.prefix().size());
+  store.keys_.find(*this, store.now_);
+}
+
+redis::Key RedisStore::find(redis::Address at, bool with_value) const {
+  const KeyRecord record = keys_.read(keyspace_of(home_, at.db), at.key, now_);
+  redis::Key key = record.item.as_redis_key();
+  if (!record.is_packed) {
+    key.value = record.stored;
+  } else {
+    key.value = with_value ? opened(record, part_.unpacked_).value : "";
+    key.was_decompressed = with_value;
+  }
+  return key;
+}
+
+std::string RedisStore::keys_prefix(redis::Db db) const {
+  return std::string(TableKey(keyspace_of(home_, db), RecordKind::kKey, {}).view());
+}
+
+Status RedisStore::put(redis::Address at, const redis::Key& key) {
+  part_.copied_.assign(key.value);
+  OwnSpot spot(*this, at);
+  if (key.type == redis::Type::kString && !keys_.indexes().empty()) {
+    RETURN_IF_ERROR(keys_.indexes().check_unique(spot.keyspace, spot.name, part_.copied_, now_));
+  }
+  keys_.write(spot, part_.copied_, key.expires, key.type);
+  return Status::success();
+}
+
+void RedisStore::remove(redis::Address at, bool keeps_rows) {
+  OwnSpot spot(*this, at);
+  keys_.remove(spot, Change::Kind::kDelete, keeps_rows);
+}
+
+void RedisStore::expire(redis::Address at, Stamp expires) {
+  OwnSpot spot(*this, at);
+  keys_.touch(spot, expires);
+}
+
+void RedisStore::put_row(const Table::Place& place, std::string_view value) {
+  part_.log_.note(home_, {.kind = Change::Kind::kRow, .key = place.key(), .value = value});
+  written_bytes_ += value.size();
+  part_.rows_.put(place, part_.copied_.assign(value));
+}
+
+void RedisStore::erase_row(const Table::Place& place) {
+  part_.log_.note(home_, {.kind = Change::Kind::kUnrow, .key = place.key()});
+  part_.rows_.erase(place);
+}
+
+void RedisStore::emit(std::string_view channel, std::string_view message, bool is_sharded) {
+  written_bytes_ += channel.size() + message.size();
+  part_.log_.add_news();
+  part_.log_.note(home_, {.kind = is_sharded ? Change::Kind::kShardMessage : Change::Kind::kMessage,
+                          .key = channel,
+                          .value = message});
+}
+
+void RedisStore::hold(redis::Db db, std::string_view command) {
+  if (run_ != nullptr && !run_->holder.empty()) {
+    part_.hold(*run_, db, command);
+  }
+}
+
+void RedisStore::begin() {
+  if (depth_++ == 0) {
+    used_before_ = has_quota() ? keys_.spaces().against_quota(home_) : Amount();
+    table_bytes_before_ = keys_.table().bytes();
+    table_memory_bytes_before_ = table_memory_bytes();
+    journal_bytes_before_ = part_.undo_.journal().bytes();
+  }
+  part_.undo_.begin();
+  collected_work_ = work();
+}
+
+void RedisStore::undo() {
+  --depth_;
+  part_.undo_.undo(part_.breath_);
+  collected_work_ = work();
+}
+
+RedisStore::Cost RedisStore::collect_cost() {
+  const uint64_t before = std::exchange(collected_work_, work());
+  const uint64_t growth =
+      std::max(table_memory_bytes(), table_memory_bytes_before_) - table_memory_bytes_before_;
+  return {.steps = (collected_work_ - before) / kWorkPerStep,
+          .memory_bytes = part_.undo_.journal().bytes() - journal_bytes_before_ + growth};
+}
+
+// The journal sees every change of the table, whichever part of the machine makes it.
+uint64_t RedisStore::work() const {
+  const Journal& journal = part_.undo_.journal();
+  return journal.size() * kStepsPerChange * kWorkPerStep + journal.bytes() + keys_.work() +
+         written_bytes_;
+}
+
+uint64_t RedisStore::table_memory_bytes() const {
+  return keys_.table().bytes() + keys_.table().size() * kRecordOverheadBytes;
+}
+
+// Only the sum of a script or a transaction counts. If one of its commands were refused, a job
+// could be popped from one list and not pushed to the other.
+Status RedisStore::commit() {
+  if (depth_ == 1 && run_ != nullptr) {
+    RETURN_IF_ERROR(check_growth());
+  }
+  --depth_;
+  part_.undo_.end();
+  return Status::success();
+}
+
+Status RedisStore::check_growth() const {
+  const Amount used = has_quota() ? keys_.spaces().against_quota(home_) : Amount();
+  const int64_t bytes = used.bytes - used_before_.bytes;
+  if (bytes > 0 && run_->must_not_grow) {
+    return Status(Code::kQuotaExceeded, std::string(row_of(Reason::kShortOfMemory).message),
+                  Reason::kShortOfMemory);
+  }
+  if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
+    RETURN_IF_ERROR(keys_.spaces().check_room(home_, has_more_keys ? 1 : 0, bytes, true));
+  }
+  // A pop makes the table larger by its hold, and must be possible in a full group.
+  if (!part_.is_holding_ &&
+      keys_.table().bytes() > std::max(table_bytes_before_, limits::kKvBytesMax)) {
+    return group_is_full();
+  }
+  return Status::success();
+}
+
+}  // namespace quorate::service::kv

@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/responses.h"
+
+namespace quorate::service::kv {
+namespace {
+
+ShownItem shown_previous(const Item& item) {
+  return item.found() ? ShownItem::of({}, item, true) : ShownItem();
+}
+
+}  // namespace
+
+ShownItem ShownItem::of(std::string_view key, const Item& item, bool with_value) {
+  return {.key = key,
+          .value = item.value,
+          .type = item.is_collection() ? redis::name_of(item.type) : "",
+          .count = item.is_collection() ? item.count : 0,
+          .version = item.version,
+          .created = item.created,
+          .modified = item.modified,
+          .bytes = item.value_bytes,
+          .expires = item.expires,
+          .has_value = with_value && !item.is_collection(),
+          .is_null = !item.found()};
+}
+
+PutResponse PutResponse::of(const Written& written, const Wanted&) {
+  return {written.version, written.revision, shown_previous(written.previous)};
+}
+
+DeleteResponse DeleteResponse::of(const Removed& removed, const Wanted&) {
+  return {removed.count, removed.revision, shown_previous(removed.previous)};
+}
+
+ItemsResponse ItemsResponse::of(const Items& found, const Wanted& wanted) {
+  ItemsResponse response;
+  response.items.reserve(found.items.size());
+  for (size_t at = 0; at < found.items.size() && at < wanted.keys.size(); ++at) {
+    response.items.push_back(ShownItem::of(wanted.keys[at], found.items[at], wanted.with_values));
+  }
+  return response;
+}
+
+PageResponse PageResponse::of(const Page& page, const Wanted& wanted) {
+  PageResponse response{.resume = page.resume};
+  response.items.reserve(page.items.size());
+  for (const Item& item : page.items) {
+    response.items.push_back(ShownItem::of(item.key, item, wanted.with_values));
+  }
+  return response;
+}
+
+PageResponse PageResponse::of(const Hits& page, const Wanted& wanted) {
+  PageResponse response{.resume = page.resume};
+  response.items.reserve(page.hits.size());
+  for (const Hit& hit : page.hits) {
+    response.items.push_back(ShownItem::of(hit.key(), hit.item, wanted.with_values));
+  }
+  return response;
+}
+
+IndexesResponse IndexesResponse::of(const IndexList& list, const Wanted&) {
+  IndexesResponse response;
+  for (const IndexList::Index& index : list.indexes) {
+    // While an index is built, its cursor is a position, and no conflict.
+    const bool has_failed =
+        index.stage == IndexStage::kClearing || index.stage == IndexStage::kFailed;
+    response.indexes.push_back({index.name, index.path, index.unique, index.stage, index.entries,
+                                has_failed ? index.cursor : ""});
+  }
+  return response;
+}
+
+}  // namespace quorate::service::kv

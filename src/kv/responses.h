@@ -1,0 +1,200 @@
+// SPDX-License-Identifier: Apache-2.0
+// Responses: the answers of verbs on keys as HTTP and the command line show them.
+//
+// Several verbs share one answer in the bytes, and an item there has more than a client needs. Such
+// a verb names one of these structs as its Response. The JSON of the route, its example in
+// /openapi.json and the reader of the command line all follow from that declaration.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <type_traits>
+#include <vector>
+
+#include "kv/answers.h"
+
+namespace quorate::service::kv {
+
+inline constexpr Rule kUnlessEmpty = {.omit_default = true};
+
+// The parts of a request that its answer does not repeat.
+struct Wanted {
+  bool with_values = true;
+  std::vector<std::string> keys = {};
+};
+
+struct ShownItem {
+  static constexpr Rule kKey = {.example = R"("greeting")", .omit_default = true};
+  static constexpr Rule kValue = {.example = R"("hello")"};
+  std::string_view key = {};
+  std::string_view value = {};
+  std::string_view type = {};  // only of a collection, which has a count instead of a value
+  uint64_t count = 0;
+  uint64_t version = 0;  // 0: there is no such key
+  Revision created = {};
+  Revision modified = {};
+  uint64_t bytes = 0;
+  Stamp expires = Stamp::never();
+  bool has_value = true;
+  bool is_null = false;
+
+  [[nodiscard]] static ShownItem of(std::string_view key, const Item& item, bool with_value);
+  static void fields(auto& self, auto& io) {
+    io("key", self.key, kKey);
+    io("type", self.type, kUnlessEmpty);
+    io("count", self.count, self.type.empty() ? kUnlessEmpty : kAnyValue);
+    if (self.has_value) {
+      io("value", self.value, kValue);
+    }
+    io("version", self.version);
+    io("created", self.created);
+    io("modified", self.modified);
+    io("bytes", self.bytes);
+    io("expires_at", self.expires, kExpiry);
+  }
+  bool operator==(const ShownItem&) const = default;
+};
+
+struct PutResponse {
+  uint64_t version = 0;
+  Revision revision = {};
+  ShownItem previous = {};
+  [[nodiscard]] static PutResponse of(const Written& written, const Wanted&);
+  static void fields(auto& self, auto& io) {
+    io("version", self.version);
+    io("revision", self.revision);
+    io("previous", self.previous, kUnlessEmpty);
+  }
+};
+
+struct SizeResponse {
+  uint64_t version = 0;
+  uint64_t bytes = 0;
+  Revision revision = {};
+  [[nodiscard]] static SizeResponse of(const Written& written, const Wanted&) {
+    return {written.version, written.value_bytes, written.revision};
+  }
+  static void fields(auto& self, auto& io) {
+    io("version", self.version);
+    io("bytes", self.bytes);
+    io("revision", self.revision);
+  }
+};
+
+struct DeleteResponse {
+  uint64_t count = 0;
+  Revision revision = {};
+  ShownItem previous = {};
+  [[nodiscard]] static DeleteResponse of(const Removed& removed, const Wanted&);
+  static void fields(auto& self, auto& io) {
+    io("count", self.count);
+    io("revision", self.revision);
+    io("previous", self.previous, kUnlessEmpty);
+  }
+};
+
+// The keys of a batch may live in several groups, so it has no revision.
+struct CountResponse {
+  uint64_t count = 0;
+  [[nodiscard]] static CountResponse of(const auto& answer, const Wanted&) {
+    return {answer.count};
+  }
+  static void fields(auto& self, auto& io) { io("count", self.count); }
+};
+
+struct RangeResponse {
+  uint64_t count = 0;
+  bool more = false;
+  [[nodiscard]] static RangeResponse of(const Removed& removed, const Wanted&) {
+    return {removed.count, removed.more};
+  }
+  static void fields(auto& self, auto& io) {
+    io("count", self.count);
+    io("more", self.more);
+  }
+};
+
+struct ChangedResponse {
+  bool changed = false;
+  [[nodiscard]] static ChangedResponse of(const Settled& settled, const Wanted&) {
+    return {settled.steps > 0};
+  }
+  static void fields(auto& self, auto& io) { io("changed", self.changed); }
+};
+
+struct ItemsResponse {
+  std::vector<ShownItem> items = {};
+  [[nodiscard]] static ItemsResponse of(const Items& found, const Wanted& wanted);
+  static void fields(auto& self, auto& io) { io("items", self.items); }
+};
+
+struct PageResponse {
+  static constexpr Rule kResume = {.example = R"("greeting")", .omit_default = true};
+  std::vector<ShownItem> items = {};
+  std::string_view resume = {};
+  [[nodiscard]] static PageResponse of(const Page& page, const Wanted& wanted);
+  [[nodiscard]] static PageResponse of(const Hits& page, const Wanted& wanted);
+  static void fields(auto& self, auto& io) {
+    io("items", self.items);
+    io("resume", self.resume, kResume);
+  }
+};
+
+struct IndexesResponse {
+  struct Index {
+    static constexpr Rule kName = {.example = R"("ages")"};
+    static constexpr Rule kPath = {.example = R"("user.age")"};
+    std::string_view name = {};
+    std::string_view path = {};
+    bool unique = false;
+    IndexStage stage = IndexStage::kReady;
+    uint64_t entries = 0;
+    std::string_view conflict = {};  // a key whose value is not unique, if the index has failed
+    static void fields(auto& self, auto& io) {
+      io("index", self.name, kName);
+      io("field", self.path, kPath);
+      io("unique", self.unique);
+      io("state", self.stage);
+      io("entries", self.entries);
+      io("conflict", self.conflict, kUnlessEmpty);
+    }
+    bool operator==(const Index&) const = default;
+  };
+  std::vector<Index> indexes = {};
+  [[nodiscard]] static IndexesResponse of(const IndexList& list, const Wanted&);
+  static void fields(auto& self, auto& io) { io("indexes", self.indexes); }
+};
+
+// A verb that names no Response shows its answer.
+template <class V>
+struct ResponseType : std::type_identity<typename V::Answer> {};
+template <class V>
+requires requires { typename V::Response; }
+struct ResponseType<V> : std::type_identity<typename V::Response> {};
+template <class V>
+using ResponseOf = typename ResponseType<V>::type;
+
+template <class V>
+[[nodiscard]] Wanted wanted_by(const V& verb) {
+  Wanted wanted;
+  if constexpr (requires { verb.with_values; }) {
+    wanted.with_values = verb.with_values;
+  }
+  if constexpr (std::same_as<ResponseOf<V>, ItemsResponse>) {
+    wanted.keys.assign(verb.keys.begin(), verb.keys.end());
+  }
+  return wanted;
+}
+
+// The response views both arguments.
+template <class V>
+[[nodiscard]] ResponseOf<V> response_of(const typename V::Answer& answer, const Wanted& wanted) {
+  if constexpr (std::same_as<ResponseOf<V>, typename V::Answer>) {
+    return answer;
+  } else {
+    return ResponseOf<V>::of(answer, wanted);
+  }
+}
+
+}  // namespace quorate::service::kv

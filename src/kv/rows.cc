@@ -1,0 +1,233 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/rows.h"
+
+#include <algorithm>
+
+#include "base/hash.h"
+#include "redis/collection.h"
+#include "redis/messages.h"
+
+namespace quorate::service::kv {
+namespace {
+
+constexpr char kGarbage[] = {static_cast<char>(RecordKind::kChore), 'g', 0};
+constexpr char kHold[] = {static_cast<char>(RecordKind::kChore), 'h', 0};
+// The rows of a smaller collection are erased with its key.
+constexpr uint64_t kRowsErasedAtOnce = 16;
+// A holder is a connection, and the number of its pop.
+constexpr size_t kConnectionBytes = 16;
+constexpr size_t kUseSlots = 1 << 20;
+constexpr size_t kShelfAt = 2 + sizeof(uint32_t);
+
+bool parse_hold(std::string_view record, Rows::Hold& hold) {
+  Reader reader(record);
+  hold = {reader.stamp(), reader.id<KeyspaceId>(), reader.u8(), reader.bytes(), reader.rest()};
+  return reader.ok() && hold.end != Stamp::never() && hold.keyspace.value() <= kBeforeDatabases &&
+         hold.db < (hold.keyspace.none() ? redis::kDatabases : 1);
+}
+
+std::string hold_key(std::string_view holder) {
+  return kHold + std::string(holder.substr(0, kConnectionBytes));
+}
+
+bool is_on_shelf(std::string_view key, redis::Shelf shelf) {
+  return key.size() > kShelfAt && key[0] == redis::kRowMark && key[1] == 0 &&
+         key[kShelfAt] == static_cast<char>(shelf);
+}
+
+}  // namespace
+
+bool is_subscription(std::string_view table_key) {
+  return is_on_shelf(table_key, redis::Shelf::kSubscriptions);
+}
+
+void Rows::put(const Table::Place& place, std::string_view record) {
+  const std::string_view key = place.key();
+  const bool is_valid =
+      (!place.found() || derive(key, table_.record(place), -1)) && derive(key, record, 1);
+  ASSERT(is_valid);
+  table_.put(place, {record, {}});
+}
+
+void Rows::erase(const Table::Place& place) {
+  const bool is_valid = derive(place.key(), table_.record(place), -1);
+  ASSERT(is_valid);
+  table_.erase(place);
+}
+
+bool Rows::derive(std::string_view key, std::string_view record, int64_t sign) {
+  if (key.starts_with(kGarbage)) {
+    garbage_ += static_cast<uint64_t>(sign);
+    return key.size() > 4 && key[2] == redis::kRowMark;
+  }
+  if (key.front() != redis::kRowMark) {
+    Hold hold;
+    if (!parse_hold(record, hold) || key != hold_key(hold.holder)) {
+      return false;
+    }
+    sign > 0 ? holds_.add(hold.end, key) : holds_.remove(hold.end, key);
+  } else if (is_subscription(key)) {
+    if (key.size() < kShelfAt + sizeof(uint64_t)) {
+      return false;
+    }
+    const auto listener = listeners_.try_emplace(redis::listener_of(key)).first;
+    auto& [rows, subscribed_at] = listener->second;
+    sign > 0 ? (void)rows.emplace(key) : (void)rows.erase(rows.find(key));
+    if (sign > 0) {
+      subscribed_at = log_.at();
+    } else if (rows.empty()) {
+      listeners_.erase(listener);
+    }
+  } else if (is_on_shelf(key, redis::Shelf::kSettings) &&
+             key.substr(kShelfAt + 1) == redis::kPolicySetting && record != "noeviction") {
+    const KeyspaceId keyspace(
+        static_cast<uint32_t>(redis::read_big_endian(key.substr(2), sizeof(uint32_t))));
+    sign > 0 ? eviction_.add_policy(keyspace, record) : eviction_.remove_policy(keyspace);
+  }
+  return true;
+}
+
+void Rows::clear() {
+  garbage_ = 0;
+  holds_.clear();
+  listeners_.clear();
+  eviction_.clear();
+}
+
+// ---- garbage ------------------------------------------------------------------------------------
+
+void Rows::drop(const redis::Head& head) {
+  if (head.id != 0) {
+    drop_prefix(redis::rows_prefix(head.id), kRowsErasedAtOnce);
+  }
+}
+
+void Rows::drop_shelves(KeyspaceId keyspace) {
+  drop_prefix(redis::shelves_prefix(keyspace.value()), 0);
+}
+
+void Rows::drop_prefix(const std::string& prefix, uint64_t at_once) {
+  if (!erase_rows(prefix, at_once)) {
+    put(kGarbage + prefix, {});
+  }
+}
+
+bool Rows::erase_rows(std::string_view prefix, uint64_t& left) {
+  for (std::string key;;) {
+    const Table::Cursor first = table_.at_or_after(prefix);
+    if (!first.valid() || !first.key().starts_with(prefix)) {
+      return true;
+    }
+    if (left == 0) {
+      return false;
+    }
+    // A large row counts as several steps.
+    left -= std::min<uint64_t>(left, 1 + (first.key().size() + first.record().size()) / 8'192);
+    erase(key.assign(first.key()));
+  }
+}
+
+uint64_t Rows::sweep(uint64_t most) {
+  uint64_t left = most;
+  while (garbage_ > 0 && left > 0) {
+    const std::string key(table_.at_or_after(kGarbage).key());
+    if (erase_rows(std::string_view(key).substr(2), left)) {
+      erase(key);
+      left -= left > 0 ? 1 : 0;
+    }
+  }
+  return most - left;
+}
+
+// ---- holds and listeners ------------------------------------------------------------------------
+
+void Rows::hold(const Hold& hold) {
+  std::string record;
+  Writer writer(record);
+  writer.stamp(hold.end);
+  writer.id(hold.keyspace);
+  writer.u8(hold.db);
+  writer.bytes(hold.holder);
+  writer.raw(hold.command);
+  put(hold_key(hold.holder), record);
+}
+
+// The record may belong to a later pop of the same connection, which must stay.
+bool Rows::take_hold(std::string_view holder, std::string& record, Hold& hold) {
+  const std::string key = hold_key(holder);
+  record = table_.find(key).value_or("");
+  if (!parse_hold(record, hold) || hold.holder != holder) {
+    return false;
+  }
+  erase(key);
+  return true;
+}
+
+std::vector<std::string_view> Rows::expired_holders(Stamp now) const {
+  std::vector<std::string_view> holders;
+  (void)holds_.walk(now, [&](Stamp, std::string_view key) {
+    Hold hold;
+    (void)parse_hold(*table_.find(key), hold);
+    holders.push_back(hold.holder);
+    return holders.size() < limits::kExpireItemsMax;
+  });
+  return holders;
+}
+
+uint64_t Rows::subscriptions_of(uint64_t listener) const {
+  const auto found = listeners_.find(listener);
+  return found == listeners_.end() ? 0 : found->second.rows.size();
+}
+
+uint64_t Rows::unsubscribe(uint64_t listener) {
+  const uint64_t count = std::min<uint64_t>(subscriptions_of(listener), limits::kExpireItemsMax);
+  for (uint64_t done = 0; done < count; ++done) {
+    erase(std::string(*listeners_.at(listener).rows.begin()));
+  }
+  return count;
+}
+
+void Rows::check_invariants() const {
+  holds_.check_invariants();
+  std::set<std::string> owned;
+  std::set<std::string> with_rows;
+  uint64_t garbage = 0;
+  uint64_t holds = 0;
+  for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
+    const RecordKind kind = parts_of(at.key()).kind;
+    if (kind == RecordKind::kKey) {
+      const redis::Head head = head_of(key_record_of(at.record()));
+      const bool is_new = head.id == 0 || owned.insert(redis::rows_prefix(head.id)).second;
+      ASSERT(is_new, "two keys have the same rows");
+    } else if (kind == RecordKind::kRow && at.key()[1] != 0) {
+      with_rows.emplace(at.key().substr(0, 2 + static_cast<uint8_t>(at.key()[1])));
+    } else if (at.key().starts_with(kGarbage)) {
+      const bool is_new = owned.emplace(at.key().substr(2)).second;
+      ASSERT(is_new, "the rows of a key are garbage");
+      ++garbage;
+    } else if (kind == RecordKind::kChore) {
+      ++holds;
+    }
+  }
+  ASSERT(std::includes(owned.begin(), owned.end(), with_rows.begin(), with_rows.end()),
+         "rows belong to no key");
+  ASSERT(garbage == garbage_ && holds == holds_.size());
+}
+
+// ---- eviction -----------------------------------------------------------------------------------
+
+void Eviction::add_policy(KeyspaceId keyspace, std::string_view policy) {
+  policies_.emplace(keyspace, policy);
+  used_at_.resize(kUseSlots);
+}
+
+bool Eviction::may_evict(KeyspaceId keyspace, int64_t expiring) const {
+  const auto policy = policies_.find(keyspace);
+  return policy != policies_.end() && (policy->second.starts_with("allkeys") || expiring > 0);
+}
+
+size_t Eviction::slot_of(std::string_view table_key) const {
+  return hash64(table_key) % used_at_.size();
+}
+
+}  // namespace quorate::service::kv

@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/rows.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+
+#include "redis/messages.h"
+
+namespace quorate::service::kv {
+namespace {
+
+class KvRows : public ::testing::Test {
+ protected:
+  void put(const std::string& key, std::string_view record = "") {
+    rows.put(table.locate(key), record);
+  }
+  void fill(uint64_t id, int count) {
+    for (int row = 0; row < count; ++row) {
+      put(redis::rows_prefix(id) + std::to_string(row));
+    }
+  }
+  static std::string on_shelf(redis::Shelf shelf, std::string_view name) {
+    return redis::shelves_prefix(7) + static_cast<char>(shelf) + std::string(name);
+  }
+
+  Table table;
+  ChangeLog log;
+  Rows rows{table, log};
+};
+
+TEST_F(KvRows, a_small_collection_goes_at_once_and_a_large_one_in_steps) {
+  fill(1, 16);
+  fill(2, 30);
+  rows.drop({.id = 1});
+  EXPECT_FALSE(rows.has_garbage());
+  rows.drop({.id = 2});
+  EXPECT_TRUE(rows.has_garbage());
+  rows.check_invariants();
+  EXPECT_EQ(rows.sweep(10), 10u);
+  EXPECT_EQ(rows.sweep(10), 5u);  // four rows, and the record of the garbage
+  EXPECT_FALSE(rows.has_garbage());
+  EXPECT_EQ(table.size(), 0u);
+}
+
+TEST_F(KvRows, a_connection_has_only_the_hold_of_its_last_pop) {
+  const std::string first = std::string(16, 'c') + "1";
+  const std::string later = std::string(16, 'c') + "2";
+  rows.hold({.end = Stamp::from_micros(10), .keyspace = {}, .holder = first, .command = "one"});
+  rows.hold({.end = Stamp::from_micros(20), .keyspace = {}, .holder = later, .command = "two"});
+  EXPECT_TRUE(rows.expired_holders(Stamp::from_micros(19)).empty());
+  EXPECT_EQ(rows.expired_holders(Stamp::from_micros(20)), std::vector<std::string_view>{later});
+  std::string record;
+  Rows::Hold hold;
+  EXPECT_FALSE(rows.take_hold(first, record, hold));
+  ASSERT_TRUE(rows.take_hold(later, record, hold));
+  EXPECT_EQ(hold.command, "two");
+  EXPECT_EQ(rows.next_hold_end(), Stamp::never());
+}
+
+TEST_F(KvRows, a_listener_is_known_while_it_has_a_subscription) {
+  const std::string key = on_shelf(redis::Shelf::kSubscriptions, "cnews12345678");
+  const uint64_t listener = redis::listener_of(key);
+  log.begin_command(Stamp::from_micros(5));
+  put(key);
+  EXPECT_EQ(rows.listeners().at(listener).subscribed_at, Stamp::from_micros(5));
+  EXPECT_EQ(rows.unsubscribe(listener), 1u);
+  EXPECT_TRUE(rows.listeners().empty());
+  EXPECT_EQ(table.size(), 0u);
+}
+
+TEST_F(KvRows, eviction_follows_the_setting_on_the_shelf) {
+  const std::string key = on_shelf(redis::Shelf::kSettings, redis::kPolicySetting);
+  const Eviction& eviction = rows.eviction();
+  put(key, "volatile-lru");
+  EXPECT_FALSE(eviction.may_evict(KeyspaceId(7), 0));
+  EXPECT_TRUE(eviction.may_evict(KeyspaceId(7), 1));
+  EXPECT_FALSE(eviction.may_evict(KeyspaceId(8), 1));
+  put(key, "allkeys-lru");
+  EXPECT_TRUE(eviction.may_evict(KeyspaceId(7), 0));
+  eviction.note_use("k", Stamp() + Duration::millis(4));
+  EXPECT_EQ(eviction.age_of("k", Stamp() + Duration::millis(44)), 10u);
+  put(key, "noeviction");
+  EXPECT_TRUE(eviction.policies().empty());
+}
+
+}  // namespace
+}  // namespace quorate::service::kv

@@ -1,0 +1,191 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/spaces.h"
+
+#include <algorithm>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "base/mutant.h"
+
+namespace quorate::service::kv {
+namespace {
+
+// The leader evicts after the writes. So a keyspace that evicts may have twice its quota, and this.
+constexpr int64_t kEvictionLagKeys = 100'000;
+constexpr int64_t kEvictionLagBytes = 2 * limits::kRequestBytesMax;
+
+constexpr SpaceRecord kDefaultSpace;
+
+bool is_limited(const SpaceRecord& record) { return record.keys_max > 0 || record.bytes_max > 0; }
+
+TableKey space_key(KeyspaceId keyspace) { return {keyspace, RecordKind::kSpace, kSpaceName}; }
+
+Usage usage_of(const Amount& used) {
+  Usage usage;
+  usage.keys = static_cast<uint64_t>(used.keys);
+  usage.bytes = static_cast<uint64_t>(used.bytes);
+  usage.saved_bytes = static_cast<uint64_t>(used.saved);
+  usage.expiring = static_cast<uint64_t>(used.expiring);
+  return usage;
+}
+
+}  // namespace
+
+Status group_is_full() {
+  return Status(Code::kQuotaExceeded, "the group has reached its limit of bytes");
+}
+
+void Spaces::count(KeyspaceId keyspace, const Amount& grown) {
+  Space& space = spaces_[keyspace];
+  space.used.add(grown);
+  if (space.used.keys == 0) {
+    ASSERT(space.used == Amount());
+    if (!space.has_record) {
+      spaces_.erase(keyspace);
+    }
+  }
+}
+
+void Spaces::put(KeyspaceId keyspace, const SpaceRecord& record) {
+  table_.put(space_key(keyspace).view(), encode_space(record));
+  set_record(keyspace, record);
+}
+
+bool Spaces::restore(KeyspaceId keyspace, std::string_view record) {
+  SpaceRecord parsed;
+  const bool is_valid = parse_space(record, parsed);
+  set_record(keyspace, parsed);
+  return is_valid;
+}
+
+// The other keyspaces are searched only if this one has lost its quota, so that a restore of many
+// keyspaces takes linear time.
+void Spaces::set_record(KeyspaceId keyspace, const SpaceRecord& record) {
+  Space& space = spaces_[keyspace];
+  const bool was_limited = is_limited(space.record);
+  space.has_record = true;
+  space.record = record;
+  if (is_limited(record)) {
+    has_any_quota_ = true;
+  } else if (was_limited) {
+    has_any_quota_ = std::any_of(spaces_.begin(), spaces_.end(),
+                                 [](const auto& each) { return is_limited(each.second.record); });
+  }
+}
+
+void Spaces::clear() {
+  spaces_.clear();
+  has_any_quota_ = false;
+}
+
+const SpaceRecord& Spaces::record(KeyspaceId keyspace) const {
+  const auto found = spaces_.find(keyspace);
+  return found == spaces_.end() ? kDefaultSpace : found->second.record;
+}
+
+Status Spaces::check_lives(KeyspaceId keyspace) const {
+  return lives(keyspace) ? Status::success() : Status(Reason::kKeyspaceDropped);
+}
+
+std::vector<KeyspaceId> Spaces::being_removed() const {
+  std::vector<KeyspaceId> found;
+  for (const auto& [keyspace, space] : spaces_) {
+    if (space.record.fate == SpaceRecord::Fate::kIsRemoved) {
+      found.push_back(keyspace);
+    }
+  }
+  return found;
+}
+
+bool Spaces::has_quota(KeyspaceId keyspace) const { return is_limited(record(home_of(keyspace))); }
+
+Status Spaces::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, bool has_grown) const {
+  const uint64_t grown = bytes > 0 ? static_cast<uint64_t>(bytes) : 0;
+  if (table_.bytes() + (has_grown ? 0 : grown) > limits::kKvBytesMax) {
+    return group_is_full();
+  }
+  const auto found = spaces_.find(home_of(keyspace));
+  if (found == spaces_.end() || !found->second.has_record) {
+    return Status::success();
+  }
+  const SpaceRecord& quota = found->second.record;
+  if (quota.fate != SpaceRecord::Fate::kLives) {
+    return Status(Reason::kKeyspaceDropped);
+  }
+  Amount used = against_quota(found->first);
+  if (!has_grown) {
+    used.keys += static_cast<int64_t>(keys);
+    used.bytes += static_cast<int64_t>(grown);
+  }
+  // No eviction makes room for a value above the quota. Without a quota of bytes, the difference
+  // wraps to the largest number.
+  if (eviction_.may_evict(found->first, used.expiring) && grown <= quota.bytes_max - 1) {
+    used.keys = std::max<int64_t>(used.keys - kEvictionLagKeys, 0) / 2;
+    used.bytes = std::max<int64_t>(used.bytes - kEvictionLagBytes, 0) / 2;
+  }
+  const bool is_full =
+      static_cast<uint64_t>(used.keys) > quota.keys_max && !MUTANT(quota_of_keys_unasked);
+  if (keys > 0 && quota.keys_max > 0 && is_full) {
+    return Status(Code::kQuotaExceeded, "the keyspace has reached its quota of keys");
+  }
+  if (grown > 0 && quota.bytes_max > 0 && static_cast<uint64_t>(used.bytes) > quota.bytes_max) {
+    return Status(Code::kQuotaExceeded, "the keyspace has reached its quota of bytes");
+  }
+  return Status::success();
+}
+
+Amount Spaces::against_quota(KeyspaceId keyspace) const {
+  const auto found = spaces_.find(keyspace);
+  Amount sum = found == spaces_.end() ? Amount() : found->second.used;
+  if (keyspace.none()) {
+    for (auto db = spaces_.lower_bound(keyspace_of({}, 1)); db != spaces_.end(); ++db) {
+      sum.add(db->second.used);
+    }
+  }
+  return sum;
+}
+
+bool Spaces::is_over_quota(KeyspaceId keyspace, const Amount& used) const {
+  const SpaceRecord& quota = record(keyspace);
+  return (quota.keys_max > 0 && static_cast<uint64_t>(used.keys) > quota.keys_max) ||
+         (quota.bytes_max > 0 && static_cast<uint64_t>(used.bytes) > quota.bytes_max);
+}
+
+Usage Spaces::usage(KeyspaceId keyspace) const {
+  const auto found = spaces_.find(keyspace);
+  if (found == spaces_.end()) {
+    return {};
+  }
+  Usage usage = usage_of(found->second.used);
+  usage.keys_max = found->second.record.keys_max;
+  usage.bytes_max = found->second.record.bytes_max;
+  return usage;
+}
+
+Usage Spaces::usage() const {
+  Amount sum;
+  for (const auto& [keyspace, space] : spaces_) {
+    sum.add(space.used);
+  }
+  return usage_of(sum);
+}
+
+void Spaces::prefetch() const {
+  if (!spaces_.empty()) {
+    fetch_ahead(&*spaces_.begin());
+  }
+}
+
+void Spaces::check_invariants(const std::map<KeyspaceId, Amount>& counted) const {
+  ASSERT(counted.size() == spaces_.size());
+  bool has_limited = false;
+  for (const auto& [keyspace, space] : spaces_) {
+    ASSERT(space.used == counted.at(keyspace));
+    ASSERT(space.has_record == table_.find(space_key(keyspace).view()).has_value());
+    ASSERT(space.record.fate != SpaceRecord::Fate::kRemoved || space.used.keys == 0);
+    has_limited = has_limited || is_limited(space.record);
+  }
+  ASSERT(has_limited == has_any_quota_);
+}
+
+}  // namespace quorate::service::kv

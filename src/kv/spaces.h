@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+// Spaces: the keyspaces of one group: their sizes, settings and quotas, and whether they were
+// dropped. Their names are in the catalogue (keyspaces.h).
+//
+//   1. A keyspace is known exactly while it has keys or a record. All members follow from the
+//   table.
+//   2. The databases of Redis count against the quota of the default keyspace.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "kv/record.h"
+#include "kv/rows.h"
+#include "state/table.h"
+
+namespace quorate::service::kv {
+
+// Counts keys and values. A compressed value counts with its original size; `saved` is the
+// difference.
+struct Amount {
+  int64_t keys = 0;
+  int64_t bytes = 0;
+  int64_t saved = 0;
+  int64_t expiring = 0;  // keys
+  void add(const Amount& other) {
+    keys += other.keys;
+    bytes += other.bytes;
+    saved += other.saved;
+    expiring += other.expiring;
+  }
+  bool operator==(const Amount&) const = default;
+};
+
+// The refusal of a write that would take the table beyond limits::kKvBytesMax.
+[[nodiscard]] Status group_is_full();
+
+class Spaces {
+ public:
+  Spaces(Table& table, const Eviction& eviction) : table_(table), eviction_(eviction) {}
+
+  void count(KeyspaceId keyspace, const Amount& grown);
+  void put(KeyspaceId keyspace, const SpaceRecord& record);
+  // Takes a record of an image; returns false if it is damaged.
+  [[nodiscard]] bool restore(KeyspaceId keyspace, std::string_view record);
+  void clear();
+
+  // A keyspace without a record has the default one.
+  [[nodiscard]] const SpaceRecord& record(KeyspaceId keyspace) const;
+  [[nodiscard]] bool lives(KeyspaceId keyspace) const {
+    return record(keyspace).fate == SpaceRecord::Fate::kLives;
+  }
+  // Refuses a keyspace that was dropped.
+  [[nodiscard]] Status check_lives(KeyspaceId keyspace) const;
+  // The keyspaces that were dropped, and still have records to remove.
+  [[nodiscard]] std::vector<KeyspaceId> being_removed() const;
+  [[nodiscard]] bool has_any_quota() const { return has_any_quota_; }
+  [[nodiscard]] bool has_quota(KeyspaceId keyspace) const;
+  // Checks that a keyspace may be written to, and may grow by so many keys and bytes, or may
+  // have grown by them.
+  [[nodiscard]] Status check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes,
+                                  bool has_grown = false) const;
+  // The keys and bytes that count against the quota of a keyspace.
+  [[nodiscard]] Amount against_quota(KeyspaceId keyspace) const;
+  [[nodiscard]] bool is_over_quota(KeyspaceId keyspace, const Amount& used) const;
+  [[nodiscard]] Usage usage(KeyspaceId keyspace) const;
+  // The sum of all keyspaces.
+  [[nodiscard]] Usage usage() const;
+  void prefetch() const;
+  // `counted` has the keyspaces with keys or a record in the table.
+  void check_invariants(const std::map<KeyspaceId, Amount>& counted) const;
+
+ private:
+  struct Space {
+    Amount used;
+    SpaceRecord record;
+    bool has_record = false;
+  };
+
+  void set_record(KeyspaceId keyspace, const SpaceRecord& record);
+
+  Table& table_;
+  const Eviction& eviction_;
+  std::map<KeyspaceId, Space> spaces_;
+  bool has_any_quota_ = false;
+};
+
+}  // namespace quorate::service::kv

@@ -1,0 +1,234 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/state.h"
+
+#include <algorithm>
+#include <type_traits>
+#include <utility>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "base/text.h"
+#include "kv/redis_part.h"
+
+namespace quorate::service::kv {
+namespace {
+
+constexpr uint8_t kImageVersion = 3;
+constexpr size_t kImageHeaderBytes = sizeof(uint8_t) + sizeof(uint64_t);
+
+}  // namespace
+
+State::State(const Options& options)
+    : table_(options.hash_seed),
+      log_(options.history_bytes_max),
+      redis_(std::make_unique<RedisPart>(
+          keys_, log_, rows_, undo_, RedisPart::Options{options.make_interpreter, options.budget})),
+      tend_items_(options.tend_items) {}
+
+State::~State() = default;
+
+// A command that is refused here may be repeated at once: it then comes with another entry.
+bool State::begin(const Moment& moment) {
+  if (!keys_.begin(moment)) {
+    return false;
+  }
+  key_commands_.begin();
+  return true;
+}
+
+template <class V>
+Answer State::run(const V& command, const Moment& moment) {
+  if constexpr (std::is_same_v<V, Fenced>) {
+    // The token is recorded before the command runs: its holder is the newest, whatever the result
+    // of the command.
+    const KeyspaceId keyspace = std::visit([](const auto& op) { return op.keyspace; }, command.op);
+    RETURN_IF_ERROR(pass_fence(keys_, keyspace, command.fence, moment.at));
+    return std::visit([&](const auto& op) { return run(op, moment); }, command.op);
+  } else if constexpr (std::is_same_v<V, RateLimit>) {
+    return take_tokens(keys_, command, moment.at);
+  } else if constexpr (std::is_same_v<V, Run> || std::is_same_v<V, Release>) {
+    // These may pause, so their work does not block the loop and does not count.
+    const uint64_t work = table_.work();
+    Answer answer = redis_->run(command, moment);
+    paused_work_ += table_.work() - work;
+    return answer;
+  } else if constexpr (requires { redis_->run(command, moment); }) {
+    return redis_->run(command, moment);
+  } else if constexpr (requires { keyspace_commands_.run(command, moment); }) {
+    return keyspace_commands_.run(command, moment);
+  } else {
+    return key_commands_.run(command, moment);
+  }
+}
+
+Answer State::apply(const Command& command, const Moment& moment) {
+  if (!begin(moment)) {
+    return Status(Reason::kOverloaded);
+  }
+  return std::visit([&](const auto& fields) { return run(fields, moment); }, command);
+}
+
+// A Put is applied without the variants of all commands, because creating, moving and destroying
+// those costs as much as the table.
+bool State::apply_quickly(std::string_view bytes, const Moment& moment, std::string* answer) {
+  Put put;
+  if (!decode(bytes, put)) {
+    return false;
+  }
+  Written written;
+  const Status refusal =
+      begin(moment) ? key_commands_.put(put, moment, written) : Status(Reason::kOverloaded);
+  if (answer != nullptr) {
+    refusal.ok() ? kv::encode(written, *answer) : encode_status(refusal, *answer);
+  }
+  return true;
+}
+
+Answer State::query(const Query& query, Stamp now) const {
+  queries_.begin();
+  const auto answer = [&]<class V>(const V& fields) -> Answer {
+    if constexpr (std::is_same_v<V, Run>) {
+      return redis_->look(fields, now);
+    } else if constexpr (std::is_same_v<V, Listen>) {
+      return Settled{rows_.subscriptions_of(fields.listener)};
+    } else {
+      return queries_.answer(fields, now);
+    }
+  };
+  return std::visit(answer, query);
+}
+
+// ---- Redis --------------------------------------------------------------------------------------
+
+redis::Outcome State::read(const Run& run, redis::Arguments words, Stamp now,
+                           redis::Reply& reply) const {
+  return redis_->read(run, words, now, reply);
+}
+
+Effort State::effort_of(std::string_view command) { return RedisPart::effort_of(command); }
+
+void State::begin_trial() { redis_->begin_trial(); }
+
+void State::try_out(std::string_view command, const Moment& moment, Tried& tried) {
+  redis_->try_out(command, moment, tried, [&](const Command& it) { return apply(it, moment); });
+}
+
+void State::end_trial(Breath* breath) { redis_->end_trial(breath); }
+
+void State::subjects(const Query& query, std::vector<std::string>& out) const {
+  if (const auto* const listen = std::get_if<Listen>(&query)) {
+    if (rows_.subscriptions_of(listen->listener) > 0) {
+      out.push_back(std::to_string(listen->listener));
+    }
+  }
+}
+
+bool State::has_subject(std::string_view subject) const {
+  uint64_t listener = 0;
+  return read_whole(subject, listener) && rows_.subscriptions_of(listener) > 0;
+}
+
+// ---- what is due --------------------------------------------------------------------------------
+
+Stamp State::next_due() const {
+  constexpr Stamp kLatest = Stamp::from_micros(INT64_MAX / 1'000);
+  const Stamp next =
+      keyspace_commands_.has_work() ? Stamp() : std::min(keys_.next_expiry(), redis_->next_due());
+  return next == Stamp::never() ? next : std::min(next, kLatest);
+}
+
+// Expiry comes first, because it has a promised time; all other work is only due soon.
+DueStep State::due_step(Stamp now, const Heard& heard) const {
+  DueStep step;
+  if (keys_.next_expiry() <= now) {
+    kv::encode(kv::Command(ExpireDue{now, limits::kExpireItemsMax}), step.command);
+    return step;
+  }
+  step = redis_->due_step(now, heard, tend_items_);
+  if (step.command.empty() && keyspace_commands_.has_work()) {
+    kv::encode(kv::Command(Tend{tend_items_}), step.command);
+  }
+  step.pause = std::min(now + step.pause, keys_.next_expiry()) - now;
+  return step;
+}
+
+std::string State::due_command(Stamp now) const {
+  class Nobody final : public Heard {
+    [[nodiscard]] Duration silence_of(ServiceId, std::string_view) const override {
+      return kListenerSilenceMax;
+    }
+  };
+  std::string bytes = due_step(now, Nobody()).command;
+  if (bytes.empty()) {
+    kv::encode(kv::Command(ExpireDue{now, limits::kExpireItemsMax}), bytes);
+  }
+  return bytes;
+}
+
+// ---- ahead of apply() ---------------------------------------------------------------------------
+
+void State::prefetch_self(int step) const {
+  if (step == 0) {
+    fetch_whole(*this);
+  } else if (step == 1) {
+    table_.prefetch_roots();
+    history().prefetch_block();
+    spaces_.prefetch();
+  } else {
+    table_.prefetch_ends();
+    history().prefetch_end();
+  }
+}
+
+uint64_t State::prefetch(std::string_view bytes) const {
+  KeyspaceId keyspace;
+  std::string_view key;
+  return decode_key(bytes, keyspace, key)
+             ? table_.prefetch(TableKey(keyspace, RecordKind::kKey, key).view())
+             : 0;
+}
+
+// ---- snapshots and invariants -------------------------------------------------------------------
+
+std::unique_ptr<SnapshotSource> State::freeze() {
+  std::string header;
+  Writer writer(header);
+  writer.u8(kImageVersion);
+  writer.u64(revision().value());
+  return table_.freeze(std::move(header));
+}
+
+void State::restore_begin() {
+  ASSERT(undo_.is_idle(), "no command or trial is under way");
+  table_.restore_begin(kImageHeaderBytes);
+  log_.reset({});
+  keys_.clear();
+  keyspace_commands_.find_work();
+}
+
+bool State::on_header(std::string_view header) {
+  Reader reader(header);
+  const uint8_t version = reader.u8();
+  log_.reset(Revision(reader.u64()));
+  return version == kImageVersion;
+}
+
+Status State::restore_end() {
+  RETURN_IF_ERROR(table_.restore_end());
+  keyspace_commands_.find_work();
+  return Status::success();
+}
+
+void State::check_invariants() const {
+  ASSERT(undo_.is_idle());
+  keys_.check_invariants();
+  keyspace_commands_.check_invariants();
+}
+
+size_t State::memory_bytes() const {
+  return table_.memory_bytes() + history().memory_bytes() + messages().memory_bytes() +
+         rows_.memory_bytes() + keys_.memory_bytes() + key_commands_.memory_bytes() +
+         redis_->memory_bytes();
+}
+
+}  // namespace quorate::service::kv

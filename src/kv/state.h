@@ -1,0 +1,151 @@
+// SPDX-License-Identifier: Apache-2.0
+// State: the key-value machine of one group.
+//
+// All records are in one Table (record.h), so that snapshot and digest cover all of them. Besides
+// the table there is one number, the revision. State owns the parts below and hands each verb to
+// its part. A part knows only parts in lower rows:
+//
+//   KeyCommands   KeyspaceCommands   KeyQueries   RedisPart      the verbs
+//   Undo                                                         takes changes back
+//   Keys                                                         changes keys, and expires them
+//   Spaces   SecondaryIndexes                                    sizes and quotas; indexes
+//   Rows                                                         collections, holds, listeners
+//   Table    ChangeLog                                           records; revision and history
+//
+//   1. No write makes a keyspace larger than its quota, unless it evicts keys, and none changes a
+//      dropped one.
+//   2. No command costs more work than limits::kKvWorkBytesMax, and those of one entry of the log
+//      little more than kKvEntryWorkBytesMax together: further ones are refused and change nothing.
+//      For the commands of Redis, see redis_part.h.
+//
+//   image = version u8 (3), revision u64, image of the table (table.h)
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "kv/answers.h"
+#include "kv/commands.h"
+#include "kv/key_commands.h"
+#include "kv/key_queries.h"
+#include "kv/keys.h"
+#include "kv/keyspace_commands.h"
+#include "kv/undo.h"
+#include "state/machine.h"
+#include "state/registry.h"
+#include "state/table.h"
+#include "verb/machine_verbs.h"
+
+namespace quorate::service::kv {
+
+class RedisPart;
+
+class State : public MachineVerbs<Command, Query, Answer>, private Table::RestoreObserver {
+ public:
+  struct Options {
+    uint64_t hash_seed = 0;  // of the table; see Table
+    size_t history_bytes_max = limits::kKvHistoryBytesMax;
+    // The size of one step that builds, clears or drops, when the leader requests it.
+    uint64_t tend_items = limits::kExpireItemsMax;
+    // Called at the first script that this replica tries. Without it, scripts are refused.
+    std::unique_ptr<redis::Interpreter> (*make_interpreter)() = nullptr;
+    redis::Budget budget = {};  // must be the same on all replicas
+  };
+  State() : State(Options{}) {}
+  explicit State(const Options& options);
+  ~State() override;
+
+  // Before: the command passed check(). The answer's views are good until the next apply().
+  [[nodiscard]] Answer apply(const Command& command, const Moment& moment);
+  // Decodes, applies and encodes a Put, which is the most frequent command. See Quick in
+  // registry.h.
+  [[nodiscard]] bool apply_quickly(std::string_view bytes, const Moment& moment,
+                                   std::string* answer);
+  // See Hosted.
+  [[nodiscard]] static Effort effort_of(std::string_view command);
+  void begin_trial();
+  void try_out(std::string_view command, const Moment& moment, Tried& tried);
+  void end_trial(Breath* breath);
+  void prefetch_self(int step) const;
+  // For a Put.
+  [[nodiscard]] uint64_t prefetch(std::string_view bytes) const;
+  void prefetch_more(uint64_t hint) const { table_.prefetch_entry(hint); }
+  // Before: the query passed check().
+  [[nodiscard]] Answer query(const Query& query, Stamp now) const;
+  // The hot path of reads, without a variant. found() is false if the key does not exist. A
+  // compressed value is decompressed, and then stays valid for at least one more call.
+  [[nodiscard]] Item get(KeyspaceId keyspace, std::string_view key, Stamp now) const {
+    return queries_.get(keyspace, key, now);
+  }
+  // For a query that reads several keys: values that were decompressed before stay valid until the
+  // next get() or query(). Leaves out the value if the query does not ask for it.
+  [[nodiscard]] Item get_more(const Get& query, Stamp now) const {
+    return queries_.get_more(query, now);
+  }
+  // Runs one command of Redis as a read, in the keyspace and with the rights of `run`.
+  [[nodiscard]] redis::Outcome read(const Run& run, redis::Arguments words, Stamp now,
+                                    redis::Reply& reply) const;
+
+  [[nodiscard]] Revision revision() const { return log_.revision(); }
+  [[nodiscard]] const History& history() const { return log_.history(); }
+  [[nodiscard]] const History& messages() const { return log_.messages(); }
+  // The usage of one keyspace: the same as the answer to Stats, without the values of the whole
+  // group.
+  [[nodiscard]] Usage usage(KeyspaceId keyspace) const { return spaces_.usage(keyspace); }
+  // The number of keys and bytes in all keyspaces.
+  [[nodiscard]] Usage usage() const { return spaces_.usage(); }
+  // True if the keyspace was dropped and its last key is gone.
+  [[nodiscard]] bool is_removed(KeyspaceId keyspace) const { return queries_.is_removed(keyspace); }
+
+  // At most the year 2262, or never, so that the time from now until then fits into a Duration.
+  [[nodiscard]] Stamp next_due() const;
+  [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard) const;
+  [[nodiscard]] std::string due_command(Stamp now) const;
+  // The subjects of heartbeats are listeners.
+  void subjects(const Query& query, std::vector<std::string>& out) const;
+  [[nodiscard]] bool has_subject(std::string_view subject) const;
+  // Grows with each message, and each change that a blocked client may wait for.
+  [[nodiscard]] uint64_t news() const { return log_.news(); }
+
+  [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
+  void restore_begin() override;
+  [[nodiscard]] Status restore_piece(std::string_view piece) {
+    return table_.restore_piece(piece, this);
+  }
+  [[nodiscard]] Status restore_end();
+  [[nodiscard]] uint64_t digest() const { return keys_.digest(); }
+  void check_invariants() const;
+  [[nodiscard]] uint64_t work() const { return table_.work() - paused_work_; }
+  [[nodiscard]] size_t memory_bytes() const;
+
+ private:
+  [[nodiscard]] bool begin(const Moment& moment);
+  template <class V>
+  Answer run(const V& command, const Moment& moment);
+  bool on_header(std::string_view header) override;
+  bool on_restored(std::string_view key, std::string_view record) override {
+    return keys_.derive(key, record, 1);
+  }
+
+  Table table_;
+  ChangeLog log_;
+  Rows rows_{table_, log_};
+  Spaces spaces_{table_, rows_.eviction()};
+  SecondaryIndexes indexes_{table_};
+  Keys keys_{table_, log_, rows_, spaces_, indexes_};
+  Undo undo_{table_, log_, keys_};
+  KeyCommands key_commands_{keys_};
+  KeyspaceCommands keyspace_commands_{keys_, log_, rows_, spaces_, indexes_};
+  KeyQueries queries_{keys_};
+  std::unique_ptr<RedisPart> redis_;
+  uint64_t paused_work_ = 0;  // of the table, in commands that may pause
+  uint64_t tend_items_;       // not state: what the command says counts
+};
+
+static_assert(Machine<State>);
+
+}  // namespace quorate::service::kv

@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/undo.h"
+
+#include "base/assert.h"
+
+namespace quorate::service::kv {
+namespace {
+
+constexpr size_t kUndoneBetweenBreaths = 256;
+
+}  // namespace
+
+void Undo::begin() {
+  table_.set_journal(&journal_);
+  marks_.push_back({journal_.size(), log_.mark()});
+}
+
+void Undo::end() {
+  marks_.pop_back();
+  if (marks_.empty()) {
+    table_.set_journal(nullptr);
+    journal_.clear();
+  }
+}
+
+void Undo::undo(Breath* breath) {
+  const Mark mark = marks_.back();
+  table_.set_journal(nullptr);  // putting a record back is no change to remember
+  for (; journal_.size() > mark.journal; journal_.remove_last()) {
+    const Journal::Old old = journal_.last();
+    const Table::Place place = table_.locate(old.key);
+    const bool is_derived = (!place.found() || keys_.derive(old.key, table_.record(place), -1)) &&
+                            (!old.record.has_value() || keys_.derive(old.key, *old.record, 1));
+    ASSERT(is_derived, "the machine has written both records");
+    old.record.has_value() ? table_.put(place, {*old.record, {}}) : table_.erase(place);
+    if (breath != nullptr && journal_.size() % kUndoneBetweenBreaths == kUndoneBetweenBreaths - 1) {
+      (void)breath->breathe();
+    }
+  }
+  table_.set_journal(&journal_);
+  log_.return_to(mark.log);
+  end();
+}
+
+}  // namespace quorate::service::kv

@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/undo.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+
+#include "kv/parts_test.h"
+
+namespace quorate::service::kv {
+namespace {
+
+using KvUndo = KvParts;
+
+TEST_F(KvUndo, all_that_follows_from_a_key_comes_back_with_it) {
+  ASSERT_TRUE(*indexes.create({.keyspace = kShop, .index = "n", .path = "n"}, false));
+  set("a", R"({"n":1})", second(200));
+  const uint64_t digest = keys.digest();
+  const Usage usage = spaces.usage(kShop);
+  undo.begin();
+  set("a", "no field");
+  set("b", R"({"n":2})", second(150));
+  set("c", R"({"n":3})");
+  undo.undo(nullptr);
+  EXPECT_EQ(keys.digest(), digest);
+  EXPECT_EQ(spaces.usage(kShop), usage);
+  EXPECT_EQ(keys.next_expiry(), second(200));
+  EXPECT_EQ(indexes.of(kShop)[0].entries, 1u);
+  EXPECT_TRUE(undo.is_idle());
+}
+
+TEST_F(KvUndo, an_inner_change_is_kept_only_if_the_outer_one_is) {
+  undo.begin();
+  set("a", "1");
+  undo.begin();
+  set("a", "2");
+  undo.undo(nullptr);
+  EXPECT_EQ(value_of("a"), "1");
+  undo.begin();
+  set("b", "3");
+  undo.end();
+  undo.undo(nullptr);
+  EXPECT_EQ(table.size(), 0u);
+  EXPECT_EQ(log.revision(), Revision());
+}
+
+TEST_F(KvUndo, a_long_undo_pauses) {
+  struct Counted final : Breath {
+    bool breathe() override { return ++count > 0; }
+    int count = 0;
+  } breath;
+  undo.begin();
+  for (int key = 0; key < 600; ++key) {
+    set(std::to_string(key), "");
+  }
+  undo.undo(&breath);
+  EXPECT_EQ(breath.count, 2);
+}
+
+}  // namespace
+}  // namespace quorate::service::kv

@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+// Watches: clients that wait for changes of keys, and the position of each of them.
+//
+// A watch covers the groups in which keys with its prefix may live, and has a position in each: the
+// revision up to which everything was delivered. Changes come from this node's own replica, whose
+// history only has committed changes. If there is no replica, or its history does not reach back
+// far enough, they come from the group's leader. So a watch survives changes of leader, and can
+// continue at another node with the same positions.
+//
+//   1. The changes of one group are handed over in the order of their revisions, each once.
+//   2. A position never goes back, and never beyond what was looked at.
+//   3. A page of changes is small, or has one change: a reader that is slow, or resumes far
+//      behind, is never given more than it can buffer.
+//   4. A watch ends when its keyspace was dropped. A new keyspace of the same name is another one,
+//      and no cursor leads there.
+//
+// A WatchLoop (verb/watch_loop.h) decides when a watch continues. The owner must poll loop().
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "kv/api.h"
+#include "verb/watch_loop.h"
+
+namespace quorate::service::kv {
+
+class Watches {
+ public:
+  struct Position {
+    GroupId group = {};
+    Revision after = {};
+    bool operator==(const Position&) const = default;
+  };
+  using Positions = std::vector<Position>;
+  struct Spec {
+    KeyspaceId keyspace = {};
+    std::string prefix = {};
+    Positions after = {};  // of every group that it covers; empty: from now on
+  };
+
+  // on_end() gets precondition_failed if the history no longer reaches back ("compacted"),
+  // not_found if the keyspace was dropped, invalid_argument if the positions do not belong to this
+  // watch, an error of rights, or an environment error at the start.
+  class Sink : public WatchClient {
+   public:
+    // Everything after the cursor will be handed over.
+    virtual void on_start() = 0;
+    // The cursor is at this change. Views are valid during the call.
+    virtual void on_change(GroupId group, const Change& change) = 0;
+    // The cursor has moved to the end of a page, which had this many matching changes.
+    virtual void on_page(size_t /*changes*/) {}
+
+    [[nodiscard]] const Positions& positions() const { return positions_; }
+    // The positions as text: "1:204,2:77"; in another keyspace than the default one "7/1:204,2:77".
+    [[nodiscard]] std::string cursor() const;
+
+   private:
+    friend class Watches;
+    KeyspaceId keyspace_ = {};
+    Positions positions_;
+  };
+
+  explicit Watches(Api& api, Duration heartbeat_interval = Duration::seconds(1))
+      : api_(api), loop_(api.proposer(), ServiceId::kKv, heartbeat_interval) {}
+
+  // Checks a client's request: the prefix, the rights, the number of watches and the cursor. A
+  // revision without a group is a cursor, too, if the prefix lies in one group.
+  [[nodiscard]] Result<Spec> admit(const Caller* caller, KeyspaceId keyspace,
+                                   std::string_view prefix,
+                                   std::optional<std::string_view> cursor) const;
+  // The sink may be called before this returns.
+  uint64_t start(Spec spec, std::shared_ptr<Sink> sink);
+  [[nodiscard]] WatchLoop& loop() { return loop_; }
+
+ private:
+  class PrefixWatch;
+
+  Api& api_;
+  WatchLoop loop_;
+};
+
+}  // namespace quorate::service::kv

@@ -1,0 +1,187 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests of the limits on a command's work: few bytes in a request may cause many copies on every
+// replica.
+#include <gtest/gtest.h>
+
+#include <memory>
+#include <string>
+#include <utility>
+
+#include "base/limits.h"
+#include "kv/operations.h"
+#include "kv/state.h"
+
+namespace quorate::service::kv {
+namespace {
+
+constexpr Stamp kNow = Stamp::from_millis(1'000'000);
+constexpr size_t kMebibyte = 1024 * 1024;
+
+class KvWork : public ::testing::Test {
+ protected:
+  // Applies the command as an entry of its own.
+  Answer apply(const Command& command) { return state_.apply(command, {kNow, ++index_}); }
+  Answer apply_with_the_last(const Command& command) {
+    return state_.apply(command, {kNow, index_});
+  }
+  // These send a request as a Run, like the Api.
+  Code request(const Request& request) {
+    ++index_;
+    return request_with_the_last(request);
+  }
+  Code request_with_the_last(const Request& request) {
+    const Operations operations(request);
+    const Answer answer = apply_with_the_last(operations.run());
+    const Ran* const ran = std::get_if<Ran>(&answer);
+    return ran == nullptr ? code_of(answer) : code_of(operations.decoder().decode(*ran));
+  }
+  void put(std::string_view key, size_t bytes) {
+    const std::string value(bytes, 'v');
+    ASSERT_TRUE(std::holds_alternative<Written>(apply(Put{.key = key, .value = value})));
+  }
+  size_t bytes_of(std::string_view key) const { return state_.get({}, key, kNow).value.size(); }
+  static Code code_of(const auto& answer) {
+    const Status* const status = std::get_if<Status>(&answer);
+    return status == nullptr ? Code::kOk : status->code();
+  }
+
+  State state_;
+  Index index_;
+};
+
+TEST_F(KvWork, a_transaction_that_copies_too_much_is_undone) {
+  put("big", 8 * kMebibyte);
+  Txn txn;
+  txn.then.emplace_back(Put{.key = "first", .value = "1"});
+  for (int i = 0; i < 600; ++i) {
+    txn.then.emplace_back(SetRange{.key = "big", .value = "x"});
+    txn.then.emplace_back(Get{.key = "first"});
+  }
+  const Revision before = state_.revision();
+  EXPECT_EQ(request(txn), Code::kTooLarge);
+  EXPECT_EQ(state_.revision(), before);
+  EXPECT_EQ(bytes_of("first"), 0u);
+  txn.then.resize(1 + 2);
+  EXPECT_EQ(request(txn), Code::kOk);
+}
+
+TEST_F(KvWork, a_transaction_is_undone_if_a_value_would_be_over_the_limit) {
+  put("big", 8 * kMebibyte - 2);
+  EXPECT_EQ(request(Txn{.then = {Append{.key = "big", .value = "a"},
+                                 Append{.key = "big", .value = "bcd"}}}),
+            Code::kTooLarge);
+  EXPECT_EQ(bytes_of("big"), 8 * kMebibyte - 2);
+}
+
+TEST_F(KvWork, a_touch_of_many_large_values_is_undone) {
+  const std::vector<std::string_view> keys = {"0", "1", "2", "3", "4", "5", "6", "7", "8", "9"};
+  for (const std::string_view key : keys) {
+    put(key, 8 * kMebibyte);
+  }
+  const Lifetime minute = Lifetime::lasting(Duration::seconds(60));
+  EXPECT_EQ(request(TouchMany{.lifetime = minute, .keys = keys}), Code::kTooLarge);
+  EXPECT_EQ(state_.usage().expiring, 0u);
+}
+
+TEST_F(KvWork, a_batch_whose_values_cost_too_much_to_index_is_refused) {
+  for (const std::string_view name : {"a", "b", "c"}) {
+    (void)apply(CreateIndex{.index = name, .path = name});
+  }
+  const std::string value(4 * kMebibyte, 'v');
+  EXPECT_EQ(code_of(apply(PutMany{.items = {{"x", value}, {"y", value}}})), Code::kTooLarge);
+  EXPECT_EQ(code_of(apply(PutMany{.items = {{"x", value}, {"y", "v"}}})), Code::kOk);
+}
+
+TEST_F(KvWork, a_large_value_is_not_copied_again_and_again_between_others) {
+  put("big", 8 * kMebibyte);
+  Txn txn;
+  for (int i = 0; i < 100; ++i) {
+    txn.then.emplace_back(Append{.key = "a", .value = "x"});
+    txn.then.emplace_back(SetRange{.key = "big", .value = "x"});
+  }
+  EXPECT_EQ(request(txn), Code::kTooLarge);
+  for (Txn::Op& op : txn.then) {
+    if (auto* const range = std::get_if<SetRange>(&op)) {
+      range->key = "b";
+    }
+  }
+  EXPECT_EQ(request(txn), Code::kOk) << "small ones may be";
+}
+
+TEST_F(KvWork, the_commands_of_one_entry_share_what_a_step_may_cost) {
+  put("big", 8 * kMebibyte - 100);
+  ++index_;
+  int done = 0;
+  while (request_with_the_last(Append{.key = "big", .value = "x"}) == Code::kOk) {
+    ASSERT_LT(++done, 100);
+  }
+  EXPECT_GE(done, 8);
+  EXPECT_EQ(code_of(apply_with_the_last(Put{.key = "a", .value = "x"})), Code::kResourceExhausted);
+  EXPECT_EQ(bytes_of("a"), 0u);
+  EXPECT_EQ(code_of(apply(Put{.key = "a", .value = "x"})), Code::kOk) << "the next entry";
+}
+
+TEST_F(KvWork, a_replica_that_is_restored_forgets_the_work_of_its_last_entry) {
+  put("big", 8 * kMebibyte - 100);
+  std::string image;
+  std::unique_ptr<SnapshotSource> source = state_.freeze();
+  while (source->next(4'096, image)) {
+  }
+  source.reset();
+  ++index_;
+  while (request_with_the_last(Append{.key = "big", .value = "x"}) == Code::kOk) {
+  }
+  state_.restore_begin();
+  ASSERT_TRUE(state_.restore_piece(image).ok());
+  ASSERT_TRUE(state_.restore_end().ok());
+  EXPECT_EQ(request_with_the_last(Append{.key = "big", .value = "x"}), Code::kOk);
+}
+
+// The limit of a command's work depends on whether there are indexes. A replica that restarts
+// between two steps of the removal knows only what the table says.
+TEST_F(KvWork, a_replica_that_restarts_during_a_drop_refuses_what_the_others_refuse) {
+  const KeyspaceId dropped(7);
+  (void)apply(CreateIndex{.keyspace = dropped, .index = "ages", .path = "age"});
+  for (const std::string_view key : {"a", "b", "c"}) {
+    (void)apply(Put{.keyspace = dropped, .key = key, .value = R"({"age":7})"});
+  }
+  (void)apply(DropKeyspace{dropped});
+  (void)apply(Tend{3 + 1});  // the keys and the definition, and no entry
+  State restarted;
+  restarted.restore_begin();
+  std::string image;
+  const std::unique_ptr<SnapshotSource> source = state_.freeze();
+  while (source->next(4'096, image)) {
+  }
+  ASSERT_TRUE(restarted.restore_piece(image).ok());
+  ASSERT_TRUE(restarted.restore_end().ok());
+
+  const std::string value(3 * kMebibyte, 'v');
+  const PutMany many{.items = {{.key = "x", .value = value}, {.key = "y", .value = value}}};
+  ++index_;
+  Code code = Code::kOk;
+  while (code == Code::kOk) {
+    code = code_of(apply_with_the_last(many));
+    EXPECT_EQ(code_of(restarted.apply(many, {kNow, index_})), code);
+  }
+  EXPECT_EQ(restarted.digest(), state_.digest());
+  state_.check_invariants();
+}
+
+TEST_F(KvWork, no_command_makes_a_value_that_is_over_the_limit) {
+  const std::string key(limits::kKeyBytesMax, 'k');
+  const std::string value(limits::kValueBytesMax, 'v');
+  put(key, limits::kValueBytesMax);
+  put("short", 1);
+  EXPECT_EQ(request(Append{.key = key, .value = "v"}), Code::kTooLarge);
+  EXPECT_EQ(request(Append{.key = "short", .value = value}), Code::kTooLarge);
+  EXPECT_EQ(request(SetRange{.key = "short", .offset = limits::kValueBytesMax - 1, .value = "v"}),
+            Code::kOk);
+  EXPECT_EQ(request(Append{.key = "short", .value = "v"}), Code::kTooLarge);
+  EXPECT_EQ(bytes_of("short"), limits::kValueBytesMax);
+  EXPECT_EQ(bytes_of(key), limits::kValueBytesMax);
+  state_.check_invariants();
+}
+
+}  // namespace
+}  // namespace quorate::service::kv

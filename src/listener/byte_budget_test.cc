@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "listener/byte_budget.h"
+
+#include <gtest/gtest.h>
+
+namespace quorate::edge {
+namespace {
+
+constexpr size_t kFree = ByteBudget::kFreeBytes;
+
+TEST(byte_budget, is_shared_by_all_and_a_little_is_free) {
+  const auto budget = std::make_shared<ByteBudget>(1000);
+  ByteShare first(budget);
+  ByteShare second(budget);
+  EXPECT_TRUE(first.hold(kFree));
+  EXPECT_EQ(budget->held(), 0u);
+  EXPECT_TRUE(first.hold(kFree + 600));
+  EXPECT_FALSE(second.hold(kFree + 401));
+  EXPECT_EQ(budget->held(), 600u) << "a refusal changes nothing";
+  EXPECT_TRUE(second.hold(kFree + 400));
+  EXPECT_TRUE(second.hold(kFree)) << "what is free has room in a full budget";
+  first.drop();
+  EXPECT_EQ(budget->room(), 1000u);
+}
+
+TEST(byte_budget, a_share_gives_back_what_it_held_once) {
+  const auto budget = std::make_shared<ByteBudget>(1000);
+  {
+    ByteShare first(budget);
+    EXPECT_TRUE(first.hold(kFree + 600));
+    ByteShare second(std::move(first));
+    EXPECT_TRUE(first.hold(kFree + 300));
+    EXPECT_EQ(budget->held(), 900u);
+  }
+  EXPECT_EQ(budget->held(), 0u);
+}
+
+}  // namespace
+}  // namespace quorate::edge

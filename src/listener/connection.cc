@@ -1,0 +1,341 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "listener/connection.h"
+
+#include <algorithm>
+#include <cstring>
+#include <utility>
+
+#include "listener/connections.h"
+
+namespace quorate::edge {
+namespace {
+
+// After so many requests, or long responses, other connections have their turn.
+constexpr int kRequestsAtOnce = 32;
+constexpr size_t kLingerBytesMax = 4 * 1024 * 1024;
+constexpr Duration kLingerTimeout = Duration::seconds(2);
+
+}  // namespace
+
+Connection::Connection(std::shared_ptr<Connections> all, std::unique_ptr<Stream> stream,
+                       Origin origin)
+    : all_(std::move(all)),
+      stream_(std::move(stream)),
+      origin_(origin),
+      peer_(stream_->peer()),
+      since_(all_->now()),
+      used_at_(since_),
+      input_share_(all_->input()),
+      output_share_(all_->output()) {}
+
+Connection::~Connection() = default;
+
+void Connection::start(bool refuse) {
+  deadline_ = since_ + all_->limits().handshake_timeout;
+  stream_->handshake([self = shared_from_this(), refuse](const IoError& error) {
+    const bool is_clear = is_in_the_clear(error);
+    if ((error && !is_clear) || self->phase_ != Phase::kHandshake) {
+      self->close();
+      return;
+    }
+    self->phase_ = Phase::kOpen;
+    self->deadline_ = Instant::never();
+    if (is_clear || refuse) {
+      self->refuse(is_clear ? Refusal::kTlsExpected : Refusal::kTooManyConnections);
+    } else {
+      self->on_open();
+      self->read();
+    }
+  });
+}
+
+// ---- requests -----------------------------------------------------------------------------------
+
+bool Connection::is_full() const {
+  const Connections::Limits& limits = all_->limits();
+  return expected_bytes_ >= limits.answer_bytes_max ||
+         output_bytes() + expected_bytes_ >= limits.unread_bytes_max;
+}
+
+void Connection::advance() {
+  if (advancing_) {
+    return;
+  }
+  bool made_room = false;
+  int left = kRequestsAtOnce;
+  const size_t output_most = output_bytes() + all_->limits().answer_bytes_max;
+  do {
+    advancing_ = true;
+    do {
+      while (left > 0 && can_take() && take_next()) {
+        left = output_bytes() < output_most ? left - 1 : 0;
+      }
+    } while (on_pause());
+    advancing_ = false;
+    if (left == 0 && input_bytes() > 0 && is_open()) {
+      flush();
+      queue_up();
+      return;
+    }
+    // A request that has not arrived whole never will.
+    const bool is_over =
+        input_ended_ || (all_->is_draining() && input_bytes() == 0 && !is_within_request());
+    if (is_over && can_take() && wants_input()) {
+      end_requests();
+    }
+    const bool was_full = is_full();
+    flush();
+    made_room = was_full && can_take();
+  } while (made_room);
+  read();
+}
+
+void Connection::queue_up() {
+  if (!std::exchange(queued_, true)) {
+    all_->queue(shared_from_this());
+  }
+}
+
+void Connection::on_turn() {
+  queued_ = false;
+  if (is_open()) {
+    advance();
+  }
+}
+
+void Connection::wake() {
+  if (!std::exchange(woken_, true)) {
+    all_->wake(shared_from_this());
+  }
+}
+
+void Connection::on_woken() {
+  woken_ = false;
+  if (is_open() && input_bytes() == 0) {
+    advance();
+    return;
+  }
+  flush();
+  if (is_open()) {
+    queue_up();
+  }
+}
+
+void Connection::end_requests() {
+  if (is_open()) {
+    phase_ = Phase::kClosing;
+    deadline_ = Instant::never();
+  }
+}
+
+// ---- input --------------------------------------------------------------------------------------
+
+void Connection::drop_input() {
+  input_begin_ = input_end_ = 0;
+  if (!reading_) {
+    input_ = {};
+  }
+  input_share_.drop();
+}
+
+// The part that was not taken stays; the buffer grows as it fills, whatever length was claimed.
+void Connection::make_room() {
+  const Room room = plan_room();
+  if (input_begin_ == input_end_) {
+    input_begin_ = input_end_ = 0;
+    if (input_.size() < room.wanted || input_.size() > room.kept_max) {
+      input_.resize(room.wanted);
+      input_.shrink_to_fit();
+    }
+  }
+  if (input_end_ < input_.size()) {
+    return;
+  }
+  if (input_begin_ > 0) {
+    std::memmove(input_.data(), input_.data() + input_begin_, input_bytes());
+    input_end_ -= std::exchange(input_begin_, 0);
+  }
+  if (input_end_ * 2 > input_.size() && input_.size() < room.most) {
+    input_.resize(std::min(input_.size() * 2, room.most));
+  }
+}
+
+void Connection::read() {
+  const bool is_wanted = phase_ == Phase::kLingering || (is_open() && !is_full() && wants_input());
+  if (reading_ || input_ended_ || !is_wanted) {
+    return;
+  }
+  make_room();
+  if (!input_share_.hold(input_.size() + parser_bytes()) && can_take()) {
+    refuse(Refusal::kTooMuchInput);
+    return;
+  }
+  if (input_end_ == input_.size()) {
+    return;  // no request can be taken now, and there is no room for more of them
+  }
+  reading_ = true;
+  stream_->read_some(
+      boost::asio::mutable_buffer(input_.data() + input_end_, input_.size() - input_end_),
+      [self = shared_from_this()](const IoError& error, size_t size) {
+        self->reading_ = false;
+        self->on_read(error, size);
+      });
+}
+
+void Connection::on_read(const IoError& error, size_t size) {
+  input_ended_ = input_ended_ || error;
+  if (is_open() && !error) {
+    used_at_ = all_->now();
+    input_end_ += size;
+    filled_ = input_end_ == input_.size();
+    advance();
+  } else if (is_open()) {
+    on_input_end();
+  } else if (phase_ == Phase::kLingering) {
+    lingered_bytes_ += size;
+    error || lingered_bytes_ > kLingerBytesMax ? close() : read();
+  }
+}
+
+// ---- output -------------------------------------------------------------------------------------
+
+bool Connection::hold_output(size_t wanted) {
+  if (output_share_.hold(wanted)) {
+    return true;
+  }
+  const Instant now = all_->now();
+  for (const std::shared_ptr<Connection>& other : all_->all()) {
+    if (other.get() != this && other->is_stuck(now)) {
+      other->close();
+    }
+  }
+  return output_share_.hold(wanted);
+}
+
+bool Connection::has_room_for(size_t bytes) {
+  const bool has_room = hold_output(output_bytes() + expected_bytes_ + bytes);
+  count_output();
+  return has_room;
+}
+
+bool Connection::has_delivered(uint64_t bytes) {
+  if (delivered_ < bytes && !is_closed()) {
+    const uint64_t missing = std::min<uint64_t>(stream_->unacknowledged(), written_);
+    delivered_ = std::max(delivered_, written_ - missing);
+  }
+  return delivered_ >= bytes;
+}
+
+bool Connection::is_stuck(Instant now) const {
+  return writing_ && output_bytes() > ByteBudget::kFreeBytes &&
+         write_deadline_ - all_->limits().write_timeout + kStuckTime <= now;
+}
+
+void Connection::note_progress() {
+  for (UniqueFunction<void()>& wake : std::exchange(wakes_, {})) {
+    wake();
+  }
+}
+
+// Each completed response and each ended write leads here.
+void Connection::flush() {
+  if (!wakes_.empty()) {
+    note_progress();
+  }
+  if (writing_ || phase_ == Phase::kClosed) {
+    return;
+  }
+  if (!hold_output(output_bytes())) {
+    close();  // what it has asked for may or may not have been done: no other answer would be true
+    return;
+  }
+  count_output();
+  // Nearly always the socket takes everything at once, without an asynchronous operation.
+  if (output_.is_single() && output_.bytes() > 0) {
+    const size_t size = stream_->write_now(output_.first());
+    output_.sent(size);
+    written_ += size;
+  }
+  if (output_.bytes() > 0) {
+    write();
+  } else if (phase_ == Phase::kClosing && !owes_answers()) {
+    linger();
+  }
+}
+
+void Connection::write() {
+  writing_ = true;
+  write_deadline_ = all_->now() + all_->limits().write_timeout;
+  stream_->write(output_.begin_write(),
+                 [self = shared_from_this()](const IoError& error, size_t size) {
+                   self->writing_ = false;
+                   self->on_written(error, size);
+                 });
+}
+
+void Connection::on_written(const IoError& error, size_t size) {
+  if (phase_ == Phase::kClosed) {
+    return;
+  }
+  if (error) {
+    close();
+    return;
+  }
+  const bool was_full = is_full();
+  output_.sent(size);
+  written_ += size;
+  if (was_full && is_open()) {
+    advance();
+  } else {
+    flush();
+  }
+}
+
+void Connection::linger() {
+  if (input_ended_) {
+    close();
+    return;
+  }
+  phase_ = Phase::kLingering;
+  deadline_ = all_->now() + kLingerTimeout;
+  stream_->finish_writing();
+  input_begin_ = input_end_ = 0;
+  read();
+}
+
+// ---- time and end -------------------------------------------------------------------------------
+
+void Connection::on_sweep(Instant now) {
+  if (writing_ && now >= write_deadline_) {
+    close();
+  } else if (is_open()) {
+    check_time(now);
+  } else if (!writing_ && now >= deadline_) {
+    close();
+  }
+}
+
+void Connection::drain() {
+  if (phase_ == Phase::kHandshake) {
+    close();
+  } else if (is_open()) {
+    on_drain();
+  }
+}
+
+void Connection::close() {
+  if (phase_ == Phase::kClosed) {
+    return;
+  }
+  const std::shared_ptr<Connection> self = shared_from_this();  // forget() may drop the last one
+  (void)has_delivered(written_);                                // a closed stream cannot tell
+  phase_ = Phase::kClosed;
+  stream_->close();
+  on_closed();
+  note_progress();
+  output_.drop();
+  output_share_.drop();
+  all_->forget(*this);
+}
+
+}  // namespace quorate::edge

@@ -1,0 +1,198 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "listener/connections.h"
+
+#include <algorithm>
+#include <boost/asio/post.hpp>
+#include <chrono>
+#include <utility>
+
+#include "base/assert.h"
+
+namespace quorate::edge {
+namespace {
+
+// The number of connections with many requests that one handler serves.
+constexpr size_t kTurnsAtOnce = 8;
+
+// A quarter of the shortest timeout, so that none is late by more than that.
+Duration sweep_interval(Duration shortest_timeout) {
+  return std::max(std::min(shortest_timeout, Duration::seconds(4)) / 4, Duration::millis(1));
+}
+
+}  // namespace
+
+Connections::Connections(boost::asio::io_context& loop, const env::Clock& clock,
+                         const Limits& limits)
+    : loop_(loop),
+      clock_(clock),
+      limits_(limits),
+      input_(std::make_shared<ByteBudget>(limits.input_bytes_max)),
+      output_(std::make_shared<ByteBudget>(limits.output_bytes_max)),
+      sweeper_(loop) {}
+
+Connections::~Connections() = default;
+
+// ---- who comes and goes -------------------------------------------------------------------------
+
+Result<uint16_t> Connections::listen(const ListenOptions& options) {
+  auto port = std::make_shared<uint16_t>(0);
+  Result<std::unique_ptr<Listener>> listener = Listener::open(
+      loop_, options, [self = weak_from_this(), port](std::unique_ptr<Stream> stream) {
+        if (const std::shared_ptr<Connections> all = self.lock()) {
+          all->accept(std::move(stream), *port);
+        }
+      });
+  RETURN_IF_ERROR(listener);
+  *port = (*listener)->port();
+  listeners_.push_back(std::move(*listener));
+  return *port;
+}
+
+void Connections::accept(std::unique_ptr<Stream> stream, uint16_t port) {
+  const bool is_full = connections_.size() >= limits_.connections_max;
+  const uint64_t id = limits_.id_base + ++accepted_;
+  const std::shared_ptr<Connection> connection =
+      make(std::move(stream), Connection::Origin{.id = id, .port = port});
+  connections_.emplace(id, connection);
+  refused_ += is_full ? 1 : 0;
+  if (open_gauge_ != nullptr) {
+    open_gauge_->set(static_cast<int64_t>(connections_.size()));
+  }
+  if (Counter* const counter = is_full ? refused_total_ : accepted_total_) {
+    counter->add();
+  }
+  connection->start(is_full);
+}
+
+void Connections::forget(const Connection& connection) {
+  connections_.erase(connection.id());
+  if (open_gauge_ != nullptr) {
+    open_gauge_->set(static_cast<int64_t>(connections_.size()));
+  }
+  finish_drain_if_empty();
+}
+
+std::vector<std::shared_ptr<Connection>> Connections::all() const {
+  std::vector<std::shared_ptr<Connection>> copy;
+  copy.reserve(connections_.size());
+  for (const auto& [id, connection] : connections_) {
+    copy.push_back(connection);
+  }
+  return copy;
+}
+
+void Connections::drain(UniqueFunction<void()> done) {
+  for (const std::unique_ptr<Listener>& listener : listeners_) {
+    listener->stop();
+  }
+  draining_ = true;
+  drained_ = std::move(done);
+  for (const std::shared_ptr<Connection>& connection : all()) {
+    connection->drain();
+  }
+  finish_drain_if_empty();
+}
+
+void Connections::finish_drain_if_empty() {
+  if (draining_ && connections_.empty() && drained_) {
+    boost::asio::post(loop_, std::exchange(drained_, nullptr));
+  }
+}
+
+void Connections::stop() {
+  listeners_.clear();
+  stopped_ = true;
+  sweeper_.cancel();
+  draining_ = true;
+  drained_ = nullptr;
+  for (const std::shared_ptr<Connection>& connection : all()) {
+    connection->close();
+  }
+  // The end of this turn may never come, and the callbacks own objects that own them.
+  woken_.clear();
+  waiting_.clear();
+}
+
+// ---- time-outs ----------------------------------------------------------------------------------
+
+void Connections::start_sweeping() {
+  const Duration pause =
+      sweep_.pause(sweep_interval(limits_.shortest_timeout), connections_.size());
+  sweeper_.expires_after(std::chrono::nanoseconds(pause.nanos()));
+  sweeper_.async_wait([self = weak_from_this()](const IoError& error) {
+    const std::shared_ptr<Connections> all = self.lock();
+    if (!error && all && !all->stopped_) {
+      all->sweep();
+      all->start_sweeping();
+    }
+  });
+}
+
+void Connections::sweep() {
+  on_sweep();
+  const Instant now = clock_.now();
+  for (const std::shared_ptr<Connection>& connection : sweep_.next(connections_)) {
+    connection->on_sweep(now);
+  }
+}
+
+// ---- turns --------------------------------------------------------------------------------------
+
+void Connections::wake(std::shared_ptr<Connection> connection) {
+  woken_.push_back(std::move(connection));
+  if (woken_.size() > 1) {
+    return;
+  }
+  woken_at_ = clock_.now();
+  auto run = [self = weak_from_this()] {
+    if (const std::shared_ptr<Connections> all = self.lock()) {
+      all->run_woken();
+    }
+  };
+  if (at_end_of_turn_) {
+    at_end_of_turn_(std::move(run));
+  } else {
+    boost::asio::post(loop_, std::move(run));
+  }
+}
+
+// The woken connections may wake others, or themselves, again. Those run in the next turn.
+void Connections::run_woken() {
+  ASSERT(running_.empty());
+  running_.swap(woken_);
+  for (const std::shared_ptr<Connection>& connection : running_) {
+    connection->on_woken();
+  }
+  running_.clear();
+}
+
+void Connections::queue(std::shared_ptr<Connection> connection) {
+  waiting_.push_back(std::move(connection));
+  post_queue();
+}
+
+void Connections::post_queue() {
+  if (std::exchange(waiting_posted_, true)) {
+    return;
+  }
+  boost::asio::post(loop_, [self = weak_from_this()] {
+    if (const std::shared_ptr<Connections> all = self.lock()) {
+      all->run_queue();
+    }
+  });
+}
+
+// Runs only a few: between handlers the loop checks the clock and other nodes.
+void Connections::run_queue() {
+  waiting_posted_ = false;
+  for (size_t left = std::min(waiting_.size(), kTurnsAtOnce); left > 0; --left) {
+    const std::shared_ptr<Connection> connection = std::move(waiting_.front());
+    waiting_.pop_front();
+    connection->on_turn();
+  }
+  if (!waiting_.empty()) {
+    post_queue();
+  }
+}
+
+}  // namespace quorate::edge

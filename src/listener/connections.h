@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: Apache-2.0
+// Connections: all clients of one server: their limits, their turns, their time-outs and their end.
+// A server derives from it, and adds what its protocol's connections share.
+//
+// One timer sweeps the connections for time-outs, a few at a time, so that a request costs no timer
+// of its own; a time-out may therefore come one round of the sweep late.
+#pragma once
+
+#include <boost/asio/io_context.hpp>
+#include <boost/asio/steady_timer.hpp>
+#include <deque>
+#include <memory>
+#include <vector>
+
+#include "base/function.h"
+#include "base/metrics.h"
+#include "base/status.h"
+#include "base/time.h"
+#include "listener/byte_budget.h"
+#include "listener/connection.h"
+#include "listener/listener.h"
+#include "listener/sweep.h"
+#include "env/clock.h"
+
+namespace quorate::edge {
+
+class Connections : public std::enable_shared_from_this<Connections> {
+ public:
+  struct Limits {
+    size_t connections_max;
+    size_t input_bytes_max;   // of requests, over all connections
+    size_t output_bytes_max;  // of answers, likewise
+    // A connection takes no further requests while so many bytes of its answers are being made, or
+    // while its client has not read so many.
+    size_t answer_bytes_max;
+    size_t unread_bytes_max;
+    Duration handshake_timeout;
+    Duration write_timeout;  // without any progress of the reader
+    Duration shortest_timeout;
+    uint64_t id_base = 0;  // the ids of connections are larger
+  };
+  // Runs a callback at the end of the turn in which it was given, before the loop blocks.
+  using AtEndOfTurn = UniqueFunction<void(UniqueFunction<void()>)>;
+
+  // The loop and the clock must outlive it.
+  Connections(boost::asio::io_context& loop, const env::Clock& clock, const Limits& limits);
+  virtual ~Connections();
+
+  // ---- for the server -------------------------------------------------------------------------
+  void start_sweeping();
+  // Without this, answers that had to wait leave in the loop's next turn.
+  void set_end_of_turn(AtEndOfTurn at_end_of_turn) { at_end_of_turn_ = std::move(at_end_of_turn); }
+  // Returns the port. May be called for several addresses.
+  [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
+  void accept(std::unique_ptr<Stream> stream, uint16_t port);
+  // Stops listening, closes idle connections and lets current requests finish. `done` runs when no
+  // connection is left.
+  void drain(UniqueFunction<void()> done);
+  // Closes everything now. The server calls this before it goes.
+  void stop();
+
+  // ---- for connections ------------------------------------------------------------------------
+  void wake(std::shared_ptr<Connection> connection);
+  // The connection has had its turn, and continues after those before it in the queue.
+  void queue(std::shared_ptr<Connection> connection);
+  // After this the connection lives only as long as a read or write of it is under way.
+  void forget(const Connection& connection);
+
+  // ---- views ----------------------------------------------------------------------------------
+  [[nodiscard]] const Limits& limits() const { return limits_; }
+  [[nodiscard]] Instant now() const { return clock_.now(); }
+  // When the first of those that run at the end of this turn was woken.
+  [[nodiscard]] Instant woken_at() const { return woken_at_; }
+  [[nodiscard]] bool is_draining() const { return draining_; }
+  [[nodiscard]] size_t size() const { return connections_.size(); }
+  [[nodiscard]] uint64_t accepted() const { return accepted_; }
+  [[nodiscard]] uint64_t refused() const { return refused_; }
+  // In the order in which they came.
+  [[nodiscard]] std::vector<std::shared_ptr<Connection>> all() const;
+  [[nodiscard]] const std::shared_ptr<ByteBudget>& input() const { return input_; }
+  [[nodiscard]] const std::shared_ptr<ByteBudget>& output() const { return output_; }
+
+ protected:
+  // Makes the protocol's connection, which is started afterwards.
+  [[nodiscard]] virtual std::shared_ptr<Connection> make(std::unique_ptr<Stream> stream,
+                                                         Connection::Origin origin) = 0;
+  virtual void on_sweep() {}
+
+  boost::asio::io_context& loop_;
+  const env::Clock& clock_;
+  // Null, or counted here.
+  Gauge* open_gauge_ = nullptr;
+  Counter* accepted_total_ = nullptr;
+  Counter* refused_total_ = nullptr;
+
+ private:
+  void sweep();
+  void run_woken();
+  void post_queue();
+  void run_queue();
+  void finish_drain_if_empty();
+
+  const Limits limits_;
+  const std::shared_ptr<ByteBudget> input_;
+  const std::shared_ptr<ByteBudget> output_;
+  std::vector<std::unique_ptr<Listener>> listeners_;
+  boost::asio::steady_timer sweeper_;
+  Sweep<uint64_t, Connection> sweep_;
+  decltype(sweep_)::Connections connections_;  // by their number
+  uint64_t accepted_ = 0;
+  uint64_t refused_ = 0;
+
+  AtEndOfTurn at_end_of_turn_;
+  std::vector<std::shared_ptr<Connection>> woken_;
+  std::vector<std::shared_ptr<Connection>> running_;  // kept for its capacity
+  Instant woken_at_;
+  std::deque<std::shared_ptr<Connection>> waiting_;
+  bool waiting_posted_ = false;
+
+  bool stopped_ = false;
+  bool draining_ = false;
+  UniqueFunction<void()> drained_;
+};
+
+}  // namespace quorate::edge

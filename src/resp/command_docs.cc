@@ -1,0 +1,349 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/command_docs.h"
+
+#include <algorithm>
+#include <initializer_list>
+
+#include "base/glob.h"
+#include "resp/client.h"
+#include "resp/help.h"
+
+namespace quorate::edge::resp {
+namespace {
+
+struct FlagName {
+  uint32_t flag;
+  std::string_view name;
+};
+
+constexpr FlagName kFlagNames[] = {
+    {kWrite, "write"},      {kReadOnly, "readonly"},    {kDenyOom, "denyoom"},
+    {kFast, "fast"},        {kAdmin, "admin"},          {kNoAuth, "no_auth"},
+    {kLoading, "loading"},  {kStale, "stale"},          {kNoScript, "noscript"},
+    {kNoMulti, "no_multi"}, {kAllowBusy, "allow_busy"}, {kBlocking, "blocking"},
+};
+
+// The effects of a command on its keys, with Redis's names: the access to the key (RO, RW, OW for a
+// new value regardless of the old one, RM), then the effect on the content.
+std::vector<std::string_view> uses_of(const Row& row) {
+  struct Use {
+    std::string_view name;
+    std::string_view access;
+    std::string_view content;
+  };
+  static constexpr Use kUses[] = {
+      {"set", "OW", "update"},    {"setex", "OW", "update"}, {"psetex", "OW", "update"},
+      {"mset", "OW", "update"},   {"setnx", "OW", "insert"}, {"msetnx", "OW", "insert"},
+      {"append", "RW", "insert"}, {"del", "RM", "delete"},   {"unlink", "RM", "delete"},
+      {"hsetnx", "RW", "insert"}, {"hdel", "RW", "delete"},  {"exists", "RO", ""},
+      {"touch", "RO", ""},        {"type", "RO", ""},        {"strlen", "RO", ""},
+      {"hlen", "RO", ""},         {"hstrlen", "RO", ""},     {"hexists", "RO", ""},
+  };
+  for (const Use& use : kUses) {
+    if (use.name == row.name) {
+      return use.content.empty() ? std::vector{use.access} : std::vector{use.access, use.content};
+    }
+  }
+  return (row.flags & kWrite) != 0 ? std::vector<std::string_view>{"RW", "update"}
+                                   : std::vector<std::string_view>{"RO", "access"};
+}
+
+void write_uses(const Row& row, Reply& reply) {
+  const std::vector<std::string_view> uses = uses_of(row);
+  reply.set(uses.size());
+  for (const std::string_view use : uses) {
+    reply.simple(use);
+  }
+}
+
+// The positions of its keys depend on its arguments.
+bool has_movable_keys(const Table::Entry& entry) {
+  return entry.command != nullptr && entry.command->keys.find != nullptr &&
+         entry.row->first_key == 0 && entry.row->group != "pubsub";
+}
+
+std::vector<std::string_view> flags_of(const Table::Entry& entry) {
+  const Row& row = *entry.row;
+  std::vector<std::string_view> names;
+  if (has_movable_keys(entry)) {
+    names.emplace_back("movablekeys");
+  }
+  for (const FlagName& each : kFlagNames) {
+    if ((row.flags & each.flag) != 0) {
+      names.push_back(each.name);
+    }
+  }
+  return names;
+}
+
+// The categories of the command in ACL.
+std::vector<std::string> categories_of(const Row& row) {
+  std::vector<std::string> names;
+  if (row.group == "generic") {
+    names.emplace_back("@keyspace");
+  }
+  if ((row.flags & kWrite) != 0) {
+    names.emplace_back("@write");
+  }
+  if ((row.flags & kReadOnly) != 0) {
+    names.emplace_back("@read");
+  }
+  if ((row.flags & kAdmin) != 0) {
+    names.emplace_back("@admin");
+    names.emplace_back("@dangerous");
+  }
+  for (const std::string_view group :
+       {"string", "hash", "list", "set", "sorted-set", "stream", "geo", "bitmap", "hyperloglog",
+        "pubsub", "scripting", "connection"}) {
+    if (row.group == group) {
+      names.push_back(group == "sorted-set" ? "@sortedset" : "@" + std::string(group));
+    }
+  }
+  names.emplace_back((row.flags & kFast) != 0 ? "@fast" : "@slow");
+  return names;
+}
+
+struct SpecField {
+  std::string_view name;
+  int value;
+};
+
+void write_spec(std::string_view type, std::initializer_list<SpecField> fields, Reply& reply) {
+  reply.map(2);
+  reply.field("type", type);
+  reply.bulk("spec");
+  reply.map(fields.size());
+  for (const SpecField& field : fields) {
+    reply.bulk(field.name);
+    reply.integer(field.value);
+  }
+}
+
+void write_key_specs(const Row& row, Reply& reply) {
+  if (row.first_key == 0) {
+    reply.array(0);
+    return;
+  }
+  reply.array(1);
+  reply.map(3);
+  reply.bulk("flags");
+  write_uses(row, reply);
+  reply.bulk("begin_search");
+  write_spec("index", {{"index", row.first_key}}, reply);
+  reply.bulk("find_keys");
+  const int last = row.last_key < 0 ? row.last_key : row.last_key - row.first_key;
+  write_spec("range", {{"lastkey", last}, {"keystep", row.key_step}, {"limit", 0}}, reply);
+}
+
+void write_info(const Table::Entry& entry, Reply& reply) {
+  const Row& row = *entry.row;
+  reply.array(10);
+  reply.bulk(entry.name);
+  reply.integer(row.arity);
+  const std::vector<std::string_view> flags = flags_of(entry);
+  reply.set(flags.size());
+  for (const std::string_view flag : flags) {
+    reply.simple(flag);
+  }
+  reply.integer(row.first_key);
+  reply.integer(row.last_key);
+  reply.integer(row.key_step);
+  const std::vector<std::string> categories = categories_of(row);
+  reply.set(categories.size());
+  for (const std::string& category : categories) {
+    reply.simple(category);
+  }
+  reply.array(0);  // tips
+  write_key_specs(row, reply);
+  reply.array(entry.subcommands.size());
+  for (const Table::Entry* subcommand : entry.subcommands) {
+    write_info(*subcommand, reply);
+  }
+}
+
+void write_docs(const Table::Entry& entry, Reply& reply) {
+  reply.bulk(entry.name);
+  const bool has_parts = !entry.subcommands.empty();
+  reply.map(has_parts ? 4 : 3);
+  reply.field("summary", entry.row->summary);
+  reply.field("since", entry.row->since);
+  reply.field("group", entry.row->group);
+  if (has_parts) {
+    reply.bulk("subcommands");
+    reply.map(entry.subcommands.size());
+    for (const Table::Entry* subcommand : entry.subcommands) {
+      write_docs(*subcommand, reply);
+    }
+  }
+}
+
+// Finds "name" or "name|subcommand".
+const Table::Entry* named(Table& table, std::string_view name) {
+  const size_t bar = name.find('|');
+  const Table::Entry* const entry = table.find(name.substr(0, bar));
+  if (entry == nullptr || bar == std::string_view::npos) {
+    return entry;
+  }
+  for (const Table::Entry* subcommand : entry->subcommands) {
+    if (is_word(name.substr(bar + 1), subcommand->row->name)) {
+      return subcommand;
+    }
+  }
+  return nullptr;
+}
+
+}  // namespace
+
+void run_command(Client& client, Arguments, Reply& reply) {
+  const std::vector<Table::Entry*>& commands = client.context().table.commands();
+  reply.array(commands.size());
+  for (const Table::Entry* entry : commands) {
+    write_info(*entry, reply);
+  }
+}
+
+void run_command_count(Client& client, Arguments, Reply& reply) {
+  reply.integer(static_cast<int64_t>(client.context().table.commands().size()));
+}
+
+void run_command_info(Client& client, Arguments arguments, Reply& reply) {
+  if (arguments.size() == 2) {
+    run_command(client, arguments, reply);
+    return;
+  }
+  reply.array(arguments.size() - 2);
+  for (const std::string_view name : arguments.subspan(2)) {
+    const Table::Entry* const entry = named(client.context().table, name);
+    entry == nullptr ? reply.null() : write_info(*entry, reply);
+  }
+}
+
+void run_command_docs(Client& client, Arguments arguments, Reply& reply) {
+  std::vector<const Table::Entry*> wanted;
+  if (arguments.size() == 2) {
+    const std::vector<Table::Entry*>& commands = client.context().table.commands();
+    wanted.assign(commands.begin(), commands.end());
+  }
+  for (const std::string_view name : arguments.subspan(2)) {
+    if (const Table::Entry* const entry = named(client.context().table, name)) {
+      wanted.push_back(entry);
+    }
+  }
+  reply.map(wanted.size());
+  for (const Table::Entry* entry : wanted) {
+    write_docs(*entry, reply);
+  }
+}
+
+void run_command_list(Client& client, Arguments arguments, Reply& reply) {
+  const bool is_filtered = arguments.size() == 5 && is_word(arguments[2], "filterby");
+  const bool by_pattern = is_filtered && is_word(arguments[3], "pattern");
+  const bool by_category = is_filtered && is_word(arguments[3], "aclcat");
+  const bool by_module = is_filtered && is_word(arguments[3], "module");  // there are none
+  if (arguments.size() > 2 && !by_pattern && !by_category && !by_module) {
+    reply.error(kSyntaxError);
+    return;
+  }
+  const std::string wanted = is_filtered ? lower_case(arguments[4]) : "";
+  std::vector<std::string_view> names;
+  const auto add = [&](const Table::Entry& entry) {
+    const std::vector<std::string> categories = categories_of(*entry.row);
+    if (by_pattern ? service::matches(wanted, entry.name)
+        : by_category
+            ? std::find(categories.begin(), categories.end(), "@" + wanted) != categories.end()
+            : !by_module) {
+      names.push_back(entry.name);
+    }
+  };
+  for (const Table::Entry* entry : client.context().table.commands()) {
+    add(*entry);
+    for (const Table::Entry* subcommand : entry->subcommands) {
+      add(*subcommand);
+    }
+  }
+  reply.array(names.size());
+  for (const std::string_view name : names) {
+    reply.bulk(name);
+  }
+}
+
+namespace {
+
+// The keys of the command in COMMAND GETKEYS. Returns none, after an error in `reply`, if it has no
+// keys.
+std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Row*& found,
+                                      Reply& reply) {
+  std::string error;
+  const Table::Entry* const entry = client.context().table.find(whole, error);
+  if (entry == nullptr) {
+    reply.error(client.context().table.named_by(whole) != nullptr
+                    ? "ERR Invalid number of arguments specified for command"
+                    : "ERR Invalid command specified");
+    return {};
+  }
+  const Row& row = *entry->row;
+  found = &row;
+  redis::Command plain{.name = {},
+                       .arity = 0,
+                       .flags = 0,
+                       .keys = {row.first_key, row.last_key, row.key_step},
+                       .group = {},
+                       .since = {},
+                       .summary = {}};
+  redis::KeyUses uses;
+  if (row.group != "pubsub" || row.first_key != 0) {
+    (entry->command != nullptr ? *entry->command : plain).add_keys(whole, uses);
+  }
+  if (uses.empty()) {
+    reply.error(has_movable_keys(*entry) ? "ERR Invalid arguments specified for command"
+                                         : "ERR The command has no key arguments");
+  }
+  std::vector<std::string_view> keys;
+  for (const redis::KeyUse& use : uses) {
+    keys.push_back(use.key);
+  }
+  return keys;
+}
+
+}  // namespace
+
+void run_command_getkeys(Client& client, Arguments arguments, Reply& reply) {
+  const Row* row = nullptr;
+  const std::vector<std::string_view> keys = keys_of(client, arguments.subspan(2), row, reply);
+  if (!keys.empty()) {
+    reply.array(keys.size());
+  }
+  for (const std::string_view key : keys) {
+    reply.bulk(key);
+  }
+}
+
+void run_command_getkeysandflags(Client& client, Arguments arguments, Reply& reply) {
+  const Row* row = nullptr;
+  const std::vector<std::string_view> keys = keys_of(client, arguments.subspan(2), row, reply);
+  if (!keys.empty()) {
+    reply.array(keys.size());
+  }
+  for (const std::string_view key : keys) {
+    reply.array(2);
+    reply.bulk(key);
+    write_uses(*row, reply);
+  }
+}
+
+void run_help(Client& client, Arguments arguments, Reply& reply) {
+  const Table::Entry* const entry = client.context().table.find(arguments[0]);
+  std::vector<std::string> lines;
+  lines.push_back(upper_case(entry->name) +
+                  " <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
+  for (const Table::Entry* subcommand : entry->subcommands) {
+    lines.push_back(upper_case(subcommand->row->name));
+    lines.push_back("    " + std::string(subcommand->row->summary));
+  }
+  reply.array(lines.size());
+  for (const std::string& line : lines) {
+    reply.simple(line);
+  }
+}
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/frontend.h"
+
+#include "base/prng.h"
+
+#include "resp/client.h"
+#include "resp/client_list.h"
+
+namespace quorate::edge::resp {
+
+Frontend::Frontend(const Parts& parts, Options options)
+    : table_(parts.commands, parts.metrics),
+      server_(parts.loop, parts.clock, std::move(options.server), parts.metrics),
+      context_({parts.kv, parts.keyspaces, parts.services, parts.clock, parts.timer, parts.topology,
+                server_, table_}) {
+  context_.version = std::move(options.version);
+  context_.process = options.process;
+  context_.process_figures = std::move(options.process_figures);
+  context_.on_subscribers_dropped = std::move(options.on_subscribers_dropped);
+  context_.idle_timeout = options.server.idle_timeout;
+  context_.gate = options.gate;
+  context_.begun = parts.clock.now();
+  const auto wall = static_cast<uint64_t>(parts.clock.wall().micros());
+  context_.random = wall;
+  // Far from where other processes begin, and with all its successors a whole number of a double:
+  // some clients have no others.
+  context_.cursors.begin_at((mix64(wall ^ options.process) >> 12) + 1);
+  server_.set_sessions(
+      [this](Connection& connection) { return std::make_unique<Client>(context_, connection); });
+}
+
+// A client uses the context when its connection is closed.
+Frontend::~Frontend() {
+  for (const std::shared_ptr<Connection>& connection : server_.all()) {
+    connection->close();
+  }
+}
+
+void Frontend::drain(UniqueFunction<void()> done) {
+  server_.drain(context_.lifetime.guard(
+      [this, done = std::move(done)]() mutable { context_.subscribers.stop(std::move(done)); }));
+}
+
+std::string Frontend::list_clients() { return clients_for_peer(context_); }
+
+Result<uint16_t> Frontend::listen(const ListenOptions& options) {
+  context_.host = options.address;
+  return server_.listen(options);
+}
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+// Frontend: the interface for Redis clients, on one loop of one node.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+
+#include "resp/protocol/server.h"
+#include "resp/context.h"
+
+namespace quorate::edge::resp {
+
+class Frontend {
+ public:
+  // The parts that it uses; all must outlive it. `metrics` may be null.
+  struct Parts {
+    boost::asio::io_context& loop;
+    const env::Clock& clock;
+    env::Timer& timer;
+    service::kv::Api& kv;
+    service::kv::Keyspaces& keyspaces;
+    std::span<const service::AnyApi> services;  // all whose verbs are declared
+    Topology& topology;
+    Table::Families commands;  // all_edges.h has them
+    Metrics* metrics;
+  };
+  struct Options {
+    ServerOptions server;
+    Gate* gate = nullptr;  // null: access is not controlled
+    std::string version;
+    uint64_t process = 0;
+    std::function<ProcessFigures()> process_figures = {};  // empty: INFO does not show them
+    // Reports subscribers that were disconnected because they would have missed messages.
+    std::function<void(size_t count, std::string_view why)> on_subscribers_dropped = {};
+  };
+  Frontend(const Parts& parts, Options options);
+  ~Frontend();
+  Frontend(const Frontend&) = delete;
+  Frontend& operator=(const Frontend&) = delete;
+
+  [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
+  void drain(UniqueFunction<void()> done);
+  // The lines of CLIENT LIST for another node.
+  [[nodiscard]] std::string list_clients();
+  // The position that a cursor of this node stands for; empty if it has none.
+  [[nodiscard]] std::string find_cursor(uint64_t cursor) {
+    return context_.cursors.find(cursor).value_or("");
+  }
+  [[nodiscard]] Server& server() { return server_; }
+  [[nodiscard]] Context& context() { return context_; }
+
+ private:
+  Table table_;
+  Server server_;
+  Context context_;
+};
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,327 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/info.h"
+
+#include <algorithm>
+#include <array>
+
+#include "resp/client.h"
+#include "resp/families.h"
+#include "resp/pubsub/settings.h"
+#include "resp/help.h"
+#include "resp/place.h"
+
+namespace quorate::edge::resp {
+namespace {
+
+namespace kv = service::kv;
+
+// Appends "name:value" lines under headings.
+class Page {
+ public:
+  void section(std::string_view title) {
+    text_ += (text_.empty() ? "# " : "\r\n# ") + std::string(title) + "\r\n";
+  }
+  void line(std::string_view name, std::string_view value) {
+    text_.append(name).append(":").append(value).append("\r\n");
+  }
+  void line(std::string_view name, uint64_t value) { line(name, std::to_string(value)); }
+  [[nodiscard]] const std::string& text() const { return text_; }
+
+ private:
+  std::string text_;
+};
+
+struct Facts {
+  Context& context;
+  bool is_cluster = false;
+  std::string policy = {};                              // empty: unknown
+  std::array<kv::Usage, redis::kDatabases> usage = {};  // of each database
+};
+
+void add_server(const Facts& facts, Page& page) {
+  const Context& context = facts.context;
+  const ClusterView view = facts.context.topology.view();
+  const auto uptime = static_cast<uint64_t>((context.clock.now() - context.begun).millis() / 1'000);
+  page.line("redis_version", kRedisVersion);
+  page.line("redis_mode", facts.is_cluster ? "cluster" : "standalone");
+  page.line("quorate_version", context.version);
+  page.line("os", "Linux");
+  page.line("arch_bits", 64);
+  page.line("multiplexing_api", "epoll");
+  page.line("process_id", context.process);
+  page.line("run_id", node_name(view.cluster_id, view.self));
+  const NodeView* const self = view.node(view.self);
+  page.line("tcp_port", self == nullptr ? 0 : self->port);
+  page.line("server_time_usec", static_cast<uint64_t>(context.clock.wall().micros()));
+  page.line("uptime_in_seconds", uptime);
+  page.line("uptime_in_days", uptime / 86'400);
+}
+
+void add_clients(const Facts& facts, Page& page) {
+  page.line("connected_clients", facts.context.server.connections());
+  page.line("maxclients", facts.context.server.connections_max());
+  uint64_t blocked = 0;
+  for (const std::shared_ptr<Connection>& each : facts.context.server.all()) {
+    blocked += static_cast<Client*>(each->session())->is_blocked() ? 1 : 0;
+  }
+  page.line("blocked_clients", blocked);
+  page.line("pubsub_clients", facts.context.subscribers.clients());
+  page.line("tracking_clients", facts.context.tracking.figures().clients);
+}
+
+// Formats a size like Redis: "1.50M".
+std::string human(uint64_t bytes) {
+  constexpr std::string_view kUnits = "BKMGT";
+  size_t unit = 0;
+  uint64_t scale = 1;
+  while (bytes / scale >= 1024 && unit + 1 < kUnits.size()) {
+    scale *= 1024;
+    ++unit;
+  }
+  if (unit == 0) {
+    return std::to_string(bytes) + "B";
+  }
+  const std::string hundredths = std::to_string(100 + bytes % scale * 100 / scale).substr(1);
+  return std::to_string(bytes / scale) + "." + hundredths + kUnits[unit];
+}
+
+void add_memory(const Facts& facts, Page& page) {
+  if (facts.context.process_figures) {
+    const uint64_t resident = facts.context.process_figures().resident_bytes;
+    for (const std::string_view name : {"used_memory", "used_memory_rss"}) {
+      page.line(name, resident);
+      page.line(std::string(name) + "_human", human(resident));
+    }
+  }
+  uint64_t bytes = 0;
+  std::ranges::for_each(facts.usage, [&bytes](const kv::Usage& each) { bytes += each.bytes; });
+  page.line("used_memory_dataset", bytes);
+  page.line("maxmemory", facts.context.memory_limit());
+  if (!facts.policy.empty()) {
+    page.line("maxmemory_policy", facts.policy);
+  }
+}
+
+void add_persistence(const Facts&, Page& page) {
+  page.line("loading", uint64_t{0});
+  page.line("rdb_bgsave_in_progress", uint64_t{0});
+  page.line("aof_enabled", 1);
+  page.line("aof_last_write_status", "ok");
+}
+
+void add_stats(const Facts& facts, Page& page) {
+  page.line("total_connections_received", facts.context.server.accepted());
+  page.line("rejected_connections", facts.context.server.refused());
+  page.line("total_commands_processed", facts.context.commands);
+  page.line("instantaneous_ops_per_sec", facts.context.rate.last(facts.context.clock.now()));
+  page.line("total_error_replies", facts.context.errors);
+  page.line("keyspace_hits", facts.context.lookups.hits);
+  page.line("keyspace_misses", facts.context.lookups.misses);
+  const Subscribers& subscribers = facts.context.subscribers;
+  page.line("pubsub_channels", subscribers.topics(redis::Subscription::kChannel));
+  page.line("pubsub_patterns", subscribers.topics(redis::Subscription::kPattern));
+  page.line("pubsubshard_channels", subscribers.topics(redis::Subscription::kShard));
+  const Tracking::Figures tracked = facts.context.tracking.figures();
+  page.line("tracking_total_keys", tracked.keys);
+  page.line("tracking_total_items", tracked.items);
+  page.line("tracking_total_prefixes", tracked.prefixes);
+  page.line("quorate_reads_here", facts.context.reads_here);
+}
+
+void add_replication(const Facts&, Page& page) {
+  page.line("role", "master");
+  page.line("connected_slaves", uint64_t{0});
+  page.line("master_repl_offset", uint64_t{0});
+}
+
+// The program starts no child processes, so "children" have used nothing.
+void add_cpu(const Facts& facts, Page& page) {
+  if (facts.context.process_figures) {
+    const ProcessFigures figures = facts.context.process_figures();
+    const auto seconds = [](Duration time) {
+      const std::string micros = std::to_string(1'000'000 + time.micros() % 1'000'000).substr(1);
+      return std::to_string(time.micros() / 1'000'000) + "." + micros;
+    };
+    page.line("used_cpu_sys", seconds(figures.system));
+    page.line("used_cpu_user", seconds(figures.user));
+    page.line("used_cpu_sys_children", seconds({}));
+    page.line("used_cpu_user_children", seconds({}));
+  }
+}
+
+void add_command_stats(const Facts& facts, Page& page) {
+  const auto add = [&page](const Table::Entry& entry) {
+    if (entry.calls == 0 && entry.rejected == 0) {
+      return;
+    }
+    const Histogram* const seconds = entry.figures.seconds;
+    const uint64_t micros = seconds == nullptr ? 0 : seconds->sum() / 1'000;
+    page.line("cmdstat_" + entry.name,
+              "calls=" + std::to_string(entry.calls) + ",usec=" + std::to_string(micros) +
+                  ",usec_per_call=" + std::to_string(entry.calls == 0 ? 0 : micros / entry.calls) +
+                  ".00,rejected_calls=" + std::to_string(entry.rejected) +
+                  ",failed_calls=" + std::to_string(entry.figures.failed));
+  };
+  for (const Table::Entry* entry : facts.context.table.commands()) {
+    add(*entry);
+    for (const Table::Entry* subcommand : entry->subcommands) {
+      add(*subcommand);
+    }
+  }
+}
+
+void add_cluster(const Facts& facts, Page& page) {
+  page.line("cluster_enabled", uint64_t{facts.is_cluster});
+}
+
+void add_keyspace(const Facts& facts, Page& page) {
+  for (size_t db = 0; db < facts.usage.size(); ++db) {
+    if (const kv::Usage& usage = facts.usage[db]; usage.keys > 0) {
+      page.line("db" + std::to_string(db), "keys=" + std::to_string(usage.keys) + ",expires=" +
+                                               std::to_string(usage.expiring) + ",avg_ttl=0");
+    }
+  }
+}
+
+struct Section {
+  std::string_view name;
+  std::string_view title;
+  bool by_default;
+  void (*add)(const Facts&, Page&);
+};
+
+constexpr Section kSections[] = {
+    {"server", "Server", true, add_server},
+    {"clients", "Clients", true, add_clients},
+    {"memory", "Memory", true, add_memory},
+    {"persistence", "Persistence", true, add_persistence},
+    {"stats", "Stats", true, add_stats},
+    {"replication", "Replication", true, add_replication},
+    {"cpu", "CPU", true, add_cpu},
+    {"commandstats", "Commandstats", false, add_command_stats},
+    {"cluster", "Cluster", true, add_cluster},
+    {"keyspace", "Keyspace", true, add_keyspace},
+};
+
+bool is_wanted(const Section& section, const std::vector<std::string>& words) {
+  if (words.empty()) {
+    return section.by_default;
+  }
+  return std::any_of(words.begin(), words.end(), [&](const std::string& word) {
+    return word == section.name || word == "all" || word == "everything" ||
+           (word == "default" && section.by_default);
+  });
+}
+
+// An INFO that waits for the groups.
+struct Info {
+  Place place;
+  Facts facts;
+  std::vector<const Section*> sections = {};
+  size_t awaited = 1;
+
+  void arrive() {
+    if (--awaited > 0) {
+      return;
+    }
+    Page page;
+    for (const Section* const section : sections) {
+      page.section(section->title);
+      section->add(facts, page);
+    }
+    place.finish([&page](Reply& reply) { reply.verbatim(page.text()); });
+  }
+};
+
+// Collects the latencies of one command, or of each subcommand.
+void collect_latencies(const Table::Entry& entry, std::vector<const Table::Entry*>& all) {
+  if (entry.figures.seconds != nullptr && entry.figures.seconds->count() > 0) {
+    all.push_back(&entry);
+  }
+  for (const Table::Entry* subcommand : entry.subcommands) {
+    collect_latencies(*subcommand, all);
+  }
+}
+
+// Writes pairs of microseconds and the number of calls that took no longer, for each step at which
+// that number grows.
+void write_latencies(const Histogram& seconds, Reply& reply) {
+  constexpr int kFirstBits = 10;  // about a microsecond, in nanoseconds
+  std::vector<std::pair<uint64_t, uint64_t>> steps;
+  for (int bits = kFirstBits; bits <= Histogram::kValueBits; ++bits) {
+    const bool is_last = bits == Histogram::kValueBits;
+    const uint64_t below = is_last ? seconds.count() : seconds.count_below_power(bits);
+    if (below > (steps.empty() ? 0 : steps.back().second)) {
+      steps.emplace_back((uint64_t{1} << bits) / 1'000, below);
+    }
+  }
+  reply.map(2);
+  reply.field("calls", seconds.count());
+  reply.bulk("histogram_usec");
+  reply.map(steps.size());
+  for (const auto& [micros, below] : steps) {
+    reply.integer(static_cast<int64_t>(micros));
+    reply.integer(static_cast<int64_t>(below));
+  }
+}
+
+}  // namespace
+
+void run_latency_histogram(Client& client, Arguments arguments, Reply& reply) {
+  Table& table = client.context().table;
+  std::vector<const Table::Entry*> found;
+  for (const std::string_view name : arguments.subspan(2)) {
+    if (const Table::Entry* const entry = table.find(name)) {
+      collect_latencies(*entry, found);
+    }
+  }
+  if (arguments.size() == 2) {
+    for (const Table::Entry* entry : table.commands()) {
+      collect_latencies(*entry, found);
+    }
+  }
+  reply.map(found.size());
+  for (const Table::Entry* entry : found) {
+    reply.bulk(entry->name);
+    write_latencies(*entry->figures.seconds, reply);
+  }
+}
+
+// Without a leader, or without the right, the keys are not counted, but the other sections are
+// still useful.
+void start_info(Client& client, Arguments arguments, Ticket ticket) {
+  std::vector<std::string> words;
+  for (const std::string_view word : arguments.subspan(1)) {
+    words.push_back(lower_case(word));
+  }
+  const auto info = std::make_shared<Info>(
+      place_of(client, ticket),
+      Facts{client.context(), client.context().is_cluster(client.keyspace())});
+  bool counts_keys = false;
+  for (const Section& section : kSections) {
+    if (is_wanted(section, words)) {
+      info->sections.push_back(&section);
+      counts_keys = counts_keys || section.add == add_memory || section.add == add_keyspace;
+    }
+  }
+  if (counts_keys) {
+    ++info->awaited;
+    ask_setting(client, redis::kPolicySetting,
+                [info](const Status& status, std::string_view value) {
+                  info->facts.policy = status.ok() ? value : "";
+                  info->arrive();
+                });
+  }
+  const size_t databases = client.keyspace().none() ? redis::kDatabases : 1;
+  for (redis::Db db = 0; counts_keys && db < databases && client.may(rights::kRead, ""); ++db) {
+    ++info->awaited;
+    client.context().kv.stats({.keyspace = kv::keyspace_of(client.keyspace(), db)}, {},
+                              [info, db](const Result<kv::Usage>& usage, const auto&) {
+                                info->facts.usage[db] = usage.ok() ? *usage : kv::Usage();
+                                info->arrive();
+                              });
+  }
+  info->arrive();
+}
+
+}  // namespace quorate::edge::resp

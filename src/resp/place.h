@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+// Place: a command in flight that a service answers, and where its reply goes.
+#pragma once
+
+#include <memory>
+#include <string_view>
+#include <utility>
+
+#include "resp/client.h"
+
+namespace quorate::edge::resp {
+
+struct Place {
+  std::shared_ptr<Connection> connection;
+  Ticket ticket;
+
+  template <class Write>
+  void finish(Write&& write) const {
+    connection->finish(ticket, std::forward<Write>(write));
+  }
+  void fail(std::string_view error) const {
+    finish([error](Reply& reply) { reply.error(error); });
+  }
+  void fail(const Status& status) const {
+    finish([&status](Reply& reply) { write_failure(status, reply); });
+  }
+  [[nodiscard]] Client& client() const { return *static_cast<Client*>(connection->session()); }
+};
+
+[[nodiscard]] inline Place place_of(Client& client, Ticket ticket) {
+  return {client.connection().shared_from_this(), ticket};
+}
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,281 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/protocol/connection.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/assert.h"
+#include "resp/protocol/shared.h"
+
+namespace quorate::edge::resp {
+namespace {
+
+// The input buffer of an idle connection; one that sends more gets more.
+constexpr size_t kInputBytesIdle = 4 * 1024;
+constexpr size_t kInputBytesBusy = 16 * 1024;
+constexpr size_t kSlotsFirst = 16;
+// Commands of other clients wait in the same logs behind those that a connection has under way.
+constexpr size_t kAskedBytesMax = 2 * 1024 * 1024;
+
+// Redis's limits for clients that are not logged in. An AUTH or HELLO with a token or the longest
+// password is much smaller.
+constexpr size_t kRequestBytesOfStrangers = 16 * 1024;
+constexpr int64_t kArgumentsOfStrangers = 10;
+
+Parser::Bounds bounds_of(const ServerOptions& options, bool known) {
+  Parser::Bounds bounds;
+  bounds.request_bytes = options.request_bytes_max;
+  if (!known) {
+    bounds.request_bytes = bounds.inline_bytes = kRequestBytesOfStrangers;
+    bounds.arguments = kArgumentsOfStrangers;
+    bounds.is_known = false;
+  }
+  return bounds;
+}
+
+}  // namespace
+
+Connection::Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<Stream> stream,
+                       Origin origin)
+    : edge::Connection(shared, std::move(stream), origin),
+      shared_(std::move(shared)),
+      parser_(bounds_of(shared_->options, true)) {}
+
+Connection::~Connection() = default;
+
+void Connection::begin_session() { session_ = shared_->make_session(*this); }
+
+void Connection::refuse(Refusal why) {
+  switch (why) {
+    case Refusal::kTlsExpected: return fail("ERR this port speaks TLS");
+    case Refusal::kTooManyConnections: return fail("ERR max number of clients reached");
+    case Refusal::kTooMuchInput:
+      return fail("BUSY too many unfinished commands wait at this node; try again later");
+  }
+}
+
+// ---- commands -----------------------------------------------------------------------------------
+
+void Connection::set_known(bool known) {
+  is_known_ = known;
+  parser_.set_bounds(bounds_of(shared_->options, known));
+}
+
+// The limits for input after an AUTH depend on its outcome, so that input must wait.
+bool Connection::may_take() const {
+  return (is_known_ || in_flight() == 0) && in_flight() < limits::kRespInFlightMax &&
+         asked_bytes_ < kAskedBytesMax;
+}
+
+bool Connection::take_next() {
+  if (held_) {
+    offer(parser_.arguments());
+    return !held_;
+  }
+  if (input().empty()) {
+    return false;
+  }
+  switch (parser_.next(input())) {
+    case Parser::Outcome::kCommand: offer(parser_.arguments()); return !held_;
+    case Parser::Outcome::kNothing: consume(parser_.consumed()); return true;
+    case Parser::Outcome::kMore: break;
+    case Parser::Outcome::kError: fail("ERR " + parser_.error()); return false;
+  }
+  if (deadline() == Instant::never()) {  // the rest of the command must arrive in time
+    set_deadline(used_at() + shared_->options.request_timeout);
+  }
+  return false;
+}
+
+void Connection::offer(Arguments arguments) {
+  if (skip_ == Skip::kNext) {
+    skip_ = Skip::kThis;
+  }
+  const Ticket first = next_;
+  held_ = session_->take_command(arguments) == Session::Taken::kLater;
+  ASSERT(!held_ || in_flight() > 0, "who waits, waits for something");
+  if (held_) {
+    return;
+  }
+  if (next_ != first && is_awaited(next_ - 1)) {
+    slot(next_ - 1).asked = parser_.consumed();
+    asked_bytes_ += parser_.consumed();
+  }
+  set_deadline(Instant::never());
+  if (skip_ == Skip::kThis) {
+    skip_ = Skip::kNone;
+  }
+  consume(parser_.consumed());
+}
+
+// The input is invalid from here on; earlier commands are still answered. Nothing is read any more,
+// which would show that the client has left, so no command may wait for long.
+void Connection::fail(const std::string& text) {
+  const Ticket ticket = begin(nullptr);
+  end_requests();
+  drop_input();
+  session_->on_gone();
+  finish(ticket, [&text](Reply& reply) { reply.error(text); });
+  flush();
+}
+
+void Connection::end() {
+  if (is_open()) {
+    end_requests();
+    session_->on_gone();
+    wake();
+  }
+}
+
+// ---- replies ------------------------------------------------------------------------------------
+
+Reply Connection::reply() {
+  ASSERT(in_flight() == 0, "an answer would overtake another");
+  if (muted_ || skip_ == Skip::kThis) {
+    dropped_.clear();
+    return {dropped_, protocol_};
+  }
+  return {output().end(), protocol_};
+}
+
+Ticket Connection::begin(CallFigures* figures, size_t expected) {
+  if (in_flight() == slots_.size()) {
+    grow_slots();
+  }
+  Slot& place = slot(next_);
+  place.figures = figures;
+  place.expected = expected;
+  expected_bytes_ += expected;
+  if (expected > 0) {
+    count_output();
+  }
+  place.begun = used_at();
+  place.done = false;
+  place.muted = muted_ || skip_ == Skip::kThis;
+  place.is_part = false;
+  return next_++;
+}
+
+// Replies that wait for this one cannot be read before it.
+bool Connection::is_congested(Ticket ticket) const {
+  return output_bytes() - (ticket == head_ ? early_bytes_ : 0) >= shared_->options.unread_bytes_max;
+}
+
+Ticket Connection::begin_part() {
+  const Ticket ticket = begin(nullptr);
+  slot(ticket).is_part = true;
+  return ticket;
+}
+
+// Messages are sent also while replies are muted.
+Ticket Connection::begin_push() {
+  const Ticket ticket = begin(nullptr);
+  slot(ticket).muted = false;
+  return ticket;
+}
+
+void Connection::grow_slots() {
+  std::vector<Slot> larger(std::max(kSlotsFirst, slots_.size() * 2));
+  for (Ticket ticket = head_; ticket != next_; ++ticket) {
+    larger[ticket & (larger.size() - 1)] = std::move(slot(ticket));
+  }
+  slots_ = std::move(larger);
+}
+
+std::string& Connection::place_of(Ticket ticket) {
+  Slot& place = slot(ticket);
+  if (place.muted) {
+    dropped_.clear();
+    return dropped_;
+  }
+  return ticket == head_ ? output().end() : place.bytes;
+}
+
+void Connection::note_error(Ticket ticket, std::string_view text) {
+  if (CallFigures* const figures = slot(ticket).figures) {
+    ++figures->failed;
+  }
+  shared_->note_error(text);
+}
+
+void Connection::pushed() {
+  wake();
+  note_use(shared_->woken_at());
+}
+
+void Connection::finished(Ticket ticket) {
+  slot(ticket).done = true;
+  expected_bytes_ -= slot(ticket).expected;
+  asked_bytes_ -= std::exchange(slot(ticket).asked, 0);
+  wake();
+  if (const CallFigures* const figures = slot(ticket).figures;
+      figures != nullptr && figures->seconds != nullptr) {
+    figures->seconds->record(shared_->woken_at() - slot(ticket).begun);
+  }
+  while (head_ != next_ && slot(head_).done) {
+    Slot& place = slot(head_);
+    if (!place.bytes.empty()) {
+      early_bytes_ -= place.bytes.size();
+      output().add(std::move(place.bytes));
+    }
+    ++head_;
+  }
+}
+
+// ---- input, time and end ------------------------------------------------------------------------
+
+Connection::Room Connection::plan_room() {
+  if (input().empty() && is_open()) {
+    parser_.shrink();
+  }
+  // A buffer that has grown to the size of a large command needs no double size for its last bytes.
+  const size_t most = shared_->options.request_bytes_max + kInputBytesIdle;
+  const size_t needed = parser_.wanted() + kInputBytesIdle;
+  return {.wanted = was_filled() ? kInputBytesBusy : kInputBytesIdle,
+          .kept_max = kInputBytesBusy,
+          .most = needed > kInputBytesBusy && input_bytes() < parser_.wanted() ? needed : most};
+}
+
+void Connection::on_input_end() {
+  if (in_flight() == 0 && output_bytes() == 0) {
+    close();
+    return;
+  }
+  session_->on_gone();
+  advance();  // what was asked is still answered
+}
+
+void Connection::check_time(Instant now) {
+  if (is_writing()) {
+    return;
+  }
+  if (in_flight() > 0) {
+    // Nothing is read while a command is held behind one that waits, perhaps for a lock.
+    if (held_ && has_peer_left()) {
+      session_->on_gone();
+    }
+    return;
+  }
+  const Duration idle = shared_->options.idle_timeout;
+  if (now >= deadline() || (idle > Duration() && now >= used_at() + idle)) {
+    close();
+  }
+}
+
+void Connection::on_drain() {
+  if (in_flight() == 0 && output_bytes() == 0 && input().empty()) {
+    close();
+    return;
+  }
+  session_->on_gone();
+  advance();
+}
+
+// Commands in flight still refer to the connection, but their replies are not needed.
+void Connection::on_closed() {
+  session_->on_gone();
+  slots_ = {};
+  head_ = next_;
+}
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,131 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/protocol/reply_sink.h"
+
+#include <string>
+#include <utility>
+
+#include "verb/quiet_sink.h"
+
+namespace quorate::edge::resp {
+
+using service::Field;
+
+namespace {
+
+// PageEnd: the next page begins behind the first field of the last item, if there is more.
+class PageEnd final : public service::QuietSink {
+ public:
+  void begin_object(const Field&) override { is_new_ = true; }
+  void text(const Field&, std::string_view value) override {
+    last_ = std::exchange(is_new_, false) ? value : last_;
+  }
+  void flag(const Field& field, bool value) override {
+    has_more_ = field.name == "more" ? value : has_more_;
+  }
+  [[nodiscard]] std::string_view next() const { return has_more_ ? last_ : std::string_view(); }
+
+ private:
+  std::string_view last_;
+  bool is_new_ = false;
+  bool has_more_ = false;
+};
+
+}  // namespace
+
+void ReplySink::write_page(const service::Printable& answer, std::string_view list, Reply& reply) {
+  PageEnd end;
+  answer.print(end);
+  reply.array(2);
+  reply.bulk(end.next());
+  write(answer, list, reply);
+}
+
+void ReplySink::write(const service::Printable& answer, std::string_view only, Reply& reply) {
+  if (only == "ok") {
+    reply.ok();
+    return;
+  }
+  ReplySink sink(only, reply);
+  sink.open();
+  answer.print(sink);
+  if (only.empty()) {
+    sink.close_map();
+  } else {
+    sink.take_back_unwanted();
+  }
+}
+
+// Only the name tells whether a field stays, so the others are written as well, and removed again.
+void ReplySink::take_back_unwanted() {
+  if (unwanted_ != kNone) {
+    reply_.out().resize(unwanted_);
+    unwanted_ = kNone;
+  }
+}
+
+void ReplySink::enter(const Field& field, std::string_view suffix) {
+  if (levels_.size() == 1 && !only_.empty()) {
+    take_back_unwanted();
+    unwanted_ = field.name == only_ ? kNone : reply_.out().size();
+  } else if (!field.name.empty()) {
+    ++levels_.back().fields;
+    reply_.bulk(std::string(field.name) + std::string(suffix));
+  }
+}
+
+void ReplySink::text(const Field& field, std::string_view value) {
+  enter(field);
+  reply_.bulk(value);
+}
+
+void ReplySink::number(const Field& field, uint64_t value) {
+  enter(field);
+  reply_.integer(static_cast<int64_t>(value));
+}
+
+void ReplySink::duration(const Field& field, Duration value) {
+  enter(field, "_ms");
+  reply_.integer(value.millis());
+}
+
+void ReplySink::stamp(const Field& field, Stamp value) {
+  enter(field, "_ms");
+  value == Stamp::never() ? reply_.null() : reply_.integer(value.millis());
+}
+
+void ReplySink::begin_list(const Field& field, size_t size) {
+  enter(field);
+  reply_.array(size);
+  open();
+}
+
+void ReplySink::begin_pairs(const Field& field, size_t size) {
+  enter(field);
+  reply_.map(size);
+  open();
+}
+
+void ReplySink::begin_object(const Field& field) {
+  flat_.push_back(!field.name.empty());
+  if (!flat_.back()) {
+    enter(field);
+    open();
+  }
+}
+
+void ReplySink::end_object() {
+  if (!flat_.back()) {
+    close_map();
+  }
+  flat_.pop_back();
+}
+
+void ReplySink::close_map() {
+  const Level level = levels_.back();
+  levels_.pop_back();
+  std::string head;
+  Reply(head, reply_.protocol()).map(level.fields);
+  reply_.out().insert(level.begin, head);
+}
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+// ReplySink: an answer for Redis clients: a map of its fields, or one field alone where Verb::reply
+// names it. Structs within the answer have no map of their own: their fields stand among the
+// others. All fields are there, whatever their value, because clients index by name. Durations and
+// stamps are milliseconds: "NAME_ms".
+#pragma once
+
+#include <string_view>
+#include <vector>
+
+#include "resp/protocol/parser.h"
+#include "redis/wire/reply.h"
+#include "verb/any_api.h"
+
+namespace quorate::edge::resp {
+
+class ReplySink final : public service::FieldSink {
+ public:
+  // Writes the whole answer; `only` as Verb::reply.
+  static void write(const service::Printable& answer, std::string_view only, Reply& reply);
+
+  // Writes a page like SCAN: the next cursor (empty if the list is complete), and the items of the
+  // list.
+  static void write_page(const service::Printable& answer, std::string_view list, Reply& reply);
+
+  void text(const service::Field& field, std::string_view value) override;
+  void number(const service::Field& field, uint64_t value) override;
+  void duration(const service::Field& field, Duration value) override;
+  void stamp(const service::Field& field, Stamp value) override;
+  void flag(const service::Field& field, bool value) override { number(field, value ? 1 : 0); }
+  void begin_list(const service::Field& field, size_t size) override;
+  void end_list() override { leave(); }
+  void begin_object(const service::Field& field) override;
+  void end_object() override;
+  void begin_pairs(const service::Field& field, size_t size) override;
+  void end_pairs() override { leave(); }
+  [[nodiscard]] bool omits() const override { return false; }
+
+ private:
+  // An object whose fields are counted as they come; its head is put in front at the end.
+  struct Level {
+    size_t begin = 0;  // of its fields in the reply
+    size_t fields = 0;
+  };
+
+  ReplySink(std::string_view only, Reply& reply) : only_(only), reply_(reply) {}
+
+  void enter(const service::Field& field, std::string_view suffix = {});
+  void open() { levels_.push_back({reply_.out().size(), 0}); }
+  void leave() { levels_.pop_back(); }
+  void close_map();
+  void take_back_unwanted();
+
+  const std::string_view only_;  // of the outermost fields; empty: all
+  Reply& reply_;
+  std::vector<Level> levels_;
+  std::vector<bool> flat_;   // for each begin_object(): it has no map of its own
+  size_t unwanted_ = kNone;  // where the newest outermost field begins, if it is not to stay
+  static constexpr size_t kNone = SIZE_MAX;
+};
+
+}  // namespace quorate::edge::resp

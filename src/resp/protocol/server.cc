@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/protocol/server.h"
+
+#include <algorithm>
+
+#include "base/assert.h"
+#include "resp/protocol/connection.h"
+#include "resp/protocol/shared.h"
+
+namespace quorate::edge::resp {
+namespace {
+
+constexpr Duration kHandshakeTimeout = Duration::seconds(10);
+
+Connections::Limits limits_of(const ServerOptions& options) {
+  const Duration idle =
+      options.idle_timeout > Duration() ? options.idle_timeout : options.write_timeout;
+  return {.connections_max = options.connections_max,
+          .input_bytes_max = options.input_bytes_max,
+          .output_bytes_max = options.output_bytes_max,
+          .answer_bytes_max = limits::kRespOutputBytesMax,
+          .unread_bytes_max = options.unread_bytes_max,
+          .handshake_timeout = kHandshakeTimeout,
+          .write_timeout = options.write_timeout,
+          .shortest_timeout = std::min({idle, options.request_timeout, options.write_timeout}),
+          .id_base = options.id_base};
+}
+
+}  // namespace
+
+Server::Shared::Shared(boost::asio::io_context& loop, const env::Clock& clock, ServerOptions limit,
+                       Metrics* metrics)
+    : Connections(loop, clock, limits_of(limit)), options(std::move(limit)) {
+  if (metrics != nullptr) {
+    open_gauge_ = &metrics->gauge("quorate_resp_connections", "Open connections of Redis clients.");
+    accepted_total_ = &metrics->counter("quorate_resp_connections_accepted_total",
+                                        "Connections of Redis clients that were taken.");
+    refused_total_ = &metrics->counter("quorate_resp_connections_refused_total",
+                                       "Connections refused because there were too many.");
+    for (const CodeRow& row : code_table()) {
+      if (row.http >= 500 || row.code == Code::kResourceExhausted) {
+        Counter& failed = metrics->counter("quorate_resp_failed_total",
+                                           "Commands of Redis clients that the cluster could not "
+                                           "do, or not say whether it did.",
+                                           {{"error", std::string(row.name)}});
+        failed_total.emplace_back(row.resp, &failed);
+      }
+    }
+  }
+}
+
+void Server::Shared::note_error(std::string_view text) {
+  const std::string_view word = text.substr(0, text.find(' '));
+  for (const auto& [known, counter] : failed_total) {
+    if (known == word) {
+      counter->add();
+      return;
+    }
+  }
+}
+
+std::shared_ptr<edge::Connection> Server::Shared::make(std::unique_ptr<Stream> stream,
+                                                       edge::Connection::Origin origin) {
+  auto connection = std::make_shared<Connection>(
+      std::static_pointer_cast<Shared>(shared_from_this()), std::move(stream), origin);
+  connection->begin_session();
+  return connection;
+}
+
+Server::Server(boost::asio::io_context& loop, const env::Clock& clock, ServerOptions options,
+               Metrics* metrics) {
+  auto at_end_of_turn = std::move(options.at_end_of_turn);
+  shared_ = std::make_shared<Shared>(loop, clock, std::move(options), metrics);
+  shared_->set_end_of_turn(std::move(at_end_of_turn));
+  shared_->start_sweeping();
+}
+
+Server::~Server() { shared_->stop(); }
+
+void Server::set_sessions(SessionMaker maker) { shared_->make_session = std::move(maker); }
+
+Result<uint16_t> Server::listen(const ListenOptions& options) {
+  ASSERT(shared_->make_session, "sessions come first");
+  return shared_->listen(options);
+}
+
+void Server::adopt(std::unique_ptr<Stream> stream, uint16_t port) {
+  ASSERT(shared_->make_session, "sessions come first");
+  shared_->accept(std::move(stream), port);
+}
+
+void Server::drain(UniqueFunction<void()> done) { shared_->drain(std::move(done)); }
+
+std::vector<std::shared_ptr<Connection>> Server::all() const {
+  std::vector<std::shared_ptr<Connection>> all;
+  for (const std::shared_ptr<edge::Connection>& connection : shared_->all()) {
+    all.push_back(std::static_pointer_cast<Connection>(connection));
+  }
+  return all;
+}
+
+size_t Server::connections() const { return shared_->size(); }
+uint64_t Server::accepted() const { return shared_->accepted(); }
+uint64_t Server::refused() const { return shared_->refused(); }
+size_t Server::connections_max() const { return shared_->options.connections_max; }
+ByteShare Server::input_share() const { return ByteShare(shared_->input()); }
+
+}  // namespace quorate::edge::resp

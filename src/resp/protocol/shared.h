@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+// Shared: what all connections of one Server have in common. Internal to the folder.
+#pragma once
+
+#include <memory>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "listener/connections.h"
+#include "resp/protocol/server.h"
+
+namespace quorate::edge::resp {
+
+struct Server::Shared final : Connections {
+  Shared(boost::asio::io_context& loop, const env::Clock& clock, ServerOptions limit,
+         Metrics* metrics);
+
+  [[nodiscard]] std::shared_ptr<edge::Connection> make(std::unique_ptr<Stream> stream,
+                                                       edge::Connection::Origin origin) override;
+  // Counts the error of a reply if the cluster is at fault, not the client.
+  void note_error(std::string_view text);
+
+  const ServerOptions options;
+  SessionMaker make_session;
+  std::vector<std::pair<std::string_view, Counter*>> failed_total;  // by the first word
+};
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: Apache-2.0
+// Test support: a connection without a socket, whose peer is the test.
+#pragma once
+
+#include <boost/asio/buffer.hpp>
+#include <boost/asio/io_context.hpp>
+#include <boost/asio/post.hpp>
+#include <cstring>
+#include <memory>
+#include <string>
+
+#include "listener/stream.h"
+#include "env/clock.h"
+
+namespace quorate::edge::resp {
+
+class TestClock final : public env::Clock {
+ public:
+  [[nodiscard]] Instant now() const override { return the_now; }
+  [[nodiscard]] Stamp wall() const override { return the_wall; }
+  void advance(Duration by) {
+    the_now = the_now + by;
+    the_wall = the_wall + by;
+  }
+
+  Instant the_now = Instant::from_nanos(1'000'000'000);
+  Stamp the_wall = Stamp::from_millis(1'000'000);
+};
+
+// The data in both directions, and the behaviour of the peer. Outlives the stream.
+struct Wire {
+  std::string said;  // by the peer, and not read yet
+  std::string told;  // to the peer
+  std::string on_the_way;
+  size_t writes = 0;
+  bool delays = false;    // written bytes do not arrive
+  bool reads = true;      // false: writes do not end
+  bool at_once = false;   // its socket has room: write_now() takes all
+  bool hung_up = false;   // by the peer
+  bool finished = false;  // the server will say nothing more
+  bool closed = false;    // by the server
+};
+
+class TestStream final : public Stream {
+ public:
+  TestStream(boost::asio::io_context& loop, std::shared_ptr<Wire> wire)
+      : loop_(loop), wire_(std::move(wire)) {}
+
+  void handshake(UniqueFunction<void(const IoError&)> done) override {
+    boost::asio::post(loop_, [done = std::move(done)]() mutable { done(IoError()); });
+  }
+  void read_some(boost::asio::mutable_buffer into, Done done) override {
+    into_ = into;
+    read_ = std::move(done);
+    pump();
+  }
+  void write(std::vector<boost::asio::const_buffer> pieces, Done done) override {
+    pieces_ = std::move(pieces);
+    written_ = std::move(done);
+    pump();
+  }
+  [[nodiscard]] size_t write_now(boost::asio::const_buffer bytes) override {
+    if (!wire_->at_once) {
+      return 0;
+    }
+    tell(bytes);
+    return bytes.size();
+  }
+  void finish_writing() override { wire_->finished = true; }
+  void close() override {
+    wire_->closed = true;
+    pump();
+  }
+  [[nodiscard]] bool peer_left() override { return wire_->hung_up; }
+  [[nodiscard]] size_t unacknowledged() override { return wire_->on_the_way.size(); }
+  [[nodiscard]] std::string peer() const override { return "192.0.2.1:4000"; }
+
+  // Must be called after a change of the wire.
+  void pump() {
+    if (read_ && (wire_->closed || wire_->hung_up || !wire_->said.empty())) {
+      const size_t size = std::min(into_.size(), wire_->said.size());
+      std::memcpy(into_.data(), wire_->said.data(), size);
+      wire_->said.erase(0, size);
+      end(read_, size);
+    }
+    if (written_ && (wire_->closed || wire_->reads)) {
+      size_t size = 0;
+      for (const boost::asio::const_buffer& piece : pieces_) {
+        tell(piece);
+        size += piece.size();
+      }
+      ++wire_->writes;
+      end(written_, size);
+    }
+  }
+
+ private:
+  void tell(boost::asio::const_buffer bytes) {
+    (wire_->delays ? wire_->on_the_way : wire_->told)
+        .append(static_cast<const char*>(bytes.data()), bytes.size());
+  }
+  void end(Done& done, size_t size) {
+    const bool failed = wire_->closed || size == 0;
+    boost::asio::post(loop_, [done = std::exchange(done, nullptr), failed, size]() mutable {
+      done(failed ? IoError(boost::asio::error::eof) : IoError(), size);
+    });
+  }
+
+  boost::asio::io_context& loop_;
+  std::shared_ptr<Wire> wire_;
+  boost::asio::mutable_buffer into_;
+  Done read_;
+  std::vector<boost::asio::const_buffer> pieces_;
+  Done written_;
+};
+
+// The peer's side of one connection.
+class TestPeer {
+ public:
+  template <class Server>
+  TestPeer(boost::asio::io_context& loop, Server& server)
+      : loop_(loop), wire_(std::make_shared<Wire>()) {
+    auto stream = std::make_unique<TestStream>(loop, wire_);
+    stream_ = stream.get();
+    server.adopt(std::move(stream), 7001);
+    run();
+  }
+
+  // Sends bytes and returns the replies that come at once.
+  std::string ask(std::string_view bytes) {
+    say(bytes);
+    return hear();
+  }
+  void say(std::string_view bytes) {
+    wire_->said.append(bytes);
+    run();
+  }
+  // Sends bytes without running the server.
+  void put(std::string_view bytes) {
+    wire_->said.append(bytes);
+    stream_->pump();
+  }
+  std::string hear() {
+    run();
+    return std::exchange(wire_->told, {});
+  }
+  void set_reading(bool reads) {
+    wire_->reads = reads;
+    run();
+  }
+  void set_delaying(bool delays) {
+    wire_->delays = delays;
+    wire_->told += std::exchange(wire_->on_the_way, {});
+  }
+  void take_at_once() { wire_->at_once = true; }
+  void hang_up() {
+    wire_->hung_up = true;
+    run();
+  }
+  [[nodiscard]] const Wire& wire() const { return *wire_; }
+
+ private:
+  void run() {
+    if (!wire_->closed) {
+      stream_->pump();
+    }
+    loop_.restart();
+    loop_.poll();
+  }
+
+  boost::asio::io_context& loop_;
+  std::shared_ptr<Wire> wire_;
+  TestStream* stream_;
+};
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: Apache-2.0
+// WordsSource: the fields of a verb as the arguments of a Redis command have them: required fields
+// by position, the others by name, in any order.
+//
+//   QUEUE.EXTEND jobs 1-17-42 1-18-43 LEASE 60000
+//
+// Durations are milliseconds. A flag is there or not; one that can also stay as it is has a value,
+// YES or NO. Pairs are given one by one: HEADER name value HEADER name value. So are the items of
+// an optional list. An item that is a struct is the number of its words, and then these:
+//
+//   STREAM.COMPLETE ... STEP 5 visits BUSY 40 BUSY 38 STEP 3 pages INPUTS 0
+#pragma once
+
+#include <span>
+#include <string_view>
+#include <vector>
+
+#include "resp/protocol/parser.h"
+#include "verb/schema.h"
+
+namespace quorate::edge::resp {
+
+class WordsSource final : public service::FieldSource {
+ public:
+  // `arguments` without the name of the command. Both must outlive it.
+  WordsSource(Arguments arguments, std::span<const service::FieldInfo> fields);
+
+  std::optional<std::string_view> text(const service::Field& field) override;
+  std::optional<uint64_t> number(const service::Field& field) override;
+  std::optional<Duration> duration(const service::Field& field) override;
+  std::optional<bool> flag(const service::Field& field) override;
+  void list(const service::Field& field, UniqueFunction<void(FieldSource&)> each) override;
+  void pairs(const service::Field& field, Pairs each) override;
+  [[nodiscard]] Status finish() override { return noted(); }
+
+ private:
+  struct Given {
+    std::string_view name;
+    Arguments words;
+  };
+
+  [[nodiscard]] const service::FieldInfo* option(std::string_view word) const;
+  void take_options(Arguments arguments);
+  // Null if it is not there.
+  [[nodiscard]] const Given* find(const service::Field& field) const;
+
+  std::span<const service::FieldInfo> fields_;
+  std::vector<Given> given_;
+};
+
+// Reads the arguments, without the name of the command, into a struct whose fields are declared.
+template <class T>
+[[nodiscard]] Status read_words(Arguments arguments, T& value) {
+  static const std::vector<service::FieldInfo> kFields = service::fields_of_struct<T>();
+  WordsSource source(arguments, kFields);
+  service::FieldInput input(source);
+  T::fields(value, input);
+  return source.finish();
+}
+
+// The name of a field in a command, in lower case.
+[[nodiscard]] std::string_view word_of(const service::FieldInfo& field);
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,249 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/pubsub/feed.h"
+
+#include <algorithm>
+#include <deque>
+#include <string>
+
+namespace quorate::edge::resp {
+
+namespace kv = service::kv;
+
+namespace {
+
+// A page has at most so many changes and bytes, or one change.
+constexpr uint64_t kPageChanges = 4'096;
+constexpr uint64_t kPageBytes = 1024 * 1024;
+// The listeners get no more changes in this turn of the loop after so much time.
+constexpr Duration kTurnTime = Duration::millis(5);
+constexpr uint64_t kChangesPerClock = 16;
+// Nothing announces that a snapshot has begun to replace a replica, or that a notice was lost.
+constexpr Duration kCheckInterval = Duration::seconds(1);
+// After a response of the leader, so that a busy group is not asked for each entry.
+constexpr Duration kAskPause = Duration::millis(1);
+constexpr Duration kRetryPause = Duration::millis(50);
+
+bool is_message(kv::Change::Kind kind) {
+  return kind == kv::Change::Kind::kMessage || kind == kv::Change::Kind::kShardMessage;
+}
+
+}  // namespace
+
+Feed::~Feed() {
+  if (is_listening_) {
+    kv_.proposer().remove_listener(*this);
+  }
+}
+
+void Feed::follow(GroupId group, Revision after, Listener& listener) {
+  if (!std::exchange(is_listening_, true)) {
+    kv_.proposer().add_listener(*this);
+  }
+  Follower* const follower = find(group, listener);
+  if (follower == nullptr) {
+    sources_[group].followers.push_back(std::make_unique<Follower>(&listener, after));
+  } else if (follower->after <= after) {
+    return;
+  } else if (follower->after.value() - after.value() <= kPageChanges) {
+    follower->after = after;
+  } else {
+    follower->has_gap = true;
+  }
+  read_soon(group);
+}
+
+void Feed::leave(GroupId group, Listener& listener) {
+  if (Follower* const follower = find(group, listener)) {
+    follower->listener = nullptr;
+  }
+}
+
+void Feed::reach(GroupId group, Revision revision, Listener& listener,
+                 UniqueFunction<void()> done) {
+  if (find(group, listener) == nullptr) {
+    follow(group, revision, listener);
+  }
+  find(group, listener)->goals.emplace(revision, std::move(done));
+  read_soon(group);
+}
+
+Feed::Follower* Feed::find(GroupId group, const Listener& listener) {
+  for (const std::unique_ptr<Follower>& follower : sources_[group].followers) {
+    if (follower->listener == &listener) {
+      return follower.get();
+    }
+  }
+  return nullptr;
+}
+
+void Feed::on_applied(GroupId group) {
+  const auto found = sources_.find(group);
+  if (found != sources_.end() && !found->second.followers.empty()) {
+    const Duration rest = found->second.rested_at - clock_.now();
+    rest > Duration() ? read_within(group, rest) : read(group);
+  }
+}
+
+void Feed::read_soon(GroupId group) {
+  if (!std::exchange(sources_[group].is_deferred, true)) {
+    timer_.defer(lifetime_.guard([this, group] {
+      sources_[group].is_deferred = false;
+      read(group);
+    }));
+  }
+}
+
+void Feed::read_within(GroupId group, Duration time) {
+  const Instant when = clock_.now() + time;
+  if (when >= sources_[group].timer_at) {
+    return;
+  }
+  sources_[group].timer_at = when;
+  timer_.start(when, lifetime_.guard([this, group, when] {
+    if (sources_[group].timer_at == when) {
+      sources_[group].timer_at = Instant::never();
+      read(group);
+    }
+  }));
+}
+
+void Feed::read(GroupId group) {
+  report(group);
+  auto& followers = sources_[group].followers;
+  std::erase_if(followers, [](const auto& each) { return each->listener == nullptr; });
+  if (followers.empty()) {
+    return;
+  }
+  Revision after = followers.front()->after;
+  for (const std::unique_ptr<Follower>& follower : followers) {
+    after = std::min(after, follower->after);
+  }
+  const service::LocalRead here = kv_.proposer().read_here(group, service::ServiceId::kKv,
+                                                           {service::Consistency::kEventual, {}});
+  const kv::State* const state = service::typed<kv::State>(here.machine);
+  if (state == nullptr || history_of(*state).begin() > after) {
+    return ask_leader(group, after);
+  }
+  read_within(group, kCheckInterval);
+  if (state->history().end() > after) {
+    read_replica(group, *state, after);
+  }
+}
+
+// The page is a copy, because a listener may run a command that changes the history.
+void Feed::read_replica(GroupId group, const kv::State& state, Revision after) {
+  const kv::History& history = history_of(state);
+  const Revision end = state.history().end();
+  if (history.end() <= after) {
+    return deliver(group, after, {.through = end, .revision = end});
+  }
+  kv::Trailed page{.through = after, .revision = end};
+  std::deque<std::string> texts;
+  kv::PageRoom room(kPageBytes);
+  history.visit(after, [&](const kv::History::Entry& entry) {
+    kv::Change change = entry.change;
+    const std::string_view value = is_message(change.kind) ? change.value : "";
+    if (!room.take(kPageBytes / kPageChanges + change.key.size() + value.size())) {
+      return false;
+    }
+    page.through = change.revision;
+    if (change.kind != kv::Change::Kind::kRow && change.kind != kv::Change::Kind::kUnrow) {
+      const std::string_view text = texts.emplace_back(change.key).append(value);
+      change.value = text.substr(change.key.size());
+      change.key = text.substr(0, change.key.size());
+      change.previous = {};
+      change.had_previous = false;
+      page.entries.push_back({entry.keyspace, change});
+    }
+    return true;
+  });
+  deliver(group, after, page);
+}
+
+void Feed::ask_leader(GroupId group, Revision after) {
+  Source& source = sources_[group];
+  source.is_stale = std::exchange(source.is_asking, true);
+  if (source.is_stale) {
+    return;
+  }
+  const auto take = [this, group, after](const Result<kv::Trailed>& page, const service::Origin&) {
+    if (page.status().code() == Code::kPreconditionFailed) {
+      return skip_lost(group, after);
+    }
+    if (page.ok()) {
+      deliver(group, after, *page);
+    }
+    end_question(group, page.ok());
+  };
+  kv_.trail(group, {after, kPageChanges, kPageBytes, true, only_messages_},
+            {.mode = service::kWithNotice}, lifetime_.guard(take));
+}
+
+// The leader no longer has the changes after this revision.
+void Feed::skip_lost(GroupId group, Revision after) {
+  const auto take = [this, group, after](const Result<kv::Usage>& usage, const service::Origin&) {
+    for (const std::unique_ptr<Follower>& follower : sources_[group].followers) {
+      if (usage.ok() && follower->after <= after) {
+        follower->after = usage->revision;
+        follower->has_gap = true;
+      }
+    }
+    sources_[group].is_stale = true;
+    end_question(group, usage.ok());
+  };
+  kv_.stats_of(group, {}, {}, lifetime_.guard(take));
+}
+
+void Feed::end_question(GroupId group, bool is_answered) {
+  Source& source = sources_[group];
+  source.is_asking = false;
+  source.rested_at = clock_.now() + kAskPause;
+  read_within(group, !is_answered ? kRetryPause : source.is_stale ? kAskPause : kCheckInterval);
+}
+
+void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {
+  const auto& followers = sources_[group].followers;
+  // A follower that is behind `after` has gone back meanwhile, and waits for the next page.
+  const auto advance = [&](Revision to, const kv::Trailed::Entry* entry) {
+    for (size_t at = 0; at < followers.size(); ++at) {
+      Follower& follower = *followers[at];
+      if (follower.listener != nullptr && after <= follower.after && follower.after < to) {
+        follower.after = to;
+        if (entry != nullptr) {
+          follower.listener->on_change(group, entry->keyspace, entry->change);
+        }
+      }
+    }
+    after = to;
+  };
+  const Instant end = clock_.now() + kTurnTime;
+  uint64_t count = 0;
+  for (const kv::Trailed::Entry& entry : page.entries) {
+    if (++count % kChangesPerClock == 0 && clock_.now() > end) {
+      return read_soon(group);
+    }
+    advance(entry.change.revision, &entry);
+  }
+  advance(page.through, nullptr);
+  report(group);
+  if (page.through < page.revision) {
+    read_soon(group);
+  }
+}
+
+// Reports gaps, and the goals that were reached.
+void Feed::report(GroupId group) {
+  const auto& followers = sources_[group].followers;
+  for (size_t at = 0; at < followers.size(); ++at) {
+    Follower& follower = *followers[at];
+    if (follower.listener != nullptr && std::exchange(follower.has_gap, false)) {
+      follower.listener->on_gap(group);
+    }
+    while (follower.listener != nullptr && !follower.goals.empty() &&
+           follower.goals.begin()->first <= follower.after) {
+      follower.goals.extract(follower.goals.begin()).mapped()();
+    }
+  }
+}
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,141 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/pubsub/roll.h"
+
+#include <algorithm>
+
+#include "redis/command.h"
+#include "resp/context.h"
+#include "state/sessions.h"
+
+namespace quorate::edge::resp {
+
+namespace kv = service::kv;
+
+namespace {
+
+constexpr size_t kBatchRowsMax = 1'000;
+constexpr Duration kRepeatAfter = Duration::millis(100);
+// A node that stops does not wait longer; the leader then removes the rows later.
+constexpr Duration kForgetTime = Duration::seconds(1);
+
+// Nodes that start at about the same time have overlapping sequences of chance.
+uint64_t new_listener(Context& context) {
+  return mix64(context.chance() + context.topology.view().self.value());
+}
+
+}  // namespace
+
+Roll::Roll(Context& context, kv::KeyspaceId keyspace, OnMessage on_message)
+    : context_(context),
+      keyspace_(keyspace),
+      listener_(new_listener(context)),
+      on_message_(std::move(on_message)) {
+  for (const GroupId group : context.kv.groups_of(keyspace, {})) {
+    renewed_[group] = context.clock.now();
+  }
+}
+
+Roll::~Roll() {
+  for (const auto& [group, at] : renewed_) {
+    context_.message_feed.leave(group, *this);
+  }
+}
+
+void Roll::set(const std::string& topic, size_t count) {
+  if (batches_.empty()) {
+    context_.timer.defer(lifetime_.guard([this] { send_batch(); }));
+  }
+  if (batches_.empty() || !batches_.back().commands.empty() ||
+      batches_.back().counts.size() == kBatchRowsMax) {
+    batches_.emplace_back();
+  }
+  batches_.back().counts[topic] = count;
+}
+
+void Roll::when_written(UniqueFunction<void(const Revisions&)> done) {
+  batches_.back().waiting.push_back(std::move(done));
+}
+
+void Roll::send_batch() {
+  Batch& batch = batches_.front();
+  const std::string listener = std::to_string(listener_);
+  for (const auto& [topic, count] : batch.counts) {
+    const std::string_view text = topic;
+    const std::string number = std::to_string(count);
+    const std::string_view words[] = {"_subscribe", listener, text.substr(0, 1), text.substr(1),
+                                      number};
+    redis::append_command(words, batch.commands);
+  }
+  ++sent_;
+  for (const auto& [group, at] : renewed_) {
+    send_to(group);
+  }
+}
+
+void Roll::send_to(GroupId group) {
+  const auto take = [this, group](const Result<kv::Ran>& ran, const service::Origin&) {
+    if (row_of(ran.status().code()).retry != Retry::kNo) {
+      context_.timer.start(context_.clock.now() + kRepeatAfter,
+                           lifetime_.guard([this, group] { send_to(group); }));
+    } else if (!ran.ok() || ran->replies.find('-') != std::string_view::npos) {
+      is_lost_ = true;
+    } else {
+      context_.message_feed.reach(
+          group, ran->revision, *this,
+          [this, group, revision = ran->revision] { on_reached(group, revision); });
+    }
+  };
+  const kv::Run run = {
+      .kind = kv::Run::Kind::kAtomic, .keyspace = keyspace_, .commands = batches_.front().commands};
+  const service::CommandKey key =
+      service::scoped_key({"", "_subscribe", std::to_string(listener_)}, std::to_string(sent_));
+  context_.kv.run(group, run, {.key = key}, lifetime_.guard(take));
+}
+
+void Roll::on_reached(GroupId group, Revision revision) {
+  batches_.front().reached[group] = revision;
+  if (is_lost_ || batches_.front().reached.size() < renewed_.size()) {
+    return;
+  }
+  Batch batch = std::move(batches_.front());
+  batches_.pop_front();
+  if (!batches_.empty()) {
+    send_batch();
+  }
+  for (auto& done : batch.waiting) {
+    done(batch.reached);
+  }
+}
+
+void Roll::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) {
+  using Kind = kv::Change::Kind;
+  const bool is_ours = kv::home_of(keyspace) == keyspace_;
+  if ((change.kind == Kind::kForgotten && change.version == listener_) ||
+      (change.kind == Kind::kDrop && is_ours)) {
+    is_lost_ = true;
+  } else if ((change.kind == Kind::kMessage || change.kind == Kind::kShardMessage) && is_ours &&
+             !is_lost_) {
+    on_message_(group, change);
+  }
+}
+
+// A node that is cut off does not see its kForgotten, so it also counts the time itself.
+void Roll::beat() {
+  const Instant now = context_.clock.now();
+  for (auto& [group, at] : renewed_) {
+    is_lost_ = is_lost_ || now > at + kv::kListenerSilenceMax;
+    const auto take = [now, &renewed = at](const auto& result, const auto&) {
+      renewed = result.ok() ? std::max(renewed, now) : renewed;
+    };
+    context_.kv.listen(group, {listener_}, lifetime_.guard(take));
+  }
+}
+
+void Roll::forget(const std::shared_ptr<void>& keep) {
+  for (const auto& [group, at] : renewed_) {
+    context_.kv.settle(group, kv::Forget{listener_}, {.timeout = kForgetTime},
+                       [keep](const auto&, const auto&) {});
+  }
+}
+
+}  // namespace quorate::edge::resp

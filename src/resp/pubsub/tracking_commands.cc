@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: Apache-2.0
+// CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO.
+#include <algorithm>
+
+#include "resp/pubsub/tracking.h"
+#include "resp/place.h"
+
+namespace quorate::edge::resp {
+namespace {
+
+using Mode = Tracking::Mode;
+
+constexpr size_t kPrefixesMax = 1'024;
+
+struct TrackingWords {
+  std::optional<int64_t> redirect;
+  std::vector<std::string_view> prefixes;
+  bool bcast = false;
+  bool optin = false;
+  bool optout = false;
+  bool noloop = false;
+
+  [[nodiscard]] Mode mode() const {
+    return bcast ? Mode::kBroadcast : optin ? Mode::kOptIn : optout ? Mode::kOptOut : Mode::kAll;
+  }
+};
+
+std::string parse_tracking(Arguments arguments, TrackingWords& words) {
+  for (size_t at = 3; at < arguments.size(); ++at) {
+    const std::string_view word = arguments[at];
+    const bool has_more = at + 1 < arguments.size();
+    bool* const flag = is_word(word, "bcast")    ? &words.bcast
+                       : is_word(word, "optin")  ? &words.optin
+                       : is_word(word, "optout") ? &words.optout
+                       : is_word(word, "noloop") ? &words.noloop
+                                                 : nullptr;
+    if (flag != nullptr) {
+      *flag = true;
+    } else if (is_word(word, "prefix") && has_more) {
+      words.prefixes.push_back(arguments[++at]);
+    } else if (!is_word(word, "redirect") || !has_more) {
+      return kSyntaxError;
+    } else if (words.redirect) {
+      return "ERR A client can only redirect to a single other client";
+    } else if (!parse_integer(arguments[++at], words.redirect.emplace())) {
+      return kNotAnInteger;
+    }
+  }
+  return is_word(arguments[2], "on") || is_word(arguments[2], "off") ? "" : kSyntaxError;
+}
+
+std::string check_modes(const TrackingWords& words, const Tracking::Tracker* before) {
+  const std::string until =
+      " before disabling tracking for this client, and then re-enabling it with a different mode.";
+  const Mode old = before == nullptr ? Mode::kAll : before->options.mode;
+  if (!words.bcast && !words.prefixes.empty()) {
+    return "ERR PREFIX option requires BCAST mode to be enabled";
+  }
+  if (before != nullptr && (old == Mode::kBroadcast) != words.bcast) {
+    return "ERR You can't switch BCAST mode on/off" + until;
+  }
+  if (words.bcast && (words.optin || words.optout)) {
+    return "ERR OPTIN and OPTOUT are not compatible with BCAST";
+  }
+  if (words.optin && words.optout) {
+    return "ERR You can't specify both OPTIN mode and OPTOUT mode";
+  }
+  if ((words.optin && old == Mode::kOptOut) || (words.optout && old == Mode::kOptIn)) {
+    return "ERR You can't switch OPTIN/OPTOUT mode" + until;
+  }
+  return words.noloop ? "ERR NOLOOP is not supported: a change does not name its connection" : "";
+}
+
+// Adds the prefixes to those that the client has.
+std::string add_prefixes(Arguments added, Tracking::Options& options) {
+  if (added.size() + options.prefixes.size() > kPrefixesMax) {
+    return "TOOLARGE a client tracks at most " + std::to_string(kPrefixesMax) + " prefixes";
+  }
+  for (size_t at = 0; at < added.size(); ++at) {
+    const std::string_view prefix = added[at];
+    if (prefix.size() > limits::kKeyBytesMax) {
+      return "TOOLARGE the prefix is longer than any key";
+    }
+    const auto overlaps = [prefix](std::string_view other) {
+      return prefix.starts_with(other) || other.starts_with(prefix);
+    };
+    const auto error = [prefix](std::string_view which, std::string_view other) {
+      return "ERR Prefix '" + std::string(prefix) + "' overlaps with " + std::string(which) +
+             " prefix '" + std::string(other) + "'. Prefixes for a single client must not overlap.";
+    };
+    if (const auto old = std::ranges::find_if(options.prefixes, overlaps);
+        old != options.prefixes.end()) {
+      return error("an existing", *old);
+    }
+    if (const auto later = std::ranges::find_if(added.subspan(at + 1), overlaps);
+        later != added.end()) {
+      return error("another provided", *later);
+    }
+  }
+  options.prefixes.insert(added.begin(), added.end());
+  if (options.mode == Mode::kBroadcast && added.empty()) {
+    options.prefixes = {""};
+  }
+  return {};
+}
+
+// A client may only send invalidations to a connection of its own user.
+std::string find_target(Client& client, int64_t id, Tracking::Options& options) {
+  const auto user = [](Client& it) { return it.caller() == nullptr ? "" : it.caller()->name(); };
+  for (const std::shared_ptr<Connection>& each : client.context().server.all()) {
+    if (each->id() == static_cast<uint64_t>(id) &&
+        user(*static_cast<Client*>(each->session())) == user(client)) {
+      options.redirect = each->id();
+      options.target = each;
+      return {};
+    }
+  }
+  return "ERR The client ID you want redirect to does not exist";
+}
+
+std::string plan_tracking(Client& client, const TrackingWords& words, Tracking::Options& options) {
+  const Tracking::Tracker* const before = client.context().tracking.find(client);
+  options.mode = words.mode();
+  if (before != nullptr) {
+    options.prefixes = before->options.prefixes;
+  }
+  std::string error = words.redirect ? find_target(client, *words.redirect, options) : "";
+  error = error.empty() ? check_modes(words, before) : error;
+  return error.empty() ? add_prefixes(words.prefixes, options) : error;
+}
+
+}  // namespace
+
+void start_client_tracking(Client& client, Arguments arguments, Ticket ticket) {
+  Tracking& tracking = client.context().tracking;
+  const bool is_on = is_word(arguments[2], "on");
+  TrackingWords words;
+  Tracking::Options options;
+  std::string error = parse_tracking(arguments, words);
+  error = error.empty() && is_on ? plan_tracking(client, words, options) : error;
+  if (!error.empty()) {
+    place_of(client, ticket).fail(error);
+  } else if (is_on) {
+    tracking.start(client, std::move(options), ticket);
+  } else {
+    tracking.on_closed(client);
+    place_of(client, ticket).finish([](Reply& reply) { reply.ok(); });
+  }
+}
+
+void run_client_caching(Client& client, Arguments arguments, Reply& reply) {
+  Tracking::Tracker* const tracker = client.context().tracking.find(client);
+  const bool is_yes = is_word(arguments[2], "yes");
+  if (tracker == nullptr) {
+    reply.error(
+        "ERR CLIENT CACHING can be called only when the client is in tracking mode with "
+        "OPTIN or OPTOUT mode enabled");
+  } else if (!is_yes && !is_word(arguments[2], "no")) {
+    reply.error(kSyntaxError);
+  } else if (is_yes && tracker->options.mode != Mode::kOptIn) {
+    reply.error("ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.");
+  } else if (!is_yes && tracker->options.mode != Mode::kOptOut) {
+    reply.error("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.");
+  } else {
+    tracker->caching_at = client.commands();
+    tracker->cached_at.reset();
+    reply.ok();
+  }
+}
+
+void run_client_getredir(Client& client, Arguments, Reply& reply) {
+  const Tracking::Tracker* const tracker = client.context().tracking.find(client);
+  reply.integer(tracker == nullptr ? -1 : static_cast<int64_t>(tracker->options.redirect));
+}
+
+void run_client_trackinginfo(Client& client, Arguments arguments, Reply& reply) {
+  const Tracking::Tracker* const found = client.context().tracking.find(client);
+  const Tracking::Tracker none;
+  const Tracking::Tracker& tracker = found == nullptr ? none : *found;
+  const Mode mode = tracker.options.mode;
+  const bool is_caching = tracker.caching_at && *tracker.caching_at + 1 == client.commands();
+  const std::pair<std::string_view, bool> flags[] = {
+      {"on", found != nullptr},
+      {"off", found == nullptr},
+      {"bcast", mode == Mode::kBroadcast},
+      {"optin", mode == Mode::kOptIn},
+      {"optout", mode == Mode::kOptOut},
+      {mode == Mode::kOptIn ? "caching-yes" : "caching-no", is_caching},
+      {"broken_redirect", tracker.is_broken}};
+  reply.map(3);
+  reply.bulk("flags");
+  reply.set(static_cast<size_t>(std::ranges::count_if(flags, [](auto it) { return it.second; })));
+  for (const auto& [flag, is_set] : flags) {
+    if (is_set) {
+      reply.bulk(flag);
+    }
+  }
+  reply.bulk("redirect");
+  run_client_getredir(client, arguments, reply);
+  reply.bulk("prefixes");
+  reply.array(tracker.options.prefixes.size());
+  for (const std::string& prefix : tracker.options.prefixes) {
+    reply.bulk(prefix);
+  }
+}
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/table.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "verb/call.h"
+
+namespace quorate::edge::resp {
+namespace {
+
+constexpr size_t kNameBytesMax = 32;
+
+}  // namespace
+
+void write_failure(const Status& status, Reply& reply) {
+  // The condition that failed is that of an increment, whose error already has Redis's text.
+  const bool is_of_redis =
+      status.code() == Code::kPreconditionFailed && status.reason() == Reason::kNone;
+  reply.error(is_of_redis ? "ERR " + status.message() : error_text(status));
+}
+
+void write_refusal(const Status& status, Reply& reply) { reply.error(error_text(status)); }
+
+Row row_from(const redis::Command& command) {
+  return {command.name,      command.arity, command.flags, command.keys.first, command.keys.last,
+          command.keys.step, command.group, command.since, command.summary};
+}
+
+Table::Table(Families families, Metrics* metrics) : metrics_(metrics) {
+  for (const std::span<const Row> family : families) {
+    for (const Row& row : family) {
+      Entry& entry = add(row, nullptr);
+      commands_.push_back(&entry);
+      by_name_.emplace(row.name, &entry);
+      for (const Row& subcommand : row.action.subcommands) {
+        entry.subcommands.push_back(&add(subcommand, &row));
+      }
+    }
+  }
+  for (const redis::Command* const command : redis::commands()) {
+    if (Entry* const own = find(command->name)) {
+      own->command = command;
+    } else if ((command->flags & kInternal) == 0) {
+      Entry& entry = add(*command, nullptr);
+      commands_.push_back(&entry);
+      by_name_.emplace(command->name, &entry);
+      for (const redis::Command& subcommand : command->subcommands) {
+        entry.subcommands.push_back(&add(subcommand, entry.row));
+      }
+    }
+  }
+  std::sort(commands_.begin(), commands_.end(),
+            [](const Entry* left, const Entry* right) { return left->name < right->name; });
+}
+
+Table::Entry& Table::add(const Row& row, const Row* parent) {
+  Entry& entry = entries_.emplace_back();
+  entry.row = &row;
+  entry.parent = parent;
+  entry.name = parent == nullptr ? std::string(row.name)
+                                 : std::string(parent->name) + "|" + std::string(row.name);
+  return entry;
+}
+
+Table::Entry& Table::add(const redis::Command& command, const Row* parent) {
+  Entry& entry = add(rows_.emplace_back(row_from(command)), parent);
+  entry.command = command.function == nullptr ? nullptr : &command;
+  return entry;
+}
+
+void Table::measure(Entry& entry) {
+  if (std::exchange(entry.is_measured, true) || metrics_ == nullptr) {
+    return;
+  }
+  entry.calls_total = &metrics_->counter("quorate_resp_commands_total",
+                                         "Commands of Redis clients.", {{"command", entry.name}});
+  if (entry.row->action.run == nullptr) {
+    entry.figures.seconds = &metrics_->histogram("quorate_resp_command_seconds",
+                                                 "From a command's arrival to its answer.",
+                                                 Unit::kNanos, {{"command", entry.name}});
+  }
+}
+
+Table::Entry* Table::find(std::string_view name) {
+  char lowered[kNameBytesMax];
+  if (name.size() > kNameBytesMax) {
+    return nullptr;
+  }
+  std::transform(name.begin(), name.end(), lowered, lower_case_of);
+  const auto found = by_name_.find(std::string_view(lowered, name.size()));
+  return found == by_name_.end() ? nullptr : found->second;
+}
+
+Table::Entry* Table::named_by(Arguments arguments) {
+  Entry* const entry = find(arguments[0]);
+  // COMMAND without a subcommand is a command of its own; so are others that have both forms.
+  if (entry == nullptr || entry->subcommands.empty() || arguments.size() == 1) {
+    return entry;
+  }
+  const auto named =
+      std::find_if(entry->subcommands.begin(), entry->subcommands.end(),
+                   [&](const Entry* each) { return is_word(arguments[1], each->row->name); });
+  return named == entry->subcommands.end() ? nullptr : *named;
+}
+
+Table::Entry* Table::find(Arguments arguments, std::string& error) {
+  Entry* const entry = named_by(arguments);
+  if (entry == nullptr) {
+    error = find(arguments[0]) == nullptr ? redis::unknown_command(arguments)
+                                          : redis::unknown_subcommand(arguments);
+    return nullptr;
+  }
+  const bool is_container = entry->row->action.is_none() && entry->command == nullptr;
+  if (is_container || !redis::has_arity(entry->row->arity, arguments)) {
+    ++entry->rejected;
+    error = redis::wrong_arity(entry->name);
+    return nullptr;
+  }
+  return entry;
+}
+
+void Table::forget_counts() {
+  for (Entry& entry : entries_) {
+    entry.calls = entry.rejected = entry.figures.failed = 0;
+  }
+}
+
+}  // namespace quorate::edge::resp

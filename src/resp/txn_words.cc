@@ -1,0 +1,121 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/txn_words.h"
+
+#include "base/text.h"
+
+namespace quorate::edge::resp {
+namespace {
+
+namespace kv = service::kv;
+
+bool parse_what(std::string_view word, kv::Compare::What& what) {
+  using What = kv::Compare::What;
+  what = is_word(word, "created")    ? What::kCreated
+         : is_word(word, "revision") ? What::kModified
+         : is_word(word, "value")    ? What::kValue
+                                     : What::kVersion;
+  return what != What::kVersion || is_word(word, "version");
+}
+
+bool parse_relation(std::string_view word, kv::Compare::Relation& relation) {
+  using Relation = kv::Compare::Relation;
+  relation = word == "!="  ? Relation::kNotEqual
+             : word == "<" ? Relation::kLess
+             : word == ">" ? Relation::kGreater
+                           : Relation::kEqual;
+  return relation != Relation::kEqual || word == "=";
+}
+
+// IF key EXISTS | ABSENT | VERSION|CREATED|REVISION|VALUE =|!=|<|> operand
+std::string read_compare(Arguments words, size_t& at, kv::Compare& compare) {
+  if (at + 2 >= words.size()) {
+    return kSyntaxError;
+  }
+  compare.key = words[at + 1];
+  const std::string_view what = words[at + 2];
+  if (is_word(what, "exists") || is_word(what, "absent")) {
+    compare.relation =
+        is_word(what, "absent") ? kv::Compare::Relation::kEqual : kv::Compare::Relation::kNotEqual;
+    at += 3;
+    return {};
+  }
+  if (at + 4 >= words.size() || !parse_what(what, compare.what) ||
+      !parse_relation(words[at + 3], compare.relation)) {
+    return kSyntaxError;
+  }
+  const std::string_view operand = words[at + 4];
+  at += 5;
+  if (compare.what == kv::Compare::What::kValue) {
+    compare.value = operand;
+    return {};
+  }
+  return read_whole(operand, compare.number) ? std::string() : kNotAnInteger;
+}
+
+}  // namespace
+
+std::string TxnWords::read(Arguments given) {
+  words_.assign(given.begin(), given.end());
+  const std::vector<std::string_view> words(words_.begin(), words_.end());
+  std::string error = words.empty() ? kSyntaxError : "";
+  for (size_t at = 0; at < words.size() && error.empty();) {
+    if (is_word(words[at], "then") || is_word(words[at], "else")) {
+      error = read_command(words, at);
+    } else if (!is_word(words[at], "if")) {
+      error = kSyntaxError;
+    } else if (error = read_compare(words, at, compares_.emplace_back()); error.empty()) {
+      steps_.push_back({redis::find_command("get"), {"get", compares_.back().key}});
+    }
+  }
+  redis::KeyUses uses;
+  for (const Step& step : steps_) {
+    step.command->add_keys(step.arguments, uses);
+  }
+  for (const redis::KeyUse& use : uses) {
+    error = error.empty() ? std::string(redis::fault_of_key(use.key)) : error;
+  }
+  return error;
+}
+
+// THEN n command, ELSE n command: n is the number of its words.
+std::string TxnWords::read_command(Arguments words, size_t& at) {
+  uint64_t count = 0;
+  if (at + 1 >= words.size() || !read_whole(words[at + 1], count)) {
+    return kNotAnInteger;
+  }
+  if (count == 0 || count > words.size() - at - 2) {
+    return kSyntaxError;
+  }
+  const Arguments arguments = words.subspan(at + 2, static_cast<size_t>(count));
+  std::string error;
+  const redis::Command* const command = redis::find_command(arguments, error);
+  if (command == nullptr) {
+    return error;
+  }
+  if ((command->flags & (kInternal | kAllKeys | kEveryGroup)) != 0 || command->name == "select") {
+    return "ERR '" + lower_case(arguments[0]) + "' is no command for a transaction";
+  }
+  redis::append_command(arguments, is_word(words[at], "then") ? then_ : otherwise_);
+  steps_.push_back({command, {arguments.begin(), arguments.end()}});
+  is_tried_ = is_tried_ || (command->flags & kTried) != 0;
+  at += 2 + arguments.size();
+  return {};
+}
+
+kv::Run TxnWords::run() const {
+  return {.is_tried = is_tried_,
+          .kind = kv::Run::Kind::kAtomic,
+          .commands = then_,
+          .compares = compares_,
+          .otherwise = otherwise_};
+}
+
+void TxnWords::write(const kv::Ran& ran, Reply& reply) {
+  reply.array(3);
+  reply.integer(ran.held ? 1 : 0);
+  reply.integer(static_cast<int64_t>(ran.revision.value()));
+  reply.array(ran.sizes.size());
+  reply.out().append(ran.replies);
+}
+
+}  // namespace quorate::edge::resp

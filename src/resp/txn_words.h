@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+// TxnWords: the words of a KV.TXN as a Run, and its answer as a reply. It needs no connection, so
+// an embedded node takes the same transactions.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "resp/command.h"
+
+namespace quorate::edge::resp {
+
+class TxnWords {
+ public:
+  struct Step {
+    const redis::Command* command;
+    std::vector<std::string_view> arguments;
+  };
+
+  TxnWords() = default;
+  TxnWords(const TxnWords&) = delete;
+  TxnWords& operator=(const TxnWords&) = delete;
+
+  // [IF ...] ... THEN n command ... [ELSE n command ...]. Returns the text of an error, or nothing.
+  // It keeps a copy of the words.
+  [[nodiscard]] std::string read(Arguments words);
+
+  // The commands of both branches, and a GET for each compare, for their rights and their group.
+  [[nodiscard]] const std::vector<Step>& steps() const { return steps_; }
+  // Its views are valid as long as this object.
+  [[nodiscard]] service::kv::Run run() const;
+  static void write(const service::kv::Ran& ran, Reply& reply);
+
+ private:
+  [[nodiscard]] std::string read_command(Arguments words, size_t& at);
+
+  std::vector<std::string> words_;
+  std::vector<Step> steps_;
+  std::vector<service::kv::Compare> compares_;
+  std::string then_;
+  std::string otherwise_;
+  bool is_tried_ = false;
+};
+
+}  // namespace quorate::edge::resp

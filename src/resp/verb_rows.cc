@@ -1,0 +1,218 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/verb_rows.h"
+
+#include <algorithm>
+#include <deque>
+#include <memory>
+#include <string>
+#include <unordered_set>
+#include <utility>
+
+#include "base/assert.h"
+#include "resp/protocol/reply_sink.h"
+#include "resp/protocol/words_source.h"
+#include "resp/place.h"
+#include "verb/schema.h"
+#include "verb/service_info.h"
+
+namespace quorate::edge::resp {
+
+using service::FieldInfo;
+using service::VerbInfo;
+
+struct VerbCommand {
+  service::ServiceId service;
+  std::string_view family;  // "queue"
+  const VerbInfo* verb;
+  std::vector<FieldInfo> fields;
+  std::string name;  // "queue.extend"
+  std::string summary;
+};
+
+namespace {
+
+constexpr std::string_view kSinceRedis = "7.0.15";
+constexpr service::Rule kWaitRule = {.text = "Milliseconds to wait if there is nothing."};
+
+std::string summary_of(const VerbInfo& verb, const std::vector<FieldInfo>& fields) {
+  std::string options;
+  for (const FieldInfo& field : fields) {
+    if (!field.is_required) {
+      options += (options.empty() ? " Options: " : ", ") + upper_case(word_of(field));
+    }
+  }
+  return std::string(verb.verb.text) + (options.empty() ? "" : options + ".");
+}
+
+VerbCommand make_command(const service::ServiceInfo& service, const VerbInfo& verb) {
+  std::vector<FieldInfo> fields = service::fields_of(verb);
+  if (verb.may_wait) {
+    fields.push_back({.name = "wait", .type = service::FieldType::kDuration, .rule = &kWaitRule});
+  }
+  std::string summary = summary_of(verb, fields);
+  std::string name = std::string(service.name.one).append(".").append(service::word_of(verb.verb));
+  return {service.id,        service.name.one, &verb,
+          std::move(fields), std::move(name),  std::move(summary)};
+}
+
+const VerbCommand& command_of(Client& client, std::string_view name) {
+  return *client.context().table.find(name)->row->verb;
+}
+
+const service::AnyApi& api_of(Client& client, const VerbCommand& command) {
+  const std::span<const service::AnyApi> services = client.context().services;
+  const auto found = std::find_if(services.begin(), services.end(), [&](const auto& api) {
+    return api.service() == command.service;
+  });
+  ASSERT(found != services.end(), "the context has all services");
+  return *found;
+}
+
+void answer(const Place& place, const VerbInfo& verb, const Result<service::Printable>& answer) {
+  if (answer.ok()) {
+    place.finish([&](Reply& reply) {
+      verb.verb.page.empty() ? ReplySink::write(*answer, verb.verb.reply, reply)
+                             : ReplySink::write_page(*answer, verb.verb.page, reply);
+    });
+  } else if (verb.is_query && answer.status().code() == Code::kNotFound) {
+    place.finish([](Reply& reply) { reply.null(); });
+  } else {
+    place.finish([&](Reply& reply) { write_refusal(answer.status(), reply); });
+  }
+}
+
+// The line is written before the call, whose outcome may never be known.
+void audit_verb(Client& client, const VerbCommand& command, Arguments arguments) {
+  if (command.verb->administers()) {
+    client.audit(
+        command.name + " " +
+            std::string(arguments.size() > 1 ? arguments[1].substr(0, limits::kNameBytesMax) : ""),
+        "asked");
+  }
+}
+
+Session::Taken flow_verb(Client& client, Arguments arguments) {
+  const VerbCommand& command = command_of(client, arguments[0]);
+  const std::optional<Ticket> ticket = begin_write_of(client, arguments[1]);
+  if (!ticket.has_value()) {
+    return Session::Taken::kLater;
+  }
+  WordsSource source(arguments.subspan(1), command.fields);
+  api_of(client, command)
+      .call(*command.verb, source, call_options(client),
+            [place = place_of(client, *ticket), &verb = *command.verb](
+                const Result<service::Printable>& said, const service::Origin&) {
+              answer(place, verb, said);
+            });
+  return Session::Taken::kYes;
+}
+
+void start_verb(Client& client, Arguments arguments, Ticket ticket) {
+  const VerbCommand& command = command_of(client, arguments[0]);
+  const VerbInfo& verb = *command.verb;
+  const service::AnyApi& api = api_of(client, command);
+  const Place place = place_of(client, ticket);
+  audit_verb(client, command, arguments);
+  WordsSource source(arguments.subspan(1), command.fields);
+  service::CallOptions options = call_options(client);
+  if (verb.may_wait) {
+    const Duration wait = source.duration({.name = "wait", .rule = kWaitRule}).value_or(Duration());
+    options.until = wait == Duration() ? Instant() : client.context().clock.now() + wait;
+  }
+  const auto ended = std::make_shared<bool>(false);
+  const uint64_t call = api.call(
+      verb, source, options,
+      [place, ended, &verb](const Result<service::Printable>& said, const service::Origin&) {
+        *ended = true;
+        if (verb.may_wait) {
+          place.client().end_wait();
+        }
+        answer(place, verb, said);
+      });
+  if (verb.may_wait && !*ended) {
+    client.begin_wait([&api, call, place] {
+      api.give_up(call);
+      place.fail("UNAVAILABLE the wait was given up");
+    });
+  }
+}
+
+Row row_of(const VerbCommand& command) {
+  const auto required = std::count_if(command.fields.begin(), command.fields.end(),
+                                      [](const FieldInfo& field) { return field.is_required; });
+  const bool is_open =
+      std::any_of(command.fields.begin(), command.fields.end(), [](const FieldInfo& field) {
+        return !field.is_required || field.type == service::FieldType::kList;
+      });
+  const int words = static_cast<int>(required) + 1;
+  const int key = service::resource_of(command.fields) == nullptr ? 0 : 1;
+  const VerbInfo& verb = *command.verb;
+  uint32_t flags = kNoScript | kNoMulti | (verb.is_query ? kReadOnly : kWrite);
+  if ((verb.may_wait || verb.administers()) && verb.can_be_fenced) {
+    flags |= kFencedToo;
+  }
+  // Writes are pipelined by the slots of the names that they are about. Where the scope decides who
+  // leads them, that would not keep them in order, so they are done one by one. So are changes of
+  // settings: they take several steps, and decide where the next command goes.
+  const bool is_slow_write = !verb.is_query && (verb.is_ordered_by_scope || verb.administers());
+  const bool is_alone = verb.is_query || verb.may_wait || is_slow_write;
+  if (is_slow_write) {
+    flags |= kOnceToo;
+  }
+  return {command.name,
+          is_open ? -words : words,
+          flags,
+          key,
+          key,
+          key,
+          command.family,
+          kSinceRedis,
+          command.summary,
+          is_alone ? Action(start_verb) : Action(flow_verb),
+          &command};
+}
+
+// A verb with a list of structs needs a row of its own, unless the list has a Rule::word.
+bool has_words(const VerbCommand& command) {
+  return std::none_of(command.fields.begin(), command.fields.end(), [](const FieldInfo& field) {
+    return field.type == service::FieldType::kList && !field.items.empty() &&
+           !field.items.front().name.empty() && field.rule->word.empty();
+  });
+}
+
+}  // namespace
+
+std::vector<Row> verb_rows(std::span<const service::ServiceInfo> services,
+                           Table::Families exceptions) {
+  static std::deque<VerbCommand> kept;
+  std::unordered_set<std::string_view> names;
+  for (const std::span<const Row> rows : exceptions) {
+    for (const Row& row : rows) {
+      names.insert(row.name);
+    }
+  }
+  std::vector<Row> rows;
+  for (const service::ServiceInfo& service : services) {
+    for (const VerbInfo& verb : service.verbs()) {
+      if (!service::has_word(verb.verb)) {
+        continue;
+      }
+      VerbCommand command = make_command(service, verb);
+      if (!names.contains(command.name) && has_words(command)) {
+        rows.push_back(row_of(kept.emplace_back(std::move(command))));
+      }
+    }
+  }
+  return rows;
+}
+
+service::CallOptions call_options(const Client& client) {
+  const service::kv::WriteOptions options = client.write_options();
+  return {.caller = options.caller, .key = options.key, .fence = options.fence};
+}
+
+std::optional<Ticket> begin_write_of(Client& client, std::string_view name) {
+  return client.begin_write({}, {&name, 1});
+}
+
+}  // namespace quorate::edge::resp

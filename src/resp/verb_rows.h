@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+// The Redis commands of every service whose verbs are declared: SERVICE.VERB, with required fields
+// by position and the others by name. What does not fit this convention is a row in the folder of
+// the service (service/queue/api, say), which takes the place of the generic one.
+#pragma once
+
+#include <span>
+#include <vector>
+
+#include "resp/client.h"
+#include "resp/command.h"
+#include "resp/table.h"
+#include "verb/api.h"
+#include "verb/schema.h"
+#include "verb/service_info.h"
+
+namespace quorate::edge::resp {
+
+// Leaves out those whose names are among the exceptions. The rows refer to memory that is never
+// freed, so call this once.
+[[nodiscard]] std::vector<Row> verb_rows(std::span<const service::ServiceInfo> services,
+                                         Table::Families exceptions);
+
+// The options of the present command, from ONCE and FENCE.
+[[nodiscard]] service::CallOptions call_options(const Client& client);
+// Nothing while what is under way has to end first. A name lives, and waits, like a key.
+[[nodiscard]] std::optional<Ticket> begin_write_of(Client& client, std::string_view name);
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,300 @@
+// SPDX-License-Identifier: Apache-2.0
+// quorate cache: the commands that print values or tables. The others are generic
+// (verb_commands.h).
+#include "service/cache/api/cli.h"
+
+#include <boost/json/serialize.hpp>
+#include <string>
+#include <vector>
+
+#include "base/limits.h"
+#include "cli/requests.h"
+#include "cli/table.h"
+#include "cli/typed.h"
+#include "cli/verb_commands.h"
+#include "service/cache/api/describe.h"
+#include "service/cache/verbs.h"
+#include "kv/api/cli_keyspace_list.h"
+
+namespace quorate::cli {
+
+namespace cache = service::cache;
+namespace json = boost::json;
+
+namespace {
+
+std::string printed(Session& session, std::string_view value) {
+  return std::string(value) + (session.io().out_is_terminal ? "\n" : "");
+}
+
+Exit get(Session& session) {
+  const std::vector<std::string>& words = session.arguments().words;
+  return show(session, client::ask(session, cache::Get{words[0], words[1]}),
+              [&session](const cache::Entry& entry) { return printed(session, entry.value); });
+}
+
+Exit get_many(Session& session) {
+  const std::vector<std::string>& words = session.arguments().words;
+  const cache::GetMany verb{words[0], {words.begin() + 1, words.end()}};
+  const auto safe = [&session](std::string_view bytes) {
+    return session.io().out_is_terminal ? shown(bytes) : std::string(bytes);
+  };
+  return show(session, client::ask(session, verb), [&safe](const cache::Entries::Shown& found) {
+    std::string lines;
+    for (const cache::Entry& entry : found.entries) {
+      lines += safe(entry.key) + "\t" + safe(entry.value) + "\n";
+    }
+    return lines;
+  });
+}
+
+Exit load(Session& session) {
+  const std::vector<std::string>& words = session.arguments().words;
+  // Another client may load the value. It has it soon, or its lease ends.
+  constexpr Duration kPatience = Duration::seconds(20);
+  client::HttpClient http = session.client_for(kPatience);
+  while (true) {
+    const auto answer =
+        client::ask(http, cache::Load{words[0], words[1]}, {.idempotent = true, .waits = true},
+                    passed(session, {"--lease"}, client::waiting_for(kPatience)));
+    if (!answer.ok() || !cache::Load::is_empty(*answer)) {
+      const Exit exit = show(session, answer, [&session](const cache::Loaded& loaded) {
+        return loaded.load.none() ? printed(session, loaded.value)
+                                  : std::to_string(loaded.load.value()) + "\n";
+      });
+      return answer.ok() && !answer->load.none() ? Exit::kRefused : exit;
+    }
+  }
+}
+
+// Completes the verb from REGION KEY [VALUE|-], and sends it.
+template <class V>
+Exit write_value(Session& session, V verb) {
+  const Result<std::string> value = read_value(session, 2);
+  if (!value.ok()) {
+    return session.fail_input(value.status());
+  }
+  verb.region = session.arguments().words[0];
+  verb.key = session.arguments().words[1];
+  verb.value = *value;
+  const auto answer = ask(session, verb, {"--ttl"});
+  const Exit exit = show(session, answer, [](const auto& written) {
+    return written.version == 0 ? "not stored: the key has another version\n" : "stored\n";
+  });
+  return answer.ok() && answer->version == 0 ? Exit::kRefused : exit;
+}
+
+Result<uint64_t> number_in(const Session& session, std::string_view flag) {
+  return parse_whole(session.arguments().value(flag).value_or("0"), flag);
+}
+
+Exit put(Session& session) { return write_value(session, cache::Put()); }
+
+Exit cas(Session& session) {
+  const Result<uint64_t> version = number_in(session, "--version");
+  return version.ok() ? write_value(session, cache::Cas{.version = *version})
+                      : session.fail_input(version.status());
+}
+
+Exit store(Session& session) {
+  const Result<uint64_t> number = number_in(session, "--load");
+  return number.ok() ? write_value(session, cache::Store{.load = cache::LoadNumber(*number)})
+                     : session.fail_input(number.status());
+}
+
+Exit put_many(Session& session) {
+  const std::vector<std::string>& words = session.arguments().words;
+  if (words.size() % 2 == 0) {
+    return session.usage_error("each key needs a value");
+  }
+  cache::PutMany verb{words[0]};
+  for (size_t at = 1; at < words.size(); at += 2) {
+    verb.items.push_back({words[at], words[at + 1]});
+  }
+  return show(session, ask(session, verb), [](const cache::Counted& stored) {
+    return "stored " + std::to_string(stored.count) + "\n";
+  });
+}
+
+std::string describe_backing(const cache::RegionInfo& region) {
+  using Kind = cache::BackingKind;
+  const Duration delay = region.write_back;
+  std::string text = region.backing == Kind::kNone ? "values are only in the memory of the nodes"
+                     : region.backing == Kind::kRedis
+                         ? "values are in the Redis server " + std::string(region.redis)
+                         : "values are in the keyspace of the same name";
+  return text +
+         (delay == Duration() ? "\n" : ", where they are saved after " + shown_span(delay) + "\n");
+}
+
+std::string shown_rate(uint64_t hits, uint64_t misses) {
+  return hits + misses == 0 ? "-" : std::to_string(hits * 100 / (hits + misses)) + " %";
+}
+
+void add_counts(std::initializer_list<uint64_t> counts, std::vector<std::string>& row) {
+  for (const uint64_t count : counts) {
+    row.push_back(std::to_string(count));
+  }
+}
+
+std::string describe(const cache::RegionInfo& region) {
+  std::string text =
+      region.configured ? "" : "this keyspace has no cache settings; these are the defaults\n";
+  text += describe_backing(region);
+  text += "each node keeps at most " + std::to_string(region.entries_max) + " values and " +
+          std::to_string(region.bytes_max) + " bytes, evicted by " + word_for(region.eviction) +
+          "\n";
+  text += region.ttl == Duration()
+              ? "values without a TTL are valid for ever\n"
+              : "values without a TTL are valid for " + shown_span(region.ttl) + "\n";
+  std::vector<std::vector<std::string>> rows = {{"NODE", "VALUES", "M", "E", "S", "I", "BYTES",
+                                                 "HITS", "MISSES", "HIT RATE", "EVICTED",
+                                                 "INVALIDATED", "MESSAGES"}};
+  for (const cache::Usage& node : region.nodes) {
+    std::vector<std::string>& row = rows.emplace_back();
+    add_counts({node.node, node.entries, node.modified, node.exclusive, node.shared, node.invalid,
+                node.bytes, node.hits, node.misses},
+               row);
+    row.push_back(shown_rate(node.hits, node.misses));
+    add_counts({node.evictions, node.invalidations, node.messages}, row);
+  }
+  return text + table(rows, 1);
+}
+
+Exit info(Session& session) {
+  return show(session, ask(session, cache::Info{session.arguments().words[0]}), describe);
+}
+
+// A row of the list: what all nodes keep and did for a region.
+std::vector<std::string> summary_of(const std::string& name, const cache::RegionInfo& region) {
+  std::vector<std::string> row = {name, word_for(region.backing),
+                                  region.configured ? "own" : "default"};
+  cache::Usage all;
+  for (const cache::Usage& node : region.nodes) {
+    all.entries += node.entries;
+    all.bytes += node.bytes;
+    all.hits += node.hits;
+    all.misses += node.misses;
+  }
+  add_counts({all.entries, all.bytes, all.hits, all.misses}, row);
+  row.push_back(shown_rate(all.hits, all.misses));
+  return row;
+}
+
+// Every keyspace is a region.
+Exit list(Session& session) {
+  std::vector<std::string> names;
+  const Status status = each_keyspace(session, [&names](const json::object& keyspace) {
+    if (!keyspace.contains("database")) {
+      names.push_back(get_bytes(keyspace, "name"));
+    }
+  });
+  if (!status.ok()) {
+    return session.fail(status);
+  }
+  std::vector<std::vector<std::string>> rows = {
+      {"REGION", "BACKING", "SETTINGS", "VALUES", "BYTES", "HITS", "MISSES", "HIT RATE"}};
+  for (const std::string& name : names) {
+    const auto answer = ask(session, cache::Info{name});
+    if (!answer.ok() && answer.status().code() != Code::kNotFound) {  // or it was dropped meanwhile
+      return session.fail(answer.status());
+    }
+    if (!session.json() && answer.ok()) {
+      rows.push_back(summary_of(name, *answer));
+    } else if (answer.ok()) {
+      json::object region = answer->body->tree.get_object();
+      region["region"] = name;
+      session.print(json::serialize(region) + "\n");
+    }
+  }
+  session.print(session.json() ? "" : table(rows, 3));
+  return Exit::kDone;
+}
+
+constexpr Flag kTtlFlag = {"--ttl", "DURATION", "how long it is valid (the TTL of the region)"};
+constexpr Flag kFileFlag = {"--file", "FILE", "the value; '-' is standard input"};
+constexpr Flag kPutFlags[] = {kTtlFlag, kFileFlag};
+constexpr Flag kCasFlags[] = {
+    {"--version", "N", "the version that was read (0: the key must have no value)"},
+    kTtlFlag,
+    kFileFlag};
+constexpr Flag kLoadFlags[] = {{"--lease", "DURATION", "how long you have to store a value (10s)"}};
+constexpr Flag kStoreFlags[] = {
+    {"--load", "N", "the number that load printed"}, kTtlFlag, kFileFlag};
+
+const Command kCommands[] = {
+    {"put", "REGION KEY [VALUE|-]",
+     "Store a value. When this ends, no node returns the old value any more.",
+     "Example:\n  quorate cache put default user-7 ada --ttl 10m", kPutFlags, 2, 3, put},
+    {"cas", "REGION KEY [VALUE|-]", "Store a value if the key still has the given version.",
+     "Example:\n  quorate cache cas default user-7 bob --version 1", kCasFlags, 2, 3, cas},
+    {"store", "REGION KEY [VALUE|-]",
+     "Store a loaded value, unless the key has changed since load.",
+     "Example:\n  quorate cache store default user-7 ada --load 17", kStoreFlags, 2, 3, store},
+    {"load", "REGION KEY",
+     "Print the value, or the number with which only you may store one: exit code 1.",
+     "Others who load the same key wait until you have stored a value with 'quorate cache store',\n"
+     "or until your lease is over. So only one of them asks the database. Example:\n"
+     "  quorate cache load default user-7",
+     kLoadFlags, 2, 2, load},
+    {"get",
+     "REGION KEY",
+     "Print the newest value, from the memory of the asked node if it is there.",
+     "Example:\n  quorate cache get default user-7",
+     {},
+     2,
+     2,
+     get},
+    {"get-many",
+     "REGION KEY...",
+     "Print many values: key, tab, value. Keys without a value are left out.",
+     "Example:\n  quorate cache get-many default user-7 user-8",
+     {},
+     2,
+     1 + limits::kBatchItemsMax,
+     get_many},
+    {"put-many",
+     "REGION KEY VALUE...",
+     "Store many values.",
+     "Example:\n  quorate cache put-many default user-7 ada user-8 bob",
+     {},
+     3,
+     1 + 2 * limits::kBatchItemsMax,
+     put_many},
+    {"ls",
+     "",
+     "List the regions, with what all nodes keep and did for them.",
+     "Every keyspace is a region. Example:\n  quorate cache ls",
+     {},
+     0,
+     0,
+     list},
+    {"info",
+     "REGION",
+     "Settings of a region, and what each node keeps and did for it.",
+     "Example:\n  quorate cache info default",
+     {},
+     1,
+     1,
+     info},
+};
+
+constexpr std::string_view kIntro =
+    "Values that every node returns from its own memory, and that are never stale.";
+
+}  // namespace
+
+std::span<const Command> cache_commands() {
+  static const std::vector<Command> kAll = [] {
+    std::vector<Command> commands = verb_commands(service::describe_cache(), kCommands);
+    std::erase_if(commands, [](const Command& command) { return command.name == "settings"; });
+    return commands;  // backups use that one; `ls` and `info` are for people
+  }();
+  return kAll;
+}
+
+Exit cache_main(const std::vector<std::string>& words, Io& io) {
+  return run_command("cache", kIntro, cache_commands(), words, io);
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/cache/api/describe.h"
+
+#include "coherence/front.h"
+#include "coherence/state.h"
+#include "service/cache/caches.h"
+#include "verb/describe.h"
+
+namespace quorate::service {
+
+// The values are keys, and each node counts for itself what it has in memory, so the machines have
+// nothing to report.
+ServiceInfo describe_cache() {
+  ServiceInfo info = describe_verbs<cache::Verbs>();
+  info.make = make_machine<coherence::State>;
+  info.live_in_memory = [](const coherence::Front& memory) -> LiveView {
+    const coherence::NodeStats node = memory.stats();
+    coherence::RegionStats sum;
+    for (const auto& [region, stats] : node.regions) {
+      sum.entries += stats.entries;
+      sum.hits += stats.hits;
+      sum.misses += stats.misses;
+    }
+    return {{{"entries", sum.entries},
+             {"hits", sum.hits},
+             {"misses", sum.misses},
+             {"delayed_writes", node.home.delayed}}};
+  };
+  return info;
+}
+
+}  // namespace quorate::service

@@ -1,0 +1,133 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/cache/api/http.h"
+
+#include <memory>
+#include <string>
+#include <utility>
+
+#include "http/arguments.h"
+#include "http/bind_verbs.h"
+#include "http/json_source.h"
+#include "service/cache/caches.h"
+
+namespace quorate::edge::http {
+namespace {
+
+namespace cache = service::cache;
+using service::Origin;
+
+constexpr std::string_view kDefaultRegion = Caller::kDefaultScopeName;
+
+struct Door {
+  cache::Caches& caches;
+  const env::Clock& clock;
+};
+
+// The region of a path; older calls name none.
+std::string_view region_of(const Request& request) {
+  constexpr size_t kRegionAndKey = 2;
+  return request.parameters.size() < kRegionAndKey ? kDefaultRegion : request.parameter("region");
+}
+
+Status get(Door& door, const Request& request, const Responder& responder) {
+  const Result<CallOptions> call = read_call_options(request);
+  RETURN_IF_ERROR(call);
+  const cache::Get verb{region_of(request), request.parameter("key")};
+  door.caches.call(verb, {.timeout = call->timeout, .caller = call->caller},
+                   [responder](const Result<cache::Entry>& entry, const Origin& origin) {
+                     if (!entry.ok()) {
+                       fail_from(responder, entry.status(), origin);
+                       return;
+                     }
+                     Response response;
+                     response.content_type = "application/octet-stream";
+                     response.body = entry->value;
+                     response.headers.emplace_back("Quorate-Version",
+                                                   std::to_string(entry->version));
+                     add_origin(origin, response);
+                     responder.send(std::move(response));
+                   });
+  return Status::success();
+}
+
+Status put(Door& door, const Request& request, const Responder& responder) {
+  const Result<CallOptions> call = read_call_options(request);
+  RETURN_IF_ERROR(call);
+  const auto text = request.query_value("ttl");
+  const Result<Duration> ttl = text ? parse_duration(*text, "ttl") : Result<Duration>(Duration());
+  RETURN_IF_ERROR(ttl);
+  door.caches.call(cache::Put{region_of(request), request.parameter("key"), request.body, *ttl},
+                   {.timeout = call->timeout, .caller = call->caller, .key = call->key},
+                   sender_of<cache::Written>(responder, door.clock));
+  return Status::success();
+}
+
+Status remove(Door& door, const Request& request, const Responder& responder) {
+  const Result<CallOptions> call = read_call_options(request);
+  RETURN_IF_ERROR(call);
+  door.caches.call(cache::Delete{region_of(request), {request.parameter("key")}},
+                   {.timeout = call->timeout, .caller = call->caller, .key = call->key},
+                   sender_of<cache::Counted>(responder, door.clock));
+  return Status::success();
+}
+
+// {"key": "a", "value": "1", "ttl": "30s"}
+Status put_old(Door& door, const Request& request, const Responder& responder) {
+  const Result<CallOptions> call = read_call_options(request);
+  RETURN_IF_ERROR(call);
+  JsonSource source(request, JsonSource::In::kBody);
+  service::FieldInput input(source);
+  cache::PutMany::Item item;
+  cache::PutMany::Item::fields(item, input);
+  RETURN_IF_ERROR(source.finish());
+  door.caches.call(cache::Put{kDefaultRegion, item.key, item.value, item.ttl},
+                   {.timeout = call->timeout, .caller = call->caller, .key = call->key},
+                   sender_of<cache::Written>(responder, door.clock));
+  return Status::success();
+}
+
+constexpr Parameter kRegionName = {"region", In::kPath, "string", cache::kRegion.text};
+constexpr Parameter kKeyName = {"key", In::kPath, "string",
+                                "Any bytes, percent-encoded; slashes may stand as they are."};
+constexpr Parameter kTtlText = {"ttl", In::kQuery, "string", cache::kTtl.text};
+
+constexpr Parameter kGet[] = {kRegionName, kKeyName, kTimeoutParameter};
+constexpr Parameter kPut[] = {kRegionName, kKeyName, kTtlText, kKeyParameter, kTimeoutParameter};
+constexpr Parameter kDelete[] = {kRegionName, kKeyName, kKeyParameter, kTimeoutParameter};
+constexpr Parameter kOldGet[] = {kKeyName, kTimeoutParameter};
+constexpr Parameter kOldPut[] = {kKeyParameter, kTimeoutParameter};
+
+constexpr std::string_view kGroup = "Caches";
+constexpr std::string_view kStored = R"({"version":1})";
+
+constexpr RouteRow<Door> kRows[] = {
+    {{Method::kGet, "/v1/caches/{region}/{key...}", kGroup,
+      "The newest value, byte for byte, from the memory of the asked node if it is there.", kGet,
+      Body::kNone, "", "ada", Access::kKnown, "", true},
+     get},
+    {{Method::kPut, "/v1/caches/{region}/{key...}", kGroup,
+      "Store the body. When this returns, no node returns the old value any more.", kPut,
+      Body::kRaw, "ada", kStored},
+     put},
+    {{Method::kDelete, "/v1/caches/{region}/{key...}", kGroup,
+      "Delete a value. A key without a value is no error.", kDelete, Body::kNone, "",
+      R"({"count":1})"},
+     remove},
+    {{Method::kGet, "/cache/{key...}", kGroup,
+      "As older caches have it: the value of a key of the region default.", kOldGet, Body::kNone,
+      "", "ada", Access::kKnown, "", true},
+     get},
+    {{Method::kPost, "/cache", kGroup,
+      "As older caches have it: store a value in the region default.", kOldPut, Body::kJson,
+      R"({"key":"user-7","value":"ada"})", kStored, Access::kKnown, R"({"ttl":"10m"})"},
+     put_old},
+};
+
+}  // namespace
+
+void bind_cache(const ServiceParts& parts, Router& router) {
+  cache::Caches& caches = service::api_of<cache::Verbs>(parts.services);
+  add_routes(kRows, std::make_shared<Door>(Door{caches, parts.clock}), router);
+}
+
+}  // namespace quorate::edge::http

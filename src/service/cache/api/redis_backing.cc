@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/cache/api/redis_backing.h"
+
+#include <algorithm>
+#include <utility>
+#include <vector>
+
+#include "base/hash.h"
+#include "base/limits.h"
+#include "base/text.h"
+
+namespace quorate::server {
+namespace {
+
+using service::cache::Backing;
+using service::cache::Region;
+
+// Numbers are texts of equal length, because Lua's numbers only have 53 bits. A fence must outlive
+// every process that could still resume with an old write.
+constexpr std::string_view kLoadScript = R"(
+local seen = redis.call('GET', KEYS[2])
+if seen and seen > ARGV[1] then return {'late'} end
+redis.call('SET', KEYS[2], ARGV[1], 'PX', 604800000)
+if redis.call('STRLEN', KEYS[1]) > tonumber(ARGV[2]) then return {'long'} end
+local value = redis.call('GET', KEYS[1])
+if not value then return {'none'} end
+return {'value', value, tostring(redis.call('PTTL', KEYS[1]))}
+)";
+constexpr std::string_view kSaveScript = R"(
+local seen = redis.call('GET', KEYS[2])
+if seen and seen > ARGV[1] then return {'late'} end
+redis.call('SET', KEYS[2], ARGV[1], 'PX', 604800000)
+if ARGV[2] == 'remove' then return {'done', tostring(redis.call('DEL', KEYS[1]))} end
+if ARGV[4] == '0' then
+  redis.call('SET', KEYS[1], ARGV[3])
+else
+  redis.call('SET', KEYS[1], ARGV[3], 'PX', ARGV[4])
+end
+return {'done', '0'}
+)";
+
+std::string padded(uint64_t number) {
+  constexpr size_t kDigits = 20;
+  const std::string digits = std::to_string(number);
+  return std::string(kDigits - digits.size(), '0') + digits;
+}
+
+std::string fence_of(const Backing::Access& access) {
+  return "quorate:fence:" + std::to_string(access.region.birth) + ":" +
+         std::to_string(slot_of(access.key));
+}
+
+// The error in a response, if there is one.
+Status status_of(const Status& status, const RedisReply& reply) {
+  if (!status.ok()) {
+    return status;
+  }
+  if (reply.is_error) {
+    return {Code::kUnavailable, "the Redis server refuses: " + reply.items.front()};
+  }
+  const std::string_view said = reply.items.empty() ? std::string_view() : reply.items.front();
+  if (said == "late") {
+    return {Code::kPreconditionFailed, "a later access to the key came before this one"};
+  }
+  if (said == "long") {
+    return {Code::kTooLarge, "the value in the Redis server is longer than 8 MiB"};
+  }
+  const bool is_known = said == "value" || said == "none" || said == "done";
+  return is_known ? Status()
+                  : Status(Code::kUnavailable, "the Redis server sent an unexpected response");
+}
+
+}  // namespace
+
+RedisBacking::~RedisBacking() {
+  for (auto& [address, link] : links_) {
+    link->close();
+  }
+}
+
+RedisLink* RedisBacking::link_of(const Region& region) {
+  const std::string& address = region.settings.redis;
+  if (const auto found = links_.find(address); found != links_.end()) {
+    return found->second.get();
+  }
+  const auto parsed = service::cache::parse_redis(address);
+  return parsed.ok() ? links_.emplace(address, std::make_shared<RedisLink>(world_, *parsed))
+                           .first->second.get()
+                     : nullptr;
+}
+
+Status RedisBacking::ready(const Region& region) {
+  const RedisLink* const link = link_of(region);
+  return link == nullptr ? Status(Code::kInternal, "the address of the Redis server is damaged")
+                         : link->ready();
+}
+
+void RedisBacking::load(const Access& access, Loaded done) {
+  if (const Status status = ready(access.region); !status.ok()) {
+    done(status, {});
+    return;
+  }
+  const std::string fence = fence_of(access);
+  const std::string number = padded(access.number);
+  const std::string most = std::to_string(limits::kValueBytesMax);
+  link_of(access.region)
+      ->call({"EVAL", kLoadScript, "2", access.key, fence, number, most},
+             [done = std::move(done)](const Status& status, const RedisReply& reply) mutable {
+               const Status outcome = status_of(status, reply);
+               if (!outcome.ok()) {
+                 // The load changed nothing, whatever its outcome.
+                 const Code code = outcome.code();
+                 const bool is_final = code == Code::kTooLarge || code == Code::kPreconditionFailed;
+                 done(is_final ? outcome : Status(Code::kUnavailable, outcome.message()), {});
+                 return;
+               }
+               int64_t left = 0;
+               const bool found = reply.items.size() == 3 && read_whole(reply.items[2], left);
+               done(Status(),
+                    {found, found ? std::string_view(reply.items[1]) : std::string_view(),
+                     left < 0 ? Duration() : Duration::millis(std::max<int64_t>(left, 1))});
+             });
+}
+
+void RedisBacking::save(const Access& access, const Value& value, Saved done) {
+  if (const Status status = ready(access.region); !status.ok()) {
+    done(status, false);
+    return;
+  }
+  const std::string fence = fence_of(access);
+  const std::string number = padded(access.number);
+  const std::string ttl =
+      std::to_string(value.left == Duration() ? 0 : std::max<int64_t>(value.left.millis(), 1));
+  link_of(access.region)
+      ->call({"EVAL", kSaveScript, "2", access.key, fence, number, value.found ? "set" : "remove",
+              value.value, ttl},
+             [done = std::move(done)](const Status& status, const RedisReply& reply) mutable {
+               const Status outcome = status_of(status, reply);
+               done(outcome, outcome.ok() && reply.items.size() == 2 && reply.items[1] == "1");
+             });
+}
+
+}  // namespace quorate::server

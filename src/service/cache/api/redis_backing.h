@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: Apache-2.0
+// RedisBacking: real Redis servers behind regions of the cache. Keys and values are as they are, so
+// other programs can use them, too.
+//
+// Every access is a script that first compares its number with the largest so far, which Redis
+// keeps for each of the 16,384 slots of keys under quorate:fence:*.
+#pragma once
+
+#include <map>
+#include <memory>
+#include <string>
+
+#include "service/cache/backing.h"
+#include "service/cache/api/redis_link.h"
+
+namespace quorate::server {
+
+class RedisBacking final : public service::cache::Backing {
+ public:
+  explicit RedisBacking(const RedisLink::World& world) : world_(world) {}
+  ~RedisBacking() override;
+  RedisBacking(const RedisBacking&) = delete;
+  RedisBacking& operator=(const RedisBacking&) = delete;
+
+  [[nodiscard]] Status ready(const service::cache::Region& region) override;
+  void load(const Access& access, Loaded done) override;
+  void save(const Access& access, const Value& value, Saved done) override;
+
+ private:
+  // Null if the address does not parse, which configure() does not let through.
+  [[nodiscard]] RedisLink* link_of(const service::cache::Region& region);
+
+  const RedisLink::World world_;
+  std::map<std::string, std::shared_ptr<RedisLink>, std::less<>> links_;  // by address
+};
+
+}  // namespace quorate::server

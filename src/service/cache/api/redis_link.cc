@@ -1,0 +1,251 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/cache/api/redis_link.h"
+
+#include <boost/asio/buffer.hpp>
+#include <boost/asio/connect.hpp>
+#include <boost/asio/write.hpp>
+#include <utility>
+
+#include "base/limits.h"
+
+namespace quorate::server {
+namespace {
+
+namespace asio = boost::asio;
+using asio::ip::tcp;
+
+constexpr Duration kCallPatience = Duration::seconds(2);
+constexpr Duration kLookAtCalls = Duration::millis(250);
+constexpr Duration kConnectPause = Duration::millis(500);
+
+}  // namespace
+
+Status RedisLink::unreachable() const {
+  return {Code::kUnavailable,
+          "the Redis server at " + address_.shown() + " cannot be reached: " + problem_};
+}
+
+Status RedisLink::ready() const {
+  return state_ == State::kUp || problem_.empty() ? Status() : unreachable();
+}
+
+void RedisLink::call(const std::vector<std::string_view>& words, Done done) {
+  if (const Status status = ready(); !status.ok()) {
+    done(status, {});
+    return;
+  }
+  if (calls_.size() >= limits::kPendingRequestsMax) {
+    done(Status(Code::kResourceExhausted, "too many calls wait for the Redis server"), {});
+    return;
+  }
+  write_command(words, unsent_);
+  calls_.push_back({std::move(done), world_.clock.now() + kCallPatience});
+  watch();
+  if (state_ == State::kIdle) {
+    connect();
+  } else {
+    write();
+  }
+}
+
+void RedisLink::close() {
+  fail("this node stops");
+  state_ = State::kClosed;
+}
+
+// ---- the connection -----------------------------------------------------------------------------
+
+void RedisLink::connect() {
+  state_ = State::kConnecting;
+  const auto resolver = std::make_shared<tcp::resolver>(world_.io);
+  const auto is_old = [self = shared_from_this(), connection = ++connection_] {
+    return self->connection_ != connection;
+  };
+  // The kernel tries for minutes, with longer and longer pauses. No call would notice it, because
+  // calls are refused meanwhile.
+  world_.timer.start(world_.clock.now() + kCallPatience, [weak = weak_from_this(),
+                                                          connection = connection_] {
+    const auto self = weak.lock();
+    if (self != nullptr && self->connection_ == connection && self->state_ == State::kConnecting) {
+      self->fail("it does not answer");
+    }
+  });
+  resolver->async_resolve(
+      address_.host, std::to_string(address_.port),
+      [this, resolver, is_old](const boost::system::error_code& error,
+                               const tcp::resolver::results_type& found) {
+        if (is_old()) {
+          return;
+        }
+        if (error) {
+          return fail(error.message());
+        }
+        asio::async_connect(
+            socket_, found,
+            [this, is_old](const boost::system::error_code& refused, const tcp::endpoint&) {
+              if (is_old()) {
+                return;
+              }
+              refused ? fail(refused.message()) : log_in();
+            });
+      });
+}
+
+// Calls are sent once the server has accepted all of this. Otherwise they could use another
+// database.
+void RedisLink::log_in() {
+  boost::system::error_code ignored;
+  socket_.set_option(tcp::no_delay(true), ignored);
+  const std::string database = std::to_string(address_.database);
+  write_command({"SELECT", database}, sending_);
+  expect([](RedisLink& self) { self.begin(); });
+  if (!address_.password.empty()) {
+    std::vector<std::string_view> words = {"AUTH"};
+    if (!address_.user.empty()) {
+      words.push_back(address_.user);
+    }
+    words.push_back(address_.password);
+    std::string command;
+    write_command(words, command);
+    sending_.insert(0, command);
+    expect([](RedisLink&) {});
+  }
+  send();
+  read();
+}
+
+// The next response is that to a command of log_in(). An error ends the connection.
+void RedisLink::expect(void (*then)(RedisLink&)) {
+  calls_.push_front(
+      {[weak = weak_from_this(), then](const Status& status, const RedisReply& reply) {
+         const auto self = weak.lock();
+         if (status.ok() && self != nullptr) {
+           reply.is_error ? self->fail(reply.items.front()) : then(*self);
+         }
+       },
+       world_.clock.now() + kCallPatience});
+}
+
+void RedisLink::begin() {
+  state_ = State::kUp;
+  up_since_ = world_.clock.now();
+  problem_.clear();
+  write();
+}
+
+void RedisLink::write() {
+  if (state_ == State::kUp && sending_.empty() && !unsent_.empty()) {
+    sending_.swap(unsent_);
+    send();
+  }
+}
+
+void RedisLink::send() {
+  asio::async_write(socket_, asio::buffer(sending_),
+                    [self = shared_from_this(), connection = connection_](
+                        const boost::system::error_code& error, size_t) {
+                      if (self->connection_ != connection) {
+                        return;
+                      }
+                      self->sending_.clear();
+                      error ? self->fail(error.message()) : self->write();
+                    });
+}
+
+void RedisLink::read() {
+  socket_.async_read_some(asio::buffer(piece_),
+                          [self = shared_from_this(), connection = connection_](
+                              const boost::system::error_code& error, size_t size) {
+                            if (self->connection_ != connection) {
+                              return;
+                            }
+                            error ? self->fail(error.message()) : self->on_bytes(size);
+                          });
+}
+
+void RedisLink::on_bytes(size_t size) {
+  const auto self = shared_from_this();  // a callback may let go of the last other one
+  received_.append(piece_.data(), size);
+  std::string bytes = std::exchange(received_, {});
+  std::string_view rest = bytes;
+  const uint64_t connection = connection_;
+  RedisReply reply;
+  Taken taken = Taken::kPart;
+  while (connection == connection_ && (taken = take_reply(rest, reply)) == Taken::kWhole) {
+    if (calls_.empty()) {
+      return fail("it sent a response that nobody waits for");
+    }
+    Done done = std::move(calls_.front().done);
+    calls_.pop_front();
+    done(Status(), reply);
+  }
+  if (connection != connection_) {
+    return;
+  }
+  if (taken == Taken::kWrong) {
+    return fail("it does not speak the protocol of Redis");
+  }
+  // A long response comes in many pieces. What has come is kept where it is, since copying it for
+  // each piece would hold up the loop.
+  if (rest.size() == bytes.size()) {
+    received_ = std::move(bytes);
+  } else {
+    received_.assign(rest);
+  }
+  read();
+}
+
+// ---- failures -----------------------------------------------------------------------------------
+
+// A server that hangs does not close its connections.
+void RedisLink::watch() {
+  if (is_watched_) {
+    return;
+  }
+  is_watched_ = true;
+  world_.timer.start(world_.clock.now() + kLookAtCalls, [weak = weak_from_this()] {
+    const auto self = weak.lock();
+    if (self == nullptr) {
+      return;
+    }
+    self->is_watched_ = false;
+    if (!self->calls_.empty()) {
+      self->calls_.front().deadline <= self->world_.clock.now() ? self->fail("it does not answer")
+                                                                : self->watch();
+    }
+  });
+}
+
+void RedisLink::fail(const std::string& why) {
+  if (state_ == State::kClosed) {
+    return;
+  }
+  const bool was_up = state_ == State::kUp;
+  // A server that refuses the password, or has too many clients, does so as soon as it is
+  // connected.
+  const bool was_good = was_up && world_.clock.now() - up_since_ >= kConnectPause;
+  ++connection_;
+  state_ = State::kIdle;
+  problem_ = why;
+  boost::system::error_code ignored;
+  socket_.close(ignored);
+  socket_ = tcp::socket(world_.io);
+  unsent_.clear();
+  sending_.clear();
+  received_.clear();
+  const Status status = unreachable();
+  const Status outcome = was_up ? Status(Code::kUnknownOutcome, status.message()) : status;
+  world_.timer.start(
+      world_.clock.now() + (was_good ? Duration() : kConnectPause),
+      [weak = weak_from_this(), connection = connection_] {
+        const auto self = weak.lock();
+        if (self != nullptr && self->connection_ == connection && self->state_ == State::kIdle) {
+          self->connect();
+        }
+      });
+  for (Call& call : std::exchange(calls_, {})) {
+    call.done(outcome, {});
+  }
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,188 @@
+// SPDX-License-Identifier: Apache-2.0
+// CACHE commands on keys. They are pipelined like those of Redis, so they name their keys to
+// the session; the generic commands of verb_rows.h would hold it.
+#include "service/cache/api/resp.h"
+
+#include <concepts>
+#include <string_view>
+#include <vector>
+
+#include "base/text.h"
+#include "resp/protocol/reply_sink.h"
+#include "resp/protocol/words_source.h"
+#include "service/cache/caches.h"
+#include "resp/place.h"
+#include "resp/verb_rows.h"
+
+namespace quorate::edge::resp {
+namespace {
+
+namespace cache = service::cache;
+using service::Origin;
+using Taken = Session::Taken;
+
+cache::Caches& caches_of(Client& client) { return client.context().of<cache::Verbs>(); }
+
+service::CallOptions reading(const Client& client) {
+  const service::kv::ReadOptions options = client.read_options();
+  return {.caller = options.caller, .mode = options.mode};
+}
+
+// CACHE.GET region key [VERSION]; with VERSION it returns the value and its version, for CACHE.CAS
+Taken get(Client& client, Arguments arguments) {
+  const bool wants_version = arguments.size() == 4 && is_word(arguments[3], "version");
+  if (arguments.size() > 3 && !wants_version) {
+    return client.refuse("ERR syntax error");
+  }
+  const std::optional<Ticket> ticket = client.begin_read();
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  caches_of(client).call(cache::Get{arguments[1], arguments[2]}, reading(client),
+                         [place = place_of(client, *ticket), wants_version](
+                             const Result<cache::Entry>& entry, const Origin&) {
+                           if (entry.ok()) {
+                             place.finish([&](Reply& reply) {
+                               if (wants_version) {
+                                 reply.array(2);
+                               }
+                               reply.bulk(entry->value);
+                               if (wants_version) {
+                                 reply.integer(static_cast<int64_t>(entry->version));
+                               }
+                             });
+                           } else if (entry.status().reason() == Reason::kNoSuchKey) {
+                             place.finish([](Reply& reply) { reply.null(); });
+                           } else {
+                             place.fail(entry.status());
+                           }
+                         });
+  return Taken::kYes;
+}
+
+// CACHE.GETMANY region key [key ...]: as MGET
+Taken get_many(Client& client, Arguments arguments) {
+  const std::optional<Ticket> ticket = client.begin_read();
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  cache::GetMany verb{arguments[1], {arguments.begin() + 2, arguments.end()}};
+  caches_of(client).call(verb, reading(client),
+                         [place = place_of(client, *ticket), count = verb.keys.size()](
+                             const Result<cache::Entries>& entries, const Origin&) {
+                           if (!entries.ok()) {
+                             return place.fail(entries.status());
+                           }
+                           place.finish([&](Reply& reply) {
+                             reply.array(count);
+                             for (const cache::Entry& entry : entries->entries) {
+                               entry.version == 0 ? reply.null() : reply.bulk(entry.value);
+                             }
+                           });
+                         });
+  return Taken::kYes;
+}
+
+template <class V>
+Taken write(Client& client, const V& verb, const std::vector<std::string_view>& keys) {
+  const std::optional<Ticket> ticket = client.begin_write({}, keys);
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  caches_of(client).call(
+      verb, call_options(client),
+      [place = place_of(client, *ticket)](const Result<typename V::Answer>& answer, const Origin&) {
+        place.finish([&](Reply& reply) {
+          answer.ok() ? ReplySink::write(service::Printable(*answer), V::kVerb.reply, reply)
+                      : write_failure(answer.status(), reply);
+        });
+      });
+  return Taken::kYes;
+}
+
+// CACHE.PUT region key value [TTL ms]; CACHE.CAS region key value [VERSION n] [TTL ms];
+// CACHE.STORE region key value load [TTL ms]
+template <class V>
+Taken write_one(Client& client, Arguments arguments) {
+  // An empty value is a value, so the declaration has it as an option; people write it third.
+  constexpr bool kHasLoad = std::same_as<V, cache::Store>;
+  std::vector<std::string_view> words = {arguments[1], arguments[2]};
+  if (kHasLoad) {
+    words.push_back(arguments[4]);
+  }
+  words.insert(words.end(), {"value", arguments[3]});
+  words.insert(words.end(), arguments.begin() + (kHasLoad ? 5 : 4), arguments.end());
+  V verb;
+  if (const Status status = read_words(words, verb); !status.ok()) {
+    return client.refuse("ERR " + status.message());
+  }
+  return write(client, verb, {verb.key});
+}
+
+// CACHE.DELETE region key [key ...]
+Taken remove(Client& client, Arguments arguments) {
+  const cache::Delete verb{arguments[1], {arguments.begin() + 2, arguments.end()}};
+  return write(client, verb, verb.keys);
+}
+
+// CACHE.PUTMANY region key value [key value ...]
+Taken put_many(Client& client, Arguments arguments) {
+  if (arguments.size() % 2 != 0) {
+    return client.refuse("ERR wrong number of arguments for 'cache.putmany' command");
+  }
+  cache::PutMany verb{arguments[1], {}};
+  std::vector<std::string_view> keys;
+  for (size_t at = 2; at < arguments.size(); at += 2) {
+    verb.items.push_back({arguments[at], arguments[at + 1], {}});
+    keys.push_back(arguments[at]);
+  }
+  return write(client, verb, keys);
+}
+
+// CACHE.CASMANY region key value version [key value version ...]
+Taken cas_many(Client& client, Arguments arguments) {
+  cache::CasMany verb{arguments[1], {}};
+  std::vector<std::string_view> keys;
+  for (size_t at = 2; at + 2 < arguments.size(); at += 3) {
+    uint64_t version = 0;
+    if (!read_whole(arguments[at + 2], version)) {
+      return client.refuse("ERR a version is a whole number");
+    }
+    verb.items.push_back({arguments[at], arguments[at + 1], version, {}});
+    keys.push_back(arguments[at]);
+  }
+  if (arguments.size() != 2 + 3 * keys.size()) {
+    return client.refuse("ERR wrong number of arguments for 'cache.casmany' command");
+  }
+  return write(client, verb, keys);
+}
+
+constexpr std::string_view kSince = "7.0.15";
+constexpr uint32_t kLook = kReadOnly | kNoScript | kNoMulti;
+constexpr uint32_t kChange = kWrite | kNoScript | kNoMulti;
+
+constexpr Row kCacheCommands[] = {
+    {"cache.get", -3, kLook, 2, 2, 1, "cache", kSince,
+     "The newest value, from this node's memory if it is there; and its VERSION.", get},
+    {"cache.getmany", -3, kLook, 2, -1, 1, "cache", kSince, "The newest values of several keys.",
+     get_many},
+    {"cache.put", -4, kChange, 2, 2, 1, "cache", kSince,
+     "Stores a value, valid for TTL milliseconds if that is given.", write_one<cache::Put>},
+    {"cache.cas", -4, kChange, 2, 2, 1, "cache", kSince,
+     "Stores a value if the key has this VERSION, or no value; gives 1 if it did.",
+     write_one<cache::Cas>},
+    {"cache.store", -5, kChange, 2, 2, 1, "cache", kSince,
+     "Stores a value with the number that cache.load gave, if the key is as it was then.",
+     write_one<cache::Store>},
+    {"cache.putmany", -4, kChange, 2, -2, 2, "cache", kSince, "Stores several values.", put_many},
+    {"cache.casmany", -5, kChange, 2, -3, 3, "cache", kSince,
+     "Stores each value if its key has this version, or none and the version is 0.", cas_many},
+    {"cache.delete", -3, kChange, 2, -1, 1, "cache", kSince, "Deletes values; gives their number.",
+     remove},
+};
+
+}  // namespace
+
+std::span<const Row> cache_rows() { return kCacheCommands; }
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/lock/api/cli_signals.h"
+
+#include <gtest/gtest.h>
+#include <unistd.h>
+
+#include <cstdio>
+
+namespace quorate::cli {
+namespace {
+
+// True if a thread accepts this signal when it begins.
+bool lets_in_at_birth(int number) {
+  sigset_t blocked;
+  std::thread([&blocked] { pthread_sigmask(SIG_BLOCK, nullptr, &blocked); }).join();
+  return sigismember(&blocked, number) == 0;
+}
+
+// A process of its own for each: masks and what is ignored belong to it.
+template <class Check>
+void expect_in_a_process(Check check) {
+  EXPECT_EXIT(_exit(check() ? 0 : 1), testing::ExitedWithCode(0), "");
+}
+
+// A shell lets what it runs in the background ignore it.
+void mind_interrupts() { std::signal(SIGINT, SIG_DFL); }
+
+TEST(LockSignals, no_thread_that_begins_later_lets_them_in) {
+  expect_in_a_process([] {
+    mind_interrupts();
+    const bool did = lets_in_at_birth(SIGTERM);
+    const Signals signals;
+    return did && !lets_in_at_birth(SIGTERM) && !lets_in_at_birth(SIGINT) &&
+           sigismember(&signals.usual(), SIGTERM) == 0;
+  });
+}
+
+TEST(LockSignals, what_was_to_be_ignored_is) {
+  expect_in_a_process([] {
+    std::signal(SIGHUP, SIG_IGN);
+    const Signals signals;
+    kill(getpid(), SIGHUP);
+    kill(getpid(), SIGTERM);
+    siginfo_t info;
+    return signals.next(info, {10, 0}) == SIGTERM;
+  });
+}
+
+TEST(LockSignals, before_there_is_a_command_one_ends_the_process_after_its_farewell) {
+  const auto wait = [] {
+    mind_interrupts();
+    const Signals signals;
+    const Interruption interruption(signals, [] { std::fputs("farewell", stderr); });
+    kill(getpid(), SIGINT);
+    pause();
+  };
+  EXPECT_EXIT(wait(), testing::KilledBySignal(SIGINT), "farewell");
+}
+
+TEST(LockSignals, one_that_comes_later_is_left_for_the_command) {
+  expect_in_a_process([] {
+    const Signals signals;
+    {
+      const Interruption interruption(signals, [] {});
+    }
+    kill(getpid(), SIGTERM);
+    siginfo_t info;
+    int number = SIGCHLD;
+    while (number == SIGCHLD) {
+      number = signals.next(info, {10, 0});
+    }
+    return number == SIGTERM;
+  });
+}
+
+}  // namespace
+}  // namespace quorate::cli

@@ -1,0 +1,27 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/lock/api/describe.h"
+
+#include "service/lock/api.h"
+#include "service/lock/detector.h"
+#include "service/lock/state.h"
+#include "verb/describe.h"
+
+namespace quorate::service {
+
+ServiceInfo describe_lock() {
+  ServiceInfo info = describe<lock::State>();
+  info.live = [](const Hosted& machine, Stamp now) -> LiveView {
+    const lock::Usage usage = stats_of<lock::State>(machine, now);
+    return {{{"held", usage.locks}, {"waiting", usage.waits}}, usage.deadlocks_resolved};
+  };
+  info.incidents = [](const Hosted& machine, Stamp now) -> std::vector<Incident> {
+    const std::string& cycle = typed<lock::State>(&machine)->last_deadlock();
+    return {{.count = stats_of<lock::State>(machine, now).deadlocks_resolved,
+             .detail = cycle.empty() ? "One waiter was refused" : cycle}};
+  };
+  info.incident_text = {
+      .kind = "deadlock", .one = "Deadlock resolved", .many = "{count} deadlocks resolved"};
+  return info;
+}
+
+}  // namespace quorate::service

@@ -1,0 +1,161 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/lock/api/http.h"
+
+#include <memory>
+#include <utility>
+
+#include "http/arguments.h"
+#include "http/bind_verbs.h"
+#include "http/json_source.h"
+#include "service/lock/api/http_watch.h"
+#include "service/lock/state.h"
+
+namespace quorate::edge::http {
+
+namespace lock = service::lock;
+
+namespace {
+
+using Item = lock::Acquire::Item;
+
+struct LockDoor {
+  lock::Api& api;
+  const env::Clock& clock;
+  service::AnyApi any;
+  std::shared_ptr<LockWatches> watches;
+};
+
+// Responds when the wait is over. A client that leaves before that gives up its wait.
+template <class V>
+Status run_verb(LockDoor& door, const V& verb, const Request& request, const Responder& responder) {
+  const Result<CallOptions> call = read_call_options(request);
+  RETURN_IF_ERROR(call);
+  const uint64_t wait =
+      door.api.call(verb, {.timeout = call->timeout, .caller = call->caller, .key = call->key},
+                    sender_of<typename V::Answer>(responder, door.clock));
+  if (wait != 0) {
+    give_up_if_gone(door.any, wait, responder);
+  }
+  return Status::success();
+}
+
+// The fields of an acquire, with those of its only lock among them.
+Status acquire_one(LockDoor& door, const Request& request, const Responder& responder) {
+  JsonSource source(request, JsonSource::In::kBody);
+  service::FieldInput input(source);
+  lock::Acquire acquire;
+  Item::Input item;
+  input("", acquire.who);
+  input("", item);
+  lock::Acquire::options(acquire, input);
+  RETURN_IF_ERROR(source.finish());
+  acquire.items = {item.value()};
+  return run_verb(door, acquire, request, responder);
+}
+
+// ---- the API of older lock services: a client is an owner, and every lock request waits ---------
+
+constexpr service::Rule kTimeoutOld = {.preset = 10'000};
+
+Status lock_old(LockDoor& door, const Request& request, const Responder& responder) {
+  JsonSource source(request, JsonSource::In::kBody);
+  service::FieldInput input(source);
+  lock::Acquire acquire;
+  Item::Input item;
+  input("domain", acquire.who.domain, lock::kDomain);
+  input("resource", item.name, lock::kLockName);
+  input("client_id", acquire.who.owner, lock::kOwner);
+  input("mode", item.mode);
+  input("timeout", acquire.wait, kTimeoutOld);
+  input("lease", acquire.lease, lock::kLeaseIfMade);
+  RETURN_IF_ERROR(source.finish());
+  acquire.items = {item.value()};
+  return run_verb(door, acquire, request, responder);
+}
+
+Status unlock_old(LockDoor& door, const Request& request, const Responder& responder) {
+  JsonSource source(request, JsonSource::In::kBody);
+  service::FieldInput input(source);
+  lock::Release release;
+  input("domain", release.who.domain, lock::kDomain);
+  input("resource", release.name, lock::kLockName);
+  input("client_id", release.who.owner, lock::kOwner);
+  input("token", release.token, lock::Release::kToken);
+  RETURN_IF_ERROR(source.finish());
+  return run_verb(door, release, request, responder);
+}
+
+Status watch(LockDoor& door, const Request& request, const Responder& responder) {
+  return door.watches->watch(request, responder);
+}
+
+// ---- the table ----------------------------------------------------------------------------------
+
+constexpr Parameter kName = {"name", In::kPath, "string",
+                             "Any bytes, percent-encoded; slashes may stand as they are."};
+constexpr Parameter kDomain = {"domain", In::kQuery, "integer", lock::kDomain.text};
+
+constexpr Parameter kOfLock[] = {kName, kDomain, kKeyParameter, kTimeoutParameter};
+constexpr Parameter kOfOld[] = {kDomain, kKeyParameter, kTimeoutParameter};
+constexpr Parameter kOfWatch[] = {
+    {"name", In::kQuery, "string", "Watches one lock, with its holders and waiters."},
+    {"prefix", In::kQuery, "string", "Watches all locks whose names begin with this prefix."},
+    {"format", In::kQuery, "string", "lines (default) or events."},
+    kDomain,
+    {"Accept", In::kHeader, "string", "text/event-stream: as format=events."}};
+
+constexpr std::string_view kGranted =
+    R"({"granted":true,"token":17,"lease_end_ms":1700000033750,"lease_left_ms":33750})";
+
+constexpr RouteRow<LockDoor> kRows[] = {
+    {waiting(
+         {Method::kPost, "/v1/locks/{name...}/acquire", lock::State::kName.text,
+          "Take a lock: mode is exclusive (default), shared, or permits of a semaphore that has "
+          "limit "
+          "of them. If it is not free, the request is refused (precondition_failed); with wait, "
+          "the "
+          "response comes when the lock is granted, at most so much later (then: timeout). A wait "
+          "that "
+          "could never end is refused: deadlock, with details.cycle. An owner that is not there is "
+          "made, until it releases its last lock. A client that closes the connection gives up its "
+          "wait.",
+          kOfLock, Body::kJson,
+          R"({"owner":"worker-7","mode":"exclusive","wait":"5s","lease":"30s"})", kGranted,
+          Access::kKnown, R"({"permits":2,"limit":10,"background":false,"ticket":18})"}),
+     acquire_one},
+    {streaming({Method::kGet, "/v1/locks:watch", lock::State::kName.text,
+                "Streams the state of one lock, or of all locks with a prefix, as JSON lines or "
+                "server-sent events. A lock event has the new state of a lock that is in use. A "
+                "free event names a lock that is no longer in use. The ready event follows the "
+                "initial states. A state that lasts only briefly may be skipped.",
+                kOfWatch, Body::kNone, "",
+                R"({"type":"lock","name":"a","mode":"exclusive","holders":1,"waiters":0,)"
+                R"("owner":"worker-7","token":17})"}),
+     watch},
+    {waiting(
+         {Method::kPost, "/lock", lock::State::kName.text,
+          "As older lock services have it: client_id takes resource, and waits for timeout (10s) "
+          "if it "
+          "must; its lease is 30s unless it says otherwise. mode is exclusive (default) or shared.",
+          kOfOld, Body::kJson,
+          R"({"resource":"a","client_id":"worker-7","mode":"exclusive","timeout":5})", kGranted,
+          Access::kKnown, R"({"lease":"30s"})"}),
+     lock_old},
+    {{Method::kPost, "/unlock", lock::State::kName.text, "The other half of /lock.", kOfOld,
+      Body::kJson, R"({"resource":"a","client_id":"worker-7"})", R"({"left":0})", Access::kKnown,
+      R"({"token":17})"},
+     unlock_old},
+};
+
+}  // namespace
+
+void bind_lock(const ServiceParts& parts, Router& router) {
+  lock::Api& api = service::api_of<lock::State>(parts.services);
+  add_routes(kRows,
+             std::make_shared<LockDoor>(
+                 LockDoor{api, parts.clock, service::AnyApi(api),
+                          std::make_shared<LockWatches>(api, parts.clock, parts.timer)}),
+             router);
+}
+
+}  // namespace quorate::edge::http

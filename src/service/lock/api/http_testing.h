@@ -1,0 +1,134 @@
+// SPDX-License-Identifier: Apache-2.0
+// For tests: the rows of locks against a real machine, without sockets and without consensus: one
+// group that applies what is proposed at once.
+#pragma once
+
+#include <gtest/gtest.h>
+
+#include <map>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "http/bind_verbs.h"
+#include "http/testing.h"
+#include "listener/testing.h"
+#include "service/lock/api.h"
+#include "service/lock/api/http.h"
+#include "service/lock/state.h"
+#include "state/listeners_test.h"
+#include "state/machines_test.h"
+
+namespace quorate::edge::http {
+
+class LockGroup final : public service::NotifyingProposer {
+ public:
+  LockGroup() : machines_(registry(), kGroup.value()) {}
+
+  void propose(const service::Command& command, service::Done done) override {
+    if (!weather.ok()) {
+      done(weather, {}, {});
+      return;
+    }
+    const service::Machines::Said said = machines_.apply(command, now);
+    done(said.status, said.answer, {command.group, machines_.index(), {}, NodeId(7)});
+  }
+  void query(const service::Query& query, service::Done done) override {
+    const service::Machines::Said said = machines_.query(query, now);
+    done(weather.ok() ? said.status : weather, said.answer,
+         {query.group, machines_.index(), {}, NodeId(7)});
+  }
+  // Responds as a leader that has led for ever.
+  void heartbeat(const service::Query& beat, service::Done done) override {
+    std::vector<std::string> subjects;
+    machines_.of(kGroup).subjects(beat.service, beat.body, subjects);
+    for (const std::string& subject : subjects) {
+      heard_.at[subject] = now;
+    }
+    query(beat, std::move(done));
+  }
+  service::LocalRead read_here(GroupId group, service::ServiceId service,
+                               service::ReadMode) override {
+    if (!weather.ok()) {
+      return {};
+    }
+    return {machines_.of(group).service(service), now, {group, machines_.index(), {}, NodeId(7)}};
+  }
+  [[nodiscard]] uint32_t groups() const override { return 1; }
+  [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return kGroup; }
+  // Advances the time, and ends leases and waits that are over, like the leader.
+  void pass(Duration time) {
+    now = now + time;
+    service::BatchWriter batch;
+    heard_.now = now;
+    static_cast<void>(machines_.of(kGroup).add_due_commands(now, heard_, batch));
+    if (!batch.empty()) {
+      EXPECT_TRUE(machines_.apply(kGroup, batch, now).status.ok());
+    }
+  }
+
+  Stamp now = Stamp::from_millis(1'000'000);
+  Status weather;
+
+ private:
+  static constexpr GroupId kGroup{1};
+
+  struct Heard final : service::Heard {
+    [[nodiscard]] Duration silence_of(service::ServiceId, std::string_view subject) const override {
+      const auto found = at.find(std::string(subject));
+      return found == at.end() ? Duration::seconds(1'000'000) : now - found->second;
+    }
+    std::map<std::string, Stamp> at;
+    Stamp now;
+  };
+
+  static service::Registry registry() {
+    service::Registry registry;
+    registry.add(service::ServiceId::kLock, [] { return service::host<service::lock::State>(); });
+    return registry;
+  }
+
+  Heard heard_;
+  service::Machines machines_;
+};
+
+class LocksOverHttp : public ::testing::Test {
+ protected:
+  LocksOverHttp() {
+    bind_verbs(any_, clock_, router_);
+    bind_lock({{&any_, 1}, clock_, timer_}, router_);
+  }
+
+  Response say(Method method, std::string target, std::string body = {}, TestHeaders headers = {}) {
+    return ask(router_, method, std::move(target), std::move(body), std::move(headers));
+  }
+  Response post(std::string target, std::string body = {}) {
+    return say(Method::kPost, std::move(target), std::move(body));
+  }
+  // Announces the entries so far, and runs the timers once the pause after the last look is over.
+  void let_watches_look() {
+    group_.notify();
+    clock_.monotonic = clock_.monotonic + Duration::millis(10);
+    timer_.fire();
+  }
+  [[nodiscard]] std::shared_ptr<CaughtExchange> begin_watch(std::string target,
+                                                            TestHeaders headers = {}) {
+    auto watch = begin(router_, Method::kGet, std::move(target), "", std::move(headers));
+    timer_.fire();
+    return watch;
+  }
+  [[nodiscard]] std::shared_ptr<CaughtExchange> begin_post(std::string target, std::string body) {
+    return begin(router_, Method::kPost, std::move(target), std::move(body));
+  }
+
+  LockGroup group_;
+  StampClock clock_{group_.now};
+  HandTimer timer_;
+  service::lock::Api api_{group_};
+  service::AnyApi any_{api_};
+  Router router_;
+};
+
+}  // namespace quorate::edge::http

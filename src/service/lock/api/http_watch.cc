@@ -1,0 +1,276 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/lock/api/http_watch.h"
+
+#include <algorithm>
+#include <map>
+#include <optional>
+#include <utility>
+
+#include "base/hash.h"
+#include "base/limits.h"
+#include "http/arguments.h"
+#include "http/event_stream.h"
+#include "http/json_sink.h"
+#include "http/json_source.h"
+#include "verb/permit.h"
+
+namespace quorate::edge::http {
+
+namespace lock = service::lock;
+
+namespace {
+
+// The least time between two pages, so that a busy lock does not cause an event for each entry.
+constexpr Duration kPagePause = Duration::millis(10);
+// The least time between two looks if this node has no replica of the group, and asks another node.
+constexpr Duration kAskPause = Duration::millis(250);
+// A look at many locks takes long, so a pause that grows with their number follows it.
+constexpr Duration kRestPerPage = Duration::millis(50);
+// The memory of a lock that a watch knows, besides its name.
+constexpr size_t kKnownBytes = 96;
+
+constexpr service::ReadMode kHere = {
+    .consistency = service::Consistency::kEventual, .bound = {}, .wants_notice = true};
+
+}  // namespace
+
+class LockStream final : public EventStream<service::WatchClient> {
+ public:
+  using EventStream::EventStream;
+  // Server-sent events have pings of their own.
+  void on_heartbeat() override {
+    if (!events_) {
+      send("progress", R"({"type":"progress"})");
+    }
+  }
+};
+
+// A look reads all locks of the scope, page by page, and sends those that differ from the last one.
+class LockWatches::LockWatch final : public service::Watch {
+ public:
+  struct Scope {
+    lock::DomainId domain;
+    std::string name;  // of the one lock, if is_one; else a prefix
+    bool is_one = false;
+
+    [[nodiscard]] lock::Query query() const {
+      return is_one ? lock::Query(lock::Info{domain, name})
+                    : lock::Query(lock::List{.domain = domain, .prefix = name});
+    }
+  };
+
+  LockWatch(LockWatches& owner, Scope scope, const std::shared_ptr<LockStream>& stream)
+      : Watch({owner.api_.group_of(scope.domain)}, stream),
+        owner_(owner),
+        memory_(owner.memory_),
+        scope_(std::move(scope)),
+        stream_(*stream) {}
+
+  [[nodiscard]] Status permit(const Caller* caller) const override {
+    return service::permit(caller, service::ServiceId::kLock, scope_.query());
+  }
+  [[nodiscard]] bool has_news(size_t, const service::LocalRead& here) const override {
+    return !is_asking_ &&
+           (!next_page_.empty() ||
+            (here.machine == nullptr ? is_stale(0) : here.origin.index != looked_at_));
+  }
+  [[nodiscard]] Instant advance(size_t, const service::LocalRead& here, Instant now) override {
+    const bool is_first_page = next_page_.empty();
+    const bool is_here = here.machine != nullptr;
+    const Instant due = is_first_page && !is_here ? std::max(rested_at_, ask_at_) : rested_at_;
+    if (now < due) {
+      return due;
+    }
+    if (is_first_page) {
+      looked_at_ = is_here ? std::optional(here.origin.index) : std::nullopt;
+      ask_at_ = now + kAskPause;
+      set_stale(0, false);
+      ++look_;
+    }
+    const std::string after = std::exchange(next_page_, {});
+    if (scope_.is_one) {
+      ask(lock::Info{scope_.domain, scope_.name});
+    } else {
+      ask(lock::List{.domain = scope_.domain, .prefix = scope_.name, .after = after});
+    }
+    return Instant::never();
+  }
+
+ private:
+  // The answer comes within this call if the node has a replica.
+  template <class V>
+  void ask(const V& query) {
+    is_asking_ = true;
+    owner_.api_.call(query, {.mode = kHere},
+                     [this, weak = weak_from_this()](const Result<typename V::Answer>& answer,
+                                                     const service::Origin&) {
+                       const std::shared_ptr<service::Watch> held = weak.lock();
+                       if (held == nullptr || !owner_.loop_.may_send(*this)) {
+                         return;
+                       }
+                       is_asking_ = false;
+                       rested_at_ = owner_.clock_.now() + kPagePause;
+                       owner_.loop_.resume(*this, 0);
+                       compare(answer);
+                     });
+  }
+
+  void compare(const Result<lock::LockDetails>& details) {
+    if (!details.ok() && details.status().code() != Code::kNotFound) {
+      retry();
+      return;
+    }
+    if (details.ok()) {
+      std::string state;  // what is left of a wait is no news
+      service::write_value(*details, state);
+      tell(scope_.name, state, [&](JsonWriter& json, JsonSink& sink) {
+        write_bytes("name", scope_.name, json);
+        service::Printable(*details).print(sink);
+      });
+    }
+    finish();
+  }
+
+  void compare(const Result<lock::LockPage>& page) {
+    if (!page.ok()) {
+      retry();
+      return;
+    }
+    for (const lock::LockSummary& summary : page->locks) {
+      std::string state;
+      service::write_value(summary, state);
+      tell(summary.name, state,
+           [&](JsonWriter&, JsonSink& sink) { service::Printable(summary).print(sink); });
+    }
+    if (!memory_.hold(known_bytes_)) {
+      owner_.loop_.end(
+          *this, Status(Code::kResourceExhausted,
+                        "the watches of this node remember as many locks as they may; use a longer "
+                        "'prefix'"));
+      return;
+    }
+    owner_.loop_.charge(page->locks.size() * kKnownBytes);
+    ++pages_;
+    if (page->more) {
+      next_page_ = page->locks.back().name;
+    } else {
+      rested_at_ = rested_at_ + kRestPerPage * static_cast<int64_t>(std::exchange(pages_, 0) - 1);
+      finish();
+    }
+  }
+
+  // `state` differs exactly if there is something to tell.
+  template <class Write>
+  void tell(std::string_view name, std::string_view state, Write write) {
+    auto known = known_.find(name);
+    const bool is_new = known == known_.end();
+    if (is_new) {
+      known = known_.emplace(name, Known()).first;
+      known_bytes_ += name.size() + kKnownBytes;
+    }
+    known->second.look = look_;
+    const uint64_t digest = hash64(state);
+    if (!is_new && known->second.digest == digest) {
+      return;
+    }
+    known->second.digest = digest;
+    std::string body;
+    JsonWriter json(body);
+    JsonSink sink(json, owner_.clock_.wall());
+    json.begin_object().field("type", "lock");
+    write(json, sink);
+    json.end_object();
+    say("lock", body);
+  }
+
+  void finish() {
+    std::erase_if(known_, [this](const auto& each) {
+      const auto& [name, known] = each;
+      if (known.look == look_) {
+        return false;
+      }
+      known_bytes_ -= name.size() + kKnownBytes;
+      std::string body;
+      JsonWriter json(body);
+      json.begin_object().field("type", "free");
+      write_bytes("name", name, json);
+      json.end_object();
+      say("free", body);
+      return true;
+    });
+    if (!std::exchange(ready_, true)) {
+      say("ready", R"({"type":"ready"})");
+    }
+  }
+  // A group without a leader has no news either.
+  void retry() {
+    pages_ = 0;
+    looked_at_.reset();
+    set_stale(0, true);
+  }
+
+  void say(std::string_view type, const std::string& body) {
+    owner_.loop_.charge(body.size());
+    stream_.send(type, body);
+  }
+
+  struct Known {
+    uint64_t digest = 0;  // of the state that was sent last
+    uint64_t look = 0;    // that saw the lock last
+  };
+
+  LockWatches& owner_;
+  ByteShare memory_;  // of known_
+  const Scope scope_;
+  LockStream& stream_;                               // the base class owns it
+  std::map<std::string, Known, std::less<>> known_;  // by the name of a lock
+  size_t known_bytes_ = 0;
+  uint64_t look_ = 0;               // the number of the look under way, or of the last one
+  std::optional<Index> looked_at_;  // of this node's replica, when that look began
+  Instant ask_at_;
+  Instant rested_at_;
+  std::string next_page_;  // of the look under way, behind this name
+  size_t pages_ = 0;       // of it so far
+  bool is_asking_ = false;
+  bool ready_ = false;
+};
+
+LockWatches::LockWatches(lock::Api& api, const env::Clock& clock, env::Timer& timer,
+                         size_t bytes_max)
+    : api_(api),
+      clock_(clock),
+      memory_(std::make_shared<ByteBudget>(bytes_max)),
+      loop_(api.proposer(), service::ServiceId::kLock, kWatchHeartbeatInterval),
+      timer_(loop_, clock, timer, WaitTimer::Pace::kYielding) {}
+
+Status LockWatches::watch(const Request& request, const Responder& responder) {
+  lock::DomainId domain;
+  JsonSource source(request, JsonSource::In::kQuery);
+  service::FieldInput input(source);
+  input("domain", domain, lock::kDomain);
+  RETURN_IF_ERROR(source.finish());
+  const Result<bool> events = wants_events(request);
+  RETURN_IF_ERROR(events);
+  const auto name = request.query_value("name");
+  const auto prefix = request.query_value("prefix");
+  if (name && prefix) {
+    return Status(Code::kInvalidArgument, "give 'name' or 'prefix', not both");
+  }
+  LockWatch::Scope scope = {domain, std::string(name ? *name : prefix.value_or("")),
+                            name.has_value()};
+  RETURN_IF_ERROR(service::check(scope.query()));
+  RETURN_IF_ERROR(service::permit(request.caller.get(), service::ServiceId::kLock, scope.query()));
+  RETURN_IF_ERROR(loop_.admit());
+  if (request.method == Method::kHead) {
+    responder.send({.content_type = *events ? "text/event-stream" : "application/x-ndjson"});
+    return Status::success();
+  }
+  const auto stream = std::make_shared<LockStream>(responder, *events);
+  const auto watch = std::make_shared<LockWatch>(*this, std::move(scope), stream);
+  stream->open();
+  loop_.add(watch);
+  loop_.begin(*watch);
+  return Status::success();
+}
+
+}  // namespace quorate::edge::http

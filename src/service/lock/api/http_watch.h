@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+// LockWatches: the clients of this node that watch locks.
+//
+// A watch sends states, not steps: whenever the state of a lock differs from the last one that was
+// sent, it sends the present one. Changes in quick succession are reported as one. So there
+// is nothing to resume and nothing to miss: a client that reconnects gets all states again. The
+// states are those of this node's replica. If the client loses its right to read them, it gets an
+// "error", and the stream ends. Internal to the folder.
+#pragma once
+
+#include <memory>
+
+#include "base/limits.h"
+#include "listener/byte_budget.h"
+#include "http/message.h"
+#include "listener/wait_timer.h"
+#include "service/lock/api.h"
+#include "verb/watch_loop.h"
+
+namespace quorate::edge::http {
+
+class LockWatches {
+ public:
+  // All must outlive it.
+  LockWatches(service::lock::Api& api, const env::Clock& clock, env::Timer& timer,
+              size_t bytes_max = limits::kLockWatchBytesMax);
+
+  // Watches the lock of the query parameter "name", or all locks with the "prefix".
+  [[nodiscard]] Status watch(const Request& request, const Responder& responder);
+
+ private:
+  class LockWatch;
+
+  service::lock::Api& api_;
+  const env::Clock& clock_;
+  const std::shared_ptr<ByteBudget> memory_;  // of the locks that the watches know
+  service::WatchLoop loop_;
+  WaitTimer timer_;
+};
+
+}  // namespace quorate::edge::http

@@ -1,0 +1,342 @@
+// SPDX-License-Identifier: Apache-2.0
+// LOCK commands that do not fit the convention of verb_rows.h. A lock that is not free is a
+// null, as with SET NX; what a client did wrong, a deadlock and a lost lease are errors.
+#include "service/lock/api/resp.h"
+
+#include <cinttypes>
+#include <cstdio>
+
+#include "base/limits.h"
+#include "base/text.h"
+#include "http/json_source.h"
+#include "resp/protocol/reply_sink.h"
+#include "resp/protocol/words_source.h"
+#include "meta/state.h"
+#include "resp/place.h"
+#include "resp/verb_rows.h"
+#include "service/lock/api.h"
+#include "service/lock/api/resp_words.h"
+
+namespace quorate::edge::resp {
+namespace {
+
+namespace lock = service::lock;
+
+// True if the lock did not become free in time. That is no error, because the client set the limit.
+bool is_busy(const Status& status) {
+  return status.code() == Code::kTimeout || status.reason() == Reason::kLockNotFree;
+}
+
+// An Acquire or an Upgrade. While it waits, the connection goes no further, as in any command that
+// blocks; a peer that leaves gives it up.
+template <class V>
+void take_lock(const Place& place, const V& verb) {
+  lock::Api& locks = place.client().context().of<lock::State>();
+  const auto ended = std::make_shared<bool>(false);
+  const uint64_t wait =
+      locks.call(verb, call_options(place.client()),
+                 [place, ended](const Result<lock::Acquired>& acquired, const service::Origin&) {
+                   *ended = true;
+                   place.client().end_wait();
+                   place.finish([&](Reply& reply) {
+                     if (acquired.ok()) {
+                       reply.integer(static_cast<int64_t>(acquired->token.value()));
+                     } else if (is_busy(acquired.status())) {
+                       reply.null();
+                     } else {
+                       write_failure(acquired.status(), reply);
+                     }
+                   });
+                 });
+  if (!*ended) {
+    place.client().begin_wait([&locks, wait, place] {
+      locks.give_up(wait);
+      place.fail("UNAVAILABLE the wait was given up");
+    });
+  }
+}
+
+// Reads the options after the fixed arguments; returns false, after an error to the client, if they
+// are invalid.
+template <class Options>
+bool reads(const Place& place, Arguments arguments, Options& options) {
+  const Status status = read_words(arguments, options);
+  if (!status.ok()) {
+    place.fail(status);
+  }
+  return status.ok();
+}
+
+// Calls a verb, and lets `write_reply` write its reply.
+template <class V, class Write>
+void ask(const Place& place, const V& verb, Write write_reply) {
+  constexpr bool kIsQuery = lock::Api::kIsQuery<V>;
+  place.client().context().of<lock::State>().call(
+      verb, call_options(place.client()),
+      [place, write_reply](const Result<typename V::Answer>& answer, const service::Origin&) {
+        if (answer.ok()) {
+          place.finish([&](Reply& reply) { write_reply(*answer, reply); });
+        } else if (kIsQuery && answer.status().code() == Code::kNotFound) {
+          place.finish([](Reply& reply) { reply.null(); });
+        } else {
+          place.fail(answer.status());
+        }
+      });
+}
+
+// ---- rows ---------------------------------------------------------------------------------------
+
+// LOCK.ACQUIRE name mode owner [options]
+void start_acquire(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  lock::Acquire::Item item{.name = arguments[1]};
+  AcquireOptions options;
+  if (!read_mode(arguments[2], item.mode)) {
+    return place.fail(kSyntaxError);
+  }
+  if (!reads(place, arguments.subspan(4), options)) {
+    return;
+  }
+  const bool is_semaphore = item.mode == lock::Mode::kPermits;
+  if (!is_semaphore && (options.count.has_value() || options.limit != 0)) {
+    return place.fail(kSyntaxError);
+  }
+  item.permits = is_semaphore ? options.count.value_or(1) : 0;
+  item.limit = options.limit;
+  take_lock(place, lock::Acquire{.who = {options.domain, arguments[3]},
+                                 .items = {item},
+                                 .wait = options.wait,
+                                 .lease = options.lease,
+                                 .ticket = options.ticket});
+}
+
+// LOCK.ACQUIREMANY owner count name mode [name mode ...] [options]; a mode may be PERMITS [COUNT n]
+// LIMIT n
+void start_acquire_many(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  uint64_t count = 0;
+  if (!read_whole(arguments[2], count) || count == 0 || count > limits::kLockItemsMax) {
+    return place.fail("ERR the number of locks is not between 1 and 64");
+  }
+  Arguments rest = arguments.subspan(3);
+  lock::Acquire acquire;
+  while (acquire.items.size() < count) {
+    if (!take_item(rest, acquire.items.emplace_back())) {
+      return place.fail(kSyntaxError);
+    }
+  }
+  OwnerOptions options;
+  if (reads(place, rest, options)) {
+    acquire.who = {options.domain, arguments[1]};
+    acquire.wait = options.wait;
+    acquire.lease = options.lease;
+    acquire.ticket = options.ticket;
+    take_lock(place, acquire);
+  }
+}
+
+// LOCK.UPGRADE name owner [WAIT ms]
+void start_upgrade(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  LockOptions options;
+  if (reads(place, arguments.subspan(3), options)) {
+    take_lock(place, lock::Upgrade{{options.domain, arguments[2]}, arguments[1], options.wait});
+  }
+}
+
+void start_downgrade(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  DomainOption options;
+  if (reads(place, arguments.subspan(3), options)) {
+    ask(place, lock::Downgrade{{options.domain, arguments[2]}, arguments[1]},
+        [](const lock::Acquired& acquired, Reply& reply) {
+          reply.integer(static_cast<int64_t>(acquired.token.value()));
+        });
+  }
+}
+
+// LOCK.RELEASE name owner [COUNT n] [TOKEN n]
+void start_release(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  ReleaseOptions options;
+  if (reads(place, arguments.subspan(3), options)) {
+    ask(place,
+        lock::Release{{options.domain, arguments[2]}, arguments[1], options.count, options.token},
+        [](const lock::Released& released, Reply& reply) {
+          reply.integer(static_cast<int64_t>(released.left));
+        });
+  }
+}
+
+void write_owned(const lock::Owned& owned, const Place& place, Reply& reply) {
+  const Stamp now = place.client().context().clock.wall();
+  reply.integer(owned.lease_end > now ? (owned.lease_end - now).millis() : 0);
+}
+
+// LOCK.OPEN owner [LEASE ms]
+void start_open(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  lock::Open open;
+  if (reads(place, arguments.subspan(1), open)) {
+    ask(place, open,
+        [place](const lock::Owned& owned, Reply& reply) { write_owned(owned, place, reply); });
+  }
+}
+
+// LOCK.RENEW owner [WITHBROKEN]: then also how many of its locks others took from it.
+struct RenewWords {
+  lock::OwnerRef who = {};
+  bool with_broken = false;
+  static void fields(auto& self, auto& io) {
+    io("", self.who);
+    io("withbroken", self.with_broken);
+  }
+};
+void start_renew(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  RenewWords words;
+  if (!reads(place, arguments.subspan(1), words)) {
+    return;
+  }
+  ask(place, lock::Renew{words.who},
+      [place, with_broken = words.with_broken](const lock::Owned& owned, Reply& reply) {
+        if (with_broken) {
+          reply.array(2);
+        }
+        write_owned(owned, place, reply);
+        if (with_broken) {
+          reply.integer(static_cast<int64_t>(owned.broken));
+        }
+      });
+}
+
+// LOCK.BREAK name [owner]
+void start_break(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  const bool has_owner = arguments.size() % 2 == 1;
+  DomainOption options;
+  if (reads(place, arguments.subspan(has_owner ? 3 : 2), options)) {
+    ask(place,
+        lock::Break{options.domain, arguments[1], has_owner ? arguments[2] : std::string_view()},
+        [](const lock::Broken& broken, Reply& reply) {
+          reply.integer(static_cast<int64_t>(broken.count));
+        });
+  }
+}
+
+void start_owner(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  lock::OwnerOf owner;
+  if (reads(place, arguments.subspan(1), owner)) {
+    ask(place, owner, write_owner);
+  }
+}
+
+// Returns an empty text while this node does not know its cluster.
+std::string identity_of(service::Proposer& proposer) {
+  namespace meta = service::meta;
+  const service::LocalRead here = proposer.read_here(meta::kMetaGroup, service::ServiceId::kMeta,
+                                                     {service::Consistency::kEventual, {}});
+  const meta::State* const state = service::typed<meta::State>(here.machine);
+  char text[17] = {};
+  if (state != nullptr && state->map().settings.cluster_id != 0) {
+    std::snprintf(text, sizeof(text), "%016" PRIx64, state->map().settings.identity);
+  }
+  return text;
+}
+
+// LOCK.CALL cluster verb domain json: any verb with all its fields and its whole answer, as over
+// HTTP. Sessions of the C++ library need that, and must not be served by another cluster.
+void start_call(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  lock::Api& locks = client.context().of<lock::State>();
+  const service::AnyApi api(locks);
+  const auto verb = std::ranges::find_if(api.verbs(), [&](const service::VerbInfo& each) {
+    return is_word(arguments[2], each.verb.name);
+  });
+  if (verb == api.verbs().end()) {
+    return place.fail("ERR locks have no such verb");
+  }
+  std::string own = identity_of(locks.proposer());
+  if (own.empty() || (arguments[1] != "any" && arguments[1] != own)) {
+    return place.fail(Status(Code::kUnavailable,
+                             own.empty() ? "this node does not know yet which cluster it belongs to"
+                                         : "this node belongs to another cluster"));
+  }
+  if (verb->administers()) {  // before the call, whose outcome may never be known
+    client.audit("lock." + std::string(verb->verb.name) + " " +
+                     std::string(arguments[4].substr(0, limits::kNameBytesMax)),
+                 "asked");
+  }
+  http::Request request;
+  request.query.emplace_back("domain", arguments[3]);
+  request.body = arguments[4];
+  http::JsonSource source(request, http::JsonSource::In::kBody);
+  const auto ended = std::make_shared<bool>(false);
+  const auto done = [place, ended, own = std::move(own)](const Result<service::Printable>& answer,
+                                                         const service::Origin&) {
+    *ended = true;
+    place.client().end_wait();
+    place.finish([&](Reply& reply) {
+      if (!answer.ok()) {
+        return write_refusal(answer.status(), reply);
+      }
+      reply.array(2);
+      reply.bulk(own);
+      ReplySink::write(*answer, {}, reply);
+    });
+  };
+  const uint64_t wait = api.call(*verb, source, call_options(client), done);
+  if (verb->verb.waits && wait != 0 && !*ended) {
+    client.begin_wait([&locks, wait, place] {
+      locks.give_up(wait);
+      place.fail(Status(Code::kUnknownOutcome, "the wait was given up"));
+    });
+  }
+}
+
+constexpr std::string_view kGroup = "lock";
+constexpr std::string_view kSince = "7.0.15";
+constexpr uint32_t kBeat = kWrite | kNoScript | kNoMulti;
+constexpr uint32_t kChange = kBeat | kOnceToo;
+constexpr uint32_t kLook = kReadOnly | kNoScript | kNoMulti;
+
+constexpr Row kLockCommands[] = {
+    {"lock.acquire", -4, kChange, 1, 1, 1, kGroup, kSince,
+     "Takes a lock, SHARED, EXCLUSIVE or PERMITS (COUNT of LIMIT), for an owner with a LEASE; "
+     "gives "
+     "its token, or null if it does not become free within WAIT.",
+     start_acquire},
+    {"lock.acquiremany", -5, kChange, 0, 0, 0, kGroup, kSince,
+     "Takes several locks for an owner, all or none: how many, and of each its name and mode, such "
+     "as "
+     "PERMITS COUNT 2 LIMIT 5 of a semaphore.",
+     start_acquire_many},
+    {"lock.upgrade", -3, kChange, 1, 1, 1, kGroup, kSince,
+     "From shared to exclusive, before all who wait; gives the new token.", start_upgrade},
+    {"lock.downgrade", -3, kChange, 1, 1, 1, kGroup, kSince,
+     "From exclusive to shared; the token stays.", start_downgrade},
+    {"lock.release", -3, kChange, 1, 1, 1, kGroup, kSince,
+     "Releases a lock once, or COUNT permits (0: all). Returns what is still held.", start_release},
+    {"lock.open", -2, kChange, 0, 0, 0, kGroup, kSince,
+     "Opens an owner, or renews it with this LEASE; gives the milliseconds that it has left.",
+     start_open},
+    {"lock.renew", -2, kBeat, 0, 0, 0, kGroup, kSince,
+     "Says that an owner is alive; gives the milliseconds that it has left, and WITHBROKEN how "
+     "many of its locks were taken from it.",
+     start_renew},
+    {"lock.break", -2, kChange, 1, 1, 1, kGroup, kSince,
+     "Takes a lock from its holders, who are not asked; gives how many there were.", start_break},
+    {"lock.owner", -2, kLook, 0, 0, 0, kGroup, kSince, "What an owner holds and waits for.",
+     start_owner},
+    {"lock.call", 5, kChange, 0, 0, 0, kGroup, kSince,
+     "Calls any verb of locks: the identity of the cluster or 'any', the verb, the domain, and the "
+     "fields as JSON. Returns the identity and the answer.",
+     start_call},
+};
+
+}  // namespace
+
+std::span<const Row> lock_rows() { return kLockCommands; }
+
+}  // namespace quorate::edge::resp

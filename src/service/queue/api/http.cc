@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/queue/api/http.h"
+
+#include <memory>
+#include <utility>
+
+#include "http/arguments.h"
+#include "http/bind_verbs.h"
+#include "http/json_sink.h"
+#include "http/json_source.h"
+#include "service/queue/state.h"
+
+namespace quorate::edge::http {
+
+namespace queue = service::queue;
+using service::Origin;
+
+namespace {
+
+struct Door {
+  service::Api<queue::State>& api;
+  const env::Clock& clock;
+  service::AnyApi any;
+};
+
+// The body is the message, byte for byte; its other fields stand in the query string.
+Status send(Door& door, const Request& request, const Responder& responder) {
+  const Result<CallOptions> call = read_call_options(request);
+  const Result<service::Fence> fence = read_fence(request);
+  RETURN_IF_ERROR(call);
+  RETURN_IF_ERROR(fence);
+  JsonSource source(request, JsonSource::In::kQuery);
+  service::FieldInput input(source);
+  queue::Produce::Message message;
+  queue::Produce::Message::fields(message, input);
+  RETURN_IF_ERROR(source.finish());
+  message.body = request.body;
+  door.api.call(
+      queue::Produce{request.parameter("queue"), {message}},
+      {.timeout = call->timeout, .caller = call->caller, .key = call->key, .fence = *fence},
+      sender_of<queue::Produced>(responder, door.clock));
+  return Status::success();
+}
+
+// The message is acknowledged before the client gets it, so that the client need not come back.
+void take(Door& door, const queue::Delivered& delivered, const Responder& responder) {
+  Response response;
+  JsonWriter json(response.body);
+  json.begin_object().key("message");
+  if (delivered.messages.empty()) {
+    json.null().end_object();
+    response.body += '\n';
+    responder.send(std::move(response));
+    return;
+  }
+  const queue::MessageView& message = delivered.messages.front();
+  queue::Delivered::Delivery shown = delivered.delivery_of(message);
+  shown.receipt = {};  // the client has no use for it
+  JsonSink sink(json, door.clock.wall());
+  json.begin_object();
+  service::Printable(shown).print(sink);
+  json.end_object().end_object();
+  response.body += '\n';
+  door.api.call(
+      queue::Ack{responder.request().parameter("queue"), {delivered.receipt_of(message)}}, {},
+      [responder, response](const Result<queue::Settled>& acked, const Origin& where) {
+        acked.ok() ? responder.send(response) : fail_from(responder, acked.status(), where);
+      });
+}
+
+Status consume_old(Door& door, const Request& request, const Responder& responder) {
+  const Result<CallOptions> call = read_call_options(request);
+  const auto text = request.query_value("wait");
+  const Result<Duration> wait = text ? parse_duration(*text, "wait") : Result<Duration>(Duration());
+  RETURN_IF_ERROR(call);
+  RETURN_IF_ERROR(wait);
+  const Instant until = *wait == Duration() ? Instant() : door.clock.now() + *wait;
+  const uint64_t waiting = door.api.call(
+      queue::Consume{.queue = request.parameter("queue")},
+      {.timeout = call->timeout, .caller = call->caller, .until = until},
+      [&door, responder](const Result<queue::Delivered>& answer, const Origin& origin) {
+        answer.ok() ? take(door, *answer, responder)
+                    : fail_from(responder, answer.status(), origin);
+      });
+  if (until != Instant()) {
+    give_up_if_gone(door.any, waiting, responder);
+  }
+  return Status::success();
+}
+
+constexpr Parameter kName = {"queue", In::kPath, "string", "Name of the queue: any bytes."};
+
+using Message = queue::Produce::Message;
+constexpr Parameter kSend[] = {
+    kName,
+    {"key", In::kQuery, "string", Message::kKey.text},
+    {"priority", In::kQuery, "integer", Message::kPriority.text},
+    {"delay", In::kQuery, "string", Message::kDelay.text},
+    {"ttl", In::kQuery, "string", Message::kTtl.text},
+    {"id", In::kQuery, "string", Message::kId.text},
+    {"fence", In::kQuery, "string", "LOCK=TOKEN, as of produce."},
+    {"fence_domain", In::kQuery, "integer", "The domain of the fence's lock (0)."},
+    kKeyParameter,
+    kTimeoutParameter};
+constexpr Parameter kSendOld[] = {kName, kKeyParameter, kTimeoutParameter};
+constexpr Parameter kTake[] = {
+    kName,
+    {"wait", In::kQuery, "string", "How long to wait for one, such as 5s (0)."},
+    kTimeoutParameter};
+
+constexpr std::string_view kGroup = "Queues";
+constexpr std::string_view kSent = R"({"ids":[17],"known":0})";
+
+constexpr RouteRow<Door> kRows[] = {
+    {{Method::kPost, "/v1/queues/{queue...}/messages", kGroup,
+      "Send the body, byte for byte, as one message. It is on the disks of a majority when this is "
+      "answered. A queue exists from its first message on.",
+      kSend, Body::kRaw, "resize 4711", kSent},
+     send},
+    {{Method::kPost, "/queue/produce/{queue...}", kGroup,
+      "As older queue services have it: the body is a message.", kSendOld, Body::kRaw,
+      "resize 4711", kSent},
+     send},
+    {waiting({Method::kGet, "/queue/consume/{queue...}", kGroup,
+              "As older queue services have it: takes one message away and returns it, or null. "
+              "What is "
+              "lost on the way to you is lost: use consume and ack if you must not lose any.",
+              kTake, Body::kNone, "",
+              R"({"message":{"id":17,"body":"resize 4711","priority":0,"deliveries":1,)"
+              R"("produced_at_ms":1700000000000}})",
+              Access::kKnown, "", false, true}),
+     consume_old},
+};
+
+}  // namespace
+
+void bind_queue(const ServiceParts& parts, Router& router) {
+  service::Api<queue::State>& api = service::api_of<queue::State>(parts.services);
+  add_routes(kRows, std::make_shared<Door>(Door{api, parts.clock, service::AnyApi(api)}), router);
+}
+
+}  // namespace quorate::edge::http

@@ -1,0 +1,247 @@
+// SPDX-License-Identifier: Apache-2.0
+// quorate stream: manages jobs of the cluster by the generic commands (verb_commands.h), and runs
+// SQL on this machine. For SQL it starts quorate-stream, a separate program, so that the server
+// does not need the library that runs SQL.
+#include "service/stream/api/cli.h"
+
+#include <spawn.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstdio>
+#include <filesystem>
+
+#include "cli/commands.h"
+#include "cli/files.h"
+#include "cli/programs.h"
+#include "cli/requests.h"
+#include "cli/table.h"
+#include "cli/typed.h"
+#include "cli/verb_commands.h"
+#include "service/stream/api/describe.h"
+#include "service/stream/job_verbs.h"
+
+namespace quorate::cli {
+
+namespace jobs = service::stream;
+
+namespace {
+
+constexpr std::string_view kEngineCommands[] = {"run",   "explain", "validate",
+                                                "bench", "export",  "worker"};
+// These verbs are for workers and for `export`: programs use them through the APIs.
+constexpr std::string_view kNotForPeople[] = {"take", "complete", "end", "leave", "beat", "state"};
+
+constexpr OtherProgram kEngine = {"quorate-stream", "the stream engine", "./dev build stream"};
+
+struct Script {
+  std::string name;
+  std::string text;
+};
+
+// Lets the engine read the scripts, which prints what is wrong with them. True if it finds nothing,
+// or if there is no engine on this machine.
+bool are_right(const std::vector<Script>& scripts) {
+  const File input(std::tmpfile());
+  std::vector<std::string> words = {std::string(kEngine.name), "check-scripts"};
+  for (const Script& script : scripts) {
+    words.insert(words.end(), {script.name, std::to_string(script.text.size())});
+    if (input == nullptr ||
+        std::fwrite(script.text.data(), 1, script.text.size(), input.get()) != script.text.size()) {
+      return true;
+    }
+  }
+  if (std::fflush(input.get()) != 0 || ::lseek(::fileno(input.get()), 0, SEEK_SET) != 0) {
+    return true;
+  }
+  const std::vector<char*> arguments = pointers_to(words);
+  posix_spawn_file_actions_t actions;
+  ::posix_spawn_file_actions_init(&actions);
+  ::posix_spawn_file_actions_adddup2(&actions, ::fileno(input.get()), STDIN_FILENO);
+  pid_t process = 0;
+  const bool has_begun = ::posix_spawn(&process, path_beside(kEngine).c_str(), &actions, nullptr,
+                                       arguments.data(), environ) == 0 ||
+                         ::posix_spawnp(&process, arguments.front(), &actions, nullptr,
+                                        arguments.data(), environ) == 0;
+  ::posix_spawn_file_actions_destroy(&actions);
+  int state = 0;
+  while (has_begun && ::waitpid(process, &state, 0) < 0 && errno == EINTR) {
+  }
+  return !has_begun || !WIFEXITED(state) || WEXITSTATUS(state) != static_cast<int>(Exit::kRefused);
+}
+
+// Handler of table rows that only exist for their help.
+Exit see_engine(Session& session) {
+  return session.usage_error("this command belongs to quorate-stream");
+}
+
+Exit submit(Session& session) {
+  const Arguments& arguments = session.arguments();
+  std::vector<Script> scripts;
+  std::string script;
+  for (const std::string& path : arguments.words) {
+    const Result<std::string> text = read_file(path);
+    if (!text.ok()) {
+      return session.fail_input(text.status());
+    }
+    scripts.push_back({path, *text});
+    script += *text + "\n";
+  }
+  // Flink has functions that the engine does not know.
+  if (!arguments.has("--no-check") && !arguments.value("--runner") && !are_right(scripts)) {
+    session.io().error("Nothing was submitted. To submit it without this check: --no-check\n");
+    return Exit::kRefused;
+  }
+  const std::string name = arguments.value("--name").value_or(
+      std::filesystem::path(arguments.words.front()).stem().string());
+  jobs::Submit verb = {.job = name, .script = script};
+  for (const auto& [flag, field] :
+       {std::pair("--failures-max", &verb.failures_max), std::pair("--savepoint", &verb.savepoint),
+        std::pair("--parallel", &verb.parallel)}) {
+    if (const auto value = arguments.value(flag)) {
+      const Result<uint64_t> number = parse_whole(*value, flag);
+      if (!number.ok()) {
+        return session.usage_error(number.status().message());
+      }
+      *field = *number;
+    }
+  }
+  const auto answer = ask(session, verb, {"--pool", "--interval", "--from", "--runner"});
+  return show(session, answer, [&name](const jobs::Submitted& said) {
+    return name + (said.created ? " submitted\n" : " is there already\n");
+  });
+}
+
+Exit resume(Session& session) {
+  const std::string& name = session.arguments().words[0];
+  const auto job = ask(session, jobs::Info{name}, {"--pool"});
+  if (!job.ok()) {
+    return session.fail(job.status());
+  }
+  const jobs::Submit again = {.job = name,
+                              .script = job->script,
+                              .pool = job->pool,
+                              .interval = job->interval,
+                              .failures_max = job->failures_max,
+                              .from = job->progress.checkpoint != 0 ? name : std::string_view(),
+                              .parallel = job->parallel,
+                              .runner = job->runner};
+  return show(session, ask(session, again), [&name](const jobs::Submitted& said) {
+    return name + (said.created ? " submitted\n" : " has not ended\n");
+  });
+}
+
+Exit list(Session& session) {
+  const std::string prefix = session.arguments().words.empty() ? "" : session.arguments().words[0];
+  return show(session, ask(session, jobs::List{prefix}), [](const jobs::JobPage& page) {
+    std::vector<std::vector<std::string>> rows = {
+        {"NAME", "STATE", "WORKER", "ROWS", "CHECKPOINT", "FAILURES", "ERROR"}};
+    for (const auto& [name, pool, course, progress] : page.jobs) {
+      rows.push_back({shown(name), word_for(course.state), shown(course.worker),
+                      std::to_string(progress.rows), std::to_string(progress.checkpoint),
+                      std::to_string(course.failures),
+                      std::string(course.error.substr(0, course.error.find('\n')))});
+    }
+    return table(rows, 2);
+  });
+}
+
+constexpr Flag kSubmitFlags[] = {
+    {"--name", "NAME", "of the job (the name of the file)"},
+    {"--pool", "POOL", "the workers that run it (default)"},
+    {"--interval", "DURATION", "time between two checkpoints (200ms)"},
+    {"--failures-max", "N", "after this many failures in a row, the job has failed (10)"},
+    {"--from", "JOB", "start with the state of this job"},
+    {"--savepoint", "N", "of that job (its last checkpoint)"},
+    {"--parallel", "N", "threads that read the sources (1)"},
+    {"--runner", "flink=URL", "run it in Apache Flink, by its SQL gateway, and follow it there"},
+    {"--no-check", "", "do not let the engine of this machine check the script first"}};
+
+constexpr Flag kStatusFlags[] = {{"--pool", "POOL", "the workers that run it (default)"}};
+constexpr Flag kWorkersFlags[] = {{"--pool", "PREFIX", "only pools whose names begin with this"}};
+
+const Command kCommands[] = {
+    {"run",
+     "[OPTIONS] SCRIPT...",
+     "Run SQL on this machine, until its input ends.",
+     "",
+     {},
+     0,
+     0,
+     see_engine},
+    {"explain",
+     "SCRIPT...",
+     "Show the steps of each query, and what they wait for.",
+     "",
+     {},
+     0,
+     0,
+     see_engine},
+    {"validate", "SCRIPT...", "Check that the queries can run for ever.", "", {}, 0, 0, see_engine},
+    {"bench", "[OPTIONS] SCRIPT...", "Measure how fast a script runs.", "", {}, 0, 0, see_engine},
+    {"export",
+     "[OPTIONS] JOB",
+     "Write the state of a job into Parquet files.",
+     "",
+     {},
+     0,
+     0,
+     see_engine},
+    {"worker", "[OPTIONS]", "Run jobs of the cluster on this machine.", "", {}, 0, 0, see_engine},
+    {"submit", "SCRIPT...", "Run SQL in the cluster.",
+     "It runs until its input ends or it is cancelled, on one worker after the other.\n"
+     "Examples:\n  quorate stream submit clicks.sql\n"
+     "  quorate stream submit tables.sql q5.sql --name q5 --interval 1s",
+     kSubmitFlags, 1, 100, submit},
+    {"ls",
+     "[PREFIX]",
+     "List jobs with their states, workers and errors.",
+     "Example:\n  quorate stream ls",
+     {},
+     0,
+     1,
+     list},
+    {"status", "JOB", "Show the state, progress and errors of a job.",
+     "The steps are those of 'quorate stream explain'; BUSY is the load of each thread.\n"
+     "Example:\n  quorate stream status clicks",
+     kStatusFlags, 1, 1, stream_status},
+    {"resume", "JOB", "Run a job that has ended again, from its last checkpoint.",
+     "A job without a checkpoint, such as one that was restored from a backup, runs from the\n"
+     "beginning.\nExample:\n  quorate stream resume clicks",
+     kStatusFlags, 1, 1, resume},
+    {"workers", "", "List the workers that run jobs, and how many each could run.",
+     "Example:\n  quorate stream workers", kWorkersFlags, 0, 0, stream_workers},
+};
+
+}  // namespace
+
+std::span<const Command> stream_commands() {
+  static const std::vector<Command> kAll = [] {
+    std::vector<Command> commands = verb_commands(service::describe_stream(), kCommands);
+    std::erase_if(commands, [](const Command& command) {
+      return std::find(std::begin(kNotForPeople), std::end(kNotForPeople), command.name) !=
+             std::end(kNotForPeople);
+    });
+    return commands;
+  }();
+  return kAll;
+}
+
+Exit stream_main(const std::vector<std::string>& words, Io& io) {
+  const auto is_help = [](const std::string& word) {
+    return word == "help" || word == "--help" || word == "-h";
+  };
+  const bool asks_help = std::any_of(words.begin(), words.end(), is_help);
+  const size_t command = !words.empty() && is_help(words.front()) ? 1 : 0;  // "help run"
+  const bool is_for_engine =
+      words.size() > command && std::find(std::begin(kEngineCommands), std::end(kEngineCommands),
+                                          words[command]) != std::end(kEngineCommands);
+  return is_for_engine
+             ? hand_over_to(kEngine, asks_help ? std::vector<std::string>{"help"} : words, io)
+             : run_command("stream", "SQL over events as they arrive.", stream_commands(), words,
+                           io);
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,100 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/stream/api/describe.h"
+
+#include <algorithm>
+#include <string>
+#include <utility>
+
+#include "base/text.h"
+#include "service/stream/state.h"
+#include "verb/describe.h"
+
+namespace quorate::service {
+namespace {
+
+std::vector<Incident> failed_jobs(const Hosted& machine, Stamp now) {
+  std::vector<Incident> incidents;
+  const stream::Answer answer = typed<stream::State>(&machine)->query(stream::List{}, now);
+  for (const stream::JobPage::Summary& job : std::get<stream::JobPage>(answer).jobs) {
+    if (job.course.state == stream::JobState::kFailed) {
+      std::string error(job.course.error.substr(0, job.course.error.find('\n')));
+      incidents.push_back(
+          {std::string(job.name), 1, is_plain_text(error) ? std::move(error) : std::string()});
+    }
+  }
+  return incidents;
+}
+
+// Each job is a dozen series of the node that leads its group.
+constexpr size_t kJobsShownMax = 1'000;
+
+uint64_t millis_since(Stamp then, Stamp now) {
+  return then == Stamp() ? 0 : static_cast<uint64_t>(std::max<int64_t>((now - then).millis(), 0));
+}
+
+void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics) {
+  const Labels labels = {{"name", std::string(job.name)}, {"pool", std::string(job.pool)}};
+  const stream::Progress& progress = job.progress;
+  const auto show = [&](std::string_view name, std::string_view help, uint64_t value) {
+    metrics.gauge("quorate_stream_job_" + std::string(name), help, labels)
+        .set(static_cast<int64_t>(value));
+  };
+  metrics.counter("quorate_stream_job_rows_total", "Rows that the job has read.", labels)
+      .add(progress.rows);
+  metrics
+      .counter("quorate_stream_job_late_rows_total",
+               "Rows that came after their window had closed, or have no event time.", labels)
+      .add(progress.load.late);
+  metrics
+      .counter("quorate_stream_job_skipped_lines_total",
+               "Lines that could not be read, and were skipped.", labels)
+      .add(progress.load.skipped);
+  show("running", "1 while a worker runs the job.",
+       job.course.state == stream::JobState::kRunning ? 1 : 0);
+  show("failures", "Attempts in a row that failed.", job.course.failures);
+  show("lag_rows", "Rows that the sources hold and the job has not read.", progress.load.lag);
+  show("watermark_delay_ms", "How far event time is behind the clock.",
+       millis_since(progress.event_time, now));
+  show("busy_percent", "Processor time, in percent of the job's threads.", progress.load.busy);
+  show("blocked_percent", "Share of the time in which the job waited for sinks and checkpoints.",
+       progress.load.blocked);
+  show("checkpoint_ms", "How long a checkpoint took.",
+       static_cast<uint64_t>(progress.load.checkpoint_time.millis()));
+  show("checkpoint_bytes", "Size of the newest checkpoint.", progress.state_bytes);
+  show("checkpoint_age_ms", "Time since the newest checkpoint, or since the start of the job.",
+       millis_since(std::max(progress.checkpoint_at, job.course.started_at), now));
+}
+
+void report_jobs(const Led& led, Metrics& metrics) {
+  size_t shown = 0;
+  for (const LocalRead& here : led.machines) {
+    const stream::Answer answer =
+        typed<stream::State>(here.machine)->query(stream::List{}, here.now);
+    for (const stream::JobPage::Summary& job : std::get<stream::JobPage>(answer).jobs) {
+      if (stream::is_active(job.course.state) && shown < kJobsShownMax) {
+        report_job(job, here.now, metrics);
+        ++shown;
+      }
+    }
+  }
+}
+
+}  // namespace
+
+ServiceInfo describe_stream() {
+  ServiceInfo info = describe<stream::State>();
+  info.report_objects = report_jobs;
+  info.live = [](const Hosted& machine, Stamp now) -> LiveView {
+    const stream::Usage usage = stats_of<stream::State>(machine, now);
+    return {{{"running", usage.running},
+             {"waiting", usage.waiting},
+             {"failed", usage.failed},
+             {"slow", usage.slow}},
+            usage.failed};
+  };
+  info.incidents = failed_jobs;
+  info.incident_text = {.kind = "job_failed", .is_failure = true, .one = "Job {name} has failed"};
+  return info;
+}
+
+}  // namespace quorate::service

@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/stream/api/http.h"
+
+#include <cstdio>
+#include <string>
+
+#include "base/hash.h"
+#include "http/arguments.h"
+#include "http/bind_verbs.h"
+#include "http/json_sink.h"
+#include "http/json_source.h"
+#include "service/stream/api/http_form.h"
+#include "service/stream/state.h"
+
+namespace quorate::edge::http {
+
+namespace stream = service::stream;
+using service::Origin;
+
+namespace {
+
+struct SubmittedJob {
+  std::string_view id = {};
+  bool created = false;
+  static void fields(auto& self, auto& io) {
+    io("id", self.id);
+    io("created", self.created);
+  }
+};
+
+// The same script is the same job, so that to send it twice is as good as once.
+std::string id_of(std::string_view script) {
+  char text[24];
+  (void)std::snprintf(text, sizeof(text), "job-%016llx",
+                      static_cast<unsigned long long>(hash64(script)));
+  return text;
+}
+
+struct Door {
+  service::Api<stream::State>& api;
+  const env::Clock& clock;
+};
+
+Status submit(Door& door, const Request& request, const Responder& responder) {
+  const Result<CallOptions> call = read_call_options(request);
+  RETURN_IF_ERROR(call);
+  const Result<std::string_view> script =
+      file_in(request.header("content-type").value_or(""), request.body);
+  RETURN_IF_ERROR(script);
+  JsonSource source(request, JsonSource::In::kQuery);
+  const std::string id(source.text({.name = "name"}).value_or(std::string_view(id_of(*script))));
+  RETURN_IF_ERROR(source.finish());
+  door.api.call(stream::Submit{.job = id, .script = *script},
+                {.timeout = call->timeout, .caller = call->caller, .key = call->key},
+                [id, responder, &clock = door.clock](const Result<stream::Submitted>& answer,
+                                                     const Origin& origin) {
+                  const SubmittedJob job{id, answer.ok() && answer->created};
+                  send_answer(answer.ok() ? Result<service::Printable>(service::Printable(job))
+                                          : Result<service::Printable>(answer.status()),
+                              origin, clock.wall(), responder);
+                });
+  return Status::success();
+}
+
+// `part`: what of the job to send.
+template <class Part>
+Status tell(Door& door, const Request& request, const Responder& responder, const Part& part) {
+  const Result<CallOptions> call = read_call_options(request);
+  RETURN_IF_ERROR(call);
+  door.api.call(stream::Info{.job = request.parameter("id")},
+                {.timeout = call->timeout, .caller = call->caller},
+                [responder, &clock = door.clock, part](const Result<stream::JobDetails>& answer,
+                                                       const Origin& origin) {
+                  send_answer(answer.ok()
+                                  ? Result<service::Printable>(service::Printable(part(*answer)))
+                                  : Result<service::Printable>(answer.status()),
+                              origin, clock.wall(), responder);
+                });
+  return Status::success();
+}
+
+Status tell_status(Door& door, const Request& request, const Responder& responder) {
+  return tell(door, request, responder, [](const stream::JobDetails& job) { return job; });
+}
+
+Status tell_metrics(Door& door, const Request& request, const Responder& responder) {
+  return tell(door, request, responder, [](const stream::JobDetails& job) { return job.progress; });
+}
+
+constexpr Parameter kId = {"id", In::kPath, "string", "Name of the job."};
+constexpr Parameter kSubmit[] = {
+    {"name", In::kQuery, "string", "Name of the job (made from the script)."}, kTimeoutParameter};
+constexpr Parameter kStatus[] = {kId, kTimeoutParameter};
+
+constexpr RouteRow<Door> kRows[] = {
+    {{Method::kPost, "/jobs/submit", "Streams",
+      "Run the SQL of the body, or of the file in a form, as a job of the default pool, as older "
+      "stream platforms have it. If the SQL is wrong, the job fails, and its status has the error.",
+      kSubmit, Body::kRaw, "CREATE TABLE ...", R"({"id":"clicks","created":true})"},
+     submit},
+    {{Method::kGet, "/jobs/{id}/status", "Streams", "How a job of the default pool goes.", kStatus,
+      Body::kNone, "", R"({"name":"clicks","state":"running"})"},
+     tell_status},
+    {{Method::kGet, "/jobs/{id}/metrics", "Streams",
+      "How fast a job of the default pool is, how far behind, and what its checkpoints cost. For "
+      "Prometheus, /metrics has the same of all jobs.",
+      kStatus, Body::kNone, "", R"({"checkpoint":7,"rows":52000,"rows_per_second":1000,"lag":0})"},
+     tell_metrics},
+};
+
+}  // namespace
+
+void bind_stream(const ServiceParts& parts, Router& router) {
+  add_routes(
+      kRows,
+      std::make_shared<Door>(Door{service::api_of<stream::State>(parts.services), parts.clock}),
+      router);
+}
+
+}  // namespace quorate::edge::http

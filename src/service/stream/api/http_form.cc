@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/stream/api/http_form.h"
+
+#include <string>
+
+namespace quorate::edge::http {
+namespace {
+
+constexpr std::string_view kForm = "multipart/form-data";
+constexpr std::string_view kBoundary = "boundary=";
+
+// The boundary may stand in quotes, and other parameters may follow.
+std::string_view boundary_of(std::string_view content_type) {
+  const size_t at = content_type.find(kBoundary);
+  if (at == std::string_view::npos) {
+    return {};
+  }
+  const std::string_view value = content_type.substr(at + kBoundary.size());
+  return value.starts_with('"') ? value.substr(1, value.find('"', 1) - 1)
+                                : value.substr(0, value.find_first_of("; "));
+}
+
+}  // namespace
+
+Result<std::string_view> file_in(std::string_view content_type, std::string_view body) {
+  if (!content_type.starts_with(kForm)) {
+    return body;
+  }
+  const std::string_view boundary = boundary_of(content_type);
+  const std::string line = "--" + std::string(boundary);
+  size_t begin = boundary.empty() ? std::string_view::npos : body.find(line);
+  while (begin != std::string_view::npos) {
+    begin += line.size();
+    const size_t content = body.find("\r\n\r\n", begin);
+    const size_t end = body.find("\r\n" + line, content);
+    if (content == std::string_view::npos || end == std::string_view::npos) {
+      break;
+    }
+    if (body.substr(begin, content - begin).find("filename=") != std::string_view::npos) {
+      return body.substr(content + 4, end - content - 4);
+    }
+    begin = end + 2;
+  }
+  return Status(Code::kInvalidArgument, "the form must contain a file");
+}
+
+}  // namespace quorate::edge::http

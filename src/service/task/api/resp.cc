@@ -1,0 +1,140 @@
+// SPDX-License-Identifier: Apache-2.0
+// TASK commands whose verbs have lists of structs. A Redis client says one task, or one result, per
+// command, and pipelines many of them.
+#include "service/task/api/resp.h"
+
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "resp/protocol/words_source.h"
+#include "resp/place.h"
+#include "resp/verb_rows.h"
+#include "service/task/state.h"
+
+namespace quorate::edge::resp {
+namespace {
+
+namespace task = service::task;
+
+// Its place is behind the name, even if it is empty.
+constexpr service::Rule kPayloadWord = {.min = 1, .text = "What the worker is to do."};
+
+// One task and its run: the fields of task::Submit that can be said in words.
+struct SubmitWords {
+  task::Submit submit = {};
+  task::Submit::Task item = {};
+  static void fields(auto& self, auto& io) {
+    using Fields = task::Submit::Task;
+    io("run", self.submit.run, task::kRunName);
+    io("name", self.item.name, Fields::kName);
+    io("payload", self.item.payload, kPayloadWord);
+    io("pool", self.submit.pool, task::kPool);
+    io("last", self.submit.last, task::Submit::kLast);
+    io("family", self.item.family, Fields::kFamily);
+    io("cpu", self.item.cpu, Fields::kCpu);
+    io("memory", self.item.memory, Fields::kMemory);
+    io("lock", self.item.locks, Fields::kLocks);
+    io("label", self.item.labels, Fields::kLabels);
+    io("alone", self.item.alone, Fields::kAlone);
+    io("after", self.item.after, Fields::kAfter);
+    io("expected", self.item.expected, Fields::kExpected);
+    io("time_limit", self.item.time_limit, Fields::kLimit);
+    io("retries", self.item.retries, Fields::kOwnRetries);
+  }
+};
+
+struct ReportWords {
+  task::TaskResult result = {};
+  std::string_view pool = service::kDefaultPool;
+  static void fields(auto& self, auto& io) {
+    io("", self.result);
+    io("pool", self.pool, service::kWorkPool);
+  }
+};
+
+struct RegisterWords {
+  task::Register worker = {};
+  static void fields(auto& self, auto& io) {
+    using Fields = task::Register;
+    io("worker", self.worker.worker, task::kWorkerName);
+    io("pool", self.worker.pool, service::kWorkPool);
+    io("cpu", self.worker.cpu, Fields::kCpu);
+    io("memory", self.worker.memory, Fields::kMemory);
+    io("label", self.worker.labels, Fields::kLabels);
+    io("lease", self.worker.lease, Fields::kLease);
+  }
+};
+
+// Sends a verb; `tell` writes its answer.
+template <class Verb, class Write>
+void call(Client& client, Ticket ticket, const Verb& verb, Write write_reply) {
+  client.context().of<task::State>().call(
+      verb, call_options(client),
+      [place = place_of(client, ticket), write_reply](const Result<typename Verb::Answer>& answer,
+                                                      const service::Origin&) {
+        place.finish([&](Reply& reply) {
+          answer.ok() ? write_reply(*answer, reply) : write_refusal(answer.status(), reply);
+        });
+      });
+}
+
+// TASK.SUBMIT run name payload [options]
+void start_submit(Client& client, Arguments arguments, Ticket ticket) {
+  SubmitWords words;
+  if (const Status status = read_words(arguments.subspan(1), words); !status.ok()) {
+    return place_of(client, ticket).fail(status);
+  }
+  words.submit.tasks = {words.item};
+  call(client, ticket, words.submit, [](const task::Submitted& submitted, Reply& reply) {
+    reply.integer(static_cast<int64_t>(submitted.first));
+  });
+}
+
+// TASK.REPORT attempt verdict [options]
+void start_report(Client& client, Arguments arguments, Ticket ticket) {
+  std::vector<std::string_view> named = {"attempt", arguments[1], "verdict", arguments[2]};
+  named.insert(named.end(), arguments.begin() + 3, arguments.end());
+  ReportWords words;
+  if (const Status status = read_words(named, words); !status.ok()) {
+    return place_of(client, ticket).fail(status);
+  }
+  const task::Report report{words.pool, {words.result}};
+  call(client, ticket, report, [](const task::Reported& reported, Reply& reply) {
+    reply.bulk(service::kNamesOf<task::Fate>[static_cast<size_t>(reported.fates.front())]);
+  });
+}
+
+// TASK.REGISTER worker [options]
+void start_register(Client& client, Arguments arguments, Ticket ticket) {
+  RegisterWords words;
+  if (const Status status = read_words(arguments.subspan(1), words); !status.ok()) {
+    return place_of(client, ticket).fail(status);
+  }
+  call(client, ticket, words.worker, [](const task::Registered& registered, Reply& reply) {
+    reply.integer(static_cast<int64_t>(registered.instance.value()));
+  });
+}
+
+constexpr std::string_view kSince = "7.0.15";
+constexpr uint32_t kChange = kWrite | kNoScript | kNoMulti | kOnceToo;
+
+constexpr Row kTaskCommands[] = {
+    {"task.submit", -4, kChange, 1, 1, 1, "task", kSince,
+     "Adds a task to a run; gives its place there. Options: POOL, LAST, FAMILY, CPU, MEMORY, LOCK, "
+     "LABEL, ALONE, AFTER, EXPECTED, TIME_LIMIT, RETRIES.",
+     start_submit},
+    {"task.report", -3, kChange, 1, 1, 1, "task", kSince,
+     "Reports how an attempt ended: passed, failed or skipped, say; gives what became of the "
+     "result. Options: DURATION, CODE, MESSAGE, OUTPUT, VALUE, FINAL, POOL.",
+     start_report},
+    {"task.register", -2, kChange, 1, 1, 1, "task", kSince,
+     "Registers a worker; gives its instance. Options: POOL, CPU, MEMORY, LABEL, LEASE.",
+     start_register},
+};
+
+}  // namespace
+
+std::span<const Row> task_rows() { return kTaskCommands; }
+
+}  // namespace quorate::edge::resp

@@ -1,0 +1,409 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The Python client: every verb of it, and what it does while nodes die."""
+import ast
+import json
+import os
+import pathlib
+import re
+import signal
+import socket
+import sys
+import threading
+import time
+
+import pytest
+
+PACKAGE = pathlib.Path(__file__).resolve().parents[2] / "clients/python"
+sys.path.insert(0, str(PACKAGE))
+
+import quorate  # noqa: E402  (it is found by the line above)
+
+
+from cluster import STEADY, Cluster  # noqa: E402
+from locking import nodes_of  # noqa: E402
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory):
+    """For tests that kill nothing."""
+    with Cluster(tmp_path_factory.mktemp("client") / "cluster", settings=STEADY) as made:
+        yield made.start()
+
+
+def connect(cluster, **options):
+    return quorate.Client(nodes_of(cluster), timeout=30, **options)
+
+
+def test_one_key(shared):
+    with connect(shared) as db:
+        assert db.get("k") is None and not db.exists("k")
+        assert db.put("k", "väl") == 1
+        item = db.get("k")
+        assert (item.key, item.text, item.version, item.ttl) == (b"k", "väl", 1, None)
+        with pytest.raises(quorate.AlreadyExists):
+            db.put("k", "x", if_absent=True)
+        with pytest.raises(quorate.PreconditionFailed):
+            db.put("k", "x", if_version=7)
+        with pytest.raises(quorate.NotFound):
+            db.put("other", "x", if_present=True)
+        with pytest.raises(TypeError):
+            db.put("k", "x", if_nice=True)
+        assert db.put("k", b"\xff\x00", if_version=1, ttl=60) == 2
+        assert 50 < db.get("k").ttl <= 60
+        assert db.persist("k") and db.get("k").ttl is None
+        assert db.expire("k", 0.2)
+        end = time.monotonic() + 30
+        while db.get("k", "gone") != "gone":
+            assert time.monotonic() < end, "it lives on"
+        with pytest.raises(ValueError, match="must not be empty"):
+            db.get("")
+        assert not db.expire("none", 5) and not db.persist("none") and not db.persist("n")
+        assert db.increment("n") == 1 and db.increment("n", -5) == -4
+        assert db.append("t", "ab") == 2 and db.append("t", b"c") == 3
+        assert db.set_range("t", 5, "z") == 6 and db.get("t").value == b"abc\0\0z"
+        assert db.delete("t") and not db.delete("t")
+        odd = bytes(range(256))
+        db.put(odd, odd)
+        assert db.get(odd).value == odd
+
+
+def test_many_keys(cluster):
+    with connect(cluster) as db:
+        items = {b"m/%03d" % n: b"\xfe%d" % n for n in range(250)}
+        assert db.put_many(items) == 250
+        found = db.get_many(["m/007", "none", b"m/249"])
+        assert [item and item.value for item in found] == [b"\xfe7", None, b"\xfe249"]
+        assert [item.key for item in db.scan("m/", page=7)] == sorted(items)
+        assert db.touch_many(["m/007", "none", b"m/249"], ttl=60) == 2
+        assert 50 < db.get("m/007").ttl <= 60 and db.get("m/008").ttl is None
+        assert db.put_many({}) == db.delete_many([]) == db.touch_many([], ttl=1) == 0
+        assert db.get_many([]) == []
+        assert db.touch_many(["m/007"]) == 1 and db.get("m/007").ttl is None
+        backwards = [item.key for item in db.scan(start="m/240", end="m/245", reverse=True)]
+        assert backwards == [b"m/%03d" % n for n in (244, 243, 242, 241, 240)]
+        assert db.delete_many(["m/000", "m/001", "none"]) == 2
+        assert db.delete_prefix("m/") == 248
+        assert db.stats()["keys"] == 0
+
+
+def test_indexes(shared):
+    with connect(shared) as db:
+        db.put_many({f"p/{n}": json.dumps({"user": {"age": n % 7}}) for n in range(50)})
+        assert db.create_index("ages", "user.age") is True
+        assert db.create_index("ages", "user.age") is False
+        end = time.monotonic() + 30
+        while [each["state"] for each in db.indexes()] != ["ready"] and time.monotonic() < end:
+            time.sleep(0.05)
+        found = [item.key.decode() for item in db.find("ages", equals=3, page=3)]
+        assert found == sorted(f"p/{n}" for n in range(3, 50, 7))
+        ages = [json.loads(item.value)["user"]["age"]
+                for item in db.find("ages", above=1, to=4, reverse=True, page=5)]
+        assert ages == sorted((n % 7 for n in range(50) if 1 < n % 7 <= 4), reverse=True)
+        assert db.drop_index("ages") is True
+        assert db.drop_index("ages") is False
+        with pytest.raises(quorate.NotFound):
+            list(db.find("ages"))
+        assert db.delete_prefix("p/") == 50
+
+
+def test_transactions_and_rate_limits(shared):
+    with connect(shared) as db:
+        free = [{"key": "{u}seat", "exists": False}]
+        take = [{"op": "put", "key": "{u}seat", "value": "12A"}]
+        look = [{"op": "get", "key": "{u}seat"}]
+        assert db.txn(free, take, look).succeeded
+        second = db.txn(free, take, look)
+        assert not second.succeeded and second.results[0]["value"] == "12A"
+        allowed = [db.rate_limit("r", burst=3, tokens=1, period=86_400).allowed for _ in range(5)]
+        assert allowed == [True, True, True, False, False]
+
+
+def test_a_watch_goes_on_while_nodes_die_and_tells_each_change_once(cluster):
+    seen, ready = [], threading.Event()
+
+    def look():
+        with connect(cluster) as db:
+            for change in db.watch("{w}"):
+                if change.kind == "ready":
+                    ready.set()
+                else:
+                    seen.append(change.value)
+                if change.value == b"end":
+                    return
+
+    watcher = threading.Thread(target=look, daemon=True)
+    watcher.start()
+    assert ready.wait(30)
+    with connect(cluster) as db:
+        for number in range(60):
+            db.put("{w}k", str(number))
+            if number in (20, 40):
+                victim = cluster.nodes[1 if number == 20 else 2]
+                victim.kill()
+                victim.start()
+        db.put("{w}k", "end")
+    watcher.join(60)
+    assert seen == [str(number).encode() for number in range(60)] + [b"end"]
+
+
+def test_counters_count_once_while_leaders_are_killed(cluster):
+    with connect(cluster) as db:
+        for number in range(1, 61):
+            if number % 20 == 0:
+                victim = cluster.nodes[number // 20]
+                victim.kill()
+                victim.start()
+            assert db.increment("once") == number
+
+
+def test_what_a_node_took_before_it_died_has_an_unknown_outcome():
+    listener = socket.create_server(("127.0.0.1", 0))
+
+    def serve():
+        link, _ = listener.accept()
+        with link:
+            for number in (b"1", b"2"):
+                asked = b""
+                while not asked.endswith(b"\r\n\r\n" + number):
+                    asked += link.recv(65536)
+                if number == b"1":
+                    link.sendall(b'HTTP/1.1 200 OK\r\nContent-Length: 13\r\n\r\n{"version":1}')
+            listener.close()  # the connection that was kept breaks, and there is no other
+
+    node = threading.Thread(target=serve)
+    node.start()
+    with quorate.Client(f"127.0.0.1:{listener.getsockname()[1]}", timeout=3) as db:
+        assert db.put("k", "1") == 1
+        with pytest.raises(quorate.UnknownOutcome):
+            db.put("k", "2")
+    node.join()
+
+
+def test_reads_may_be_bounded(shared):
+    with connect(shared, consistency="bounded", bound=5) as db:
+        db.put("bounded", "v")
+        assert db.get("bounded").text == "v"
+        assert [item.key for item in db.scan("bounded")] == [b"bounded"]
+    for wrong in ({"consistency": "bounded"}, {"bound": 5}, {"consistency": "stale"}):
+        with pytest.raises(ValueError):
+            connect(shared, **wrong)
+
+
+def together(number, work):
+    """Runs work(0), work(1), ... in threads; raises what one of them raised."""
+    failures = []
+
+    def run(each):
+        try:
+            work(each)
+        except BaseException as error:  # pylint: disable=broad-except
+            failures.append(error)
+
+    threads = [threading.Thread(target=run, args=(each,)) for each in range(number)]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join(60)
+        assert not thread.is_alive()
+    if failures:
+        raise failures[0]
+
+
+def test_threads_share_a_client_and_see_only_their_own_responses(shared):
+    with connect(shared) as db:
+        def use(number):
+            for turn in range(100):
+                db.put(f"thread/{number}", f"{number}/{turn}")
+                assert db.get(f"thread/{number}").text == f"{number}/{turn}"
+
+        together(12, use)
+
+
+class Interrupted(BaseException):
+    """As Ctrl-C is, or the time limit of a job framework."""
+
+
+@pytest.fixture
+def alarm():
+    """Interrupts what the main thread does after so many seconds."""
+    def interrupt(*_):
+        raise Interrupted
+
+    before = signal.signal(signal.SIGALRM, interrupt)
+    yield lambda seconds: signal.setitimer(signal.ITIMER_REAL, seconds)
+    signal.setitimer(signal.ITIMER_REAL, 0)
+    signal.signal(signal.SIGALRM, before)
+
+
+def test_a_call_that_is_interrupted_leaves_no_response_for_the_next(shared, alarm):
+    interrupted, quickest = 0, 30.0
+    with connect(shared) as db:
+        def read():
+            for number in range(10):
+                assert db.get(f"signal/{number}").text == str(number)
+
+        db.put_many({f"signal/{number}": str(number) for number in range(10)})
+        for _ in range(10):
+            began = time.monotonic()
+            read()
+            quickest = min(quickest, time.monotonic() - began)
+        for turn in range(200):
+            try:
+                alarm(quickest * (1 + turn % 20) / 20)
+                read()
+                alarm(0)
+            except Interrupted:
+                interrupted += 1
+    assert interrupted > 20
+
+
+def test_a_child_process_does_not_use_its_parents_connections(shared):
+    with connect(shared) as db:
+        db.put_many({"fork/parent": "parent", "fork/child": "child"})
+        child = os.fork()
+        name = "parent" if child else "child"
+        try:
+            # Responses that get mixed up mostly break the connections, and the calls are repeated.
+            kept = 0 if child else len(db._transport._idle)  # pylint: disable=protected-access
+            wrong = kept + sum(db.get(f"fork/{name}").text != name for _ in range(50))
+        except BaseException:  # pylint: disable=broad-except
+            wrong = 100
+        if not child:
+            os._exit(min(wrong, 1))  # pylint: disable=protected-access
+        assert os.waitpid(child, 0)[1] == 0 and wrong == 0
+
+
+def test_a_child_process_does_not_release_its_parents_locks(shared):
+    with quorate.LockSession(nodes_of(shared), timeout=30) as session:
+        with session.acquire("fork/lock") as held:
+            child = os.fork()
+            if not child:
+                held.release()
+                session.close()
+                os._exit(0 if held.lost else 1)  # pylint: disable=protected-access
+            assert os.waitpid(child, 0)[1] == 0
+            assert not held.lost and session.info("fork/lock")["holders"]
+
+
+def test_addresses(shared):
+    hosts = nodes_of(shared)
+    for given in (f"http://{hosts[0]}", f"http://{hosts[0]}/", f" {hosts[0]} , {hosts[1]},",
+                  [f"http://{host}" for host in hosts]):
+        with quorate.Client(given) as db:
+            assert db.get("no such key") is None
+    for wrong in ("127.0.0.1", "http://127.0.0.1", "localhost:http", ":8001", "a:0", "a:65536", "",
+                  [], "a:1 b:1", "redis://a:1", "http://a:1/v1", "::1:8001", "http://u:p@a:1",
+                  "http://a:1,https://b:1", 8001, [8001], None):
+        with pytest.raises((ValueError, TypeError), match="node|iterable"):
+            quorate.Client(wrong)
+    with pytest.raises(ValueError, match="use https"):
+        quorate.Client("http://a:1", tls=True)
+    with pytest.raises(TypeError, match="no such option: tokn"):
+        quorate.Client("a:1", tokn="x")
+    with pytest.raises(ValueError, match="printable"):
+        quorate.Client("a:1", token="x\r\nEvil: 1")
+
+
+def test_a_deposed_leader_changes_nothing(shared):
+    nodes = nodes_of(shared)
+    with connect(shared) as db, quorate.LockSession(nodes, lease=6, timeout=30) as session, \
+            quorate.LockSession(nodes, timeout=30) as other:
+        election = quorate.Election(session, "fences/leader")
+        with pytest.raises(quorate.LeaseLost, match="does not lead"):
+            db.put("fences/k", "early", fence=election)
+        election.campaign()
+        db.put("fences/k", "leader", fence=election)
+        fence = election.fence
+        assert db.increment("fences/n", fence=fence) == 1
+        assert db.increment("fences/n", fence=fence[:2]) == 2
+
+        assert other.break_lock("fences/leader") == 1
+        held = other.acquire("fences/leader", wait=10)
+        db.put("fences/k", "next", fence=held)
+        with pytest.raises(quorate.PreconditionFailed):
+            db.put("fences/k", "late", fence=fence)
+        end = time.monotonic() + 30
+        while election.is_leader:  # the session learns of it with its next renewal
+            assert time.monotonic() < end
+            time.sleep(0.05)
+        with pytest.raises(quorate.LeaseLost, match="took the lock"):
+            db.put("fences/k", "late", fence=election)
+        for wrong in ("fences/leader", ("fences/leader",), ("fences/leader", None), 7):
+            with pytest.raises(TypeError, match="fence must be"):
+                db.put("fences/k", "wrong", fence=wrong)
+        assert db.get("fences/k").text == "next"
+
+
+def test_a_lock_that_was_released_is_no_fence(shared):
+    with connect(shared) as db, quorate.LockSession(nodes_of(shared), timeout=30) as session:
+        with session.acquire("fences/lock") as held:
+            db.put("fences/l", "in time", fence=held)
+        with pytest.raises(quorate.LeaseLost, match="released"):
+            db.put("fences/l", "late", fence=held)
+        assert db.get("fences/l").text == "in time"
+
+
+def test_a_lock_session_keeps_threads_from_sharing_its_locks(shared):
+    """For the cluster they would be one owner, who may enter again what he holds."""
+    with quorate.LockSession(nodes_of(shared), timeout=30) as session:
+        inside, refused = [], threading.Event()
+
+        def lock(number):
+            try:
+                with session.acquire("threads/lock", wait=10):
+                    inside.append(number)
+                    assert refused.wait(20) and inside == [number]
+            except RuntimeError:
+                refused.set()
+                raise
+
+        with pytest.raises(RuntimeError, match="session of its own"):
+            together(2, lock)
+        assert len(inside) == 1
+        with session.acquire("threads/lock"):  # the other thread is done: all is free again
+            pass
+
+
+def test_nobody_there():
+    with quorate.Client("127.0.0.1:1", timeout=0.3) as db:
+        with pytest.raises(quorate.Unavailable):
+            db.put("k", "v")
+
+
+def test_no_response_sends_a_password_to_another_address():
+    other = socket.create_server(("127.0.0.1", 0))
+    other.setblocking(False)
+    node = socket.create_server(("127.0.0.1", 0))
+
+    def serve():
+        for retry in ("safe", "no"):
+            body = '{"error":{"code":"not_leader","message":"-","retry":"%s"}}' % retry
+            link, _ = node.accept()
+            with link:
+                link.recv(65536)
+                link.sendall(f"HTTP/1.1 421 X\r\nQuorate-Leader: 127.0.0.1:{other.getsockname()[1]}"
+                             f"\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n{body}"
+                             .encode())
+
+    thread = threading.Thread(target=serve, daemon=True)
+    thread.start()
+    with quorate.Client(f"127.0.0.1:{node.getsockname()[1]}", token="secret") as db:
+        with pytest.raises(quorate.Error):
+            db.put("k", "v")
+    with pytest.raises(BlockingIOError):
+        other.accept()
+    thread.join(timeout=10)
+    assert not thread.is_alive(), "the second try went elsewhere"
+
+
+def test_the_code_of_its_page_names_what_is_there():
+    blocks = re.findall(r"^```python\n(.*?)^```$", (PACKAGE / "README.md").read_text(), re.M | re.S)
+    assert len(blocks) >= 2
+    for text in blocks:
+        tree = ast.parse(text)
+        for name in {each.attr for each in ast.walk(tree) if isinstance(each, ast.Attribute)
+                     and isinstance(each.value, ast.Name) and each.value.id == "quorate"}:
+            assert hasattr(quorate, name), name
+        for name in {each.attr for each in ast.walk(tree) if isinstance(each, ast.Attribute)
+                     and isinstance(each.value, ast.Name) and each.value.id == "db"}:
+            assert hasattr(quorate.Client, name), name

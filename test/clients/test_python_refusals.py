@@ -1,0 +1,201 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The Python client refuses what it was not built for, and never returns a plausible result.
+
+The tests of arguments follow the type hints, so they also cover a method that is added later."""
+import asyncio
+import collections.abc
+import contextlib
+import inspect
+import pathlib
+import re
+import typing
+
+import pytest
+import typing_extensions
+
+from cluster import STEADY, Cluster
+from locking import nodes_of, quorate
+
+from quorate import aio, calls, streams, types, work  # found by locking  # isort: skip
+
+WRONG = {int: [1.9, True, "1", float("nan")],
+         float: ["1", "10m", True, float("nan"), float("inf"), 10 ** 400],
+         list: ["ab", b"ab"]}
+# Good arguments, by the name of their parameter.
+GOOD = {"key": "k", "name": "n", "value": "1", "body": "1", "keys": ["k"], "names": ["n"],
+        "messages": ["1"], "items": {"k": "1"}, "prefix": "k", "index": "i", "field": "f",
+        "script": "SELECT 1", "worker": "w", "verb": "ack", "works": [], "loader": lambda: "1"}
+REFUSED = (TypeError, ValueError, quorate.InvalidArgument)
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("refusals") / "cluster", count=1, settings=STEADY) as made:
+        yield nodes_of(made.start())
+
+
+@pytest.fixture
+def finish():
+    """Runs the result of a method of either client to its end."""
+    async def run(result):
+        if inspect.isawaitable(result):
+            return await result
+        if isinstance(result, collections.abc.AsyncIterator):
+            return [each async for each in result]
+        return list(result) if isinstance(result, collections.abc.Iterator) else result
+
+    with contextlib.closing(asyncio.new_event_loop()) as loop:
+        yield lambda result: loop.run_until_complete(run(result))
+
+
+@pytest.fixture(params=[quorate, aio], ids=["threads", "asyncio"])
+def twin(request):
+    return request.param
+
+
+@pytest.fixture
+def opened(finish):
+    """Opens a client until the end of the test."""
+    def enter(client):
+        if not hasattr(client, "__aenter__"):
+            return stack.enter_context(client)
+        finish(client.__aenter__())
+        stack.callback(lambda: finish(client.__aexit__()))
+        return client
+
+    with contextlib.ExitStack() as stack:
+        yield enter
+
+
+def kind_of(hint):
+    """The key of WRONG for a type hint, or None."""
+    origin, inner = typing.get_origin(hint), typing.get_args(hint)
+    if origin is typing.Union and inner[1:] == (type(None),):
+        return kind_of(inner[0])
+    if origin in (collections.abc.Iterable, collections.abc.Sequence):
+        return list
+    return hint if hint in (int, float) else None
+
+
+def wrong_calls(function):
+    """Yields a parameter, and arguments of which only that one is wrong."""
+    known = {**vars(typing_extensions), "Future": quorate.Future}
+    hints = typing.get_type_hints(function.__init__ if inspect.isclass(function) else function,
+                                  localns=known)
+    kinds, good = {}, {}
+    for name, parameter in inspect.signature(function).parameters.items():
+        if parameter.kind == parameter.VAR_KEYWORD:
+            for options in typing.get_args(hints[name]):
+                fields = typing.get_type_hints(options, localns=known)
+                kinds.update({field: kind_of(hint) for field, hint in fields.items()})
+        elif parameter.kind != parameter.VAR_POSITIONAL:
+            kinds[name] = kind_of(hints[name])
+            if parameter.default is parameter.empty:
+                good[name] = GOOD.get(name, 1)
+    if function.__name__ == "cas_many":
+        good["items"] = {"k": ("1", 0)}
+    for name, kind in kinds.items():
+        for value in WRONG.get(kind, ()):
+            yield name, {**good, name: value}
+
+
+def accepted(function, use):
+    """The wrong calls of a function that are not refused."""
+    found = []
+    for name, arguments in wrong_calls(function):
+        try:
+            outcome = use(function(**arguments))
+        except REFUSED as error:
+            if "invalid literal" not in str(error):
+                continue
+            outcome = error
+        except Exception as error:  # pylint: disable=broad-except
+            outcome = error
+        found.append(f"{function.__qualname__}({name}={arguments[name]!r:.9}): {outcome!r:.60}")
+    return found
+
+
+def test_each_method_refuses_wrong_numbers_and_a_string_for_a_list(nodes, twin, opened, finish):
+    db, tasks = opened(twin.Client(nodes)), opened(twin.Tasks(nodes))
+    queue, session = opened(twin.Queue("q", nodes)), opened(twin.LockSession(nodes))
+    finish(queue.send_many(["1"] * 30))
+    subjects = [db, queue, finish(queue.receive())[0], opened(twin.Cache("default", nodes)), tasks,
+                tasks.run("r"), session, twin.Semaphore(session, "s", 99),
+                twin.Election(session, "e"), twin.ReadWriteLock(session, "w"),
+                opened(streams.SubmittedJob("j", nodes)),
+                quorate.Barrier(opened(quorate.Client(nodes)), "b", 1)]
+    internal = ("linger", "forget")
+    methods = [getattr(subject, name) for subject in subjects
+               for name, _ in inspect.getmembers(type(subject), inspect.isfunction)
+               if not name.startswith("_") and name not in internal]
+
+    def use(result):  # the plan of a run is sent with its tasks
+        return finish(result.submit() if isinstance(result, twin.Run) else result)
+
+    assert len(methods) > 90
+    assert [each for method in methods for each in accepted(method, use)] == []
+
+
+def test_options_of_clients_and_tasks_are_refused_likewise(nodes, twin, opened, monkeypatch):
+    monkeypatch.setitem(GOOD, "nodes", nodes)
+    for kind in (twin.Client, twin.Queue, twin.Cache, twin.Tasks):
+        assert accepted(kind, opened) == []
+    for name, kind in (("lease", float), ("domain", int)):
+        for value in WRONG[kind]:
+            with pytest.raises(REFUSED):
+                opened(twin.LockSession(nodes, **{name: value}))
+    run = opened(quorate.Tasks(nodes)).run("needs")
+    assert accepted(quorate.task(print).using, lambda task: run.submit(task.of())) == []
+    for wrong in (lambda: quorate.TaskWorker([quorate.task(print)], nodes, labels="gpu"),
+                  lambda: work.command("true", labels="gpu").row(),
+                  lambda: quorate.Barrier(None, "b", 1.5),
+                  lambda: types.fence_query(("lock", True)),
+                  lambda: types.fence_query(("lock", 1, 0.0))):
+        with pytest.raises(TypeError):
+            wrong()
+
+
+def test_one_message_is_not_a_list_of_its_field_names(nodes, twin, opened, finish):
+    with pytest.raises(TypeError, match="messages must be a list"):
+        finish(opened(twin.Queue("q", nodes)).send_many({"body": "1"}))
+
+
+def test_a_short_time_does_not_become_zero_which_can_mean_forever():
+    assert [types.duration(each) for each in (0, 0.0001, 1.001)] == ["0ms", "1ms", "1001ms"]
+    with pytest.raises(ValueError, match="negative"):
+        types.duration(-0.0001)
+
+
+def test_a_missing_keyspace_is_not_a_missing_key(nodes, twin, opened, finish):
+    def reads(name):
+        db, cache = opened(twin.Client(nodes, keyspace=name)), opened(twin.Cache(name, nodes))
+        return [db.get, db.exists, db.persist, db.elements, db.delete, cache.get, cache.get_item,
+                cache.delete, lambda key: db.expire(key, 1), lambda key: cache.get_many([key])]
+
+    for read in reads("default"):
+        assert not finish(read("missing"))
+    for read in reads("nope"):
+        with pytest.raises(quorate.NotFound, match="there is no keyspace 'nope'"):
+            finish(read("missing"))
+
+
+def test_an_empty_name_is_refused(nodes, twin, opened, finish):
+    with pytest.raises(ValueError, match="must not be empty"):
+        finish(opened(twin.Cache("default", nodes)).get(""))
+    with pytest.raises(ValueError, match="must not be empty"):
+        finish(twin.Election(opened(twin.LockSession(nodes)), "").leader())
+
+
+def test_a_request_that_is_too_large_is_refused(nodes, twin, opened, finish):
+    db, large = opened(twin.Client(nodes)), b"x" * (17 << 20)
+    for write in (lambda: db.put("k", large), lambda: db.put("k", "1", if_value=large[:1 << 20]),
+                  lambda: db.put("k", large[:16 << 20]),  # the node reads this one
+                  lambda: opened(twin.Queue("q", nodes)).send(large)):
+        with pytest.raises(quorate.TooLarge):
+            finish(write())
+
+
+def test_the_limits_of_a_request_are_those_of_the_server():
+    limits = (pathlib.Path(__file__).resolve().parents[2] / "src/base/limits.h").read_text()
+    assert re.search(rf"kRequestBytesMax = {calls.BODY_BYTES_MAX >> 20} \* 1024 \* 1024;", limits)
+    assert re.search(rf"kHttpHeaderBytesMax = {calls.PATH_BYTES_MAX >> 10} \* 1024;", limits)

@@ -1,0 +1,142 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The guide: what it shows is run, against addresses of the test's own.
+
+Its C++ is compiled by the ctest test examples.guide.
+"""
+import os
+import pathlib
+import re
+import subprocess
+import sys
+import threading
+
+import pytest
+
+from cluster import BINARY, STEADY, Cluster
+from task_functions import worker_of
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+sys.path.insert(0, str(ROOT / "clients/python"))
+
+import quorate  # noqa: E402  (it is found by the line above)
+
+
+def blocks(language, page="locks"):
+    text = (ROOT / f"docs/guide/{page}.md").read_text()
+    found = re.findall(r"^```(\w*)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
+    chosen = [block for marked, block in found if marked == language]
+    assert chosen, f"the page shows nothing in {language or 'shell'}"
+    return chosen
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory):
+    usual = {**STEADY, "cluster.partitions": 1}
+    with Cluster(tmp_path_factory.mktemp("guide") / "cluster", settings=usual) as made:
+        yield made.start()
+
+
+def at(cluster, text):
+    """The text, with this cluster's addresses."""
+    for number, node in cluster.nodes.items():
+        text = text.replace(f"127.0.0.1:800{number}", f"127.0.0.1:{node.http}")
+        text = text.replace(f"-p 700{number}", f"-p {node.resp}")
+    return text
+
+
+# Without these options, both programs exit with 0 when a server refuses a request.
+STRICT = """
+curl() { command curl --fail-with-body "$@"; }
+redis-cli() { command redis-cli -e "$@"; }
+"""
+
+
+def run_commands(cluster, directory, page, first=""):
+    (directory / "quorate").symlink_to(BINARY)
+    nodes = ",".join(f"127.0.0.1:{node.http}" for node in cluster.nodes.values())
+    script = first + STRICT + "set -ex\n" + "".join(blocks("", page))
+    done = subprocess.run(["bash", "-c", at(cluster, script)], cwd=directory, capture_output=True,
+                          text=True, timeout=120,
+                          env={**os.environ, "QUORATE_NODES": nodes,
+                               "PATH": f"{directory}:{os.environ['PATH']}"})
+    assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
+    return done.stdout
+
+
+# Blocks without a language are commands that a reader can type, one after the other. What cannot be
+# run here, because it needs other machines or never ends, is marked as text.
+@pytest.mark.parametrize("page", ["backup", "cache", "cli", "cluster", "http", "kv", "locks",
+                                  "observability", "queues", "redis", "../operations/failures"])
+def test_every_command_of_the_guide_works(shared, tmp_path, page):
+    (tmp_path / "backup.sh").write_text("#!/bin/sh\necho backed up under $QUORATE_LOCK_TOKEN\n")
+    (tmp_path / "backup.sh").chmod(0o700)
+    said = run_commands(shared, tmp_path, page, "quorate kv delete-range --all")
+    for shown in SHOWN.get(page, []):
+        assert shown in said
+
+
+SHOWN = {"cache": ["blue"],
+         "locks": ["backed up under ", '"granted":true', '"left":0'],
+         "queues": ["acknowledged 1", '{"done":1,"stale":[]}'],
+         "kv": ["allowed\n", '"value":1']}
+
+
+def test_queues_from_python(shared, capsys):
+    first, fencing = blocks("python", "queues")
+    exec(at(shared, first), {})  # pylint: disable=exec-used
+    assert capsys.readouterr().out == "resize 4711\n"
+    names = {}
+    exec(at(shared, fencing), names)  # pylint: disable=exec-used
+    assert names["message"].text == "resize 4712"
+
+
+def test_the_cache_from_python(shared, capsys):
+    names = {}
+    for block in blocks("python", "cache"):
+        exec(at(shared, block), names)  # pylint: disable=exec-used
+    assert capsys.readouterr().out == "b'blue'\n"
+    assert names["user"] == b"read from the database"
+
+
+def test_tasks_from_python(shared, tmp_path, monkeypatch):
+    module, calls, executor = blocks("python", "python-tasks")
+    (tmp_path / "pictures.py").write_text(module)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(ROOT / "clients/python"))
+    monkeypatch.setenv("QUORATE_NODES", at(shared, "127.0.0.1:8001"))
+
+    def output_of(block):
+        return subprocess.check_output([sys.executable, "-c", at(shared, block)], text=True,
+                                       timeout=120)
+
+    with worker_of(shared, "pictures", "--pickle", "--cpu", "1"):
+        assert output_of(calls) == "a.png has 100 pixels\n3\n"
+        assert output_of(executor) == "168\n"
+        lines = output_of(blocks("python", "tasks")[0]).splitlines()
+    assert lines[0].startswith("0.png has 100 pixels by ") and lines[3] == "passed"
+    said = run_commands(shared, tmp_path, "tasks")
+    for shown in ("reading 2.png", "thumbnails-retry-", "audit ok", '"outcome":"passed"'):
+        assert shown in said
+
+
+def test_python(shared):
+    fencing, recipes = blocks("python")
+    names = {}
+    exec(at(shared, fencing), names)  # pylint: disable=exec-used
+    assert names["held"].token > 0
+    assert quorate.Client(names["nodes"]).get("report/text").text == "..."
+
+    def come():
+        with quorate.Client(names["nodes"], timeout=60) as client:
+            quorate.Barrier(client, "start", parties=3).wait(60)
+
+    others = [threading.Thread(target=come) for _ in range(2)]
+    for other in others:
+        other.start()
+    lost = []
+    names["stop"] = lambda: lost.append(True)
+    exec(recipes, names)  # pylint: disable=exec-used
+    for other in others:
+        other.join(60)
+        assert not other.is_alive()
+    assert not lost

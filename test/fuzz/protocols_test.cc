@@ -1,0 +1,211 @@
+// SPDX-License-Identifier: Apache-2.0
+// Targets for what arrives from the network: the Redis protocol, HTTP and JSON, each through to the
+// machines of all services, and the frames between nodes.
+#include <boost/json/parse.hpp>
+#include <string>
+#include <vector>
+
+#include "base/text.h"
+#include "coherence/home_request.h"
+#include "coherence/messages.h"
+#include "http/credentials.h"
+#include "http/encoding.h"
+#include "test/fuzz/input_test.h"
+#include "node/forward.h"
+#include "node/group.h"
+#include "raft/message.h"
+#include "rpc/frame.h"
+#include "server/console/sample.h"
+#include "server/resp_rig_test.h"
+
+namespace quorate::fuzz {
+namespace {
+
+namespace http = edge::http;
+namespace resp = edge::resp;
+
+// ---- the Redis protocol -------------------------------------------------------------------------
+
+// The commands of the bytes, which arrive in pieces of this size.
+std::vector<std::string> parsed(std::string_view bytes, size_t piece) {
+  std::vector<std::string> words;
+  resp::Parser parser;
+  for (size_t begin = 0, end = 0; begin < bytes.size();) {
+    const resp::Parser::Outcome outcome = parser.next(bytes.substr(begin, end - begin));
+    if (outcome == resp::Parser::Outcome::kError ||
+        (outcome == resp::Parser::Outcome::kMore && end == bytes.size())) {
+      break;
+    }
+    if (outcome == resp::Parser::Outcome::kMore) {
+      end = std::min(end + piece, bytes.size());
+      continue;
+    }
+    if (outcome == resp::Parser::Outcome::kCommand) {
+      words.insert(words.end(), parser.arguments().begin(), parser.arguments().end());
+    }
+    begin += parser.consumed();
+  }
+  return words;
+}
+
+void run_resp(Input& input) {
+  static constexpr std::string_view kOptions[] = {
+      "NX",    "XX",   "GET",   "EX",    "PX",     "PXAT",  "KEEPTTL", "COUNT", "MATCH", "GT",
+      "LEASE", "WAIT", "OWNER", "TTL",   "PREFIX", "LIMIT", "AFTER",   "MODE",  "KEY",   "DELAY",
+      "3",     "ID",   "FORCE", "ASYNC", "TYPE",   "BYTE",  "BIT",     "ON",    "OFF",   "REPLACE"};
+  resp::Rig rig;
+  for (int steps = 0; steps < 40 && !input.empty(); ++steps) {
+    const size_t step = input.below(16);
+    resp::TestPeer& peer = rig.peer(step % 4 == 3 ? "b" : "a");
+    if (step == 14) {
+      const std::string_view bytes = input.bytes(255);
+      ASSERT(parsed(bytes, 1 + input.below(8)) == parsed(bytes, bytes.size()),
+             "it makes no difference how the bytes arrive");
+      (void)peer.ask(bytes);
+    } else if (step == 15) {
+      rig.clock.advance(Duration::seconds(input.byte()));
+      rig.timer.fire();
+    } else {
+      const resp::Table::Entry* entry = input.one_of(rig.face.context().table.commands());
+      std::vector<std::string> words = {entry->name};
+      if (!entry->subcommands.empty()) {
+        words.push_back(input.one_of(entry->subcommands)->name.substr(entry->name.size() + 1));
+      }
+      for (size_t left = input.below(9); left > 0; --left) {
+        words.push_back(input.below(4) == 3 ? std::string(input.one_of(kOptions)) : input.text());
+      }
+      (void)peer.ask(resp::command_of(words));
+    }
+  }
+}
+
+// ---- HTTP ---------------------------------------------------------------------------------------
+
+std::string any_target(const http::Router::Route& route, Input& input) {
+  std::string target;
+  for (const std::string_view segment : route.segments) {
+    const bool is_parameter = segment.starts_with('{');
+    target += "/" + (is_parameter ? percent_encode(input.text()) : std::string(segment));
+  }
+  for (size_t left = input.below(4); left > 0 && !route.text.parameters.empty(); --left) {
+    target += target.find('?') == std::string::npos ? "?" : "&";
+    target += std::string(input.one_of(route.text.parameters).name) + "=";
+    target += input.below(4) == 3 ? "true" : percent_encode(input.text());
+  }
+  return target;
+}
+
+void expect_valid(const http::Response& response) {
+  if (response.content_type == "application/json" && !response.body.empty()) {
+    boost::system::error_code error;
+    (void)boost::json::parse(response.body, error, {}, {.max_depth = 200});
+    ASSERT(!error, "a response is valid JSON");
+  }
+}
+
+// Clients that wait for their responses, until they disconnect.
+class Callers {
+ public:
+  ~Callers() {
+    for (const std::shared_ptr<http::CaughtExchange>& exchange : exchanges_) {
+      exchange->leave();
+      expect_valid(exchange->answer);
+    }
+  }
+  void add(std::shared_ptr<http::CaughtExchange> exchange) {
+    exchanges_.push_back(std::move(exchange));
+  }
+
+ private:
+  std::vector<std::shared_ptr<http::CaughtExchange>> exchanges_;
+};
+
+// Requests for the routes that exist, with changed examples as their bodies.
+void run_json(Input& input) {
+  resp::Rig rig;
+  http::Router& router = rig.router();
+  Callers callers;
+  for (int steps = 0; steps < 30 && !input.empty(); ++steps) {
+    const http::Router::Route& route = input.one_of(router.routes());
+    const std::string target = any_target(route, input);
+    std::string example(route.text.body_example);
+    if (!route.text.body_more.empty() && !example.empty() && input.flag()) {
+      example.back() = ',';
+      example += route.text.body_more.substr(1);
+    }
+    callers.add(http::begin(router, route.text.method, target, input.changed(example)));
+    rig.clock.advance(Duration::millis(input.below(4) == 3 ? 100'000 : 1));
+  }
+}
+
+// Any bytes as the target, the headers and the body. Beast has split the request into these.
+void run_http(Input& input) {
+  static constexpr std::string_view kHeaders[] = {
+      "Idempotency-Key",     "Idempotency-Age", "Quorate-Timeout", "Quorate-Fence",
+      "Quorate-Consistency", "If-Match",        "If-None-Match",   "Accept",
+      "Content-Type",        "Last-Event-ID"};
+  (void)http::read_credentials(input.changed("Basic YTpi"));
+  (void)http::choose_coding(input.changed("gzip;q=0.5, zstd"));
+  const http::Coding coding = *http::coding_of(input.flag() ? "gzip" : "zstd");
+  (void)http::unpack(coding, input.bytes(200), 100'000);
+  resp::Rig rig;
+  http::Router& router = rig.router();
+  Callers callers;
+  for (int steps = 0; steps < 10 && !input.empty(); ++steps) {
+    const http::Router::Route& route = input.one_of(router.routes());
+    const std::string target = input.changed(any_target(route, input));
+    const std::string values[] = {input.text(), input.text()};
+    const http::TestHeaders headers = {{input.one_of(kHeaders), values[0]},
+                                       {input.one_of(kHeaders), values[1]}};
+    const std::string body(input.bytes(255));
+    callers.add(http::begin(router, route.text.method, target, body, headers));
+  }
+}
+
+// ---- between nodes ------------------------------------------------------------------------------
+
+void read_raft_item(const Buffer& bytes) {
+  raft::SingleAppend append;
+  raft::Acknowledgement answer;
+  const Result<raft::Message> message = raft::decode_message(bytes);
+  if (raft::decode(bytes.view(), bytes, append) && message.ok()) {
+    ASSERT(*message == raft::to_message(append), "the quick decoder agrees with the general one");
+  }
+  if (raft::decode(bytes.view(), answer) && message.ok()) {
+    ASSERT(*message == raft::to_message(answer));
+  }
+  if (message.ok()) {
+    std::string again;
+    raft::encode(*message, again);
+    const Result<raft::Message> back = raft::decode_message(Buffer::take(std::move(again)));
+    ASSERT(back.ok() && *back == *message);
+  }
+}
+
+// Every decoder gets every item, whatever its kind says.
+void run_frames(Input& input) {
+  rpc::FrameReader reader(Buffer::take(std::string(input.rest())));
+  for (rpc::Item item; reader.next(item);) {
+    std::string_view bytes = item.bytes.view();
+    read_raft_item(item.bytes);
+    node::StateMark mark;
+    (void)node::decode(bytes, mark);
+    (void)node::decode_request(bytes, Instant::from_nanos(1'000'000'000));
+    (void)node::decode_answer(bytes);
+    (void)coherence::decode_message(bytes);
+    (void)coherence::decode_home_request(bytes);
+    (void)coherence::decode_home_answer(bytes);
+    (void)server::decode_sample(bytes);
+    (void)coherence::take_fill(bytes);
+  }
+}
+
+}  // namespace
+
+std::span<const Target> protocol_targets() {
+  static constexpr Target kTargets[] = {
+      {"resp", run_resp}, {"http", run_http}, {"json", run_json}, {"frames", run_frames}};
+  return kTargets;
+}
+
+}  // namespace quorate::fuzz

@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+// Scripts of Lua, and the inputs of the libraries that we have written for them.
+#include "test/fuzz/input_test.h"
+#include "redis/rig_test.h"
+
+namespace quorate::fuzz {
+namespace {
+
+constexpr std::string_view kLuaExamples[] = {
+    "return {ARGV[1]:find(ARGV[2], 2)}",
+    "return {ARGV[1]:gsub(ARGV[2], '%1%0')}",
+    "for a, b in ARGV[1]:gmatch(ARGV[2]) do redis.call('rpush', 'a', a) end",
+    "return cjson.encode(cjson.decode(ARGV[1]))",
+    "return cmsgpack.pack(cmsgpack.unpack(ARGV[1]))",
+    "return struct.pack(ARGV[1], struct.unpack(ARGV[1], ARGV[2], 1))",
+    "return loadstring(ARGV[1], ARGV[2])()",
+    "redis.setresp(3) return {redis.pcall(unpack(ARGV, 1, 2))}",
+    "local t = {3, 1} table.insert(t, 1, 2) table.sort(t) return table.concat(t, ('-'):rep(2), 1, "
+    "3)",
+    "return coroutine.wrap(function() return {map={[bit.tohex(1, 4)]={double=1.5}}} end)()",
+    "#!lua name=a\nredis.register_function{function_name='f', callback=function(k, a) return a "
+    "end}",
+};
+
+struct FewBreaths : service::Breath {
+  bool breathe() override { return --left > 0; }
+  int left = 0;
+};
+
+void run_lua(Input& input) {
+  redis::Rig rig;
+  FewBreaths breath;
+  rig.breath = &breath;
+  while (!input.empty()) {
+    breath.left = 100;
+    rig.is_resp3 = input.flag();
+    const std::string source = input.changed(input.one_of(kLuaExamples));
+    std::vector<std::string> words = {"eval", source, "0", std::string(input.bytes(60)),
+                                      std::string(input.bytes(60))};
+    if (source.starts_with("#!lua name")) {
+      rig.run({"function", "load", "replace", source});
+      words[0] = "fcall";
+      words[1] = "f";
+    }
+    const std::string reply = rig.run(words);
+    std::string_view rest = reply;
+    int64_t missing = 1;
+    for (redis::Part part; missing > 0 && take_part(rest, part); --missing) {
+      missing += part.kind == '%'                       ? 2 * part.number
+                 : part.kind == '*' || part.kind == '~' ? part.number
+                                                        : 0;
+    }
+    ASSERT(missing == 0 && rest.empty(), "a script has exactly one reply");
+    ASSERT(!::testing::Test::HasFailure(), "the replica is equal");
+  }
+}
+
+}  // namespace
+
+std::span<const Target> script_targets() {
+  static constexpr Target kTargets[] = {{"lua", run_lua}};
+  return kTargets;
+}
+
+}  // namespace quorate::fuzz

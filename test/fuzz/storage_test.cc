@@ -1,0 +1,193 @@
+// SPDX-License-Identifier: Apache-2.0
+// Targets for what is read from a disk: the log, snapshots and backups. Each writes files, damages
+// them, and reads them again. What comes back must be what was written, or an error.
+#include <unistd.h>
+
+#include <filesystem>
+#include <fstream>
+#include <map>
+#include <string>
+
+#include "programs/quorate/backup/backup_file.h"
+#include "programs/quorate/backup/plan.h"
+#include "base/codec.h"
+#include "base/crc.h"
+#include "test/fuzz/input_test.h"
+#include "wal/log_fixture_test.h"
+#include "wal/snapshot_store.h"
+
+namespace quorate::fuzz {
+namespace {
+
+// Most of a segment is zeros, so a change mostly lands in the part that was written.
+void damage_file(Input& input, wal::FaultyDisk& disk) {
+  std::map<std::string, std::string> files = disk.image();
+  if (files.empty()) {
+    return;
+  }
+  const auto file = std::next(files.begin(), static_cast<ptrdiff_t>(input.below(files.size())));
+  std::string& bytes = file->second;
+  const size_t at = input.below(bytes.find_last_not_of('\0') + 2);
+  switch (input.below(5)) {
+    case 0: bytes.resize(at); break;
+    case 1: files.erase(file); break;
+    case 2: {  // a write that went to the wrong place, with valid checksums
+      const size_t from = input.below(bytes.size() + 1);
+      const std::string piece = bytes.substr(from, input.below(9'000));
+      bytes.replace(at, piece.size(), piece);
+      break;
+    }
+    default: {
+      const std::string_view garbage = input.bytes(16);
+      bytes.replace(at, garbage.size(), garbage);
+    }
+  }
+  disk.restore(files);
+}
+
+// A payload says where it belongs, so that an entry at another place is noticed.
+std::string payload_for(GroupId group, Index index, Term term) {
+  return std::to_string(group.value()) + "/" + std::to_string(index.value()) + "/" +
+         std::to_string(term.value()) + "/";
+}
+
+void expect_own_entries(wal::Wal& log, const wal::RecoveredGroup& group) {
+  for (Index index = group.compacted.next(); index <= group.last; ++index) {
+    const Result<std::vector<wal::Record>> records = log.read(group.group, index, index, 1);
+    if (records.ok()) {
+      const wal::Record& record = records->front();
+      ASSERT(record.payload.view().starts_with(payload_for(group.group, index, record.term)));
+    }
+  }
+}
+
+void write_log(Input& input, wal::LogFixture& log) {
+  struct End {
+    Index compacted;
+    Index last;
+    Term term = Term(1);
+  };
+  End ends[3];
+  for (size_t left = input.below(40); left > 0; --left) {
+    const size_t number = input.below(3);
+    const GroupId group(static_cast<uint32_t>(number));
+    End& end = ends[number];
+    const size_t step = input.below(8);
+    if (step == 0 && end.last > end.compacted) {
+      end.compacted = end.last;
+      log.wal->compact(group, end.last, end.term);
+    } else {
+      if (step == 1 && end.last > end.compacted) {  // a new leader replaces the last entry
+        end = {end.compacted, end.last.previous(), end.term.next()};
+      }
+      const wal::State state{end.term, NodeId(1), end.compacted};
+      std::string payload =
+          payload_for(group, ++end.last, end.term) + input.text().substr(0, 20'000);
+      const wal::Record record{end.last, end.term, 0, {}, Buffer::take(std::move(payload))};
+      log.wal->append(group, &state, {&record, 1});
+    }
+    if (input.flag()) {
+      log.wal->flush([](const Status&) {});
+      log.loop.run();
+    }
+  }
+}
+
+void run_log(Input& input) {
+  wal::LogFixture log;
+  write_log(input, log);
+  for (size_t left = 1 + input.below(2); left > 0; --left) {
+    log.wal.reset();
+    log.loop.forget();
+    Prng prng(input.byte());
+    log.disk.crash(static_cast<wal::Crash>(input.below(3)), prng);
+    for (size_t damages = input.below(4); damages > 0; --damages) {
+      damage_file(input, log.disk);
+    }
+    log.open();
+    if (!log.opened.ok()) {
+      return;
+    }
+    for (const wal::RecoveredGroup& group : log.groups) {
+      expect_own_entries(*log.wal, group);
+    }
+  }
+}
+
+void run_snapshots(Input& input) {
+  wal::ManualLoop loop;
+  wal::FaultyDisk disk(loop);
+  std::map<Index, std::string> bodies;
+  auto store = wal::SnapshotStore::open(disk, "snapshots");
+  for (uint64_t number = 1, last = 1 + input.below(3); number <= last; ++number) {
+    std::string& body = bodies[Index(number)] = input.text();
+    body += input.text();
+    const auto writer =
+        (*store)->create({GroupId(1), Index(number), Term(1), input.text().substr(0, 99)});
+    (*writer)->write(body, [](const Status&) {});
+    loop.run();
+    (*writer)->finish([](const Status&) {});
+    loop.run();
+  }
+  store->reset();
+  for (size_t damages = input.below(4); damages > 0; --damages) {
+    damage_file(input, disk);
+  }
+  const auto again = wal::SnapshotStore::open(disk, "snapshots");
+  if (!again.ok()) {
+    return;
+  }
+  if (const auto reader = (*again)->newest(GroupId(1)); reader.ok()) {
+    const std::string& body = bodies.at((*reader)->info().index);
+    const Result<std::string> read = (*reader)->read(0, body.size());
+    ASSERT(!read.ok() || body.starts_with(*read));
+  }
+}
+
+std::string block_of(cli::BlockKind kind, std::string_view body) {
+  std::string block;
+  Writer writer(block);
+  writer.u8(static_cast<uint8_t>(kind));
+  writer.u32(static_cast<uint32_t>(body.size()));
+  writer.u32(crc32c(body, crc32c(block)));
+  return block.append(body);
+}
+
+// Blocks with valid checksums and changed contents, as another release or a person may write them.
+void run_backups(Input& input) {
+  using cli::BlockKind;
+  static constexpr std::pair<BlockKind, std::string_view> kBlocks[] = {
+      {BlockKind::kHeader, R"({"format":1,"cluster":"a","groups":1})"},
+      {BlockKind::kGroup, R"({"group":1})"},
+      {BlockKind::kPage, R"({"group":1,"entries":[{"keyspace":0,"kind":"key","key":"a"}]})"},
+      {BlockKind::kComplete, R"({"group":1,"revision":2,"at_ms":3})"},
+      {BlockKind::kKeyspace, R"({"id":0,"name":"default","partitions":1})"},
+      {BlockKind::kIndex, R"({"keyspace":0,"name":"i","path":"/a"})"},
+      {BlockKind::kQueue, R"({"name":"q"})"},
+      {BlockKind::kMessages, R"({"messages":[{"number":1,"body":"a"}]})"},
+      {BlockKind::kEnd, R"({"entries":1,"at_ms":4})"}};
+  const std::string path =
+      std::filesystem::temp_directory_path() / ("quorate-fuzz-" + std::to_string(::getpid()));
+  std::string file = "QRBACKUP";
+  for (const auto& [kind, example] : kBlocks) {
+    for (size_t left = (1 + input.byte()) % 3; left > 0; --left) {
+      file += block_of(kind, input.changed(example));
+    }
+  }
+  std::ofstream(path, std::ios::binary) << input.changed(file);
+  if (const Result<cli::Plan> plan = cli::Plan::make(path, {}); plan.ok()) {
+    (void)plan->keyspaces();
+    (void)plan->indexes();
+  }
+  std::filesystem::remove(path);
+}
+
+}  // namespace
+
+std::span<const Target> storage_targets() {
+  static constexpr Target kTargets[] = {
+      {"log", run_log}, {"snapshots", run_snapshots}, {"backups", run_backups}};
+  return kTargets;
+}
+
+}  // namespace quorate::fuzz

@@ -1,0 +1,134 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Clients of Redis in other languages, as their registries have them: what they do on a cluster of
+ours, and that their counting stays right while a leader is killed under them. A client whose
+toolchain is not on this machine, or whose registry does not answer, is skipped, and the skip says
+what is missing.
+"""
+import os
+import pathlib
+import shutil
+import subprocess
+
+import pytest
+
+from cluster import GROUPS, Cluster
+
+HERE = pathlib.Path(__file__).resolve().parent
+SOURCES = HERE / "redis_clients"
+# What was fetched and built stays for the next run.
+BUILT = pathlib.Path(os.environ.get("QUORATE_CLIENTS") or HERE.parents[1] / "build/redis_clients")
+FETCH_WITHIN = 90
+FETCH_TRIES = 2
+# Where toolchains put themselves that a plain PATH does not have.
+TOOLS = os.pathsep.join([os.environ.get("PATH", ""), "/usr/local/go/bin", "/usr/lib/go/bin",
+                         "/snap/bin", "/opt/maven/bin", "/usr/local/bin"])
+ENVIRONMENT = {**os.environ, "PATH": TOOLS}
+BUILD_WITHIN = 170
+# Why a client could not be had: asked once in a run, not once in a test.
+UNREACHED = {}
+
+
+def fetch(name, command, place):
+    """Asks a registry. One that does not answer says nothing about this product: a skip."""
+    why = ""
+    for _ in range(FETCH_TRIES):
+        try:
+            done = subprocess.run(command, cwd=place, capture_output=True, text=True,
+                                  timeout=FETCH_WITHIN, check=False, env=ENVIRONMENT)
+            if done.returncode == 0:
+                return
+            why = f"{command[0]} could not fetch: {(done.stderr or done.stdout).strip()[-300:]}"
+        except subprocess.TimeoutExpired:
+            why = f"{command[0]} fetched nothing within {FETCH_WITHIN} s"
+    UNREACHED[name] = why
+    pytest.skip(why)
+
+
+def made(name, tools, fetching, building=()):
+    """A copy of the client's sources, with what it needs fetched and itself built, once."""
+    missing = [tool for tool in tools if shutil.which(tool, path=TOOLS) is None]
+    if missing:
+        pytest.skip(f"not on this machine: {', '.join(missing)}")
+    if name in UNREACHED:
+        pytest.skip(UNREACHED[name])
+    place = BUILT / name
+    for source in (SOURCES / name).iterdir():
+        target = place / source.name
+        if not target.exists() or target.read_bytes() != source.read_bytes():
+            place.mkdir(parents=True, exist_ok=True)
+            shutil.copy(source, target)
+            (place / "made").unlink(missing_ok=True)
+    if not (place / "made").exists():
+        fetch(name, fetching, place)
+        for command in building:
+            done = subprocess.run(command, cwd=place, capture_output=True, text=True,
+                                  timeout=BUILD_WITHIN, check=False, env=ENVIRONMENT)
+            assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
+        (place / "made").touch()
+    return place
+
+
+def ioredis():
+    place = made("ioredis", ["node", "npm"], ["npm", "install", "--no-audit", "--no-fund"])
+    return ["node", str(place / "check.js")], "io:count"
+
+
+def goredis():
+    place = made("goredis", ["go"], ["go", "mod", "download"],
+                 [["go", "build", "-o", "check", "."]])
+    return [str(place / "check")], "go:count"
+
+
+def jedis():
+    place = made("jedis", ["java", "javac", "mvn"],
+                 ["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=jars"],
+                 [["javac", "-cp", "jars/*", "Check.java"]])
+    return ["java", "-cp", f"{place}/jars/*:{place}", "Check"], "java:count"
+
+
+CLIENTS = [ioredis, goredis, jedis]
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("clients") / "cluster") as started:
+        yield started.start().wait_settled()
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("kind", ["plain", "cluster"])
+@pytest.mark.parametrize("client", CLIENTS)
+def test_it_runs_unchanged(client, kind, shared):
+    command, _ = client()
+    ports = [str(node.resp) for node in shared.nodes.values()]
+    flushed = subprocess.run(["redis-cli", "-p", ports[0], "flushall"], capture_output=True,
+                             timeout=30, check=True)
+    assert flushed.stdout == b"OK\n"
+    done = subprocess.run([*command, "check", kind, *ports], capture_output=True, text=True,
+                          timeout=120, check=False, env=ENVIRONMENT)
+    assert done.stdout == "ok\n", done.stdout + done.stderr
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("client", CLIENTS)
+def test_it_counts_right_while_a_leader_is_killed(client, cluster):
+    command, key = client()
+    survivor = cluster.nodes[1]
+    ports = [str(node.resp) for node in cluster.nodes.values()]
+    process = subprocess.Popen([*command, "count", "cluster", *ports], stdin=subprocess.PIPE,
+                               stdout=subprocess.PIPE, text=True, env=ENVIRONMENT)
+    assert process.stdout.readline() == "counting\n"
+    victims = [cluster.leader(group) for group in range(1, GROUPS + 1)]
+    victim = next((node for node in victims if node is not survivor), cluster.nodes[2])
+    victim.kill()
+    cluster.wait(lambda: "" if cluster.leader(1).running else "no leader")
+    victim.start()
+    # Not "healthy": under load the replicas are never all at the same entry.
+    cluster.wait(lambda: "" if victim.ready() else "the killed node is not back")
+    process.stdin.write("\n")
+    said, _ = process.communicate(timeout=120)
+    cluster.wait_healthy()
+    answered, unknown = (int(word) for word in said.split())
+    value = subprocess.run(["redis-cli", "-p", str(survivor.resp), "get", key],
+                           capture_output=True, text=True, timeout=30, check=True).stdout
+    assert answered <= int(value) <= answered + unknown

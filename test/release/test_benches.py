@@ -1,0 +1,83 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Each row of each bench works in its smallest size, and a bench fails if it measures nothing.
+
+No test here looks at a figure or at its verdict.
+"""
+import concurrent.futures
+import json
+import os
+import pathlib
+import re
+import subprocess
+import sys
+
+import pytest
+
+from cluster import BINARY
+
+BENCH = pathlib.Path(__file__).resolve().parents[2] / "bench"
+sys.path.append(str(BENCH))
+
+import results  # noqa: E402
+
+# These peers start slowly. If Redis or etcd is not installed, a row still loads our server.
+NOT_RUN = {"queue_rabbitmq_x", "queue_nats_x", "queue_locust_p99"}
+# A server that responds to LPUSH as it is told, and stores nothing.
+FALSE_REDIS = """#!{python}
+import socketserver, sys
+RESPONSES = {{b"LPUSH": {response!r}, b"LLEN": b":0", b"GET": b"$100\\r\\n" + b"x" * 100}}
+class Client(socketserver.StreamRequestHandler):
+    def handle(self):
+        while line := self.rfile.readline():
+            lines = [self.rfile.readline().strip() for _ in range(2 * int(line[1:]))]
+            self.wfile.write(RESPONSES.get(lines[1], b"+OK") + b"\\r\\n")
+class Server(socketserver.ThreadingTCPServer):
+    allow_reuse_address, request_queue_size = True, 128
+if "--port" in sys.argv:
+    Server(("127.0.0.1", int(sys.argv[2])), Client).serve_forever()
+"""
+
+
+def run_smallest(directory, name, *options, path=os.environ["PATH"]):
+    command = ([sys.executable, BENCH / "python_tasks.py"] if name == "python"
+               else [BINARY, "bench", name])
+    return subprocess.run(
+        ["setpriv", "--pdeathsig", "KILL", *command, "--smallest", "--json",
+         f"{directory}/{name}.json", "--dir", directory, *options],
+        env={**os.environ, "PATH": path}, capture_output=True, text=True, check=False)
+
+
+def test_each_row_works_in_its_smallest_size(directory):
+    """The benches mostly wait for elections, so several run at once."""
+    usage = subprocess.check_output([BINARY, "bench", "--help"], text=True)
+    names = re.findall(r"^  ([a-z]+)  ", usage, re.M)
+    assert {"core", "redis", "redundancy"} < set(names)
+    with concurrent.futures.ThreadPoolExecutor(5) as pool:
+        ended = list(pool.map(lambda name: run_smallest(directory, name), [*names, "python"]))
+    failed = [done.stdout + done.stderr for done in ended if done.returncode != 0]
+    assert not failed, "\n".join(failed)
+    for name in names:
+        rows = json.loads(pathlib.Path(directory, f"{name}.json").read_text())["rows"]
+        assert rows and {row["id"] for row in rows
+                         if not row["proof"] and "not in PATH" not in row["note"]} <= NOT_RUN
+
+
+@pytest.mark.parametrize("response, complaint", [
+    (b"-ERR no room", "LPUSH got the response -ERR no room"),
+    (b":1", "0 elements in the list, but 50 were expected")], ids=["error", "nothing_stored"])
+def test_a_row_that_measures_nothing_fails_the_run(directory, response, complaint):
+    server = pathlib.Path(directory, "redis-server")
+    server.write_text(FALSE_REDIS.format(python=sys.executable, response=response))
+    server.chmod(0o755)
+    done = run_smallest(directory, "redis", "--only", "lpush",
+                        path=directory + os.pathsep + os.environ["PATH"])
+    assert done.returncode == 1 and complaint in done.stderr, done.stdout + done.stderr
+    assert "\nlpush" not in done.stdout and not pathlib.Path(directory, "redis.json").exists()
+
+
+def test_the_figures_of_the_readme_are_those_of_the_results():
+    assert results.TABLE.search(results.README.read_text())
+    for path, text in results.pages().items():
+        assert path.read_text() == text, f"./dev bench results --redraw writes {path.name}"
+    if results.RESULTS.exists():
+        assert json.loads(results.RESULTS.read_text())["machine"]["size"] == "full"

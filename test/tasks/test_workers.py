@@ -1,0 +1,393 @@
+# SPDX-License-Identifier: Apache-2.0
+"""quorate worker and quorate exec: commands that run on another machine as if they ran here."""
+import contextlib
+import json
+import os
+import pathlib
+import platform
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import time
+
+import pytest
+
+from cluster import BINARY, Cluster
+from proxy import Proxy
+from workers import Fleet, processes_with
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("cluster") / "cluster", 1) as made:
+        yield made.start()
+
+
+@pytest.fixture
+def fleet(shared, tmp_path):
+    with Fleet(shared, tmp_path, 2) as made:
+        yield made
+
+
+def wait_until(look, what, within=60.0):
+    deadline = time.monotonic() + within
+    while not look():
+        assert time.monotonic() < deadline, what
+        time.sleep(0.05)
+
+
+def test_a_command_behaves_as_if_it_ran_here(fleet, tmp_path):
+    done = fleet.exec("--", "sh", "-c", "echo out $GREETING; echo err >&2; pwd; exit 7",
+                      cwd=tmp_path, GREETING="hello")
+    assert done.returncode == 7
+    assert done.stdout == f"out hello\n{tmp_path}\n" and done.stderr == "err\n"
+    assert fleet.exec("--", "true").returncode == 0
+    assert fleet.exec("--", "sh", "-c", "kill -9 $$").returncode == 137
+
+
+def test_what_goes_wrong_has_a_message_and_a_code(fleet):
+    missing = fleet.exec("--", "no-such-program")
+    assert missing.returncode == 127 and "cannot run no-such-program" in missing.stderr
+    slow = fleet.exec("--time-limit", "300ms", "--", "sleep", "30")
+    assert slow.returncode == 124 and "did not end within 0.3 s" in slow.stderr
+    wrong = fleet.exec("--needs", "cpu=many", "--", "true")
+    assert wrong.returncode == 125 and "--needs must be" in wrong.stderr
+    assert "QUORATE_TOKEN" not in fleet.exec("--", "env", QUORATE_TOKEN="secret").stdout
+
+
+def test_a_command_gets_the_input_that_it_is_to_have(fleet):
+    def pipe(*words, data=b"a\xff\n"):
+        return subprocess.run([BINARY, "exec", *words], input=data, capture_output=True,
+                              env=fleet.environment, timeout=60, check=False)
+    assert pipe("--stdin", "--", "cat").stdout == b"a\xff\n"
+    most = bytes(range(256)) * 512
+    assert pipe("--stdin", "--", "cat", data=most).stdout == most
+    refused = pipe("--stdin", "--", "cat", data=most + b"x")
+    assert refused.returncode == 125 and b"at most 128 KiB" in refused.stderr
+    forgotten = pipe("--", "cat")
+    assert forgotten.stdout == b"" and b"--stdin passes it" in forgotten.stderr
+    loop = f"seq 3 | while read each; do '{BINARY}' exec -- echo $each; done"
+    done = subprocess.run(["sh", "-c", loop], capture_output=True, env=fleet.environment,
+                          timeout=60, check=True)
+    assert (done.stdout, done.stderr) == (b"1\n2\n3\n", b"")
+
+
+def test_a_command_without_a_worker_says_what_is_missing(fleet):
+    absent = fleet.exec("--pool", "nobody", "--wait", "4s", "--", "true")
+    assert absent.returncode == 125
+    assert "the pool nobody has no worker; 'quorate worker' starts one" in absent.stderr
+    assert "no worker could run it in time" in absent.stderr
+    large = fleet.exec("--needs", "cpu=99", "--wait", "4s", "--", "true")
+    assert large.returncode == 125 and "with room for it" in large.stderr
+    assert fleet.exec("--wait", "30s", "--", "sleep", "1").returncode == 0
+
+
+def test_the_output_comes_while_the_command_runs(fleet, tmp_path):
+    seen = tmp_path / "seen"
+    script = (f"echo first; for _ in $(seq 400); do [ -e {seen} ] && exec echo last; sleep 0.05; "
+              "done; echo nobody has seen it")
+    running = fleet.start_exec("--", "sh", "-c", script)
+    assert running.stdout.readline() == "first\n"
+    seen.touch()
+    assert running.communicate()[0] == "last\n"
+    size = 3_000_000
+    done = fleet.exec("--", "head", "-c", size, "/dev/zero")
+    assert len(done.stdout) == size, "the whole output comes from the worker"
+
+
+def test_an_interrupt_ends_the_command(fleet, tmp_path, timed):
+    mark = f"{tmp_path}/runs"
+    running = fleet.start_exec("--", "sh", "-c",
+                               f"echo go; (sleep 1000; : {mark}) & sleep 1001; : {mark}")
+    assert running.stdout.readline() == "go\n"
+    began = time.monotonic()
+    running.send_signal(signal.SIGINT)
+    assert running.wait(20) == 130
+    assert not timed or time.monotonic() - began < 5
+    wait_until(lambda: not processes_with(mark), "the command still runs")
+
+
+class Unheard(Proxy):
+    """Submissions arrive, and for some seconds nobody hears so."""
+    begun = None
+
+    def pass_on(self, client, body, headers):
+        response = self.send(client, body, headers).getresponse()
+        answer = response.read()
+        if client.command == "POST" and client.path.endswith("/tasks"):
+            self.begun = self.begun or time.monotonic()
+            if time.monotonic() < self.begun + 3:
+                client.close_connection = True
+                return
+        client.answer(response.status, answer)
+
+
+def test_a_command_whose_submission_has_no_response_runs_once(fleet, shared, tmp_path):
+    with Unheard(shared.nodes[1]) as proxy:
+        done = fleet.exec("--node", proxy.address, "--timeout", "1s", "--", "sh", "-c",
+                          f"echo once >> {tmp_path}/effects")
+        assert done.returncode == 0, done.stderr
+        assert (tmp_path / "effects").read_text() == "once\n"
+        assert time.monotonic() > proxy.begun + 3
+
+
+def test_many_commands_share_the_workers(fleet):
+    numbers = "\n".join(map(str, range(40)))
+    done = subprocess.run(["xargs", "-P", "8", "-I", "{}", BINARY, "exec", "--", "sh", "-c",
+                           "echo {}; exit 0"], input=numbers, capture_output=True, text=True,
+                          env=fleet.environment, timeout=120, check=True)
+    assert sorted(done.stdout.split(), key=int) == list(map(str, range(40)))
+
+
+def test_make_runs_its_commands_by_it(fleet, tmp_path):
+    (tmp_path / "Makefile").write_text(
+        "all: a b\n\tcat a b > $@\n"
+        f"a b:\n\t{BINARY} exec -- sh -c 'echo $@ by $$QUORATE_WORKER > $@'\n"
+        f"bad:\n\t{BINARY} exec -- sh -c 'exit 3'\n")
+    done = subprocess.run(["make", "-k", "-j4", "all", "bad"], cwd=tmp_path, env=fleet.environment,
+                          text=True, capture_output=True, timeout=60, check=False)
+    assert done.returncode == 2 and "Error 3" in done.stderr
+    assert re.fullmatch("a by w[12]\nb by w[12]\n", (tmp_path / "all").read_text())
+
+
+@pytest.mark.skipif(not shutil.which("ctest"), reason="there is no ctest")
+def test_ctest_starts_its_tests_by_it(fleet, tmp_path):
+    launcher = f'"{BINARY}" "exec" "--"'
+    (tmp_path / "CTestTestfile.cmake").write_text(
+        f'add_test(good {launcher} "sh" "-c" "test $MODE = fast && echo fine")\n'
+        'set_tests_properties(good PROPERTIES ENVIRONMENT "MODE=fast" '
+        'PASS_REGULAR_EXPRESSION "fine")\n'
+        f'add_test(bad {launcher} "false")\n')
+    done = subprocess.run(["ctest", "-j4"], cwd=tmp_path, env=fleet.environment, text=True,
+                          capture_output=True, timeout=60, check=False)
+    assert "50% tests passed, 1 tests failed out of 2" in done.stdout, done.stdout
+
+
+@pytest.fixture(name="nextest")
+def nextest_program():
+    """That of this machine, or one from conda-forge, which stays for the next run."""
+    if installed := shutil.which("cargo-nextest"):
+        return installed
+    if missing := [tool for tool in ("cargo", "micromamba") if not shutil.which(tool)]:
+        pytest.skip(f"not on this machine: cargo-nextest; to fetch it: {', '.join(missing)}")
+    fetched = pathlib.Path(__file__).resolve().parents[2] / "build/nextest"
+    if not (fetched / "bin/cargo-nextest").exists():
+        command = ["micromamba", "create", "-y", "-q", "-p", fetched, "--override-channels",
+                   "-c", "conda-forge", "cargo-nextest"]
+        try:
+            done = subprocess.run(command, capture_output=True, text=True, timeout=170, check=False)
+        except subprocess.TimeoutExpired:
+            pytest.skip("micromamba fetched nothing in time")
+        if done.returncode != 0:  # a registry says nothing about this product
+            pytest.skip(f"micromamba could not fetch cargo-nextest: {done.stderr.strip()[-300:]}")
+    return fetched / "bin/cargo-nextest"
+
+
+@pytest.mark.soak
+def test_nextest_runs_its_tests_by_it(fleet, nextest, tmp_path):
+    (tmp_path / "src").mkdir()
+    (tmp_path / "Cargo.toml").write_text('[package]\nname = "sample"\nedition = "2021"\n')
+    (tmp_path / "src/lib.rs").write_text("""
+#[test] fn is_on_a_worker() { assert!(std::env::var("QUORATE_WORKER").is_ok()); }
+#[test] fn fails() { assert_eq!(1, 2); }
+#[test] #[ignore] fn is_ignored() {}
+""")
+    runner = f"CARGO_TARGET_{platform.machine().upper()}_UNKNOWN_LINUX_GNU_RUNNER"
+    done = subprocess.run([nextest, "nextest", "run", "--no-fail-fast", "--offline"],
+                          cwd=tmp_path, env={**fleet.environment, runner: f"{BINARY} exec --"},
+                          text=True, capture_output=True, timeout=300, check=False)
+    assert "2 tests run: 1 passed, 1 failed, 1 skipped" in done.stderr, done.stderr
+    assert "left: 1" in done.stderr and re.search("FAIL .*fails", done.stderr)
+
+
+def test_tasks_of_any_client(fleet, tmp_path):
+    """The guide shows them with curl."""
+    tasks = [{"name": "1", "payload": json.dumps({"command": ["sh", "-c", "echo $0", "one"]})},
+             {"name": "2", "payload": json.dumps({"command": "pwd && exit 3",
+                                                  "folder": str(tmp_path)})},
+             {"name": "3", "payload": "make check"}]
+    node = fleet.cluster.nodes[1]
+    answer = node.client().post("/v1/runs/any/tasks", {"last": True, "tasks": tasks})
+    assert answer.ok, answer
+    assert fleet.get("/v1/runs/any/end?wait=20s")["outcome"] == "failed"
+    first, second, third = fleet.get("/v1/runs/any/tasks?details=true")["tasks"]
+    assert (first["verdict"], first["output"]) == ("passed", "one\n")
+    assert (second["verdict"], second["code"]) == ("failed", 3)
+    assert second["output"] == f"{tmp_path}\n"
+    assert "not a JSON object" in third["message"]
+
+
+def test_a_cancelled_task_keeps_its_lock_until_its_process_has_ended(fleet, tmp_path):
+    held = tmp_path / "held"
+    slow = f"trap 'sleep 1; rmdir {held}; exit' INT; mkdir {held}; while :; do sleep 0.1; done"
+    tasks = [{"name": command, "locks": ["l"], "payload": json.dumps({"command": command})}
+             for command in (slow, f"mkdir {held}")]
+    client = fleet.cluster.nodes[1].client()
+    assert client.post("/v1/runs/locked/tasks", {"last": True, "tasks": tasks}).ok
+    wait_until(held.exists, "the first task has not begun")
+    assert client.post("/v1/runs/locked/cancel", {"tasks": [1]}).ok
+    assert fleet.get("/v1/runs/locked/end?wait=20s")["ended"]
+    assert [task["verdict"] for task in fleet.get("/v1/runs/locked/tasks")["tasks"]] == [
+        "cancelled", "passed"]
+
+
+def test_needs_are_kept(shared, tmp_path):
+    with Fleet(shared, tmp_path, 1, "--cpu", "4", "--slots", "gpu=1", "--pool", "gpus") as fleet:
+        mark = tmp_path / "busy"
+        script = f"mkdir {mark} && sleep 0.3 && rmdir {mark}"
+        running = [fleet.start_exec("--pool", "gpus", "--needs", "gpu=1", "--", "sh", "-c", script)
+                   for _ in range(4)]
+        assert [each.wait(30) for each in running] == [0] * 4, "two of them had the same gpu"
+
+
+def test_a_worker_that_is_told_to_stop_finishes_its_tasks(shared, tmp_path):
+    told, seen = tmp_path / "told", tmp_path / "seen"
+    with Fleet(shared, tmp_path, 1, "--cpu", "2", "--lease", "60s") as fleet:
+        script = (f"echo go; until [ -e {told} ]; do sleep 0.05; done; "
+                  f"echo done; until [ -e {seen} ]; do sleep 0.05; done")
+        running = fleet.start_exec("--", "sh", "-c", script)
+        assert running.stdout.readline() == "go\n"
+        worker = fleet.workers[0]
+        worker.process.send_signal(signal.SIGTERM)
+        wait_until(lambda: "finishing 1 running" in worker.log.read_text(), "it was not told")
+        told.touch()
+        assert running.stdout.readline() == "done\n"
+        seen.touch()
+        assert worker.process.wait(20) == 0 and running.wait(20) == 0
+        assert not [each for each in fleet.get("/v1/workers")["workers"]
+                    if (each["pool"], each["name"]) == ("default", worker.name)]
+
+
+def environment_of(pid):
+    """Empty if the process has ended meanwhile."""
+    try:
+        return pathlib.Path(f"/proc/{pid}/environ").read_text(errors="replace")
+    except OSError:
+        return ""
+
+
+def test_a_task_cannot_read_the_token_of_its_worker(shared, tmp_path):
+    fleet = Fleet(shared, tmp_path, 1)
+    worker, = fleet.workers
+    secret = os.urandom(8).hex()
+    worker.command = ["env", f"QUORATE_TOKEN={secret}", f"QUORATE_PASSWORD={secret}",
+                      *worker.command]
+    with fleet:
+        family = "$$ $PPID $(cat /proc/$PPID/task/*/children)"
+        done = fleet.exec("--", "sh", "-c", f"for each in {family}; do "
+                          "cat /proc/$each/environ /proc/$each/cmdline; done | tr -d '\\0'")
+    assert "QUORATE_WORKER=w1" in done.stdout and "--lease" in done.stdout
+    assert secret not in done.stdout
+
+
+def test_idle_connections_do_not_keep_clients_from_the_output(shared, tmp_path):
+    with Fleet(shared, tmp_path, 1, "--pool", "idle") as fleet, contextlib.ExitStack() as idle:
+        assert fleet.exec("--pool", "idle", "--", "true").returncode == 0
+        host, port = fleet.get("/v1/workers?pool=idle")["workers"][0]["address"].split(":")
+        for _ in range(100):
+            idle.enter_context(socket.create_connection((host, port)))
+        done = fleet.exec("--pool", "idle", "--", "seq", "300000")  # too much for the cluster
+    assert done.stdout.split() == [str(number) for number in range(1, 300_001)]
+
+
+def test_nothing_survives_a_killed_worker_and_its_task_runs_elsewhere(fleet, tmp_path):
+    mark = f"{tmp_path}/life"
+    # A process with a session of its own, which no signal to the group of the command reaches. The
+    # first command ends only with its worker.
+    script = (f"setsid sh -c 'sleep 1000; : {mark}' & echo $QUORATE_WORKER; "
+              f"mkdir {tmp_path}/first 2>/dev/null && sleep 1000; echo end")
+    running = fleet.start_exec("--", "sh", "-c", script)
+    first = running.stdout.readline().strip()
+    wait_until(lambda: processes_with(mark), "it has not started")
+    next(each for each in fleet.workers if each.name == first).kill()
+    wait_until(lambda: not any(f"QUORATE_WORKER={first}" in environment_of(pid)
+                               for pid in processes_with(mark)),
+               "a process of the killed worker still runs")
+    output, errors = running.communicate(timeout=60)
+    assert running.returncode == 0
+    assert output.endswith("end\n") and first not in output
+    assert "the worker was lost; the command runs again on" in errors
+
+
+def test_the_rest_of_an_output_comes_from_the_cluster_when_the_worker_is_gone(fleet):
+    """Nobody reads the output of the client, so most of it is still on the worker at its end."""
+    ended = fleet.ended_tasks()
+    running = fleet.start_exec("--", "seq", "3000000")
+    assert os.read(running.stdout.fileno(), 2) == b"1\n"
+    wait_until(lambda: fleet.ended_tasks() > ended, "the command does not end")
+    for worker in fleet.workers:
+        worker.kill()
+    output, errors = running.communicate(timeout=60)
+    before, after = re.split(r"\n\[\.\.\. \d+ bytes left out \.\.\.\]\n", output)
+    first, last = before.split(), after.split("\n", 1)[1].split()
+    assert first[:-1] == [str(n) for n in range(2, len(first) + 1)]
+    assert last == [str(n) for n in range(3000001 - len(last), 3000001)] and len(last) > 5000
+    assert running.returncode == 0 and "bytes of the output are missing" in errors
+
+
+def test_a_worker_that_is_told_to_stop_delivers_the_output_first(fleet):
+    ended = fleet.ended_tasks()
+    running = fleet.start_exec("--", "seq", "3000000")
+    assert os.read(running.stdout.fileno(), 2) == b"1\n"
+    wait_until(lambda: fleet.ended_tasks() > ended, "the command does not end")
+    for worker in fleet.workers:
+        worker.process.send_signal(signal.SIGTERM)
+    read = []  # a little at a time: the worker hangs up on a reader that stands still for long
+
+    def have_left():
+        read.append(os.read(running.stdout.fileno(), 1 << 16).decode())
+        return not fleet.get("/v1/workers")["workers"]
+
+    wait_until(have_left, "the workers do not leave")
+    output, errors = running.communicate(timeout=60)
+    output = "".join(read) + output
+    assert (running.returncode, errors) == (0, "")
+    assert output == "".join(f"{number}\n" for number in range(2, 3000001))
+    assert [worker.process.wait(20) for worker in fleet.workers] == [0, 0]
+
+
+def test_an_output_that_the_worker_has_cut_comes_from_the_cluster(shared, tmp_path):
+    with Fleet(shared, tmp_path, 1, "--cpu", "1", "--keep-output", "20k") as fleet:
+        script = "echo begin; sleep 0.5; seq 5000; seq 5001 9000 >&2; exit 3"
+        done = fleet.exec("--", "sh", "-c", script)
+        shown = done.stdout + done.stderr
+        assert shown.split() == ["begin", *map(str, range(1, 9001))]
+        assert done.returncode == 3
+
+
+def test_a_result_survives_the_death_of_its_worker(shared, tmp_path):
+    """The cluster is away when the task ends. The worker is killed, and reports it afterwards."""
+    with Fleet(shared, tmp_path, 1, "--lease", "60s") as fleet:
+        count, away = tmp_path / "count", tmp_path / "away"
+        running = fleet.start_exec("--", "sh", "-c", f"echo x >> {count}; echo go; "
+                                   f"until [ -e {away} ]; do sleep 0.05; done; exit 3")
+        assert running.stdout.readline() == "go\n"
+        node = shared.nodes[1]
+        node.pause()
+        away.touch()
+        journal = fleet.workers[0].directory / fleet.workers[0].name / "journal"
+        wait_until(lambda: '"verdict":"failed"' in journal.read_text(), "it keeps no result")
+        fleet.workers[0].kill()
+        node.resume()
+        fleet.workers[0].start()
+        assert running.wait(60) == 3
+        assert count.read_text() == "x\n", "it ran twice"
+
+
+def test_all_goes_on_without_the_only_node_that_was_given(cluster, tmp_path):
+    given, other, _ = cluster.nodes.values()
+    fleet = Fleet(cluster, tmp_path, 1)
+    command = fleet.workers[0].command
+    command[command.index("--node") + 1] = f"127.0.0.1:{given.http}"
+    fleet.environment["QUORATE_NODES"] = f"127.0.0.1:{given.http}"
+    with fleet:
+        running = fleet.start_exec("--", "sh", "-c", "echo go; sleep 9; echo end")
+        assert running.stdout.readline() == "go\n"
+        time.sleep(4)  # the worker and the client learn the addresses of the other nodes
+        given.kill()
+        fleet.environment["QUORATE_NODES"] = f"127.0.0.1:{other.http}"
+        assert fleet.exec("--", "echo", "next").stdout == "next\n"
+        output, errors = running.communicate(timeout=30)
+        assert (running.returncode, output) == (0, "end\n"), errors
